@@ -81,6 +81,7 @@ tests! {
     operations_start_together: "start-together",
     operations_start_own_first: "start-own-first",
     operations_start_dns_late: "start-dns-late",
+    operations_start_dns_two_families: "start-dns-two-families",
     operations_start_mistyped: "start-mistyped",
     operations_restart_each_soon: "restart-each-1s",
     operations_restart_two_soon: "restart-two-0.5s",

@@ -86,3 +86,22 @@ fn the_first_node_rejoins_after_a_restart_without_seeds() {
     let mut resp = cluster.connect(2);
     assert_eq!(resp.words("DBSIZE").unwrap(), Reply::Integer(3_000));
 }
+
+#[test]
+fn seeds_that_restart_together_rejoin_the_nodes_that_have_them_as_seeds() {
+    for count in [1, 2] {
+        let addresses: Vec<String> = (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect();
+        let seeds: String = addresses.join(",");
+        let start_seed = |own: &String| ringdove_testkit::process::start(&["--quic", own, "--seed", &seeds]);
+        let mut cluster = Cluster::start(0);
+        cluster.nodes.extend(addresses.iter().map(start_seed));
+        cluster.nodes.push(ringdove_testkit::process::start(&["--seed", &seeds]));
+        cluster.settle();
+        touch_everything("kept", cluster.nodes[count].resp);
+        // The survivor no longer dials the seeds as members once they have left.
+        cluster.nodes.drain(..count).for_each(|mut seed| seed.stop(HEAL_DEADLINE));
+        cluster.nodes.extend(addresses.iter().map(start_seed));
+        cluster.nodes[1].serve();
+        assert_eq!(cluster.connect(1).words("DBSIZE").unwrap(), Reply::Integer(3_000), "{count} seeds");
+    }
+}

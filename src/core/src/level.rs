@@ -102,6 +102,8 @@ impl Level {
     pub const OBSERVERS: Level = Level(5);
     /// From this level on, a node tags every write that it forwards, and repeats it after a failover.
     pub const FORWARD_TAGS: Level = Level(6);
+    /// Between nodes that support this level, a member names its seeds to a node without a cluster.
+    pub const SEED_CLAIMS: Level = Level(6);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -38,6 +38,10 @@ use ringdove_core::pubsub::TopicsVersion;
 use ringdove_core::table::{Member, Past, Table};
 use ringdove_store::record::{RecordError, take, take_slice};
 use serde::{Deserialize, Serialize, Serializer};
+use std::net::SocketAddr;
+
+/// The maximum number of addresses in a [`Message::ClaimSeeds`].
+pub(crate) const CLAIMED_SEEDS_MAX: usize = 2_048;
 
 /// A message between two engines. Add a new variant directly before [`Message::Records`], and state the protocol level
 /// that introduces it in [`Message::since`].
@@ -490,6 +494,8 @@ pub enum Message<'a> {
         /// The partition.
         partition: PartitionId,
     },
+    /// The addresses that a member's seeds resolve to, for a node without a cluster. See `node/claims.rs`.
+    ClaimSeeds(Vec<SocketAddr>),
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -528,6 +534,7 @@ impl Message<'_> {
             Message::Reserve { .. } | Message::Reserved { .. } => Level::PLACEMENT_BY_BYTES,
             Message::Uses(_) | Message::Grants(_) | Message::SubscribeForBroadcast(_) => Level::REPLICA_READS,
             Message::Observed { .. } => Level::OBSERVERS,
+            Message::ClaimSeeds(_) => Level::SEED_CLAIMS,
             Message::KillScripts { .. } => Level::SCRIPTS,
             Message::Resume { .. } | Message::Delayed { .. } => Level::JOBS,
             Message::Offers { .. } => Level::EVICTION_OFFERS,

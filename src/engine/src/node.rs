@@ -20,6 +20,7 @@ mod addresses;
 mod availability;
 pub mod bootstrap;
 mod catalog;
+mod claims;
 mod clients;
 mod clocks;
 mod contact;

@@ -883,6 +883,9 @@ impl Cluster {
                 self.find_replacement(node, peer);
             }
             let joined = self.engine(node).table().members.contains_key(&node);
+            if joined {
+                self.probe_seeds(node);
+            }
             if !joined || self.network.neighbours(node).is_empty() {
                 match self.nodes[&node].seeds.clone() {
                     Some(seeds) => self.dial_seeds(node, &seeds),

@@ -103,6 +103,7 @@ pub fn run(seed: u64, mutation: Mutation) -> Result<OperationCounts, Violation> 
         }
     }
     match run.cluster.random.below(10) {
+        _ if seed % 8 == 3 && machines > 2 => run.restart_seeds()?,
         0..4 => run.kill_and_restart(),
         4..6 => run.restart_in_a_row(),
         6..8 => run.replace_all()?,
@@ -261,6 +262,27 @@ impl Run {
             self.wait_below(300_000);
             self.start_missing(1_000_000);
             self.cluster.run(apart_us);
+        }
+    }
+
+    /// Makes the first machines the only seeds, and restarts their nodes together.
+    fn restart_seeds(&mut self) -> Result<(), Violation> {
+        let count = self.cluster.random.between(2, u64::from(self.machines) - 1) as u16;
+        let seeds = SimSeeds { machines: (0..count).collect(), ..SimSeeds::default() };
+        self.cluster.live().into_iter().for_each(|node| self.cluster.set_seeds(node, seeds.clone()));
+        let doomed: Vec<NodeId> = (0..count).filter_map(|machine| self.runs_on(machine)).collect();
+        doomed.into_iter().for_each(|node| self.kill(node));
+        let survivors: Vec<NodeId> = self.cluster.live();
+        self.wait_below(10 * SECOND_US);
+        let again: Vec<NodeId> = (0..count).map(|machine| self.start(machine, seeds.clone())).collect();
+        let serves_apart = |cluster: &Cluster| {
+            again.iter().map(|&node| cluster.engine(node)).any(|engine| {
+                engine.is_ready() && !survivors.iter().any(|node| engine.table().members.contains_key(node))
+            })
+        };
+        match self.cluster.run_until(5 * SECOND_US, serves_apart) {
+            true => Err(self.broken("restarted seeds form no cluster of their own", format!("{again:?}"))),
+            false => Ok(()),
         }
     }
 

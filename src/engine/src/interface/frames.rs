@@ -108,6 +108,7 @@ impl Engine {
                 Message::Table(_)
                     | Message::TablePull { .. }
                     | Message::Join { .. }
+                    | Message::ClaimSeeds(_)
                     | Message::Build { .. }
                     | Message::Returned(_)
                     | Message::Store(_)

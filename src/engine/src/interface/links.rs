@@ -27,6 +27,9 @@ impl Engine {
             node.peers.met(peer, quic);
             node.directories.announce(&mut node.peers, peer);
             send_build(&node.view, &mut node.peers, peer);
+            if incarnation.0 == 0 {
+                node.send_claim(peer);
+            }
             node.clock.request_time(&node.view, &mut node.peers, peer);
             node.pubsub.sharing.link_up(&mut node.peers, now.mono_us, peer);
             node.controller.link(now, peer, true);
@@ -105,6 +108,11 @@ impl Engine {
     /// Records that this node was given seeds. Call this before the first seed has answered.
     pub fn has_seeds(&mut self) {
         self.node.joining.expect_seeds();
+    }
+
+    /// Records all addresses that the seeds resolve to. Call this before dialling them.
+    pub fn seeds_resolved(&mut self, addresses: &[SocketAddr]) {
+        self.node.seeds_resolved(addresses);
     }
 
     /// Handles the result of dialling the seeds. Forms a cluster if this node has none and that is due, and returns the

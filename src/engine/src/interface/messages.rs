@@ -133,6 +133,9 @@ impl Engine {
             }
             Message::Store(news) => self.handle_directory_message(from, news),
             Message::Offers { policy, offers } => self.offers_received(from, policy, offers),
+            Message::ClaimSeeds(seeds) => {
+                self.node.joining.claims.record(&self.node.peers, from, seeds.into_iter().collect())
+            }
             Message::Rival(notice) => {
                 self.node.rivals.record_notice(&self.node.view.table, now.mono_us, from, notice)
             }

@@ -25,7 +25,7 @@ impl Engine {
             true => self.journal_state.replay = None,
             false => self.forget_cluster("the cluster is empty, and a seed belongs to another one"),
         }
-        self.node.start_afresh();
+        self.node.start_afresh(seed);
     }
 
     /// Journals a last table of the `former` cluster that lists no member, so that a restarted node doesn't wait for

@@ -5,7 +5,7 @@
 
 use super::{Ack, AppendError, Batch, DatabaseLoad, Load, Message, USE_BYTES, USES_MAX};
 use crate::controller::{Held, Order, Report, Sealed, Taken};
-use crate::message::{DirectoryMessage, PROCESSES_MAX};
+use crate::message::{CLAIMED_SEEDS_MAX, DirectoryMessage, PROCESSES_MAX};
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{PARTITION_COUNT_MAX, Sequence, Version};
 use ringdove_core::limits::NUMBER_MAX;
@@ -40,6 +40,7 @@ impl Message<'_> {
                 Report::Sizes(sizes) => sizes.iter().all(|&(_, bytes)| bytes <= LOAD_MAX),
                 _ => true,
             },
+            Message::ClaimSeeds(seeds) => seeds.len() <= CLAIMED_SEEDS_MAX,
             Message::TableStepWithPasts(step, pasts) => step.partitions.len() == pasts.len(),
             Message::Sealed(Sealed { partitions, .. }) => {
                 partitions.iter().all(|promise| all_in_range(&[promise.epoch.0, promise.last.0]))

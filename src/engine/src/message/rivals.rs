@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 /// A node of a second cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Rival {
-    /// Whether the node is a seed, so that an empty cluster gives way to it.
+    /// Whether the node is or counts as a seed, so that an empty cluster gives way to it.
     pub(crate) is_seed: bool,
     /// Whether the node is in its cluster. Otherwise it waits for that cluster with a data directory.
     pub(crate) is_running: bool,

@@ -4,6 +4,7 @@
 //! - A majority of the addresses that the seeds resolve to, counting this node's own, must answer that they know of no
 //!   cluster. A node that reaches fewer may be cut off from its cluster.
 //! - The node forms no cluster if a seed is already in one, or refuses this node.
+//! - The node forms no cluster while a member of a running cluster claims its seeds (`claims.rs`).
 //! - A node whose data directory has left a cluster forms no cluster while a seed is silent, because its former cluster
 //!   may have shrunk to that seed.
 //! - Among the candidates, the node with the lowest address forms the cluster. The others wait for it for a limited
@@ -75,6 +76,8 @@ pub enum Reason {
     Refused,
     /// A seed is in a cluster, which has yet to admit the local node.
     Admission,
+    /// The member at this address has the same seeds as the local node, which its cluster has yet to admit.
+    Claimed(SocketAddr),
     /// More nodes have to answer before one of them may form a cluster.
     Nodes {
         /// Nodes that have answered, this one included.
@@ -110,6 +113,11 @@ impl fmt::Display for Reason {
         match self {
             Reason::Refused => f.write_str("a seed refuses this node"),
             Reason::Admission => f.write_str("a seed belongs to a cluster that has not admitted this node yet, or is itself waiting for members"),
+            Reason::Claimed(addr) => write!(
+                f,
+                "the node at {addr} has the same seeds, and its cluster has not admitted this node yet: see `ringdove \
+                 status` there. To form a new cluster instead, stop the nodes of that cluster"
+            ),
             Reason::Nodes { answered, needed } if answered >= needed => {
                 f.write_str("enough nodes have answered, and the new cluster is being formed")
             }

@@ -8,6 +8,7 @@
 //! A cluster is identified by its *incarnation*, where 0 means no cluster. The node that forms a cluster is its
 //! *founder*.
 
+use super::claims::Claims;
 use super::directories::Directories;
 use super::recovery::Recovery;
 use super::{Node, Output};
@@ -26,6 +27,9 @@ use std::net::SocketAddr;
 /// How often a request to join is repeated.
 const JOIN_REPEAT_US: u64 = 500_000;
 
+/// A node with seeds only helps to form a cluster once it has run for this long. In that time, the members of a running
+/// cluster notice that one of their seeds has restarted.
+const LISTEN_US: u64 = 500_000;
 /// How long after forming a single-node cluster the node still abandons it for any other cluster that it meets.
 const PROVISIONAL_US: u64 = 60_000_000;
 /// The minimum time between two warnings about a table from another cluster.
@@ -65,7 +69,7 @@ pub enum DialResult {
 /// The result of resolving and dialling the seeds. The node's own address is left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seeds {
-    /// The addresses that the seeds resolve to.
+    /// The addresses that have answered, and one address for each node that has not.
     pub found: Vec<(SocketAddr, DialResult)>,
     /// Seeds that don't resolve.
     pub unresolved: usize,
@@ -86,6 +90,9 @@ pub(crate) struct Joining {
     /// The nodes that count as seeds: those that answered at a seed address, and those that have restarted with a data
     /// directory and have the local node as a seed.
     seed_nodes: BTreeSet<NodeId>,
+    pub(crate) claims: Claims,
+    /// The time before which this node forms no cluster; `None` until the seeds have been dialled once.
+    listens_until_us: Option<u64>,
     /// The cluster that this node has asked to join, and the time until which this node asks no other cluster.
     asked: Option<(Incarnation, u64)>,
     /// The latest tables of the clusters that linked nodes are in.
@@ -178,6 +185,9 @@ impl Joining {
     pub(crate) fn record_table(&mut self, table: &Table) {
         self.has_begun = table.has_begun();
         self.has_left &= !self.has_begun;
+        if self.has_begun {
+            self.claims.forget_rival();
+        }
     }
 
     /// Records that this node's data directory has left a cluster.
@@ -220,6 +230,9 @@ impl Joining {
         own: SocketAddr,
         seeds: &Seeds,
     ) -> BootstrapStep {
+        let now_us = view.now.mono_us;
+        let listen_us: u64 = if self.has_seeds() { LISTEN_US } else { 0 };
+        let listens_until_us: u64 = *self.listens_until_us.get_or_insert(now_us + listen_us);
         let found: BTreeSet<SocketAddr> = seeds.found.iter().map(|&(addr, _)| addr).collect();
         let names_others = !found.is_empty() || seeds.unresolved > 0;
         self.seeds = names_others.then_some(found);
@@ -230,7 +243,7 @@ impl Joining {
                     self.seed_nodes.insert(node);
                     // Identify the node by its advertised address, whichever address the seed resolves to.
                     let known = peers.get(node).and_then(|peer| peer.quic);
-                    others.insert(known.unwrap_or(addr), answer_of(peers, directories, node));
+                    others.insert(known.unwrap_or(addr), answer_of(view, peers, directories, node));
                 }
                 DialResult::Refused | DialResult::OtherCluster => drop(others.insert(addr, Answer::Refuses)),
                 DialResult::Silent => drop(others.entry(addr).or_insert(Answer::Silent)),
@@ -242,7 +255,7 @@ impl Joining {
         if seeds.alone || seeds.expected.is_some() {
             let linked = peers.iter().filter(|(_, peer)| peer.linked);
             for (addr, node) in linked.filter_map(|(node, peer)| Some((peer.quic?, node))) {
-                others.entry(addr).or_insert(answer_of(peers, directories, node));
+                others.entry(addr).or_insert(answer_of(view, peers, directories, node));
             }
         }
         others.remove(&own);
@@ -257,7 +270,17 @@ impl Joining {
             has_left: self.has_left,
         };
         self.has_silent_seed = answers.has_silent();
-        let step = self.forming.decide(view.now.mono_us, own, &answers);
+        let step = match (self.forming.decide(now_us, own, &answers), self.claims.awaited(peers, now_us)) {
+            (step @ BootstrapStep::Wait(Reason::Admission), _) => step,
+            (_, Some(member)) => {
+                self.forming = Forming::default();
+                BootstrapStep::Wait(Reason::Claimed(member))
+            }
+            (BootstrapStep::Form { .. }, None) if now_us < listens_until_us => {
+                BootstrapStep::Wait(Reason::Silence)
+            }
+            (step, None) => step,
+        };
         self.waits_for = match step {
             BootstrapStep::Wait(reason) => Some(reason),
             BootstrapStep::Form { .. } => None,
@@ -303,17 +326,24 @@ impl Joining {
     }
 
     /// Whether this node may join the cluster of `incarnation`: one of its seeds is in that cluster, or the seeds name
-    /// no other node. A node that has restarted with a cluster's data may only rejoin that cluster.
+    /// no other node. If the seeds are in no cluster, a member that claims them counts too. A node that has restarted
+    /// with a cluster's data may only rejoin that cluster.
     fn may_join(&self, peers: &Peers, recovery: &Recovery, incarnation: Incarnation) -> bool {
         if recovery.is_returning() {
             return recovery.may_return_to(incarnation);
         }
         let Some(seeds) = &self.seeds else { return true };
-        peers.iter().any(|(node, peer)| {
-            let is_seed =
-                self.seed_nodes.contains(&node) || peer.quic.is_some_and(|quic| seeds.contains(&quic));
-            is_seed && peer.linked && peer.stated.is_some_and(|stated| stated.same_lineage(incarnation))
-        })
+        let clusters_of_seeds = || {
+            peers.iter().filter_map(|(node, peer)| {
+                let is_seed =
+                    self.seed_nodes.contains(&node) || peer.quic.is_some_and(|quic| seeds.contains(&quic));
+                peer.stated.filter(|_| is_seed && peer.linked)
+            })
+        };
+        clusters_of_seeds().any(|stated| stated.same_lineage(incarnation))
+            || (self.listens_until_us.is_some()
+                && clusters_of_seeds().all(|stated| stated.0 == 0 || self.has_founded(stated))
+                && self.claims.claimants(peers).any(|(_, stated)| stated.same_lineage(incarnation)))
     }
 
     fn has_recently_left(&self, view: &NodeView, incarnation: Incarnation) -> bool {
@@ -423,14 +453,17 @@ impl Joining {
     }
 }
 
-fn answer_of(peers: &Peers, directories: &Directories, node: NodeId) -> Answer {
-    match peers.get(node).and_then(|peer| peer.stated) {
+fn answer_of(view: &NodeView, peers: &Peers, directories: &Directories, node: NodeId) -> Answer {
+    let Some(peer) = peers.get(node) else { return Answer::Silent };
+    match peer.stated {
         None => Answer::Silent,
         // The peer is about to restart its cluster from its data directory, and the local node can then join that
         // cluster.
         Some(Incarnation(0)) if directories.has_cluster_data(node) => Answer::InCluster,
         // The node may have a data directory that it hasn't announced yet.
         Some(Incarnation(0)) if !peers.builds.has_reported(node) => Answer::Silent,
+        // The node may have just restarted, and its cluster may be about to find it.
+        Some(Incarnation(0)) if view.now.mono_us < peer.linked_us + LISTEN_US => Answer::Silent,
         Some(Incarnation(0)) => Answer::NoCluster,
         Some(_) => Answer::InCluster,
     }

@@ -3,7 +3,8 @@
 //!
 //! A majority of the seeds may form a cluster while the node with the data is stopped. A cluster that has never held
 //! data therefore dissolves when one of its seeds turns out to be in another cluster, and its nodes look for a cluster
-//! again. A cluster with data never dissolves, and only reports the rival.
+//! again. It also dissolves if another cluster dials most of its members, which are then the seeds of that cluster.
+//! A cluster with data never dissolves, and only reports the rival.
 //!
 //! **Invariant:** a node only abandons its cluster while it is *blank*: none of its replicas has ever received a
 //! record, and its catalog has nothing that a client has stored. So giving way never drops an acknowledged write.
@@ -162,7 +163,8 @@ impl Node {
     fn met_rivals(&self) -> impl Iterator<Item = Rival> {
         let Rivals { refusing_seeds, refused_us, .. } = &self.rivals;
         let seeds = refusing_seeds.iter().map(|&address| (address, true));
-        let refusals = seeds.chain(refused_us.keys().map(|&address| (address, false)));
+        let callers = refused_us.keys().map(|&address| (address, self.are_most_members_dialled()));
+        let refusals = seeds.chain(callers);
         // A link says more about the node at an address than an earlier refusal does.
         let is_linked =
             |address| self.peers.iter().any(|(_, peer)| peer.linked && peer.quic == Some(address));
@@ -170,6 +172,17 @@ impl Node {
         let refusals = refusals.map(|(address, is_seed)| Rival { is_seed, is_running: true, address });
         let linked = self.peers.iter().filter_map(|(node, peer)| self.as_rival(node, peer));
         refusals.filter(|_| self.established_table().is_some()).chain(linked)
+    }
+
+    /// Whether most live members have met a running rival, given that one has dialled this node. A rival that only dials
+    /// a few members may be looking for former members whose addresses have been reused.
+    fn are_most_members_dialled(&self) -> bool {
+        let has_met = |node: NodeId| {
+            let met = self.rivals.notices.get(&node).and_then(|(notice, _)| notice.met);
+            node == self.view.me || met.is_some_and(|rival| rival.is_running)
+        };
+        let table = &self.view.table;
+        2 * table.live_members().filter(|member| has_met(member.node)).count() > table.live_members().count()
     }
 
     /// Describes a peer as a rival, if it is one.
@@ -190,7 +203,8 @@ impl Node {
                 .any(|it| it.quic == address && it.node != node && self.is_responsive(it.node))
         };
         let address = peer.quic.filter(|&address| is_rival && !is_replaced(address))?;
-        let is_seed = self.rivals.seed_nodes.contains(&node) && !is_related(table, cluster);
+        let is_seed = (self.rivals.seed_nodes.contains(&node) || self.joining.claims.has_claimed(node))
+            && !is_related(table, cluster);
         Some(Rival { is_seed, is_running, address })
     }
 
@@ -306,9 +320,10 @@ impl Node {
         }
     }
 
-    /// Forgets the cluster that this node has abandoned for a rival, so that the node and its data directory count as
-    /// new.
-    pub(crate) fn start_afresh(&mut self) {
+    /// Forgets the cluster that this node has abandoned for the node at `rival`, so that the node and its data
+    /// directory count as new.
+    pub(crate) fn start_afresh(&mut self, rival: SocketAddr) {
+        self.joining.claims.await_rival(self.view.now.mono_us, rival);
         if self.recovery.abandon() {
             self.join_log(Incarnation(0), Level::FIRST);
         }

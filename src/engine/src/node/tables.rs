@@ -163,6 +163,9 @@ impl Node {
     pub(crate) fn screen_table(&mut self, from: NodeId, table: &Table) -> Option<bool> {
         let is_foreign = self.is_foreign(table.incarnation) && !self.is_survived_by(table);
         let Node { view, peers, joining, recovery, .. } = self;
+        if joining.is_provisional(view) {
+            joining.claims.record_table(peers, from, table);
+        }
         let may_switch = || joining.may_switch_to(view, peers, recovery, from, table.incarnation);
         if table.incarnation.0 == 0 || (is_foreign && !may_switch()) {
             self.stats.refused.incarnation += 1;

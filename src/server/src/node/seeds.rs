@@ -1,18 +1,25 @@
 //! Cluster discovery. Dials the seeds and passes their answers to the engine, which decides whether to wait for an
-//! existing cluster or to form a new one.
+//! existing cluster or to form a new one. `names` counts the nodes behind the seeds, and `watch` finds the seeds that
+//! have restarted.
+
+mod names;
+mod watch;
 
 use super::NodeCore;
 use super::links::OTHER_CLUSTER;
-use crate::config::{HostPort, NodeConfig};
+use crate::config::NodeConfig;
 use crate::quic::Mesh;
-use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use names::{Answers, Names};
 use ringdove_client::quic::DialError;
 use ringdove_core::ids::NodeId;
 use ringdove_engine::node::bootstrap::{BootstrapStep, Reason};
 use ringdove_engine::node::{DialResult, Seeds};
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -28,8 +35,22 @@ const LOADING_PERIOD: Duration = Duration::from_millis(10);
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
 /// Waiting is only logged after this time, because a short wait is normal when nodes start together.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
-/// Timeout of a DNS lookup. The next round tries again.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the nodes of a name get to answer in its main address family before the other family is dialled too.
+const SPARE_DELAY: Duration = Duration::from_millis(250);
+
+/// What the rounds of dialling and the watch share.
+struct Dialler {
+    core: NodeCore,
+    mesh: Mesh,
+    config: NodeConfig,
+    /// The latest lookup.
+    names: RefCell<Rc<Names>>,
+    /// The node that last answered at each address. It is not dialled again while it is linked, because a node may
+    /// advertise another address than the seed's, and the mesh would then replace a working link.
+    answered: RefCell<BTreeMap<SocketAddr, NodeId>>,
+    /// Whether this node is a member that is not leaving.
+    is_member: Cell<bool>,
+}
 
 /// One round of dialling the seeds.
 struct Round {
@@ -45,10 +66,19 @@ struct Round {
 /// Dials the seeds until the local node appears in a cluster's partition table. A member keeps dialling the seeds to
 /// which it has no link, because they may be in another cluster, or may have replaced all the peers that it knew.
 pub(super) async fn follow(core: NodeCore, mesh: Mesh, config: NodeConfig) {
+    let (names, answered, is_member) = Default::default();
+    let dialler = Dialler { core, mesh, config, names, answered, is_member };
+    match dialler.config.seeds.is_empty() {
+        true => dial_in_rounds(&dialler).await,
+        false => _ = tokio::join!(dial_in_rounds(&dialler), watch::run(&dialler)),
+    }
+}
+
+async fn dial_in_rounds(dialler: &Dialler) {
+    let Dialler { core, mesh, config, .. } = dialler;
     let started = Instant::now();
     let mut reported = None;
     let mut joined = false;
-    let mut answered = BTreeMap::new();
     // When this node last dialled as a member, and whether it had links then.
     let mut redialled: Option<(Instant, bool)> = None;
     loop {
@@ -62,9 +92,10 @@ pub(super) async fn follow(core: NodeCore, mesh: Mesh, config: NodeConfig) {
             (engine.is_leaving(), listed, engine.peers().iter().any(|(_, peer)| peer.linked))
         });
         if listed && !joined {
-            log_joined(&core, &config);
+            log_joined(core, config);
         }
         joined = listed;
+        dialler.is_member.set(listed && !leaving);
         let is_due =
             redialled.is_none_or(|(at, had_links)| at.elapsed() >= REDIAL_PERIOD || (had_links && !linked));
         if leaving || (listed && (!is_due || config.seeds.is_empty())) {
@@ -73,9 +104,9 @@ pub(super) async fn follow(core: NodeCore, mesh: Mesh, config: NodeConfig) {
         }
         if !listed {
             // A seed may be a load balancer, which leads to another node each time.
-            answered.retain(|_, node| *node != mesh.node());
+            dialler.answered.borrow_mut().retain(|_, node| *node != mesh.node());
         }
-        let round = dial_all(&mesh, &config, &mut answered).await;
+        let round = dialler.round().await;
         if listed {
             core.with(|engine, now| engine.seeds_answered(now, &round.seeds, config.cluster));
             redialled = Some((Instant::now(), linked));
@@ -146,75 +177,108 @@ fn report(reason: Reason, round: &Round, missing: &[String]) {
     }
 }
 
-/// Dials every address that the seeds resolve to, all at once. `answered` has the nodes that answered in the last round.
-/// They are not dialled again while they are linked, because a node may advertise another address than the seed's, and
-/// the mesh would then replace a working link.
-async fn dial_all(mesh: &Mesh, config: &NodeConfig, answered: &mut BTreeMap<SocketAddr, NodeId>) -> Round {
-    let lookups = config.seeds.iter().map(|seed| async move { (seed, resolve(seed).await) });
-    let mut faults = BTreeMap::new();
-    let mut addrs = Vec::new();
-    let mut unresolved = 0;
-    let mut literal = true;
-    for (seed, found) in join_all(lookups).await {
-        literal &= seed.host.parse::<IpAddr>().is_ok();
-        match found {
-            Ok(found) => addrs.extend(found),
-            Err(fault) => {
-                unresolved += 1;
-                faults.insert(seed.to_string(), fault);
-            }
-        }
+impl Dialler {
+    /// Resolves the seeds, and tells the engine their addresses.
+    async fn look_up(&self) -> Rc<Names> {
+        let names = Rc::new(Names::look_up(&self.mesh, &self.config).await);
+        let addresses: Vec<SocketAddr> = names.addresses();
+        self.answered.borrow_mut().retain(|addr, _| addresses.binary_search(addr).is_ok());
+        self.core.with(|engine, _| engine.seeds_resolved(&addresses));
+        self.names.replace(names.clone());
+        names
     }
-    addrs.sort();
-    addrs.dedup();
-    // The mesh dials a few addresses at a time. In the same order, all nodes would dial the same node at once.
-    let first: usize = addrs.partition_point(|addr| *addr <= mesh.advertised_addr());
-    addrs.rotate_left(first);
-    let (mut outdated, mut has_busy) = (None, false);
-    let before = std::mem::take(answered);
-    let dial = async |addr: SocketAddr| match before.get(&addr) {
-        Some(&node) if node == mesh.node() => (addr, Err(DialError::Itself)),
-        Some(&node) if mesh.connections(node) > 0 => (addr, Ok(node)),
-        _ => (addr, mesh.dial(addr).await),
-    };
-    let dials = addrs.into_iter().map(dial);
-    let mut found: Vec<(SocketAddr, DialResult)> = Vec::new();
-    for (addr, dialled) in join_all(dials).await {
-        match dialled {
-            Ok(node) => {
-                answered.insert(addr, node);
-                found.push((addr, DialResult::Linked(node)));
-            }
-            Err(DialError::Itself) => drop(answered.insert(addr, mesh.node())),
-            Err(error) => {
-                faults.insert(addr.to_string(), error.to_string());
-                has_busy |= matches!(error, DialError::Busy(_));
-                if let DialError::Version(reason) = &error {
-                    outdated = Some(reason.clone());
-                }
-                let result = match &error {
-                    DialError::Refused(reason) if reason == OTHER_CLUSTER => DialResult::OtherCluster,
-                    _ if error.is_refusal() => DialResult::Refused,
-                    _ => DialResult::Silent,
-                };
-                found.push((addr, result));
-            }
-        }
-    }
-    let alone = literal && found.is_empty() && unresolved == 0;
-    let expected = config.expected_nodes.map(usize::from);
-    Round { seeds: Seeds { found, unresolved, alone, expected }, faults, outdated, has_busy }
-}
 
-async fn resolve(seed: &HostPort) -> Result<Vec<SocketAddr>, String> {
-    let lookup = tokio::net::lookup_host(seed.to_string());
-    match tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await {
-        Ok(Ok(found)) => {
-            let found: Vec<SocketAddr> = found.collect();
-            if found.is_empty() { Err("resolves to no address".to_owned()) } else { Ok(found) }
+    /// The node that is known to be at a seed address: this node, or one to which a link is up.
+    fn node_at(&self, addr: SocketAddr) -> Option<NodeId> {
+        let is_there = |node: &NodeId| *node == self.mesh.node() || self.mesh.connections(*node) > 0;
+        self.answered.borrow().get(&addr).copied().filter(is_there).or_else(|| self.mesh.node_at(addr))
+    }
+
+    /// The seed addresses whose nodes are known.
+    fn linked(&self) -> Answers {
+        let addresses: Vec<SocketAddr> = self.names.borrow().addresses();
+        addresses.into_iter().filter_map(|addr| Some((addr, Some(self.node_at(addr)?)))).collect()
+    }
+
+    /// The addresses at which the seeds without a link may be.
+    fn unlinked(&self) -> BTreeSet<SocketAddr> {
+        self.names.borrow().unanswered(&self.linked())
+    }
+
+    /// Records the result of a dial, and returns the node that has answered.
+    fn remember(&self, addr: SocketAddr, dialled: &Result<NodeId, DialError>) -> Option<NodeId> {
+        let node: NodeId = match dialled {
+            Ok(node) => *node,
+            Err(DialError::Itself) => self.mesh.node(),
+            Err(_) => return None,
+        };
+        self.answered.borrow_mut().insert(addr, node);
+        Some(node)
+    }
+
+    /// Dials the seeds until all their nodes have answered, or all dials have ended. Returns the answers, and the errors.
+    async fn dial_names(&self, names: &Names) -> (Answers, BTreeMap<SocketAddr, DialError>) {
+        let answers: RefCell<Answers> = RefCell::new(self.linked());
+        let main: BTreeSet<SocketAddr> = names.resolved.iter().flat_map(|name| name.main.clone()).collect();
+        let dial = async |addr: SocketAddr| {
+            if !main.contains(&addr) {
+                tokio::time::sleep(SPARE_DELAY).await;
+                if !names.unanswered(&answers.borrow()).contains(&addr) {
+                    return None;
+                }
+            }
+            Some((addr, self.mesh.dial(addr).await))
+        };
+        let mut addrs: Vec<SocketAddr> = names.unanswered(&answers.borrow()).into_iter().collect();
+        // The mesh dials a few addresses at a time. In the same order, all nodes would dial the same node at once.
+        let first: usize = addrs.partition_point(|addr| *addr <= self.mesh.advertised_addr());
+        addrs.rotate_left(first);
+        let mut dials: FuturesUnordered<_> = addrs.into_iter().map(&dial).collect();
+        let mut errors: BTreeMap<SocketAddr, DialError> = BTreeMap::new();
+        let is_complete = || names.resolved.iter().all(|name| name.is_complete(&answers.borrow()));
+        while !is_complete() {
+            let Some(ended) = dials.next().await else { break };
+            let Some((addr, dialled)) = ended else { continue };
+            let node: Option<NodeId> = self.remember(addr, &dialled);
+            if node.is_some() || dialled.as_ref().is_err_and(DialError::is_refusal) {
+                answers.borrow_mut().insert(addr, node);
+            }
+            errors.extend(dialled.err().filter(|_| node.is_none()).map(|error| (addr, error)));
         }
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("the name server doesn't answer".to_owned()),
+        (answers.take(), errors)
+    }
+
+    /// Resolves and dials all seeds.
+    async fn round(&self) -> Round {
+        let names: Rc<Names> = self.look_up().await;
+        let (answers, errors) = self.dial_names(&names).await;
+        let silent: BTreeSet<SocketAddr> =
+            names.resolved.iter().flat_map(|name| name.silent(&answers)).collect();
+        let mut found: Vec<(SocketAddr, DialResult)> =
+            silent.into_iter().map(|addr| (addr, DialResult::Silent)).collect();
+        for (&addr, &node) in answers.iter().filter(|(_, node)| **node != Some(self.mesh.node())) {
+            let result = match (node, errors.get(&addr)) {
+                (Some(node), _) => DialResult::Linked(node),
+                (None, Some(DialError::Refused(reason))) if reason == OTHER_CLUSTER => {
+                    DialResult::OtherCluster
+                }
+                (None, _) => DialResult::Refused,
+            };
+            found.push((addr, result));
+        }
+        let is_literal: bool = self.config.seeds.iter().all(|seed| seed.host.parse::<IpAddr>().is_ok());
+        let unresolved: usize = names.unresolved.len();
+        let alone: bool = is_literal && found.is_empty() && unresolved == 0;
+        let faults = errors.iter().map(|(addr, error)| (addr.to_string(), error.to_string()));
+        Round {
+            seeds: Seeds { found, unresolved, alone, expected: self.config.expected_nodes.map(usize::from) },
+            faults: faults.chain(names.unresolved.iter().cloned()).collect(),
+            outdated: errors.values().find_map(|error| match error {
+                DialError::Version(reason) => Some(reason.clone()),
+                _ => None,
+            }),
+            has_busy: errors.values().any(|error| matches!(error, DialError::Busy(_))),
+        }
     }
 }
 

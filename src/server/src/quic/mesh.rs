@@ -8,6 +8,7 @@ use super::counters::{Counters, MeshCounters};
 use super::link::{self, Link};
 use super::liveness::{self, Awaited};
 use super::maintain::{self, Maintained};
+use super::probe::Prober;
 use super::refusals::{RefusalKind, Refusals};
 use crate::clock::Clock;
 use bytes::Bytes;
@@ -27,7 +28,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 /// The timeouts of QUIC itself. The keep-alives keep the entries of firewalls, and end the links to forgotten nodes.
 const TIMEOUTS: Timeouts =
@@ -200,6 +201,8 @@ pub(super) struct Shared {
     handler: RefCell<Option<Rc<dyn Links>>>,
     peers: RefCell<SmallMap<NodeId, Vec<Rc<Link>>>>,
     maintained: RefCell<SmallMap<NodeId, Rc<Maintained>>>,
+    /// See [`Mesh::link_lost`].
+    link_lost: Notify,
     last_serial: Cell<u64>,
     pub(super) handshakes: Cell<usize>,
     pub(super) admission: RefCell<Admission>,
@@ -250,6 +253,7 @@ impl Mesh {
             handler: RefCell::new(Some(handler)),
             peers: RefCell::default(),
             maintained: RefCell::default(),
+            link_lost: Notify::new(),
             last_serial: Cell::new(0),
             handshakes: Cell::new(0),
             admission,
@@ -320,6 +324,42 @@ impl Mesh {
             }
             shared.dial(addr, None, 0).await
         }
+    }
+
+    /// Like [`Mesh::dial`], for an address that has answered a probe. The dial does not queue behind those of dead
+    /// addresses, unless the node is short of processor time.
+    ///
+    /// # Errors
+    /// Why there is no link.
+    pub async fn dial_listener(&self, addr: SocketAddr) -> Result<NodeId, DialError> {
+        match self.0.is_strained.get() || self.node_at(addr).is_some() {
+            true => self.dial(addr).await,
+            false => self.0.dial_now(addr, None).await,
+        }
+    }
+
+    /// Whether the mesh's socket can send to the address family of `addr`.
+    pub fn can_dial(&self, addr: SocketAddr) -> bool {
+        let listen: SocketAddr = self.0.config.listen;
+        listen.is_ipv4() == addr.is_ipv4() || (listen.is_ipv6() && listen.ip().is_unspecified())
+    }
+
+    /// This node or the linked peer that advertises `addr`.
+    pub fn node_at(&self, addr: SocketAddr) -> Option<NodeId> {
+        if self.0.is_own(addr) { Some(self.node()) } else { self.0.peer_at(addr) }
+    }
+
+    /// Opens a socket for probes.
+    ///
+    /// # Errors
+    /// The socket can't be bound.
+    pub fn prober(&self) -> io::Result<Prober> {
+        Prober::bind(self.0.config.listen)
+    }
+
+    /// Waits until the last link to any peer ends.
+    pub async fn link_lost(&self) {
+        self.0.link_lost.notified().await;
     }
 
     /// Keeps a link with `peer`, which listens at `addr`: dials until there is one, and again whenever it is lost,
@@ -719,6 +759,7 @@ impl Shared {
             let is_last = links.is_empty();
             if is_last {
                 peers.remove(&peer);
+                self.link_lost.notify_waiters();
             }
             is_last
         };

@@ -6,7 +6,7 @@
 //! ([`pki`](ringdove_client::pki)).
 //!
 //! The node calls [`mesh`] and receives events through [`Links`]. `link` runs one connection and its tasks. `accept`
-//! and `maintain` establish links, and `liveness` ends those that are silent.
+//! and `maintain` establish links, and `liveness` ends those that are silent. `probe` asks whether a node listens.
 //! [`raw`] provides a bare endpoint with the same settings, for benchmarks. The
 //! handshake and the QUIC settings are in [`ringdove_client::quic`], because clients need them too.
 //!
@@ -19,6 +19,7 @@ mod link;
 mod liveness;
 mod maintain;
 pub mod mesh;
+mod probe;
 pub mod raw;
 mod refusals;
 
@@ -27,3 +28,4 @@ mod tests;
 
 pub use counters::MeshCounters;
 pub use mesh::{Links, LocalFuture, Mesh, MeshConfig, Rejection, RequestError};
+pub use probe::Prober;

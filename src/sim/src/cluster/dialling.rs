@@ -1,8 +1,9 @@
 //! How simulated nodes dial their seeds and the addresses of lost peers.
 
 use super::{Cluster, NodeSpec, address_of};
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{Level, NodeId};
 use ringdove_engine::node::{DialResult, Seeds};
+use std::net::SocketAddr;
 
 /// The machines that a node's seeds resolve to at the moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,9 +35,10 @@ impl Cluster {
     /// Dials the seeds of a node, as a driver does.
     pub(super) fn dial_seeds(&mut self, node: NodeId, seeds: &SimSeeds) {
         let own = self.engine(node).member().quic;
+        let addresses: Vec<SocketAddr> = seeds.machines.iter().copied().map(address_of).collect();
+        self.input(node, |engine, _| engine.seeds_resolved(&addresses));
         let mut found = Vec::new();
-        for &machine in &seeds.machines {
-            let addr = address_of(machine);
+        for addr in addresses {
             if addr == own {
                 continue;
             }
@@ -57,6 +59,28 @@ impl Cluster {
         let SimSeeds { unresolved, expected, .. } = *seeds;
         let (settings, seeds) = (self.settings, Seeds { found, unresolved, alone: false, expected });
         self.input(node, |engine, now| Some(engine.seeds_answered(now, &seeds, settings)));
+    }
+
+    /// Links a member with the new nodes at its seed addresses, as a driver's probes do. Earlier builds send no probes.
+    pub(super) fn probe_seeds(&mut self, node: NodeId) {
+        let Some(seeds) = &self.nodes[&node].seeds else { return };
+        if self.engine(node).level_max() < Level::SEED_CLAIMS {
+            return;
+        }
+        let addresses: Vec<SocketAddr> = seeds.machines.iter().copied().map(address_of).collect();
+        for other in self.live() {
+            let engine = self.engine(other);
+            let is_new_seed: bool =
+                engine.settled_incarnation().0 == 0 && addresses.contains(&engine.member().quic);
+            if is_new_seed
+                && other != node
+                && !self.network.linked(node, other)
+                && self.can_communicate(node, other)
+            {
+                self.input(node, |engine, _| engine.seeds_resolved(&addresses));
+                self.connect(node, other);
+            }
+        }
     }
 
     /// Whether a node and the seed that it dials refuse the link, because they are members of different clusters.

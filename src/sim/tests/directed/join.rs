@@ -1,6 +1,7 @@
 //! Tests nodes that discover each other through their seeds. They must never form more than one cluster.
 
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::loss::Loss;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -10,6 +11,7 @@ use ringdove_sim::cluster::{Cluster, NodeSpec, SimSeeds};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::operations::{self, OperationCounts};
 use ringdove_sim::testing::{self, SECOND_US, call, formed, runs_all, whole};
+use std::ops::Range;
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -198,6 +200,99 @@ fn a_joining_node_prefers_the_cluster_that_its_neighbours_are_in_to_that_of_a_re
         let again = cluster.start_unlinked(node_spec(0), true);
         expect_one(&mut cluster, 20, &format!("seed {seed}"));
         assert_eq!(call(&mut cluster, again, 2, &[b"GET", b"kept"]), b"$1\r\n1\r\n", "seed {seed}");
+    }
+}
+
+/// Forms a cluster whose seeds are the machines 0 to 2, and writes a key that survives the loss of those machines.
+fn grown(seed: u64, count: u16, level_max: Level) -> (Cluster, Vec<NodeId>) {
+    let settings = ClusterSettings { replicas: 4, ..SETTINGS };
+    let mut cluster = Cluster::new(seed, NetworkConfig::default(), EngineConfig::default(), settings);
+    (cluster.proves_deaths, cluster.level_max) = (true, level_max);
+    let nodes: Vec<NodeId> =
+        (0..count).map(|machine| cluster.start_seeded(node_spec(machine), seeds(0..3))).collect();
+    expect_one(&mut cluster, 15, "formed");
+    assert_eq!(call(&mut cluster, nodes[3], 1, &[b"SET", b"kept", b"1"]), b"+OK\r\n");
+    cluster.level_max = Level::NEWEST;
+    (cluster, nodes)
+}
+
+/// Starts nodes that have each other as seeds.
+fn start_together(cluster: &mut Cluster, machines: Range<u16>) -> Vec<NodeId> {
+    machines
+        .clone()
+        .map(|machine| cluster.start_seeded(node_spec(machine), seeds(machines.clone())))
+        .collect()
+}
+
+/// Covers seeds that crash or leave, that return at the same or at other addresses, and survivors that lack a majority
+/// or run the previous release.
+#[test]
+fn seeds_that_restart_together_never_serve_an_empty_cluster() {
+    for seed in testing::seeds_at_least(5, 0..50) {
+        let (kind, previous) = (seed % 5, Level(Level::SEED_CLAIMS.0 - 1));
+        let (mut cluster, nodes) =
+            grown(seed, if kind == 3 { 4 } else { 5 }, if kind == 4 { previous } else { Level::NEWEST });
+        let (gone, survivors) = nodes.split_at(3);
+        if matches!(kind, 1 | 2) {
+            gone.iter().for_each(|&node| cluster.leave(node));
+            assert!(cluster.run_until(60 * SECOND_US, |cluster| cluster.live().len() == survivors.len()));
+        } else {
+            gone.iter().for_each(|&node| cluster.crash(node));
+        }
+        let away_us = cluster.random.below(10 * SECOND_US);
+        cluster.run(away_us);
+        let machines = if kind == 2 { 10..13 } else { 0..3 };
+        survivors.iter().for_each(|&node| cluster.set_seeds(node, seeds(machines.clone())));
+        let again = start_together(&mut cluster, machines);
+        let is_stranger = |cluster: &Cluster, node: NodeId| {
+            cluster.engine(node).is_ready()
+                && !cluster.engine(node).table().members.contains_key(&survivors[0])
+        };
+        let has_stranger = |cluster: &Cluster| again.iter().any(|&node| is_stranger(cluster, node));
+        assert!(!cluster.run_until(10 * SECOND_US, has_stranger), "seed {seed}");
+        if !one(&cluster) {
+            // The survivors cannot know whether their replicas are current.
+            let first = *survivors.iter().min().unwrap();
+            cluster.input(first, |engine, now| engine.admin(now).accept_loss(Loss::Members).is_ok());
+        }
+        expect_one(&mut cluster, 20, &format!("seed {seed}"));
+        assert_eq!(call(&mut cluster, again[0], 2, &[b"GET", b"kept"]), b"$1\r\n1\r\n", "seed {seed}");
+    }
+}
+
+#[test]
+fn the_empty_cluster_of_seeds_that_restarted_while_cut_off_gives_way() {
+    for seed in testing::seeds_at_least(2, 0..20) {
+        let (mut cluster, nodes) = grown(seed, 5, Level(Level::SEED_CLAIMS.0 - (seed % 2) as u16));
+        nodes[..3].iter().for_each(|&node| cluster.leave(node));
+        assert!(cluster.run_until(60 * SECOND_US, |cluster| cluster.live().len() == 2));
+        let again = start_together(&mut cluster, 0..3);
+        for (&node, &survivor) in again.iter().flat_map(|node| nodes[3..].iter().map(move |it| (node, it))) {
+            cluster.network.cut(node, survivor);
+            cluster.network.cut(survivor, node);
+        }
+        let are_ready = |cluster: &Cluster| again.iter().all(|&node| cluster.engine(node).is_ready());
+        assert!(cluster.run_until(10 * SECOND_US, are_ready), "seed {seed}");
+        cluster.network.heal();
+        expect_one(&mut cluster, 30, &format!("seed {seed}"));
+        assert_eq!(call(&mut cluster, again[0], 2, &[b"GET", b"kept"]), b"$1\r\n1\r\n", "seed {seed}");
+    }
+}
+
+#[test]
+fn a_new_cluster_that_reuses_the_address_of_one_seed_stays_separate() {
+    for seed in testing::seeds(0..20) {
+        let mut cluster = empty(seed);
+        let first = start_together(&mut cluster, 0..3);
+        expect_one(&mut cluster, 10, "formed");
+        assert_eq!(call(&mut cluster, first[0], 1, &[b"SET", b"kept", b"1"]), b"+OK\r\n");
+        cluster.crash(first[2]);
+        let second = start_together(&mut cluster, 2..5);
+        cluster.run(20 * SECOND_US);
+        for node in second {
+            let engine = cluster.engine(node);
+            assert!(engine.is_ready() && !engine.table().members.contains_key(&first[0]), "seed {seed}");
+        }
     }
 }
 

@@ -92,6 +92,18 @@ impl Network {
         namespaces.set_names(node, &names)
     }
 
+    /// Like [`Network::resolve`], but `name` also has an IPv6 address for each host, at which nothing listens.
+    ///
+    /// # Errors
+    /// As for [`Network::resolve`].
+    pub fn resolve_in_two_families(&self, node: usize, name: &str, to: &[usize]) -> Result<(), String> {
+        let Some(namespaces) = &self.namespaces else { return Err("no names on loopback".to_owned()) };
+        let both =
+            |&place: &usize| [namespaces.address(place), [0xfd00, 0, 0, 0, 0, 0, 0, 1 + place as u16].into()];
+        let names: Vec<_> = to.iter().flat_map(both).map(|address| (name, address)).collect();
+        namespaces.set_names(node, &names)
+    }
+
     /// Returns the flags that make a node use the addresses of host `place`.
     pub fn flags(&self, place: usize) -> Vec<String> {
         let mut flags = Vec::new();

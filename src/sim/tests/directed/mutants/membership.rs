@@ -30,8 +30,8 @@ fn seeds_at(machines: Range<u16>) -> SimSeeds {
     SimSeeds { machines: machines.collect(), ..SimSeeds::default() }
 }
 
-/// Forms two clusters of two nodes, and writes a key to the first. The second runs `command`, and then gets the nodes of
-/// the first as further seeds. Returns the value of the key at the second cluster.
+/// Forms two clusters of two nodes, and writes a key to the first. The second runs `command`, and then gets a node of
+/// the first as a further seed. Returns the value of the key at the second cluster.
 fn meet_rival(seed: u64, mutation: Mutation, command: &str) -> String {
     let mut cluster = empty(seed, mutation);
     let nodes: [NodeId; 4] = [(0, 0..2), (1, 0..2), (2, 2..4), (3, 2..4)]
@@ -39,7 +39,7 @@ fn meet_rival(seed: u64, mutation: Mutation, command: &str) -> String {
     cluster.run(5 * SECOND_US);
     assert_eq!(ask(&mut cluster, nodes[0], "SET k first"), "+OK");
     assert!(!ask(&mut cluster, nodes[2], command).starts_with('-'));
-    nodes[2..].iter().for_each(|&node| cluster.set_seeds(node, seeds_at(0..4)));
+    nodes[2..].iter().for_each(|&node| cluster.set_seeds(node, seeds_at(1..4)));
     cluster.run(20 * SECOND_US);
     ask(&mut cluster, nodes[2], "GET k")
 }

@@ -47,6 +47,13 @@ pub static SCENARIOS: &[Scenario] = &[
         ..PLAIN
     },
     Scenario {
+        name: "start-dns-two-families",
+        title: "the host name has an IPv4 and an IPv6 address for each node",
+        needs: Needs::Names,
+        act: two_families,
+        ..PLAIN
+    },
+    Scenario {
         name: "start-mistyped",
         title: "no node at the first of the seeds",
         hosts: 4,
@@ -81,6 +88,14 @@ fn one_name(trial: &mut Trial, first: fn(usize) -> Vec<usize>, late: Duration) -
         trial.hosts.network.resolve(host, SERVICE, &[0, 1, 2])?;
     }
     finish(trial, clients)
+}
+
+fn two_families(trial: &mut Trial) -> Done {
+    for host in 0..3 {
+        trial.hosts.network.resolve_in_two_families(host, SERVICE, &[0, 1, 2])?;
+        trial.hosts.add_flags(host, &["--seed", &format!("{SERVICE}:7379")]);
+    }
+    starts(trial, Duration::ZERO)
 }
 
 fn starts(trial: &mut Trial, apart: Duration) -> Done {
