@@ -10,6 +10,7 @@ mod queues;
 mod reads;
 mod sentinel;
 mod standby;
+mod workers;
 
 use ringdove_testkit::faults::stage::{Effort, Settings, run};
 use ringdove_testkit::faults::{report, rows, upgrade};
