@@ -98,6 +98,8 @@ impl Level {
     pub const OUTLINES: Level = Level(5);
     /// From this level on, in-sync followers answer reads, and a change of the replicas waits for their grants.
     pub const REPLICA_READS: Level = Level(5);
+    /// From this level on, no member reports a write before it can be read, so followers answer reads despite `BCAST`.
+    pub const COMMITTED_FEEDS: Level = Level(6);
     /// From this level on, observers read the log and take cuts, and a cluster can be the standby of another.
     pub const OBSERVERS: Level = Level(5);
     /// From this level on, a node tags every write that it forwards, and repeats it after a failover.

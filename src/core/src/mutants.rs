@@ -46,6 +46,14 @@ pub enum Mutant {
     TrimIncludesHeader,
     /// A key that is invalidated while a tracking client reads it is not invalidated again after the reply.
     InvalidateBeforeReply,
+    /// A primary reports a write to tracking clients when it executes the write.
+    AnnounceBeforeCommit,
+    /// A primary does not report the writes that it has inherited, or has executed before a client subscribed.
+    AnnounceOnlyNoted,
+    /// A follower answers a read without a write that a client of its node has given up.
+    OvertakeAbandoned,
+    /// A reply overtakes the invalidations that have arrived before it.
+    ReplyBeforeInvalidations,
     /// A new epoch of a partition invalidates nothing in the caches of clients.
     KeepCacheInNewEpoch,
     /// The numbers in a feed do not reveal that messages were dropped while the link was down.
@@ -260,9 +268,11 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that the random simulations of the long run must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 53] = [
+    pub const ALL: [Mutant; 55] = [
         Mutant::RepeatOvertaken,
         Mutant::InvalidateBeforeReply,
+        Mutant::AnnounceBeforeCommit,
+        Mutant::OvertakeAbandoned,
         Mutant::SkipEpochCheck,
         Mutant::AcknowledgeEarly,
         Mutant::IgnoreLease,

@@ -16,6 +16,7 @@
 //! | entering a cluster | `Joining`, `Directories`, `Recovery`, `Takeover` |
 //! | leaving a cluster | `Departure`, `Shutdown`, `Rivals` |
 
+mod abandoned;
 mod addresses;
 mod availability;
 pub mod bootstrap;
@@ -135,6 +136,8 @@ pub struct Node {
     pub(crate) surveys: Surveys,
     /// The replies that report writes as in doubt, and are not due yet.
     pub(crate) doubts: doubts::Doubts,
+    /// The writes that reads at followers must not overtake.
+    abandoned: abandoned::Abandoned,
     /// The demand for reads at followers.
     pub(crate) reading: reading::Reading,
     /// Subscriptions.
@@ -195,6 +198,7 @@ impl Node {
             waiting: Waiting::default(),
             surveys: Surveys::default(),
             doubts: doubts::Doubts::default(),
+            abandoned: abandoned::Abandoned::default(),
             reading: reading::Reading::default(),
             pubsub: PubSub::default(),
             catalog: CatalogClient::default(),

@@ -21,7 +21,7 @@ use crate::router::relays::Relays;
 use crate::router::routes::Routes;
 use crate::router::tags::{ReplyLengths, Slots, Tagging};
 use crate::waiting::{ReplyTo, Ticket};
-use ringdove_commands::op::OwnedOp;
+use ringdove_commands::op::{EncodedOp, OwnedOp};
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,6 +140,20 @@ impl Router {
         self.next_id
     }
 
+    /// A number that is higher than all ids so far, and not higher than any later id.
+    pub(crate) fn next_id(&self) -> u64 {
+        self.next_id + 1
+    }
+
+    /// The operations in flight whose ids are in this range, in no particular order.
+    pub(crate) fn among(&self, ids: Range<u64>) -> impl Iterator<Item = (u64, EncodedOp<'_>)> {
+        let is_short: bool = ids.end.saturating_sub(ids.start) <= self.forwarded.len() as u64;
+        let found = is_short.then(|| ids.clone().filter_map(|id| self.forwarded.get_key_value(&id)));
+        let scanned = (!is_short).then(|| self.forwarded.iter().filter(move |(id, _)| ids.contains(id)));
+        let all = found.into_iter().flatten().chain(scanned.into_iter().flatten());
+        all.map(|(&id, forwarded)| (id, forwarded.op.encoded()))
+    }
+
     /// Registers a forwarded operation. Returns its id, and a reference to the stored operation.
     pub fn forward(&mut self, forwarded: Forwarded) -> (u64, &OwnedOp) {
         self.next_id += 1;
@@ -256,7 +270,6 @@ impl Router {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringdove_commands::op::EncodedOp;
 
     #[test]
     fn a_delay_before_an_operation_was_sent_does_not_extend_its_timeout() {

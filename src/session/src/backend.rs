@@ -54,7 +54,10 @@ pub enum ClientRequest<'a> {
     Wrote(Option<(PartitionId, &'a [u8])>),
     /// Says that the client has gone, or has ended its input, while commands were pending. None of its writes is repeated
     /// from now on.
-    Depart,
+    Depart {
+        /// Whether a write is unanswered, which later reads must not overtake.
+        has_writes: bool,
+    },
     /// Turns CLIENT TRACKING off.
     StopTracking,
     /// Turns CLIENT NO-TOUCH on or off for all operations that the connection submits from now on.

@@ -477,6 +477,7 @@ impl Connection {
 
     /// As [`complete`](Connection::complete), for an operation that may not have run.
     pub fn complete_as(&mut self, op_id: OpId, outcome: OpOutcome, reply: &[u8], host: &mut impl Host) {
+        self.put_earlier_pushes(host);
         self.pipeline.complete(op_id, outcome, reply, host);
         self.process(host);
     }

@@ -4,7 +4,7 @@ use super::Outbox;
 use crate::waiting::ReplyTo;
 use ringdove_commands::command::distributed::Writer;
 use ringdove_core::ids::{Epoch, PartitionId};
-use ringdove_store::record::{self, Effect, RecordLog};
+use ringdove_store::record::{self, Effect};
 
 /// Something that tracking or monitoring clients must hear of.
 #[derive(Debug)]
@@ -44,6 +44,41 @@ pub enum Activity {
     Command(Vec<u8>),
 }
 
+impl Activity {
+    /// The reports of the `count` records that `by` has requested.
+    pub(crate) fn of_records(
+        partition: PartitionId,
+        mut records: &[u8],
+        count: usize,
+        by: ReplyTo,
+    ) -> Vec<Activity> {
+        let mut activities: Vec<Activity> = Vec::new();
+        for _ in 0..count {
+            // A script that began before writes were reported may have counted its records without encoding them.
+            let Ok(effect) = record::decode(&mut records) else { return vec![Activity::Cleared] };
+            Activity::add_effect(partition, &effect, by, &mut activities);
+        }
+        activities
+    }
+
+    /// Appends the report of an effect, unless it concerns no database or repeats the last key.
+    pub(crate) fn add_effect(
+        partition: PartitionId,
+        effect: &Effect<'_>,
+        by: ReplyTo,
+        out: &mut Vec<Activity>,
+    ) {
+        if matches!(effect, Effect::Remember(_)) || effect.map().database().is_none() {
+            return;
+        }
+        match (effect.key(), out.last()) {
+            (None, _) => out.push(Activity::Cleared),
+            (Some(key), Some(Activity::Written { key: last, .. })) if **last == *key => {}
+            (Some(key), _) => out.push(Activity::Written { partition, key: key.into(), by }),
+        }
+    }
+}
+
 impl Outbox {
     /// Attributes the writes that have been reported since there were `first` activities to `writer`.
     pub(crate) fn attribute_writes(&mut self, first: usize, writer: Writer) {
@@ -54,28 +89,8 @@ impl Outbox {
         }
     }
 
-    /// Reports the keys of the last `logged` records of `log`.
-    #[cold]
-    pub(crate) fn report_writes(
-        &mut self,
-        partition: PartitionId,
-        log: &RecordLog,
-        logged: usize,
-        by: ReplyTo,
-    ) {
-        let (mut records, mut previous) = (log.records_since(log.count() - logged), None);
-        for _ in 0..logged {
-            match record::decode(&mut records) {
-                // A script that began before writes were reported may have counted its records without encoding them.
-                Err(_) => return self.report_activity(Activity::Cleared),
-                Ok(Effect::Remember(_)) => {}
-                Ok(effect) if effect.map().database().is_none() => {}
-                Ok(effect) => match effect.key() {
-                    None => self.report_activity(Activity::Cleared),
-                    Some(key) if previous.replace(key) == Some(key) => {}
-                    Some(key) => self.report_activity(Activity::Written { partition, key: key.into(), by }),
-                },
-            }
-        }
+    /// Reports all of `activities`, which is left empty.
+    pub(crate) fn report_activities(&mut self, activities: &mut Vec<Activity>) {
+        std::mem::take(activities).into_iter().for_each(|activity| self.report_activity(activity));
     }
 }

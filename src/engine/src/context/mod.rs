@@ -21,6 +21,7 @@ mod rest;
 mod scripts;
 mod snapshot_pace;
 mod state;
+mod unanswered;
 mod uses;
 mod waiter;
 
@@ -36,4 +37,5 @@ pub(crate) use scripts::ScriptInProgress;
 pub use scripts::Scripts;
 pub use snapshot_pace::SnapshotPace;
 pub use state::{LaneState, SharedKey};
+pub(crate) use unanswered::UnansweredKeys;
 pub(crate) use waiter::{Release, ReleaseCondition, Waiter};

@@ -59,8 +59,12 @@ pub struct NodeView {
     pub is_tight: bool,
     /// What tracking and monitoring clients anywhere in the cluster need to hear of.
     pub reported: Interest,
-    /// Whether a client of any node uses `CLIENT TRACKING` with `BCAST`.
+    /// Whether a client of any node uses `CLIENT TRACKING` with `BCAST`, below [`Level::COMMITTED_FEEDS`](ringdove_core::ids::Level::COMMITTED_FEEDS).
     pub has_broadcast_clients: bool,
+    /// When a write of this node was last left without an answer. Older connections count as opened at this time.
+    pub renewed_us: u64,
+    /// The keys of the writes that the clients of this node may have given up.
+    pub(crate) unanswered_keys: super::UnansweredKeys,
     /// The latest CLIENT PAUSE in the table.
     pub pause: Pause,
     /// Whether the table gives the cluster a role in which it refuses the writes of clients.
@@ -106,6 +110,8 @@ impl NodeView {
             is_tight: false,
             reported: Interest::default(),
             has_broadcast_clients: false,
+            renewed_us: 0,
+            unanswered_keys: super::UnansweredKeys::None,
             pause: Pause::default(),
             is_read_only: false,
             token_incarnation: Incarnation(0),
@@ -232,9 +238,8 @@ impl NodeView {
 
     /// Whether the followers on this node may answer reads of a map. The primaries have to do so in these cases:
     ///
-    /// - A client uses `BCAST`, and may read through any connection. An invalidation leaves when a write is executed, so the
-    ///   client could read the old value again at a follower, and cache it for good. Other tracking clients read through
-    ///   their tracking connections, which use no follower.
+    /// - A client uses `BCAST`, and may read through any connection, while a member may still report its writes before their
+    ///   commit. The client could read the old value again at a follower, and cache it for good.
     /// - The map has an idle timeout, so that reads log records.
     #[inline(always)]
     pub fn followers_may_read(&self, map: MapId) -> bool {

@@ -23,6 +23,11 @@ impl Engine {
         self.set_no_touch(connection, false);
     }
 
+    /// Notes that a connection may have ended with an unanswered write, which later reads must not overtake.
+    pub fn abandon_writes(&mut self, now: Now) {
+        self.input(now, |engine| engine.node.abandon_writes());
+    }
+
     pub(super) fn set_no_touch(&mut self, connection: ConnectionId, is_on: bool) {
         if self.is_no_touch(connection) != is_on {
             let no_touch = Arc::make_mut(&mut self.no_touch);

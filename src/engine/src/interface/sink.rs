@@ -126,7 +126,12 @@ impl Backend for EngineSink<'_> {
             ClientRequest::TrackScripts { number } => node.clients.track_scripts(connection, number),
             ClientRequest::UnreportedReads { number } => node.clients.miss_reads(connection, number),
             ClientRequest::Wrote(key) => node.invalidate_own(connection, key),
-            ClientRequest::Depart => node.router.departures.note(connection.0),
+            ClientRequest::Depart { has_writes } => {
+                node.router.departures.note(connection.0);
+                if has_writes {
+                    node.abandon_writes();
+                }
+            }
             ClientRequest::StopTracking => node.stop_tracking(connection),
             ClientRequest::NoTouch(is_on) => engine.set_no_touch(connection, is_on),
             ClientRequest::StopMonitoring => node.stop_monitoring(connection),

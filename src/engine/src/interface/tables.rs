@@ -158,6 +158,9 @@ impl Engine {
             self.live_members_changed();
         }
         self.node.publish_cluster_events(&before, &table);
+        if before.places != table.places {
+            self.node.announce_swap();
+        }
         self.journal().write_entry();
         // A node that enters a cluster may have forgotten an ended history, which must not return after a kill.
         self.journal().write_notes();

@@ -104,6 +104,7 @@ impl Engine {
             let node = &mut engine.node;
             node.tick_parked();
             node.tick_doubts();
+            node.tick_abandoned();
             node.catalog.tick(&node.view, &mut node.peers, &mut node.queues);
             node.tick_surveys();
 

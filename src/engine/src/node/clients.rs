@@ -9,8 +9,8 @@
 //! that arrives without gaps. Every write to a covered partition reaches this node. When a partition stops being covered,
 //! its keys are invalidated, and a read from an uncovered partition is invalidated directly after its reply.
 //!
-//! A primary reports a write when it executes the write, before the commit. That is safe, because a client that reads the
-//! key again waits for the commit. The report therefore precedes the write's reply on the same link.
+//! A primary reports a write once the write can be read (`partition/primary/announcements.rs`). The report precedes the
+//! write's reply on the same link.
 //!
 //! A distributed transaction is applied after its reply. Its own client therefore takes its invalidations from that reply,
 //! and is left out when the primaries report the writes.
@@ -38,7 +38,7 @@ use crate::waiting::ReplyTo;
 use feeds::{Feeds, Item};
 use inboxes::Inboxes;
 use ringdove_core::clients::{ConnectionId, Pushes, TrackingCounts};
-use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_session::OpId;
 use std::collections::BTreeSet;
@@ -286,14 +286,24 @@ impl Node {
     /// Subscribes to the feeds that this node's clients need, and tells the lanes what to report.
     pub(super) fn update_interest(&mut self) {
         let local = self.clients.local_interest(self.surveys.interest());
-        let has_broadcast: bool = self.clients.tracking.has_broadcast() || self.surveys.starts_broadcast();
+        let may_report_early: bool = self.view.table.level < Level::COMMITTED_FEEDS;
+        let has_broadcast: bool =
+            may_report_early && (self.clients.tracking.has_broadcast() || self.surveys.starts_broadcast());
         self.clients.subscriptions.renew(&self.view, &mut self.peers, local, has_broadcast);
-        let needed =
-            (local.and(self.clients.feeds.interest()), has_broadcast || self.clients.feeds.has_broadcast());
+        let needed = (
+            local.and(self.clients.feeds.interest()),
+            has_broadcast || (may_report_early && self.clients.feeds.has_broadcast()),
+        );
         if (self.view.reported, self.view.has_broadcast_clients) != needed {
             let view = self.view.edit();
             (view.reported, view.has_broadcast_clients) = needed;
         }
+    }
+
+    /// Empties the caches after SWAPDB, before the command's reply.
+    pub(crate) fn announce_swap(&mut self) {
+        self.update_coverage();
+        self.deliver_invalidations();
     }
 
     fn update_coverage(&mut self) {

@@ -35,6 +35,8 @@ impl Node {
         }
         self.doubts.held.entry(self.view.now.mono_us + delay_us).or_default().push(request_id);
         self.doubts.count += 1;
+        // The client may not wait for the reply.
+        self.renew_connections();
     }
 
     /// Sends the replies that are due.

@@ -33,7 +33,8 @@ impl Node {
             reading.givers = followed.flat_map(|held| held.ack_set()).filter(|&node| node != me).collect();
             reading.table = (table.incarnation, table.version);
         }
-        reading.givers.iter().for_each(|&node| self.peers.request_grant(node, now_us, connected_us));
+        let needed_us: u64 = connected_us.max(self.view.renewed_us);
+        reading.givers.iter().for_each(|&node| self.peers.request_grant(node, now_us, needed_us));
     }
 
     /// Releases all grants for good, so that writes need not wait for them once this node has stopped.

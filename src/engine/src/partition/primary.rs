@@ -6,6 +6,7 @@
 //! - `follower.rs`, `sender.rs`, `acks.rs`: the other replicas, messages to them, and their answers.
 //! - `sharing.rs`: records that refer to another key's collection instead of repeating its elements.
 //! - `stall.rs`: serving reads while there are too few replicas to commit.
+//! - `announcements.rs`: when the clients that track keys hear of a write.
 //! - `fencing.rs`: the leases that rule out a recovery from an eligible replica.
 //! - `blocked.rs`: operations that wait for a key.
 //! - `eviction.rs`: deleting expired entries, and those that eviction has chosen.
@@ -16,6 +17,7 @@
 //! - `replies.rs`, `pending.rs`: replies that are held back, and the uncommitted writes that reads wait for.
 
 mod acks;
+mod announcements;
 mod blocked;
 mod eviction;
 mod fencing;
@@ -125,6 +127,7 @@ pub struct Primary {
     began_with: (Epoch, Sequence, u64),
     pub(super) progress: super::reads::Progress,
     observers: observers::Observers,
+    unannounced: announcements::Unannounced,
 }
 
 /// What the methods of `Primary` work on: the state shared with other partitions (`lane`), the replica, and the
@@ -733,9 +736,6 @@ impl Primary {
                 note_shared(&mut lane.shared, log.records_since(from));
             }
         }
-        if lane.view.reported.writes {
-            lane.outbox.report_writes(id, log, logged, by);
-        }
         if let Some(blocked) = &mut self.blocked {
             log.hashes_since(log.count() - logged).for_each(|key| blocked.note_written(key));
         }
@@ -744,9 +744,15 @@ impl Primary {
             lane.observed.appended_bytes +=
                 backlog.append(&lane.view, (replica.last, logged as u64), records);
         }
-        if self.followers.iter().all(|follower| !follower.is_attached())
-            && self.commit_limit(lane) == Sequence::MAX
-        {
+        let is_committed: bool = self.followers.iter().all(|follower| !follower.is_attached())
+            && self.commit_limit(lane) == Sequence::MAX;
+        if lane.view.reported.writes {
+            self.note_writes(lane, (id, replica), logged, by);
+            if is_committed {
+                self.announce(lane, (id, replica), replica.last);
+            }
+        }
+        if is_committed {
             replica.committed(replica.last);
             self.pending.clear();
         } else if self.stall.is_none() {

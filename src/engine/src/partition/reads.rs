@@ -206,7 +206,9 @@ impl Partition {
         // A grant that lasts until this time covers the writes before the client connected.
         let until_us: u64 = match mutation.is(Mutant::ReplicaIgnoresConnection) {
             true => now_us,
-            false => now_us.max(op.connected_us + lane.view.config.peers.held_grant_us()),
+            false => {
+                now_us.max(op.connected_us.max(lane.view.renewed_us) + lane.view.config.peers.held_grant_us())
+            }
         };
         let (true, Some(reader), Some(replica)) =
             (self.may_read_replica(lane, until_us), &mut self.reader, &mut self.replica)
@@ -229,7 +231,9 @@ impl Partition {
         for name in op.spec.keys.of(op.args) {
             let key: KeyRef<'_> =
                 if first.is_none() { *first.insert(first_key(op, name)) } else { KeyRef::new(op.map, name) };
-            if reader.is_uncommitted(replica, key.hash) && !mutation.is(Mutant::ReplicaReadsUncommitted) {
+            if (reader.is_uncommitted(replica, key.hash) && !mutation.is(Mutant::ReplicaReadsUncommitted))
+                || lane.view.unanswered_keys.contains(self.id, key.hash)
+            {
                 return false;
             }
             match replica.shard.usage_and_expiry(&lane.memory.arena, &key, by_ms) {

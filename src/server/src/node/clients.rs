@@ -170,7 +170,10 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
             break Err(error);
         }
     };
-    core.with(|engine, now| engine.stop_waiting(now, number));
+    core.with(|engine, now| {
+        engine.stop_waiting(now, number);
+        engine.abandon_writes(now);
+    });
     core.close_sink(number);
     if let Err(error) = &result {
         tracing::warn!(%addr, %error, "closed a client after a protocol error");

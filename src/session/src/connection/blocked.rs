@@ -45,7 +45,7 @@ impl Connection {
     /// Notes that the client has closed its side of the connection. It may send its unanswered writes again elsewhere, so the
     /// node does not repeat them after a failover.
     pub fn end_input(&mut self, host: &mut impl Host) {
-        host.backend().request(ClientRequest::Depart);
+        host.backend().request(ClientRequest::Depart { has_writes: self.pipeline.has_unanswered_write() });
     }
 
     /// Cancels the long-running commands of a client that has disconnected. The client stops waiting for a key or a

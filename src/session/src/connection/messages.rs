@@ -26,7 +26,7 @@ impl Connection {
 
     /// Whether an invalidation or a line of MONITOR may be put into the output now.
     pub(super) fn takes_pushes(&self) -> bool {
-        self.pipeline.awaited_by_messages().is_none() && self.pipeline.has_room_for_pushes()
+        self.pipeline.admits_pushes() && self.pipeline.has_room_for_pushes()
     }
 
     /// Appends a pub/sub message to the output, and marks the output to be sent at once. If a change of subscriptions is
@@ -76,6 +76,11 @@ impl Pipeline {
     fn awaited_by_messages(&self) -> Option<usize> {
         let first_pending: u64 = self.next - self.pending.len() as u64;
         self.messages_after.min(self.next).checked_sub(first_pending + 1).map(|at| at as usize)
+    }
+
+    /// Whether the end of the output is a valid place for an invalidation, however long the output is.
+    pub(super) fn admits_pushes(&self) -> bool {
+        self.awaited_by_messages().is_none() && self.split.is_none() && !self.closing
     }
 
     fn has_room_for_pushes(&self) -> bool {

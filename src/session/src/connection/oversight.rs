@@ -10,6 +10,7 @@ use crate::transaction::selected_database;
 use ringdove_commands::command::{CommandSpec, Flags, Route, SessionOp, monitor_line, resolve};
 use ringdove_core::clients::{INVALIDATION_CHANNEL, PauseMode, Question, TrackingMode};
 use ringdove_core::ids::MapId;
+use ringdove_core::mutants::Mutant;
 use ringdove_core::resp::{Proto, ReplyWriter};
 
 impl Connection {
@@ -27,6 +28,18 @@ impl Connection {
     /// Whether the next command waits for the end of CLIENT PAUSE, or until the node knows its users.
     pub fn is_held(&self) -> bool {
         self.pipeline.is_held
+    }
+
+    /// Moves the invalidations that the node has to the output, ahead of a reply that has just arrived. The reply may reveal
+    /// their writes, and a client may turn to its cache as soon as it has read the reply.
+    #[inline]
+    pub(super) fn put_earlier_pushes(&mut self, host: &mut impl Host) {
+        if self.pipeline.session.hooks.has(Hooks::TRACKING)
+            && self.pipeline.admits_pushes()
+            && !host.backend().mutation().is(Mutant::ReplyBeforeInvalidations)
+        {
+            self.pipeline.put_pushes(host);
+        }
     }
 
     /// Moves invalidations and lines of MONITOR to the output. Call this after [`Connection::process`].

@@ -3,7 +3,21 @@
 //! The operations of a partition keep their order because they all take the same route to the primary. A read at a follower
 //! leaves that route, so no earlier command of the same partition may be waiting for its reply.
 
+use super::{Pending, Pipeline, State};
+use ringdove_commands::command::{Flags, lookup};
 use ringdove_core::ids::PartitionId;
+
+impl Pipeline {
+    /// Whether a command that may write has no reply yet. A client that gives it up may read its keys through another
+    /// connection, and that read must not overtake it either.
+    pub(super) fn has_unanswered_write(&self) -> bool {
+        let may_write = |pending: &Pending| {
+            !matches!(pending.state, State::Ready(_))
+                && lookup(pending.name.as_bytes()).is_none_or(|spec| !spec.flags.has(Flags::READONLY))
+        };
+        self.pending.iter().any(may_write)
+    }
+}
 
 /// The number of classes into which the partitions are divided.
 const CLASSES: usize = 256;

@@ -31,6 +31,13 @@ fn follows_messages(route: Route) -> bool {
 }
 
 impl Connection {
+    /// Begins no further commands, and returns whether messages still wait for earlier commands. The driver should pass on
+    /// the replies to those commands, even if the client is gone.
+    pub fn stop_with_held_messages(&mut self) -> bool {
+        self.pipeline.closing = true;
+        !self.pipeline.publications.held.is_empty()
+    }
+
     /// Publishes the messages that still wait for earlier commands. The driver calls this before it drops the connection.
     pub fn publish_held(&mut self, host: &mut impl Host) {
         while !self.pipeline.publications.held.is_empty() {

@@ -3,6 +3,7 @@
 //! Two seconds after an increment is acknowledged, no cache at a running node may hold an older value.
 
 use super::connections::Connections;
+use super::single_writes::SingleWrites;
 use super::violation;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
@@ -49,6 +50,7 @@ pub(crate) struct Caches {
     recent: VecDeque<(u64, String, i64)>,
     /// The lowest value of each counter that a cache may hold.
     floors: BTreeMap<String, i64>,
+    single_writes: SingleWrites,
 }
 
 impl Client {
@@ -63,8 +65,8 @@ impl Caches {
     pub(crate) fn new(seed: u64, loses_writes: bool) -> Caches {
         let mut random = Random::new(!seed);
         let is_active = !loses_writes && random.below(RUNS_PER_USE) == 0;
-        let (connections, of_nodes, recent, floors) = Default::default();
-        Caches { random, is_active, connections, of_nodes, recent, floors }
+        let (connections, of_nodes, recent, floors, single_writes) = Default::default();
+        Caches { random, is_active, connections, of_nodes, recent, floors, single_writes }
     }
 
     /// Sends no more commands, and checks no more caches.
@@ -100,6 +102,7 @@ impl Caches {
         let key = format!("cached:{}", self.random.below(KEYS));
         let mut nodes = cluster.live();
         nodes.retain(|&node| cluster.runs(node) && cluster.engine(node).level_max() >= Level::FEEDS);
+        self.single_writes.step(cluster, &mut self.connections, &mut self.random, &nodes)?;
         // Writes before and after a read make an invalidation overtake the read's reply.
         let commands: &[&str] = if self.random.below(3) == 0 { &["INCR", "GET", "INCR"] } else { &["GET"] };
         for &command in commands {
@@ -141,6 +144,7 @@ impl Caches {
     /// Takes the replies and invalidations of these clients.
     pub(crate) fn take_replies(&mut self, cluster: &mut Cluster) {
         self.connections.serve(cluster);
+        self.single_writes.take_replies(cluster, &mut self.connections);
         for Clients { reader, writer, cache, .. } in self.of_nodes.values_mut() {
             for reply in self.connections.take(reader.id) {
                 let last_word = reply.rsplit(' ').next().unwrap_or_default();

@@ -11,6 +11,7 @@
 //! - MGET, MSET and DEL with keys of several partitions.
 //! - Scripts and functions that are loaded at one node, and called through all nodes.
 //! - Counters that clients cache with CLIENT TRACKING (`caches.rs`).
+//! - Keys that are read after their invalidation, and after a lost reply (`single_writes.rs`).
 //! - Subscriptions, which every node must count once they are confirmed (`subscribers.rs`).
 //! - Users who lose their permissions while they are blocked (`users.rs`).
 //! - Workers that connect to a node in any state, and whose connections the node closes (`visits.rs`).
@@ -36,6 +37,7 @@ mod pairs;
 mod pipelines;
 mod redis;
 mod requests;
+mod single_writes;
 mod staged_hash;
 mod streams;
 mod subscribers;

@@ -254,6 +254,23 @@ fn overtaken_reply(seed: u64, mutation: Mutation) -> bool {
     received[2..] == [invalidation(&key)]
 }
 
+/// The invalidations exceed the output that a connection keeps for messages.
+#[test]
+fn the_reply_to_a_blocked_client_follows_the_invalidations_of_earlier_writes() {
+    catches(Mutant::ReplyBeforeInvalidations, |seed, mutation| {
+        let mut stage = Stage::mutated(seed, ClusterSettings { replicas: 1, ..SETTINGS }, 1, mutation);
+        let (reader, writer) =
+            (stage.client(0, &["CLIENT TRACKING ON BCAST PREFIX k"]), stage.client(0, &[]));
+        stage.connections.send(&mut stage.cluster, reader, "BLPOP queue 0");
+        for number in 0..100 {
+            stage.connections.send(&mut stage.cluster, writer, &format!("SET k{number:01000} v"));
+        }
+        stage.connections.send(&mut stage.cluster, writer, "LPUSH queue job");
+        let received = stage.received(reader, 50);
+        received.len() == 101 && received[100].ends_with("job")
+    });
+}
+
 #[test]
 fn a_write_during_a_short_loss_of_the_link_invalidates() {
     catches(Mutant::HideDroppedWrites, short_loss);

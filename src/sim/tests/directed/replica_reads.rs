@@ -1,8 +1,10 @@
 //! Reads at followers: when a follower answers, and that it never answers with a stale or uncommitted value.
 
+mod announcements;
+
 use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
+use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{Assignment, ClusterSettings, Survival};
@@ -406,11 +408,21 @@ fn a_prepared_transaction_sends_reads_to_the_primary() {
     });
 }
 
+fn at_level(level: Level) -> EngineConfig {
+    let mut config = EngineConfig::default();
+    config.peers.level_max = level;
+    config
+}
+
 #[test]
-fn no_cache_is_filled_from_a_follower() {
-    for (tracking, do_others_read) in [("CLIENT TRACKING ON", true), ("CLIENT TRACKING ON BCAST", false)] {
+fn tracking_connections_use_no_follower_and_bcast_stops_all_followers_at_level_5() {
+    for (tracking, level, do_others_read) in [
+        ("CLIENT TRACKING ON", Level::REPLICA_READS, true),
+        ("CLIENT TRACKING ON BCAST", Level::REPLICA_READS, false),
+        ("CLIENT TRACKING ON BCAST", Level::COMMITTED_FEEDS, true),
+    ] {
         for is_at_follower in [false, true] {
-            let mut stage = Stage::new(EngineConfig::default());
+            let mut stage = Stage::new(at_level(level));
             let id = stage.send(if is_at_follower { stage.follower } else { stage.other }, "HELLO 3");
             stage.wait(id);
             stage.connections.send(&mut stage.cluster, id, tracking);
@@ -432,7 +444,7 @@ fn no_cache_is_filled_from_a_follower() {
 #[test]
 fn a_broadcast_cache_is_emptied_while_a_follower_may_not_know_of_it() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
-    let (mut cluster, nodes) = formed_with(7, EngineConfig::default(), settings, 3);
+    let (mut cluster, nodes) = formed_with(7, at_level(Level::REPLICA_READS), settings, 3);
     cluster.run(5 * SECOND_US);
     let held = cluster.agreed().unwrap().partitions[0].clone();
     let follower = *held.isr.iter().find(|&&node| node != held.primary).unwrap();

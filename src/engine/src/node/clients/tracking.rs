@@ -275,10 +275,10 @@ impl Tracking {
         self.uncover_partitions(interrupted.collect());
         // A broadcast client may fill its cache through other connections, even at other nodes. So its cache is emptied
         // again and again while writes may be missed, and once more when they no longer are.
-        // A follower without a working feed may not know of such a client, and answer its reads.
+        // At level 5, a follower without a working feed may not know of such a client, and answer its reads.
         let has_unaware_follower = || {
             let mut in_sync = table.partitions.iter().flat_map(|owned| &owned.isr);
-            table.level >= Level::REPLICA_READS
+            (Level::REPLICA_READS..Level::COMMITTED_FEEDS).contains(&table.level)
                 && self.has_broadcast()
                 && !in_sync.all(|&node| is_covered(node))
         };

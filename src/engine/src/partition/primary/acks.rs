@@ -239,7 +239,7 @@ impl Primary {
 
     /// Commits the records that all in-sync replicas and attached learners have acknowledged, up to `limit`.
     fn commit(&mut self, cx: &mut Context<'_>, limit: Sequence) {
-        let Context { lane, replica, .. } = cx;
+        let Context { lane, replica, id, .. } = cx;
         let ack_set = || self.followers.iter().filter(|follower| follower.is_attached());
         let reach = if ack_set().next().is_some() { self.sent_last(replica) } else { replica.last };
         let counts = |_: &&Follower| !lane.view.config.mutation.is(Mutant::AcknowledgeEarly);
@@ -247,6 +247,9 @@ impl Primary {
             ack_set().filter(counts).map(|follower| follower.acked).fold(reach.min(limit), Sequence::min);
         let commit = replica.tail.between_operations(commit);
         debug_assert!(commit <= replica.last);
+        if lane.view.reported.writes {
+            self.announce(lane, (*id, replica), commit);
+        }
         replica.committed(commit);
         if replica.commit == replica.last {
             self.pending.clear();

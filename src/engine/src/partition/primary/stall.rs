@@ -42,6 +42,7 @@ impl Primary {
         self.pending.clear();
         let written: Sequence = self.mark_pending(cx.replica);
         self.stall.iter_mut().for_each(|stall| stall.written = written);
+        self.unannounced.announce_housekeeping(cx.lane, cx.replica);
         // Reads run again, because they may have waited only for housekeeping.
         retry_waiters(cx.lane, (cx.id, &mut self.waiters), WaitReason::NoReplicas, true);
     }

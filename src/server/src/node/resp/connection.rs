@@ -90,6 +90,7 @@ impl RespThread {
             self.yield_and_resume(&client).await;
         }
         self.cancel_waiting(&client);
+        self.await_held_messages(&client).await;
         if client.connection.borrow().is_waiting() {
             self.with_host(number, |host| client.connection.borrow_mut().publish_held(host));
         }
@@ -306,6 +307,16 @@ impl RespThread {
         let connection = &mut *client.connection.borrow_mut();
         if connection.is_waiting() || connection.has_input() {
             self.with_host(client.number, |host| connection.end_input(host));
+        }
+    }
+
+    /// Waits for the writes that precede the unpublished messages of a connection that has ended.
+    async fn await_held_messages(&self, client: &Client) {
+        let until: Instant = client.ends_at.get().unwrap_or_else(|| Instant::now() + CLOSE_TIMEOUT);
+        while client.connection.borrow_mut().stop_with_held_messages()
+            && tokio::time::timeout_at(until, client.sink.wake.notified()).await.is_ok()
+        {
+            self.advance(client);
         }
     }
 

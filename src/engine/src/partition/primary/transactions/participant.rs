@@ -223,6 +223,9 @@ impl Primary {
         let reported: usize = cx.lane.outbox.activities.len();
         let executed: Executed = self.conclude_step(cx, op, reply_to, logged, step::DONE, out);
         cx.replica.housekeeping.add(logged, cx.replica.last, cx.replica.commit);
+        if logged > 0 {
+            self.unannounced.announce_last(cx);
+        }
         if let Some(writer) = self.locks.as_ref().and_then(|locks| locks.held.get(&id)?.writer) {
             cx.lane.outbox.attribute_writes(reported, writer);
         }

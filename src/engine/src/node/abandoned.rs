@@ -1,0 +1,99 @@
+//! Keeps reads at followers from overtaking a write that its client has given up.
+//!
+//! Such a client may read the key through any connection of its pool, to learn whether the write took effect. Two rules send
+//! that read to the primary, on the same route as the write:
+//!
+//! - When a connection ends with an unanswered write, the node treats all its connections as new. A follower then answers
+//!   only under a grant that covers the writes executed so far (`partition/reads.rs`).
+//! - A write may not have been executed by then, so no follower reads its keys until it is answered. The same applies to any
+//!   write that takes long, because the node may notice the end of its connection only after the read.
+
+use super::Node;
+use crate::context::UnansweredKeys;
+use ringdove_commands::command::Flags;
+use ringdove_commands::op::EncodedOp;
+use ringdove_core::database::DatabaseMaps;
+use ringdove_core::ids::PartitionId;
+use ringdove_core::key::KeyRef;
+use ringdove_core::mutants::Mutant;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A write counts as abandoned once it is between one and two times this old.
+const PATIENCE_US: u64 = 30_000;
+/// With more abandoned writes than this, followers answer no reads.
+const WRITES_MAX: usize = 4_096;
+
+/// The forwarded writes that count as abandoned.
+#[derive(Debug, Default)]
+pub(crate) struct Abandoned {
+    /// The writes have ids in this range. All earlier writes are answered.
+    ids: std::ops::Range<u64>,
+    /// The router's next id at an earlier time, and that time.
+    sample: (u64, u64),
+    /// Whether operations were parked at the last update. They may have been forwarded since then.
+    had_parked: bool,
+}
+
+/// The hash of an operation's key, if the operation changes no other key.
+fn only_key(op: EncodedOp<'_>, places: &DatabaseMaps) -> Option<u64> {
+    let opened = op.open(places)?;
+    let op = opened.as_op();
+    let mut keys = op.spec.keys.of(op.args);
+    let names_all: bool = !op.spec.flags.has_any(Flags::ANY_KEY | Flags::SCRIPT | Flags::DISTRIBUTED)
+        && op.spec.target_database(op.args).is_none();
+    keys.next().filter(|_| names_all && keys.next().is_none()).map(|key| KeyRef::new(op.map, key).hash)
+}
+
+impl Node {
+    /// Notes that a connection has ended with an unanswered write.
+    pub(crate) fn abandon_writes(&mut self) {
+        if !self.view.config.mutation.is(Mutant::OvertakeAbandoned) {
+            self.renew_connections();
+            self.abandoned.ids.end = self.router.next_id();
+            self.update_unanswered_keys();
+        }
+    }
+
+    /// Treats all connections as new.
+    pub(super) fn renew_connections(&mut self) {
+        let view = self.view.edit();
+        view.renewed_us = view.now.mono_us;
+    }
+
+    /// Adds the writes that take long, and removes those that are answered.
+    pub(crate) fn tick_abandoned(&mut self) {
+        let (Abandoned { ids, sample, .. }, now_us) = (&mut self.abandoned, self.view.now.mono_us);
+        if self.view.config.mutation.is(Mutant::OvertakeAbandoned) {
+            return;
+        }
+        if now_us >= sample.1 + PATIENCE_US {
+            ids.end = ids.end.max(sample.0);
+            *sample = (self.router.next_id(), now_us);
+        }
+        self.update_unanswered_keys();
+    }
+
+    fn update_unanswered_keys(&mut self) {
+        let Node { abandoned: Abandoned { ids, had_parked, .. }, router, waiting, view, .. } = self;
+        let mut keys: BTreeSet<(PartitionId, Option<u64>)> =
+            waiting.partitions().map(|id| (id, None)).collect();
+        if std::mem::replace(had_parked, !keys.is_empty()) {
+            ids.end = router.next_id();
+        }
+        // A blocking command is cancelled when its connection ends.
+        let is_write = |op: &EncodedOp<'_>| op.writes() && !op.waits();
+        let writes: Vec<(u64, EncodedOp<'_>)> =
+            router.among(ids.clone()).filter(|(_, op)| is_write(op)).take(WRITES_MAX + 1).collect();
+        let unanswered: UnansweredKeys = if writes.len() > WRITES_MAX {
+            UnansweredKeys::All
+        } else {
+            ids.start = writes.iter().map(|(id, _)| *id).min().unwrap_or(ids.end);
+            keys.extend(writes.iter().map(|&(_, op)| (op.partition(), only_key(op, &view.table.places))));
+            if keys.is_empty() { UnansweredKeys::None } else { UnansweredKeys::Listed(Arc::new(keys)) }
+        };
+        if view.unanswered_keys != unanswered {
+            view.edit().unanswered_keys = unanswered;
+        }
+    }
+}
