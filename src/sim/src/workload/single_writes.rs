@@ -20,7 +20,8 @@ const READS_MAX: usize = 16;
 #[derive(Clone, Copy, Debug)]
 enum Occasion {
     Invalidation,
-    LostReply,
+    /// The read follows the write's route, unless the network loses or reorders frames. This is their number at the write.
+    LostReply(u64),
 }
 
 #[derive(Debug)]
@@ -35,7 +36,7 @@ pub(super) struct SingleWrites {
     listener: Option<(NodeId, ConnectionId)>,
     readers: SmallMap<NodeId, Reader>,
     /// The write of the last step.
-    writer: Option<(NodeId, ConnectionId, String)>,
+    writer: Option<(NodeId, ConnectionId, (String, Occasion))>,
     written: u64,
     invalidated: BTreeSet<String>,
     missed: BTreeMap<String, (NodeId, Occasion)>,
@@ -55,7 +56,7 @@ impl SingleWrites {
         {
             let guarantee: &'static str = match occasion {
                 Occasion::Invalidation => "no write is announced before it can be read",
-                Occasion::LostReply => "a read at the same node settles a lost reply",
+                Occasion::LostReply(_) => "a read at the same node settles a lost reply",
             };
             return Err(violation(cluster, guarantee, format!("a client of {node} has not found {key}")));
         }
@@ -76,8 +77,9 @@ impl SingleWrites {
         }
         self.written += 1;
         let key: String = format!("single:{}", self.written);
+        let occasion = Occasion::LostReply(cluster.network.unordered_frames);
         connections.send(cluster, id, &format!("SET {key} 1"));
-        self.writer = Some((node, id, key));
+        self.writer = Some((node, id, (key, occasion)));
         if random.below(4) == 0 {
             self.close_writer(cluster, connections);
         }
@@ -85,11 +87,11 @@ impl SingleWrites {
     }
 
     fn close_writer(&mut self, cluster: &mut Cluster, connections: &mut Connections) {
-        let Some((node, id, key)) = self.writer.take() else { return };
+        let Some((node, id, read)) = self.writer.take() else { return };
         let has_reply: bool = !connections.take(id).is_empty();
         connections.close(cluster, id);
         if !has_reply {
-            self.read(cluster, connections, node, (key, Occasion::LostReply));
+            self.read(cluster, connections, node, read);
         }
     }
 
@@ -121,7 +123,8 @@ impl SingleWrites {
         for (&node, reader) in &mut self.readers {
             for reply in connections.take(reader.id) {
                 let (key, occasion) = reader.in_flight.pop_front().expect("each reply has a command");
-                if reply == "$-1" {
+                let may_overtake: bool = matches!(occasion, Occasion::LostReply(frames) if frames != cluster.network.unordered_frames);
+                if reply == "$-1" && !may_overtake {
                     self.missed.entry(key).or_insert((node, occasion));
                 }
             }
