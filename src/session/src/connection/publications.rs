@@ -187,6 +187,15 @@ mod tests {
     }
 
     #[test]
+    fn a_connection_that_has_ended_publishes_with_the_reply_to_its_write() {
+        let (mut node, mut client) = after("SET a 1; PUBLISH news 1");
+        assert!(client.stop_with_held_messages() && node.messages.is_empty());
+        node.release(0, &mut client);
+        assert!(!client.stop_with_held_messages());
+        assert_eq!(published(&node), b"1");
+    }
+
+    #[test]
     fn a_client_that_leaves_loses_no_message() {
         let (mut node, mut client) = after("SET a 1; PUBLISH news 1");
         client.give_up(&mut node);

@@ -145,6 +145,8 @@ impl Caches {
     pub(crate) fn take_replies(&mut self, cluster: &mut Cluster) {
         self.connections.serve(cluster);
         self.single_writes.take_replies(cluster, &mut self.connections);
+        // Those clients may have sent reads, whose replies no other client may take.
+        self.connections.serve(cluster);
         for Clients { reader, writer, cache, .. } in self.of_nodes.values_mut() {
             for reply in self.connections.take(reader.id) {
                 let last_word = reply.rsplit(' ').next().unwrap_or_default();
