@@ -4,6 +4,7 @@
 
 mod program;
 
+use ringdove_core::ids::Level;
 use ringdove_sim::lone_node::{Node, append, connect};
 use ringdove_testkit::tools;
 use std::hint::black_box;
@@ -19,9 +20,15 @@ const TOLERANCE: f64 = 0.10;
 const WORKLOAD: &str = "RINGDOVE_WORKLOAD";
 
 /// Instructions per command in the test profile, in batches of 64. A command is counted from its request bytes to its
-/// reply bytes. "apply" is counted at a replica, from a frame of records to the frame that acknowledges them.
-const NOTED: [(&str, f64); 4] =
-    [("GET", 2_569.0), ("SET", 4_344.0), ("replicated SET", 6_880.0), ("apply", 3_820.0)];
+/// reply bytes. "apply" is counted at a replica, from a frame of records to the frame that acknowledges them. A
+/// forwarded SET is counted at both nodes of a pair, of which the client's node is the follower.
+const NOTED: [(&str, f64); 5] = [
+    ("GET", 2_569.0),
+    ("SET", 4_344.0),
+    ("replicated SET", 6_880.0),
+    ("apply", 3_820.0),
+    ("forwarded SET", 1.0),
+];
 
 /// Only instructions inside this function are counted.
 #[inline(never)]
@@ -46,6 +53,7 @@ fn workload() {
     let (mut connection, mut seed) = (connect(), 7);
     let [mut primary, mut backup] = match workload.as_str() {
         "GET" | "SET" => [Node::alone(), Node::idle()],
+        "forwarded SET" => return forward_sets(),
         _ => Node::pair(),
     };
     for key in 0..KEYS {
@@ -85,6 +93,25 @@ fn workload() {
         exchange(&mut primary, &mut backup);
         primary.reply(&mut connection);
         connection.output().clear();
+    }
+}
+
+fn forward_sets() {
+    let (mut connection, mut seed) = (connect(), 7);
+    let [mut primary, mut entry] = Node::pair_at(Level::NEWEST);
+    for round in 0..(KEYS + COMMANDS) / BATCH {
+        let bytes = batch("SET", &mut seed);
+        let mut run = || {
+            entry.receive(&mut connection, &bytes);
+            exchange(&mut entry, &mut primary);
+            entry.reply(&mut connection);
+        };
+        if round < KEYS / BATCH {
+            run()
+        } else {
+            counted_by_valgrind(run)
+        }
+        assert_eq!(std::mem::take(connection.output()), b"+OK\r\n".repeat(BATCH as usize));
     }
 }
 
@@ -129,7 +156,7 @@ fn hot_paths_are_no_longer_than_noted() {
 }
 
 /// Compares the counted instructions of each workload with the noted ones.
-fn compare(counts: [(&str, f64, f64); 4]) {
+fn compare<const N: usize>(counts: [(&str, f64, f64); N]) {
     for (workload, noted, counted) in counts {
         println!("{workload}: {counted:.0} instructions a command, {noted:.0} noted");
     }

@@ -31,7 +31,7 @@ pub(crate) struct Abandoned {
     ids: std::ops::Range<u64>,
     /// The router's next id at an earlier time, and that time.
     sample: (u64, u64),
-    /// Whether operations were parked at the last update. They may have been forwarded since then.
+    /// Whether operations were parked or deferred at the last update. They may have been forwarded since then.
     had_parked: bool,
 }
 
@@ -77,7 +77,8 @@ impl Node {
     fn update_unanswered_keys(&mut self) {
         let Node { abandoned: Abandoned { ids, had_parked, .. }, router, waiting, view, .. } = self;
         let mut keys: BTreeSet<(PartitionId, Option<u64>)> =
-            waiting.partitions().map(|id| (id, None)).collect();
+            waiting.partitions().chain(waiting.swapped.partitions()).map(|id| (id, None)).collect();
+        keys.extend(router.routes.deferring().map(|id| (id, None)));
         if std::mem::replace(had_parked, !keys.is_empty()) {
             ids.end = router.next_id();
         }

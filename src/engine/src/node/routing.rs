@@ -9,6 +9,7 @@ use crate::waiting::{Parked, ReplyTo, StepId, Ticket, WaitReason};
 use ringdove_commands::op::{EncodedOp, ReplyBytes};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::OpOutcome;
 use ringdove_core::table::Assignment;
 
 /// The reply to an operation whose keys don't belong to the partition that it names.
@@ -24,6 +25,10 @@ pub(crate) const NO_LINK: TableVersion = TableVersion(0);
 /// The error for a command that the primary's older build does not have.
 const NEEDS_UPGRADE: &[u8] =
     b"-ERR This command is not available until all nodes of the cluster run ringdove 0.2.0 or later\r\n";
+
+fn has_tag_of_node(forwarded: &Forwarded) -> bool {
+    forwarded.op.encoded().tag().is_some_and(|tag| tag.is_of_node())
+}
 
 impl Node {
     pub(super) fn send_forward(&mut self, forwarded: Forwarded) {
@@ -276,7 +281,13 @@ impl Node {
                 let is_unknown =
                     self.view.table.level < Level::SCRIPTS && reply == b"-ERR malformed operation\r\n";
                 let reply = if is_unknown { NEEDS_UPGRADE } else { reply };
-                self.queues.complete(request_id, ReplyBytes::from_node(reply));
+                match ReplyBytes::from_node(reply) {
+                    // The client knows nothing of this node's tag.
+                    reply if reply.outcome() == OpOutcome::Forgotten && has_tag_of_node(&forwarded) => {
+                        self.refuse(forwarded.reply_to, forwarded.partition(), Refusal::InDoubt { age_us: 0 })
+                    }
+                    reply => self.queues.complete(request_id, reply),
+                }
             }
             // Don't retry: the next primary would pop an element for a client that is gone.
             ForwardOutcome::Stale(_) if forwarded.is_cancelled => {
@@ -304,9 +315,7 @@ impl Node {
                 self.router.conclude(&forwarded, None);
                 match WaitReason::decode(kind, reply) {
                     // The primary has looked the tag up before it let the operation wait for its key.
-                    reason @ WaitReason::Cancelled
-                        if forwarded.op.encoded().tag().is_some_and(|it| it.is_of_node()) =>
-                    {
+                    reason @ WaitReason::Cancelled if has_tag_of_node(&forwarded) => {
                         self.refuse(forwarded.reply_to, forwarded.partition(), Refusal::NotRun(reason))
                     }
                     reason => self.refuse_forwarded(&forwarded, reason),

@@ -135,9 +135,14 @@ impl Routes {
         self.deferred_count
     }
 
-    pub fn deferred(&self) -> impl Iterator<Item = &Parked> {
+    /// The partitions whose routes have deferred operations.
+    pub fn deferring(&self) -> impl Iterator<Item = PartitionId> {
         let routes: &[Route] = if self.deferred_count > 0 { &self.all } else { &[] };
-        routes.iter().flat_map(|route| route.lines.deferred())
+        (0..).zip(routes).filter(|(_, route)| route.lines.has_deferred()).map(|(id, _)| PartitionId(id))
+    }
+
+    pub fn deferred(&self) -> impl Iterator<Item = &Parked> {
+        self.deferring().flat_map(|id| self.all[id.index()].lines.deferred())
     }
 
     /// Returns a route whose deferred operations may be ready to be sent.

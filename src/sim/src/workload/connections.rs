@@ -91,6 +91,11 @@ impl Connections {
         self.run(cluster, id, |connection, host| connection.wind_down(host.backend()));
     }
 
+    /// Closes the client's side of a connection. The client still receives its replies.
+    pub fn end_input(&mut self, cluster: &mut Cluster, id: ConnectionId) {
+        self.run(cluster, id, |connection, host| connection.end_input(host));
+    }
+
     /// Sends a command whose arguments are separated by spaces.
     pub fn send(&mut self, cluster: &mut Cluster, id: ConnectionId, command: &str) {
         let bytes = encode(&command.split(' ').map(str::as_bytes).collect::<Vec<&[u8]>>());

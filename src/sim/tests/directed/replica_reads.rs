@@ -284,6 +284,8 @@ fn a_write_is_reported_in_doubt_only_once_no_follower_reads_without_it() {
         let Stage { primary, follower, other, .. } = stage;
         stage.cluster.network.cut(primary, follower);
         let id = stage.send(other, "APPEND {k} new");
+        // The node does not repeat the write of such a client.
+        stage.connections.end_input(&mut stage.cluster, id);
         stage.pass(50);
         stage.cluster.crash(primary);
         stage.cluster.input(other, |engine, now| engine.link_down(now, primary));

@@ -7,7 +7,7 @@
 //!   acknowledged it by then. A client that polls an empty list therefore causes no records.
 
 use super::{Context, Executed, Primary};
-use crate::context::{LaneState, Release, ReleaseCondition};
+use crate::context::{LaneState, Refusal, Release, ReleaseCondition};
 use crate::partition::{Partition, Role};
 use crate::waiting::ReplyTo;
 use ringdove_commands::command::Flags;
@@ -79,6 +79,11 @@ impl Primary {
                 out.extend_from_slice(reply);
                 let release = Release { sequence: cx.replica.last, condition: ReleaseCondition::Commit };
                 Some(self.answer(cx, reply_to, release, None, out, start))
+            }
+            // This node has become the primary since it forwarded the write.
+            Verdict::Forgotten if tag.is_of_node() && matches!(reply_to, ReplyTo::Local(_)) => {
+                cx.lane.refuse(reply_to, cx.id, Refusal::InDoubt { age_us: 0 });
+                Some(Executed::Waiting(0))
             }
             Verdict::Forgotten => {
                 out.extend_from_slice(&ReplyBytes::from(FORGOTTEN));
