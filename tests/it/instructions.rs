@@ -152,15 +152,15 @@ fn hot_paths_are_no_longer_than_noted() {
         return tools::missing("the counts are those of the profile of tests");
     }
     let Some(valgrind) = tools::find(&["valgrind"]) else { return };
-    compare(NOTED.map(|(workload, noted)| (workload, noted, count(&valgrind, workload))));
+    compare(&NOTED.map(|(workload, noted)| (workload, noted, count(&valgrind, workload))));
 }
 
 /// Compares the counted instructions of each workload with the noted ones.
-fn compare<const N: usize>(counts: [(&str, f64, f64); N]) {
-    for (workload, noted, counted) in counts {
+fn compare(counts: &[(&str, f64, f64)]) {
+    for &(workload, noted, counted) in counts {
         println!("{workload}: {counted:.0} instructions a command, {noted:.0} noted");
     }
-    for (workload, noted, counted) in counts {
+    for &(workload, noted, counted) in counts {
         let ratio = counted / noted;
         assert!(ratio < 1.0 + TOLERANCE, "{workload} takes {counted:.0} instructions instead of {noted:.0}");
         assert!(ratio > 1.0 - TOLERANCE, "{workload} takes only {counted:.0} instructions: note that");

@@ -383,7 +383,7 @@ mod tests {
         for request in 0..2 * WINDOW_MAX as u64 {
             run(&mut table, ALICE, request, 1, b"+OK\r\n");
         }
-        assert_eq!(table.clients[&ALICE].ran.len(), WINDOW_MAX);
+        assert_eq!(table.bytes(), CLIENT_BYTES + WINDOW_MAX * (ENTRY_BYTES + 5));
         assert_eq!(table.check(&tag(ALICE, 5), 1), Verdict::Forgotten);
     }
 
@@ -399,7 +399,7 @@ mod tests {
     fn a_forgotten_clients_old_request_is_in_doubt_and_its_new_one_is_not() {
         let mut table = table();
         run(&mut table, ALICE, 0, 1_000, b"+OK\r\n");
-        let later = 1_000 + LISTED_EVERY_MS + table.limits.idle_ms + 1;
+        let later = 1_000 + LISTED_EVERY_MS + table.of_clients.limits().idle_ms + 1;
         assert_eq!(wait(&mut table, 1_000, later - 1), 0);
         assert_eq!(table.forget_idle(later, 10), 1);
         let mut again = tag(ALICE, 0);

@@ -115,5 +115,5 @@ fn the_hot_paths_of_a_node_are_no_longer_than_noted() {
     });
     let replicated = counted.count(&mut [pipeline(&counted.node, &set), pipeline(&peer, &set)]);
     let counts = [get, set_alone, script, replicated];
-    compare(std::array::from_fn(|index| (NOTED[index].0, NOTED[index].1, counts[index])));
+    compare(&std::array::from_fn::<_, 4, _>(|index| (NOTED[index].0, NOTED[index].1, counts[index])));
 }
