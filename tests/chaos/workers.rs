@@ -1,7 +1,8 @@
 //! Runs workers of RQ, Celery and BullMQ at one node, while the other nodes are killed and restarted.
 //!
 //! The programs are in `tests/clients`, and use the default settings of their libraries. A producer prints `enqueued N` for
-//! each job, and `stopped` after SIGTERM. A worker prints `ran N` for each job, and `error …` for an error that it survives.
+//! each job, and `stopped` after SIGTERM. A worker prints `ran N` for each job. BullMQ's worker survives errors, and prints
+//! `error …` for each.
 
 use ringdove_core::ids::{PARTITION_COUNT_DEFAULT, Slot};
 use ringdove_testkit::child::Child;

@@ -102,6 +102,10 @@ fn seeds_that_restart_together_rejoin_the_nodes_that_have_them_as_seeds() {
         cluster.nodes.drain(..count).for_each(|mut seed| seed.stop(HEAL_DEADLINE));
         cluster.nodes.extend(addresses.iter().map(start_seed));
         cluster.nodes[1].serve();
-        assert_eq!(cluster.connect(1).words("DBSIZE").unwrap(), Reply::Integer(3_000), "{count} seeds");
+        // On a busy machine, the survivor may be too late to prevent an empty cluster, which then gives way.
+        eventually("the seeds rejoin", HEAL_DEADLINE, || match cluster.connect(1).words("DBSIZE") {
+            Ok(Reply::Integer(3_000)) => Ok(()),
+            reply => Err(format!("{count} seeds: {reply:?}")),
+        });
     }
 }

@@ -140,12 +140,16 @@ fn check_jobs(cluster: &mut Cluster, disturb: impl FnOnce(&mut Cluster)) {
                 pushed.fetch_add(pushes.len(), Ordering::Relaxed);
             }
         });
-        eventually("jobs", HEAL_DEADLINE, || match pushed.load(Ordering::Relaxed) {
-            200.. => Ok(()),
-            few => Err(format!("{few} jobs")),
-        });
-        disturb(cluster);
+        let disturbed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            eventually("jobs", HEAL_DEADLINE, || match pushed.load(Ordering::Relaxed) {
+                200.. => Ok(()),
+                few => Err(format!("{few} jobs")),
+            });
+            disturb(cluster);
+        }));
+        // The scope waits for the producer even after a failure.
         is_over.store(true, Ordering::Relaxed);
+        disturbed.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         workers.into_iter().map(|worker| worker.join().expect("no error")).sum()
     });
     let left: u64 = QUEUES.iter().map(|queue| number(stays.call(&["LLEN", queue]).expect("a reply"))).sum();

@@ -268,7 +268,8 @@ fn repeated_commands_take_effect_once_and_in_order() {
     let search = toolchain.search("retries.pml", "", "-O1");
     assert!(search.is_complete_and_clean(), "{}", search.report);
     println!("retries: {} states", search.states());
-    let properties = ["keeps_order", "is_answered", "keeps_order", "is_answered", "is_truthful"];
+    let properties =
+        ["keeps_order", "is_answered", "keeps_order", "is_answered", "is_truthful", "keeps_order"];
     for (rule, property) in (1..).zip(properties) {
         let report = toolchain.search("retries.pml", &format!("BROKEN={rule}"), "-O0").report;
         let is_caught = report.contains(&format!("assertion violated {property} "));

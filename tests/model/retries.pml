@@ -1,14 +1,14 @@
 /*
- * Repeating forwarded commands after a failover (src/engine/src/router and partition/primary/retries.rs).
+ * Repeating forwarded commands after a failover (src/engine/src/router, and retries.rs and overtaking.rs in partition/primary).
  *
  * One connection sends COMMANDS commands on one key through its node. Each command is a read or a write. Whether a write has an
  * effect is decided anew each time that it runs, because other clients change the key too. The primary may also refuse a write
- * without keeping the reply, as it does when memory is full. A primary fails at any step. Its successor has the committed
+ * without keeping the reply, as it does when too many operations wait. A primary fails at any step. Its successor has the committed
  * writes and any prefix of the others, and the messages in flight are lost.
  *
  * The properties:
  *   runs_once      No write has an effect twice.
- *   keeps_order    No command runs, or runs again, once a later write of the connection has had an effect.
+ *   keeps_order    No command runs, or runs again, once a later write has had an effect or a later command has been answered.
  *   is_answered    No reply is in doubt, unless a refusal was lost.
  *   is_truthful    The reply to a write says whether the write has had an effect.
  *
@@ -18,6 +18,7 @@
  *   3  A repeated write runs although a later write has been recorded.
  *   4  The node sends more writes than the primary remembers.
  *   5  The reply to a write is sent before the write is committed.
+ *   6  A reply overtakes an earlier one that the primary holds back.
  */
 
 #ifndef BROKEN
@@ -42,6 +43,7 @@ mtype = { NONE, EFFECT, NO_EFFECT, REFUSED, IN_DOUBT };
 byte writes;                /* The commands that are writes. */
 byte in_flight;             /* The commands that the node has sent to the present primary, without an answer. */
 byte answered;
+byte observed;              /* The commands whose answers reveal the state of the key. */
 byte repeated;              /* The commands that were in flight at a failover. */
 byte queued;                /* The commands that have not reached the primary yet. */
 mtype reply[COMMANDS];      /* The replies that the primary holds back, or that are on their way. */
@@ -85,7 +87,7 @@ inline execute() {
   :: has(writes, n) && !has(forgotten, n) && !has(recorded, n) && has(repeated, n) && recorded > bit_of(n) && BROKEN != 3 ->
     reply[n] = IN_DOUBT
   :: else ->
-    keeps_order = effects < bit_of(n + 1);
+    keeps_order = (effects | observed) < bit_of(n + 1);
     runs_once = !has(effects, n);
     if
     :: reply[n] = NO_EFFECT; unrecorded = unrecorded | (writes & bit_of(n))
@@ -136,8 +138,10 @@ active proctype cluster() {
 
       :: committed < length -> committed++
 
-      /* Replies arrive in any order. */
-      :: reply[n] != NONE && needs[n] <= committed ->
+      /* Only an error overtakes the replies to earlier commands. */
+      :: reply[n] != NONE && needs[n] <= committed &&
+          ((in_flight & below(n)) == 0 || reply[n] == REFUSED || reply[n] == IN_DOUBT || BROKEN == 6) ->
+        observed = observed | (reply[n] == EFFECT || reply[n] == NO_EFFECT -> bit_of(n) : 0);
         is_answered = reply[n] != IN_DOUBT || has_refused;
         in_flight = in_flight & ~bit_of(n);
         answered = answered | bit_of(n);

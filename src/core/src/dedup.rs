@@ -4,8 +4,8 @@
 //! A client numbers its writes *per partition*, without gaps, and reuses the number for a retry. The primary
 //! [`check`](DedupTable::check)s the tag before it executes a write, and [`record`](DedupTable::record)s the reply
 //! afterwards. The update is replicated with the write's records, so a new primary knows as much as the old one did. A
-//! write without effect (a failed compare-and-swap, an error) need not be recorded: even if it is executed again, it
-//! takes effect at most once.
+//! client's write without effect (a failed compare-and-swap, an error) need not be recorded: even if it is executed again,
+//! it takes effect at most once. A node also needs the order of its writes, so such a write is recorded with the next one.
 //!
 //! Memory is bounded, so the table must forget entries. It never guesses whether a forgotten request ran:
 //!

@@ -208,6 +208,8 @@ pub enum Mutant {
     AbortWakesNoPop,
     /// A write is forwarded while an earlier read of its connection and its key may still have to be repeated.
     RepeatOvertaken,
+    /// The reply to a forwarded read overtakes an earlier reply on the same key that is held back.
+    OvertakeHeldReply,
     /// The reply to a forwarded write without effects is not recorded with the next write of its node.
     ForgetIdleWrites,
     /// A node forwards more writes at a time than their primary remembers.

@@ -19,7 +19,7 @@ use crate::router::departures::Departures;
 use crate::router::lines::Claim;
 use crate::router::relays::Relays;
 use crate::router::routes::Routes;
-use crate::router::tags::{ReplyLengths, Slots, Tagging};
+use crate::router::tags::{ReplyLengths, Tagging};
 use crate::waiting::{ReplyTo, Ticket};
 use ringdove_commands::op::{EncodedOp, OwnedOp};
 use ringdove_core::hashed_map::HashedMap;
@@ -91,7 +91,6 @@ pub struct Router {
     pub relays: Relays,
     /// The order of the operations that are forwarded for local clients.
     pub(crate) routes: Routes,
-    pub(crate) slots: Slots,
     pub(crate) reply_lengths: ReplyLengths,
     pub(crate) departures: Departures,
     /// For each partition with relayed operations in flight: the relaying member, and the number of operations.
@@ -122,9 +121,12 @@ impl Router {
     pub(crate) fn conclude(&mut self, forwarded: &Forwarded, reply_bytes: Option<usize>) {
         match (forwarded.tagging, reply_bytes) {
             (Tagging::Window(write), Some(bytes)) => self.reply_lengths.note(write.reply, bytes),
-            (Tagging::Slot, _) => {
-                forwarded.op.encoded().tag().into_iter().for_each(|tag| self.slots.free(tag))
-            }
+            (Tagging::Slot, _) => forwarded
+                .op
+                .encoded()
+                .tag()
+                .into_iter()
+                .for_each(|tag| self.routes.route(forwarded.partition()).slots.free(tag)),
             _ => {}
         }
     }

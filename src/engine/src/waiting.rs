@@ -14,7 +14,7 @@
 //!
 //! The router keeps the operations that wait for an earlier operation of their own connection (`router/lines.rs`).
 //!
-//! Operations that may have run wait elsewhere: forwarded operations in the router, and paused scripts, blocked commands,
+//! Operations in progress wait elsewhere: forwarded operations in the router, and paused scripts, blocked commands,
 //! held-back replies and the attempts of transactions at their primary.
 
 mod reason;

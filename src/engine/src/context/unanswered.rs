@@ -11,7 +11,7 @@ pub(crate) enum UnansweredKeys {
     None,
     /// The partitions and the hashes of the keys. `None` stands for all keys of a partition.
     Listed(Arc<BTreeSet<(PartitionId, Option<u64>)>>),
-    /// There are too many to list them.
+    /// There are too many to list them, or they have not been listed yet.
     All,
 }
 

@@ -51,7 +51,11 @@ impl Node {
         if !self.view.config.mutation.is(Mutant::OvertakeAbandoned) {
             self.renew_connections();
             self.abandoned.ids.end = self.router.next_id();
-            self.update_unanswered_keys();
+            // The next tick lists the keys, because thousands of clients may give up at once.
+            if self.pending_operations() > 0 {
+                self.abandoned.had_parked |= self.waiting.len() + self.router.routes.deferred_count() > 0;
+                self.view.edit().unanswered_keys = UnansweredKeys::All;
+            }
         }
     }
 

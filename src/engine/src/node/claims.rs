@@ -2,8 +2,8 @@
 //!
 //! Seeds that restart together without data directories only dial each other. The surviving members therefore dial the
 //! seeds, and send them a *claim*: the addresses that the sender's own seeds resolve to. A claim *holds* if most of its
-//! addresses are seeds of the receiver, or if it has most of the receiver's seeds. The sender then counts as a seed. A
-//! single shared address is not enough, because another cluster may have reused the address of a dead member.
+//! addresses are seeds of the receiver, or if it has most of the receiver's seeds. The sender then counts as a seed. One
+//! shared address among several is not enough, because another cluster may have reused the address of a dead member.
 
 use super::Node;
 use crate::message::{CLAIMED_SEEDS_MAX, Message};

@@ -4,7 +4,7 @@ use super::Node;
 use crate::context::NodeView;
 use crate::partition::primary::Executed;
 use crate::router::Forwarded;
-use crate::router::lines::{Claim, Deferred};
+use crate::router::lines::{Awaited, Claim, Deferred};
 use crate::router::tags::{ExpectedReply, Numbered, Tagging, Window};
 use crate::waiting::{Parked, ReplyTo, StepId, WaitReason};
 use ringdove_commands::command::Flags;
@@ -25,8 +25,8 @@ const COMMAND_TOO_LONG: &str =
 enum Unsent {
     /// All operations of the partition have to wait.
     Parked(WaitReason),
-    /// The operations of its connection have to wait for an answer.
-    Deferred,
+    /// The operations of its connection have to wait.
+    Deferred(Awaited),
     TooLong,
 }
 
@@ -86,13 +86,19 @@ impl Node {
         match self.send(op, request_id, deadline_us) {
             Ok(()) => {}
             Err(Unsent::Parked(reason)) => return Executed::NotNow(reason),
-            Err(Unsent::Deferred) if !self.has_room_to_wait() => {
+            Err(Unsent::Deferred(_)) if !self.has_room_to_wait() => {
                 return Executed::NotNow(WaitReason::Overload);
             }
-            Err(Unsent::Deferred) => {
+            Err(Unsent::Deferred(awaited)) => {
                 let (is_unordered, op) = (op.is_unordered, OwnedOp::new(op, &self.view.table.places));
                 let parked = Parked { reply_to, op, deadline_us, reason: WaitReason::Order };
-                self.router.routes.defer(request_id.sink, Deferred { parked, is_unordered });
+                let partition: PartitionId = parked.partition();
+                self.router.routes.defer(
+                    partition,
+                    request_id.sink,
+                    [Deferred { parked, is_unordered }].into(),
+                    awaited,
+                );
             }
             Err(Unsent::TooLong) => {
                 append_error(out, COMMAND_TOO_LONG);
@@ -166,19 +172,22 @@ impl Node {
         let route = router.routes.route(op.partition);
         let resent: Option<u64> =
             op.exactly_once.and_then(|tag| Window::number_in(view, tag)).filter(|_| order == Order::Routed);
-        // A write that is sent again has already had its turn, and no write with a higher number may precede it.
-        if order != Order::Free && (resent.is_none() || is_relayed) {
-            let follows_reads: bool = op.spec.is_write() && !mutation.is(Mutant::RepeatOvertaken);
-            // A primary only keeps the order among the writes of the window.
-            let follows_writes: bool = order == Order::Blocking && op.spec.is_write() && !op.is_unordered;
-            if route.lines.holds_back(sink, || (follows_reads || is_relayed).then(|| Claim::of(op)))
-                || (follows_writes && route.window.has_write_of(sink))
-            {
-                return Err(Unsent::Deferred);
+        let follows_reads: bool = op.spec.is_write() && !mutation.is(Mutant::RepeatOvertaken);
+        // A primary only keeps the order among the writes of the window.
+        let follows_writes: bool = order == Order::Blocking && op.spec.is_write() && !op.is_unordered;
+        if order != Order::Free
+            && (route.lines.holds_back(sink, || (follows_reads || is_relayed).then(|| Claim::of(op)))
+                || (follows_writes && route.window.has_write_of(sink)))
+        {
+            if resent.is_none() {
+                return Err(Unsent::Deferred(Awaited::Answer));
             }
+            // No write with a higher number may precede this one, so the whole route waits.
+            router.routes.drain(op.partition);
+            return Err(Unsent::Parked(WaitReason::Order));
         }
         if order != Order::Routed && is_new {
-            return Ok((Some(router.slots.issue(view)), Tagging::Slot));
+            return Ok((Some(route.slots.issue(view, op.partition)), Tagging::Slot));
         }
         if !is_new && resent.is_none() {
             return Ok((op.exactly_once, Tagging::None));
@@ -187,7 +196,9 @@ impl Node {
         let is_limited: bool = view.table.level >= Level::FORWARD_TAGS && !mutation.is(Mutant::ExceedWindow);
         let (number, tag): (u64, RequestTag) = match resent.zip(op.exactly_once) {
             Some(earlier) => earlier,
-            None if is_limited && !route.window.has_room(reply) => return Err(Unsent::Deferred),
+            None if is_limited && !route.window.has_room(reply) => {
+                return Err(Unsent::Deferred(Awaited::Window));
+            }
             None => route.window.issue(view),
         };
         Ok((Some(tag), Tagging::Window(Numbered { number, sink, reply })))
@@ -196,36 +207,51 @@ impl Node {
     /// Sends the deferred operations of a route, as far as their turn has come.
     #[inline(never)]
     pub(crate) fn send_deferred(&mut self, partition: PartitionId) {
-        let mut served: Vec<(u64, VecDeque<Deferred>)> = Vec::new();
-        for (sink, mut line) in self.router.routes.take_deferred(partition) {
-            let count: usize = line.len();
-            while !self.router.routes.is_closed(partition)
-                && line.pop_front_if(|first| self.end_deferral(first)).is_some()
-            {}
-            match line.len() < count {
-                true => served.push((sink, line)),
-                false => self.router.routes.put_back(partition, sink, line),
+        while let Some(sink) = self.router.routes.route(partition).lines.next_answered() {
+            self.send_line(partition, sink);
+        }
+        while let Some(sink) = self.router.routes.route(partition).lines.next_at_window() {
+            if !self.send_line(partition, sink) {
+                return self.router.routes.route(partition).lines.keep_turn();
             }
         }
-        served.into_iter().for_each(|(sink, line)| self.router.routes.put_back(partition, sink, line));
     }
 
-    /// Sends or refuses the first deferred operation of a connection. Returns false if it has to wait further.
-    fn end_deferral(&mut self, &Deferred { ref parked, is_unordered }: &Deferred) -> bool {
+    /// Sends deferred operations of one connection. Returns false if the window has no room for the first of them.
+    fn send_line(&mut self, partition: PartitionId, sink: u64) -> bool {
+        let mut line: VecDeque<Deferred> = self.router.routes.take_line(partition, sink);
+        let count: usize = line.len();
+        while let Some(first) = line.front() {
+            if let Err(awaited) = self.end_deferral(first) {
+                let has_moved: bool = line.len() < count;
+                self.router.routes.defer(partition, sink, line, awaited);
+                return has_moved || awaited != Awaited::Window;
+            }
+            line.pop_front();
+        }
+        true
+    }
+
+    /// Sends or refuses the first deferred operation of a connection, unless it has to wait further.
+    fn end_deferral(&mut self, &Deferred { ref parked, is_unordered }: &Deferred) -> Result<(), Awaited> {
+        // When a closed route opens, its deferred operations are parked.
+        if self.router.routes.is_closed(parked.partition()) {
+            return Err(Awaited::Turn);
+        }
         let deadline_us: u64 = self.router.routes.deadline_of(parked, self.view.config.op_timeout_us);
         let opened = parked.op.encoded().open(&self.view.table.places);
         let (Some(opened), ReplyTo::Local(request_id), false) =
             (opened, parked.reply_to, self.view.now.mono_us >= deadline_us || self.is_abandoned(parked))
         else {
             self.expire(parked.reply_to, parked.op.encoded(), parked.reason);
-            return true;
+            return Ok(());
         };
         match self.send(&Op { is_unordered, ..opened.as_op() }, request_id, deadline_us) {
             Ok(()) => {}
-            Err(Unsent::Deferred) => return false,
+            Err(Unsent::Deferred(awaited)) => return Err(awaited),
             Err(Unsent::Parked(_)) => {
                 self.router.routes.drain(parked.partition());
-                return false;
+                return Err(Awaited::Turn);
             }
             Err(Unsent::TooLong) => {
                 let mut out: Vec<u8> = Vec::new();
@@ -233,22 +259,20 @@ impl Node {
                 self.queues.complete(request_id, ReplyBytes::from(out));
             }
         }
-        true
+        Ok(())
     }
 
     /// Parks the deferred operations of a route that has been closed, ahead of the later operations.
     pub(crate) fn park_deferred(&mut self, partition: PartitionId) {
-        let lines = self.router.routes.take_deferred(partition).into_iter().flat_map(|(_, line)| line);
-        for Deferred { parked, .. } in lines.rev() {
+        for parked in self.router.routes.take_deferred(partition, &|_| true).into_iter().rev() {
             let deadline_us: u64 = self.router.routes.deadline_of(&parked, self.view.config.op_timeout_us);
             self.waiting.park_first(Parked { deadline_us, reason: WaitReason::Rerouting, ..parked });
         }
     }
 
-    /// Whether an operation must not be repeated, because it may have run and its client has gone.
-    pub(crate) fn is_abandoned(&self, parked: &Parked) -> bool {
-        parked.op.encoded().may_have_run()
-            && self.router.departures.includes(parked.reply_to)
-            && !self.view.config.mutation.is(Mutant::RepeatForDeparted)
+    /// Whether an operation must not run, because its client has gone (`router/departures.rs`).
+    pub(crate) fn is_abandoned(&mut self, parked: &Parked) -> bool {
+        !self.view.config.mutation.is(Mutant::RepeatForDeparted)
+            && self.router.departures.drops(parked.reply_to, parked.op.encoded().may_have_run())
     }
 }

@@ -174,7 +174,7 @@ impl Node {
         refusals.filter(|_| self.established_table().is_some()).chain(linked)
     }
 
-    /// Whether most live members have met a running rival, given that one has dialled this node. A rival that only dials
+    /// Whether most live members, and at least two, have met a running rival, given that one has dialled this node. A rival that only dials
     /// a few members may be looking for former members whose addresses have been reused.
     fn are_most_members_dialled(&self) -> bool {
         let has_met = |node: NodeId| {
@@ -182,7 +182,8 @@ impl Node {
             node == self.view.me || met.is_some_and(|rival| rival.is_running)
         };
         let table = &self.view.table;
-        2 * table.live_members().filter(|member| has_met(member.node)).count() > table.live_members().count()
+        let dialled: usize = table.live_members().filter(|member| has_met(member.node)).count();
+        dialled > 1 && 2 * dialled > table.live_members().count()
     }
 
     /// Describes a peer as a rival, if it is one.

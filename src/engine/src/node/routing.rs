@@ -127,7 +127,11 @@ impl Node {
             self.peers.send(to, &Message::Cancel { id });
         }
         let is_cancelled = |parked: &Parked| parked.op.encoded().waits() && is_gone(parked.reply_to);
-        let deferred: Vec<Parked> = self.router.routes.take_cancelled(&is_cancelled);
+        let deferring: Vec<PartitionId> = self.router.routes.deferring().collect();
+        let deferred: Vec<Parked> = deferring
+            .into_iter()
+            .flat_map(|id| self.router.routes.take_deferred(id, &is_cancelled))
+            .collect();
         for Parked { reply_to, op, .. } in self.waiting.take_cancelled(is_gone).into_iter().chain(deferred) {
             // The sender takes the cancellation of a tagged operation as proof that no attempt has run.
             match reply_to {
@@ -268,7 +272,8 @@ impl Node {
             ForwardOutcome::Done => {
                 if forwarded.ticket.is_some() {
                     self.router.routes.confirm(forwarded.partition(), self.view.now.mono_us);
-                    // A primary that lacks replicas returns the reads that it has held back, and remains the primary.
+                    // A primary that lacks replicas returns the writes without effects that it has held back, and remains
+                    // the primary. Below level 6, they must not run after this one.
                     if self.router.routes.is_closed(forwarded.partition())
                         && from == forwarded.primary
                         && forwarded.op.encoded().writes()

@@ -13,6 +13,7 @@
 //! - `script.rs`: operations that run Lua scripts, which may take several time slices.
 //! - `transactions/`: transactions on several partitions, and their locks.
 //! - `observers/`: the log and the cuts that observers read, and the writes of an import to a standby.
+//! - `overtaking.rs`: which replies to other nodes keep their order.
 //! - `retries.rs`: exactly-once writes.
 //! - `replies.rs`, `pending.rs`: replies that are held back, and the uncommitted writes that reads wait for.
 
@@ -24,6 +25,7 @@ mod fencing;
 mod follower;
 mod observers;
 mod obstacles;
+mod overtaking;
 mod pending;
 mod promotion;
 mod replies;
@@ -90,6 +92,7 @@ pub struct Primary {
     /// True if the other replicas have not answered for longer than the operation timeout.
     gives_up: bool,
     pending: Pending,
+    held_keys: overtaking::HeldKeys,
     /// Replies held back: a queue in [`LaneState::waiters`].
     waiters: Queue,
     /// Effects executed and not yet sent.
@@ -332,6 +335,7 @@ impl Partition {
     pub fn wants_tick(&self) -> bool {
         let (Role::Primary(primary), Some(replica)) = (&self.role, &self.replica) else { return false };
         !primary.waiters.is_empty()
+            || primary.stall.as_ref().is_some_and(|stall| !stall.waiters.is_empty())
             || primary.blocked.is_some()
             || primary.locks.is_some()
             || primary.coordinator.is_some()
@@ -387,6 +391,7 @@ impl Primary {
         let Context { lane, replica, .. } = cx;
         let &[_, key] = op.args else { return false };
         if !self.pending.is_empty()
+            || !self.held_keys.is_empty()
             || !self.leased(lane)
             || !read_string(replica, lane, op, &first_key(op, key), out)
         {
@@ -413,6 +418,7 @@ impl Primary {
             || op.no_touch
             || !op.spec.accepts(op.args.len())
             || !self.pending.is_empty()
+            || !self.held_keys.is_empty()
             || !self.leased(lane)
         {
             return false;
@@ -488,6 +494,7 @@ impl Primary {
                     return Ok(Executed::Full);
                 }
                 ReplyWriter::new(out, op.proto).error(&self.capacity_error(cx.lane, op));
+                op.exactly_once.iter().for_each(|tag| self.keep_unrecorded(cx, op, tag, &out[start..]));
                 return Ok(Executed::Done);
             }
         }

@@ -1,15 +1,23 @@
 //! The connections whose clients have gone while operations were pending.
 //!
 //! **Invariant:** a write that may have run is not repeated once its client has gone. The client may have sent the write again
-//! through another connection, and may have continued with later writes.
+//! through another connection, and may have continued with later writes. The waiting operations that follow such a write are
+//! dropped with it, because they may depend on it.
 
 use crate::waiting::ReplyTo;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maps the sink of each such connection to whether the connection has been closed. Until then, it may submit the
-/// commands that it has already received.
 #[derive(Debug, Default)]
-pub(crate) struct Departures(BTreeMap<u64, bool>);
+struct Departure {
+    /// Until the connection is closed, it may submit the commands that it has already received.
+    is_closed: bool,
+    /// The number of its first operation that was not repeated.
+    dropped_from: Option<u64>,
+}
+
+/// Such connections, by their sinks.
+#[derive(Debug, Default)]
+pub(crate) struct Departures(BTreeMap<u64, Departure>);
 
 impl Departures {
     pub fn note(&mut self, sink: u64) {
@@ -18,7 +26,10 @@ impl Departures {
 
     /// Notes that a connection has been closed. `has_pending` is false if no operation waits at the node.
     pub fn close(&mut self, sink: u64, has_pending: bool) {
-        _ = if has_pending { self.0.insert(sink, true) } else { self.0.remove(&sink) };
+        match has_pending {
+            true => self.0.entry(sink).or_default().is_closed = true,
+            false => self.forget(sink),
+        }
     }
 
     /// Whether the receiver of a reply has gone.
@@ -26,10 +37,20 @@ impl Departures {
         matches!(reply_to, ReplyTo::Local(request_id) if self.0.contains_key(&request_id.sink))
     }
 
+    /// Decides whether an operation that has waited is dropped.
+    pub fn drops(&mut self, reply_to: ReplyTo, may_have_run: bool) -> bool {
+        let ReplyTo::Local(request_id) = reply_to else { return false };
+        let Some(Departure { dropped_from, .. }) = self.0.get_mut(&request_id.sink) else { return false };
+        if may_have_run && dropped_from.is_none_or(|first| request_id.number < first) {
+            *dropped_from = Some(request_id.number);
+        }
+        dropped_from.is_some_and(|first| request_id.number >= first)
+    }
+
     /// The closed connections that none of the `pending` operations belongs to.
     pub fn finished(&self, pending: &mut dyn Iterator<Item = ReplyTo>) -> BTreeSet<u64> {
         let mut closed: BTreeSet<u64> =
-            self.0.iter().filter(|(_, is_closed)| **is_closed).map(|(&sink, _)| sink).collect();
+            self.0.iter().filter(|(_, it)| it.is_closed).map(|(&sink, _)| sink).collect();
         while !closed.is_empty()
             && let Some(reply_to) = pending.next()
         {

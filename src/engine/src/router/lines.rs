@@ -44,20 +44,37 @@ pub(crate) struct Deferred {
     pub is_unordered: bool,
 }
 
+/// What the first deferred operation of a connection waits for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    /// The answer to an operation of the same connection.
+    #[default]
+    Answer,
+    /// Room in the window.
+    Window,
+    /// Nothing: the connection is about to have its turn.
+    Turn,
+}
+
 /// What one connection has on one route.
 #[derive(Debug, Default)]
 struct Line {
     /// The claims of the operations in flight.
     claims: SmallVec<[Claim; 2]>,
     deferred: VecDeque<Deferred>,
+    awaited: Awaited,
 }
 
 /// The lines of one route, by connection. No line is empty.
 #[derive(Debug, Default)]
 pub(crate) struct Lines {
     all: HashedMap<Line>,
-    /// The connections with deferred operations, in the order of their turns.
-    turns: VecDeque<u64>,
+    /// The number of lines with deferred operations.
+    deferring: usize,
+    /// The connections whose answers have arrived.
+    answered: VecDeque<u64>,
+    /// The connections that wait for the window, in the order of their turns.
+    at_window: VecDeque<u64>,
 }
 
 impl Lines {
@@ -88,40 +105,76 @@ impl Lines {
 
     #[inline]
     pub(super) fn has_deferred(&self) -> bool {
-        !self.turns.is_empty()
+        self.deferring > 0
     }
 
     pub(super) fn deferred(&self) -> impl Iterator<Item = &Parked> {
-        self.turns.iter().flat_map(|sink| &self.all[sink].deferred).map(|deferred| &deferred.parked)
+        self.all.values().flat_map(|line| &line.deferred).map(|deferred| &deferred.parked)
     }
 
-    /// Adds an operation behind the deferred operations of its connection.
-    pub(super) fn defer(&mut self, sink: u64, deferred: Deferred) {
-        let line: &mut Line = self.all.entry(sink).or_default();
-        if line.deferred.is_empty() {
-            self.turns.push_back(sink);
+    /// Notes that an operation of a connection is no longer in flight.
+    pub(super) fn note_answer(&mut self, sink: u64) {
+        if let Some(line) = self.all.get_mut(&sink)
+            && !line.deferred.is_empty()
+            && line.awaited == Awaited::Answer
+        {
+            line.awaited = Awaited::Turn;
+            self.answered.push_back(sink);
         }
-        line.deferred.push_back(deferred);
     }
 
-    /// Takes the deferred operations of each connection, in the order of the turns.
-    pub(super) fn take_deferred(&mut self) -> Vec<(u64, VecDeque<Deferred>)> {
-        let take = |sink: u64| {
-            let Entry::Occupied(mut entry) = self.all.entry(sink) else { return None };
-            let deferred: VecDeque<Deferred> = std::mem::take(&mut entry.get_mut().deferred);
-            if entry.get().claims.is_empty() {
-                entry.remove();
+    /// Adds operations behind the deferred operations of their connection. If there are none, they wait for `awaited`.
+    pub(super) fn defer(&mut self, sink: u64, mut deferred: VecDeque<Deferred>, awaited: Awaited) {
+        let line: &mut Line = self.all.entry(sink).or_default();
+        if !line.deferred.is_empty() {
+            return line.deferred.append(&mut deferred);
+        }
+        (line.deferred, line.awaited) = (deferred, awaited);
+        self.deferring += 1;
+        self.at_window.extend((awaited == Awaited::Window).then_some(sink));
+    }
+
+    /// The next connection whose answer has arrived.
+    pub fn next_answered(&mut self) -> Option<u64> {
+        self.answered.pop_front()
+    }
+
+    /// The next connection that waits for the window.
+    pub fn next_at_window(&mut self) -> Option<u64> {
+        self.at_window.pop_front()
+    }
+
+    /// Gives the next turn at the window to the connection that has just been deferred.
+    pub fn keep_turn(&mut self) {
+        self.at_window.rotate_right(1);
+    }
+
+    /// Takes the deferred operations of a connection.
+    pub(super) fn take(&mut self, sink: u64) -> VecDeque<Deferred> {
+        let Entry::Occupied(mut entry) = self.all.entry(sink) else { return VecDeque::new() };
+        let deferred: VecDeque<Deferred> = std::mem::take(&mut entry.get_mut().deferred);
+        if entry.get().claims.is_empty() {
+            entry.remove();
+        }
+        self.deferring -= usize::from(!deferred.is_empty());
+        deferred
+    }
+
+    /// Takes the deferred operations for which `is_taken` is true. Those of each connection keep their order.
+    pub(super) fn take_if(&mut self, is_taken: &dyn Fn(&Parked) -> bool, taken: &mut Vec<Parked>) {
+        self.all.retain(|_, line| {
+            if line.deferred.iter().any(|deferred| is_taken(&deferred.parked)) {
+                let (gone, rest): (VecDeque<Deferred>, _) =
+                    line.deferred.drain(..).partition(|deferred| is_taken(&deferred.parked));
+                taken.extend(gone.into_iter().map(|deferred| deferred.parked));
+                self.deferring -= usize::from(rest.is_empty());
+                line.deferred = rest;
             }
-            Some((sink, deferred))
-        };
-        self.turns.drain(..).filter_map(take).collect()
-    }
-
-    /// Returns what remains of the operations from [`Lines::take_deferred`]. The connection gets the last turn.
-    pub(super) fn put_back(&mut self, sink: u64, deferred: VecDeque<Deferred>) {
-        if !deferred.is_empty() {
-            self.turns.push_back(sink);
-            self.all.entry(sink).or_default().deferred = deferred;
+            !line.claims.is_empty() || !line.deferred.is_empty()
+        });
+        if self.deferring == 0 {
+            self.answered.clear();
+            self.at_window.clear();
         }
     }
 }

@@ -13,8 +13,8 @@
 //! a [claim](super::lines::Claim).
 
 use super::Forwarded;
-use super::lines::{Deferred, Lines};
-use super::tags::{Tagging, Window};
+use super::lines::{Awaited, Deferred, Lines};
+use super::tags::{Slots, Tagging, Window};
 use crate::waiting::{Parked, ReplyTo, Ticket};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::table::Table;
@@ -33,6 +33,7 @@ pub(crate) struct Route {
     /// Whether the route is listed in [`Routes::advanced`].
     has_advanced: bool,
     pub window: Window,
+    pub slots: Slots,
     pub lines: Lines,
 }
 
@@ -111,8 +112,11 @@ impl Routes {
         if let (Some(claim), ReplyTo::Local(request_id)) = (forwarded.claim, forwarded.reply_to) {
             route.lines.release(request_id.sink, claim);
         }
-        if route.lines.has_deferred() && !std::mem::replace(&mut route.has_advanced, true) {
-            self.advanced.push(partition);
+        if let (true, ReplyTo::Local(request_id)) = (route.lines.has_deferred(), forwarded.reply_to) {
+            route.lines.note_answer(request_id.sink);
+            if !std::mem::replace(&mut route.has_advanced, true) {
+                self.advanced.push(partition);
+            }
         }
     }
 
@@ -125,10 +129,16 @@ impl Routes {
 
     // ---- Deferred operations ----
 
-    /// Defers an operation of the connection `sink`.
-    pub fn defer(&mut self, sink: u64, deferred: Deferred) {
-        self.deferred_count += 1;
-        self.route(deferred.parked.partition()).lines.defer(sink, deferred);
+    /// Defers one or more operations of the connection `sink`.
+    pub fn defer(
+        &mut self,
+        partition: PartitionId,
+        sink: u64,
+        deferred: VecDeque<Deferred>,
+        awaited: Awaited,
+    ) {
+        self.deferred_count += deferred.len();
+        self.route(partition).lines.defer(sink, deferred, awaited);
     }
 
     pub fn deferred_count(&self) -> usize {
@@ -159,33 +169,22 @@ impl Routes {
         deferred.deadline_us.max(self.all[deferred.partition().index()].answered_us + timeout_us)
     }
 
-    /// Takes the deferred operations of a route, by connection.
-    pub fn take_deferred(&mut self, partition: PartitionId) -> Vec<(u64, VecDeque<Deferred>)> {
-        let lines: Vec<(u64, VecDeque<Deferred>)> = self.route(partition).lines.take_deferred();
-        self.deferred_count -= lines.iter().map(|(_, deferred)| deferred.len()).sum::<usize>();
-        lines
+    /// Takes the deferred operations of the connection `sink`.
+    pub fn take_line(&mut self, partition: PartitionId, sink: u64) -> VecDeque<Deferred> {
+        let deferred: VecDeque<Deferred> = self.route(partition).lines.take(sink);
+        self.deferred_count -= deferred.len();
+        deferred
     }
 
-    /// Returns operations from [`Routes::take_deferred`] that have to wait further.
-    pub fn put_back(&mut self, partition: PartitionId, sink: u64, deferred: VecDeque<Deferred>) {
-        self.deferred_count += deferred.len();
-        self.route(partition).lines.put_back(sink, deferred);
-    }
-
-    /// Takes the deferred operations for which `is_cancelled` is true.
-    pub fn take_cancelled(&mut self, is_cancelled: &dyn Fn(&Parked) -> bool) -> Vec<Parked> {
-        let mut partitions: Vec<PartitionId> =
-            self.deferred().filter(|parked| is_cancelled(parked)).map(Parked::partition).collect();
-        partitions.dedup();
+    /// Takes the deferred operations of a route for which `is_taken` is true.
+    pub fn take_deferred(
+        &mut self,
+        partition: PartitionId,
+        is_taken: &dyn Fn(&Parked) -> bool,
+    ) -> Vec<Parked> {
         let mut taken: Vec<Parked> = Vec::new();
-        for partition in partitions {
-            for (sink, line) in self.take_deferred(partition) {
-                let (cancelled, rest): (VecDeque<Deferred>, VecDeque<Deferred>) =
-                    line.into_iter().partition(|deferred| is_cancelled(&deferred.parked));
-                taken.extend(cancelled.into_iter().map(|deferred| deferred.parked));
-                self.put_back(partition, sink, rest);
-            }
-        }
+        self.route(partition).lines.take_if(is_taken, &mut taken);
+        self.deferred_count -= taken.len();
         taken
     }
 

@@ -9,7 +9,7 @@
 
 use crate::context::NodeView;
 use ringdove_core::dedup::{NODE_REQUESTS_FROM, REPLY_BYTES_MAX, RequestTag, WINDOW_MAX};
-use ringdove_core::ids::{ClientId, Level};
+use ringdove_core::ids::{ClientId, Level, PartitionId};
 use ringdove_core::random::next_random;
 use std::collections::VecDeque;
 
@@ -44,8 +44,8 @@ fn tag(view: &NodeView, client: ClientId, number: u64, acknowledged_below: u64) 
 
 /// The numbered writes that are in flight to one partition.
 ///
-/// A write that has to be sent again leaves the window meanwhile. Its route is closed until it has been sent, so no later
-/// write acknowledges it too early.
+/// A write that has to be sent again leaves the window meanwhile. It is never deferred, and later operations are parked behind it,
+/// so no later write acknowledges it too early.
 #[derive(Debug, Default)]
 pub(crate) struct Window {
     next: u64,
@@ -106,23 +106,25 @@ impl Window {
     }
 }
 
-/// The client ids for writes outside the windows. Each has at most one write in flight.
+/// The client ids for the writes to one partition that are outside its window. Each has at most one write in flight, whose
+/// stored reply the next write replaces.
 #[derive(Debug, Default)]
 pub(crate) struct Slots {
-    /// The last tag of each free slot. The slot that was freed last is used first, so that partitions remember few slots.
+    /// The last tag of each free slot. The slot that was freed last is used first, so that the partition remembers few slots.
     free: Vec<RequestTag>,
     created: u64,
 }
 
 impl Slots {
     /// Returns the tag of a new write.
-    pub fn issue(&mut self, view: &NodeView) -> RequestTag {
+    pub fn issue(&mut self, view: &NodeView, partition: PartitionId) -> RequestTag {
         if let Some(last) = self.free.pop() {
             let number: u64 = last.request % NODE_REQUESTS_FROM + 1;
             return tag(view, last.client, number, number);
         }
         self.created += 1;
-        let mut state: u64 = view.me.0 ^ next_random(&mut { self.created });
+        let mut state: u64 =
+            view.me.0 ^ next_random(&mut (self.created << u16::BITS | u64::from(partition.0)));
         tag(view, ClientId(next_random(&mut state)), 0, 0)
     }
 

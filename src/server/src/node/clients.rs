@@ -172,7 +172,9 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
     };
     core.with(|engine, now| {
         engine.stop_waiting(now, number);
-        engine.abandon_writes(now);
+        if session.in_flight() > 0 {
+            engine.abandon_writes(now);
+        }
     });
     core.close_sink(number);
     if let Err(error) = &result {

@@ -99,7 +99,10 @@ impl Session {
         }
         let user = user.filter(|user| !user.is_unrestricted());
         // A SELECT that was not checked against these users must not give access to another database.
-        if verified.is_none() && self.info.database != 0 && !(self.is_authenticated() && may_select(user)) {
+        if verified.is_none()
+            && self.info.database != 0
+            && !(self.is_authenticated() && may_select(user, self.info.database))
+        {
             return Err(Revoked);
         }
         // A client that is not authenticated receives only the events of Sentinel, whatever it has subscribed to.
@@ -182,9 +185,10 @@ impl Session {
 }
 
 /// `user` is `None` if the user is unrestricted.
-fn may_select(user: Option<&Arc<User>>) -> bool {
-    user.zip(lookup(b"select"))
-        .is_none_or(|(user, spec)| check_permission(user, spec, &[b"select", b"1"]).is_ok())
+fn may_select(user: Option<&Arc<User>>, database: u16) -> bool {
+    user.zip(lookup(b"select")).is_none_or(|(user, spec)| {
+        check_permission(user, spec, &[b"select", database.to_string().as_bytes()]).is_ok()
+    })
 }
 
 fn may_keep_subscriptions(user: &User, sink: u64, registry: &Registry) -> bool {

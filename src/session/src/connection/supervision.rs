@@ -5,7 +5,7 @@ use ringdove_commands::command::CommandError;
 
 impl Connection {
     /// When the client last sent anything, on the monotonic clock. `None` if the client is not idle, because it waits
-    /// for a reply, for messages, or for the end of a pause.
+    /// for a reply, for messages, for the end of a pause, or for its node to join a cluster.
     pub fn idle_since_us(&self) -> Option<u64> {
         let info = &self.pipeline.session.info;
         let is_listening = !info.subscriptions.is_none() || info.is_monitor;

@@ -58,7 +58,8 @@ impl Pauses {
         }
     }
 
-    /// Checks an error that `node` has given to a client.
+    /// Checks an error that `node` has given to a client. A command that waits at several keys cancels the remaining waits
+    /// itself, and hides their errors.
     pub fn check(&mut self, cluster: &Cluster, node: NodeId, error: &ReplyBytes) -> Finding {
         let text = String::from_utf8_lossy(error);
         self.observe(cluster);

@@ -206,6 +206,42 @@ fn a_write_without_effects_keeps_its_reply_when_a_later_write_has_run() {
     });
 }
 
+/// The reply to the failed write waits behind another client's write that is never committed.
+#[test]
+fn a_later_read_is_not_answered_before_a_write_that_may_be_repeated() {
+    catches(Mutant::OvertakeHeldReply, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        stage.ask(stage.outsider, "SET {$}warm 1");
+        let client = stage.send(stage.outsider, "SET $ old PX 1000");
+        stage.pass(HOP_US + HOP_US / 4);
+        stage.send_on(client, "SET $ new NX");
+        stage.pass(HOP_US / 4);
+        stage.cluster.network.slow_down(stage.primary, 20 * SECOND_US);
+        stage.send(stage.primary, "SET {$}other 1");
+        stage.cluster.network.heal();
+        stage.pass(5 * HOP_US);
+        stage.send_on(client, "GET $");
+        stage.pass(5 * HOP_US);
+        stage.cluster.crash(stage.primary);
+        let replies = stage.wait(client, 3);
+        assert_eq!(replies[..2], ["+OK", "+OK"], "the key has expired when the write is repeated");
+        replies[2] == "$3 new"
+    });
+}
+
+/// The node notices the loss of its link before the failover, and tries a relay.
+#[test]
+fn repeated_writes_keep_their_order_when_a_relay_returns_them() {
+    let mut stage = Stage::new(1, Mutation::default());
+    stage.ask(stage.outsider, "SET $ old");
+    stage.cluster.crash(stage.primary);
+    let clients = ["GET $; GET $; INCR {$}a", "INCR {$}b"].map(|it| stage.send(stage.outsider, it));
+    stage.cluster.break_link(stage.outsider, stage.primary);
+    stage.cluster.break_link(stage.follower, stage.primary);
+    assert_eq!(stage.wait(clients[0], 3), ["$3 old", "$3 old", ":1"]);
+    assert_eq!(stage.wait(clients[1], 1), [":1"]);
+}
+
 #[test]
 fn below_level_6_only_scripts_are_repeated_and_no_write_changes_its_place() {
     let mut config = EngineConfig::default();
@@ -302,10 +338,12 @@ fn a_write_is_not_repeated_after_its_connection_has_ended() {
     catches(Mutant::RepeatForDeparted, |seed, mutation| {
         let mut stage = Stage::new(seed, mutation);
         stage.kill_primary();
-        let client = stage.send(stage.outsider, "INCR $");
+        // The last write waits for the read, and is not sent.
+        let client = stage.send(stage.outsider, "INCR $; GET $; INCR $");
         stage.pass(SECOND_US);
-        // The client gives up, and sends the command again.
+        // The client gives up, and starts again.
         stage.connections.close(&mut stage.cluster, client);
+        stage.pass(8 * SECOND_US);
         stage.ask(stage.outsider, "INCR $") == [":1"]
     });
 }

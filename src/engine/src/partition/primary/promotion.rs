@@ -125,6 +125,7 @@ impl Partition {
         primary.hand_over_blocked(lane);
         primary.hand_over_attempts(lane);
         primary.end_cuts(lane);
+        primary.end_stall(lane);
         retry_waiters(lane, (self.id, &mut primary.waiters), WaitReason::Rerouting, false);
         for follower in &primary.followers {
             follower.abandon_snapshot(lane);

@@ -1,7 +1,7 @@
 //! Replies that are held back. The reply to a write waits for the commit. The reply to a read also needs valid leases,
 //! or a fence round, in which the followers confirm that the epoch is still current.
 
-use super::{Context, Executed, Primary, WHOLE_PARTITION};
+use super::{Context, Executed, Primary};
 use crate::context::{LaneState, Queue, Refusal, Release, ReleaseCondition, Waiter};
 use crate::message::ForwardOutcome;
 use crate::partition::Partition;
@@ -74,13 +74,6 @@ pub(super) fn retry_waiters(
     reads.into_iter().rev().for_each(|read| lane.outbox.retry_first(read));
 }
 
-/// Whether an operation of a pipeline may use more than one key.
-#[inline(never)]
-fn may_use_several_keys(op: &Op<'_>) -> bool {
-    !op.spec.flags.has_any(Flags::DISTRIBUTED | Flags::OBSERVER)
-        && (op.spec.flags.has(Flags::ANY_KEY) || op.spec.keys.of(op.args).take(2).count() != 1)
-}
-
 impl Partition {
     /// Fails the replies that have waited too long for replicas, leases or fences.
     pub(super) fn tick_waiters(&mut self, lane: &mut LaneState) {
@@ -98,9 +91,11 @@ impl Partition {
             true => u64::MAX,
             false => lane.undelayed_us().saturating_sub(lane.view.current_timeout_us()),
         };
-        while lane.waiters.front(&primary.waiters).is_some_and(|waiter| waiter.since_us < before_us) {
-            let Some(waiter) = next_waiter(lane, &mut primary.waiters) else { break };
-            lane.refuse(waiter.reply_to, id, waiter.refusal(lane, reason));
+        for queue in primary.stall.iter_mut().map(|stall| &mut stall.waiters).chain([&mut primary.waiters]) {
+            while lane.waiters.front(queue).is_some_and(|waiter| waiter.since_us < before_us) {
+                let Some(waiter) = next_waiter(lane, queue) else { break };
+                lane.refuse(waiter.reply_to, id, waiter.refusal(lane, reason));
+            }
         }
     }
 }
@@ -163,10 +158,24 @@ impl Primary {
         let committed = release.sequence <= cx.replica.commit
             || (cx.lane.view.config.mutation.is(Mutant::DeliverUncommitted)
                 && op.is_some_and(|op| op.spec.route == Route::Streams && op.spec.is_write()));
-        if committed && self.may_release(cx.lane, release.condition, || self.leased(cx.lane)) {
+        let may_read = || self.leased(cx.lane) && !self.would_overtake(cx.lane, reply_to, op);
+        if committed && self.may_release(cx.lane, release.condition, may_read) {
             return Executed::Done;
         }
         self.hold_back(cx, reply_to, release, op, out, start)
+    }
+
+    /// Whether a reply has to wait behind an earlier one (`overtaking.rs`).
+    #[inline(always)]
+    fn would_overtake(&self, lane: &LaneState, reply_to: ReplyTo, op: Option<&Op<'_>>) -> bool {
+        !self.held_keys.is_empty()
+            && matches!(reply_to, ReplyTo::Node(..))
+            && op.zip(self.oldest_waiter_us(lane)).is_some_and(|(op, us)| self.held_keys.holds_back(op, us))
+            && !lane.view.config.mutation.is(Mutant::OvertakeHeldReply)
+    }
+
+    fn oldest_waiter_us(&self, lane: &LaneState) -> Option<u64> {
+        lane.waiters.front(&self.waiters).map(|first| first.since_us)
     }
 
     /// Holds a reply back until it may be released.
@@ -195,11 +204,10 @@ impl Primary {
             }
             (ReplyTo::Node(..), Some(op)) => {
                 is_tagged_by_peer = op.exactly_once.is_some_and(|tag| tag.is_of_node());
-                if !op.spec.has_one_key() && self.stall.is_none() && may_use_several_keys(op) {
-                    // If this operation has to be repeated, no later operation of its connection may have been answered.
-                    let sequence =
-                        self.pending.get(WHOLE_PARTITION).unwrap_or_default().max(release.sequence);
-                    self.pending.insert(WHOLE_PARTITION, sequence, cx.replica.commit);
+                // A write with effects on its only key has marked that key as pending.
+                if release.condition != ReleaseCondition::Commit || !op.spec.has_one_key() {
+                    let now_us: u64 = lane.undelayed_us();
+                    self.held_keys.note(op, now_us, self.oldest_waiter_us(lane).unwrap_or(now_us));
                 }
             }
             _ => {}
@@ -229,12 +237,13 @@ impl Primary {
     }
 
     /// Releases, in order, the replies whose conditions hold. A stalled primary refuses the replies that depend on records
-    /// which it cannot commit, except that its own clients wait until their timeout.
+    /// which it cannot commit, except that those for its own clients wait aside until their timeout.
     pub(super) fn release(&mut self, cx: &mut Context<'_>) {
         let Context { lane, replica, id, .. } = cx;
         let mut leased: Option<bool> = None;
-        while let Some(first) = lane.waiters.front(&self.waiters) {
-            let Release { sequence, condition } = first.release;
+        while let Some(&Waiter { release: Release { sequence, condition }, .. }) =
+            lane.waiters.front(&self.waiters)
+        {
             let is_committed: bool = sequence <= replica.commit;
             let is_due: bool = match is_committed {
                 true => {
@@ -242,17 +251,19 @@ impl Primary {
                         && self
                             .may_release(lane, condition, || *leased.get_or_insert_with(|| self.leased(lane)))
                 }
-                false => {
-                    self.stall.is_some()
-                        && sequence > self.stalled_limit(lane)
-                        && first.local_client().is_none()
-                }
+                false => self.stall.is_some() && sequence > self.stalled_limit(lane),
             };
             let Some(waiter) = is_due.then(|| next_waiter(lane, &mut self.waiters)).flatten() else { break };
-            match is_committed {
-                true => deliver(lane, waiter.reply_to, waiter.reply),
-                false => lane.refuse(waiter.reply_to, *id, waiter.refusal(lane, WaitReason::NoReplicas)),
+            match &mut self.stall {
+                _ if is_committed => deliver(lane, waiter.reply_to, waiter.reply),
+                Some(stall) if waiter.local_client().is_some() => {
+                    _ = lane.waiters.push_back(&mut stall.waiters, waiter)
+                }
+                _ => lane.refuse(waiter.reply_to, *id, waiter.refusal(lane, WaitReason::NoReplicas)),
             }
+        }
+        if !self.held_keys.is_empty() {
+            self.held_keys.forget_released(self.oldest_waiter_us(lane));
         }
     }
 }

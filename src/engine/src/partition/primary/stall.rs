@@ -11,7 +11,7 @@
 
 use super::replies::retry_waiters;
 use super::{Context, Primary, WHOLE_PARTITION};
-use crate::context::LaneState;
+use crate::context::{LaneState, Queue};
 use crate::partition::Replica;
 use crate::waiting::WaitReason;
 use ringdove_commands::command::Flags;
@@ -27,6 +27,8 @@ pub(super) struct Stall {
     /// The last record of a distributed transaction among those up to `searched`.
     transacted: Sequence,
     searched: Sequence,
+    /// The replies to local clients that wait for the end of the stall.
+    pub(super) waiters: Queue,
 }
 
 impl Primary {
@@ -35,16 +37,25 @@ impl Primary {
         if is_stalled == self.stall.is_some() {
             return;
         }
-        self.stall = is_stalled.then(Box::default);
         if !is_stalled {
-            return;
+            return self.end_stall(cx.lane);
         }
+        self.stall = Some(Box::default());
         self.pending.clear();
         let written: Sequence = self.mark_pending(cx.replica);
         self.stall.iter_mut().for_each(|stall| stall.written = written);
         self.unannounced.announce_housekeeping(cx.lane, cx.replica);
         // Reads run again, because they may have waited only for housekeeping.
         retry_waiters(cx.lane, (cx.id, &mut self.waiters), WaitReason::NoReplicas, true);
+    }
+
+    /// Ends the stall, if there is one. The replies that have waited for that return to the front of the queue.
+    pub(super) fn end_stall(&mut self, lane: &mut LaneState) {
+        let Some(mut stall) = self.stall.take() else { return };
+        while let Some(waiter) = lane.waiters.pop_front(&mut self.waiters) {
+            lane.waiters.push_back(&mut stall.waiters, waiter);
+        }
+        self.waiters = stall.waiters;
     }
 
     /// Whether a read has to wait for the end of the stall, because a write that cannot be committed affects it.

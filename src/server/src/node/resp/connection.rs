@@ -202,8 +202,12 @@ impl RespThread {
                 if wants_input && let Poll::Ready(count) = self.poll_input(read, client, context) {
                     return Poll::Ready(Some(count));
                 }
-                if client.connection.borrow().is_held() && read.read_ahead(context) {
-                    // The client has given up, and may retry on a new connection. Its paused commands must not run too.
+                let mut has_given_up = || match client.connection.borrow().session().is_authenticated() {
+                    true => read.read_ahead(context),
+                    false => read.watch_for_end(context),
+                };
+                if client.connection.borrow().is_held() && has_given_up() {
+                    // The client may retry on a new connection, so the commands that were held back must not run too.
                     client.sink.kill();
                     return Poll::Ready(None);
                 }
