@@ -630,8 +630,9 @@ impl Run {
     fn check_errors(&mut self) -> Result<(), Violation> {
         for (node, request_id, error) in self.cluster.errors.as_mut().map(std::mem::take).unwrap_or_default()
         {
-            if !self.workload.cancels(request_id.sink) && !Import::owns(request_id.sink) {
-                self.pauses.check(&self.cluster, node, &error).map_err(|detail| {
+            if !self.workload.cancels(node, request_id) && !Import::owns(request_id.sink) {
+                let blocked_us: u64 = self.workload.blocks_us(request_id.sink);
+                self.pauses.check(&self.cluster, node, &error, blocked_us).map_err(|detail| {
                     self.broken(
                         "the failure of another node is only a pause",
                         format!("{detail} to {request_id:?}"),

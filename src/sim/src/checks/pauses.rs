@@ -12,11 +12,14 @@ use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Table};
 use ringdove_engine::partition::Role;
 use ringdove_engine::waiting::WaitReason;
+use std::ops::Range;
 
 /// How much longer than its timeout an operation can wait for its error.
 const LATE_US: u64 = 3_000_000;
-/// The time that the nodes need to resume their operations once a partition is served again.
+/// The time that the nodes need to resume their operations once a partition is served again, apart from the network's delays.
 const RESUMING_US: u64 = 1_000_000;
+/// The messages in a row that a resumed transaction on several slots needs.
+const RESUMING_HOPS: u64 = 16;
 
 /// When the conditions of the guarantee were last broken.
 #[derive(Default)]
@@ -25,8 +28,9 @@ pub struct Pauses {
     disturbed_us: u64,
     /// For the clients of each node.
     stopped_us: SmallMap<NodeId, u64>,
-    /// Since when some partition has not been served.
-    outage_since_us: Option<u64>,
+    /// From when until when some partition was last not served. An interruption that is too short to resume the operations
+    /// does not end an outage.
+    outage_us: Option<Range<u64>>,
     known: (Incarnation, u64),
     /// The number of times that a partition was served again while the conditions held.
     pub covered: u64,
@@ -36,16 +40,20 @@ impl Pauses {
     /// Examines the cluster. Call this ten times a second.
     pub fn observe(&mut self, cluster: &Cluster) {
         let (now_us, timeout_us) = (cluster.now().mono_us, cluster.config().op_timeout_us);
+        let resuming_us: u64 = RESUMING_US + RESUMING_HOPS * cluster.network.config.delay_us_max;
         let Some(table) = cluster.agreed() else { return self.disturbed_us = now_us };
         if table.partition_ids().zip(&table.partitions).any(|(id, held)| !is_served(cluster, id, held)) {
-            self.outage_since_us.get_or_insert(now_us);
-        } else if let Some(since_us) = self.outage_since_us.take() {
-            self.covered +=
-                u64::from(now_us > since_us + RESUMING_US && self.has_held(cluster, self.disturbed_us));
+            self.outage_us.get_or_insert(now_us..now_us).end = now_us;
+        } else if let Some(outage) = self.outage_us.take_if(|outage| now_us > outage.end + resuming_us) {
+            let is_long: bool = outage.end > outage.start + RESUMING_US;
+            self.covered += u64::from(is_long && self.has_held(cluster, self.disturbed_us));
         }
         let known: (Incarnation, u64) = (table.incarnation, cluster.network.unordered_frames);
         if std::mem::replace(&mut self.known, known) != known
-            || self.outage_since_us.is_some_and(|since_us| now_us + RESUMING_US >= since_us + timeout_us)
+            || self
+                .outage_us
+                .as_ref()
+                .is_some_and(|outage| outage.end + resuming_us >= outage.start + timeout_us)
             || !cluster.network.is_sound()
             || table.catalog.is_read_only()
         {
@@ -58,15 +66,15 @@ impl Pauses {
         }
     }
 
-    /// Checks an error that `node` has given to a client. A command that waits at several keys cancels the remaining waits
-    /// itself, and hides their errors.
-    pub fn check(&mut self, cluster: &Cluster, node: NodeId, error: &ReplyBytes) -> Finding {
+    /// Checks an error that `node` has given to a client, whose command may have been blocked for `blocked_us`. A command that
+    /// waits at several keys cancels the remaining waits itself, and hides their errors.
+    pub fn check(&mut self, cluster: &Cluster, node: NodeId, error: &ReplyBytes, blocked_us: u64) -> Finding {
         let text = String::from_utf8_lossy(error);
         self.observe(cluster);
         let Some(&stopped_us) = self.stopped_us.get(&node).filter(|_| cluster.lives(node)) else {
             return Ok(());
         };
-        match self.has_held(cluster, stopped_us.max(self.disturbed_us))
+        match self.has_held(cluster, stopped_us.max(self.disturbed_us) + blocked_us)
             && !text.contains(WaitReason::Cancelled.cause())
         {
             true => Err(format!("{node} answers {}", text.trim_end())),

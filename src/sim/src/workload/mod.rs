@@ -70,6 +70,7 @@ use front_ends::{FrontEnds, Transport};
 use locks::{Locks, Token};
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId, Slot};
+use ringdove_core::outcome::RequestId;
 use ringdove_core::small_map::SmallMap;
 use staged_hash::StagedHash;
 use std::collections::{BTreeMap, BTreeSet};
@@ -326,9 +327,14 @@ impl Workload {
         }
     }
 
-    /// Whether the client with this sink may cancel its own commands, which can leave them in doubt.
-    pub(crate) fn cancels(&self, sink: u64) -> bool {
-        self.users.owns(sink)
+    /// Whether the client of an operation may have cancelled it, which can leave the operation in doubt.
+    pub(crate) fn cancels(&self, node: NodeId, request_id: RequestId) -> bool {
+        self.users.owns(request_id.sink) || self.streams.operations.is_cancelled(node, request_id)
+    }
+
+    /// The longest timeout of a blocking command of the clients with this sink, if it exceeds a second.
+    pub(crate) fn blocks_us(&self, sink: u64) -> u64 {
+        if sink == streams::TOKEN { streams::BLOCK_MS_MAX * 1_000 } else { 0 }
     }
 
     /// Stops the retries at these partitions, where they would never succeed.

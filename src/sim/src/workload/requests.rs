@@ -10,6 +10,8 @@ use std::collections::BTreeSet;
 #[derive(Debug, Default)]
 pub(super) struct PendingRequests {
     open: BTreeSet<(NodeId, RequestId)>,
+    /// The operations that were open when their clients cancelled their blocked commands.
+    cancelled: BTreeSet<(NodeId, RequestId)>,
     /// The error with which an operation has just been refused.
     error: Option<ReplyBytes>,
 }
@@ -18,6 +20,15 @@ impl PendingRequests {
     /// Records that `node` owes a reply to `request_id`.
     pub(super) fn open(&mut self, node: NodeId, request_id: RequestId) {
         self.open.insert((node, request_id));
+    }
+
+    /// Records that the clients of `node` have cancelled their blocked commands.
+    pub(super) fn cancel(&mut self, node: NodeId) {
+        self.cancelled.extend(self.open.iter().filter(|(owing, _)| *owing == node));
+    }
+
+    pub(super) fn is_cancelled(&self, node: NodeId, request_id: RequestId) -> bool {
+        self.cancelled.contains(&(node, request_id))
     }
 
     /// Records that an operation was refused when it was submitted.

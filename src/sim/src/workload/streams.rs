@@ -27,7 +27,7 @@ const KEYS: [&str; 2] = ["stream-a", "stream-b"];
 /// The maximum pause between two commands.
 const PAUSE_US_MAX: u64 = 100_000;
 /// The longest timeout of a read. It outlasts a failover.
-const BLOCK_MS_MAX: u64 = 8_000;
+pub(super) const BLOCK_MS_MAX: u64 = 8_000;
 /// A stream is trimmed when it has this many entries. With `VALUE_BYTES`, it is then a large collection.
 const LEN_MAX: usize = 40;
 const VALUE_BYTES: usize = 60;
@@ -128,6 +128,7 @@ impl Streams {
             return Ok(());
         }
         if is_stopping || cluster.random.below(100) == 0 {
+            self.operations.cancel(node);
             cluster.input(node, |engine, now| engine.stop_waiting(now, TOKEN));
             return Ok(());
         }

@@ -142,7 +142,11 @@ fn a_login_waits_for_the_users() {
 
 #[test]
 fn an_early_select_does_not_evade_the_permissions() {
-    for default in ["user default off", "user default on nopass ~* +@all -select"] {
+    let only = |database| format!("user default on nopass ~* +@all -select +select|{database}");
+    let none = "user default on nopass ~* +@all -select";
+    for (default, is_allowed) in
+        [("user default off", false), (none, false), (&only(5), false), (&only(1), true)]
+    {
         let mut stage = Stage::new(empty_cluster(3, 2, Mutation::default()));
         let node = stage.cluster.start_on(node_spec(0));
         let users = parse_acl_file(default.as_bytes()).unwrap();
@@ -150,7 +154,8 @@ fn an_early_select_does_not_evade_the_permissions() {
         let client = stage.client(node, &["SELECT 1"]);
         assert_eq!(stage.connections.take(client), ["+OK"]);
         stage.settle();
-        assert!(stage.ask(client, &["GET a"]).is_empty() && stage.connections.is_closed(client));
+        assert_eq!(stage.ask(client, &["GET a"]).len(), usize::from(is_allowed), "{default}");
+        assert_eq!(stage.connections.is_closed(client), !is_allowed, "{default}");
     }
 }
 
