@@ -99,7 +99,8 @@ fn a_handshake_succeeds_at_a_node_that_waits_for_its_cluster() {
 
     let other = stage.cluster.start_on(node_spec(1));
     stage.settle();
-    assert_eq!(stage.ask(client, &["SET a 1", "GET a"]), ["+OK", "$1 1"]);
+    assert_eq!(stage.ask(client, &["SET a 1"]), ["+OK"]);
+    assert_eq!(stage.ask(client, &["GET a"]), ["$1 1"]);
     assert_eq!(stage.ask(planner, &[]), ["+OK", "+QUEUED", "+QUEUED", "*2 +OK +OK"]);
     assert_eq!(stage.ask(watcher, &[]), ["+OK"]);
     let reader = stage.client(other, &[]);
