@@ -4,6 +4,7 @@
 //! `get` returns a copy of the value, and a `set` replaces the value of an existing key with a copy.
 //!
 //! Run with `cargo bench --bench embedded`.
+#![allow(deprecated, reason = "`Raw` is the common value type of all three stores")]
 
 use dashmap::DashMap;
 use ringdove::embed::LocalCaller;

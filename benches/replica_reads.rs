@@ -5,6 +5,7 @@
 //! - The share of a Rust client's reads that leave its zone.
 //!
 //! Run with `cargo bench --bench replica_reads`.
+#![allow(deprecated, reason = "the values are `Raw` bytes")]
 
 use ringdove::embed::LocalCaller;
 use ringdove::map::Raw;

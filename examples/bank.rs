@@ -6,7 +6,7 @@
 //! ```
 
 use futures_util::future::try_join_all;
-use ringdove::{Client, ClientConfig, Map, Node};
+use ringdove::{Client, ClientConfig, JsonMap, Node};
 use serde_json::Value;
 use std::cell::{Cell, RefCell};
 use std::error::Error;
@@ -24,9 +24,9 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 struct Bank {
     client: Client,
-    accounts: Map<u32, i64, Client>,
+    accounts: JsonMap<u32, i64>,
     /// The number of transfers of each teller.
-    transfers: Map<u32, u64, Client>,
+    transfers: JsonMap<u32, u64>,
     /// The balances that follow from the transfers that have been confirmed.
     expected: RefCell<Vec<i64>>,
     is_closing: Cell<bool>,
@@ -92,8 +92,8 @@ async fn main() -> Result<()> {
     let seeds = nodes.iter().map(|node| node.client_address().to_string());
     let client = Client::connect(ClientConfig::new(seeds).deadline(MINUTE)).await?;
     let bank = Bank {
-        accounts: client.map("accounts").await?,
-        transfers: client.map("transfers").await?,
+        accounts: client.open("accounts").await?,
+        transfers: client.open("transfers").await?,
         expected: RefCell::new(vec![OPENING_BALANCE; ACCOUNTS as usize]),
         is_closing: Cell::new(false),
         client,

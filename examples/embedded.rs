@@ -34,7 +34,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     // Each map has its own defaults. These profiles expire after a day, unless a write sets another TTL.
     let day = MapOptions { ttl: Some(Duration::from_secs(86_400)), ..MapOptions::default() };
-    let profiles = node.map_with::<str, Profile>("profiles", day).await?;
+    let profiles = node.open::<str, Profile>("profiles").options(day).await?;
     profiles.set("ada", &Profile { name: "Ada".to_owned(), visits: 1 }).await?;
     let ada = profiles.get("ada").await?;
     println!("stored and read back: {ada:?}");
@@ -47,14 +47,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
         println!("compare-and-swap won: {}", won.is_some());
     }
 
-    let numbers = node.map::<str, u64>("numbers").await?;
+    let numbers = node.open::<str, u64>("numbers").await?;
     numbers.set_with("short", &7, SetOptions::new().ttl(Duration::from_millis(200))).await?;
     println!("time to live: {:?}", numbers.ttl("short").await?);
-    println!("counted: {}", node.unnamed::<str, u64>().increment("hits", 3).await?);
+    println!("counted: {}", numbers.increment("hits", 3).await?);
 
     // Each holder of a lock gets a higher fencing token than the previous holder. A resource that rejects
     // older tokens is therefore safe from a holder whose lease has expired.
-    let locks = node.map::<str, u64>("locks").await?;
+    let locks = node.open::<str, u64>("locks").await?;
     if let Some(lock) = locks.try_lock("printer", Duration::from_secs(10)).await? {
         println!("holding the lock with token {}", lock.token());
         lock.unlock().await?;

@@ -10,12 +10,12 @@
 
 use ringdove::config::NodeConfig;
 use ringdove::embed::LocalCaller;
-use ringdove::{Map, Node};
+use ringdove::{JsonMap, Node};
 use std::error::Error;
 use std::time::{Duration, Instant};
 use tokio::process::{Child, Command};
 
-type Flags = Map<str, bool, LocalCaller>;
+type Flags = JsonMap<str, bool, LocalCaller>;
 
 const FLAGS: [&str; 4] = ["dark-mode", "new-checkout", "search-suggestions", "maintenance"];
 const ROUNDS: usize = 4;
@@ -34,7 +34,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 /// The first program sets the flags, and starts the other two.
 async fn lead() -> Result<(), Box<dyn Error>> {
     let node: Node = start("first", None).await?;
-    let flags: Flags = node.map("flags").await?;
+    let flags: Flags = node.open("flags").await?;
     for flag in FLAGS {
         flags.set(flag, &true).await?;
     }
@@ -52,7 +52,7 @@ async fn lead() -> Result<(), Box<dyn Error>> {
 
 async fn follow(name: &str, seed: &str) -> Result<(), Box<dyn Error>> {
     let node: Node = start(name, Some(seed)).await?;
-    measure(name, &node.map("flags").await?).await?;
+    measure(name, &node.open("flags").await?).await?;
     node.shutdown().await;
     Ok(())
 }

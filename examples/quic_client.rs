@@ -9,7 +9,8 @@
 
 use ringdove::Node;
 use ringdove::client::{Client, ClientConfig};
-use ringdove::map::{Map, SetOptions, Text};
+use ringdove::codec::Utf8;
+use ringdove::map::{JsonMap, SetOptions};
 use ringdove::types::Secret;
 use serde::{Deserialize, Serialize};
 use std::error::Error;
@@ -28,8 +29,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let view = client.view().await?;
     println!("{} members, {} partitions", view.members().len(), view.partition_count());
 
-    // A named map is a separate namespace. Its keys and values can have any type that serde supports.
-    let cities: Map<str, City, Client> = client.map("cities").await?;
+    // A named map is a separate namespace. Its values can have any type that serde supports, and are stored as JSON.
+    let cities: JsonMap<str, City> = client.open("cities").await?;
     cities.clear().await?;
     cities.set("fr/paris", &City { name: "Paris".into(), people: 2_100_000 }).await?;
     let first = SetOptions::new().only_if_absent().ttl(Duration::from_secs(60));
@@ -59,9 +60,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 
     // The unnamed map is what Redis clients see: after this, `redis-cli get greeting` works.
-    let texts: Map<str, Text, Client> = client.unnamed();
-    texts.set("greeting", &Text::from("hello over QUIC")).await?;
-    println!("visits so far: {}", texts.increment("visits", 1).await?);
+    let texts = client.open_unnamed::<str, String>().codec(Utf8).await?;
+    texts.set("greeting", &"hello over QUIC".to_owned()).await?;
+    println!("visits so far: {}", client.open_unnamed::<str, u64>().await?.increment("visits", 1).await?);
     if let Some(node) = node {
         node.shutdown().await;
     }

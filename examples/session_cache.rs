@@ -10,7 +10,7 @@
 
 use ringdove::Node;
 use ringdove::client::{Client, ClientConfig};
-use ringdove::map::{Caller, Map, MapOptions};
+use ringdove::map::{Caller, JsonMap, MapOptions};
 use ringdove::types::Secret;
 use serde::{Deserialize, Serialize};
 use std::error::Error;
@@ -30,7 +30,7 @@ struct Session {
 /// The session cache. It is generic over `Caller`, so it works with a client or with an embedded node.
 #[derive(Clone)]
 struct SessionCache<C> {
-    sessions: Map<str, Session, C>,
+    sessions: JsonMap<str, Session, C>,
 }
 
 impl<C: Caller> SessionCache<C> {
@@ -62,7 +62,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (config, node) = config().await?;
     let client = Client::connect(config).await?;
     let options = MapOptions { ttl: Some(SESSION_LIFE), ..MapOptions::default() };
-    let cache = SessionCache { sessions: client.map_with("web sessions", options).await? };
+    let cache = SessionCache { sessions: client.open("web sessions").options(options).await? };
     cache.sessions.clear().await?;
 
     let begun = Instant::now();

@@ -21,7 +21,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     wait_for_members(&first, 3).await?;
     println!("three nodes, one seed: {seed}");
 
-    let numbers = first.unnamed::<str, u32>();
+    let numbers = first.open_unnamed::<str, u32>().await?;
     for key in 0..KEYS {
         numbers.set(&format!("key:{key}"), &key).await?;
     }
@@ -31,7 +31,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("the third hands over and leaves: {}", third.shutdown().await);
     println!("that took {:.1} s", started.elapsed().as_secs_f64());
 
-    let elsewhere = second.unnamed::<str, u32>();
+    let elsewhere = second.open_unnamed::<str, u32>().await?;
     let mut found = 0;
     for key in 0..KEYS {
         found += u32::from(elsewhere.get(&format!("key:{key}")).await? == Some(key));

@@ -5,14 +5,16 @@
 //!
 //! - [`Client`] connects to a cluster over QUIC, and sends each command directly to the primary of its key.
 //! - [`Node`] runs a cluster member inside your program. The [`config`] module defines its settings.
-//! - Both provide [`Map`]s, which offer typed keys and values, collections, streams, counters, locks, scans and
+//! - Both provide [`Map`]s, which offer typed keys and values, collections, streams, counters, locks, watches, scans and
 //!   [`Script`]s. Both also support [`Transaction`]s and publish/subscribe.
+//! - A map stores its values as JSON, unless you choose another [`codec`].
 //! - [`types`] re-exports the types that appear in their arguments and results.
 //!
-//! ```no_run
-//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! ```
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let node = ringdove::Node::builder().ephemeral_ports().start().await?;
-//! let visits = node.map::<str, u64>("visits").await?;
+//! let visits = node.open::<str, u64>("visits").await?;
 //! visits.set("home", &1).await?;
 //! assert_eq!(visits.get("home").await?, Some(1));
 //! node.shutdown().await;
@@ -35,8 +37,8 @@ pub mod types;
 
 #[doc(inline)]
 pub use ringdove_client::{
-    Caller, Client, ClientConfig, Error, Event, Map, Message, Script, Subscription, Transaction, client,
-    error, map,
+    Caller, Client, ClientConfig, Error, Event, JsonMap, LockGuard, Map, Message, Script, Subscription,
+    Transaction, client, codec, error, map,
 };
 #[doc(inline)]
 pub use ringdove_server::{

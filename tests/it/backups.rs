@@ -118,7 +118,7 @@ async fn a_backup_is_loaded_into_a_cluster_of_another_size() {
     let connect = async |node: &Process| {
         Client::connect(ClientConfig::new([node.quic.to_string()])).await.expect("it is up")
     };
-    let visits = connect(&cluster.nodes[0]).await.map::<str, u64>("visits").await.expect("a map");
+    let visits = connect(&cluster.nodes[0]).await.open::<str, u64>("visits").await.expect("a map");
     visits.set("page", &17).await.expect("it is set");
     let hour = SetOptions::new().ttl(Duration::from_secs(3_600));
     visits.set_with("soon", &18, hour).await.expect("it is set");
@@ -149,7 +149,7 @@ async fn a_backup_is_loaded_into_a_cluster_of_another_size() {
     let expiries = "HPEXPIRETIME large FIELDS 2 f17 f18";
     let expiries = target.connect().words(expiries).expect("a reply");
     assert_eq!(expiries, Reply::Array([4_102_444_800_000, -1].map(Reply::Integer).into()));
-    let visits = connect(&target).await.map::<str, u64>("visits").await.expect("a map");
+    let visits = connect(&target).await.open::<str, u64>("visits").await.expect("a map");
     assert_eq!(visits.get("page").await, Ok(Some(17)));
     assert!(visits.ttl("soon").await.expect("a reply") != visits.ttl("page").await.expect("a reply"));
 
@@ -397,7 +397,7 @@ async fn the_directory_of_a_stopped_node_becomes_a_backup() {
     }
     let visits = async |node: &Process| {
         let client = Client::connect(ClientConfig::new([node.quic.to_string()])).await.expect("it is up");
-        client.map::<str, u64>("visits").await.expect("a map")
+        client.open::<str, u64>("visits").await.expect("a map")
     };
     visits(&node).await.set("page", &17).await.expect("it is set");
     let expected = replies(node.resp);

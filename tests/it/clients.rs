@@ -1,4 +1,5 @@
 //! Clients that read at followers, and the limits of the Rust client.
+#![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
 use futures_util::future::{join, join_all};
 use ringdove::{Client, ClientConfig, Error, Node};

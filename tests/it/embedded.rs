@@ -1,4 +1,5 @@
 //! Calls of an embedded node, most of which run on the caller's thread.
+#![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
 use futures_util::FutureExt;
 use ringdove::config::NodeConfig;

@@ -25,7 +25,7 @@ fn session_cache_against_a_cluster() {
 #[test]
 fn examples_that_start_their_own_nodes() {
     let _permit = ringdove_testkit::permits::permit();
-    for name in ["embedded", "three_nodes", "bank", "feature_flags"] {
+    for name in ["embedded", "three_nodes", "bank", "feature_flags", "leader"] {
         if Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("examples/{name}.rs")).exists() {
             run(name, &[]);
         }

@@ -1,4 +1,5 @@
 //! Checks that the keys of a map keep their type inference, whichever crates the program links.
+#![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
 use ringdove::Node;
 use ringdove::map::{Caller, Coded, Key, Map};

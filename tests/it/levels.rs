@@ -67,7 +67,7 @@ impl Links for Later {
     fn request(&self, _: NodeId, _: Bytes) -> LocalFuture<Result<Bytes, Rejection>> {
         Box::pin(std::future::pending())
     }
-    fn client(&self, _: ClientConnection) {}
+    fn client(&self, _: ClientConnection, _: Option<ringdove_session::CallUser>) {}
     fn accepts(&self, _: &Hello) -> Result<(), Rejection> {
         Ok(())
     }

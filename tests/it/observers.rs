@@ -79,11 +79,11 @@ async fn an_import_replaces_nothing_unless_it_is_asked_to() {
     let (source, target, third) = (node(&["--partitions", "4"]), node(&["--standalone"]), node(&[]));
     let connect =
         async |node: &Process| Client::connect(ClientConfig::new([node.quic.to_string()])).await.unwrap();
-    connect(&source).await.map::<str, u64>("visits").await.unwrap().set("home", &7).await.unwrap();
+    connect(&source).await.open::<str, u64>("visits").await.unwrap().set("home", &7).await.unwrap();
     source.connect().words("ACL SETUSER ann on >word +@all ~*").unwrap();
     expect(&["import", &url(&source)], &source, false, "the same cluster");
     expect(&["promote"], &target, false, "not a standby");
-    connect(&target).await.map::<str, u64>("other").await.unwrap();
+    connect(&target).await.open::<str, u64>("other").await.unwrap();
     expect(&["import", &url(&source)], &target, false, "has opened the map \"other\"");
     target.connect().words("SET own v").unwrap();
     expect(&["import", &url(&source)], &target, false, "has keys or functions already");
@@ -92,8 +92,8 @@ async fn an_import_replaces_nothing_unless_it_is_asked_to() {
         Child::start(&mut command(&["import", &url(&source), "--follow", "--over", "--users"], &target));
     import.lines.wait_for("has caught up");
     let (client, mut resp) = (connect(&target).await, target.connect());
-    assert_eq!(client.map::<str, u64>("visits").await.unwrap().get("home").await.unwrap(), Some(7));
-    assert!(client.map::<str, u64>("new").await.unwrap_err().to_string().contains("read-only"));
+    assert_eq!(client.open::<str, u64>("visits").await.unwrap().get("home").await.unwrap(), Some(7));
+    assert!(client.open::<str, u64>("new").await.unwrap_err().to_string().contains("READONLY"));
     assert_eq!(
         [resp.words("EXISTS own").unwrap(), resp.words("DBSIZE").unwrap()],
         [Reply::Integer(0), Reply::Integer(0)]

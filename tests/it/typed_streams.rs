@@ -1,4 +1,5 @@
 //! Streams and consumer groups in the Rust API, through QUIC and at an embedded node.
+#![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
 use ringdove::map::{Fields, StreamEntry, StreamId, Trim};
 use ringdove::types::Reply;

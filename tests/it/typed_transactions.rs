@@ -1,4 +1,5 @@
 //! Transactions in the Rust API, through QUIC and at an embedded node.
+#![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
 use crate::typed_streams::block_on;
 use futures_util::future::{try_join, try_join_all};

@@ -135,7 +135,7 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     const STORE: u8 = 37;
     let level = Level::NEWEST.0 as u8;
     let messages: [Vec<_>; 4] = [
-        variants(&[], 23..67),
+        variants(&[], 23..68),
         variants(&[STORE], 4..8),
         variants(&[REPORT, 1], 0..26),
         vec![vec![TABLE, 0, level]],
@@ -305,6 +305,11 @@ const ADDED: [&str; 5] = [
 const NO_PAST: &str =
     ", past: Past { learners: [], forks: [], inherited: s0, has_gap: false, lost_before: e0 }";
 
+/// Removes the fields that levels 5 and 6 have added, if they have the value of the earlier levels.
+fn without_empty_fields(said: &str) -> String {
+    said.replace(NO_PAST, "").replace(", encodings: {}", "")
+}
+
 /// Types, variants and fields that were renamed after their samples were recorded, as (current, recorded). Names are not
 /// part of any encoding.
 const RENAMED: &[(&str, &str)] = &[
@@ -363,8 +368,8 @@ fn compare(level: Level, as_then: fn(&str) -> String) {
         match recode(name, &bytes) {
             Some((again, now))
                 if again == bytes
-                    && as_then(&with_recorded_names(&now.replace(NO_PAST, "")))
-                        == with_recorded_names(&said.replace(NO_PAST, "")) => {}
+                    && as_then(&with_recorded_names(&without_empty_fields(&now)))
+                        == with_recorded_names(&without_empty_fields(said)) => {}
             Some((again, now)) => differ.push(format!("{line}\n  is now {} {now}", hexadecimal(&again))),
             None => differ.push(format!("{line}\n  is no longer understood")),
         }

@@ -218,3 +218,22 @@ fn reasons_for_long_files_are_still_needed() {
         assert!(read(Path::new(file)).lines().count() > LINES_MAX, "{file} is short now ({reason})");
     }
 }
+
+#[test]
+fn public_async_methods_say_what_happens_if_their_future_is_dropped() {
+    let files = ["src/client/src/map", "src/client/src/client"].into_iter().flat_map(rust_files);
+    let others = ["src/client/src/subscription.rs", "src/server/src/embed.rs"].map(PathBuf::from);
+    let internal = ["lease.rs", "target.rs", "accesses.rs", "collection.rs", "write_numbers.rs"];
+    let mut silent = Vec::new();
+    for file in files.chain(others).filter(|file| !internal.iter().any(|name| file.ends_with(name))) {
+        for item in read(&file).split("\n\n") {
+            if let Some((docs, rest)) = item.split_once("    pub async fn ")
+                && !docs.contains("# Cancel safety")
+                && !docs.contains("#[doc(hidden)]")
+            {
+                silent.push(format!("{}: {}", file.display(), rest.lines().next().unwrap_or_default()));
+            }
+        }
+    }
+    assert!(silent.is_empty(), "{silent:#?}");
+}

@@ -1,8 +1,9 @@
 //! `ringdove certs`: creates a certificate authority, and issues certificates for nodes and clients.
 
-use crate::Outcome;
+use crate::{Failure, Outcome};
 use clap::Subcommand;
-use ringdove_client::pki::{Role, files};
+use ringdove_client::pki::{Role, Trust, files};
+use ringdove_server::config::{self, Credentials};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -25,6 +26,13 @@ pub enum CertsCommand {
         #[arg(long)]
         client: bool,
     },
+    /// Print the certificate of the authority that the cluster's secret yields. It is not secret, and lets a Rust client
+    /// that logs in as a user recognize the nodes
+    Authority {
+        /// File with the cluster's secret (or RINGDOVE_SECRET_FILE, or the secret itself in RINGDOVE_SECRET)
+        #[arg(long, value_name = "FILE", value_parser = config::path())]
+        secret_file: Option<PathBuf>,
+    },
 }
 
 pub fn run(command: CertsCommand) -> Outcome {
@@ -33,6 +41,19 @@ pub fn run(command: CertsCommand) -> Outcome {
             files::init(&dir)?;
             println!("made an authority in {}", dir.display());
             println!("next: ringdove certs issue --dir {} NAME, once for each node", dir.display());
+        }
+        CertsCommand::Authority { secret_file } => {
+            let credentials: Credentials = match secret_file {
+                Some(path) => Credentials::choose(Some(&path), None, None)?,
+                None => config::client_credentials(std::env::vars_os())?,
+            };
+            let Credentials::Secret(secret) = credentials else {
+                return Err(Failure(
+                    "give the cluster's secret with --secret-file. A cluster with certificate files has its authority in ca.pem"
+                        .to_owned(),
+                ));
+            };
+            print!("{}", Trust::authority_of(&secret)?);
         }
         CertsCommand::Issue { dir, name, client } => {
             let role = if client { Role::Client } else { Role::Node };

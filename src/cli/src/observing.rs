@@ -21,7 +21,7 @@ impl Link for ClientLink {
         match self.0.call_partition(partition, &[name, number, payload]).await {
             Ok(Reply::Bulk(payload)) => Ok(payload),
             Ok(_) => Ok(Vec::new()),
-            Err(error) if crate::backup::needs_upgrade(&error) => Err(Error::Failed(
+            Err(error) if error.needs_upgrade() => Err(Error::Failed(
                 "the cluster has not reached level 5, which needs ringdove 0.3.0 or later on all nodes"
                     .to_owned(),
             )),

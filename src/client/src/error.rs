@@ -84,6 +84,9 @@ pub enum Error {
         /// How many times the transaction ran.
         attempts: u32,
     },
+    /// The map can't be opened with this [codec](crate::codec), because its values have another encoding or an unknown one.
+    #[error("{0}")]
+    Encoding(String),
 }
 
 /// Whether a write that returned an error was applied.
@@ -116,10 +119,37 @@ impl Error {
             | Error::DeadlineExceeded
             | Error::ShutDown
             | Error::Conflict { .. }
+            | Error::Encoding(_)
             | Error::Encode(_) => WriteOutcome::NotDone,
             Error::Decode(_) | Error::EntryRemoved => WriteOutcome::Done,
             Error::InDoubt | Error::UnexpectedReply(_) | Error::Script(_) => WriteOutcome::Unknown,
         }
+    }
+
+    /// Whether the error ends when the cluster is available again.
+    pub(crate) fn is_temporary(&self) -> bool {
+        matches!(
+            self,
+            Error::TryAgain
+                | Error::NoReplicas
+                | Error::ClusterDown
+                | Error::Offline
+                | Error::InDoubt
+                | Error::Unreachable(_)
+                | Error::DeadlineExceeded
+        )
+    }
+
+    /// Whether a command has failed because a node runs an earlier release, or because the cluster's level has not risen yet.
+    #[doc(hidden)]
+    pub fn needs_upgrade(&self) -> bool {
+        const PHRASES: [&str; 4] = [
+            "unknown command",
+            "unknown subcommand",
+            "can be used once all nodes",
+            "not available until all nodes",
+        ];
+        matches!(self, Error::Command(text) if PHRASES.iter().any(|phrase| text.contains(phrase)))
     }
 
     /// Converts a command's `OpOutcome` to an error. Returns `None` if the partition answered the command.
@@ -144,6 +174,8 @@ impl Error {
             "CLUSTERDOWN" => Error::ClusterDown,
             "INDOUBT" => Error::InDoubt,
             "OOM" => Error::OutOfMemory(rest.to_owned()),
+            "ENCODING" => Error::Encoding(rest.to_owned()),
+            "NOMAP" => Error::MapRefused(rest.to_owned()),
             "WRONGTYPE" => Error::WrongType,
             "NOAUTH" | "NOPERM" | "WRONGPASS" => Error::NotAuthorised(rest.to_owned()),
             "ERR" if is_too_large(rest) => Error::TooLarge(rest.to_owned()),

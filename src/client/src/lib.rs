@@ -5,7 +5,7 @@
 //! use ringdove_client::{Client, ClientConfig};
 //!
 //! let client = Client::connect(ClientConfig::new(["127.0.0.1:7379"])).await?;
-//! let visits = client.map::<str, u64>("visits").await?;
+//! let visits = client.open::<str, u64>("visits").await?;
 //! visits.set("front page", &1).await?;
 //! assert_eq!(visits.get("front page").await?, Some(1));
 //! # Ok(())
@@ -13,7 +13,8 @@
 //! ```
 //!
 //! Start with [`Client`], which connects to a cluster over QUIC and sends each command directly to the primary of its
-//! key. A [`Map`] offers typed keys and values, collections, streams, counters, locks, scans and [`Script`]s. [`types`]
+//! key. A [`Map`] offers typed keys and values, collections, streams, counters, locks, watches, scans and [`Script`]s. Its
+//! [`codec`] stores the values as JSON by default. [`types`]
 //! lists the other types that appear in arguments and results.
 //!
 //! The server shares the hidden modules with the client, such as `pki` (certificates) and `quic` (connection setup).
@@ -22,6 +23,7 @@
 #![deny(missing_docs)]
 
 pub mod client;
+pub mod codec;
 #[doc(hidden)]
 pub mod deadline;
 pub mod error;
@@ -36,6 +38,6 @@ pub mod types;
 
 pub use client::{Client, ClientConfig};
 pub use error::Error;
-pub use map::{Caller, Map, Script, Transaction};
+pub use map::{Caller, JsonMap, LockGuard, Map, Script, Transaction};
 #[doc(inline)]
 pub use subscription::{Event, Message, Subscription};

@@ -3,11 +3,15 @@
 
 use crate::error::Error;
 use bytes::Bytes;
+use futures_util::task::AtomicWaker;
+use futures_util::{Stream, StreamExt};
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::resp::Reply;
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::{Notify, oneshot};
+use std::task::{Context, Poll};
+use tokio::sync::oneshot;
 
 /// Maximum size of the unread messages, in bytes. Further messages are dropped, but an empty queue accepts a message of
 /// any size.
@@ -54,7 +58,7 @@ pub enum Event {
 /// A subscription to channels or patterns, which ends when it is dropped. Create one with
 /// [`Client::subscribe`](crate::Client::subscribe), or with the `subscribe` method of an embedded node.
 ///
-/// Messages from one publisher arrive in the order in which they were sent. If unread messages exceed 32 MiB, new
+/// A subscription is a [`Stream`] of events. Messages from one publisher arrive in the order in which they were sent. If unread messages exceed 32 MiB, new
 /// messages are dropped.
 #[derive(Debug)]
 pub struct Subscription {
@@ -67,28 +71,29 @@ impl Subscription {
     /// Waits for the next event. Returns `None` if no more events will arrive, because the embedded node has stopped or
     /// the client's runtime has shut down.
     ///
-    /// This method is cancel safe: cancelling it loses no event.
+    /// # Cancel safety
+    /// Dropping the future loses no event.
     pub async fn next(&mut self) -> Option<Event> {
-        loop {
-            {
-                let mut state = self.inbox.state();
-                if let Some(event) = state.events.pop_front() {
-                    state.bytes -= bytes_of(&event);
-                    return Some(event);
-                }
-                if state.has_ended {
-                    return None;
-                }
-            }
-            self.inbox.changed.notified().await;
-        }
+        StreamExt::next(self).await
+    }
+}
+
+impl Stream for Subscription {
+    type Item = Event;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Event>> {
+        self.inbox.changed.register(cx.waker());
+        let mut state = self.inbox.state();
+        let event: Option<Event> = state.events.pop_front();
+        state.bytes -= event.as_ref().map_or(0, bytes_of);
+        if event.is_some() || state.has_ended { Poll::Ready(event) } else { Poll::Pending }
     }
 }
 
 #[derive(Debug, Default)]
 struct Inbox {
     state: Mutex<State>,
-    changed: Notify,
+    changed: AtomicWaker,
 }
 
 #[derive(Debug, Default)]
@@ -136,7 +141,7 @@ impl Feed {
         state.bytes = bytes;
         state.events.push_back(event);
         drop(state);
-        self.0.changed.notify_one();
+        self.0.changed.wake();
     }
 
     /// Queues `Event::MayHaveMissed`, unless that is already the last event in the queue.
@@ -144,7 +149,7 @@ impl Feed {
         let mut state = self.0.state();
         if state.events.back() != Some(&Event::MayHaveMissed) {
             state.events.push_back(Event::MayHaveMissed);
-            self.0.changed.notify_one();
+            self.0.changed.wake();
         }
     }
 }
@@ -152,7 +157,7 @@ impl Feed {
 impl Drop for Feed {
     fn drop(&mut self) {
         self.0.state().has_ended = true;
-        self.0.changed.notify_one();
+        self.0.changed.wake();
     }
 }
 

@@ -22,7 +22,7 @@ const START_MS: u64 = 1_700_000_000_000;
 const SESSIONS: MapId = MapId(1);
 
 /// One key for each kind of entry that a command may meet.
-const KEYS: [&str; 23] = [
+const KEYS: [&str; 24] = [
     "{t}number",
     "{t}float",
     "{t}text",
@@ -33,6 +33,7 @@ const KEYS: [&str; 23] = [
     "{t}expired",
     "{t}lock",
     "{t}lost-lock",
+    "{t}reserved",
     "{t}one-item",
     "{t}large-item",
     "{t}hash",
@@ -247,6 +248,11 @@ const FORMS: &str = "
     RD.LOCKWAIT KEY bob 5000 100
     RD.UNLOCK KEY ann
     RD.EXTEND KEY ann 5000
+    RD.LOAD KEY ann 5000 0
+    RD.LOADED KEY TICKET 5000 v
+    RD.LOADEXTEND KEY ann 5000
+    RD.LOADCANCEL KEY ann
+    RD.EXEC GROW SLOT 0 5 RD.LOAD KEY ann 5000 0 4 RD.LOADEXTEND KEY ann 6000 2 DEL KEY 5 RD.LOAD KEY bob 5000 0 3 RD.LOADCANCEL KEY bob
     RD.EXEC WRITE SLOT 0 2 DEL KEY 3 EXPIRE OTHER 10
     RD.EXEC WRITE SLOT 1 KEY VERSION 2 DEL KEY 2 GET OTHER
     RD.EXEC GROW SLOT 1 KEY VERSION 3 SET KEY 1 2 INCR KEY 3 RENAME KEY OTHER 3 SET KEY LONG 2 DEL OTHER
@@ -359,6 +365,7 @@ impl Primary {
                 &["ZADD", "{t}zset", "1", "a", "2", "b", "3", "5"],
                 &["RD.LOCK", "{t}lock", "ann", "900000"],
                 &["RD.LOCK", "{t}lost-lock", "ann", "100000"],
+                &["RD.LOAD", "{t}reserved", "ann", "900000", "0"],
             ] {
                 assert!(!is_needed(command[1]) || !primary.run(map, command).starts_with('-'), "{command:?}");
             }
@@ -462,6 +469,7 @@ fn words_of(keys: &Keyspace<'_>, form: &str, map: MapId, key: &str, other: &str)
         "KEY" => key.to_owned(),
         "OTHER" => other.to_owned(),
         "VERSION" => version.to_string(),
+        "TICKET" => keys.reservation(KeyRef::new(map, key.as_bytes())).map_or(0, |it| it.ticket).to_string(),
         "SLOT" => Slot::of(b"t").0.to_string(),
         word => word.to_owned(),
     };
@@ -529,7 +537,7 @@ fn every_write_that_is_undone_leaves_no_trace() {
     let large = large_value(300_000);
     let mut primary = Primary::new(&large);
     let before = primary.state();
-    assert!(before.contents.len() == 44 && before.records.is_empty());
+    assert!(before.contents.len() == 46 && before.records.is_empty());
     let mut effective = BTreeSet::new();
     each_case(&[MapId(0), SESSIONS], &KEYS, |form, map, key, other| {
         let words = words_of(&primary.keyspace(), form, map, key, other);

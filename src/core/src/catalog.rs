@@ -5,16 +5,19 @@
 //!
 //! - `change.rs` validates and applies the requests of members, each at most once.
 //! - `delta.rs` encodes a catalog, either whole or for a reader that has an earlier version.
+//! - `encodings.rs` records the encodings of named maps.
 //! - `users.rs` has the changes of users.
 
 mod change;
 mod delta;
+mod encodings;
 #[cfg(test)]
 mod tests;
 mod users;
 
 pub use change::{CatalogChange, CatalogRequest, OnConflict, Receipt, Refusal};
 pub use delta::{CatalogDelta, TableDelta};
+pub use encodings::{ENCODING_BYTES_MAX, Encodings, MapOpening, are_valid_names};
 pub use users::{UserChange, UserId, UsersVersion};
 
 use crate::acl::User;
@@ -154,7 +157,10 @@ impl Catalog {
 
     /// The value of a cluster-wide setting.
     pub fn setting(&self, name: &str) -> Option<&str> {
-        self.settings().find(|(known, _)| *known == name).map(|(_, value)| value)
+        match &self.0.entries.get(&Key::Setting(name.to_owned()))?.definition {
+            Definition::Setting(_, value) => Some(value),
+            _ => None,
+        }
     }
 
     /// The names and values of all cluster-wide settings, ordered by name.

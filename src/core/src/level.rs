@@ -106,6 +106,10 @@ impl Level {
     pub const FORWARD_TAGS: Level = Level(6);
     /// Between nodes that support this level, a member names its seeds to a node without a cluster.
     pub const SEED_CLAIMS: Level = Level(6);
+    /// From this level on, the catalog records the encodings of named maps.
+    pub const MAP_ENCODINGS: Level = Level(6);
+    /// From this level on, a client can reserve a missing key while it loads the value, and can wait for a key to change.
+    pub const LOADS: Level = Level(6);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -216,6 +216,8 @@ pub enum Mutant {
     ExceedWindow,
     /// A write is repeated after its connection has ended.
     RepeatForDeparted,
+    /// A write that finds its key missing leaves the reservation of that key in place.
+    KeepReservation,
     /// A write that may have run follows its database to another partition.
     RepeatAfterSwap,
     /// Commands do not wait for the earlier commands that SWAPDB has sent to another partition.

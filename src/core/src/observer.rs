@@ -100,6 +100,8 @@ pub enum Change {
     Libraries(ImportId, Vec<Blob>),
     /// Replaces the users of a standby.
     Users(ImportId, Vec<Arc<User>>),
+    /// Replaces the encodings of a standby's maps. Requires level 6.
+    Encodings(ImportId, crate::catalog::Encodings),
 }
 
 impl Request {

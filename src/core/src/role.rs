@@ -69,6 +69,17 @@ impl ClusterRole {
         catalog.setting(ROLE_SETTING).and_then(ClusterRole::parse).unwrap_or_default()
     }
 
+    /// Whether a cluster with this role replaces its data by unrelated data when it takes the role `new`.
+    pub(crate) fn gets_other_data(&self, new: &ClusterRole) -> bool {
+        match (self, new) {
+            (ClusterRole::Open, ClusterRole::Standby { .. }) => true,
+            (ClusterRole::Standby { of: old, .. }, ClusterRole::Standby { of: new, .. }) => {
+                !old.same_lineage(*new)
+            }
+            _ => false,
+        }
+    }
+
     fn parse(text: &str) -> Option<ClusterRole> {
         let mut words = text.splitn(6, ' ');
         let name: &str = words.next()?;

@@ -319,15 +319,17 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
             && self.stored.2.as_ref() == Some(self.observer.definitions())
     }
 
-    /// Gives the standby the source's schema and function libraries, and its users if that was asked for.
+    /// Gives the standby the source's schema, encodings and function libraries, and its users if that was asked for.
     async fn copy_catalog(&mut self) -> Result<(), Error> {
         if self.has_catalog() {
             return Ok(());
         }
         let (schema, new, old) =
             (self.observer.schema(), self.observer.definitions(), self.stored.2.as_ref());
-        let changes: [Option<Change>; 3] = [
+        let changes: [Option<Change>; 4] = [
             (self.stored.1.as_ref() != Some(schema)).then(|| Change::Schema(self.import, schema.clone())),
+            old.map_or(!new.encodings.is_empty(), |old| old.encodings != new.encodings)
+                .then(|| Change::Encodings(self.import, new.encodings.clone())),
             old.is_none_or(|old| old.libraries != new.libraries)
                 .then(|| Change::Libraries(self.import, new.libraries.clone())),
             (self.options.copies_users && old.is_none_or(|old| old.users != new.users))

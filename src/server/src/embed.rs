@@ -12,7 +12,7 @@ use futures_util::future::OptionFuture;
 use ringdove_client::client::WriteSequence;
 use ringdove_client::error::Error;
 use ringdove_client::map::{
-    Answer, Caller, Key, Libraries, Map, MapOptions, Raw, ReplyBuffer, Transaction, Value,
+    Answer, Caller, Key, Libraries, Map, MapOpener, MapOptions, OpenMap, Raw, ReplyBuffer, Transaction, Value,
 };
 use ringdove_client::subscription::{self, Feed, Message, Subscription, subscription};
 use ringdove_commands::command::CommandError;
@@ -32,6 +32,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
+use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 /// Capacity of the queue of calls from handles to the node's thread.
@@ -124,11 +125,14 @@ impl NodeBuilder {
     }
 
     /// Starts the node on its own thread, and returns once the node is listening. If seeds are configured, the node
-    /// joins the cluster in the background. [`Node::map`] waits until the node is in a cluster, while commands fail with
+    /// joins the cluster in the background. [`Node::open`] waits until the node is in a cluster, while commands fail with
     /// [`Error::ClusterDown`] before that.
     ///
     /// # Errors
     /// Returns a [`NodeError`] if the node can't start. In that case nothing is left running.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the node stops as soon as it has started.
     pub async fn start(self) -> Result<Node, NodeError> {
         self.config.check().map_err(|conflict| NodeError::Config(conflict.to_string()))?;
         let (started, start) = oneshot::channel();
@@ -203,12 +207,32 @@ impl Node {
         self.addresses.quic
     }
 
+    /// Opens a named map whose values are JSON, and creates the map if it doesn't exist. Await the result, after choosing another
+    /// [codec](OpenMap::codec) or [defaults](OpenMap::options) if you need them.
+    ///
+    /// The map records its encoding, and can't be opened with another one.
+    pub fn open<K: Key + ?Sized, V>(&self, name: &str) -> OpenMap<K, V, LocalCaller> {
+        OpenMap::new(self.caller.clone(), Some(name))
+    }
+
+    /// Like [`open`](Self::open), for the unnamed map, which Redis clients see as database 0. That map records no encoding.
+    pub fn open_unnamed<K: Key + ?Sized, V>(&self) -> OpenMap<K, V, LocalCaller> {
+        OpenMap::new(self.caller.clone(), None)
+    }
+
     /// A handle to a named map. A map that doesn't exist yet is created without defaults.
     ///
     /// # Errors
     /// See [`Node::map_with`].
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the map may still be created.
+    #[deprecated(
+        since = "0.4.0",
+        note = "may decode a wrong value; use `open`, with `.codec(Postcard)` for existing data"
+    )]
     pub async fn map<K: Key + ?Sized, V: Value>(&self, name: &str) -> Result<Map<K, V, LocalCaller>, Error> {
-        self.map_with(name, MapOptions::default()).await
+        self.caller.open_for_values(name, MapDefaults::default()).await
     }
 
     /// A handle to a named map. A map that doesn't exist yet is created with `options` as its defaults.
@@ -216,23 +240,33 @@ impl Node {
     /// # Errors
     /// Returns [`Error::MapRefused`] if the name is invalid or there are too many maps, and [`Error::ClusterDown`] if
     /// the cluster can't create the map in time.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the map may still be created.
+    #[deprecated(
+        since = "0.4.0",
+        note = "may decode a wrong value; use `open`, with `.codec(Postcard)` for existing data"
+    )]
     pub async fn map_with<K: Key + ?Sized, V: Value>(
         &self,
         name: &str,
         options: MapOptions,
     ) -> Result<Map<K, V, LocalCaller>, Error> {
-        let map = self.caller.open_map(name, options.defaults()).await?;
-        Ok(Map::new(self.caller.clone(), map))
+        self.caller.open_for_values(name, options.defaults()).await
     }
 
     /// A handle to the unnamed map, which is the map that Redis clients see.
+    #[deprecated(
+        since = "0.4.0",
+        note = "may decode a wrong value; use `open_unnamed`, with `.codec(Postcard)` for existing data"
+    )]
     pub fn unnamed<K: Key + ?Sized, V: Value>(&self) -> Map<K, V, LocalCaller> {
         Map::new(self.caller.clone(), MapId(0))
     }
 
     /// A handle to the unnamed map that treats keys and values as raw bytes.
     pub fn bytes(&self) -> Map<[u8], Raw, LocalCaller> {
-        self.unnamed()
+        Map::new(self.caller.clone(), MapId(0))
     }
 
     /// A handle to the cluster's libraries of Lua functions.
@@ -245,6 +279,9 @@ impl Node {
     ///
     /// # Errors
     /// Returns the same errors as [`Client::transaction`](ringdove_client::Client::transaction).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped during the commit, the whole transaction may still take effect.
     pub async fn transaction<T, F: Future<Output = Result<T, Error>>>(
         &self,
         body: impl FnMut(Transaction<LocalCaller>) -> F,
@@ -256,6 +293,9 @@ impl Node {
     ///
     /// # Errors
     /// Returns the closure's error, or an error of [`transaction`](Self::transaction) converted to `E`.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped during the commit, the whole transaction may still take effect.
     pub async fn try_transaction<T, E: From<Error>, F: Future<Output = Result<T, E>>>(
         &self,
         body: impl FnMut(Transaction<LocalCaller>) -> F,
@@ -268,6 +308,9 @@ impl Node {
     /// # Errors
     /// Any [`Error`]. [`Error::write_outcome`] tells whether a failed write was applied. If a write spans several slots
     /// and one of its keys holds a lock, the other keys may have been written.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a write may still take effect, and a blocked command is cancelled.
     pub async fn command(&self, args: &[&[u8]]) -> Result<Reply, Error> {
         self.caller.call(MapId(0), args).await
     }
@@ -277,6 +320,9 @@ impl Node {
     ///
     /// # Errors
     /// Any [`Error`]. After [`Error::InDoubt`] some subscribers may have received the message.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the message may still be delivered.
     pub async fn publish(&self, channel: impl AsRef<[u8]>, payload: impl AsRef<[u8]>) -> Result<u64, Error> {
         subscription::receivers(self.command(&[b"PUBLISH", channel.as_ref(), payload.as_ref()]).await?)
     }
@@ -286,6 +332,9 @@ impl Node {
     ///
     /// # Errors
     /// Fails if a channel name is too long, or if the node has stopped.
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the subscription.
     pub async fn subscribe<C: AsRef<[u8]>>(
         &self,
         channels: impl IntoIterator<Item = C>,
@@ -297,6 +346,9 @@ impl Node {
     ///
     /// # Errors
     /// Fails in the same cases as [`subscribe`](Self::subscribe).
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the subscription.
     pub async fn subscribe_patterns<C: AsRef<[u8]>>(
         &self,
         patterns: impl IntoIterator<Item = C>,
@@ -305,6 +357,9 @@ impl Node {
     }
 
     /// Number of cluster members that are up, including this node; 0 before it has joined a cluster.
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn members(&self) -> usize {
         let (reply, members) = oneshot::channel();
         match self.caller.calls.send(Call::Members { reply }).await {
@@ -322,6 +377,9 @@ impl Node {
     ///
     /// Returns false if a node without a data directory could not hand over all partitions in time, or if the last
     /// writes could not be saved to the data directory.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the node continues to stop in the background.
     pub async fn shutdown(self) -> bool {
         // The handles keep working during the handover.
         let _closer = self.closer;
@@ -365,10 +423,28 @@ enum Call {
     Members {
         reply: oneshot::Sender<usize>,
     },
+    /// Cancels the blocked commands whose callers have stopped waiting.
+    Cancel,
     Subscribe {
         listener: Listener,
         reply: oneshot::Sender<Result<(), Error>>,
     },
+}
+
+/// Tells the node's thread if the caller stops waiting for a reply.
+struct AwaitedReply<'a> {
+    answer: oneshot::Receiver<ReplyBytes>,
+    /// `None` once the reply has arrived.
+    calls: Option<&'a mpsc::Sender<Call>>,
+}
+
+impl Drop for AwaitedReply<'_> {
+    fn drop(&mut self) {
+        if let Some(calls) = self.calls {
+            self.answer.close();
+            let _a_full_queue_counts_as_a_request = calls.try_send(Call::Cancel);
+        }
+    }
 }
 
 /// The commands that wait for the end of CLIENT PAUSE, in the order of their arrival.
@@ -472,7 +548,10 @@ impl LocalCaller {
         let (reply, answer) = oneshot::channel();
         let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
         self.send(Call::Command { map, args, exactly_once, reply }).await?;
-        match reply_of(&answer.await.map_err(|_| Error::InDoubt)?) {
+        let mut awaited = AwaitedReply { answer, calls: Some(&self.calls) };
+        let answer = (&mut awaited.answer).await;
+        awaited.calls = None;
+        match reply_of(&answer.map_err(|_| Error::InDoubt)?) {
             Err(Error::TryAgain) if self.direct.is_closed() => Err(Error::ShutDown),
             result => result,
         }
@@ -486,6 +565,18 @@ impl LocalCaller {
         let call = Call::OpenMap { name: name.to_owned(), defaults, reply };
         self.send(call).await?;
         opened.await.map_err(|_| Error::ShutDown)?
+    }
+
+    async fn open_for_values<K: Key + ?Sized, V: Value>(
+        &self,
+        name: &str,
+        defaults: MapDefaults,
+    ) -> Result<Map<K, V, LocalCaller>, Error> {
+        let map: MapId = self.open_map(name, defaults).await?;
+        if V::IS_POSTCARD {
+            ringdove_client::map::check_postcard(self, name).await?;
+        }
+        Ok(Map::new(self.clone(), map))
     }
 
     async fn subscribe<C: AsRef<[u8]>>(
@@ -507,9 +598,21 @@ fn reply_of(bytes: &ReplyBytes) -> Result<Reply, Error> {
     Error::of_outcome(bytes.outcome()).map_or_else(|| Answer::parse(bytes), Err)
 }
 
+impl MapOpener for LocalCaller {
+    const PATIENCE: Duration = maps::TIMEOUT;
+
+    async fn map_id(&self, name: &str, defaults: MapDefaults, _: &str, _: bool) -> Result<MapId, Error> {
+        self.open_map(name, defaults).await
+    }
+}
+
 impl Caller for LocalCaller {
     async fn call(&self, map: MapId, args: &[&[u8]]) -> Result<Reply, Error> {
         self.answer(map, args).await?.into_reply()
+    }
+
+    async fn call_after_drops(&self, map: MapId, args: &[&[u8]]) -> Result<Reply, Error> {
+        self.submit(map, args, None).await
     }
 
     #[inline]
@@ -624,6 +727,7 @@ async fn take_calls(
                 calls.close(&mut core.access(&mut summary, number));
             }
         }
+        let was_full: bool = requests.len() + batch.len() >= CALLS_MAX;
         let has_changed = {
             let mut backend = core.access(&mut summary, number);
             let mut has_replies = false;
@@ -636,8 +740,14 @@ async fn take_calls(
                 }
             }
             paused.follow(backend.oversight().pause, &mut batch);
+            // The callers of all `Cancel` requests in the batch have stopped waiting, so no later command overtakes one.
+            if was_full || batch.iter().any(|call| matches!(call, Call::Cancel)) {
+                let abandoned = waiting.extract_if(|_, reply| reply.is_closed());
+                abandoned.for_each(|(number, _)| calls.cancel(number, &mut backend));
+            }
             for call in batch.drain(..) {
                 match call {
+                    Call::Cancel => {}
                     Call::Command { map, args, exactly_once, reply } => {
                         next += 1;
                         let words: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
@@ -648,6 +758,7 @@ async fn take_calls(
                                 paused.push(Call::Command { map, args, exactly_once, reply });
                             }
                             Some(outcome) => replies.push((reply, ReplyBytes::of(outcome, bytes))),
+                            None if reply.is_closed() => calls.cancel(next, &mut backend),
                             None => {
                                 waiting.insert(next, reply);
                             }

@@ -15,11 +15,13 @@ mod scripts;
 mod stream_read;
 #[cfg(test)]
 mod tests;
+mod user;
 
 pub use any_order::{Call, Calls};
 pub(crate) use distributed::{Distributed, take_written};
 pub(crate) use fan_out::FanOut;
 pub(crate) use scripts::{Followed, ScriptRequest, ScriptSender};
+pub use user::{CallUser, LoginChange, LoginError};
 
 use super::backend::Backend;
 use super::host::OpId;

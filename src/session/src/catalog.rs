@@ -1,4 +1,4 @@
-//! SCRIPT and FUNCTION, for all kinds of clients.
+//! SCRIPT, FUNCTION and the commands on the encodings of maps, for all kinds of clients.
 //!
 //! This file parses each command into a [`CatalogCommand`], which the [`Backend`] carries out. A [`CatalogUpdate`]
 //! compiles the client's code and describes a change of the cluster's catalog. A [`CatalogQuery`] reads the catalog.
@@ -16,9 +16,12 @@ use super::host::OpId;
 use query::Question;
 use ringdove_commands::command::{CatalogOp, CommandError, ScriptingOp};
 use ringdove_commands::op::Submitted;
-use ringdove_core::catalog::{CatalogChange, OnConflict, Refusal};
+use ringdove_core::catalog::{
+    CatalogChange, ENCODING_BYTES_MAX, MapOpening, OnConflict, Refusal, are_valid_names,
+};
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::script::{SOURCE_BYTES_MAX, ScriptHash};
+use ringdove_core::table::{MapDefaults, MapDefinition, NAME_BYTES_MAX};
 use std::borrow::Cow;
 
 /// An error message quotes at most this many bytes of an argument.
@@ -71,7 +74,9 @@ fn parse(
 ) -> Result<CatalogCommand, CommandError> {
     let query = |question| Ok(CatalogCommand::Query(CatalogQuery { question, proto }));
     let is_flush_mode = |mode: &[u8]| is(mode, "sync") || is(mode, "async");
-    let update = match (op, &args[2..]) {
+    let update = match (op, args.get(2..).unwrap_or_default()) {
+        (CatalogOp::Encodings, _) => return query(Question::Encodings),
+        (CatalogOp::OpenMap, _) => CatalogUpdate::of(CatalogChange::OpenMap(map_opening(args)?)),
         (CatalogOp::ScriptExists, hashes) => {
             return query(Question::Exists(hashes.iter().map(|hash| ScriptHash::parse(hash)).collect()));
         }
@@ -113,6 +118,34 @@ fn parse(
         }
     };
     Ok(CatalogCommand::Update(update))
+}
+
+/// Parses `RD.OPENMAP name encoding (CREATE | ADOPT) ttl-ms idle-ms bytes-max`.
+fn map_opening(args: &[&[u8]]) -> Result<MapOpening, CommandError> {
+    let &[_, name, encoding, mode, ttl_ms, idle_ms, bytes_max] = args else {
+        return Err(CommandError::Syntax);
+    };
+    let names = str::from_utf8(name).ok().zip(str::from_utf8(encoding).ok());
+    let (name, encoding) = names.filter(|(name, encoding)| are_valid_names(name, encoding)).ok_or_else(|| {
+        CommandError::Text(format!(
+            "NOMAP a name has 1 to {NAME_BYTES_MAX} bytes, and the name of an encoding has 1 to {ENCODING_BYTES_MAX} \
+             visible ASCII characters"
+        ))
+    })?;
+    let number = |word: &[u8]| {
+        str::from_utf8(word).ok().and_then(|it| it.parse().ok()).ok_or(CommandError::NotInteger)
+    };
+    let defaults =
+        MapDefaults { ttl_ms: number(ttl_ms)?, idle_ms: number(idle_ms)?, bytes_max: number(bytes_max)? };
+    let adopts: bool = is(mode, "adopt");
+    if !adopts && !is(mode, "create") {
+        return Err(CommandError::Syntax);
+    }
+    Ok(MapOpening {
+        definition: MapDefinition { name: name.to_owned(), defaults },
+        encoding: encoding.to_owned(),
+        adopts,
+    })
 }
 
 fn restore_policy(name: &[u8]) -> Result<OnConflict, CommandError> {

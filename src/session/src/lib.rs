@@ -67,7 +67,7 @@ mod turn_tests;
 
 pub use acl::{NO_ACL_FILE, UsersState};
 pub use backend::{Backend, ClientRequest, ClusterRequest, Oversight};
-pub use calls::{Call, Calls};
+pub use calls::{Call, CallUser, Calls, LoginChange, LoginError};
 pub use catalog::{CatalogCommand, CatalogQuery, CatalogUpdate};
 pub use config::{EVENTS, STREAM_BLOCK_LEN, StoredParameters};
 pub use connection::{Connection, ConnectionLimits};

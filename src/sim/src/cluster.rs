@@ -10,13 +10,13 @@ use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::network::{Network, NetworkConfig};
 use crate::raft_log::{Committed, LogConfig, RaftLog};
-use crate::raft_voter::VoterState;
 use crate::random::Random;
 use crate::trace;
 use bytes::Bytes;
 pub use dialling::SimSeeds;
 pub(crate) use events::Event;
 use events::Scheduled;
+pub use process::{NodeSpec, SimNode};
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::clients::{ConnectionId, Query, Question};
 use ringdove_core::frame::Class;
@@ -29,10 +29,9 @@ use ringdove_core::table::{ClusterSettings, Member, MemberStatus, TableChange};
 use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::interface::{Engine, EngineView};
-use ringdove_engine::lane::Job;
 use ringdove_engine::membership::MembershipConfig;
 use ringdove_engine::node::{Finding, InquiryId, Output};
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -47,79 +46,6 @@ pub enum Step {
     Wake(u64),
     /// An event outside of the engines.
     Other,
-}
-
-/// One simulated node.
-pub struct SimNode {
-    /// The production engine. Kept after a crash, for inspection.
-    pub engine: Engine,
-    /// Whether the process is alive.
-    pub up: bool,
-    /// The time until which the process is paused.
-    pub paused_until_us: u64,
-    /// Whether the node has left the cluster gracefully.
-    pub left: bool,
-    /// The clocks of the node's machine.
-    pub clock: Clock,
-    /// The machine whose disk the node uses, if the node has a data directory.
-    pub disk: Option<u16>,
-    /// The node's Raft state. A node with a data directory has none until its engine outputs `JoinLog`.
-    pub(crate) voter_state: Option<VoterState>,
-    /// The cluster incarnation (generation) that the node left most recently, and the [count of
-    /// events](Cluster::events_count) at that moment.
-    pub former: (Incarnation, u64),
-    /// How often the node has abandoned its data to join another incarnation. A real driver would keep the old files
-    /// for the operator.
-    pub data_discards: u64,
-    /// Outputs of the engine that are held back until the journal is synced, each with the position that it waits for.
-    held: VecDeque<(usize, Vec<Output>)>,
-    /// The latest Raft term that has been reported to the engine.
-    reported_term: (Incarnation, u64),
-    maintained: BTreeSet<NodeId>,
-    seeds: Option<SimSeeds>,
-    /// When the next [`Event::Tick`] is due. Tick events at other times are void.
-    tick_at_us: u64,
-    /// Whether an [`Event::ScriptTurn`] is scheduled.
-    has_script_turn: bool,
-    /// The jobs that are running, by number.
-    jobs: BTreeMap<u64, Job>,
-    /// Where the lanes wait for threads, if they are shared.
-    store: Option<Arc<lanes::Store>>,
-}
-
-impl SimNode {
-    fn new(engine: Engine, clock: Clock, disk: Option<u16>) -> SimNode {
-        SimNode {
-            voter_state: disk.is_none().then(|| VoterState::new(engine.me().as_voter())),
-            engine,
-            up: true,
-            paused_until_us: 0,
-            left: false,
-            clock,
-            disk,
-            former: (Incarnation(0), 0),
-            data_discards: 0,
-            held: VecDeque::new(),
-            reported_term: (Incarnation(0), 0),
-            maintained: BTreeSet::new(),
-            seeds: None,
-            tick_at_us: 0,
-            has_script_turn: false,
-            jobs: BTreeMap::new(),
-            store: None,
-        }
-    }
-}
-
-/// The parameters of a process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NodeSpec {
-    /// The number of the machine, which determines the node's address and name.
-    pub machine: u16,
-    /// The node's relative share of the partitions. A node of weight 0 is a witness, which holds no data.
-    pub weight: u16,
-    /// The machine's clocks.
-    pub clock: Clock,
 }
 
 /// A cluster under virtual time.
@@ -905,6 +831,7 @@ impl Cluster {
 mod dialling;
 mod events;
 pub(crate) mod lanes;
+mod process;
 mod restart;
 mod scripts;
 mod surveys;

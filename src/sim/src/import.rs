@@ -115,7 +115,7 @@ fn submit(
     let call = Call { number: id.number, map: MapId(0), exactly_once: None, args: &args };
     cluster.input(node, |engine, now| {
         let (mut sink, mut out) = (EngineSink { engine, now, sink: id.sink }, Vec::new());
-        Calls::at_primaries().submit(&call, &mut sink, &mut out).outcome().map(|_| out)
+        Calls::at_primaries(None).submit(&call, &mut sink, &mut out).outcome().map(|_| out)
     })
 }
 

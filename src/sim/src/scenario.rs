@@ -581,6 +581,7 @@ impl Run {
                     self.workload.visits.step(&mut self.cluster)?;
                     self.workload.pipelines.step(&mut self.cluster)?;
                     self.workload.swaps.step(&mut self.cluster)?;
+                    self.workload.loads.step(&mut self.cluster)?;
                     self.workload.monotonic_reads.step(&mut self.cluster)?;
                     if let Some(run) = &mut self.import {
                         run.import.may_lose |= self.faults.counts.power_cuts > 0;

@@ -7,6 +7,7 @@ mod policy;
 
 pub use policy::{Coldness, EvictionPolicy};
 
+use crate::EntryKind;
 use crate::arena::{Arena, EntryId};
 use crate::entry;
 use crate::index::IndexPosition;
@@ -63,13 +64,20 @@ impl Shard {
         now_ms: u64,
         entropy: u64,
     ) -> Option<Candidate> {
+        /// A lock is never evicted, because its holder relies on the lease. Further draws find the keys among many locks.
+        const DRAWS_MAX: u64 = 64;
         self.assert_not_paused();
-        let position = match policy {
-            EvictionPolicy::NoEviction => None,
-            _ if policy.evicts_any_key() => self.index().random(entropy),
-            _ => self.index().random_expiring(entropy),
+        let draw = |number: u64| {
+            let entropy: u64 = if number == 0 { entropy } else { mix(entropy, number) };
+            self.index().get(match policy {
+                EvictionPolicy::NoEviction => None,
+                _ if policy.evicts_any_key() => self.index().random(entropy),
+                _ => self.index().random_expiring(entropy),
+            }?)
         };
-        let (prefix, id) = self.index().get(position?)?;
+        let (prefix, id) = (0..DRAWS_MAX)
+            .map_while(draw)
+            .find(|&(_, id)| entry::kind(arena.bytes(id)) != EntryKind::Lock)?;
         // The entries of transactions are never used, so they would crowd the keys out of every sample.
         if self.len_of(MapId::TRANSACTIONS) > 0 && arena.view(id).map == MapId::TRANSACTIONS {
             return None;
@@ -97,7 +105,7 @@ impl Keyspace<'_> {
         let position = self.shard.index().position_of(prefix, EntryId(candidate.id));
         let position = position.filter(|&position| {
             let view = self.arena.view(self.shard.id(position));
-            view.map != MapId::TRANSACTIONS && !is_locked(view.key)
+            view.map != MapId::TRANSACTIONS && view.value.kind() != EntryKind::Lock && !is_locked(view.key)
         });
         position.map(|position| self.remove_victim(position)).is_some()
     }
@@ -143,9 +151,10 @@ impl Keyspace<'_> {
         const DRAWS_MAX: u64 = 256;
         let positions = (0..DRAWS_MAX).map_while(|draw| self.shard.index().random(mix(entropy, draw)));
         let entries = positions.map(|position| (position, self.arena.view(self.shard.id(position))));
-        let sample = entries.filter(|(_, view)| view.map == map).take(SAMPLES);
+        let sample =
+            entries.filter(|(_, view)| view.map == map && view.value.kind() != EntryKind::Lock).take(SAMPLES);
         let coldest = sample.max_by_key(|(_, view)| {
-            let is_dead = self.is_expired_or_idle(map, view.expire_at_ms, view.usage);
+            let is_dead = self.is_expired_or_idle(map, view.value.kind(), view.expire_at_ms, view.usage);
             (is_dead, view.usage.idle_ms(self.now_ms()), Reverse(view.usage.frequency))
         });
         coldest.map(|(position, _)| position)

@@ -15,7 +15,7 @@ use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, MapId, PartitionId, Version};
 use ringdove_core::key::KeyRef;
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::notifications::{Classes, Notifications};
 use ringdove_core::table::{MapDefaults, MapDefinition};
 use ringdove_core::time::Now;
@@ -99,6 +99,8 @@ pub struct Keyspace<'a> {
     pub spans_slots: bool,
     /// False in a cluster that only its source may change. A read then treats an expired entry as missing, and logs nothing.
     pub may_expire: bool,
+    /// Whether a lookup deletes the [reservation](crate::Reservation) of its key. True while a command that writes runs.
+    pub revokes_reservations: bool,
 }
 
 impl<'a> Keyspace<'a> {
@@ -130,6 +132,7 @@ impl<'a> Keyspace<'a> {
             arena_bytes_max: u64::MAX,
             spans_slots: false,
             may_expire: true,
+            revokes_reservations: false,
         }
     }
 
@@ -263,7 +266,9 @@ impl<'a> Keyspace<'a> {
     /// caller can borrow several entries at once.
     pub fn look(&self, key: KeyRef<'_>) -> Option<EntryView<'_>> {
         let view = self.shard.get(self.arena, key)?;
-        (!self.is_expired_or_idle(view.map, view.expire_at_ms, view.usage)).then_some(view)
+        let is_dead: bool =
+            self.is_expired_or_idle(view.map, view.value.kind(), view.expire_at_ms, view.usage);
+        (!is_dead && !view.value.is_reservation()).then_some(view)
     }
 
     /// Stores a value with an absolute expiry (0 means never), replacing any existing entry.
@@ -513,7 +518,9 @@ impl<'a> Keyspace<'a> {
             let mut keys = Vec::new();
             for (_, id) in positions {
                 let view = self.arena.view(id);
-                if self.is_expired_or_idle(view.map, view.expire_at_ms, view.usage) && !is_spared(view.key) {
+                if self.is_expired_or_idle(view.map, view.value.kind(), view.expire_at_ms, view.usage)
+                    && !is_spared(view.key)
+                {
                     keys.push((view.map, view.key.to_vec()));
                 }
             }
@@ -539,33 +546,61 @@ impl<'a> Keyspace<'a> {
         let (position, id, bytes) = self.shard.index().find(self.arena, key)?;
         let (kind, usage) = (entry::kind(bytes), entry::usage(bytes));
         let expire_at_ms = entry::expire_at_ms(bytes);
-        if self.is_expired_or_idle(key.map, expire_at_ms, usage) {
+        if self.is_expired_or_idle(key.map, kind, expire_at_ms, usage) {
             if self.may_expire {
                 self.expired += 1;
-                self.remove(position, key.hash);
-                self.notify(Classes::EXPIRED, "expired", key);
+                self.remove_as(Classes::EXPIRED, "expired", position);
             }
             return None;
         }
-        if kind == EntryKind::Hash && self.all_elements_expired(id) {
-            if self.may_expire {
-                self.remove_expired_collection(position, key);
-            }
+        if matches!(kind, EntryKind::Hash | EntryKind::Lock) && self.is_hidden((position, id, kind), key) {
             return None;
         }
         self.hits += 1;
         Some(Found { position, id, kind, expire_at_ms, usage })
     }
 
+    /// Whether a lookup does not see an entry that has not expired: a hash whose fields have all expired, or a reservation.
+    #[inline(always)]
+    fn is_hidden(
+        &mut self,
+        (position, id, kind): (IndexPosition, EntryId, EntryKind),
+        key: &KeyRef<'_>,
+    ) -> bool {
+        if kind == EntryKind::Lock {
+            return self.meets_reservation(id, key);
+        }
+        let has_expired: bool = self.all_elements_expired(id);
+        if has_expired && self.may_expire {
+            self.remove_expired_collection(position, key);
+        }
+        has_expired
+    }
+
+    #[cold]
+    fn meets_reservation(&mut self, id: EntryId, key: &KeyRef<'_>) -> bool {
+        let is_reservation: bool = self.arena.view(id).value.is_reservation();
+        if is_reservation && self.revokes_reservations && !self.mutation.is(Mutant::KeepReservation) {
+            self.revoke(*key);
+        }
+        is_reservation
+    }
+
     /// Whether an entry is expired, or idle for too long. An entry may outlive its idle timeout by a second, but is
-    /// never deleted early.
+    /// never deleted early. A lock is never idle, because its holder relies on the lease.
     #[inline]
-    pub(crate) fn is_expired_or_idle(&self, map: MapId, expire_at_ms: u64, usage: Usage) -> bool {
+    pub(crate) fn is_expired_or_idle(
+        &self,
+        map: MapId,
+        kind: EntryKind,
+        expire_at_ms: u64,
+        usage: Usage,
+    ) -> bool {
         const GRACE_MS: u64 = 1_000;
         if expire_at_ms != 0 && expire_at_ms <= self.now_ms() {
             return true;
         }
-        if map == MapId(0) {
+        if map == MapId(0) || kind == EntryKind::Lock {
             return false;
         }
         let idle_ms = self.context.map_defaults(map).idle_ms;
@@ -580,8 +615,9 @@ impl<'a> Keyspace<'a> {
 
     fn is_live(&self, view: &EntryView<'_>) -> bool {
         view.map != MapId::TRANSACTIONS
-            && !self.is_expired_or_idle(view.map, view.expire_at_ms, view.usage)
+            && !self.is_expired_or_idle(view.map, view.value.kind(), view.expire_at_ms, view.usage)
             && !view.value.has_expired(self.now_ms())
+            && !view.value.is_reservation()
     }
 
     /// Deletes the entry at a position and appends the record. Returns the number of bytes freed.
@@ -599,9 +635,9 @@ impl<'a> Keyspace<'a> {
 
     /// Deletes the entry at `position` because of expiry or eviction, and queues `event` as its notification.
     pub(crate) fn remove_as(&mut self, class: Classes, event: &'static str, position: IndexPosition) {
-        let EntryView { map, key, .. } = self.arena.view(self.shard.id(position));
+        let EntryView { map, key, value, .. } = self.arena.view(self.shard.id(position));
         let hash = KeyRef::new(map, key).hash;
-        let notified_key = self.has_notifications().then(|| key.to_vec());
+        let notified_key = (self.has_notifications() && !value.is_reservation()).then(|| key.to_vec());
         self.remove(position, hash);
         if let Some(key) = notified_key {
             self.notify(class, event, &KeyRef { map, key: &key, hash });

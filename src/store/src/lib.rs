@@ -8,6 +8,7 @@
 //!   number of slots, and a scan by hash prefix is a sequential walk.
 //! - Collections are changed element by element (`change.rs`). The [`elements`] module stores their elements.
 //! - A long string that commands change in place (`patch.rs`) becomes a collection of pages.
+//! - A missing key can have a [`Reservation`], which commands do not see (`reservation.rs`).
 //! - Every [`Value`] has an [`EntryKind`], and each kind has its own file in `value/`.
 //! - The [`Keyspace`] runs on the primary. It decides which entries expire or are evicted, and logs every change as a
 //!   record. The other replicas apply those records with [`Shard::apply`].
@@ -47,6 +48,7 @@ mod patch;
 mod range_delete;
 pub mod rdb;
 pub mod record;
+mod reservation;
 mod segment;
 mod shard;
 #[cfg(test)]
@@ -63,6 +65,7 @@ pub use eviction::{Candidate, Coldness, EvictionPolicy};
 pub use expiry::{Swept, TimelySweep};
 pub use keyspace::{Keyspace, KeyspaceContext};
 pub use patch::Patch;
+pub use reservation::Reservation;
 pub use ringdove_core::key::KeyRef;
 pub use ringdove_core::large::{LargeInput, LargeValue};
 pub use ringdove_core::token::FencingToken;

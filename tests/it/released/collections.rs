@@ -1,4 +1,5 @@
 //! Every operation of version 0.1.1 on hashes, lists, sets and sorted sets, with the types of its results.
+#![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
 use ringdove::map::{Hash, List, Set, SortedSet, Text, TimeToLive};
 use ringdove::{Caller, Error, Map};

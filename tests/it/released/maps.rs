@@ -1,4 +1,5 @@
 //! Every operation of versions 0.1.0 to 0.2.0 on maps, through the client and through a node in this process.
+#![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
 use super::{atomic, collections, streams};
 use ringdove::config::NodeConfig;

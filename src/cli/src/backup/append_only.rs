@@ -86,7 +86,7 @@ impl AppendOnly {
                     self.replay.skipped.add_key(database, &key, what.into());
                 }
                 Part::Other(what) => self.replay.skipped.add_other(what.into()),
-                Part::Map(_) => {}
+                Part::Map(_) | Part::Encoding(..) => {}
             }
             self.count_record();
         }

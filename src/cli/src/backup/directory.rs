@@ -98,6 +98,7 @@ fn explain(error: DirectoryError) -> Failure {
 /// Writes the data as a backup file.
 pub async fn write<W: Write>(export: &mut Export, out: W) -> Result<(Saved, W), Failure> {
     let (mut writer, mut progress, held) = (begin_file(out)?, Progress::new(), export.coverage().held);
+    writer.encodings(&export.encodings())?;
     export.libraries().try_for_each(|code| writer.library(code))?;
     while export.partitions_left() > 0 {
         export.step(&mut writer)?;

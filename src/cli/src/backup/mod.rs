@@ -24,17 +24,6 @@ use std::time::{Duration, Instant};
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Whether a command has failed because a node runs an earlier release, or because the cluster's level has not risen yet.
-pub fn needs_upgrade(error: &Error) -> bool {
-    const PHRASES: [&str; 4] = [
-        "unknown command",
-        "unknown subcommand",
-        "can be used once all nodes",
-        "not available until all nodes",
-    ];
-    matches!(error, Error::Command(text) if PHRASES.iter().any(|phrase| text.contains(phrase)))
-}
-
 /// Retries a command until it succeeds, fails permanently, or `RETRY_TIMEOUT` runs out. The command must be safe to repeat.
 /// The user is told what the command waits for.
 pub async fn with_retries<T>(mut command: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {

@@ -7,7 +7,7 @@ use super::spool::Spool;
 use crate::Failure;
 use crate::observing::{ClientLink, Terminal, utc};
 use ringdove_core::ids::PartitionId;
-use ringdove_core::observer::{Blob, Totals};
+use ringdove_core::observer::{Definitions, Totals};
 use ringdove_core::table::Table;
 use ringdove_core::text::visible_path;
 use ringdove_core::time::Now;
@@ -32,7 +32,7 @@ pub struct Moment {
     partitions: u16,
     time_ms: u64,
     schema: Table,
-    libraries: Vec<Blob>,
+    definitions: Definitions,
 }
 
 /// Where the spool is kept.
@@ -141,21 +141,22 @@ impl Moment {
             }
         }
         observer.deliver(&spool).await?;
-        let (schema, libraries) = (observer.schema().to_table(), observer.definitions().libraries.clone());
+        let (schema, definitions) = (observer.schema().to_table(), observer.definitions().clone());
         Ok(Moment {
             spool,
             partitions: observer.partitions(),
             time_ms: observer.latest().0.time_ms,
             schema,
-            libraries,
+            definitions,
         })
     }
 
     /// Writes the backup file.
     pub async fn write<W: Write>(self, out: W, terminal: &Terminal) -> Result<(Saved, W), Failure> {
-        let Moment { spool, partitions, time_ms, schema, libraries } = self;
+        let Moment { spool, partitions, time_ms, schema, definitions } = self;
         let (mut file, mut writer) = (begin_file(out)?, ShardWriter::new(schema, time_ms));
-        libraries.iter().try_for_each(|code| file.library(code))?;
+        file.encodings(&definitions.encodings)?;
+        definitions.libraries.iter().try_for_each(|code| file.library(code))?;
         for partition in 0..partitions {
             let (mut arena, mut cursor): (Arena, u64) = (Arena::new(), 0);
             let shard: Shard = spool

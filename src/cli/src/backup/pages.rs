@@ -5,7 +5,9 @@ use super::save::{Saved, begin_file, end_file};
 use super::{functions, with_retries};
 use crate::Failure;
 use crate::progress::Progress;
+use ringdove_client::map::FromReply;
 use ringdove_client::{Caller, Client, Error};
+use ringdove_core::catalog::Encodings;
 use ringdove_core::resp::Reply;
 use ringdove_core::text::visible;
 use ringdove_server::config::ByteSize;
@@ -18,9 +20,23 @@ const PAGE_KEYS: &[u8] = b"1000";
 /// A scan cursor holds the partition id above this many low bits.
 const CURSOR_BITS: u32 = 32;
 
+/// The encodings of the cluster's named maps.
+async fn encodings(client: &Client) -> Result<Encodings, Error> {
+    match with_retries(async || client.command(&[b"RD.ENCODINGS"]).await).await {
+        Ok(Reply::Map(pairs)) => pairs
+            .into_iter()
+            .map(|(map, it)| Ok((String::from_reply(map)?, String::from_reply(it)?)))
+            .collect(),
+        Ok(_) => Err(Error::Decode("unexpected reply to RD.ENCODINGS".to_owned())),
+        Err(error) if error.needs_upgrade() => Ok(Encodings::new()),
+        Err(error) => Err(error),
+    }
+}
+
 /// Writes the backup file.
 pub async fn copy<W: Write>(client: Client, out: W) -> Result<(Saved, W), Failure> {
     let mut writer = begin_file(out)?;
+    writer.encodings(&encodings(&client).await?)?;
     functions::libraries(&client).await?.iter().try_for_each(|code| writer.library(code))?;
     let partitions = u64::from(client.view().await?.partition_count());
     let (mut keys, mut progress, mut maps) = (0, Progress::new(), HashSet::new());

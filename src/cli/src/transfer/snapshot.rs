@@ -8,6 +8,7 @@ use crate::Failure;
 use crate::backup::{find_map_with_keys, with_retries};
 use crate::progress::Progress;
 use ringdove_client::Client;
+use ringdove_client::map::open_encoded;
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::MapId;
 use ringdove_store::rdb;
@@ -35,6 +36,8 @@ pub struct Contents {
     databases: BTreeSet<u64>,
     /// The named maps, by their database numbers in the file.
     maps: BTreeMap<u64, NamedMap>,
+    /// The encodings of the named maps, by the names of the maps.
+    encodings: BTreeMap<String, String>,
 }
 
 /// The progress of a load.
@@ -90,6 +93,7 @@ impl Contents {
                 }
             }
             Part::Map(map) => drop(self.maps.insert(map.database.into(), map)),
+            Part::Encoding(map, encoding) => drop(self.encodings.insert(map, encoding)),
             Part::Library(code) if capabilities.is_upgraded => self.libraries.push(code),
             Part::Library(_) => self.skipped.add_other("function libraries".into()),
             Part::Unsupported { database, key, what } => self.skipped.add_key(database, &key, what.into()),
@@ -141,13 +145,16 @@ impl Contents {
         }
     }
 
-    /// Finds the map for each database of the file, and creates named maps with their defaults.
+    /// Finds the map for each database of the file, and creates named maps with their defaults and encodings.
     async fn destinations(&self, client: &Client) -> Result<BTreeMap<u64, Destination>, Failure> {
         let mut destinations = BTreeMap::new();
         for &number in &self.databases {
             let destination = match self.maps.get(&number) {
                 Some(NamedMap { definition, .. }) => {
-                    let open = async || client.open_map(&definition.name, definition.defaults).await;
+                    let open = async || match self.encodings.get(&definition.name) {
+                        Some(encoding) => open_encoded(client, definition, encoding, true).await,
+                        None => client.open_map(&definition.name, definition.defaults).await,
+                    };
                     Destination { map: with_retries(open).await?, expires: definition.defaults.ttl_ms != 0 }
                 }
                 None => Destination { map: MapId::of_database(number as u16), expires: false },

@@ -11,7 +11,7 @@ use super::footprint::operands;
 use super::skipped::{Reason, failed};
 use super::{Command, borrowed, command, shown};
 use crate::Failure;
-use crate::backup::{RETRY_TIMEOUT, needs_upgrade, with_retries};
+use crate::backup::{RETRY_TIMEOUT, with_retries};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ringdove_client::client::WriteSequence;
 use ringdove_client::error::WriteOutcome;
@@ -54,12 +54,12 @@ impl Capabilities {
             Ok(Reply::Array(limits)) if let [Reply::Integer(key), Reply::Integer(value)] = limits[..] => {
                 Limits { key_bytes_max: key as u32, value_bytes_max: value as u32, ..Limits::default() }
             }
-            Err(error) if !needs_upgrade(&error) => return Err(error.into()),
+            Err(error) if !error.needs_upgrade() => return Err(error.into()),
             _ => Limits::default(),
         };
         // An empty part is invalid, so this command changes nothing. A node checks the level before the part.
         let probe = with_retries(async || client.command(&[b"RD.XRESTORE", b"", b""]).await).await;
-        Ok(Capabilities { limits, is_upgraded: !probe.is_err_and(|error| needs_upgrade(&error)) })
+        Ok(Capabilities { limits, is_upgraded: !probe.is_err_and(|error| error.needs_upgrade()) })
     }
 
     /// The length up to which an argument is within every limit.

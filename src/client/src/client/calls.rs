@@ -3,26 +3,30 @@
 use super::config::ClientConfig;
 use super::dial::Dial;
 use super::link::{Answer, Link, Pending};
+use super::maps::{Location, OpenedMaps, Translation};
 use super::nodes::{NoAddressLeft, Nodes};
 use super::routing::Routing;
 use super::write_numbers::{WriteNumber, WriteNumbers, WriteSequence};
 use crate::deadline::deadline_after;
 use crate::error::Error;
-use crate::map::{Caller, Key, Libraries, Map, MapOptions, Raw, Transaction, Value};
+use crate::map::{
+    Caller, Key, Libraries, Map, MapOpener, MapOptions, OpenMap, Raw, Transaction, Value, check_postcard,
+};
 use crate::pki::{Secret, Trust};
 use crate::quic::ClientDialer;
 use ringdove_core::client_wire::frame::{
     ARGS_MAX, MAP_NAME_BYTES_MAX, OFFLINE, RequestHead, frame_bytes_max, request_bytes,
 };
+use ringdove_core::client_wire::session::BLOCKED_MAX;
 use ringdove_core::client_wire::{ClusterView, Outcome, Refusal};
 use ringdove_core::ids::{ClientId, MapId, PartitionId, Slot};
 use ringdove_core::limits::VALUE_BYTES_MAX;
 use ringdove_core::resp::Reply;
-use ringdove_core::table::MapDefaults;
+use ringdove_core::table::{MapDefaults, MapDefinition};
 use ringdove_core::timeout::Timeout;
-use std::collections::HashMap;
+use std::borrow::Cow;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -64,8 +68,11 @@ struct Inner {
     offline: Error,
     in_flight: Semaphore,
     in_flight_units: Semaphore,
+    /// Limits the blocking commands, which need no other permits.
+    blocked: Semaphore,
+    has_login: bool,
     units_max: u32,
-    maps: Mutex<HashMap<String, MapId>>,
+    maps: OpenedMaps,
 }
 
 /// The request of a call, which may be sent several times.
@@ -88,7 +95,7 @@ enum Call<'a> {
 /// The result of a successful call.
 enum Success {
     Reply(Reply),
-    Map(MapId),
+    Map(Location),
 }
 
 impl Success {
@@ -161,6 +168,9 @@ impl Client {
     ///
     /// # Panics
     /// Panics if called outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    /// Dropping the future closes its connections.
     pub async fn connect(mut config: ClientConfig) -> Result<Client, Error> {
         let trust = match config.trust.take() {
             Some(trust) => trust,
@@ -169,7 +179,9 @@ impl Client {
         };
         let dialer = ClientDialer::bind(&trust, rand::random(), "")
             .map_err(|error| Error::Unreachable(error.to_string()))?
-            .silence_max(config.silence_max);
+            .silence_max(config.silence_max)
+            .login(config.login.clone())
+            .map_err(|error| Error::NotAuthorised(error.to_string()))?;
         Client::connect_by(config, Arc::new(dialer)).await
     }
 
@@ -184,8 +196,10 @@ impl Client {
                 offline: if config.reports_offline { Error::Offline } else { Error::ClusterDown },
                 in_flight: Semaphore::new(config.in_flight_max),
                 in_flight_units: Semaphore::new(units),
+                blocked: Semaphore::new(BLOCKED_MAX),
+                has_login: config.login.is_some(),
                 units_max: u32::try_from(units).unwrap_or(u32::MAX),
-                maps: Mutex::default(),
+                maps: OpenedMaps::default(),
             }),
         };
         client.fetch_table().await?;
@@ -200,38 +214,85 @@ impl Client {
     /// Returns an [`Error`] if the command fails. [`Error::write_outcome`] tells whether a failed write was applied. A
     /// write that runs in parts (because its keys span several slots, or it has no key) may be partly applied after any
     /// error.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a write may still take effect, and a blocked command is cancelled.
     pub async fn command(&self, args: &[&[u8]]) -> Result<Reply, Error> {
         self.call_map(MapId(0), args).await
+    }
+
+    /// Opens a named map whose values are JSON, and creates the map if it doesn't exist. Await the result, after choosing another
+    /// [codec](OpenMap::codec) or [defaults](OpenMap::options) if you need them.
+    ///
+    /// The map records its encoding, and can't be opened with another one.
+    pub fn open<K: Key + ?Sized, V>(&self, name: &str) -> OpenMap<K, V, Client> {
+        OpenMap::new(self.clone(), Some(name))
+    }
+
+    /// Like [`open`](Self::open), for the unnamed map, which Redis clients see as database 0. That map records no encoding.
+    pub fn open_unnamed<K: Key + ?Sized, V>(&self) -> OpenMap<K, V, Client> {
+        OpenMap::new(self.clone(), None)
     }
 
     /// Opens a named map. If the map doesn't exist yet, it is created without a default time to live or other limits.
     ///
     /// # Errors
     /// Returns the same errors as [`open_map`](Self::open_map).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the map may still be created.
+    #[deprecated(
+        since = "0.4.0",
+        note = "may decode a wrong value; use `open`, with `.codec(Postcard)` for existing data"
+    )]
     pub async fn map<K: Key + ?Sized, V: Value>(&self, name: &str) -> Result<Map<K, V, Client>, Error> {
-        self.map_with(name, MapOptions::default()).await
+        self.open_for_values(name, MapDefaults::default()).await
     }
 
     /// Opens a named map. If the map doesn't exist yet, it is created with `options` as its defaults.
     ///
     /// # Errors
     /// Returns the same errors as [`open_map`](Self::open_map).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the map may still be created.
+    #[deprecated(
+        since = "0.4.0",
+        note = "may decode a wrong value; use `open`, with `.codec(Postcard)` for existing data"
+    )]
     pub async fn map_with<K: Key + ?Sized, V: Value>(
         &self,
         name: &str,
         options: MapOptions,
     ) -> Result<Map<K, V, Client>, Error> {
-        Ok(Map::new(self.clone(), self.open_map(name, options.defaults()).await?))
+        self.open_for_values(name, options.defaults()).await
+    }
+
+    async fn open_for_values<K: Key + ?Sized, V: Value>(
+        &self,
+        name: &str,
+        defaults: MapDefaults,
+    ) -> Result<Map<K, V, Client>, Error> {
+        let map: MapId = self.open_map(name, defaults).await?;
+        if V::IS_POSTCARD && !self.inner.maps.suits_postcard(map) {
+            check_postcard(self, name).await?;
+            self.inner.maps.note_postcard(map);
+        }
+        Ok(Map::new(self.clone(), map))
     }
 
     /// Returns a typed handle to the unnamed map, which Redis clients see as database 0.
+    #[deprecated(
+        since = "0.4.0",
+        note = "may decode a wrong value; use `open_unnamed`, with `.codec(Postcard)` for existing data"
+    )]
     pub fn unnamed<K: Key + ?Sized, V: Value>(&self) -> Map<K, V, Client> {
         Map::new(self.clone(), MapId(0))
     }
 
     /// Returns a handle to the unnamed map whose keys and values are raw bytes, exactly as Redis clients see them.
     pub fn bytes(&self) -> Map<[u8], Raw, Client> {
-        self.unnamed()
+        Map::new(self.clone(), MapId(0))
     }
 
     /// Returns a handle to the cluster's libraries of Lua functions.
@@ -248,7 +309,7 @@ impl Client {
     ///
     /// ```no_run
     /// # async fn run(client: ringdove_client::Client) -> Result<(), ringdove_client::Error> {
-    /// let stock = client.map::<str, u64>("stock").await?;
+    /// let stock = client.open::<str, u64>("stock").await?;
     /// client
     ///     .transaction(async |tx| {
     ///         let apples = tx.get(&stock, "apples").await?.unwrap_or(0);
@@ -263,6 +324,9 @@ impl Client {
     /// # Errors
     /// Returns the error of `body`, [`Error::Conflict`] after the last attempt, or the error of the commit. For the
     /// latter, [`Error::write_outcome`] tells whether the transaction was applied.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped during the commit, the whole transaction may still take effect.
     pub async fn transaction<T, F: Future<Output = Result<T, Error>>>(
         &self,
         body: impl FnMut(Transaction<Client>) -> F,
@@ -274,6 +338,9 @@ impl Client {
     ///
     /// # Errors
     /// Returns the closure's error, or an error of [`transaction`](Self::transaction) converted to `E`.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped during the commit, the whole transaction may still take effect.
     pub async fn try_transaction<T, E: From<Error>, F: Future<Output = Result<T, E>>>(
         &self,
         body: impl FnMut(Transaction<Client>) -> F,
@@ -320,18 +387,19 @@ impl Client {
     /// # Errors
     /// Returns [`Error::MapRefused`] if the name is invalid or there are too many maps. Also fails if the cluster is
     /// unavailable.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the map may still be created.
     pub async fn open_map(&self, name: &str, defaults: MapDefaults) -> Result<MapId, Error> {
         if name.is_empty() || name.len() > MAP_NAME_BYTES_MAX {
             return Err(Error::MapRefused(format!("a name has 1 to {MAP_NAME_BYTES_MAX} bytes")));
         }
-        let maps = || self.inner.maps.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(&map) = maps().get(name) {
+        if let Some(map) = self.inner.maps.handle_of(name) {
             return Ok(map);
         }
         match self.run(Call::OpenMap { name, defaults }, None).await? {
-            Success::Map(map) => {
-                maps().insert(name.to_owned(), map);
-                Ok(map)
+            Success::Map(location) => {
+                self.inner.maps.add(MapDefinition { name: name.to_owned(), defaults }, location)
             }
             Success::Reply(_) => {
                 Err(Error::UnexpectedReply("expected a map id, got the reply to a command".to_owned()))
@@ -343,6 +411,9 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if no view is known and no node sends one before the deadline.
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn view(&self) -> Result<Arc<ClusterView>, Error> {
         match self.inner.nodes.views.current() {
             Some(view) => Ok(view),
@@ -439,21 +510,27 @@ impl Client {
                 Some(partition) if routing.is_numbered() => Some(inner.write_numbers.take(partition).await),
                 _ => None,
             };
+            if !routing.wait.is_zero() {
+                let too_many = |_| {
+                    Error::Command(format!("ERR a client can have at most {BLOCKED_MAX} calls that wait"))
+                };
+                return Ok((number, Some(inner.blocked.try_acquire().map_err(too_many)?), None));
+            }
             // The semaphores are never closed, so acquiring can't fail.
-            (
+            Ok((
                 number,
                 inner.in_flight.acquire().await.ok(),
                 inner.in_flight_units.acquire_many(units).await.ok(),
-            )
+            ))
         };
         let (number, _one, _units) =
-            timeout_at(deadline, permits).await.map_err(|_| Error::DeadlineExceeded)?;
+            timeout_at(deadline, permits).await.unwrap_or(Err(Error::DeadlineExceeded))?;
         let mut attempts = Attempts {
             call,
             partition,
             is_single_partition: routing.is_single_partition,
             suits_replicas: routing.is_single_partition && !routing.write && routing.wait.is_zero(),
-            repeatable: !routing.write || number.is_some(),
+            repeatable: !routing.write || routing.is_idempotent || number.is_some(),
             number,
             first_sent: None,
             blocks_until: routing.timeout.map(|timeout| (deadline_after(routing.wait), timeout)),
@@ -494,6 +571,10 @@ impl Attempts<'_> {
     async fn once(&mut self, inner: &Inner) -> Next {
         let link = match self.choose_link(inner).await {
             Ok(link) => link,
+            Err(failures) if inner.has_login && failures.is_permanent() => {
+                self.last = failures.reason().map(|reason| Error::NotAuthorised(reason.to_owned()));
+                return Next::Done(Err(self.give_up()));
+            }
             Err(failures) => {
                 if let Some(reason) = failures.reason() {
                     self.last = Some(Error::Unreachable(reason.to_owned()));
@@ -502,19 +583,26 @@ impl Attempts<'_> {
                 return Next::Again(self.next_backoff());
             }
         };
-        let Some(pending) = self.send(&link) else {
+        let translation: Translation = match self.call {
+            Call::Command { map, args } => match inner.maps.translate(&link, map, args).await {
+                Ok(translation) => translation,
+                Err(error) => return self.after_opening(error, link.address()),
+            },
+            _ => Translation { map: MapId(0), words: Vec::new() },
+        };
+        let Some(pending) = self.send(&link, &translation) else {
             // The link has closed in the meantime. The next attempt dials again.
             return Next::Again(Duration::ZERO);
         };
         // Mark the call as in doubt before waiting, so that it stays in doubt if the deadline cancels the wait.
         let in_doubt_before = self.in_doubt;
         self.in_doubt = true;
-        match pending.answer().await {
+        match pending.answer(self.blocks_until.is_some()).await {
             Answer::Reply(Reply::Error(text)) => {
                 self.after_error(Error::of_reply(&text), link.address(), in_doubt_before)
             }
             Answer::Reply(reply) => Next::Done(Ok(Success::Reply(reply))),
-            Answer::MapOpened(map) => Next::Done(Ok(Success::Map(map))),
+            Answer::MapOpened(map) => Next::Done(Ok(Success::Map((link.incarnation(), map)))),
             Answer::Other(outcome, explanation) => {
                 if let Outcome::Moved { table_version } = outcome {
                     self.in_doubt = in_doubt_before;
@@ -557,25 +645,35 @@ impl Attempts<'_> {
         inner.nodes.link_for(self.partition, &mut self.avoided).await
     }
 
-    fn send(&mut self, link: &Link) -> Option<Pending> {
+    /// Decides the next step after the call's map could not be opened again. The call itself has not been sent.
+    fn after_opening(&mut self, error: Error, from: SocketAddr) -> Next {
+        let is_temporary: bool = error.is_temporary();
+        self.last = Some(if error == Error::InDoubt { Error::TryAgain } else { error });
+        self.avoided.push(from);
+        if is_temporary { Next::Again(self.next_backoff()) } else { Next::Done(Err(self.give_up())) }
+    }
+
+    fn send(&mut self, link: &Link, translation: &Translation) -> Option<Pending> {
         match &self.call {
             Call::OpenMap { name, defaults } => link.open_map(name, *defaults),
             Call::Repeatable { args, .. } => {
                 link.send(RequestHead { id: 0, map: MapId(0), partition: None, exactly_once: None }, args)
             }
-            Call::Command { map, args } => {
+            Call::Command { args, .. } => {
+                let mut args: Cow<'_, [&[u8]]> = Cow::Borrowed(args);
+                translation.words.iter().for_each(|(at, word)| args.to_mut()[*at] = word.as_bytes());
                 let exactly_once = self.number.as_ref().map(|number| {
                     let age = self.first_sent.map_or(Duration::ZERO, age_of);
                     self.first_sent.get_or_insert_with(|| (Instant::now(), SystemTime::now()));
                     number.tag(age)
                 });
                 let partition = self.partition.filter(|_| self.is_single_partition);
-                let head = RequestHead { id: 0, map: *map, partition, exactly_once };
+                let head = RequestHead { id: 0, map: translation.map, partition, exactly_once };
                 let Some((until, timeout)) = self.blocks_until.filter(|_| self.last.is_some()) else {
-                    return link.send(head, args);
+                    return link.send(head, &args);
                 };
                 let left_ms: u64 = until.saturating_duration_since(Instant::now()).as_millis() as u64 + 1;
-                link.send(head, &timeout.replace(args, timeout.text(left_ms).as_bytes()))
+                link.send(head, &timeout.replace(&args, timeout.text(left_ms).as_bytes()))
             }
         }
     }
@@ -673,9 +771,33 @@ pub(super) fn age_of((instant, wall): (Instant, SystemTime)) -> Duration {
     instant.elapsed().max(wall.elapsed().unwrap_or_default())
 }
 
+impl MapOpener for Client {
+    const PATIENCE: Duration = Duration::ZERO;
+
+    async fn map_id(
+        &self,
+        name: &str,
+        defaults: MapDefaults,
+        encoding: &str,
+        is_certain: bool,
+    ) -> Result<MapId, Error> {
+        self.open_map(name, defaults)
+            .await
+            .inspect(|&map| self.inner.maps.note_encoding(map, encoding, is_certain))
+    }
+}
+
 impl Caller for Client {
     fn call(&self, map: MapId, args: &[&[u8]]) -> impl Future<Output = Result<Reply, Error>> + Send {
         self.call_map(map, args)
+    }
+
+    fn id_of(&self, owner: &Client, map: MapId) -> Result<MapId, Error> {
+        if Arc::ptr_eq(&self.inner, &owner.inner) {
+            Ok(map)
+        } else {
+            self.inner.maps.adopt(&owner.inner.maps, map)
+        }
     }
 }
 

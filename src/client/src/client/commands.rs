@@ -23,6 +23,8 @@ pub(super) struct Command {
     pub(super) has_effects: bool,
     /// True if the command has effects, and runs in independent parts when its keys are in several slots.
     pub(super) is_split: bool,
+    /// True if the command blocks and has effects, but running it twice does no more than running it once.
+    pub(super) is_idempotent: bool,
     /// The timeout argument, if the command blocks.
     pub(super) timeout: Option<Timeout>,
     /// The subcommands, sorted by name.
@@ -57,6 +59,10 @@ impl Command {
         Command { is_split: true, ..self }
     }
 
+    const fn idempotent(self) -> Command {
+        Command { is_idempotent: true, ..self }
+    }
+
     const fn timeout(self, timeout: Timeout) -> Command {
         Command { timeout: Some(timeout), ..self }
     }
@@ -74,6 +80,7 @@ const fn command(name: &'static str, arity: i16) -> Command {
         keys: KeySpec::NONE,
         has_effects: false,
         is_split: false,
+        is_idempotent: false,
         timeout: None,
         subcommands: &[],
     }
@@ -124,6 +131,9 @@ pub(super) const COMMANDS: &[Command] = &[
             }
         }
         if let Some(timeout) = table::timeout_of(spec) {
+            if spec.flags.has(table::Flags::REPEATABLE) {
+                row += ".idempotent()";
+            }
             row += &format!(".timeout(Timeout::{timeout:?})");
         }
         if !spec.subcommands.is_empty() {

@@ -1,6 +1,7 @@
 //! Settings of a client: seed addresses, TLS credentials, timeouts and limits.
 
 use crate::pki::{Secret, TlsError, Trust};
+use crate::quic::hello::Login;
 use std::time::Duration;
 
 /// Settings of a [`Client`](super::Client).
@@ -18,6 +19,7 @@ use std::time::Duration;
 pub struct ClientConfig {
     pub(super) seeds: Vec<String>,
     pub(super) trust: Option<Trust>,
+    pub(super) login: Option<Login>,
     pub(super) deadline: Duration,
     pub(super) connect_timeout: Duration,
     pub(super) silence_max: Duration,
@@ -37,6 +39,7 @@ impl ClientConfig {
         ClientConfig {
             seeds: seeds.into_iter().map(Into::into).collect(),
             trust: None,
+            login: None,
             deadline: Duration::from_secs(10),
             connect_timeout: Duration::from_secs(2),
             silence_max: Duration::from_secs(3),
@@ -59,6 +62,15 @@ impl ClientConfig {
     /// crate `ringdove`, `config::Credentials::trust` loads such files.
     pub fn trust(mut self, trust: Trust) -> ClientConfig {
         self.trust = Some(trust);
+        self
+    }
+
+    /// Logs in as a user of the cluster, whose permissions then apply. The user must have a password, of up to 512 bytes.
+    ///
+    /// Such a client needs neither the secret nor a certificate of its own. To recognize the nodes, it needs
+    /// [`Trust::from_authority_file`].
+    pub fn login(mut self, user: impl Into<String>, password: impl Into<Vec<u8>>) -> ClientConfig {
+        self.login = Some(Login { user: user.into(), password: password.into() });
         self
     }
 
@@ -98,6 +110,7 @@ impl ClientConfig {
     }
 
     /// Sets the maximum number of commands in flight, from 1 to 1,048,576. Further commands wait. The default is 1,024.
+    /// Calls that wait for a key, such as watches, do not count. A client can have 10,000 of those.
     pub fn in_flight_max(mut self, count: usize) -> ClientConfig {
         self.in_flight_max = count.clamp(1, 1 << 20);
         self

@@ -12,6 +12,8 @@ pub(super) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The read and write halves of a client connection's only stream.
 pub(super) struct Channel {
+    /// The node's cluster when the connection was opened; 0 if the node had none.
+    pub(super) incarnation: ringdove_core::ids::Incarnation,
     pub(super) read: Box<dyn AsyncRead + Send + Unpin>,
     pub(super) write: Box<dyn AsyncWrite + Send + Unpin>,
     /// Returns the number of packets received from the node so far, including acknowledgements. The closure owns the
@@ -24,7 +26,7 @@ pub(super) struct Channel {
 pub(super) struct DialFailure {
     /// A human-readable reason.
     pub(super) reason: String,
-    /// Whether retrying can't help: one side doesn't trust the other, a certificate has expired, or the node
+    /// Whether retrying can't help: one side doesn't trust the other, a certificate has expired, the login is wrong, or the node
     /// speaks another protocol version.
     pub(super) is_permanent: bool,
 }
@@ -40,6 +42,7 @@ impl Dial for ClientDialer {
         Box::pin(async move {
             let connection = self.connect(address).await?;
             Ok(Channel {
+                incarnation: connection.hello.incarnation,
                 read: Box::new(connection.recv),
                 write: Box::new(connection.send),
                 packets_received: Box::new(move || connection.connection.stats().udp_rx.datagrams),
@@ -50,8 +53,10 @@ impl Dial for ClientDialer {
 
 impl From<DialError> for DialFailure {
     fn from(error: DialError) -> DialFailure {
-        let is_permanent =
-            matches!(error, DialError::Untrusted | DialError::Expired(_) | DialError::Version(_));
+        let is_permanent = matches!(
+            error,
+            DialError::Untrusted | DialError::Expired(_) | DialError::Version(_) | DialError::Login(_)
+        );
         DialFailure { reason: error.to_string(), is_permanent }
     }
 }

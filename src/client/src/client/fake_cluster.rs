@@ -302,7 +302,12 @@ impl Dial for FakeCluster {
             let (read, write) = tokio::io::split(ours);
             let cluster = self.clone();
             let packets_received = Box::new(move || cluster.state().packets_received[node]);
-            Ok(Channel { read: Box::new(read), write: Box::new(write), packets_received })
+            Ok(Channel {
+                incarnation: ringdove_core::ids::Incarnation(0),
+                read: Box::new(read),
+                write: Box::new(write),
+                packets_received,
+            })
         })
     }
 }

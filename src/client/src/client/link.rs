@@ -9,13 +9,15 @@ use super::dial::Channel;
 use super::nodes::Views;
 use bytes::{Buf, BytesMut};
 use ringdove_core::client_wire::frame::{self, RequestHead, encode_request};
+use ringdove_core::client_wire::session::CANCEL_REQUEST;
 use ringdove_core::client_wire::view::ZONE_REQUEST;
 use ringdove_core::client_wire::{ClusterView, FromNode, Outcome, ToNode};
-use ringdove_core::ids::MapId;
+use ringdove_core::ids::{Incarnation, MapId};
 use ringdove_core::resp::{Reply, ReplyLimits};
 use ringdove_core::table::MapDefaults;
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -57,6 +59,8 @@ pub(super) struct Link {
 #[derive(Debug)]
 struct Shared {
     address: SocketAddr,
+    /// See [`Link::incarnation`].
+    incarnation: AtomicU64,
     state: Mutex<State>,
     /// Wakes the writer when a frame has been appended to `outgoing`.
     appended: Notify,
@@ -78,6 +82,8 @@ pub(super) struct Pending {
     shared: Arc<Shared>,
     id: u64,
     answer: oneshot::Receiver<Answer>,
+    /// Whether the command blocks, so that the node has to be told if the wait ends early.
+    blocks: bool,
 }
 
 impl Link {
@@ -88,11 +94,13 @@ impl Link {
         views: Arc<Views>,
         silence_max: Duration,
     ) -> (Link, impl Future<Output = ()> + Send + 'static) {
-        let shared = Arc::new(Shared { address, state: Mutex::default(), appended: Notify::new() });
+        let incarnation = AtomicU64::new(channel.incarnation.0);
+        let shared =
+            Arc::new(Shared { address, incarnation, state: Mutex::default(), appended: Notify::new() });
         let closing = CloseGuard(shared.clone());
         let task = async move {
             let shared = &*closing.0;
-            let Channel { read, write, packets_received } = channel;
+            let Channel { read, write, packets_received, .. } = channel;
             let reason = tokio::select! {
                 reason = write_requests(shared, write) => reason,
                 reason = read_answers(shared, read, &views) => reason,
@@ -106,6 +114,11 @@ impl Link {
 
     pub(super) fn address(&self) -> SocketAddr {
         self.shared.address
+    }
+
+    /// The node's cluster, as far as the node has told it; 0 if none is known.
+    pub(super) fn incarnation(&self) -> Incarnation {
+        Incarnation(self.shared.incarnation.load(Ordering::Relaxed))
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -130,8 +143,13 @@ impl Link {
 
     /// Sends a [`ZONE_REQUEST`]. Later views then name the replicas in `zone`.
     pub(super) fn state_zone(&self, zone: &str) {
+        self.tell(&[ZONE_REQUEST, zone.as_bytes()]);
+    }
+
+    /// Sends a request whose answer does not matter.
+    fn tell(&self, args: &[&[u8]]) {
         let head = RequestHead { id: 0, map: MapId(0), partition: None, exactly_once: None };
-        let _unawaited: Option<Pending> = self.send(head, &[ZONE_REQUEST, zone.as_bytes()]);
+        let _unawaited: Option<Pending> = self.send(head, args);
     }
 
     fn append(&self, encode: impl FnOnce(u64, &mut Vec<u8>)) -> Option<Pending> {
@@ -146,13 +164,14 @@ impl Link {
         state.waiting.insert(id, sender);
         drop(state);
         self.shared.appended.notify_one();
-        Some(Pending { shared: self.shared.clone(), id, answer })
+        Some(Pending { shared: self.shared.clone(), id, answer, blocks: false })
     }
 }
 
 impl Pending {
-    /// Waits for the answer.
-    pub(super) async fn answer(mut self) -> Answer {
+    /// Waits for the answer to a command. If the command `blocks`, dropping the future cancels it at the node.
+    pub(super) async fn answer(mut self, blocks: bool) -> Answer {
+        self.blocks = blocks;
         (&mut self.answer).await.unwrap_or(Answer::Lost { sent: true })
     }
 }
@@ -160,7 +179,10 @@ impl Pending {
 impl Drop for Pending {
     fn drop(&mut self) {
         // Unregister the request. This has no effect if it was already answered.
-        self.shared.state().waiting.remove(&self.id);
+        let was_unanswered: bool = self.shared.state().waiting.remove(&self.id).is_some();
+        if was_unanswered && self.blocks {
+            Link { shared: self.shared.clone() }.tell(&[CANCEL_REQUEST, &self.id.to_le_bytes()]);
+        }
     }
 }
 
@@ -276,6 +298,7 @@ fn handle_frame(shared: &Shared, frame: FromNode<'_>, views: &Views) -> Result<(
         }
         FromNode::Table(bytes) => {
             let view = ClusterView::decode(bytes).map_err(|error| error.to_string())?;
+            shared.incarnation.store(view.incarnation().0, Ordering::Relaxed);
             views.adopt(shared.address, view);
         }
         FromNode::MapOpened { id, map } => shared.answer(id, Answer::MapOpened(map)),

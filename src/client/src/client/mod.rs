@@ -6,6 +6,7 @@
 //! - `calls`: [`Client`] and its retry loop;
 //! - `routing` and `commands`: which node receives a command, and whether the command can be retried;
 //! - `write_numbers`: the sequence numbers of writes;
+//! - `maps`: the named maps that have been opened, and their ids;
 //! - `nodes`: one link per node, and the latest view of the partition table;
 //! - `link`: a single connection;
 //! - `dial`: opening connections;
@@ -18,6 +19,7 @@ mod dial;
 #[cfg(test)]
 pub(crate) mod fake_cluster;
 mod link;
+mod maps;
 mod nodes;
 mod pubsub;
 mod routing;

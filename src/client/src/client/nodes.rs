@@ -306,9 +306,10 @@ impl Nodes {
                 return Ok(link);
             }
             Ok(Ok(Err(failure))) => DialFailure { reason: format!("{address}: {failure}"), ..failure },
-            Ok(Err(_)) => {
-                DialFailure { reason: format!("{address}: no answer in {timeout:?}"), is_permanent: false }
-            }
+            Ok(Err(_)) => DialFailure {
+                reason: format!("{address}: no answer in {timeout:?} over QUIC (UDP)"),
+                is_permanent: false,
+            },
             Err(_) => {
                 DialFailure { reason: "the client's runtime has ended".to_owned(), is_permanent: false }
             }

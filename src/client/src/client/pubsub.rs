@@ -40,6 +40,9 @@ impl Client {
     /// # Errors
     /// Returns an [`Error`] if the command fails. After [`Error::InDoubt`], some subscribers may have received the
     /// message. The client doesn't retry in that case, so a message is never delivered twice.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the message may still be delivered.
     pub async fn publish(&self, channel: impl AsRef<[u8]>, payload: impl AsRef<[u8]>) -> Result<u64, Error> {
         crate::subscription::receivers(self.command(&[b"PUBLISH", channel.as_ref(), payload.as_ref()]).await?)
     }
@@ -65,6 +68,9 @@ impl Client {
     ///
     /// # Errors
     /// Fails if a name is too long, or no node can be reached before the deadline.
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the subscription.
     pub async fn subscribe<C: AsRef<[u8]>>(
         &self,
         channels: impl IntoIterator<Item = C>,
@@ -76,6 +82,9 @@ impl Client {
     ///
     /// # Errors
     /// Returns the same errors as [`subscribe`](Self::subscribe).
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the subscription.
     pub async fn subscribe_patterns<C: AsRef<[u8]>>(
         &self,
         patterns: impl IntoIterator<Item = C>,
@@ -179,7 +188,7 @@ impl Listener<'_> {
         names: &Names,
         mut on_event: impl FnMut(ListenerEvent),
     ) -> Disconnect {
-        let Channel { mut read, mut write, packets_received } = channel;
+        let Channel { mut read, mut write, packets_received, .. } = channel;
         let mut requests = Vec::new();
         for (id, name) in (0..).zip(&names.names) {
             ToNode::Subscribe { id, is_pattern: names.are_patterns, name }.encode(&mut requests);

@@ -18,6 +18,8 @@ pub(super) struct Routing {
     pub(super) is_one_operation: bool,
     /// Whether the command may change data or publish a message.
     pub(super) write: bool,
+    /// Whether the command is a write that may be sent again without a sequence number.
+    pub(super) is_idempotent: bool,
     /// How long a blocking command may wait; zero for other commands.
     pub(super) wait: Duration,
     /// The timeout argument, if `wait` is not zero.
@@ -31,6 +33,7 @@ impl Routing {
         is_single_partition: false,
         is_one_operation: false,
         write: false,
+        is_idempotent: false,
         wait: Duration::ZERO,
         timeout: None,
     };
@@ -51,7 +54,15 @@ impl Routing {
         let is_one_operation: bool =
             is_single_partition || (slot.is_some() && !command.is_split && command.timeout.is_none());
         let timeout: Option<Timeout> = command.timeout.filter(|_| !wait.is_zero());
-        Routing { slot, is_single_partition, is_one_operation, write: command.has_effects, wait, timeout }
+        Routing {
+            slot,
+            is_single_partition,
+            is_one_operation,
+            write: command.has_effects,
+            is_idempotent: command.is_idempotent,
+            wait,
+            timeout,
+        }
     }
 
     /// The routing of `RD.TX RUN`, which is coordinated by the partition of its first command's first key. A transaction

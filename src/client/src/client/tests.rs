@@ -349,7 +349,7 @@ async fn all_callers_progress_under_low_in_flight_limits() {
 async fn accept_clients(endpoint: quinn::Endpoint, cluster: FakeCluster) {
     while let Some(incoming) = endpoint.accept().await {
         let Ok(connection) = incoming.await else { continue };
-        let (mut opened, _) = handshake::read_dialler(&connection).await.unwrap();
+        let mut opened = handshake::read_dialler(&connection).await.unwrap();
         let hello = Hello { role: Role::Node, node: NodeId(1), ..opened.hello };
         opened.send.write_all(&Introduction::of(hello).encode()).await.unwrap();
         let cluster = cluster.clone();

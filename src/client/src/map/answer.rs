@@ -1,7 +1,7 @@
 //! Replies that may still be encoded, so that the most frequent calls of an embedded node need no allocation.
 
 use super::reply;
-use super::value::Value;
+use crate::codec::Codec;
 use crate::error::Error;
 use ringdove_core::resp::{Reply, ReplyLimits};
 use std::cell::Cell;
@@ -68,14 +68,14 @@ impl Answer {
     }
 
     #[inline]
-    pub(super) fn into_value<V: Value>(self) -> Result<Option<V>, Error> {
+    pub(super) fn into_value<V>(self, codec: &impl Codec<V>) -> Result<Option<V>, Error> {
         if let Answer::Encoded(buffer) = &self
             && let [b'$', b'0'..=b'9', rest @ .., b'\r', b'\n'] = &buffer.0[..]
             && let Some(line_end) = rest.iter().position(|&byte| byte == b'\n')
         {
-            return V::from_borrowed_bytes(&rest[line_end + 1..]).map(Some);
+            return codec.decode(&rest[line_end + 1..]).map(Some);
         }
-        reply::value(self.into_reply()?)
+        reply::decoded(codec, self.into_reply()?)
     }
 
     #[inline]
@@ -90,7 +90,7 @@ impl Answer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::map::Raw;
+    use crate::codec::Binary;
 
     fn encoded(bytes: &[u8]) -> Answer {
         let mut buffer = ReplyBuffer::default();
@@ -112,7 +112,10 @@ mod tests {
             b"",
         ];
         for bytes in replies {
-            assert_eq!(encoded(bytes).into_value::<Raw>(), Answer::parse(bytes).and_then(reply::value));
+            assert_eq!(
+                encoded(bytes).into_value::<Vec<u8>>(&Binary),
+                Answer::parse(bytes).and_then(reply::bytes)
+            );
             assert_eq!(encoded(bytes).into_ok(), Answer::parse(bytes).and_then(reply::ok));
         }
     }

@@ -32,17 +32,22 @@ impl<C> fmt::Debug for CollectionRef<C> {
     }
 }
 
-/// Implements `Clone` and `Debug` for a handle, without requiring them of its element types. Any further fields of the
-/// handle are listed after its type.
+/// Implements `Clone` and `Debug` for a handle, without requiring them of its element types. The type of its codec
+/// follows a semicolon. Any further fields of the handle are listed after its type.
 macro_rules! handle {
-    ($name:ident<$($content:ident $(: ?$sized:ident)?),+> $(, $field:ident)*) => {
-        impl<$($content $(: ?$sized)?,)+ C: Clone> Clone for $name<$($content,)+ C> {
+    ($name:ident<$($content:ident $(: ?$sized:ident)?),+ $(; $codec:ident)?> $(, $field:ident)*) => {
+        impl<$($content $(: ?$sized)?,)+ C: Clone $(, $codec: Clone)?> Clone for $name<$($content,)+ C $(, $codec)?> {
             fn clone(&self) -> Self {
-                $name { collection: self.collection.clone(), $($field: self.$field.clone(),)* types: PhantomData }
+                $name {
+                    collection: self.collection.clone(),
+                    $(codec: $codec::clone(&self.codec),)?
+                    $($field: self.$field.clone(),)*
+                    types: PhantomData,
+                }
             }
         }
 
-        impl<$($content $(: ?$sized)?,)+ C> std::fmt::Debug for $name<$($content,)+ C> {
+        impl<$($content $(: ?$sized)?,)+ C $(, $codec)?> std::fmt::Debug for $name<$($content,)+ C $(, $codec)?> {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.debug_tuple(stringify!($name)).field(&self.collection)$(.field(&self.$field))*.finish()
             }

@@ -22,6 +22,9 @@ impl<C: Caller> Counter<C> {
     ///
     /// # Errors
     /// Returns [`Error::Command`] if the stored value isn't an integer, or the sum overflows.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn add(&self, by: i64) -> Result<i64, Error> {
         let by = by.to_string();
         reply::integer(self.caller.call(self.map, &[b"INCRBY", &self.key, by.as_bytes()]).await?)
@@ -31,6 +34,9 @@ impl<C: Caller> Counter<C> {
     ///
     /// # Errors
     /// Returns [`Error::Decode`] if the stored value isn't an integer.
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn get(&self) -> Result<i64, Error> {
         let stored = reply::bytes(self.caller.call(self.map, &[b"GET", &self.key]).await?)?;
         let Some(digits) = stored else { return Ok(0) };
@@ -42,6 +48,9 @@ impl<C: Caller> Counter<C> {
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn set(&self, to: i64) -> Result<(), Error> {
         let to = to.to_string();
         reply::ok(self.caller.call(self.map, &[b"SET", &self.key, to.as_bytes()]).await?)

@@ -11,7 +11,7 @@ use ringdove_core::resp::Reply;
 /// | A number, which loses its fraction, or a string that contains a number | `i32`, `u32`, `i64`, `u64`, `usize`, `f64` |
 /// | A boolean, `nil` or a number | `bool` |
 /// | A string | `String`, [`Raw`] |
-/// | A value as a map stores it | [`Coded<V>`] |
+/// | A [`Value`] | [`Coded<V>`]. For a map with a codec, use [`run_for_value`](super::ScriptCall::run_for_value) |
 /// | `nil` or `false`, or another result | `Option<T>` |
 /// | An array | `Vec<T>`, or a tuple of two to four types |
 /// | Anything | [`Reply`], or `()` to ignore the result |

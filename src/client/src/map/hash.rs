@@ -3,7 +3,8 @@
 use super::BorrowKey;
 use super::collection::{CollectionRef, handle};
 use super::options::{TimeToLive, millis, unix_millis};
-use super::{Caller, Key, Value, reply};
+use super::{Caller, Key, Value, ValueCodec, reply};
+use crate::codec::{Codec, Decimal, Integer};
 use crate::error::Error;
 use ringdove_core::resp::Reply;
 use std::marker::PhantomData;
@@ -17,66 +18,60 @@ use std::time::{Duration, SystemTime};
 ///
 /// ```no_run
 /// # async fn run(client: ringdove_client::Client) -> Result<(), ringdove_client::Error> {
-/// let carts = client.map::<str, u32>("carts").await?;
+/// let carts = client.open::<str, u32>("carts").await?;
 /// let cart = carts.hash::<str, u32, _>("ann")?;
 /// cart.set("apples", &3).await?;
 /// assert_eq!(cart.get("apples").await?, Some(3));
 /// # Ok(())
 /// # }
 /// ```
-pub struct Hash<F: ?Sized, V, C> {
+pub struct Hash<F: ?Sized, V, C, E = ValueCodec> {
+    pub(super) codec: E,
     pub(super) collection: CollectionRef<C>,
     pub(super) types: PhantomData<super::Types<F, V>>,
 }
 
-handle!(Hash<F: ?Sized, V>);
+handle!(Hash<F: ?Sized, V; E>);
 
-impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
+impl<F: Key + ?Sized, V, C: Caller, E: Codec<V>> Hash<F, V, C, E> {
     /// Reads one field. Returns `None` if the hash has no such field.
     ///
     /// # Errors
     /// Returns [`Error::WrongType`] if the key holds another type of value, or [`Error::Decode`] if the stored value
     /// isn't a `V`. Any other [`Error`] may also occur.
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn get<Q: Key + ?Sized>(&self, field: &Q) -> Result<Option<V>, Error>
     where
         F: BorrowKey<Q>,
     {
         let field = field.to_bytes()?;
-        reply::value(self.collection.call("HGET", &[&field]).await?)
+        reply::decoded(&self.codec, self.collection.call("HGET", &[&field]).await?)
     }
 
     /// Sets a field. Returns whether it is new.
     ///
     /// # Errors
     /// Returns the same errors as [`set_many`](Self::set_many).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn set<Q: Key + ?Sized>(&self, field: &Q, value: &V) -> Result<bool, Error>
     where
         F: BorrowKey<Q>,
     {
-        let (field, value) = (field.to_bytes()?, value.to_bytes()?);
+        let (field, value) = (field.to_bytes()?, self.codec.encode(value)?);
         reply::flag(self.collection.call("HSET", &[&field, &value]).await?)
-    }
-
-    /// Adds `by` to the integer in a field, and returns the new value. A field that doesn't exist counts as 0. The
-    /// integer is stored in decimal digits, as in Redis. To read it, add 0, or use a hash whose value type is
-    /// [`Text`](super::Text).
-    ///
-    /// # Errors
-    /// Returns [`Error::Command`] if the stored value isn't a decimal integer, or if the sum overflows. The errors of
-    /// [`set`](Self::set) also apply.
-    pub async fn increment<Q: Key + ?Sized>(&self, field: &Q, by: i64) -> Result<i64, Error>
-    where
-        F: BorrowKey<Q>,
-    {
-        reply::integer(
-            self.collection.call("HINCRBY", &[&field.to_bytes()?, by.to_string().as_bytes()]).await?,
-        )
     }
 
     /// Sets several fields at once. Returns how many of them are new.
     ///
     /// # Errors
     /// Returns [`Error::WrongType`] if the key holds another type of value. Any other [`Error`] may also occur.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn set_many<'q, Q>(
         &self,
         fields: impl IntoIterator<Item = (&'q Q, &'q V)>,
@@ -88,7 +83,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     {
         let mut words = Vec::new();
         for (field, value) in fields {
-            words.extend([field.to_bytes()?, value.to_bytes()?]);
+            words.extend([field.to_bytes()?, self.codec.encode(value)?]);
         }
         if words.is_empty() {
             return Ok(0);
@@ -101,6 +96,9 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     ///
     /// # Errors
     /// Returns [`Error::WrongType`] if the key holds another type of value. Any other [`Error`] may also occur.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn remove<Q: Key + ?Sized>(&self, field: &Q) -> Result<bool, Error>
     where
         F: BorrowKey<Q>,
@@ -113,6 +111,9 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`set_many`](Self::set_many).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn set_with_ttl<Q: Key + ?Sized>(
         &self,
         field: &Q,
@@ -122,7 +123,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     where
         F: BorrowKey<Q>,
     {
-        let (field, value, ttl_ms) = (field.to_bytes()?, value.to_bytes()?, millis(ttl));
+        let (field, value, ttl_ms) = (field.to_bytes()?, self.codec.encode(value)?, millis(ttl));
         let args = [b"PX", ttl_ms.as_bytes(), b"FIELDS", b"1", &field, &value];
         reply::flag(self.collection.call("HSETEX", &args).await?).map(|_| ())
     }
@@ -131,28 +132,37 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`get`](Self::get).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn get_and_expire<Q: Key + ?Sized>(&self, field: &Q, ttl: Duration) -> Result<Option<V>, Error>
     where
         F: BorrowKey<Q>,
     {
-        reply::value(self.on_field("HGETEX", &[b"PX", millis(ttl).as_bytes()], field).await?)
+        reply::decoded(&self.codec, self.on_field("HGETEX", &[b"PX", millis(ttl).as_bytes()], field).await?)
     }
 
     /// Removes a field, and returns its value.
     ///
     /// # Errors
     /// Returns the same errors as [`get`](Self::get).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, an item may still be removed, and is then lost.
     pub async fn take<Q: Key + ?Sized>(&self, field: &Q) -> Result<Option<V>, Error>
     where
         F: BorrowKey<Q>,
     {
-        reply::value(self.on_field("HGETDEL", &[], field).await?)
+        reply::decoded(&self.codec, self.on_field("HGETDEL", &[], field).await?)
     }
 
     /// Makes a field expire after `ttl`. Returns whether there is such a field.
     ///
     /// # Errors
     /// Returns the same errors as [`remove`](Self::remove).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn expire<Q: Key + ?Sized>(&self, field: &Q, ttl: Duration) -> Result<bool, Error>
     where
         F: BorrowKey<Q>,
@@ -165,6 +175,9 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`remove`](Self::remove).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn expire_at<Q: Key + ?Sized>(&self, field: &Q, at: SystemTime) -> Result<bool, Error>
     where
         F: BorrowKey<Q>,
@@ -177,6 +190,9 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`remove`](Self::remove).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn ttl<Q: Key + ?Sized>(&self, field: &Q) -> Result<TimeToLive, Error>
     where
         F: BorrowKey<Q>,
@@ -188,6 +204,9 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`remove`](Self::remove).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn persist<Q: Key + ?Sized>(&self, field: &Q) -> Result<bool, Error>
     where
         F: BorrowKey<Q>,
@@ -214,6 +233,9 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`remove`](Self::remove).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn contains<Q: Key + ?Sized>(&self, field: &Q) -> Result<bool, Error>
     where
         F: BorrowKey<Q>,
@@ -226,11 +248,14 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`get`](Self::get), and also [`Error::Decode`] if a field isn't an `F`.
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn get_all(&self) -> Result<Vec<(F::Owned, V)>, Error> {
         let pairs = reply::pairs(self.collection.call("HGETALL", &[]).await?)?;
         let decode = |(field, value)| {
             let field = reply::bytes(field)?.unwrap_or_default();
-            Ok((F::from_bytes(field)?, reply::present(value)?))
+            Ok((F::from_bytes(field)?, reply::existing(&self.codec, value)?))
         };
         pairs.into_iter().map(decode).collect()
     }
@@ -239,6 +264,9 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`remove`](Self::remove).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn len(&self) -> Result<u64, Error> {
         reply::unsigned(self.collection.call("HLEN", &[]).await?)
     }
@@ -247,7 +275,51 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`remove`](Self::remove).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn is_empty(&self) -> Result<bool, Error> {
         Ok(self.len().await? == 0)
+    }
+}
+
+impl<F: Key + ?Sized, V: Integer, C: Caller, E: Decimal> Hash<F, V, C, E> {
+    /// Adds `by` to the integer in a field, and returns the new value. A field that doesn't exist counts as 0.
+    ///
+    /// # Errors
+    /// Returns [`Error::Command`] if the stored value isn't an integer, or the sum leaves the range of `i64`.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
+    pub async fn increment<Q: Key + ?Sized>(&self, field: &Q, by: V) -> Result<V, Error>
+    where
+        F: BorrowKey<Q>,
+    {
+        reply::sum(self.collection.call("HINCRBY", &[&field.to_bytes()?, by.to_string().as_bytes()]).await?)
+    }
+}
+
+impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
+    /// Adds `by` to the integer in a field, and returns the new value. A field that doesn't exist counts as 0. The
+    /// integer is stored in decimal digits, as in Redis. To read it, add 0, or use a hash whose value type is
+    /// [`Text`](super::Text).
+    ///
+    /// # Errors
+    /// Returns [`Error::Command`] if the stored value isn't a decimal integer, or if the sum overflows. The errors of
+    /// [`set`](Self::set) also apply.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
+    #[deprecated(
+        since = "0.4.0",
+        note = "`get` may read the result as a wrong value; open the map with `open` instead"
+    )]
+    pub async fn increment<Q: Key + ?Sized>(&self, field: &Q, by: i64) -> Result<i64, Error>
+    where
+        F: BorrowKey<Q>,
+    {
+        reply::integer(
+            self.collection.call("HINCRBY", &[&field.to_bytes()?, by.to_string().as_bytes()]).await?,
+        )
     }
 }

@@ -1,5 +1,6 @@
 //! Encoding of keys.
 
+use crate::codec::{Codec, Json};
 use crate::error::Error;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -8,7 +9,7 @@ use std::borrow::Cow;
 /// A type that can be a map's key. Different keys must have different bytes.
 ///
 /// Strings and bytes are stored unchanged, and integers in decimal digits, so that Redis clients
-/// see the same keys. Wrap any other type in [`Coded`].
+/// see the same keys. Wrap any other type in [`JsonKey`].
 pub trait Key {
     /// The type of the keys that a scan returns.
     type Owned;
@@ -36,7 +37,25 @@ pub trait Key {
     fn from_bytes(bytes: Vec<u8>) -> Result<Self::Owned, Error>;
 }
 
-/// A key of any type that serde supports, encoded with postcard.
+/// A key, a field or a member of any type that serde supports, encoded as [`Json`]. Two keys are equal if their text is, so a
+/// type that gains or reorders fields no longer finds its earlier keys, although it can still read them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct JsonKey<T>(pub T);
+
+impl<T: Serialize + DeserializeOwned> Key for JsonKey<T> {
+    type Owned = JsonKey<T>;
+
+    fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error> {
+        Json.encode(&self.0)
+    }
+
+    fn from_bytes(bytes: Vec<u8>) -> Result<JsonKey<T>, Error> {
+        Json.decode(&bytes).map(JsonKey)
+    }
+}
+
+/// A key of any type that serde supports, encoded with postcard. A key that was written for another type may decode as a wrong
+/// value, which does not happen with [`JsonKey`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Coded<T>(pub T);
 
@@ -124,8 +143,7 @@ impl<T: Serialize + DeserializeOwned> Key for Coded<T> {
     type Owned = Coded<T>;
 
     fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error> {
-        let bytes = postcard::to_stdvec(&self.0).map_err(|error| Error::Encode(error.to_string()))?;
-        Ok(Cow::Owned(bytes))
+        super::Value::to_bytes(&self.0)
     }
 
     fn to_bytes_in<'a>(&'a self, buffer: &'a mut [u8]) -> Result<Cow<'a, [u8]>, Error> {
@@ -133,8 +151,7 @@ impl<T: Serialize + DeserializeOwned> Key for Coded<T> {
     }
 
     fn from_bytes(bytes: Vec<u8>) -> Result<Coded<T>, Error> {
-        let decoded = postcard::from_bytes(&bytes).map_err(|error| Error::Decode(error.to_string()))?;
-        Ok(Coded(decoded))
+        super::Value::from_bytes(bytes).map(Coded)
     }
 }
 
@@ -157,6 +174,7 @@ mod tests {
         comes_back(-42i64, b"-42");
         comes_back(7u128, b"7");
         comes_back(Coded((1u8, true)), &[1, 1]);
+        comes_back(JsonKey((1u8, true)), b"[1,true]");
     }
 
     #[test]

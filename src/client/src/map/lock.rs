@@ -4,18 +4,17 @@ use super::options::millis;
 use super::{Caller, reply};
 use crate::deadline::deadline_after;
 use crate::error::Error;
-use ringdove_core::ids::{Epoch, Incarnation, MapId, Sequence};
+use ringdove_core::ids::MapId;
 use ringdove_core::resp::Reply;
 use ringdove_core::token::FencingToken;
 use std::fmt;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Minimum and maximum backoff between attempts to acquire a lock.
-const PAUSE_MIN: Duration = Duration::from_millis(5);
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// The pause between two attempts at a node of the first release, which cannot wait for a lock.
+const PAUSE: Duration = Duration::from_millis(50);
 
-/// A lock that is held until its lease expires.
+/// A lock that is held until its lease expires. A [`LockGuard`](super::LockGuard) renews its lease instead.
 ///
 /// Dropping this handle does not release the lock, because that requires a request to the cluster. Call
 /// [`unlock`](Lock::unlock), or let the lease expire.
@@ -35,41 +34,30 @@ impl<C: Caller> Lock<C> {
         map: MapId,
         key: Vec<u8>,
         lease: Duration,
-    ) -> Result<Option<Lock<C>>, Error> {
-        let owner: [u8; 16] = rand::random();
-        let reply = caller.call(map, &[b"RD.LOCK", &key, &owner, millis(lease).as_bytes()]).await?;
-        if reply == Reply::Null {
-            return Ok(None);
-        }
-        let [incarnation, epoch, sequence] = reply::three(reply)?;
-        let token = FencingToken {
-            incarnation: Incarnation(reply::unsigned(incarnation)?),
-            epoch: Epoch(reply::unsigned(epoch)?),
-            sequence: Sequence(reply::unsigned(sequence)?),
-        };
-        Ok(Some(Lock { caller, map, key, owner, token }))
-    }
-
-    pub(super) async fn acquire_within(
-        caller: C,
-        map: MapId,
-        key: Vec<u8>,
-        lease: Duration,
         wait: Duration,
     ) -> Result<Option<Lock<C>>, Error> {
-        let until = deadline_after(wait);
-        let mut pause = PAUSE_MIN;
+        let (owner, lease_ms, until): ([u8; 16], String, Instant) =
+            (rand::random(), millis(lease), deadline_after(wait));
+        let mut may_block: bool = !wait.is_zero();
         loop {
-            if let Some(lock) = Lock::acquire(caller.clone(), map, key.clone(), lease).await? {
-                return Ok(Some(lock));
-            }
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let wait_ms: String = millis(until.saturating_duration_since(Instant::now()));
+            let granted: Result<Reply, Error> = match may_block {
+                true => {
+                    caller
+                        .call(map, &[b"RD.LOCKWAIT", &key, &owner, lease_ms.as_bytes(), wait_ms.as_bytes()])
+                        .await
+                }
+                false => caller.call(map, &[b"RD.LOCK", &key, &owner, lease_ms.as_bytes()]).await,
+            };
+            if may_block && granted.as_ref().is_err_and(Error::needs_upgrade) {
+                may_block = false;
+            } else if let Some(token) = reply::token(granted?)? {
+                return Ok(Some(Lock { caller, map, key, owner, token }));
+            } else if Instant::now() >= until {
                 return Ok(None);
+            } else {
+                tokio::time::sleep_until(until.min(deadline_after(PAUSE))).await;
             }
-            // Add jitter, so that waiting callers don't all retry at the same time.
-            tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0)).min(left)).await;
-            pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 
@@ -84,6 +72,9 @@ impl<C: Caller> Lock<C> {
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn extend(&self, lease: Duration) -> Result<bool, Error> {
         let lease_ms = millis(lease);
         let args: [&[u8]; 4] = [b"RD.EXTEND", &self.key, &self.owner, lease_ms.as_bytes()];
@@ -97,6 +88,9 @@ impl<C: Caller> Lock<C> {
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn unlock(self) -> Result<bool, Error> {
         match self.caller.call(self.map, &[b"RD.UNLOCK", &self.key, &self.owner]).await? {
             Reply::Null => Ok(false),

@@ -2,22 +2,25 @@
 //!
 //! A [`Map`] encodes typed keys and values as bytes, turns calls into commands, and passes them to a
 //! [`Caller`]. Keys stay readable ([`Key`]): a key `"user:1"` that a program writes in the unnamed map
-//! is `user:1` in `redis-cli`. Values are encoded with postcard, or stored unchanged ([`Raw`],
-//! [`Text`]).
+//! is `user:1` in `redis-cli`. The map's [codec](crate::codec) encodes the values.
 //!
-//! `key` and `value` define the encodings, `options` defines the options of writes and maps, and `reply` converts
-//! replies to Rust types. The other submodules implement counters, locks, scans, collections, streams, scripts and
-//! transactions.
+//! `open` opens a map with a codec, `key` and `value` define the other encodings, `options` defines the options of writes and
+//! maps, and `reply` converts replies to Rust types. The other submodules implement counters, locks, loads, watches, scans,
+//! collections, streams, scripts and transactions. `lease` renews locks and loads.
 
 mod answer;
 mod borrow;
 mod collection;
 mod counter;
 mod from_reply;
+mod guard;
 mod hash;
 mod key;
+mod lease;
 mod list;
+mod load;
 mod lock;
+mod open;
 mod options;
 mod reply;
 mod scan;
@@ -25,20 +28,27 @@ mod script;
 mod set;
 mod sorted_set;
 mod stream;
+mod target;
 #[cfg(test)]
 mod tests;
 mod transaction;
 mod value;
+mod watch;
 
 #[doc(hidden)]
 pub use answer::{Answer, ReplyBuffer};
 pub use borrow::BorrowKey;
 pub use counter::Counter;
 pub use from_reply::FromReply;
+pub use guard::LockGuard;
 pub use hash::Hash;
-pub use key::{Coded, Key};
+pub use key::{Coded, JsonKey, Key};
 pub use list::List;
+pub use load::LoadOptions;
 pub use lock::Lock;
+pub use open::OpenMap;
+#[doc(hidden)]
+pub use open::{MapOpener, check_postcard, open_encoded};
 pub use options::{MapOptions, SetOptions, SetOutcome, TimeToLive};
 #[doc(inline)]
 pub use ringdove_core::token::FencingToken;
@@ -47,11 +57,14 @@ pub use script::{Libraries, Script, ScriptCall};
 pub use set::Set;
 pub use sorted_set::SortedSet;
 pub use stream::{
-    Claimed, Consumer, ConsumerGroup, Fields, PendingEntry, Stream, StreamEntry, StreamId, StreamValue, Trim,
+    Claimed, Consumer, ConsumerGroup, EntryCodec, Fields, PendingEntry, Stream, StreamEntry, StreamId,
+    StreamValue, Trim,
 };
-pub use transaction::Transaction;
-pub use value::{Raw, Text, Value};
+pub use transaction::{InTransaction, Transaction};
+pub use value::{Raw, Text, Value, ValueCodec};
+pub use watch::Watch;
 
+use crate::codec::{Codec, Decimal, Integer, Json};
 use crate::error::Error;
 use collection::CollectionRef;
 use futures_util::StreamExt;
@@ -83,21 +96,42 @@ pub trait Caller: Clone + Send + Sync {
     fn answer(&self, map: MapId, args: &[&[u8]]) -> impl Future<Output = Result<Answer, Error>> + Send {
         async move { self.call(map, args).await.map(Answer::Parsed) }
     }
+
+    /// The id with which this caller reaches the map of a handle that `owner` has opened.
+    #[doc(hidden)]
+    fn id_of(&self, _owner: &Self, map: MapId) -> Result<MapId, Error> {
+        Ok(map)
+    }
+
+    /// Like [`Caller::call`], but the command does not overtake the cancellation of a call that was dropped before.
+    #[doc(hidden)]
+    fn call_after_drops(
+        &self,
+        map: MapId,
+        args: &[&[u8]],
+    ) -> impl Future<Output = Result<Reply, Error>> + Send {
+        self.call(map, args)
+    }
 }
 
 /// Marker for `PhantomData`: a handle accepts keys and returns values, but owns neither.
 type Types<K, V> = (fn(&K), fn() -> V);
 
-/// A map (namespace) of the cluster, with keys of type `K` and values of type `V`.
+/// A map (namespace) of the cluster, with keys of type `K` and values of type `V`. `C` runs its commands, and the
+/// [codec](crate::codec) `E` encodes its values and the elements of its collections.
 ///
 /// Clones are cheap. An operation on one key is atomic. An operation on several keys is atomic for each key, but not as
 /// a whole, unless it is part of a [`transaction`](Map::transaction).
 /// [`Error::write_outcome`] tells whether a failed write was applied.
-pub struct Map<K: ?Sized, V, C> {
+pub struct Map<K: ?Sized, V, C, E = ValueCodec> {
     caller: C,
     id: MapId,
+    codec: E,
     types: PhantomData<Types<K, V>>,
 }
+
+/// The map that `open` returns by default. For an embedded node, `C` is `ringdove::embed::LocalCaller`.
+pub type JsonMap<K, V, C = crate::Client> = Map<K, V, C, Json>;
 
 /// A value with its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,25 +156,87 @@ pub struct Inserted<V> {
 impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Creates a handle to the map with this id. The handle runs its commands through `caller`.
     pub fn new(caller: C, id: MapId) -> Map<K, V, C> {
-        Map { caller, id, types: PhantomData }
+        Map { caller, id, codec: ValueCodec, types: PhantomData }
     }
 
-    /// Returns the map's id; 0 is the unnamed map.
-    pub fn id(&self) -> MapId {
-        self.id
+    /// Adds `by` to the integer at `key`, and returns the new value. A key that doesn't exist counts as 0. The integer
+    /// is stored in decimal digits, as in Redis. Read it with [`Counter::get`], or through a map whose value type is
+    /// [`Text`] or [`Raw`].
+    ///
+    /// # Errors
+    /// Returns [`Error::Command`] if the stored value isn't an integer, or the sum overflows.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
+    #[deprecated(
+        since = "0.4.0",
+        note = "`get` may read the result as a wrong value; open the map with `open`, or use `counter`"
+    )]
+    pub async fn increment<Q: Key + ?Sized>(&self, key: &Q, by: i64) -> Result<i64, Error>
+    where
+        K: BorrowKey<Q>,
+    {
+        self.counter(key)?.add(by).await
     }
 
+    /// Returns a handle to the integer under a key.
+    ///
+    /// # Errors
+    /// Returns [`Error::Encode`] if the key can't be encoded.
+    pub fn counter<Q: Key + ?Sized>(&self, key: &Q) -> Result<Counter<C>, Error>
+    where
+        K: BorrowKey<Q>,
+    {
+        Ok(Counter::new(self.caller.clone(), self.id, key.to_bytes()?.into_owned()))
+    }
+}
+
+impl<K: Key + ?Sized, V: Integer, C: Caller, E: Decimal> Map<K, V, C, E> {
+    /// Adds `by` to the integer at `key`, and returns the new value. A key that doesn't exist counts as 0.
+    ///
+    /// The method exists only where [`get`](Self::get) can read every result:
+    ///
+    /// ```compile_fail,E0599
+    /// # use ringdove_client::{Client, Map, codec::Postcard};
+    /// # async fn run(visits: Map<str, u64, Client, Postcard>) {
+    /// visits.increment("home", 1).await;
+    /// # }
+    /// ```
+    ///
+    /// ```compile_fail,E0599
+    /// # async fn run(visits: ringdove_client::JsonMap<str, u8>) {
+    /// visits.increment("home", 1).await;
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Returns [`Error::Command`] if the stored value isn't an integer, or the sum leaves the range of `i64`.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
+    pub async fn increment<Q: Key + ?Sized>(&self, key: &Q, by: V) -> Result<V, Error>
+    where
+        K: BorrowKey<Q>,
+    {
+        reply::sum(self.call(&[b"INCRBY", &key.to_bytes()?, by.to_string().as_bytes()]).await?)
+    }
+}
+
+impl<K: Key + ?Sized, V, C: Caller, E: Codec<V>> Map<K, V, C, E> {
     /// Returns the value of a key, or `None` if the key doesn't exist.
     ///
     /// # Errors
     /// Returns [`Error::Decode`] if the stored value isn't a `V`. Any other [`Error`] may also occur.
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn get<Q: Key + ?Sized>(&self, key: &Q) -> Result<Option<V>, Error>
     where
         K: BorrowKey<Q>,
     {
         let mut buffer = [0; INLINE_KEY_BYTES];
         let key = key.to_bytes_in(&mut buffer)?;
-        self.caller.answer(self.id, &[b"GET", &key]).await?.into_value()
+        self.caller.answer(self.id, &[b"GET", &key]).await?.into_value(&self.codec)
     }
 
     /// Returns the value of a key without relying on clocks. Before the primary answers, it asks every replica that
@@ -151,18 +247,24 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`get`](Self::get).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn get_fenced<Q: Key + ?Sized>(&self, key: &Q) -> Result<Option<V>, Error>
     where
         K: BorrowKey<Q>,
     {
         let key = key.to_bytes()?;
-        reply::value(self.call(&[b"RD.GETFENCED", &key]).await?)
+        reply::decoded(&self.codec, self.call(&[b"RD.GETFENCED", &key]).await?)
     }
 
     /// Returns the value of a key with its version.
     ///
     /// # Errors
     /// Returns the same errors as [`get`](Self::get).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn get_versioned<Q: Key + ?Sized>(&self, key: &Q) -> Result<Option<Versioned<V>>, Error>
     where
         K: BorrowKey<Q>,
@@ -170,9 +272,10 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         let key = key.to_bytes()?;
         match reply::pair(self.call(&[b"RD.GETV", &key]).await?)? {
             None => Ok(None),
-            Some((value, version)) => {
-                Ok(Some(Versioned { value: reply::present(value)?, version: reply::version(version)? }))
-            }
+            Some((value, version)) => Ok(Some(Versioned {
+                value: reply::existing(&self.codec, value)?,
+                version: reply::version(version)?,
+            })),
         }
     }
 
@@ -180,6 +283,9 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`get`](Self::get).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn get_many<'q, Q>(
         &self,
         keys: impl IntoIterator<Item = &'q Q>,
@@ -199,13 +305,16 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         if values.len() != keys.len() {
             return Err(Error::UnexpectedReply(format!("{} values for {} keys", values.len(), keys.len())));
         }
-        values.into_iter().map(reply::value).collect()
+        values.into_iter().map(|value| reply::decoded(&self.codec, value)).collect()
     }
 
     /// Returns whether the key exists.
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails.
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn contains<Q: Key + ?Sized>(&self, key: &Q) -> Result<bool, Error>
     where
         K: BorrowKey<Q>,
@@ -219,12 +328,15 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn set<Q: Key + ?Sized>(&self, key: &Q, value: &V) -> Result<(), Error>
     where
         K: BorrowKey<Q>,
     {
         let mut buffers = ([0; INLINE_KEY_BYTES], [0; INLINE_VALUE_BYTES]);
-        let (key, value) = (key.to_bytes_in(&mut buffers.0)?, value.to_bytes_in(&mut buffers.1)?);
+        let (key, value) = (key.to_bytes_in(&mut buffers.0)?, self.codec.encode_in(value, &mut buffers.1)?);
         self.caller.answer(self.id, &[b"SET", &key, &value]).await?.into_ok()
     }
 
@@ -233,6 +345,9 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// # Errors
     /// Returns [`Error::Decode`] if the previous value isn't a `V`; the command has run in that case. Any other
     /// [`Error`] may also occur.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn set_with<Q: Key + ?Sized>(
         &self,
         key: &Q,
@@ -242,11 +357,11 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     where
         K: BorrowKey<Q>,
     {
-        let (key, value) = (key.to_bytes()?, value.to_bytes()?);
+        let (key, value) = (key.to_bytes()?, self.codec.encode(value)?);
         let rest = options.args();
         let mut args: Vec<&[u8]> = vec![b"SET", &key, &value];
         args.extend(rest.iter().map(|arg| &**arg));
-        options.outcome(self.call(&args).await?)
+        options.outcome(&self.codec, self.call(&args).await?)
     }
 
     /// Sets several keys, each as [`set_with`](Self::set_with) does. Returns the number of keys
@@ -255,6 +370,9 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns the error of the first write that fails.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, any of the writes may still take effect.
     pub async fn set_many<'q, Q>(
         &self,
         entries: impl IntoIterator<Item = (&'q Q, &'q V)>,
@@ -285,6 +403,9 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn delete<Q: Key + ?Sized>(&self, key: &Q) -> Result<bool, Error>
     where
         K: BorrowKey<Q>,
@@ -297,6 +418,9 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns the error of the first deletion that fails. Some keys may have been deleted by then.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, any of the deletions may still take effect.
     pub async fn delete_many<'q, Q>(&self, keys: impl IntoIterator<Item = &'q Q>) -> Result<u64, Error>
     where
         K: BorrowKey<Q>,
@@ -323,6 +447,9 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn compare_and_swap<Q: Key + ?Sized>(
         &self,
         key: &Q,
@@ -333,7 +460,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     where
         K: BorrowKey<Q>,
     {
-        let (key, value) = (key.to_bytes()?, value.to_bytes()?);
+        let (key, value) = (key.to_bytes()?, self.codec.encode(value)?);
         let expected = expected.map_or(0, |version| version.0).to_string();
         let ttl_ms = ttl.map(millis);
         let mut args: Vec<&[u8]> = vec![b"RD.CAS", &key, expected.as_bytes(), &value];
@@ -350,6 +477,9 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns [`Error::Decode`] if the stored value isn't a `V`. Any other [`Error`] may also occur.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn get_or_insert<Q: Key + ?Sized>(&self, key: &Q, value: &V) -> Result<Inserted<V>, Error>
     where
         K: BorrowKey<Q>,
@@ -361,6 +491,9 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`get_or_insert`](Self::get_or_insert).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn get_or_insert_with_ttl<Q: Key + ?Sized>(
         &self,
         key: &Q,
@@ -382,7 +515,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     where
         K: BorrowKey<Q>,
     {
-        let (key, value) = (key.to_bytes()?, value.to_bytes()?);
+        let (key, value) = (key.to_bytes()?, self.codec.encode(value)?);
         let ttl_ms = ttl.map(millis);
         let mut args: Vec<&[u8]> = vec![b"RD.GETSETNX", &key, &value];
         if let Some(ttl_ms) = &ttl_ms {
@@ -390,40 +523,32 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         }
         let [value, version, inserted] = reply::three(self.call(&args).await?)?;
         Ok(Inserted {
-            value: reply::present(value)?,
+            value: reply::existing(&self.codec, value)?,
             version: reply::version(version)?,
             inserted: reply::flag(inserted)?,
         })
     }
+}
 
-    /// Adds `by` to the integer at `key`, and returns the new value. A key that doesn't exist counts as 0. The integer
-    /// is stored in decimal digits, as in Redis. Read it with [`Counter::get`], or through a map whose value type is
-    /// [`Text`] or [`Raw`].
-    ///
-    /// # Errors
-    /// Returns [`Error::Command`] if the stored value isn't an integer, or the sum overflows.
-    pub async fn increment<Q: Key + ?Sized>(&self, key: &Q, by: i64) -> Result<i64, Error>
-    where
-        K: BorrowKey<Q>,
-    {
-        self.counter(key)?.add(by).await
+impl<K: Key + ?Sized, V, C: Caller, E: Clone> Map<K, V, C, E> {
+    /// Returns the map's id; 0 is the unnamed map.
+    pub fn id(&self) -> MapId {
+        self.id
     }
 
-    /// Returns a handle to the integer under a key.
-    ///
-    /// # Errors
-    /// Returns [`Error::Encode`] if the key can't be encoded.
-    pub fn counter<Q: Key + ?Sized>(&self, key: &Q) -> Result<Counter<C>, Error>
-    where
-        K: BorrowKey<Q>,
-    {
-        Ok(Counter::new(self.caller.clone(), self.id, key.to_bytes()?.into_owned()))
+    /// Returns a handle to the same map with another value type and codec, which is not compared with the recorded encoding.
+    /// Use it for a map whose keys differ in their encodings, such as the counters in a map of postcard values.
+    pub fn with_unchecked_codec<W, F>(&self, codec: F) -> Map<K, W, C, F> {
+        Map { caller: self.caller.clone(), id: self.id, codec, types: PhantomData }
     }
 
     /// Makes a key expire after `ttl`. Returns whether the key exists.
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn expire<Q: Key + ?Sized>(&self, key: &Q, ttl: Duration) -> Result<bool, Error>
     where
         K: BorrowKey<Q>,
@@ -436,6 +561,9 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn expire_at<Q: Key + ?Sized>(&self, key: &Q, at: SystemTime) -> Result<bool, Error>
     where
         K: BorrowKey<Q>,
@@ -448,6 +576,9 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails.
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn ttl<Q: Key + ?Sized>(&self, key: &Q) -> Result<TimeToLive, Error>
     where
         K: BorrowKey<Q>,
@@ -460,6 +591,9 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn persist<Q: Key + ?Sized>(&self, key: &Q) -> Result<bool, Error>
     where
         K: BorrowKey<Q>,
@@ -472,6 +606,9 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails.
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn len(&self) -> Result<u64, Error> {
         let count = reply::integer(self.call(&[b"DBSIZE"]).await?)?;
         u64::try_from(count).map_err(|_| Error::UnexpectedReply(format!("{count} keys")))
@@ -481,6 +618,9 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails.
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn is_empty(&self) -> Result<bool, Error> {
         Ok(self.len().await? == 0)
     }
@@ -489,6 +629,9 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails. Some partitions may have been cleared by then.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, any of the partitions may still be cleared.
     pub async fn clear(&self) -> Result<(), Error> {
         reply::ok(self.call(&[b"FLUSHDB"]).await?)
     }
@@ -504,22 +647,24 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns [`Error::Encode`] if the key can't be encoded.
-    pub fn hash<F: Key + ?Sized, W: Value, Q: Key + ?Sized>(&self, key: &Q) -> Result<Hash<F, W, C>, Error>
+    pub fn hash<F: Key + ?Sized, W, Q: Key + ?Sized>(&self, key: &Q) -> Result<Hash<F, W, C, E>, Error>
     where
+        E: Codec<W>,
         K: BorrowKey<Q>,
     {
-        Ok(Hash { collection: self.collection(key)?, types: PhantomData })
+        Ok(Hash { collection: self.collection(key)?, codec: self.codec.clone(), types: PhantomData })
     }
 
     /// Returns a handle to the list at `key`, with items of type `W`. A key can't hold both a list and a plain value.
     ///
     /// # Errors
     /// Returns [`Error::Encode`] if the key can't be encoded.
-    pub fn list<W: Value, Q: Key + ?Sized>(&self, key: &Q) -> Result<List<W, C>, Error>
+    pub fn list<W, Q: Key + ?Sized>(&self, key: &Q) -> Result<List<W, C, E>, Error>
     where
+        E: Codec<W>,
         K: BorrowKey<Q>,
     {
-        Ok(List { collection: self.collection(key)?, types: PhantomData })
+        Ok(List { collection: self.collection(key)?, codec: self.codec.clone(), types: PhantomData })
     }
 
     /// Returns a handle to the set at `key`, with members of type `M`. A key can't hold both a set and a plain value.
@@ -550,11 +695,23 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns [`Error::Encode`] if the key can't be encoded.
-    pub fn stream<W: StreamValue, Q: Key + ?Sized>(&self, key: &Q) -> Result<Stream<W, C>, Error>
+    pub fn stream<W, Q: Key + ?Sized>(&self, key: &Q) -> Result<Stream<W, C, E>, Error>
+    where
+        E: EntryCodec<W>,
+        K: BorrowKey<Q>,
+    {
+        Ok(Stream { collection: self.collection(key)?, codec: self.codec.clone(), types: PhantomData })
+    }
+
+    /// Returns a handle to the stream at `key` whose entries have any [`Fields`], as those of Redis clients do.
+    ///
+    /// # Errors
+    /// Returns [`Error::Encode`] if the key can't be encoded.
+    pub fn stream_of_fields<Q: Key + ?Sized>(&self, key: &Q) -> Result<Stream<Fields, C>, Error>
     where
         K: BorrowKey<Q>,
     {
-        Ok(Stream { collection: self.collection(key)?, types: PhantomData })
+        Ok(Stream { collection: self.collection(key)?, codec: ValueCodec, types: PhantomData })
     }
 
     fn collection<Q: Key + ?Sized>(&self, key: &Q) -> Result<CollectionRef<C>, Error> {
@@ -566,19 +723,25 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     ///
     /// # Errors
     /// Returns [`Error::WrongType`] if the key holds a value. Any other [`Error`] may also occur.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the lock may still be acquired, and then stays taken until its lease ends.
     pub async fn try_lock<Q: Key + ?Sized>(&self, key: &Q, lease: Duration) -> Result<Option<Lock<C>>, Error>
     where
         K: BorrowKey<Q>,
     {
         let key = key.to_bytes()?.into_owned();
-        Lock::acquire(self.caller.clone(), self.id, key, lease).await
+        Lock::acquire(self.caller.clone(), self.id, key, lease, Duration::ZERO).await
     }
 
-    /// Acquires the lock at `key` for the duration `lease`, retrying for up to `wait`. Returns `None` if the lock was
-    /// held at every attempt.
+    /// Acquires the lock at `key` for the duration `lease`, waiting for up to `wait`. Returns `None` if the lock is
+    /// still held then. To keep a lock for an unknown time, use [`acquire`](Self::acquire).
     ///
     /// # Errors
     /// Returns the same errors as [`try_lock`](Self::try_lock).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the lock may still be acquired, and then stays taken until its lease ends.
     pub async fn lock<Q: Key + ?Sized>(
         &self,
         key: &Q,
@@ -589,7 +752,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         K: BorrowKey<Q>,
     {
         let key = key.to_bytes()?.into_owned();
-        Lock::acquire_within(self.caller.clone(), self.id, key, lease, wait).await
+        Lock::acquire(self.caller.clone(), self.id, key, lease, wait).await
     }
 
     async fn call(&self, args: &[&[u8]]) -> Result<Reply, Error> {
@@ -597,13 +760,13 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     }
 }
 
-impl<K: ?Sized, V, C: Clone> Clone for Map<K, V, C> {
-    fn clone(&self) -> Map<K, V, C> {
-        Map { caller: self.caller.clone(), id: self.id, types: PhantomData }
+impl<K: ?Sized, V, C: Clone, E: Clone> Clone for Map<K, V, C, E> {
+    fn clone(&self) -> Map<K, V, C, E> {
+        Map { caller: self.caller.clone(), id: self.id, codec: self.codec.clone(), types: PhantomData }
     }
 }
 
-impl<K: ?Sized, V, C> fmt::Debug for Map<K, V, C> {
+impl<K: ?Sized, V, C, E> fmt::Debug for Map<K, V, C, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Map").field(&self.id).finish()
     }

@@ -1,7 +1,7 @@
 //! Options of writes and of new maps.
 
 use super::reply;
-use super::value::Value;
+use crate::codec::Codec;
 use crate::error::Error;
 use ringdove_core::resp::Reply;
 use ringdove_core::table::MapDefaults;
@@ -146,7 +146,7 @@ impl SetOptions {
     }
 
     /// Interprets the reply of `SET` with these options.
-    pub(super) fn outcome<V: Value>(&self, reply: Reply) -> Result<SetOutcome<V>, Error> {
+    pub(super) fn outcome<V>(&self, codec: &impl Codec<V>, reply: Reply) -> Result<SetOutcome<V>, Error> {
         if !self.return_old {
             let written = reply != Reply::Null;
             if written {
@@ -155,7 +155,7 @@ impl SetOptions {
             return Ok(SetOutcome { written, old: None });
         }
         // With GET, the reply is the old value. Whether that value exists tells whether the condition held.
-        let old = reply::value(reply)?;
+        let old = reply::decoded(codec, reply)?;
         let written = match self.condition {
             Condition::Always => true,
             Condition::Absent => old.is_none(),
@@ -168,6 +168,11 @@ impl SetOptions {
 /// A duration in whole milliseconds, rounded up, so that a short time to live doesn't become 0.
 fn whole_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
+}
+
+/// Limits a time to live to what every write accepts: from a millisecond to 1,000 years.
+pub(super) fn bounded_ttl(ttl: Duration) -> Duration {
+    ttl.clamp(Duration::from_millis(1), Duration::from_secs(1_000 * 365 * 86_400))
 }
 
 /// Formats [`whole_millis`] as a command argument.
@@ -206,7 +211,7 @@ mod tests {
     fn the_old_value_tells_whether_the_key_was_written() {
         let old = || Reply::Bulk(b"old".to_vec());
         let check = |options: SetOptions, reply: Reply, written: bool, old: Option<&str>| {
-            let outcome = options.outcome::<Raw>(reply).unwrap();
+            let outcome = options.outcome(&crate::map::ValueCodec, reply).unwrap();
             assert_eq!(outcome, SetOutcome { written, old: old.map(Raw::from) });
         };
         check(SetOptions::new(), Reply::Simple("OK".into()), true, None);

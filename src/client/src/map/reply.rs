@@ -1,10 +1,12 @@
 //! Conversion of replies. A reply of an unexpected kind is an error, never a panic.
 
 use super::options::TimeToLive;
-use super::value::{Raw, Value};
+use super::value::{Raw, Value, ValueCodec};
+use crate::codec::{Codec, Integer};
 use crate::error::Error;
-use ringdove_core::ids::Version;
+use ringdove_core::ids::{Epoch, Incarnation, Sequence, Version};
 use ringdove_core::resp::Reply;
+use ringdove_core::token::FencingToken;
 use std::time::Duration;
 
 fn unexpected(expected: &str, reply: &Reply) -> Error {
@@ -73,13 +75,37 @@ pub(super) fn bytes(reply: Reply) -> Result<Option<Vec<u8>>, Error> {
     }
 }
 
-pub(super) fn value<V: Value>(reply: Reply) -> Result<Option<V>, Error> {
-    bytes(reply)?.map(V::from_bytes).transpose()
+pub(super) fn decoded<V>(codec: &impl Codec<V>, reply: Reply) -> Result<Option<V>, Error> {
+    bytes(reply)?.map(|bytes| codec.decode_owned(bytes)).transpose()
+}
+
+/// Like [`decoded`], for a value that must exist.
+pub(super) fn existing<V>(codec: &impl Codec<V>, reply: Reply) -> Result<V, Error> {
+    codec.decode_owned(raw(reply)?)
+}
+
+/// The result of adding to an integer.
+pub(super) fn sum<V: Integer>(reply: Reply) -> Result<V, Error> {
+    let sum: i64 = integer(reply)?;
+    V::try_from(sum).map_err(|_| Error::Decode(format!("the sum {sum} is negative")))
+}
+
+/// The fencing token of a granted lock, or `None` for a null reply.
+pub(super) fn token(reply: Reply) -> Result<Option<FencingToken>, Error> {
+    if reply == Reply::Null {
+        return Ok(None);
+    }
+    let [incarnation, epoch, sequence] = three(reply)?.map(unsigned);
+    Ok(Some(FencingToken {
+        incarnation: Incarnation(incarnation?),
+        epoch: Epoch(epoch?),
+        sequence: Sequence(sequence?),
+    }))
 }
 
 /// Decodes a value that must exist. A null reply is an error.
 pub(super) fn present<V: Value>(reply: Reply) -> Result<V, Error> {
-    value(reply)?.ok_or_else(|| unexpected("a value", &Reply::Null))
+    decoded(&ValueCodec, reply)?.ok_or_else(|| unexpected("a value", &Reply::Null))
 }
 
 /// The bytes of a string that must exist.

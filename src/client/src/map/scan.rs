@@ -3,14 +3,22 @@
 use super::key::Key;
 use super::{Caller, reply};
 use crate::error::Error;
+use futures_util::Stream;
+use futures_util::future::BoxFuture;
 use ringdove_core::ids::MapId;
+use std::collections::VecDeque;
 use std::fmt;
 use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::{Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
 
 /// Default number of keys to examine per page.
 const PAGE_SIZE: usize = 1_000;
 
-/// A scan in progress.
+/// A scan in progress. Read it page by page, or key by key as a [`Stream`].
+///
+/// As a stream, the scan continues after a key that isn't a `K`, and ends after any other error.
 ///
 /// ```no_run
 /// # async fn run<C: ringdove_client::map::Caller>(
@@ -32,13 +40,26 @@ pub struct Scan<K: ?Sized, C> {
     cursor: Option<Vec<u8>>,
     pattern: Option<Vec<u8>>,
     page_size: usize,
+    /// The keys that the stream has received, but not returned.
+    unread: VecDeque<Vec<u8>>,
+    /// The stream's request for the next page. The mutex is never locked, and only makes the scan `Sync`.
+    request: Mutex<Option<BoxFuture<'static, Result<Page, Error>>>>,
     keys: PhantomData<fn(&K)>,
 }
 
 impl<K: Key + ?Sized, C: Caller> Scan<K, C> {
     pub(super) fn new(caller: C, map: MapId) -> Scan<K, C> {
         let cursor = Some(b"0".to_vec());
-        Scan { caller, map, cursor, pattern: None, page_size: PAGE_SIZE, keys: PhantomData }
+        Scan {
+            caller,
+            map,
+            cursor,
+            pattern: None,
+            page_size: PAGE_SIZE,
+            unread: VecDeque::new(),
+            request: Mutex::default(),
+            keys: PhantomData,
+        }
     }
 
     /// Restricts the scan to keys that match a glob pattern, like `SCAN … MATCH`.
@@ -59,24 +80,62 @@ impl<K: Key + ?Sized, C: Caller> Scan<K, C> {
     /// # Errors
     /// Returns [`Error::Decode`] if a key isn't a `K`; the next call then continues with the following page. Any other
     /// [`Error`] may also occur.
+    ///
+    /// # Cancel safety
+    /// Dropping the future loses no key, because the next call requests the same page.
     pub async fn next_page(&mut self) -> Result<Option<Vec<K::Owned>>, Error> {
-        let Some(cursor) = &self.cursor else { return Ok(None) };
-        let count = self.page_size.to_string();
-        let mut args: Vec<&[u8]> = vec![b"SCAN", cursor, b"COUNT", count.as_bytes()];
-        if let Some(pattern) = &self.pattern {
-            args.extend([&b"MATCH"[..], pattern]);
+        self.request = Mutex::default();
+        if self.unread.is_empty() {
+            let Some(words) = self.words() else { return Ok(None) };
+            (self.cursor, self.unread) = fetch(&self.caller, self.map, words).await?;
         }
-        let page = reply::pair(self.caller.call(self.map, &args).await?)?;
-        let Some((cursor, keys)) = page else {
-            return Err(Error::UnexpectedReply("expected a page of keys, got null".to_owned()));
-        };
-        let cursor = reply::bytes(cursor)?;
-        self.cursor = cursor.filter(|cursor| cursor != b"0");
-        let keys = reply::array(keys)?.into_iter().map(|key| {
-            let bytes = reply::bytes(key)?;
-            K::from_bytes(bytes.unwrap_or_default())
-        });
-        keys.collect::<Result<_, _>>().map(Some)
+        self.unread.drain(..).map(K::from_bytes).collect::<Result<_, _>>().map(Some)
+    }
+
+    /// The command for the next page, if there is one.
+    fn words(&self) -> Option<Vec<Vec<u8>>> {
+        let words = ["SCAN".into(), self.cursor.clone()?, "COUNT".into(), self.page_size.to_string().into()];
+        Some(
+            words
+                .into_iter()
+                .chain(self.pattern.iter().flat_map(|it| ["MATCH".into(), it.clone()]))
+                .collect(),
+        )
+    }
+}
+
+/// The cursor of the following page, and the keys of a page.
+type Page = (Option<Vec<u8>>, VecDeque<Vec<u8>>);
+
+async fn fetch(caller: &impl Caller, map: MapId, words: Vec<Vec<u8>>) -> Result<Page, Error> {
+    let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+    let [cursor, keys] = reply::exactly(caller.call(map, &args).await?)?;
+    let keys: VecDeque<Vec<u8>> =
+        reply::array(keys)?.into_iter().map(reply::raw).collect::<Result<_, _>>()?;
+    Ok((reply::bytes(cursor)?.filter(|cursor| cursor != b"0"), keys))
+}
+
+impl<K: ?Sized, C> Unpin for Scan<K, C> {}
+
+impl<K: Key + ?Sized, C: Caller + 'static> Stream for Scan<K, C> {
+    type Item = Result<K::Owned, Error>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let scan: &mut Scan<K, C> = self.get_mut();
+        loop {
+            if let Some(key) = scan.unread.pop_front() {
+                return Poll::Ready(Some(K::from_bytes(key)));
+            }
+            let Some(words) = scan.words() else { return Poll::Ready(None) };
+            let request =
+                scan.request.get_mut().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(|| {
+                    let (caller, map): (C, MapId) = (scan.caller.clone(), scan.map);
+                    Box::pin(async move { fetch(&caller, map, words).await })
+                });
+            let page: Result<Page, Error> = ready!(request.as_mut().poll(cx));
+            (scan.request, scan.cursor) = (Mutex::default(), None);
+            (scan.cursor, scan.unread) = page?;
+        }
     }
 }
 

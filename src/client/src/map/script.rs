@@ -1,6 +1,7 @@
 //! Lua scripts and functions, which run atomically on the keys of a map.
 
-use super::{BorrowKey, Caller, FromReply, Key, Map, Text, Value, reply};
+use super::{BorrowKey, Caller, FromReply, Key, Map, Text, ValueCodec, reply};
+use crate::codec::Codec;
 use crate::error::Error;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use ringdove_core::ids::MapId;
@@ -23,7 +24,7 @@ const UNKNOWN_HASH: &str = "NOSCRIPT No matching script";
 /// use ringdove_client::Script;
 ///
 /// let add = Script::new("return redis.call('INCRBY', KEYS[1], ARGV[1])");
-/// let visits = client.map::<str, ()>("visits").await?;
+/// let visits = client.open::<str, ()>("visits").await?;
 /// let sum: i64 = visits.script(&add).key("home").arg(&5).run().await?;
 /// # Ok(())
 /// # }
@@ -64,7 +65,8 @@ enum Program<'a> {
 /// A [`Client`](crate::Client) retries a call after a failover, and the cluster applies the call only once. A call that
 /// may write and names no key is not retried.
 #[must_use = "the call does nothing until `run` is awaited"]
-pub struct ScriptCall<'a, K: ?Sized, C> {
+pub struct ScriptCall<'a, K: ?Sized, C, E = ValueCodec> {
+    codec: &'a E,
     caller: &'a C,
     map: MapId,
     program: Program<'a>,
@@ -74,25 +76,34 @@ pub struct ScriptCall<'a, K: ?Sized, C> {
     types: PhantomData<fn(&K)>,
 }
 
-impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
+impl<K: Key + ?Sized, V, C: Caller, E> Map<K, V, C, E> {
     /// Prepares a call of a script. The script's commands work on the keys of this map.
-    pub fn script<'a>(&'a self, script: &'a Script) -> ScriptCall<'a, K, C> {
+    pub fn script<'a>(&'a self, script: &'a Script) -> ScriptCall<'a, K, C, E> {
         self.prepare(Program::Script(script))
     }
 
     /// Prepares a call of a function from one of the cluster's [`Libraries`]. The function's commands work on the keys
     /// of this map.
-    pub fn function<'a>(&'a self, name: &'a str) -> ScriptCall<'a, K, C> {
+    pub fn function<'a>(&'a self, name: &'a str) -> ScriptCall<'a, K, C, E> {
         self.prepare(Program::Function(name))
     }
 
-    fn prepare<'a>(&'a self, program: Program<'a>) -> ScriptCall<'a, K, C> {
+    fn prepare<'a>(&'a self, program: Program<'a>) -> ScriptCall<'a, K, C, E> {
         let (caller, map, keys, args) = (&self.caller, self.id, Vec::new(), Vec::new());
-        ScriptCall { caller, map, program, is_read_only: false, keys, args, types: PhantomData }
+        ScriptCall {
+            codec: &self.codec,
+            caller,
+            map,
+            program,
+            is_read_only: false,
+            keys,
+            args,
+            types: PhantomData,
+        }
     }
 }
 
-impl<K: Key + ?Sized, C: Caller> ScriptCall<'_, K, C> {
+impl<K: Key + ?Sized, C: Caller, E> ScriptCall<'_, K, C, E> {
     /// Appends a key to `KEYS`.
     pub fn key<Q: Key + ?Sized>(mut self, key: &Q) -> Self
     where
@@ -109,10 +120,13 @@ impl<K: Key + ?Sized, C: Caller> ScriptCall<'_, K, C> {
         self
     }
 
-    /// Appends a value to `ARGV`, encoded as a map stores it. The script can store the value, or compare it with a
+    /// Appends a value to `ARGV`, encoded with the map's codec. The script can store the value, or compare it with a
     /// stored value.
-    pub fn value<V: Value>(mut self, value: &V) -> Self {
-        self.args.push(value.to_bytes().map(Cow::into_owned));
+    pub fn value<V>(mut self, value: &V) -> Self
+    where
+        E: Codec<V>,
+    {
+        self.args.push(self.codec.encode(value).map(Cow::into_owned));
         self
     }
 
@@ -128,6 +142,9 @@ impl<K: Key + ?Sized, C: Caller> ScriptCall<'_, K, C> {
     /// # Errors
     /// Returns [`Error::Script`] if the script fails, returns an error or cannot be started, and [`Error::Decode`] if
     /// its result isn't a `T`. Any other [`Error`] may also occur.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the script may still run.
     pub async fn run<T: FromReply>(&self) -> Result<T, Error> {
         let result = match self.program {
             Program::Function(name) => self.send("FCALL", name).await,
@@ -147,6 +164,20 @@ impl<K: Key + ?Sized, C: Caller> ScriptCall<'_, K, C> {
         })?)
     }
 
+    /// Runs the call, and decodes the string that it returns with the map's codec. `nil` becomes `None`.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`run`](Self::run).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the script may still run.
+    pub async fn run_for_value<V>(&self) -> Result<Option<V>, Error>
+    where
+        E: Codec<V>,
+    {
+        self.run::<Option<super::Raw>>().await?.map(|bytes| self.codec.decode_owned(bytes.0)).transpose()
+    }
+
     async fn send(&self, command: &str, program: &str) -> Result<Reply, Error> {
         let command = [command, if self.is_read_only { "_RO" } else { "" }].concat();
         let key_count = self.keys.len().to_string();
@@ -158,7 +189,7 @@ impl<K: Key + ?Sized, C: Caller> ScriptCall<'_, K, C> {
     }
 }
 
-impl<K: ?Sized, C> fmt::Debug for ScriptCall<'_, K, C> {
+impl<K: ?Sized, C, E> fmt::Debug for ScriptCall<'_, K, C, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ScriptCall")
             .field("map", &self.map)
@@ -174,7 +205,7 @@ impl<K: ?Sized, C> fmt::Debug for ScriptCall<'_, K, C> {
 /// let source = "#!lua name=counters
 ///     redis.register_function('bump', function(keys) return redis.call('INCR', keys[1]) end)";
 /// client.libraries().replace(source).await?;
-/// let sum: i64 = client.map::<str, ()>("visits").await?.function("bump").key("home").run().await?;
+/// let sum: i64 = client.open::<str, ()>("visits").await?.function("bump").key("home").run().await?;
 /// # Ok(())
 /// # }
 /// ```
@@ -194,6 +225,9 @@ impl<C: Caller> Libraries<C> {
     /// # Errors
     /// Returns [`Error::Command`] if the source is invalid, or if the library or one of its functions already exists.
     /// Any other [`Error`] may also occur.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn load(&self, source: &str) -> Result<String, Error> {
         self.load_with(&[b"FUNCTION", b"LOAD", source.as_bytes()]).await
     }
@@ -204,6 +238,9 @@ impl<C: Caller> Libraries<C> {
     /// # Errors
     /// Returns [`Error::Command`] if the source is invalid, or if another library has a function of the same name. Any
     /// other [`Error`] may also occur.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn replace(&self, source: &str) -> Result<String, Error> {
         self.load_with(&[b"FUNCTION", b"LOAD", b"REPLACE", source.as_bytes()]).await
     }
@@ -216,6 +253,9 @@ impl<C: Caller> Libraries<C> {
     ///
     /// # Errors
     /// Returns an [`Error`] if the command fails.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn delete(&self, name: &str) -> Result<bool, Error> {
         match self.caller.call(MapId(0), &[b"FUNCTION", b"DELETE", name.as_bytes()]).await {
             Err(Error::Command(text)) if text == "ERR Library not found" => Ok(false),

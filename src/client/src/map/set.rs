@@ -12,7 +12,7 @@ use std::marker::PhantomData;
 ///
 /// ```no_run
 /// # async fn run(client: ringdove_client::Client) -> Result<(), ringdove_client::Error> {
-/// let tags = client.map::<str, u32>("articles").await?.set_of::<str, _>("tags of 7")?;
+/// let tags = client.open::<str, u32>("articles").await?.set_of::<str, _>("tags of 7")?;
 /// tags.insert("birds").await?;
 /// assert!(tags.contains("birds").await?);
 /// # Ok(())
@@ -30,6 +30,9 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
     ///
     /// # Errors
     /// Returns [`Error::WrongType`] if the key holds another type of value. Any other [`Error`] may also occur.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn insert<Q: Key + ?Sized>(&self, member: &Q) -> Result<bool, Error>
     where
         M: BorrowKey<Q>,
@@ -41,6 +44,9 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`insert`](Self::insert).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn remove<Q: Key + ?Sized>(&self, member: &Q) -> Result<bool, Error>
     where
         M: BorrowKey<Q>,
@@ -52,6 +58,9 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`insert`](Self::insert).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn contains<Q: Key + ?Sized>(&self, member: &Q) -> Result<bool, Error>
     where
         M: BorrowKey<Q>,
@@ -63,6 +72,9 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`insert`](Self::insert), and also [`Error::Decode`] if a member isn't an `M`.
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn members(&self) -> Result<Vec<M::Owned>, Error> {
         let members = reply::set(self.collection.call("SMEMBERS", &[]).await?)?;
         members.into_iter().map(|member| M::from_bytes(reply::bytes(member)?.unwrap_or_default())).collect()
@@ -72,6 +84,9 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`insert`](Self::insert).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn len(&self) -> Result<u64, Error> {
         reply::unsigned(self.collection.call("SCARD", &[]).await?)
     }
@@ -80,6 +95,9 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`insert`](Self::insert).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn is_empty(&self) -> Result<bool, Error> {
         Ok(self.len().await? == 0)
     }

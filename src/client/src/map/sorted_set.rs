@@ -13,7 +13,7 @@ use std::marker::PhantomData;
 ///
 /// ```no_run
 /// # async fn run(client: ringdove_client::Client) -> Result<(), ringdove_client::Error> {
-/// let scores = client.map::<str, u32>("games").await?.sorted_set::<str, _>("chess")?;
+/// let scores = client.open::<str, u32>("games").await?.sorted_set::<str, _>("chess")?;
 /// scores.insert("ann", 1_720.0).await?;
 /// let best = scores.range(-10, -1).await?;
 /// # Ok(())
@@ -32,6 +32,9 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     /// # Errors
     /// Returns [`Error::WrongType`] if the key holds another type of value. Any other [`Error`] may also occur. A score
     /// of NaN is rejected.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn insert<Q: Key + ?Sized>(&self, member: &Q, score: f64) -> Result<bool, Error>
     where
         M: BorrowKey<Q>,
@@ -44,6 +47,9 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`insert`](Self::insert).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn increment<Q: Key + ?Sized>(&self, member: &Q, by: f64) -> Result<f64, Error>
     where
         M: BorrowKey<Q>,
@@ -57,6 +63,9 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`insert`](Self::insert).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn score<Q: Key + ?Sized>(&self, member: &Q) -> Result<Option<f64>, Error>
     where
         M: BorrowKey<Q>,
@@ -68,6 +77,9 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`insert`](Self::insert).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn rank<Q: Key + ?Sized>(&self, member: &Q) -> Result<Option<u64>, Error>
     where
         M: BorrowKey<Q>,
@@ -79,6 +91,9 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`insert`](Self::insert).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn reverse_rank<Q: Key + ?Sized>(&self, member: &Q) -> Result<Option<u64>, Error>
     where
         M: BorrowKey<Q>,
@@ -90,6 +105,9 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`range`](Self::range). The member is removed even if it can't be decoded as an `M`.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a member may still be removed, and is then lost.
     pub async fn pop_lowest(&self) -> Result<Option<(M::Owned, f64)>, Error> {
         Ok(self.members("ZPOPMIN", &["1"]).await?.pop())
     }
@@ -98,6 +116,9 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`pop_lowest`](Self::pop_lowest).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a member may still be removed, and is then lost.
     pub async fn pop_highest(&self) -> Result<Option<(M::Owned, f64)>, Error> {
         Ok(self.members("ZPOPMAX", &["1"]).await?.pop())
     }
@@ -106,6 +127,9 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`insert`](Self::insert).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn remove<Q: Key + ?Sized>(&self, member: &Q) -> Result<bool, Error>
     where
         M: BorrowKey<Q>,
@@ -117,6 +141,9 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`insert`](Self::insert), and also [`Error::Decode`] if a member isn't an `M`.
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn range(&self, first: i64, last: i64) -> Result<Vec<(M::Owned, f64)>, Error> {
         self.members("ZRANGE", &[&first.to_string(), &last.to_string(), "WITHSCORES"]).await
     }
@@ -125,6 +152,9 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`range`](Self::range).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn reverse_range(&self, first: i64, last: i64) -> Result<Vec<(M::Owned, f64)>, Error> {
         self.members("ZREVRANGE", &[&first.to_string(), &last.to_string(), "WITHSCORES"]).await
     }
@@ -133,6 +163,9 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`range`](Self::range).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn range_by_score(&self, least: f64, most: f64) -> Result<Vec<(M::Owned, f64)>, Error> {
         self.members("ZRANGEBYSCORE", &[&least.to_string(), &most.to_string(), "WITHSCORES"]).await
     }
@@ -150,6 +183,9 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`insert`](Self::insert).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn len(&self) -> Result<u64, Error> {
         reply::unsigned(self.collection.call("ZCARD", &[]).await?)
     }
@@ -158,6 +194,9 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`insert`](Self::insert).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn is_empty(&self) -> Result<bool, Error> {
         Ok(self.len().await? == 0)
     }

@@ -4,11 +4,11 @@
 mod entry;
 mod group;
 
-pub use entry::{Fields, StreamEntry, StreamId, StreamValue};
+pub use entry::{EntryCodec, Fields, StreamEntry, StreamId, StreamValue};
 pub use group::{Claimed, Consumer, ConsumerGroup, PendingEntry};
 
 use super::collection::{CollectionRef, handle};
-use super::{Caller, reply};
+use super::{Caller, ValueCodec, reply};
 use crate::error::Error;
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
@@ -28,7 +28,7 @@ const BLOCK_MAX: Duration = Duration::from_secs(1);
 /// # async fn run(client: ringdove_client::Client) -> Result<(), ringdove_client::Error> {
 /// use std::time::Duration;
 ///
-/// let readings = client.map::<str, ()>("sensors").await?.stream::<f64, _>("boiler")?;
+/// let readings = client.open::<str, ()>("sensors").await?.stream::<f64, _>("boiler")?;
 /// let mut position = readings.last_id().await?;
 /// readings.add(&71.5).await?;
 /// for entry in readings.read_within(position, 100, Duration::from_secs(5)).await? {
@@ -38,12 +38,13 @@ const BLOCK_MAX: Duration = Duration::from_secs(1);
 /// # Ok(())
 /// # }
 /// ```
-pub struct Stream<V, C> {
+pub struct Stream<V, C, E = ValueCodec> {
+    pub(super) codec: E,
     pub(super) collection: CollectionRef<C>,
     pub(super) types: PhantomData<fn() -> V>,
 }
 
-handle!(Stream<V>);
+handle!(Stream<V; E>);
 
 /// Selects the entries that remain when a stream is trimmed. Trimming also removes entries that a consumer group has
 /// not yet delivered or acknowledged.
@@ -69,11 +70,14 @@ impl Trim {
     }
 }
 
-impl<V: StreamValue, C: Caller> Stream<V, C> {
+impl<V, C: Caller, E: EntryCodec<V>> Stream<V, C, E> {
     /// Appends an entry, and returns its ID. Creates the stream if it doesn't exist.
     ///
     /// # Errors
     /// Returns [`Error::WrongType`] if the key holds another type of value. Any other [`Error`] may also occur.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn add(&self, value: &V) -> Result<StreamId, Error> {
         self.append(&[], "*", value).await
     }
@@ -82,6 +86,9 @@ impl<V: StreamValue, C: Caller> Stream<V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`add`](Self::add).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn add_and_trim(&self, value: &V, trim: Trim) -> Result<StreamId, Error> {
         self.append(&trim.args(), "*", value).await
     }
@@ -91,12 +98,15 @@ impl<V: StreamValue, C: Caller> Stream<V, C> {
     /// # Errors
     /// Returns the same errors as [`add`](Self::add), and also [`Error::Command`] if `id` does not exceed the
     /// [last ID](Self::last_id).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn add_with_id(&self, id: StreamId, value: &V) -> Result<(), Error> {
         self.append(&[], &id.to_string(), value).await.map(drop)
     }
 
     async fn append(&self, options: &[String], id: &str, value: &V) -> Result<StreamId, Error> {
-        let Fields(fields) = value.to_fields()?;
+        let Fields(fields) = self.codec.to_fields(value)?;
         let mut args = bytes_of(options);
         args.push(id.as_bytes());
         args.extend(fields.iter().flat_map(|(name, value)| [&name[..], value]));
@@ -107,6 +117,9 @@ impl<V: StreamValue, C: Caller> Stream<V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`add`](Self::add).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn trim(&self, trim: Trim) -> Result<u64, Error> {
         reply::unsigned(self.collection.call("XTRIM", &bytes_of(&trim.args())).await?)
     }
@@ -115,6 +128,9 @@ impl<V: StreamValue, C: Caller> Stream<V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`add`](Self::add).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn remove(&self, ids: &[StreamId]) -> Result<u64, Error> {
         if ids.is_empty() {
             return Ok(0);
@@ -127,6 +143,9 @@ impl<V: StreamValue, C: Caller> Stream<V, C> {
     /// # Errors
     /// Returns the same errors as [`add`](Self::add). An entry that isn't a `V` does not fail the call; see
     /// [`StreamEntry::value`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn range(
         &self,
         ids: impl RangeBounds<StreamId>,
@@ -139,6 +158,9 @@ impl<V: StreamValue, C: Caller> Stream<V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`range`](Self::range).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn range_rev(
         &self,
         ids: impl RangeBounds<StreamId>,
@@ -155,6 +177,7 @@ impl<V: StreamValue, C: Caller> Stream<V, C> {
     ) -> Result<Vec<StreamEntry<V>>, Error> {
         let (Some([from, to]), 1..) = (ends, count) else { return Ok(Vec::new()) };
         entry::entries(
+            &self.codec,
             self.collection.call(command, &bytes_of(&[&from, &to, "COUNT", &integer_arg(count)])).await?,
         )
     }
@@ -163,10 +186,13 @@ impl<V: StreamValue, C: Caller> Stream<V, C> {
     /// and returns no entries if none arrives.
     ///
     /// To follow a stream, start with [`StreamId::MIN`] or [`last_id`](Self::last_id), and then pass the ID of the last
-    /// entry that was returned. The wait continues across a failover. This method is cancel safe.
+    /// entry that was returned. The wait continues across a failover.
     ///
     /// # Errors
     /// Returns the same errors as [`range`](Self::range).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn read_within(
         &self,
         after: StreamId,
@@ -182,8 +208,10 @@ impl<V: StreamValue, C: Caller> Stream<V, C> {
             let mut words = vec!["XREAD", "COUNT", &count];
             words.extend(block_ms.iter().flat_map(|ms| ["BLOCK", ms]));
             words.push("STREAMS");
-            let entries =
-                entry::read(self.collection.call_around(&bytes_of(&words), &[after.as_bytes()]).await?)?;
+            let entries = entry::read(
+                &self.codec,
+                self.collection.call_around(&bytes_of(&words), &[after.as_bytes()]).await?,
+            )?;
             if !entries.is_empty() || start.elapsed() >= wait {
                 return Ok(entries);
             }
@@ -195,6 +223,9 @@ impl<V: StreamValue, C: Caller> Stream<V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`add`](Self::add).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn last_id(&self) -> Result<StreamId, Error> {
         entry::id(reply::single(self.collection.call("RD.XLASTID", &[]).await?)?)
     }
@@ -203,6 +234,9 @@ impl<V: StreamValue, C: Caller> Stream<V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`add`](Self::add).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn len(&self) -> Result<u64, Error> {
         reply::unsigned(self.collection.call("XLEN", &[]).await?)
     }
@@ -211,13 +245,21 @@ impl<V: StreamValue, C: Caller> Stream<V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`add`](Self::add).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn is_empty(&self) -> Result<bool, Error> {
         Ok(self.len().await? == 0)
     }
 
     /// Returns a handle to a consumer group of this stream. [`ConsumerGroup::create`] creates the group.
-    pub fn group(&self, name: &str) -> ConsumerGroup<V, C> {
-        ConsumerGroup { collection: self.collection.clone(), name: name.to_owned(), types: PhantomData }
+    pub fn group(&self, name: &str) -> ConsumerGroup<V, C, E> {
+        ConsumerGroup {
+            collection: self.collection.clone(),
+            name: name.to_owned(),
+            codec: self.codec.clone(),
+            types: PhantomData,
+        }
     }
 }
 

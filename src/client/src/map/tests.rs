@@ -1,4 +1,5 @@
 //! Tests of typed maps against a fake cluster that runs the real commands.
+#![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
 use super::{Coded, Inserted, Map, MapOptions, Raw, SetOptions, SetOutcome, Text, TimeToLive, Versioned};
 use crate::client::Client;

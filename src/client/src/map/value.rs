@@ -1,13 +1,45 @@
-//! Encoding of values.
+//! The encoding of values in the maps that the deprecated `map` methods open.
 
+use crate::codec::{Codec, Postcard, undecodable};
 use crate::error::Error;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
+use std::sync::Once;
 
-/// A type that can be a map's value. Every type that serde supports implements this trait, and is encoded with
-/// postcard. [`Raw`] and [`Text`] are stored unchanged.
+/// The codec of a map that has none of its own: each type encodes itself as a [`Value`]. No map records this codec.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ValueCodec;
+
+impl<V: Value> Codec<V> for ValueCodec {
+    #[inline]
+    fn encode<'a>(&self, value: &'a V) -> Result<Cow<'a, [u8]>, Error> {
+        value.to_bytes()
+    }
+
+    #[inline]
+    fn decode(&self, bytes: &[u8]) -> Result<V, Error> {
+        V::from_borrowed_bytes(bytes)
+    }
+
+    #[inline]
+    fn encode_in<'a>(&self, value: &'a V, buffer: &'a mut [u8]) -> Result<Cow<'a, [u8]>, Error> {
+        value.to_bytes_in(buffer)
+    }
+
+    #[inline]
+    fn decode_owned(&self, bytes: Vec<u8>) -> Result<V, Error> {
+        V::from_bytes(bytes)
+    }
+}
+
+/// A type that can be the value of a map with the [`ValueCodec`]. Every type that serde supports implements this trait, and is
+/// encoded like [`Postcard`], except that decoding ignores bytes that are left over. [`Raw`] and [`Text`] are stored unchanged.
 pub trait Value: Sized {
+    /// Whether the type is encoded with postcard, and has any bytes at all.
+    #[doc(hidden)]
+    const IS_POSTCARD: bool = false;
+
     /// Encodes the value as bytes.
     ///
     /// # Errors
@@ -50,17 +82,14 @@ pub struct Raw(pub Vec<u8>);
 pub struct Text(pub String);
 
 impl<T: Serialize + DeserializeOwned> Value for T {
+    const IS_POSTCARD: bool = size_of::<T>() > 0;
+
     fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error> {
-        let bytes = postcard::to_stdvec(self).map_err(|error| Error::Encode(error.to_string()))?;
-        Ok(Cow::Owned(bytes))
+        Postcard.encode(self)
     }
 
     fn to_bytes_in<'a>(&'a self, buffer: &'a mut [u8]) -> Result<Cow<'a, [u8]>, Error> {
-        match postcard::to_slice(self, buffer) {
-            Ok(used) => Ok(Cow::Borrowed(used)),
-            // The buffer is probably too short. If there is another cause, `to_bytes` reports it.
-            Err(_) => self.to_bytes(),
-        }
+        Postcard.encode_in(self, buffer)
     }
 
     fn from_bytes(bytes: Vec<u8>) -> Result<T, Error> {
@@ -68,8 +97,25 @@ impl<T: Serialize + DeserializeOwned> Value for T {
     }
 
     fn from_borrowed_bytes(bytes: &[u8]) -> Result<T, Error> {
-        postcard::from_bytes(bytes).map_err(|error| Error::Decode(error.to_string()))
+        let (value, rest) = postcard::take_from_bytes(bytes).map_err(undecodable)?;
+        if !rest.is_empty() {
+            warn_of_left_over(rest.len(), std::any::type_name::<T>());
+        }
+        Ok(value)
     }
+}
+
+#[cold]
+fn warn_of_left_over(bytes: usize, type_name: &str) {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        tracing::warn!(
+            bytes,
+            type_name,
+            "bytes were left over after decoding a stored value, so it was written for another type and the result may be \
+             wrong (logged once); open the map with `open`, which refuses such values"
+        );
+    });
 }
 
 impl Value for Raw {

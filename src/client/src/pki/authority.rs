@@ -48,6 +48,11 @@ impl Authority {
         Ok(Authority { issuer: Issuer::new(params, key), certificate })
     }
 
+    /// The certificate of the authority that [`Authority::from_seed`] derives, as PEM text.
+    pub(super) fn pem_of_seed(seed: &[u8; 32]) -> Result<String, rcgen::Error> {
+        Ok(authority_params().self_signed(&key_of_seed(seed)?)?.pem())
+    }
+
     /// A new authority with a random key, valid for `validity` from `now`.
     pub(super) fn generate(now: SystemTime, validity: Duration) -> Result<Issued, rcgen::Error> {
         let key = new_key()?;

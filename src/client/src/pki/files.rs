@@ -146,7 +146,7 @@ pub fn public_server_config(
 }
 
 /// Reads the certificates in a PEM file. Fails if there are none.
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FilesError> {
+pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FilesError> {
     let content = |reason: String| FilesError::Content { path: path.to_owned(), reason };
     let found: Vec<_> = CertificateDer::pem_slice_iter(read(path)?.as_bytes())
         .collect::<Result<_, _>>()

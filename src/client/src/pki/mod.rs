@@ -5,7 +5,7 @@
 //! ([`files`]). Both produce a [`Trust`], which creates TLS 1.3 configurations with mutual authentication.
 //!
 //! The name in a certificate determines its role: [`NODE_NAME`] or [`CLIENT_NAME`]. Only the holder of a node
-//! certificate may accept connections or introduce itself as a node.
+//! certificate may accept connections or introduce itself as a node. A client without a certificate has to log in as a user.
 //!
 //! Certificates in files expire. [`Expiry`] gives reminders before they do, and [`Watch`] detects when the files are
 //! replaced.

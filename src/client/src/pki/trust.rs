@@ -2,6 +2,7 @@
 
 use super::authority::{Authority, Role};
 use super::expiry::accepted_until;
+use super::files::{self, FilesError};
 use super::secret::{Secret, derive};
 use super::{CLIENT_NAME, NODE_NAME};
 use rustls::client::{Resumption, verify_server_name};
@@ -13,6 +14,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
 use std::fmt;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 use zeroize::Zeroizing;
@@ -27,6 +29,8 @@ pub(super) const PUBLIC_VERSIONS: &[&rustls::SupportedProtocolVersion] =
 /// The application protocol (ALPN) of every ringdove connection. Its versions are negotiated in the hello, the first
 /// message that each side sends.
 const ALPN: &[u8] = b"ringdove";
+/// Selects the key of the authority among the keys that a secret yields.
+const AUTHORITY_PURPOSE: &[u8] = b"certificate authority, ed25519";
 
 /// The authorities that this process trusts, and its own certificate.
 ///
@@ -43,7 +47,13 @@ pub struct Trust {
 #[derive(Clone)]
 enum Source {
     Derived(Arc<Authority>),
-    Issued { role: Role, key: Arc<CertifiedKey>, valid_until: Option<SystemTime> },
+    Issued {
+        role: Role,
+        key: Arc<CertifiedKey>,
+        valid_until: Option<SystemTime>,
+    },
+    /// The process has no certificate.
+    Anonymous,
 }
 
 /// An error from building a TLS configuration.
@@ -72,7 +82,7 @@ impl Trust {
     /// # Errors
     /// Returns [`TlsError`] if the cryptography library rejects the derived key, which is not expected to happen.
     pub fn from_secret(secret: &Secret) -> Result<Trust, TlsError> {
-        let authority = Authority::from_seed(&secret.derive(b"certificate authority, ed25519"))?;
+        let authority = Authority::from_seed(&secret.derive(AUTHORITY_PURPOSE))?;
         let mut roots = RootCertStore::empty();
         roots.add(authority.certificate().clone())?;
         Ok(Trust {
@@ -81,6 +91,30 @@ impl Trust {
             reset_key: Arc::new(secret.derive(b"stateless reset")),
             development: secret.is_development(),
         })
+    }
+
+    /// Creates credentials that only recognize the cluster's nodes, for a client that [logs in](crate::ClientConfig::login). The
+    /// file holds the certificate of the cluster's authority, which is not secret. It is `ca.pem` in a cluster with certificate
+    /// files, and otherwise the output of `ringdove certs authority`.
+    ///
+    /// # Errors
+    /// Returns [`FilesError`] if the file can't be read, or holds no certificate of an authority.
+    pub fn from_authority_file(path: impl AsRef<Path>) -> Result<Trust, FilesError> {
+        let roots: Arc<RootCertStore> = roots_of(files::certificates(path.as_ref())?)?;
+        Ok(Trust {
+            roots,
+            source: Source::Anonymous,
+            reset_key: Arc::new(Zeroizing::new(rand::random())),
+            development: false,
+        })
+    }
+
+    /// Returns the certificate of the authority that a secret yields, as PEM text.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`from_secret`](Self::from_secret).
+    pub fn authority_of(secret: &Secret) -> Result<String, TlsError> {
+        Ok(Authority::pem_of_seed(&secret.derive(AUTHORITY_PURPOSE))?)
     }
 
     /// Creates credentials that trust all certificates issued by `authorities`. This process presents the certificate
@@ -97,11 +131,7 @@ impl Trust {
         let reset_key = derive(key.secret_der(), b"stateless reset");
         let provider = rustls::crypto::ring::default_provider();
         let key = CertifiedKey::from_der(chain, key, &provider)?;
-        let mut roots = RootCertStore::empty();
-        for authority in authorities {
-            roots.add(authority).map_err(|error| TlsError::Authority(error.to_string()))?;
-        }
-        let roots = Arc::new(roots);
+        let roots = roots_of(authorities)?;
         let role = acceptable_role(&roots, &key.cert)?;
         let valid_until = accepted_until(&roots, &key.cert);
         Ok(Trust {
@@ -145,13 +175,13 @@ impl Trust {
     /// expire.
     pub fn valid_until(&self) -> Option<SystemTime> {
         match self.source {
-            Source::Derived(_) => None,
+            Source::Derived(_) | Source::Anonymous => None,
             Source::Issued { valid_until, .. } => valid_until,
         }
     }
 
-    /// Builds the configuration with which a node accepts connections. It uses TLS 1.3, and requires a certificate from
-    /// every peer.
+    /// Builds the configuration with which a node accepts connections. It uses TLS 1.3, and verifies the certificate of
+    /// every peer that has one. [`read_dialler`](crate::quic::handshake::read_dialler) decides about the other peers.
     ///
     /// # Errors
     /// Returns [`TlsError::NotANode`] if this process has a client certificate.
@@ -189,11 +219,13 @@ impl Trust {
     /// # Errors
     /// Returns [`TlsError::NotANode`] if `role` is [`Role::Node`] and this process has a client certificate.
     pub fn client_config(&self, role: Role) -> Result<ClientConfig, TlsError> {
-        let identity = self.identity(role, "ringdove")?;
-        let mut config = ClientConfig::builder_with_provider(provider())
+        let builder = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_root_certificates(self.roots.clone())
-            .with_client_cert_resolver(identity);
+            .with_root_certificates(self.roots.clone());
+        let mut config = match (&self.source, role) {
+            (Source::Anonymous, Role::Client) => builder.with_no_client_auth(),
+            _ => builder.with_client_cert_resolver(self.identity(role, "ringdove")?),
+        };
         config.alpn_protocols = vec![ALPN.to_vec()];
         config.resumption = Resumption::disabled();
         Ok(config)
@@ -213,6 +245,7 @@ impl Trust {
             Source::Issued { role: Role::Client, .. } if role == Role::Node => {
                 return Err(TlsError::NotANode);
             }
+            Source::Anonymous => return Err(TlsError::NotANode),
             Source::Issued { key, .. } => Identity::Issued(key.clone()),
             Source::Derived(authority) => Identity::Renewed(Renewed {
                 authority: authority.clone(),
@@ -230,6 +263,7 @@ impl fmt::Debug for Trust {
             Source::Derived(_) if self.development => "Trust(development secret)",
             Source::Derived(_) => "Trust(secret)",
             Source::Issued { .. } => "Trust(issued certificate)",
+            Source::Anonymous => "Trust(authority only)",
         })
     }
 }
@@ -331,8 +365,17 @@ fn acceptable_role(roots: &Arc<RootCertStore>, chain: &[CertificateDer<'static>]
     peer_role(chain).ok_or_else(|| refused(format!("it names neither {NODE_NAME} nor {CLIENT_NAME}")))
 }
 
+fn roots_of(authorities: Vec<CertificateDer<'static>>) -> Result<Arc<RootCertStore>, TlsError> {
+    let mut roots = RootCertStore::empty();
+    for authority in authorities {
+        roots.add(authority).map_err(|error| TlsError::Authority(error.to_string()))?;
+    }
+    Ok(Arc::new(roots))
+}
+
 fn client_verifier(roots: &Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
+        .allow_unauthenticated()
         .build()
         .map_err(|error| TlsError::Authority(error.to_string()))
 }

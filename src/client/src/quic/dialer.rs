@@ -1,7 +1,7 @@
 //! Client connections: dialling a node, and the established connection that both sides use.
 
 use super::handshake::{self, CloseCode, DialError, Opened};
-use super::hello::{Hello, Introduction, NAME_BYTES_MAX};
+use super::hello::{Hello, Introduction, Login, NAME_BYTES_MAX, PASSWORD_BYTES_MAX, USER_BYTES_MAX};
 use super::transport::{self, Timeouts};
 use crate::pki::{Role, Trust};
 use quinn::{Connection, Endpoint, RecvStream, SendStream};
@@ -108,6 +108,24 @@ impl ClientDialer {
             silence.saturating_add(TIMEOUTS.keep_alive).clamp(TIMEOUTS.idle_timeout, SILENCE_MAX);
         self.config.transport_config(transport::transport_config(Timeouts { idle_timeout, ..TIMEOUTS }));
         self
+    }
+
+    /// Logs in as this user on every connection.
+    ///
+    /// # Errors
+    /// Fails if the name or the password is too long.
+    pub fn login(mut self, login: Option<Login>) -> io::Result<ClientDialer> {
+        if login
+            .as_ref()
+            .is_some_and(|it| it.user.len() > USER_BYTES_MAX || it.password.len() > PASSWORD_BYTES_MAX)
+        {
+            let limits = format!(
+                "a user's name has at most {USER_BYTES_MAX} bytes, and a password {PASSWORD_BYTES_MAX}"
+            );
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, limits));
+        }
+        self.introduction.login = login;
+        Ok(self)
     }
 
     /// Connects to the node at `addr`.

@@ -1,7 +1,7 @@
 //! Exchanges hellos (the messages with which both sides introduce themselves) on a new connection, and defines the
 //! reasons for which connections end.
 
-use super::hello::{HELLO_BYTES_MAX, Hello, HelloError, Introduction};
+use super::hello::{HELLO_BYTES_MAX, Hello, HelloError, Introduction, Login};
 use crate::pki::{Role, peer_role};
 use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream, VarInt};
 use ringdove_core::ids::NodeId;
@@ -44,15 +44,30 @@ pub enum CloseCode {
     OtherCluster = 9,
     /// The peer has not answered on this link.
     Silent = 10,
+    /// The client's login is wrong, or the client has neither a login nor a certificate.
+    Login = 11,
 }
 
 impl CloseCode {
     /// Decodes a close code. Returns `None` for a code that this version doesn't know.
     fn from_wire(code: VarInt) -> Option<CloseCode> {
         use CloseCode::*;
-        [Shutdown, Version, Refused, Duplicate, WrongNode, Itself, Protocol, Role, Busy, OtherCluster, Silent]
-            .into_iter()
-            .find(|known| *known as u64 == code.into_inner())
+        [
+            Shutdown,
+            Version,
+            Refused,
+            Duplicate,
+            WrongNode,
+            Itself,
+            Protocol,
+            Role,
+            Busy,
+            OtherCluster,
+            Silent,
+            Login,
+        ]
+        .into_iter()
+        .find(|known| *known as u64 == code.into_inner())
     }
 }
 
@@ -160,7 +175,7 @@ pub enum DialError {
     NoAnswer,
     /// One side doesn't accept the other's certificate, most likely because their secrets differ.
     #[error(
-        "certificate not accepted: check that the secrets match and that the clocks are less than a day apart"
+        "certificate not accepted: check that the secrets match and that the clocks are less than a day apart. With certificate files or a login, check ca.pem"
     )]
     Untrusted,
     /// One side's certificate has expired, or isn't valid yet.
@@ -178,6 +193,9 @@ pub enum DialError {
     /// The other side is configured with a different cluster name. The text contains both names.
     #[error("{0}")]
     OtherCluster(String),
+    /// The node refused the client's login.
+    #[error("{0}")]
+    Login(String),
     /// The peer or the local node refused the link.
     #[error("refused: {0}")]
     Refused(String),
@@ -205,6 +223,7 @@ impl DialError {
                 | DialError::Version(_)
                 | DialError::OtherCluster(_)
                 | DialError::Refused(_)
+                | DialError::Login(_)
                 | DialError::Busy(_)
                 | DialError::Protocol
         )
@@ -224,6 +243,7 @@ impl From<DownReason> for DialError {
             DownReason::Closed(Some(CloseCode::Itself), _) => DialError::Itself,
             DownReason::Closed(Some(CloseCode::WrongNode), _) => DialError::WrongNode,
             DownReason::Closed(Some(CloseCode::OtherCluster), reason) => DialError::OtherCluster(reason),
+            DownReason::Closed(Some(CloseCode::Login), reason) => DialError::Login(reason),
             DownReason::Closed(Some(CloseCode::Busy), reason) => DialError::Busy(reason),
             DownReason::Closed(_, reason) => DialError::Refused(reason),
             DownReason::TimedOut => DialError::NoAnswer,
@@ -245,6 +265,8 @@ pub struct Opened {
     pub cluster: String,
     /// See [`Introduction::serial`].
     pub serial: u64,
+    /// The login of a client, which has not been verified.
+    pub login: Option<Login>,
     pub send: SendStream,
     pub recv: RecvStream,
 }
@@ -269,8 +291,8 @@ pub async fn open(
             read_hello(&mut recv).await
         };
         match outcome.await {
-            Some(Ok(Introduction { hello, cluster, serial })) => {
-                Ok(Opened { connection, hello, cluster, serial, send, recv })
+            Some(Ok(Introduction { hello, cluster, serial, login })) => {
+                Ok(Opened { connection, hello, cluster, serial, login, send, recv })
             }
             Some(Err(error)) => {
                 close(&connection, code_of(error), &error.to_string());
@@ -286,11 +308,12 @@ pub async fn open(
     tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(DialError::NoAnswer))
 }
 
-/// Reads the peer's hello on an incoming connection. Also returns the role that the peer's certificate allows. Returns
-/// `None`, with the connection closed, if the hello is missing or invalid, or claims a role that is not allowed.
-pub async fn read_dialler(connection: &Connection) -> Option<(Opened, Role)> {
+/// Reads the peer's hello on an incoming connection. Returns `None`, with the connection closed, if the hello is
+/// missing or invalid, or claims a role that the peer's certificate does not allow. A peer without a certificate can only be a
+/// client with a login, which the caller has to verify.
+pub async fn read_dialler(connection: &Connection) -> Option<Opened> {
     let (send, mut recv) = connection.accept_bi().await.ok()?;
-    let Introduction { hello, cluster, serial } = match read_hello(&mut recv).await {
+    let Introduction { hello, cluster, serial, login } = match read_hello(&mut recv).await {
         Some(Ok(introduction)) => introduction,
         Some(Err(error)) => {
             close(connection, code_of(error), &error.to_string());
@@ -301,16 +324,25 @@ pub async fn read_dialler(connection: &Connection) -> Option<(Opened, Role)> {
             return None;
         }
     };
-    let role = certified_role(connection);
-    let allowed = match (role, hello.role) {
-        (Some(Role::Node), _) | (Some(Role::Client), Role::Client) => role,
-        (Some(Role::Client), Role::Node) | (None, _) => None,
+    let (code, reason): (CloseCode, &str) = match (certified_role(connection), hello.role, &login) {
+        (Some(Role::Node), ..) | (Some(Role::Client), Role::Client, _) | (None, Role::Client, Some(_)) => {
+            return Some(Opened {
+                connection: connection.clone(),
+                hello,
+                cluster,
+                serial,
+                login,
+                send,
+                recv,
+            });
+        }
+        (None, Role::Client, None) if connection.peer_identity().is_none() => {
+            (CloseCode::Login, "a client without a certificate has to log in as a user")
+        }
+        _ => (CloseCode::Role, "this certificate is not a node's"),
     };
-    let Some(role) = allowed else {
-        close(connection, CloseCode::Role, "this certificate is not a node's");
-        return None;
-    };
-    Some((Opened { connection: connection.clone(), hello, cluster, serial, send, recv }, role))
+    close(connection, code, reason);
+    None
 }
 
 /// Returns the reason to refuse an incoming connection if the local node has dialled itself, or if the dialling node

@@ -16,6 +16,10 @@ pub const HELLO_BYTES_MAX: usize = 1_024;
 pub const NAME_BYTES_MAX: usize = 255;
 /// The longest name of a cluster in a hello, in bytes.
 pub const CLUSTER_BYTES_MAX: usize = 64;
+/// The longest name of a user, in bytes.
+pub const USER_BYTES_MAX: usize = ringdove_core::acl::NAME_BYTES_MAX;
+/// The longest password in a hello, in bytes.
+pub const PASSWORD_BYTES_MAX: usize = 512;
 
 /// The message with which each side introduces itself when a connection opens, with the fields that every build
 /// sends. For later fields see `Introduction`.
@@ -103,18 +107,39 @@ pub struct Introduction {
     /// if there is no such number. Handshakes may finish in a different order on each side, so both sides use this
     /// number to agree on which of a dialler's connections is the newest.
     pub serial: u64,
+    /// The user as whom a client logs in.
+    pub login: Option<Login>,
+}
+
+/// The name and the password of a user. The client has verified the node's certificate before it sends them.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Login {
+    /// The name, of at most [`USER_BYTES_MAX`] bytes.
+    pub user: String,
+    /// The password, of at most [`PASSWORD_BYTES_MAX`] bytes.
+    pub password: Vec<u8>,
+}
+
+impl std::fmt::Debug for Login {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Login").field("user", &self.user).finish_non_exhaustive()
+    }
 }
 
 impl Introduction {
     /// An introduction without a cluster name or a serial number.
     pub fn of(hello: Hello) -> Introduction {
-        Introduction { hello, cluster: String::new(), serial: 0 }
+        Introduction { hello, cluster: String::new(), serial: 0, login: None }
     }
 
     /// Encodes the introduction with its length prefix.
     pub fn encode(&self) -> Vec<u8> {
         let mut body = postcard::to_stdvec(&self.hello).unwrap_or_default();
         body.extend(postcard::to_stdvec(&(&self.cluster, self.serial)).unwrap_or_default());
+        // A further field would need an absent login to be written too.
+        if self.login.is_some() {
+            body.extend(postcard::to_stdvec(&self.login).unwrap_or_default());
+        }
         with_length(&body)
     }
 
@@ -126,11 +151,12 @@ impl Introduction {
     pub fn decode(body: &[u8]) -> Result<Introduction, HelloError> {
         let (hello, rest) = Hello::take(body)?;
         let (cluster, rest) = appended::<String>(rest)?;
-        let (serial, _) = appended(rest)?;
+        let (serial, rest) = appended(rest)?;
+        let (login, _) = appended(rest)?;
         if cluster.len() > CLUSTER_BYTES_MAX {
             return Err(HelloError::Malformed);
         }
-        Ok(Introduction { hello, cluster, serial })
+        Ok(Introduction { hello, cluster, serial, login })
     }
 }
 
@@ -213,13 +239,17 @@ mod tests {
 
     #[test]
     fn builds_with_and_without_the_appended_fields_understand_each_other() {
-        let introduction =
-            Introduction { hello: hello(), cluster: "c".repeat(CLUSTER_BYTES_MAX), serial: u64::MAX };
+        let introduction = Introduction {
+            hello: hello(),
+            cluster: "c".repeat(CLUSTER_BYTES_MAX),
+            serial: u64::MAX,
+            login: None,
+        };
         let bytes = introduction.encode();
         assert!(bytes.len() <= 2 + HELLO_BYTES_MAX);
         assert_eq!(usize::from(u16::from_le_bytes([bytes[0], bytes[1]])), bytes.len() - 2);
         assert_eq!(Hello::decode(&bytes[2..]), Ok(hello()));
-        let later = [&bytes[2..], b"a field of the future"].concat();
+        let later = [&bytes[2..], b"\0", b"a field of the future"].concat();
         assert_eq!(Introduction::decode(&later), Ok(introduction));
         assert_eq!(Introduction::decode(&hello().encode()[2..]), Ok(Introduction::of(hello())));
     }

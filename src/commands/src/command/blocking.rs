@@ -7,8 +7,9 @@ use super::events::Misses;
 use super::execution::Execution;
 use super::spec::{CommandSpec, Flags, Group};
 use super::stream::waiting::{self, AwaitedGroup};
-use ringdove_core::ids::MapId;
+use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
+use ringdove_core::number::parse_integer;
 use ringdove_core::timeout::{Timeout, parse_seconds};
 use ringdove_store::value::stream::StreamId;
 use ringdove_store::{EntryKind, Value};
@@ -80,6 +81,8 @@ pub(super) enum Until {
     Elements(EntryKind),
     /// The lock at the key is released, or its lease ends.
     Released,
+    /// The key's version differs from the one that follows the key in the arguments.
+    Changed,
     /// A stream has entries after the ID in the arguments.
     Entries,
     /// The consumer group in the arguments has entries to deliver, or no longer exists.
@@ -92,6 +95,8 @@ pub(super) enum Until {
 pub enum Awaited {
     /// The release of a lock.
     Release,
+    /// Another version than this one.
+    Change(Version),
     /// An element of a collection of this kind.
     Element(EntryKind),
     /// A stream entry that a consumer group can deliver.
@@ -116,7 +121,7 @@ impl Awaited {
         match self {
             Awaited::Element(_) => true,
             Awaited::Delivery(group) => group.consumes,
-            Awaited::Release | Awaited::EntryAfter(_) => false,
+            Awaited::Release | Awaited::Change(_) | Awaited::EntryAfter(_) => false,
         }
     }
 
@@ -124,8 +129,8 @@ impl Awaited {
     pub fn supply(&self, value: Option<&Value<'_>>, now_ms: u64) -> Supply {
         let stream = || value?.as_stream();
         let count = match self {
-            // Only the command itself can tell whether the lock is available to its owner.
-            Awaited::Release => 1,
+            // Only the command itself can tell whether the lock is available to its owner, or the key has changed.
+            Awaited::Release | Awaited::Change(_) => 1,
             Awaited::Element(kind) => {
                 value.and_then(|value| value.collection(*kind)).map_or(0, |all| all.len())
             }
@@ -191,6 +196,10 @@ pub fn awaited(spec: &CommandSpec, map: MapId, args: &[&[u8]]) -> SmallVec<[(u64
     match until {
         Until::Elements(kind) => keys.map(|key| (key, Awaited::Element(kind))).collect(),
         Until::Released => keys.map(|key| (key, Awaited::Release)).collect(),
+        Until::Changed => {
+            let version = Version(parse_integer(args[2]).unwrap_or(0).cast_unsigned());
+            keys.map(|key| (key, Awaited::Change(version))).collect()
+        }
         Until::Entries | Until::Deliverable => keys.zip(waiting::awaited(spec, args)).collect(),
     }
 }

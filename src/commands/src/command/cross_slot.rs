@@ -45,7 +45,7 @@ const IN_FLIGHT_MAX: usize = 64;
 /// `bytes-max`.
 fn records(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let bytes_max = parse_integer(e.args[2]).and_then(|bytes| usize::try_from(bytes).ok());
-    let (key, bytes_max) = (e.key(1), bytes_max.ok_or(CommandError::NotInteger)?);
+    let (key, bytes_max) = (e.lent_key(), bytes_max.ok_or(CommandError::NotInteger)?);
     let Some(view) = e.keys.get(key) else {
         e.reply.null();
         return Ok(());

@@ -4,12 +4,13 @@ use super::blocking::Sources;
 use super::budget::{Budget, Repeats};
 use super::error::CommandError;
 use super::events::run_observed;
-use super::spec::CommandSpec;
+use super::spec::{CommandSpec, Flags};
 use super::string::long_double::TEXT_BYTES_MAX as NUMBER_TEXT_BYTES_MAX;
 use crate::op::{LargeArgs, Splice};
 use bytes::Bytes;
 use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{Access, Changes};
 use ringdove_core::resp::{LARGE_BYTES_MIN, Proto, ReplyWriter};
 use ringdove_store::value::string::StringValue;
 use ringdove_store::{EntryView, Keyspace, Patch, Value};
@@ -73,9 +74,24 @@ pub(super) fn execute_within(
     keys: &mut Keyspace<'_>,
     out: &mut Vec<u8>,
 ) {
+    keys.revokes_reservations = spec.is_write() && !spec.flags.has(Flags::KEEPS_RESERVATIONS);
+    if keys.revokes_reservations && spec.changes != Changes::All {
+        revoke_written(spec, &request, keys);
+    }
     match keys.has_notifications() {
         false => run(budget, spec, request, keys, out),
         true => run_observed(budget, spec, request, keys, out),
+    }
+}
+
+/// Ends the reservations of the keys that a command writes, and keeps those of the keys that it only reads.
+#[inline(never)]
+fn revoke_written(spec: &CommandSpec, request: &Request<'_>, keys: &mut Keyspace<'_>) {
+    // Only its lookup finds a key in another database.
+    if spec.accepts(request.args.len()) && spec.target_database(request.args).is_none() {
+        keys.revokes_reservations = false;
+        let written = spec.accesses(request.args).filter(|&(_, access)| access != Access::Read);
+        written.for_each(|(key, _)| keys.revoke(KeyRef::new(request.map, key)));
     }
 }
 
@@ -116,6 +132,12 @@ impl<'a> Execution<'a, '_> {
             }
             _ => self.other_key(index),
         }
+    }
+
+    /// The key that the command [lends](Flags::LENDS). A transaction may write its copy, so the key loses its reservation.
+    pub(super) fn lent_key(&mut self) -> KeyRef<'a> {
+        self.keys.revokes_reservations = self.keys.has_undo_log();
+        self.key(1)
     }
 
     /// Hashes and returns the key at argument `index`.

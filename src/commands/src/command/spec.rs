@@ -171,6 +171,8 @@ impl Flags {
     pub const AT_PRIMARY: Flags = Flags(1 << 25);
     /// The operation is a [request of an observer](ringdove_core::observer), which the engine runs itself.
     pub const OBSERVER: Flags = Flags(1 << 26);
+    /// The command writes, but does not end the [reservation](ringdove_store::Reservation) of its key.
+    pub const KEEPS_RESERVATIONS: Flags = Flags(1 << 27);
 
     const NAMES: [(Flags, &'static str); 10] = [
         (Flags::WRITE, "write"),

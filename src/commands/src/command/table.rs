@@ -41,6 +41,8 @@ const FAMILIES: &[&[CommandSpec]] = &[
     super::string::cas::SPECS,
     super::cross_slot::SPECS,
     super::lock::basic::SPECS,
+    super::lock::loads::SPECS,
+    super::server::maps::SPECS,
     super::transaction::SPECS,
     super::distributed::SPECS,
     super::distributed::excerpt::SPECS,

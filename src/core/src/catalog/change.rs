@@ -3,6 +3,7 @@
 //! A change is validated when its Raft entry is applied, so concurrent changes cannot contradict each other. The
 //! catalog records the outcome in a [`Receipt`], which also prevents a repeated request from being applied again.
 
+use super::encodings::{self, Encodings, MapOpening, encoding_bytes};
 use super::{
     CATALOG_BYTES_MAX, Catalog, Definition, Entry, Key, OVERHEAD_BYTES, Origin, PERMANENT_BYTES_MAX, Script,
     State, UserChange, library_bytes, lower_case, setting_bytes,
@@ -48,6 +49,10 @@ pub enum CatalogChange {
     Schema(ImportId, Schema),
     /// Changes the users of a standby, for the import with this id. Requires level 5.
     SourceUsers(ImportId, UserChange),
+    /// Creates a named map with an encoding, or checks the encoding of an existing map. Requires level 6.
+    OpenMap(MapOpening),
+    /// Replaces the encodings of a standby's maps, for the import with this id. Requires level 6.
+    Encodings(ImportId, Encodings),
 }
 
 /// What happens to existing libraries when libraries are added.
@@ -101,6 +106,15 @@ pub enum Refusal {
     /// The change is malformed.
     #[error("ERR The role or the schema is invalid")]
     Invalid,
+    /// The map has recorded this other encoding.
+    #[error("ENCODING its values are encoded as `{0}`")]
+    OtherEncoding(String),
+    /// The map exists, and has recorded no encoding.
+    #[error("ENCODING it exists, and has not recorded how its values are encoded")]
+    UnknownEncoding,
+    /// The table has no room for a further map.
+    #[error("NOMAP there are too many maps")]
+    TooManyMaps,
 }
 
 /// A member's request to make some changes, in order. A member has one request in progress at a time.
@@ -134,6 +148,8 @@ impl CatalogChange {
             CatalogChange::Users(change) | CatalogChange::SourceUsers(_, change) => change.bytes(),
             CatalogChange::Role(change) => encode(change).len() + OVERHEAD_BYTES,
             CatalogChange::Schema(_, schema) => encode(schema).len() + OVERHEAD_BYTES,
+            CatalogChange::OpenMap(opening) => encoding_bytes(&opening.definition.name, &opening.encoding),
+            CatalogChange::Encodings(_, all) => encodings::bytes_of(all).max(OVERHEAD_BYTES),
             CatalogChange::Configure(settings) => {
                 let sizes =
                     settings.iter().map(|(name, value)| setting_bytes(name, value.as_deref().unwrap_or("")));
@@ -153,13 +169,18 @@ impl CatalogChange {
                 | CatalogChange::SourceUsers(..)
                 | CatalogChange::Role(_)
                 | CatalogChange::Schema(..)
+                | CatalogChange::OpenMap(_)
+                | CatalogChange::Encodings(..)
         )
     }
 
     /// Whether the change adds entries.
     pub fn adds(&self) -> bool {
         match self {
-            CatalogChange::LoadScript(_) | CatalogChange::ShareScript { .. } => true,
+            CatalogChange::LoadScript(_) | CatalogChange::ShareScript { .. } | CatalogChange::OpenMap(_) => {
+                true
+            }
+            CatalogChange::Encodings(_, all) => !all.is_empty(),
             CatalogChange::AddLibraries(libraries, _) => !libraries.is_empty(),
             CatalogChange::Configure(settings) => settings.values().any(Option::is_some),
             CatalogChange::Users(change) | CatalogChange::SourceUsers(_, change) => {
@@ -215,11 +236,11 @@ impl Table {
         Arc::make_mut(&mut self.catalog.0).header.version = self.version.next();
         let mut refusal = None;
         for change in &request.changes {
-            match self.catalog.satisfied_since(change) {
+            let outcome: Result<(), Refusal> = match self.catalog.satisfied_since(change) {
                 Ok(None) => self.apply_to_catalog(change),
-                Ok(Some(_)) => {}
-                Err(refused) => refusal = Some(refused),
-            }
+                satisfied => satisfied.map(drop),
+            };
+            refusal = outcome.err().or(refusal);
         }
         let receipts = &mut Arc::make_mut(&mut self.catalog.0).header.receipts;
         receipts.retain(|node, _| self.members.contains_key(node));
@@ -227,16 +248,24 @@ impl Table {
         true
     }
 
-    /// Makes a change that has been validated.
-    fn apply_to_catalog(&mut self, change: &CatalogChange) {
+    /// Makes a change that the catalog accepts, unless the rest of the table refuses it.
+    fn apply_to_catalog(&mut self, change: &CatalogChange) -> Result<(), Refusal> {
+        if let CatalogChange::OpenMap(opening) = change {
+            self.define_opened_map(opening)?;
+        }
         match change {
             CatalogChange::Schema(_, schema) => self.adopt(schema),
             CatalogChange::Role(change) => {
+                // A standby gets the maps of its source, and an earlier release of that source sends no encodings.
+                if ClusterRole::of(&self.catalog).gets_other_data(&change.new) {
+                    Arc::make_mut(&mut self.catalog.0).replace_encodings(&Encodings::new());
+                }
                 let settings = change.settings(&self.catalog, self.incarnation);
                 Arc::make_mut(&mut self.catalog.0).apply(&CatalogChange::Configure(settings));
             }
             change => Arc::make_mut(&mut self.catalog.0).apply(change),
         }
+        Ok(())
     }
 }
 
@@ -266,6 +295,8 @@ impl Catalog {
                     || state.loaded_bytes + script.bytes() > room_for_scripts
             }
             CatalogChange::FlushScripts | CatalogChange::Schema(..) => false,
+            CatalogChange::OpenMap(opening) => self.check_opening(opening)?,
+            CatalogChange::Encodings(_, all) => self.check_encodings(all)?,
             CatalogChange::Role(change) => ClusterRole::of(self) == change.new,
             CatalogChange::Users(change) | CatalogChange::SourceUsers(_, change) => {
                 state.effect_of(change)?.is_empty()
@@ -309,7 +340,8 @@ impl Catalog {
             (
                 CatalogChange::Schema(by, _)
                 | CatalogChange::AddLibraries(_, OnConflict::Follow(by))
-                | CatalogChange::SourceUsers(by, _),
+                | CatalogChange::SourceUsers(by, _)
+                | CatalogChange::Encodings(by, _),
                 role,
             ) => require(
                 matches!(role, ClusterRole::Standby { import, .. } if import == *by),
@@ -373,6 +405,10 @@ impl State {
                 definitions().for_each(|definition| self.add(definition));
             }
             CatalogChange::Users(change) | CatalogChange::SourceUsers(_, change) => self.change_users(change),
+            CatalogChange::OpenMap(opening) => {
+                self.record_encoding(&opening.definition.name, &opening.encoding)
+            }
+            CatalogChange::Encodings(_, all) => self.replace_encodings(all),
             // These changes need the rest of the table.
             CatalogChange::Role(_) | CatalogChange::Schema(..) => {}
             CatalogChange::DeleteLibrary(name) => self.remove(&Key::Library(name.as_slice().into())),

@@ -20,6 +20,7 @@ use crate::ids::{MapId, PartitionId};
 use crate::pubsub::Delivery;
 use crate::table::MapDefaults;
 use arrayvec::ArrayVec;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Poll;
 
@@ -27,6 +28,11 @@ use std::task::Poll;
 const RETAINED_BYTES_MAX: usize = 256 << 10;
 /// The maximum number of requests whose keys are prefetched together, before they run.
 const REQUESTS_AHEAD: usize = 64;
+/// This many blocking commands of a client do not count towards [`SessionLimits::in_flight_max`].
+pub const BLOCKED_MAX: usize = 10_000;
+/// The name of the request with which a client cancels a blocking command. Its argument is that command's id, as 8 bytes in
+/// little-endian order. Released nodes reply with an error.
+pub const CANCEL_REQUEST: &[u8] = b"RD.CANCEL";
 
 /// Identifies an operation between a session and its host. Never used twice by a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -66,6 +72,12 @@ pub trait ClientHost {
     /// Otherwise the host returns `None`, and later calls [`ClientSession::complete`] with `call_id`. The arguments are
     /// only valid during this call.
     fn submit(&mut self, call_id: CallId, request: &Request<'_>, reply: &mut Vec<u8>) -> Option<Outcome>;
+    /// Whether a command that is in progress may wait for a key.
+    fn blocks(&self, _request: &Request<'_>) -> bool {
+        false
+    }
+    /// Ends the wait of a blocking command, which still has to be completed.
+    fn cancel(&mut self, _call_id: CallId) {}
     /// Finds or defines a map. The host then calls [`ClientSession::map_opened`] with `call_id`, or
     /// [`ClientSession::complete`] on failure.
     fn open_map(&mut self, call_id: CallId, name: &str, defaults: MapDefaults);
@@ -91,6 +103,8 @@ pub struct ClientSession {
     view: Option<Arc<[u8]>>,
     /// The operations in progress, by call id.
     in_flight: HashedMap<InFlight>,
+    /// The call ids of the blocking commands among them, by the client's ids.
+    blocked: BTreeMap<u64, CallId>,
     in_flight_bytes: usize,
     next_call_id: u64,
     /// The latest subscription that had to wait for its confirmation. Subscriptions are confirmed in order.
@@ -116,6 +130,7 @@ impl ClientSession {
             output: Vec::new(),
             view: Some(view),
             in_flight: HashedMap::default(),
+            blocked: BTreeMap::new(),
             in_flight_bytes: 0,
             next_call_id: 0,
             last_unconfirmed: None,
@@ -213,8 +228,13 @@ impl ClientSession {
         self.in_flight.len()
     }
 
+    /// The number of further operations that may be submitted.
+    fn room(&self) -> usize {
+        self.limits.in_flight_max.saturating_sub(self.in_flight.len() - self.blocked.len().min(BLOCKED_MAX))
+    }
+
     fn is_below_limits(&self) -> bool {
-        self.in_flight.len() < self.limits.in_flight_max
+        self.room() > 0
             && self.in_flight_bytes < self.limits.in_flight_bytes_max
             && self.output.len() < self.limits.output_bytes_max
     }
@@ -250,11 +270,18 @@ impl ClientSession {
                 }
             };
             match frame {
+                ToNode::Request(request) if let [CANCEL_REQUEST, id] = request.args[..] => {
+                    let blocked = id.try_into().ok().and_then(|id| self.blocked.get(&u64::from_le_bytes(id)));
+                    blocked.into_iter().for_each(|&call_id| host.cancel(call_id));
+                    FromNode::Response { id: request.head.id, outcome: Outcome::Ok, reply: b"+OK\r\n" }
+                        .encode(&mut self.output);
+                }
                 ToNode::Request(request) => {
                     let (id, call_id) = (request.head.id, self.call_id());
                     let run = |reply: &mut Vec<u8>| host.submit(call_id, &request, reply);
                     if frame::respond(&mut self.output, id, run).is_none() {
                         self.begin(call_id, id, bytes);
+                        self.blocked.extend(host.blocks(&request).then_some((id, call_id)));
                     }
                 }
                 ToNode::OpenMap { id, name, defaults } => {
@@ -307,7 +334,7 @@ impl ClientSession {
     fn prefetch_keys(&self, input: &[u8], host: &mut impl ClientHost) -> usize {
         let (mut keys, mut writes) = (ArrayVec::<_, REQUESTS_AHEAD>::new(), false);
         let mut seen = 0;
-        for _ in 0..REQUESTS_AHEAD.min(self.limits.in_flight_max - self.in_flight.len()) {
+        for _ in 0..REQUESTS_AHEAD.min(self.room()) {
             let Ok(Some((frame, bytes))) = frame::split(&input[seen..], self.limits.frame_bytes_max) else {
                 break;
             };
@@ -338,6 +365,7 @@ impl ClientSession {
     fn finish(&mut self, call_id: CallId) -> Option<u64> {
         let done = self.in_flight.remove(&call_id.0)?;
         self.in_flight_bytes -= done.bytes;
+        self.blocked.remove(&done.id);
         Some(done.id)
     }
 }
@@ -353,6 +381,7 @@ mod tests {
         submitted: Vec<(CallId, Vec<Vec<u8>>)>,
         opened: Vec<(CallId, String)>,
         touched: Vec<usize>,
+        cancelled: Vec<CallId>,
     }
 
     impl ClientHost for Recorder {
@@ -366,6 +395,12 @@ mod tests {
             }
             self.submitted.push((call_id, args));
             None
+        }
+        fn blocks(&self, request: &Request<'_>) -> bool {
+            request.args[0] == b"BLPOP"
+        }
+        fn cancel(&mut self, call_id: CallId) {
+            self.cancelled.push(call_id);
         }
         fn prefetch(&mut self, keys: &[(PartitionId, u64)], _writes: bool) {
             self.touched.push(keys.len());
@@ -390,6 +425,21 @@ mod tests {
 
     fn session(limits: SessionLimits) -> ClientSession {
         ClientSession::new(limits, Arc::from(*b"first"))
+    }
+
+    #[test]
+    fn blocked_commands_leave_room_for_others_and_can_be_cancelled() {
+        let mut session = session(SessionLimits { in_flight_max: 2, ..SessionLimits::default() });
+        let (mut host, count) = (Recorder::default(), BLOCKED_MAX as u64);
+        (0..count).for_each(|id| session.receive(&request(100 + id, &[b"BLPOP"]), &mut host).unwrap());
+        session.receive(&request(1, &[b"GET"]), &mut host).unwrap();
+        for id in [107u64, 1, 5] {
+            session.receive(&request(2, &[CANCEL_REQUEST, &id.to_le_bytes()]), &mut host).unwrap();
+        }
+        assert_eq!(host.cancelled, [host.submitted[7].0]);
+        assert!(session.wants_input());
+        session.receive(&request(3, &[b"BLPOP"]), &mut host).unwrap();
+        assert!(!session.wants_input());
     }
 
     fn output(session: &mut ClientSession) -> Vec<u8> {

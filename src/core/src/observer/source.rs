@@ -2,6 +2,7 @@
 
 use super::Blob;
 use crate::acl::User;
+use crate::catalog::Encodings;
 use crate::ids::{Epoch, Incarnation, MapId, Sequence, TableVersion, Version};
 use crate::role::ClusterRole;
 use crate::table::Schema;
@@ -100,6 +101,13 @@ pub struct Definitions {
     pub libraries: Vec<Blob>,
     /// The users.
     pub users: Vec<Arc<User>>,
+    /// The encodings of the named maps. This field ends the message, and is absent if there are no encodings.
+    #[serde(skip_serializing_if = "Encodings::is_empty", deserialize_with = "empty_if_absent")]
+    pub encodings: Encodings,
+}
+
+fn empty_if_absent<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Encodings, D::Error> {
+    Ok(Encodings::deserialize(deserializer).unwrap_or_default())
 }
 
 /// A position in the log of each partition. A cut that was taken with [`CutMode::Freeze`] is *consistent*: with each write,

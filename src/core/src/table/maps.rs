@@ -205,7 +205,7 @@ impl Table {
     }
 
     /// Defines a permanent map, or changes the defaults of a map and makes it permanent.
-    pub(super) fn define_map(&mut self, definition: &MapDefinition) -> bool {
+    pub(crate) fn define_map(&mut self, definition: &MapDefinition) -> bool {
         let known = self.permanent_map_id(&definition.name).and_then(|map| self.map_definition(map));
         if known == Some(definition) {
             return false;

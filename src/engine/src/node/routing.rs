@@ -25,6 +25,8 @@ pub(crate) const NO_LINK: TableVersion = TableVersion(0);
 /// The error for a command that the primary's older build does not have.
 const NEEDS_UPGRADE: &[u8] =
     b"-ERR This command is not available until all nodes of the cluster run ringdove 0.2.0 or later\r\n";
+const NEEDS_LATEST: &[u8] =
+    b"-ERR This command is not available until all nodes of the cluster run ringdove 0.4.0 or later\r\n";
 
 fn has_tag_of_node(forwarded: &Forwarded) -> bool {
     forwarded.op.encoded().tag().is_some_and(|tag| tag.is_of_node())
@@ -282,10 +284,12 @@ impl Node {
                     }
                 }
                 self.router.conclude(&forwarded, Some(reply.len()));
-                // A release before this level calls an operation malformed if it does not know the command.
-                let is_unknown =
-                    self.view.table.level < Level::SCRIPTS && reply == b"-ERR malformed operation\r\n";
-                let reply = if is_unknown { NEEDS_UPGRADE } else { reply };
+                // An earlier release calls an operation malformed if it does not know the command.
+                let reply: &[u8] = match self.view.table.level {
+                    level if level >= Level::LOADS || reply != b"-ERR malformed operation\r\n" => reply,
+                    level if level < Level::SCRIPTS => NEEDS_UPGRADE,
+                    _ => NEEDS_LATEST,
+                };
                 match ReplyBytes::from_node(reply) {
                     // The client knows nothing of this node's tag.
                     reply if reply.outcome() == OpOutcome::Forgotten && has_tag_of_node(&forwarded) => {

@@ -278,6 +278,9 @@ impl Partition {
         {
             return Executed::Long;
         }
+        if primary.blocked.is_some() {
+            primary.serve_earlier_requests(&mut cx, op);
+        }
         let executed = match op.spec.flags.has(Flags::BLOCKING) {
             true => primary.run_or_block(&mut cx, op, reply_to, deadline_us, out),
             // No other command waits for a key.

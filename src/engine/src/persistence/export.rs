@@ -119,6 +119,11 @@ impl Export {
         self.writer.table.catalog.libraries().map(|library| &library.code[..])
     }
 
+    /// The encodings of the named maps.
+    pub fn encodings(&self) -> ringdove_core::catalog::Encodings {
+        self.writer.table.catalog.encodings()
+    }
+
     /// The keys written so far.
     pub fn keys(&self) -> u64 {
         self.writer.keys

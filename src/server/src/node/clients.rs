@@ -9,6 +9,7 @@ use super::reply_queue::ReplyQueue;
 use super::status_requests::StatusRequests;
 use crate::admin_http::AdminSource;
 use ringdove_client::quic::ClientConnection;
+use ringdove_commands::command::{Flags, resolve};
 use ringdove_core::client_wire::frame::OFFLINE;
 use ringdove_core::client_wire::view::ZONE_REQUEST;
 use ringdove_core::client_wire::{
@@ -18,7 +19,7 @@ use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::Kind;
 use ringdove_core::table::{MapDefaults, Table};
-use ringdove_session::{Backend, Call, Calls};
+use ringdove_session::{Backend, Call, CallUser, Calls, LoginChange};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Poll;
@@ -31,12 +32,12 @@ pub async fn accept(
     core: NodeCore,
     limits: SessionLimits,
     admin: AdminSource,
-    mut clients: mpsc::UnboundedReceiver<ClientConnection>,
+    mut clients: mpsc::UnboundedReceiver<(ClientConnection, Option<CallUser>)>,
 ) {
-    while let Some(connection) = clients.recv().await {
+    while let Some((connection, user)) = clients.recv().await {
         let (seat, served, admin) = (core.threads().seat(), core.clone(), admin.clone());
         core.threads().spawn(seat.thread, move || async move {
-            serve(served, limits, admin, connection).await;
+            serve(served, limits, admin, connection, user).await;
             drop(seat);
         });
     }
@@ -47,7 +48,13 @@ fn view_of(table: &Table, zone: Option<&str>) -> Arc<[u8]> {
     zone.map_or_else(|| ClusterView::of(table), |zone| ClusterView::from_zone(table, zone)).encode().into()
 }
 
-async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connection: ClientConnection) {
+async fn serve(
+    core: NodeCore,
+    limits: SessionLimits,
+    admin: AdminSource,
+    connection: ClientConnection,
+    user: Option<CallUser>,
+) {
     let ClientConnection { hello, addr, mut send, mut recv, connection } = connection;
     tracing::debug!(%addr, name = %hello.name, "client connected");
     let sink = ReplyQueue::new();
@@ -56,7 +63,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
     let first_view = view_of(&tables.borrow_and_update(), None);
     let mut zone: Option<String> = None;
     let mut session = ClientSession::new(limits, first_view);
-    let mut calls = Calls::at_primaries();
+    let mut calls = Calls::at_primaries(user);
     let mut maps = AwaitedMaps::default();
     let mut leave_waiter = LeaveWaiter::new(core.clone());
     let mut status_requests = StatusRequests::new(admin);
@@ -129,7 +136,10 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
                 if maps.0.len() < awaited && core.wait_all_synced().await.is_err() {
                     break Ok(());
                 }
-                continue;
+                if !calls.has_user() {
+                    continue;
+                }
+                input = &[];
             }
         }
         let maps_awaited = maps.0.len();
@@ -140,9 +150,13 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
                 leave_waiter: &mut leave_waiter,
                 status_requests: &mut status_requests,
                 zone: &mut zone,
+                denied: Vec::new(),
                 core: &core,
                 access: core.access(&mut summary, number),
             };
+            if !host.follow_users() {
+                break Ok(());
+            }
             while let Some((operation, reply)) = sink.next() {
                 has_changed = true;
                 if let Some((request_id, reply)) = host.calls.reply(operation, reply, &mut host.access) {
@@ -151,6 +165,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, admin: AdminSource, connec
                 }
             }
             let received = session.receive(input, &mut host);
+            host.denied.iter().for_each(|(id, error)| session.complete(*id, Outcome::Ok, error.as_bytes()));
             if sink.take_missed() {
                 session.may_have_missed();
             }
@@ -237,11 +252,25 @@ struct Host<'a> {
     status_requests: &'a mut StatusRequests,
     /// The zone that the client has stated.
     zone: &'a mut Option<String>,
+    /// The requests for new maps that the client's user may not make, with their error replies.
+    denied: Vec<(CallId, String)>,
     core: &'a NodeCore,
     access: Access<'a>,
 }
 
 impl Host<'_> {
+    /// Adopts the current permissions of the client's user. Returns false if the connection has to be closed.
+    fn follow_users(&mut self) -> bool {
+        match self.calls.follow_users(self.access.table()) {
+            LoginChange::None => true,
+            LoginChange::Permissions => {
+                self.calls.cancel_all(&mut self.access);
+                self.calls.may_keep_subscriptions(self.access.sink(), self.access.registry())
+            }
+            LoginChange::Revoked => false,
+        }
+    }
+
     /// The payload to send with an outcome: the reply for `Outcome::Ok`, otherwise the error text.
     fn payload<'r>(&self, outcome: Outcome, reply: &'r [u8]) -> &'r [u8] {
         if outcome == Outcome::Ok {
@@ -263,8 +292,10 @@ impl ClientHost for Host<'_> {
     }
 
     fn submit(&mut self, request_id: CallId, request: &Request<'_>, reply: &mut Vec<u8>) -> Option<Outcome> {
-        if self.leave_waiter.takes(request_id, &request.args)
-            || self.status_requests.takes(request_id, &request.args)
+        // These requests are for the `ringdove` program. For a user, they are unknown commands.
+        if !self.calls.has_user()
+            && (self.leave_waiter.takes(request_id, &request.args)
+                || self.status_requests.takes(request_id, &request.args))
         {
             return None;
         }
@@ -298,7 +329,22 @@ impl ClientHost for Host<'_> {
         Some(outcome)
     }
 
+    fn blocks(&self, request: &Request<'_>) -> bool {
+        resolve(&request.args).is_ok_and(|spec| spec.flags.has(Flags::BLOCKING))
+    }
+
+    fn cancel(&mut self, call_id: CallId) {
+        self.calls.cancel(call_id.0, &mut self.access);
+    }
+
     fn open_map(&mut self, request_id: CallId, name: &str, defaults: MapDefaults) {
+        let (table, creation): (&Table, [&[u8]; 7]) =
+            (self.access.table(), [b"RD.OPENMAP", name.as_bytes(), b"", b"", b"", b"", b""]);
+        if table.permanent_map_id(name).is_none()
+            && let Err(denial) = self.calls.check(&creation, table)
+        {
+            return self.denied.push((request_id, format!("-{denial}\r\n")));
+        }
         // The request is answered once the partition table contains the map. The connection's task checks every new
         // table.
         self.maps.0.entry(name.to_owned()).or_default().push(request_id);
@@ -307,6 +353,8 @@ impl ClientHost for Host<'_> {
 
     fn subscribe(&mut self, call_id: CallId, is_pattern: bool, name: &[u8]) -> Poll<Result<(), String>> {
         let kind = if is_pattern { Kind::Pattern } else { Kind::Channel };
+        let command: [&[u8]; 2] = [if is_pattern { b"PSUBSCRIBE" } else { b"SUBSCRIBE" }, name];
+        self.calls.check(&command, self.access.table()).map_err(|denial| denial.to_string())?;
         let (sink, registry) = (self.access.sink(), self.access.registry());
         registry.admit(sink, &[name]).map_err(|refusal| refusal.to_string())?;
         registry.subscribe(sink, kind, name);

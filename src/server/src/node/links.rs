@@ -5,9 +5,11 @@ use super::NodeCore;
 use crate::quic::{Links, LocalFuture, Mesh, Rejection};
 use crate::raft::{RaftLog, Route};
 use bytes::Bytes;
+use ringdove_client::quic::hello::Login;
 use ringdove_client::quic::{ClientConnection, DialError, DownReason, Hello};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Level, NodeId};
+use ringdove_session::{CallUser, LoginError};
 use std::net::SocketAddr;
 use tokio::sync::mpsc;
 
@@ -20,7 +22,7 @@ pub struct NodeLinks {
     core: NodeCore,
     mesh: Mesh,
     log: RaftLog,
-    clients: mpsc::UnboundedSender<ClientConnection>,
+    clients: mpsc::UnboundedSender<(ClientConnection, Option<CallUser>)>,
 }
 
 impl NodeLinks {
@@ -29,7 +31,7 @@ impl NodeLinks {
         core: NodeCore,
         mesh: Mesh,
         log: RaftLog,
-        clients: mpsc::UnboundedSender<ClientConnection>,
+        clients: mpsc::UnboundedSender<(ClientConnection, Option<CallUser>)>,
     ) -> NodeLinks {
         NodeLinks { core, mesh, log, clients }
     }
@@ -84,8 +86,14 @@ impl Links for NodeLinks {
         })
     }
 
-    fn client(&self, connection: ClientConnection) {
-        let _node_is_ending = self.clients.send(connection);
+    fn log_in(&self, login: &Login) -> Result<CallUser, LoginError> {
+        self.core.inspect(|engine, _| {
+            CallUser::log_in(engine.table(), engine.users_state(), &login.user, &login.password)
+        })
+    }
+
+    fn client(&self, connection: ClientConnection, user: Option<CallUser>) {
+        let _node_is_ending = self.clients.send((connection, user));
     }
 
     fn outdated(&self, hello: &Hello) -> Option<String> {

@@ -7,7 +7,7 @@ use ringdove_core::table::{MapChange, MapDefaults, MapDefinition, Table};
 use std::time::Duration;
 
 /// Maximum time to wait for the cluster.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to check whether the other members have answered.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use ringdove_client::deadline::deadline_after;
 use ringdove_client::pki::Role;
+use ringdove_client::quic::hello::Login;
 use ringdove_client::quic::{ClientConnection, DownReason, Hello};
 use ringdove_core::client_wire::{SessionLimits, frame};
 use ringdove_core::frame::Class;
@@ -29,6 +30,7 @@ use ringdove_engine::interface::{Engine, Replay};
 use ringdove_engine::lane::LANES_MAX;
 use ringdove_engine::membership::MembershipConfig;
 use ringdove_engine::node::UnreplicatedData;
+use ringdove_session::{CallUser, LoginError};
 use ringdove_store::record;
 use std::cell::OnceCell;
 use std::io;
@@ -507,9 +509,12 @@ impl Links for LateLinks {
             None => Box::pin(async { Err(Rejection("starting".to_owned())) }),
         }
     }
-    fn client(&self, connection: ClientConnection) {
+    fn log_in(&self, login: &Login) -> Result<CallUser, LoginError> {
+        self.0.get().ok_or(LoginError::TooEarly)?.log_in(login)
+    }
+    fn client(&self, connection: ClientConnection, user: Option<CallUser>) {
         if let Some(links) = self.0.get() {
-            links.client(connection);
+            links.client(connection, user);
         }
     }
     fn outdated(&self, hello: &Hello) -> Option<String> {

@@ -77,7 +77,7 @@ async fn read(core: &NodeCore) -> Option<Status> {
     let call = Call { number: 0, map: MapId(0), exactly_once: None, args: &[name, partition, payload] };
     let is_pending: bool = {
         let mut access = core.access(&mut summary, number);
-        let submitted = Calls::at_primaries().submit(&call, &mut access, &mut out);
+        let submitted = Calls::at_primaries(None).submit(&call, &mut access, &mut out);
         access.finish();
         submitted.outcome().is_none()
     };

@@ -8,6 +8,7 @@ use ringdove_client::pki::Role;
 use ringdove_client::quic::dialer::ClientConnection;
 use ringdove_client::quic::handshake::{self, CloseCode, DownReason, Opened};
 use ringdove_client::quic::hello::Introduction;
+use ringdove_session::{CallUser, LoginError};
 use std::cell::Cell;
 use std::rc::Rc;
 use tokio::task::spawn_local;
@@ -15,6 +16,7 @@ use tokio::task::spawn_local;
 /// The receive window of a client's connection: less than a peer's, as there may be thousands of
 /// clients.
 const CLIENT_WINDOW_BYTES: u32 = 8 << 20;
+const WRONG_LOGIN: &str = "no enabled user has this name and this password";
 
 /// Accepts until the endpoint closes.
 pub(super) async fn run(shared: Rc<Shared>) {
@@ -113,8 +115,12 @@ async fn accept(shared: Rc<Shared>, incoming: Incoming) {
 /// itself.
 async fn run_handshake(shared: &Shared, incoming: Incoming) -> Result<Opened, DownReason> {
     let connection = incoming.accept()?.await?;
-    let Some((opened, _role)) = handshake::read_dialler(&connection).await else {
-        return Err(why_closed(&connection));
+    let Some(opened) = handshake::read_dialler(&connection).await else {
+        return Err(if connection.peer_identity().is_none() {
+            DownReason::Untrusted
+        } else {
+            why_closed(&connection)
+        });
     };
     // While busy, refuse the link before revealing the local node id. The id changes with every restart, and peers that
     // saw the new id would conclude that the node's data from before the restart is lost.
@@ -171,8 +177,18 @@ async fn accept_client(shared: Rc<Shared>, opened: Opened) {
     let Some(handler) = shared.handler() else {
         return;
     };
-    let Opened { connection, hello, mut send, recv, .. } = opened;
+    let Opened { connection, hello, login, mut send, recv, .. } = opened;
     let addr = connection.remote_address();
+    let user: Option<CallUser> = match login.map(|login| handler.log_in(&login)).transpose() {
+        Ok(user) => user,
+        Err(LoginError::TooEarly) => {
+            return handshake::close(&connection, CloseCode::Busy, "the node does not know its users yet");
+        }
+        Err(LoginError::Refused) => {
+            shared.note_refusal(RefusalKind::Login, addr, &WRONG_LOGIN);
+            return handshake::close(&connection, CloseCode::Login, WRONG_LOGIN);
+        }
+    };
     if shared.clients.get() >= shared.config.clients_max {
         shared.note_refusal(RefusalKind::Busy, addr, &"clients");
         handshake::close(&connection, CloseCode::Busy, "too many clients");
@@ -185,7 +201,7 @@ async fn accept_client(shared: Rc<Shared>, opened: Opened) {
     }
     shared.counters.count(|c| c.clients_accepted += 1);
     let counted = Counted::one_of(&shared.clients);
-    handler.client(ClientConnection::new(connection.clone(), hello, send, recv));
+    handler.client(ClientConnection::new(connection.clone(), hello, send, recv), user);
     connection.closed().await;
     drop(counted);
 }

@@ -16,11 +16,13 @@ use quinn::Endpoint;
 use ringdove_client::pki::{Role, TlsError, Trust};
 use ringdove_client::quic::dialer::{ClientConnection, SILENCE_MAX};
 use ringdove_client::quic::handshake::{self, CloseCode, DialError, DownReason, Opened};
+use ringdove_client::quic::hello::Login;
 use ringdove_client::quic::hello::{CLUSTER_BYTES_MAX, Hello, Introduction, NAME_BYTES_MAX};
 use ringdove_client::quic::transport::{self, Timeouts};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::small_map::SmallMap;
+use ringdove_session::{CallUser, LoginError};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::SocketAddr;
@@ -126,8 +128,16 @@ pub trait Links {
     /// disconnected, so it needs its own timeout.
     fn request(&self, peer: NodeId, body: Bytes) -> LocalFuture<Result<Bytes, Rejection>>;
 
-    /// A client has connected. The handler serves the connection, and closes it when done.
-    fn client(&self, connection: ClientConnection);
+    /// Verifies the login of a client.
+    ///
+    /// # Errors
+    /// If the client may not connect.
+    fn log_in(&self, _login: &Login) -> Result<CallUser, LoginError> {
+        Err(LoginError::Refused)
+    }
+
+    /// A client has connected, and may have logged in as a user. The handler serves the connection, and closes it when done.
+    fn client(&self, connection: ClientConnection, user: Option<CallUser>);
 
     /// The reason why the version of the node that sent `hello` is incompatible with the local node's cluster; `None`
     /// if it is compatible.
@@ -555,7 +565,10 @@ impl Shared {
 
     pub(super) fn note_refusal(&self, kind: RefusalKind, addr: SocketAddr, reason: &dyn std::fmt::Display) {
         self.counters.count(|c| match kind {
-            RefusalKind::UntrustedInbound | RefusalKind::UntrustedOutbound | RefusalKind::Expired => {
+            RefusalKind::UntrustedInbound
+            | RefusalKind::UntrustedOutbound
+            | RefusalKind::Expired
+            | RefusalKind::Login => {
                 c.refused_untrusted += 1;
             }
             RefusalKind::Hello => c.refused_hello += 1,

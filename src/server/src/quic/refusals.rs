@@ -17,10 +17,12 @@ pub(super) enum RefusalKind {
     Hello,
     /// Too many connections, or attempts.
     Busy,
+    /// A client sent a wrong name or password.
+    Login,
 }
 
 impl RefusalKind {
-    const COUNT: usize = 5;
+    const COUNT: usize = 6;
 
     fn text(self) -> &'static str {
         match self {
@@ -33,6 +35,7 @@ impl RefusalKind {
             RefusalKind::Expired => "refused connections: certificate expired or not yet valid",
             RefusalKind::Hello => "refused connections: no valid hello, or peer not accepted",
             RefusalKind::Busy => "refused connections: too many at once",
+            RefusalKind::Login => "refused the logins of Rust clients",
         }
     }
 }

@@ -78,7 +78,7 @@ impl Links for Recorder {
         })
     }
 
-    fn client(&self, connection: ClientConnection) {
+    fn client(&self, connection: ClientConnection, _: Option<ringdove_session::CallUser>) {
         self.note(Event::Client(connection));
     }
 

@@ -191,7 +191,7 @@ fn may_select(user: Option<&Arc<User>>, database: u16) -> bool {
     })
 }
 
-fn may_keep_subscriptions(user: &User, sink: u64, registry: &Registry) -> bool {
+pub(crate) fn may_keep_subscriptions(user: &User, sink: u64, registry: &Registry) -> bool {
     [Kind::Channel, Kind::Pattern, Kind::Shard].into_iter().all(|kind| {
         let is_allowed = |name: &[u8]| {
             user.permissions().any(|selector| selector.allows_channel(name, kind == Kind::Pattern))

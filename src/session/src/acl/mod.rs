@@ -15,7 +15,7 @@ mod tests;
 
 pub(crate) use log::AclLog;
 pub use login::UsersState;
-pub(super) use login::{Login, Revoked, RunAs};
+pub(super) use login::{Login, Revoked, RunAs, may_keep_subscriptions};
 
 use super::answer::{Answer, Context};
 use super::host::{Host, NodeInfo};

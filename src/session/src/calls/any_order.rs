@@ -2,7 +2,9 @@
 //! soon as it completes, regardless of the order of arrival. A call that spans several partitions is split into
 //! *parts*.
 
+use super::user::{CallUser, LoginChange};
 use super::{Command, Dispatch, FanOut, Followed, ScriptRequest, ScriptSender, is_cancellation};
+use crate::acl::RunAs;
 use crate::backend::{Backend, ClientRequest, Oversight};
 use crate::catalog;
 use crate::host::OpId;
@@ -11,9 +13,11 @@ use ringdove_commands::op::{Failure, Op, ReplyBytes, Submitted, append_error};
 use ringdove_core::clients::PauseMode;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::hashed_map::HashedMap;
-use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
+use ringdove_core::pubsub::Registry;
 use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::table::Table;
 
 /// How replies are encoded.
 const PROTO: Proto = Proto::Resp3;
@@ -57,12 +61,55 @@ pub struct Calls {
     /// See [`Op::connected_us`].
     connected_us: u64,
     is_closing: bool,
+    /// The user as whom the client has logged in. A client without a login may do everything.
+    user: Option<CallUser>,
 }
 
 impl Calls {
     /// The calls of a client whose reads all go to the primaries, until [`Calls::use_followers`].
-    pub fn at_primaries() -> Calls {
-        Calls { avoids_followers: true, ..Calls::default() }
+    pub fn at_primaries(user: Option<CallUser>) -> Calls {
+        Calls { avoids_followers: true, user, ..Calls::default() }
+    }
+
+    /// Compares the client's login with the node's users. Call this before the client's next command or message.
+    pub fn follow_users(&mut self, table: &Table) -> LoginChange {
+        self.user.as_mut().map_or(LoginChange::None, |user| user.follow(table))
+    }
+
+    /// Whether the client's user may receive everything to which the client `sink` has subscribed.
+    pub fn may_keep_subscriptions(&self, sink: u64, registry: &Registry) -> bool {
+        self.user.as_ref().is_none_or(|user| user.may_keep_subscriptions(sink, registry))
+    }
+
+    /// Whether the client has logged in as a user.
+    pub fn has_user(&self) -> bool {
+        self.user.is_some()
+    }
+
+    /// Checks a request that the caller carries out itself, and that needs the permissions of this command.
+    ///
+    /// # Errors
+    /// If the client's user may not run the command.
+    #[inline]
+    pub fn check(&self, args: &[&[u8]], table: &Table) -> Result<(), CommandError> {
+        self.user.as_ref().map_or(Ok(()), |user| user.check(MapId(0), args, table))
+    }
+
+    /// Ends the wait of a blocking call, which still gets a reply.
+    pub fn cancel(&mut self, number: u64, backend: &mut impl Backend) {
+        match self.fan_outs.iter_mut().find(|(_, (call, _))| *call == number) {
+            Some((&of, (_, fan_out))) => {
+                fan_out.give_up();
+                backend.cancel(OpId(of << INDEX_BITS), (1 << INDEX_BITS) - 1);
+            }
+            None => backend.cancel(OpId(number), 1),
+        }
+    }
+
+    /// Ends the waits of all blocking calls.
+    pub fn cancel_all(&mut self, backend: &mut impl Backend) {
+        self.fan_outs.values_mut().for_each(|(_, fan_out)| fan_out.give_up());
+        backend.stop_waiting();
     }
 
     /// Lets a follower answer later reads, if it has all writes that were executed before `now_us`.
@@ -74,8 +121,7 @@ impl Calls {
     /// [`Unavailable::TryAgain`], except for a blocked call that has been served already.
     pub fn close(&mut self, backend: &mut impl Backend) {
         self.is_closing = true;
-        self.fan_outs.values_mut().for_each(|(_, fan_out)| fan_out.give_up());
-        backend.stop_waiting();
+        self.cancel_all(backend);
     }
 
     /// Whether [`Calls::close`] has been called.
@@ -103,8 +149,16 @@ impl Calls {
         out: &mut Vec<u8>,
     ) -> Result<Submitted, CommandError> {
         let &Call { number, map, exactly_once, args } = call;
-        let exactly_once: Option<RequestTag> = exactly_once.filter(|tag| !tag.is_of_node());
+        // No client may use the tags with which a node repeats its forwarded writes.
+        let is_member =
+            |tag: &RequestTag| backend.partition_table().members.contains_key(&NodeId(tag.client.0));
+        let exactly_once: Option<RequestTag> =
+            exactly_once.filter(|tag| !(tag.is_of_node() || (self.user.is_some() && is_member(tag))));
         let spec = resolve(args)?;
+        if let Some(user) = &self.user {
+            user.check(map, args, backend.partition_table())?;
+        }
+        let user: Option<&RunAs> = self.user.as_ref().and_then(CallUser::restricted);
         if let Some(refused) = oversee(spec, args, backend, out) {
             return Ok(refused);
         }
@@ -113,7 +167,7 @@ impl Calls {
         let (op_id, first) = (OpId(number), OpId(PART | self.fanned_out << INDEX_BITS));
         let dispatch: Dispatch = match super::begin(&command, first, backend, out)? {
             Dispatch::Distributed => {
-                FanOut::distributed(&command, first, (None, None), exactly_once, backend)?
+                FanOut::distributed(&command, first, (user, None), exactly_once, backend)?
                     .resume(backend, out)
             }
             dispatch => dispatch,
@@ -121,6 +175,14 @@ impl Calls {
         let outcome = match dispatch {
             Dispatch::Distributed => unreachable!("the command has just been started"),
             Dispatch::Session(SessionOp::Distributed) => {
+                let (version, mut words): (String, Vec<&[u8]>);
+                let mut args: &[&[u8]] = args;
+                // The request states the user of its scripts, which the client must not choose.
+                if let (Some(RunAs { user, version: known }), [_, _, _, _, _, ..]) = (user, args) {
+                    (version, words) = (known.0.to_string(), args.to_vec());
+                    (words[3], words[4]) = (version.as_bytes(), user.name.as_bytes());
+                    args = &words;
+                }
                 let op = Op { exactly_once, ..Op::new(spec, PartitionId(0), map, PROTO, args) };
                 return Ok(super::distributed::submit(op_id, op, false, backend, out));
             }
@@ -139,7 +201,8 @@ impl Calls {
                 return Ok(backend.submit(op_id, op, out));
             }
             Dispatch::Script(slot) => {
-                let request = ScriptRequest { op_id, slot, map, proto: PROTO, exactly_once, user: None };
+                let request =
+                    ScriptRequest { op_id, slot, map, proto: PROTO, exactly_once, user: user.cloned() };
                 return self.scripts.send_script(request, spec, args, backend, out);
             }
             Dispatch::Session(SessionOp::Publish(kind)) => {

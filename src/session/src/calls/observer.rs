@@ -7,7 +7,7 @@ use super::super::host::OpId;
 use ringdove_commands::command::{CommandError, CommandSpec};
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::catalog::{CatalogChange, CatalogRequest, UserChange};
-use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::ids::{Level, MapId, PartitionId};
 use ringdove_core::number::parse_integer;
 use ringdove_core::observer::{Change, Request, decode};
 use ringdove_core::resp::Proto;
@@ -32,6 +32,13 @@ pub(super) fn submit(
         let update: CatalogUpdate = match change {
             Change::Role(change) => CatalogUpdate::of(CatalogChange::Role(change)),
             Change::Schema(import, schema) => CatalogUpdate::of(CatalogChange::Schema(import, schema)),
+            Change::Encodings(..) if backend.level() < Level::MAP_ENCODINGS => {
+                return Err(CommandError::NeedsUpgrade(
+                    "Maps that record their encoding",
+                    Level::MAP_ENCODINGS,
+                ));
+            }
+            Change::Encodings(import, all) => CatalogUpdate::of(CatalogChange::Encodings(import, all)),
             Change::Libraries(import, sources) => {
                 CatalogUpdate::follow(import, sources.into_iter().map(|code| code.0).collect())
             }

@@ -26,6 +26,7 @@ pub(super) enum Question {
         with_code: bool,
     },
     Dump,
+    Encodings,
     Stats(Option<RunningScript>),
 }
 
@@ -58,6 +59,14 @@ impl CatalogQuery {
             }
             Question::Dump => {
                 reply.bulk(&rdb::functions::encode(catalog.libraries().map(|library| &*library.code)))
+            }
+            Question::Encodings => {
+                let encodings = catalog.encodings();
+                reply.map(encodings.len());
+                encodings
+                    .iter()
+                    .flat_map(|(map, encoding)| [map, encoding])
+                    .for_each(|it| reply.bulk(it.as_bytes()));
             }
             Question::Stats(running) => stats(catalog, running.as_ref(), reply),
         }

@@ -17,7 +17,8 @@ const UNMETERED: [(&str, &str); 4] = [
          hsetex lpush rpush lpushx rpushx llen lset sadd srem sismember smismember scard smove zadd zincrby zrem zcard
          zscore zmscore zrank zrevrank zcount zlexcount geoadd geopos geodist geohash xadd xsetid xcfgset xidmprecord
          xlen xdel xack xnack xgroup|create xgroup|setid xgroup|createconsumer rd.xlastid rd.xwait rd.version rd.setv
-         rd.cas rd.lock rd.lockwait rd.extend rd.unlock rd.lockinfo rd.xrestore rd.limits rd.lwait rd.zwait",
+         rd.cas rd.lock rd.lockwait rd.extend rd.unlock rd.lockinfo rd.xrestore rd.limits rd.lwait rd.zwait rd.loaded
+         rd.loadextend rd.loadcancel",
     ),
     (
         "The work is proportional to the values that are returned or rewritten, and each is used once. A transaction
@@ -25,7 +26,7 @@ const UNMETERED: [(&str, &str); 4] = [
         "get getset getdel getex append getrange substr rename renamenx move dump hget hgetall hkeys hvals hexpire
          hpexpire hexpireat hpexpireat hpersist lindex lrange lmove rpoplpush blmove brpoplpush smembers zrange zrevrange
          zrangebyscore zrevrangebyscore zrangebylex zrevrangebylex xrange xrevrange xinfo|stream xinfo|groups
-         xinfo|consumers rd.getv rd.getfenced rd.getsetnx rd.records rd.excerpt rd.piece rd.backup cluster|countkeysinslot
+         xinfo|consumers rd.getv rd.getwait rd.load rd.getfenced rd.getsetnx rd.records rd.excerpt rd.piece rd.backup cluster|countkeysinslot
          cluster|getkeysinslot",
     ),
     (

@@ -22,7 +22,7 @@ const PROPORTIONAL_TO_ARGUMENTS: &str =
      zincrby zrem zcard zscore zmscore zrank zrevrank zcount zlexcount bzpopmin bzpopmax geoadd geopos geodist geohash
      xsetid xcfgset xidmprecord xlen xdel xack xnack xclaim xgroup|create xgroup|setid xgroup|createconsumer rd.xlastid
      rd.xwait rd.version rd.getv rd.getfenced rd.getsetnx rd.setv rd.cas rd.lock rd.lockwait rd.extend rd.unlock
-     rd.lockinfo rd.limits rd.lwait rd.zwait";
+     rd.lockinfo rd.getwait rd.load rd.loaded rd.loadextend rd.loadcancel rd.limits rd.lwait rd.zwait";
 
 /// Commands that are long work on the data of [`node_with_data`]. `word*n` stands for `n` repetitions of a word.
 const LONG: &str = "

@@ -17,6 +17,7 @@
 //! - Workers that connect to a node in any state, and whose connections the node closes (`visits.rs`).
 //! - Pipelines, whose commands must keep their order (`pipelines.rs`).
 //! - Pipelines in a database that is swapped with another one (`swaps.rs`).
+//! - Loads of missing keys, which writes overtake (`loads.rs`).
 //! - A counter that is read at each of its replicas (`monotonic.rs`).
 //! - Hashes that are built under one name, and then renamed or copied.
 //! - Long strings that are changed in place (`texts.rs`).
@@ -30,6 +31,7 @@ mod connections;
 mod counters;
 mod expiring_keys;
 mod front_ends;
+mod loads;
 mod locks;
 mod monotonic;
 mod multi_key;
@@ -233,6 +235,7 @@ pub struct Workload {
     pub(crate) visits: visits::Visits,
     pub(crate) pipelines: pipelines::Pipelines,
     pub(crate) swaps: swaps::Swaps,
+    pub(crate) loads: loads::Loads,
     pub(crate) monotonic_reads: monotonic::MonotonicReads,
     transfers: transfers::Transfers,
     front_ends: FrontEnds,
@@ -288,6 +291,7 @@ impl Workload {
             visits: visits::Visits::new(seed),
             pipelines: pipelines::Pipelines::new(cluster, seed, config.splits || config.evicts_all),
             swaps: swaps::Swaps::new(seed, config.swaps),
+            loads: loads::Loads::new(seed, config.splits),
             monotonic_reads: monotonic::MonotonicReads::new(
                 cluster,
                 seed,
@@ -317,6 +321,7 @@ impl Workload {
         self.visits.stop();
         self.pipelines.stop();
         self.swaps.stop();
+        self.loads.stop();
         self.monotonic_reads.stop();
     }
 
@@ -433,6 +438,7 @@ impl Workload {
             self.visits.take_replies(cluster);
             self.pipelines.take_replies(cluster);
             self.swaps.take_replies(cluster);
+            self.loads.take_replies(cluster);
             self.monotonic_reads.take_replies(cluster);
             self.caches.take_replies(cluster);
             // The clients above may have caused further replies for each other, which the next round takes.
@@ -444,6 +450,7 @@ impl Workload {
                     && !self.visits.owns(request_id.sink)
                     && !self.pipelines.owns(request_id.sink)
                     && !self.swaps.owns(request_id.sink)
+                    && !self.loads.owns(request_id.sink)
                     && !self.monotonic_reads.owns(request_id.sink)
             });
             for (node, request_id, reply) in others.collect::<Vec<_>>() {

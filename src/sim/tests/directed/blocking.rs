@@ -162,3 +162,24 @@ fn the_first_release_cannot_wait() {
     let refused = submit(&mut cluster, nodes[0], 1, &args).expect("at once");
     assert!(refused.starts_with(b"-ERR No command can wait"), "{}", refused.escape_ascii());
 }
+
+#[test]
+fn nobody_takes_a_lock_whose_lease_has_just_ended_before_those_who_wait() {
+    let (mut cluster, _) = formed(9, SETTINGS, 3);
+    let (primary, _) = roles(&cluster);
+    for round in 0..10 {
+        let (holder, first, late) = (10 * round + 1, 10 * round + 2, 10 * round + 3);
+        let ends_us = cluster.now().mono_us + 203_000;
+        take(&mut cluster, primary, holder, "203");
+        lock(&mut cluster, primary, first, "60000", "50000");
+        cluster.run(ends_us + 1_000 - cluster.now().mono_us);
+        if round % 2 == 1 {
+            assert_eq!(call(&mut cluster, primary, late + 1, &[b"RD.LOCK", b"l", b"poller", b"60000"]), NULL);
+        }
+        lock(&mut cluster, primary, late, "60000", "50000");
+        for owner in [first, late] {
+            assert!(arrived(&mut cluster, owner).is_some_and(|token| token.starts_with(b"*3")), "{owner}");
+            unlock(&mut cluster, primary, owner);
+        }
+    }
+}

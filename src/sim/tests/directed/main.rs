@@ -30,6 +30,7 @@ mod learners;
 mod lease;
 mod leave;
 mod level;
+mod loads;
 mod loss;
 mod lost_directory;
 mod memory;

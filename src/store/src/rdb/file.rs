@@ -11,6 +11,7 @@ use super::{
 use crate::value::unsupported;
 use crate::{EntryKind, EntryView};
 use crc::{Digest, Table};
+use ringdove_core::catalog::Encodings;
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::MapId;
 use ringdove_core::number::parse_integer;
@@ -43,6 +44,8 @@ mod codes {
 pub const LARGE: u8 = codes::END;
 /// The name of the auxiliary field that describes a named map.
 const MAP_FIELD: &[u8] = b"ringdove-map";
+/// The auxiliary field that holds the name of an encoding, a space, and the name of a map with that encoding.
+const ENCODING_FIELD: &[u8] = b"ringdove-encoding";
 
 /// A named map, and the database that holds its entries in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -189,6 +192,18 @@ impl<W: Write> FileWriter<W> {
         self.write(entry)
     }
 
+    /// Writes the encodings of named maps.
+    #[allow(clippy::missing_errors_doc)]
+    pub fn encodings(&mut self, encodings: &Encodings) -> io::Result<()> {
+        let mut part: Vec<u8> = Vec::new();
+        for (map, encoding) in encodings {
+            part.push(codes::FIELD);
+            push_string(ENCODING_FIELD, &mut part);
+            push_string(format!("{encoding} {map}").as_bytes(), &mut part);
+        }
+        self.write(&part)
+    }
+
     /// Writes the source code of a function library.
     #[allow(clippy::missing_errors_doc)]
     pub fn library(&mut self, code: &[u8]) -> io::Result<()> {
@@ -285,6 +300,8 @@ pub enum Part {
     Entry(Entry),
     /// A named map, whose entries follow.
     Map(NamedMap),
+    /// The name of a map, and the name of its encoding.
+    Encoding(String, String),
     /// The source code of a function library.
     Library(Vec<u8>),
     /// An entry of a type that ringdove doesn't support.
@@ -449,6 +466,11 @@ impl<R: Read> FileReader<R> {
         match (name, value) {
             (MAP_FIELD, _) => {
                 return Ok(Some(Part::Map(NamedMap::parse(value).ok_or(FileError::Damaged(at))?)));
+            }
+            (ENCODING_FIELD, _) => {
+                let names = str::from_utf8(value).ok().and_then(|text| text.split_once(' '));
+                let (encoding, map) = names.ok_or(FileError::Damaged(at))?;
+                return Ok(Some(Part::Encoding(map.to_owned(), encoding.to_owned())));
             }
             (b"aof-preamble", b"1") => self.purpose = Purpose::Aof,
             (b"aof-base", b"1") => self.purpose = Purpose::AofBase,

@@ -374,11 +374,11 @@ fn failed(error: &ringdove_client::Error) -> Outcome {
 }
 
 async fn numbered_counter(shared: Shared, client: Client, id: u16) {
-    let map = client.unnamed::<str, u64>();
     let key = format!("numbered:{id}");
+    let counter = client.bytes().counter(key.as_bytes()).expect("a plain key");
     while !shared.is_stopped() {
         let invoke_us = shared.recorder.now_us();
-        let outcome = match map.increment(&key, 1).await {
+        let outcome = match counter.add(1).await {
             Ok(sum) => Outcome::Number(sum),
             Err(error) => failed(&error),
         };
@@ -397,7 +397,7 @@ async fn numbered_counter(shared: Shared, client: Client, id: u16) {
 }
 
 async fn locks(shared: Shared, client: Client, id: u16, resources: Resources) {
-    let map = client.unnamed::<str, u64>();
+    let map = client.open_unnamed::<str, ()>().await.expect("the unnamed map exists");
     let record = |key: &str, action, invoke_us, outcome| {
         let (key, return_us) = (key.to_owned(), shared.recorder.now_us());
         let record =

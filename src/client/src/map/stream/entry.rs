@@ -1,13 +1,14 @@
 //! Stream entries, their IDs, and their conversion from replies.
 
+use crate::codec::{Codec, Encoding};
 use crate::error::Error;
-use crate::map::{Text, Value, reply};
+use crate::map::{Text, Value, ValueCodec, reply};
 use ringdove_core::resp::Reply;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// The field in which a [`Value`] is stored.
+/// The field in which an encoded value is stored.
 const VALUE_FIELD: &str = "value";
 
 /// The ID of a stream entry. Its text form is `ms-seq`, as in Redis.
@@ -73,7 +74,44 @@ impl<N: Into<Vec<u8>>, V: Into<Vec<u8>>> FromIterator<(N, V)> for Fields {
     }
 }
 
-/// A type that can be the value of a stream entry. Every [`Value`], and thus every type that serde supports, is stored
+/// Converts the values of a stream to fields and back. A [`Codec`] stores each value in a single field named `value`, and the
+/// [`ValueCodec`] leaves the conversion to the [`StreamValue`].
+pub trait EntryCodec<V>: Clone + Send + Sync {
+    #[doc(hidden)]
+    fn to_fields(&self, value: &V) -> Result<Fields, Error>;
+
+    #[doc(hidden)]
+    fn to_value(&self, fields: Fields) -> Result<V, Error>;
+}
+
+impl<V, E: Encoding + Codec<V>> EntryCodec<V> for E {
+    fn to_fields(&self, value: &V) -> Result<Fields, Error> {
+        Ok(Fields::from_iter([(VALUE_FIELD, self.encode(value)?)]))
+    }
+
+    fn to_value(&self, fields: Fields) -> Result<V, Error> {
+        self.decode_owned(value_field(fields)?)
+    }
+}
+
+impl<V: StreamValue> EntryCodec<V> for ValueCodec {
+    fn to_fields(&self, value: &V) -> Result<Fields, Error> {
+        value.to_fields()
+    }
+
+    fn to_value(&self, fields: Fields) -> Result<V, Error> {
+        V::from_fields(fields)
+    }
+}
+
+fn value_field(Fields(fields): Fields) -> Result<Vec<u8>, Error> {
+    match fields.into_iter().find(|(name, _)| name == VALUE_FIELD.as_bytes()) {
+        Some((_, bytes)) => Ok(bytes),
+        None => Err(Error::Decode(format!("the stream entry has no field named {VALUE_FIELD:?}"))),
+    }
+}
+
+/// A type that can be the value of a stream entry in a map with the [`ValueCodec`]. Every [`Value`], and thus every type that serde supports, is stored
 /// in a single field named `value`. [`Fields`] are stored unchanged.
 pub trait StreamValue: Sized {
     /// Encodes the value as one or more fields.
@@ -94,11 +132,8 @@ impl<V: Value> StreamValue for V {
         Ok(Fields::from_iter([(VALUE_FIELD, self.to_bytes()?)]))
     }
 
-    fn from_fields(Fields(fields): Fields) -> Result<V, Error> {
-        match fields.into_iter().find(|(name, _)| name == VALUE_FIELD.as_bytes()) {
-            Some((_, bytes)) => V::from_bytes(bytes),
-            None => Err(Error::Decode(format!("the stream entry has no field named {VALUE_FIELD:?}"))),
-        }
+    fn from_fields(fields: Fields) -> Result<V, Error> {
+        V::from_bytes(value_field(fields)?)
     }
 }
 
@@ -119,25 +154,25 @@ pub(super) fn id(reply: Reply) -> Result<StreamId, Error> {
     reply::present::<Text>(reply)?.0.parse()
 }
 
-fn entry<V: StreamValue>(reply: Reply) -> Result<StreamEntry<V>, Error> {
+fn entry<V>(codec: &impl EntryCodec<V>, reply: Reply) -> Result<StreamEntry<V>, Error> {
     let [entry_id, fields] = reply::exactly(reply)?;
     let field = |(name, value)| Ok((reply::raw(name)?, reply::raw(value)?));
     let value = match fields {
         Reply::Null => Err(Error::EntryRemoved),
-        fields => V::from_fields(reply::pairs(fields)?.into_iter().map(field).collect::<Result<_, Error>>()?),
+        fields => codec.to_value(reply::pairs(fields)?.into_iter().map(field).collect::<Result<_, Error>>()?),
     };
     Ok(StreamEntry { id: id(entry_id)?, value })
 }
 
 /// Converts an array of entries.
-pub(super) fn entries<V: StreamValue>(reply: Reply) -> Result<Vec<StreamEntry<V>>, Error> {
-    reply::array(reply)?.into_iter().map(entry).collect()
+pub(super) fn entries<V>(codec: &impl EntryCodec<V>, reply: Reply) -> Result<Vec<StreamEntry<V>>, Error> {
+    reply::array(reply)?.into_iter().map(|reply| entry(codec, reply)).collect()
 }
 
 /// Converts the reply to an XREAD or XREADGROUP of one stream.
-pub(super) fn read<V: StreamValue>(reply: Reply) -> Result<Vec<StreamEntry<V>>, Error> {
+pub(super) fn read<V>(codec: &impl EntryCodec<V>, reply: Reply) -> Result<Vec<StreamEntry<V>>, Error> {
     match reply {
         Reply::Null => Ok(Vec::new()),
-        reply => reply::pairs(reply)?.pop().map_or(Ok(Vec::new()), |(_key, read)| entries(read)),
+        reply => reply::pairs(reply)?.pop().map_or(Ok(Vec::new()), |(_key, read)| entries(codec, read)),
     }
 }

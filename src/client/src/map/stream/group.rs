@@ -1,10 +1,10 @@
 //! Consumer groups and their consumers.
 
-use super::entry::{self, StreamEntry, StreamId, StreamValue};
+use super::entry::{self, EntryCodec, StreamEntry, StreamId};
 use super::{block_arg, bytes_of, id_args, integer_arg, range_args};
 use crate::error::Error;
 use crate::map::collection::{CollectionRef, handle};
-use crate::map::{Caller, reply};
+use crate::map::{Caller, ValueCodec, reply};
 use ringdove_core::resp::Reply;
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 /// use ringdove_client::map::StreamId;
 /// use std::time::Duration;
 ///
-/// let senders = client.map::<str, ()>("queues").await?.stream::<String, _>("mails")?.group("senders");
+/// let senders = client.open::<str, ()>("queues").await?.stream::<String, _>("mails")?.group("senders");
 /// senders.create(StreamId::MIN).await?;
 /// for entry in senders.consumer("worker-1").read_within(10, Duration::from_secs(5)).await? {
 ///     println!("sending {:?}", entry.value);
@@ -30,23 +30,25 @@ use tokio::time::Instant;
 /// # Ok(())
 /// # }
 /// ```
-pub struct ConsumerGroup<V, C> {
+pub struct ConsumerGroup<V, C, E = ValueCodec> {
+    pub(super) codec: E,
     pub(super) collection: CollectionRef<C>,
     pub(super) name: String,
     pub(super) types: PhantomData<fn() -> V>,
 }
 
-handle!(ConsumerGroup<V>, name);
+handle!(ConsumerGroup<V; E>, name);
 
 /// A handle to one consumer of a [`ConsumerGroup`]. The group creates the consumer when it first reads or claims.
-pub struct Consumer<V, C> {
+pub struct Consumer<V, C, E = ValueCodec> {
+    pub(super) codec: E,
     collection: CollectionRef<C>,
     group: String,
     name: String,
     types: PhantomData<fn() -> V>,
 }
 
-handle!(Consumer<V>, group, name);
+handle!(Consumer<V; E>, group, name);
 
 /// An entry that was delivered and has not been acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,12 +76,15 @@ pub struct Claimed<V> {
     pub next: Option<StreamId>,
 }
 
-impl<V: StreamValue, C: Caller> ConsumerGroup<V, C> {
+impl<V, C: Caller, E: EntryCodec<V>> ConsumerGroup<V, C, E> {
     /// Creates the group, which will deliver the entries whose IDs exceed `after`. Also creates the stream if it
     /// doesn't exist. Returns false, and changes nothing, if the group already exists.
     ///
     /// # Errors
     /// Returns [`Error::WrongType`] if the key holds another type of value. Any other [`Error`] may also occur.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn create(&self, after: StreamId) -> Result<bool, Error> {
         match self.manage("CREATE", &[&self.name, &after.to_string(), "MKSTREAM"]).await {
             Err(Error::Command(text)) if text.starts_with("BUSYGROUP") => Ok(false),
@@ -91,6 +96,9 @@ impl<V: StreamValue, C: Caller> ConsumerGroup<V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`create`](Self::create), and also [`Error::Command`] if the stream doesn't exist.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn destroy(&self) -> Result<bool, Error> {
         reply::flag(self.manage("DESTROY", &[&self.name]).await?)
     }
@@ -99,20 +107,26 @@ impl<V: StreamValue, C: Caller> ConsumerGroup<V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`create`](Self::create), and also [`Error::Command`] if the group doesn't exist.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn seek(&self, after: StreamId) -> Result<(), Error> {
         reply::ok(self.manage("SETID", &[&self.name, &after.to_string()]).await?)
     }
 
     /// Returns a handle to a consumer of this group.
-    pub fn consumer(&self, name: &str) -> Consumer<V, C> {
+    pub fn consumer(&self, name: &str) -> Consumer<V, C, E> {
         let (collection, group) = (self.collection.clone(), self.name.clone());
-        Consumer { collection, group, name: name.to_owned(), types: PhantomData }
+        Consumer { collection, group, name: name.to_owned(), codec: self.codec.clone(), types: PhantomData }
     }
 
     /// Removes a consumer, and returns how many pending entries it had. Those entries are not delivered again.
     ///
     /// # Errors
     /// Returns the same errors as [`seek`](Self::seek).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn remove_consumer(&self, name: &str) -> Result<u64, Error> {
         reply::unsigned(self.manage("DELCONSUMER", &[&self.name, name]).await?)
     }
@@ -121,6 +135,9 @@ impl<V: StreamValue, C: Caller> ConsumerGroup<V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`create`](Self::create).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the write may still take effect.
     pub async fn ack(&self, ids: &[StreamId]) -> Result<u64, Error> {
         if ids.is_empty() {
             return Ok(0);
@@ -132,6 +149,9 @@ impl<V: StreamValue, C: Caller> ConsumerGroup<V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`seek`](Self::seek).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn pending_len(&self) -> Result<u64, Error> {
         let [len, _, _, _] =
             reply::exactly(self.collection.call("XPENDING", &[self.name.as_bytes()]).await?)?;
@@ -142,6 +162,9 @@ impl<V: StreamValue, C: Caller> ConsumerGroup<V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`seek`](Self::seek).
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
     pub async fn pending(
         &self,
         ids: impl RangeBounds<StreamId>,
@@ -170,12 +193,15 @@ fn pending_entry(reply: Reply) -> Result<PendingEntry, Error> {
     })
 }
 
-impl<V: StreamValue, C: Caller> Consumer<V, C> {
+impl<V, C: Caller, E: EntryCodec<V>> Consumer<V, C, E> {
     /// Receives up to `count` entries that the group has not delivered yet.
     ///
     /// # Errors
     /// Returns [`Error::Command`] if the group doesn't exist. Any other [`Error`] may also occur. After
     /// [`Error::InDoubt`], entries may have been delivered, and [`read_pending`](Self::read_pending) returns them.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, entries may still become pending for this consumer. [`read_pending`](Self::read_pending) returns them.
     pub async fn read(&self, count: usize) -> Result<Vec<StreamEntry<V>>, Error> {
         self.read_from(">", count).await
     }
@@ -188,6 +214,9 @@ impl<V: StreamValue, C: Caller> Consumer<V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`read`](Self::read).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, entries may still become pending for this consumer. [`read_pending`](Self::read_pending) returns them.
     pub async fn read_within(&self, count: usize, wait: Duration) -> Result<Vec<StreamEntry<V>>, Error> {
         let start = Instant::now();
         // A blocking XREADGROUP has no sequence number, so it would be in doubt after a failover. RD.XWAIT changes
@@ -207,6 +236,9 @@ impl<V: StreamValue, C: Caller> Consumer<V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`read`](Self::read).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the entries stay pending.
     pub async fn read_pending(&self, after: StreamId, count: usize) -> Result<Vec<StreamEntry<V>>, Error> {
         self.read_from(&after.to_string(), count).await
     }
@@ -217,19 +249,25 @@ impl<V: StreamValue, C: Caller> Consumer<V, C> {
             return Ok(Vec::new());
         }
         let words = ["XREADGROUP", "GROUP", &self.group, &self.name, "COUNT", &integer_arg(count), "STREAMS"];
-        entry::read(self.collection.call_around(&bytes_of(&words), &[position.as_bytes()]).await?)
+        entry::read(
+            &self.codec,
+            self.collection.call_around(&bytes_of(&words), &[position.as_bytes()]).await?,
+        )
     }
 
     /// Takes over those of the pending entries `ids` that were last delivered at least `min_idle` ago, and returns them.
     ///
     /// # Errors
     /// Returns the same errors as [`read`](Self::read).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, entries may still become pending for this consumer. [`read_pending`](Self::read_pending) returns them.
     pub async fn claim(&self, min_idle: Duration, ids: &[StreamId]) -> Result<Vec<StreamEntry<V>>, Error> {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
         let args = id_args(&[&self.group, &self.name, &integer_arg(min_idle.as_millis())], ids);
-        entry::entries(self.collection.call("XCLAIM", &bytes_of(&args)).await?)
+        entry::entries(&self.codec, self.collection.call("XCLAIM", &bytes_of(&args)).await?)
     }
 
     /// Takes over up to `count` pending entries that were last delivered at least `min_idle` ago. The search starts at
@@ -237,6 +275,9 @@ impl<V: StreamValue, C: Caller> Consumer<V, C> {
     ///
     /// # Errors
     /// Returns the same errors as [`read`](Self::read), and also [`Error::Command`] if `count` is 0.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, entries may still become pending for this consumer. [`read_pending`](Self::read_pending) returns them.
     pub async fn claim_idle(
         &self,
         min_idle: Duration,
@@ -249,7 +290,7 @@ impl<V: StreamValue, C: Caller> Consumer<V, C> {
         let [next, entries, removed] =
             reply::three(self.collection.call("XAUTOCLAIM", &bytes_of(&args)).await?)?;
         Ok(Claimed {
-            entries: entry::entries(entries)?,
+            entries: entry::entries(&self.codec, entries)?,
             removed: reply::array(removed)?.into_iter().map(entry::id).collect::<Result<_, _>>()?,
             next: Some(entry::id(next)?).filter(|&next| next != StreamId::MIN),
         })

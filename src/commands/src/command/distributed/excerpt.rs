@@ -78,7 +78,7 @@ pub(in crate::command) fn last_member<'a>(args: &[&'a [u8]], _: usize) -> Option
 /// `RD.EXCERPT key ends [member]` replies with a record that creates the excerpt. As for `RD.RECORDS`, the reply is null
 /// if the key does not exist, and a number if the excerpt is too long.
 fn excerpt(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let (key, ends) = (e.key(1), pop_count(e.args[2])?.max(1));
+    let (key, ends) = (e.lent_key(), pop_count(e.args[2])?.max(1));
     let Some(view @ EntryView { map, key, value, expire_at_ms, version, .. }) = e.keys.peek(key) else {
         e.reply.null();
         return Ok(());

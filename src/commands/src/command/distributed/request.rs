@@ -7,13 +7,17 @@
 
 use super::{BYTES_MAX, too_large};
 use crate::command::error::CommandError;
-use crate::command::permissions::unnamed_keys;
+use crate::command::permissions::{
+    Denial, check_database, check_permission, check_watched_key, unnamed_keys,
+};
 use crate::command::script::ScriptCall;
 use crate::command::server::basic::is_answered_anywhere;
 use crate::command::spec::{CommandSpec, Flags, Group, Route};
 use crate::command::table::resolve;
 use crate::command::transaction::{CommandList, expected_version, next_command};
+use ringdove_core::acl::User;
 use ringdove_core::clients::ConnectionId;
+use ringdove_core::database::DatabaseMaps;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot, TableVersion, Version};
 use ringdove_core::number::parse_integer;
@@ -221,6 +225,18 @@ impl<'a> Request<'a> {
     pub(super) fn keys(&self) -> impl Iterator<Item = Key<'a>> {
         let named = self.commands.iter().flat_map(|command| command.keys.iter().copied());
         named.chain(self.watched.iter().map(|&(key, _)| key))
+    }
+
+    /// Checks the watched keys and the commands. The primaries check the commands that scripts call.
+    ///
+    /// # Errors
+    /// If the user lacks a permission.
+    pub fn check_permission(&self, user: &User, places: &DatabaseMaps) -> Result<(), Denial> {
+        let mut maps =
+            self.watched.iter().map(|&((map, _), _)| map).chain(self.commands.iter().map(|it| it.map));
+        maps.try_for_each(|map| check_database(user, places.name_of(map)))?;
+        self.watched.iter().try_for_each(|&((_, key), _)| check_watched_key(user, key))?;
+        self.commands.iter().try_for_each(|command| check_permission(user, command.spec, command.args))
     }
 
     /// Whether a command may write or publish.

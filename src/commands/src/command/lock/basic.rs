@@ -48,7 +48,7 @@ fn write_token(reply: &mut ReplyWriter<'_>, token: FencingToken) {
 }
 
 /// The wall-clock time at which a lease ends. The argument at `index` is its duration in milliseconds.
-fn lease_end(e: &Execution<'_, '_>, index: usize) -> Result<u64, CommandError> {
+pub(super) fn lease_end(e: &Execution<'_, '_>, index: usize) -> Result<u64, CommandError> {
     let lease_ms = parse_integer(e.args[index]).ok_or(CommandError::NotInteger)?;
     let lease_ms =
         u64::try_from(lease_ms).ok().filter(|&ms| ms > 0).ok_or(CommandError::Lease(e.spec.name))?;
@@ -60,7 +60,7 @@ fn lease_end(e: &Execution<'_, '_>, index: usize) -> Result<u64, CommandError> {
 }
 
 /// Parses the timeout of RD.LOCKWAIT, in milliseconds. Returns 0 for RD.LOCK, which has no such argument.
-fn lock_wait_ms(args: &[&[u8]]) -> Result<u64, CommandError> {
+pub(super) fn lock_wait_ms(args: &[&[u8]]) -> Result<u64, CommandError> {
     let Some(wait_ms) = args.get(4) else { return Ok(0) };
     parse_millis(wait_ms).ok_or(CommandError::NotInteger)
 }

@@ -90,6 +90,11 @@ impl KeyUse {
     pub const DELETE_IF: &KeyUse = &KeyUse::of(|args, _| if has_option(args, 2, &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]) { TAKE } else { DELETE });
     pub const SORT: &KeyUse = &KeyUse { unnamed: Some(keys_of_sort), ..*KeyUse::OVERWRITE };
     pub const READ_ALL: &KeyUse = &KeyUse { unnamed: Some(|_| Some((Lack::Key, KeyAccess::READ))), ..*KeyUse::DEFAULT };
+    /// `RD.OPENMAP … ADOPT` decides for good how the existing values of a map are read.
+    pub const OPEN_MAP: &KeyUse = &KeyUse {
+        unnamed: Some(|args| args.get(3)?.eq_ignore_ascii_case(b"adopt").then_some((Lack::Key, KeyAccess::WRITE))),
+        ..*KeyUse::DEFAULT
+    };
     pub const WRITE_ALL: &KeyUse = &KeyUse { unnamed: Some(|_| Some((Lack::Key, KeyAccess::WRITE))), ..*KeyUse::DEFAULT };
 
     const fn of(written: Written) -> KeyUse {

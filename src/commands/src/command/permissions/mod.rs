@@ -97,16 +97,29 @@ pub fn check_permission(user: &User, spec: &CommandSpec, args: &[&[u8]]) -> Resu
     // The primary may run a later build, which could understand what this node cannot check.
     let unchecked = || Denial::new(Lack::Command, spec.name.as_bytes());
     let (watched, mut commands) = split(args.get(3..).unwrap_or_default()).map_err(|_| unchecked())?;
-    for key in watched.iter().step_by(2) {
-        if !user.permissions().any(|selector| selector.allows_key(key, KeyAccess::METADATA)) {
-            return Err(Denial::new(Lack::Key, key));
-        }
-    }
+    watched.iter().step_by(2).try_for_each(|key| check_watched_key(user, key))?;
     while let Some(args) = next_command(&mut commands).map_err(|_| unchecked())? {
         let inner = resolve(args).ok().filter(|inner| !inner.flags.has(Flags::TRANSACTION));
         check_outer(user, inner.ok_or_else(unchecked)?, args)?;
     }
     Ok(())
+}
+
+/// Checks that a user may select the database with this name. Database 0 and the named maps need no `SELECT`.
+///
+/// # Errors
+/// If the user may not run that `SELECT`.
+pub fn check_database(user: &User, name: ringdove_core::ids::MapId) -> Result<(), Denial> {
+    let Some(number) = name.database().filter(|&number| number != 0) else { return Ok(()) };
+    let number: String = number.to_string();
+    let args: [&[u8]; 2] = [b"select", number.as_bytes()];
+    resolve(&args).map_or(Ok(()), |spec| check_outer(user, spec, &args))
+}
+
+/// Checks a key whose version a transaction compares.
+pub(super) fn check_watched_key(user: &User, key: &[u8]) -> Result<(), Denial> {
+    let is_allowed: bool = user.permissions().any(|selector| selector.allows_key(key, KeyAccess::METADATA));
+    if is_allowed { Ok(()) } else { Err(Denial::new(Lack::Key, key)) }
 }
 
 /// Checks a command without the commands that it may contain.

@@ -3,7 +3,7 @@
 use super::GROUP;
 use crate::command::spec::{CommandSpec, Flags, SessionOp};
 
-/// A subcommand of SCRIPT or FUNCTION.
+/// A subcommand of SCRIPT or FUNCTION, or another command that needs the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptingOp {
     /// A command that reads or changes the catalog.
@@ -18,6 +18,7 @@ pub enum ScriptingOp {
 #[allow(missing_docs)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CatalogOp {
+    Encodings,
     FunctionDelete,
     FunctionDump,
     FunctionFlush,
@@ -25,6 +26,7 @@ pub enum CatalogOp {
     FunctionLoad,
     FunctionRestore,
     FunctionStats,
+    OpenMap,
     ScriptExists,
     ScriptFlush,
     ScriptLoad,

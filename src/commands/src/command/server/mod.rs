@@ -8,6 +8,7 @@ pub(super) mod administration;
 pub(super) mod basic;
 pub mod info;
 pub(super) mod introspection;
+pub(super) mod maps;
 pub(super) mod mode;
 pub(super) mod monitor;
 pub(super) mod monitoring;

@@ -1,4 +1,4 @@
-//! Ringdove's own commands for versioned values and compare-and-swap: `RD.GETV`, `RD.VERSION`, `RD.SETV`, `RD.CAS` and
+//! Ringdove's own commands for versioned values and compare-and-swap: `RD.GETV`, `RD.GETWAIT`, `RD.VERSION`, `RD.SETV`, `RD.CAS` and
 //! `RD.GETSETNX`.
 //!
 //! Every value has a version, which is a reading of the partition's clock and grows with every write of the key. A
@@ -6,14 +6,17 @@
 
 use super::basic;
 use super::options::{Grammar, SetOptions};
+use crate::command::blocking::{AwaitedKeys, Until};
 use crate::command::error::CommandError;
 use crate::command::events::{Events, Misses};
-use crate::command::execution::{Execution, check_unguarded, reply_range, string_at};
+use crate::command::execution::{Execution, StringEntry, check_unguarded, reply_range, string_at};
 use crate::command::permissions::KeyUse;
 use crate::command::spec::{CommandSpec, Flags, Gathering, Group, Route};
+use ringdove_core::ids::Level;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::number::parse_integer;
+use ringdove_core::timeout::{Timeout, parse_millis};
 use ringdove_store::Value;
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
@@ -23,6 +26,10 @@ const R: Group = Group::RINGDOVE;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(R, "rd.getv", 2, READ.and(Flags::RETURNS_VALUES), getv, "0.1.0", "Read a string together with its version"),
+    CommandSpec::key(R, "rd.getwait", 4, READ.and(Flags::RETURNS_VALUES), getwait, "0.4.0", "Wait, for a time in milliseconds, until a string has another version than the given one. Returns the value and its version, which are null and 0 for a missing key")
+        .with_misses(Misses::Never)
+        .with_level(Level::LOADS, "Watches of keys")
+        .blocking(Timeout::Millis(3), AwaitedKeys::All, Until::Changed),
     CommandSpec::key(R, "rd.version", -2, READ.and(Flags::AT_PRIMARY), version, "0.1.0", "Report the versions of keys, whatever they hold; returns 0 for a missing key")
         .with_key_use(KeyUse::LOOK)
         .with_keys(KeySpec::ALL)
@@ -48,6 +55,29 @@ fn getv(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         }
         None => e.reply.null(),
     }
+    Ok(())
+}
+
+/// `RD.GETWAIT key version wait-ms` replies with null if the key keeps that version. Waiting is no use of the key.
+fn getwait(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    e.spec.check_level(e.keys.context().level)?;
+    let known: i64 = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    let (key, wait_ms) = (e.key(1), parse_millis(e.args[3]).ok_or(CommandError::NotInteger)?);
+    let entry: Option<StringEntry<'_>> = e.keys.peek(key).map(|view| StringEntry::of(&view)).transpose()?;
+    let (version, expire_at_ms): (u64, u64) = entry.map_or((0, 0), |it| (it.version.0, it.expire_at_ms));
+    if version == known.cast_unsigned() {
+        if wait_ms > 0 {
+            e.keys.wait(expire_at_ms);
+        }
+        e.reply.null_array();
+        return Ok(());
+    }
+    e.reply.array(2);
+    match entry {
+        Some(entry) => reply_range(&mut e.reply, &entry.value, 0..entry.value.len()),
+        None => e.reply.null(),
+    }
+    e.reply.count(version);
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! Blocking operations, which wait for a lock to be released, or for an element or a stream entry to be added. A *pop*
+//! Blocking operations, which wait for a lock to be released, for a key to change, or for an element or a stream entry to be added. A *pop*
 //! consumes what it has waited for, as `BLPOP` and `XREADGROUP` do. `XREAD` consumes nothing.
 //!
 //! Operations are queued in order of arrival (`queue.rs`), and run again when their key has what they await. A pop runs
@@ -18,7 +18,7 @@ use crate::context::{LaneState, Refusal};
 use crate::message::ForwardOutcome;
 use crate::partition::{Partition, Role};
 use crate::waiting::{Gone, Parked, ReplyTo, WaitReason};
-use queue::{BlockedOp, Position};
+use queue::{BlockedOp, Position, WaitQueue};
 use ringdove_commands::command::{self, Awaited, Sources};
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes};
 use ringdove_core::ids::NodeId;
@@ -107,6 +107,23 @@ impl Primary {
         }
         cx.lane.mark_for_tick(cx.id);
         Executed::Waiting(0)
+    }
+
+    /// Offers a lock to the operations that wait for it, if `queues` is that of a lock. The lock's lease may have ended
+    /// since their timers were last checked, and no later operation may take the lock before them.
+    fn serve_lock_queue(&mut self, cx: &mut Context<'_>, queues: &[WaitQueue]) {
+        if let (Some(blocked), &[(key, Awaited::Release)]) = (&mut self.blocked, queues) {
+            blocked.note_written(Some(key));
+            self.serve(cx);
+        }
+    }
+
+    /// Lets the waiting operations go first, if `op` asks for a lock or a reservation.
+    #[inline(never)]
+    pub(super) fn serve_earlier_requests(&mut self, cx: &mut Context<'_>, op: &Op<'_>) {
+        if let ("rd.lock" | "rd.lockwait" | "rd.load", [_, key, ..]) = (op.spec.name, op.args) {
+            self.serve_lock_queue(cx, &[(KeyRef::new(op.map, key).hash, Awaited::Release)]);
+        }
     }
 
     /// Whether operations wait for keys that have been written.
@@ -213,6 +230,10 @@ impl Primary {
 
     /// Checks a blocked operation whose timer has expired.
     fn recheck(&mut self, cx: &mut Context<'_>, position: Position) {
+        if let Some(queues) = self.blocked.as_ref().and_then(|it| Some(it.ops.get(&position)?.queues.clone()))
+        {
+            self.serve_lock_queue(cx, &queues);
+        }
         let Some(blocked) = &mut self.blocked else { return };
         let Some(waiting) = blocked.ops.get(&position) else { return };
         if !waiting.waits_for_lock() && Primary::may_wait(cx.lane, waiting.deadline_us) {

@@ -50,7 +50,7 @@ fn submit(cluster: &mut Cluster, node: NodeId, number: u64, map: MapId, args: &[
     cluster.input(node, |engine, now| {
         let call = Call { number, map, exactly_once: None, args };
         let mut out = Vec::new();
-        Calls::at_primaries()
+        Calls::at_primaries(None)
             .submit(&call, &mut EngineSink { engine, now, sink: 1 }, &mut out)
             .outcome()
             .map(|_| out)

@@ -110,6 +110,7 @@ impl Attempt {
         let definitions = || Definitions {
             libraries: catalog.libraries().map(|library| library.code[..].into()).collect(),
             users: catalog.users().cloned().collect(),
+            encodings: catalog.encodings(),
         };
         let lacks_definitions =
             self.request.definitions_of.is_some_and(|known| known != (incarnation, catalog.version()));

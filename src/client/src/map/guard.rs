@@ -1,0 +1,137 @@
+//! Locks whose leases renew themselves.
+
+use super::lease::{Claim, Commands, Lease, RETRY_PAUSE};
+use super::target::Target;
+use super::{BorrowKey, Caller, Key, Map, reply};
+use crate::deadline::deadline_after;
+use crate::error::Error;
+use ringdove_core::token::FencingToken;
+use std::fmt;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const COMMANDS: Commands = Commands { extend: "RD.EXTEND", release: "RD.UNLOCK" };
+
+/// A lock that is held until this guard is dropped, or its lease is lost. [`Map::acquire`] returns it.
+///
+/// A task on the Tokio runtime that acquired the lock renews the lease four times within its length. The lease is lost if no
+/// renewal succeeds in time, for example because the network is cut or the process was frozen. Work that must stop then
+/// waits for [`lost`](Self::lost) beside its own future.
+///
+/// Dropping the guard releases the lock in the background. Call [`release`](Self::release) if the program is about to exit.
+#[must_use = "the lock is released when the guard is dropped"]
+pub struct LockGuard {
+    token: FencingToken,
+    lease: Lease,
+}
+
+impl LockGuard {
+    async fn acquire(target: Target, lease: Duration, wait: Duration) -> Result<Option<LockGuard>, Error> {
+        let (claim, until): (Claim, Instant) = (Claim::new(target, lease, COMMANDS), deadline_after(wait));
+        loop {
+            match LockGuard::ask(&claim, until).await {
+                Ok(Some((token, since))) => return Ok(Some(LockGuard { token, lease: claim.keep(since) })),
+                Ok(None) if Instant::now() >= until => {
+                    claim.forget();
+                    return Ok(None);
+                }
+                Ok(None) => {}
+                Err(error) if error.is_temporary() && Instant::now() < until => {
+                    tokio::time::sleep(RETRY_PAUSE).await
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Asks for the lock once. Returns its token, and a time at or before which its lease has begun.
+    async fn ask(claim: &Claim, until: Instant) -> Result<Option<(FencingToken, Instant)>, Error> {
+        let sent: Instant = Instant::now();
+        match reply::token(claim.request("RD.LOCKWAIT", until.saturating_duration_since(sent)).await?)? {
+            Some(token) => Ok(claim.confirm(sent).await?.map(|since| (token, since))),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the fencing token, which is greater than those of all earlier holders. A resource that refuses lower tokens than
+    /// the highest that it has seen is safe even from a holder that has not noticed its loss yet.
+    pub fn token(&self) -> FencingToken {
+        self.token
+    }
+
+    /// Returns false once the lease may have ended. That is final, and happens before the lease ends at the node. A lock that
+    /// a client deletes counts as held until the next renewal.
+    pub fn is_held(&self) -> bool {
+        self.lease.is_held()
+    }
+
+    /// Waits until [`is_held`](Self::is_held) is false.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    pub async fn lost(&self) {
+        self.lease.lost().await;
+    }
+
+    /// Releases the lock. Returns whether it was still held.
+    ///
+    /// # Errors
+    /// Returns an [`Error`] if the command fails. The release is then tried once more in the background.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the lock is released in the background.
+    pub async fn release(self) -> Result<bool, Error> {
+        self.lease.release().await
+    }
+}
+
+impl fmt::Debug for LockGuard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LockGuard").field("token", &self.token).field("is_held", &self.is_held()).finish()
+    }
+}
+
+impl<K: Key + ?Sized, V, C: Caller + 'static, E> Map<K, V, C, E> {
+    /// Waits for the lock at `key`, and returns a guard that keeps it. Waiting callers get the lock in the order in which their
+    /// requests reached the key's primary. The key can't also hold a value.
+    ///
+    /// If the holder dies, the lock stays taken for up to `lease`, which counts as at least 100 ms. Choose a lease of 10 s or
+    /// more if the lock has to survive the failover of its primary.
+    ///
+    /// # Errors
+    /// Returns [`Error::WrongType`] if the key holds a value. The wait continues while the cluster is unavailable.
+    ///
+    /// # Panics
+    /// Panics if called outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the caller leaves the queue. A lock that it was granted meanwhile is released.
+    pub async fn acquire<Q: Key + ?Sized>(&self, key: &Q, lease: Duration) -> Result<LockGuard, Error>
+    where
+        K: BorrowKey<Q>,
+    {
+        self.acquire_within(key, lease, Duration::MAX).await?.ok_or(Error::DeadlineExceeded)
+    }
+
+    /// Like [`acquire`](Self::acquire), but returns `None` if the lock is still taken after `wait`, which may be zero.
+    ///
+    /// # Errors
+    /// Returns [`Error::WrongType`] if the key holds a value. Any other [`Error`] may also occur.
+    ///
+    /// # Panics
+    /// Panics if called outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the caller leaves the queue. A lock that it was granted meanwhile is released.
+    pub async fn acquire_within<Q: Key + ?Sized>(
+        &self,
+        key: &Q,
+        lease: Duration,
+        wait: Duration,
+    ) -> Result<Option<LockGuard>, Error>
+    where
+        K: BorrowKey<Q>,
+    {
+        LockGuard::acquire(Target::new(self.caller.clone(), self.id, &key.to_bytes()?), lease, wait).await
+    }
+}

@@ -1,0 +1,184 @@
+//! Opens a map with a codec, which a named map records.
+
+use super::{Caller, Map, MapOptions, reply};
+use crate::codec::{Binary, Encoding, Json, Postcard, Utf8};
+use crate::error::Error;
+use futures_util::future::BoxFuture;
+use ringdove_core::ids::MapId;
+use ringdove_core::resp::Reply;
+use ringdove_core::table::{MapDefaults, MapDefinition};
+use std::fmt;
+use std::future::IntoFuture;
+use std::marker::PhantomData;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The pause before a further attempt to record an encoding.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// A caller that can open named maps.
+#[doc(hidden)]
+pub trait MapOpener: Caller + 'static {
+    /// For how long a request is repeated while the cluster is unavailable. Zero if the caller repeats requests itself.
+    const PATIENCE: Duration;
+
+    /// Returns the id of a map. A map that doesn't exist yet is created with `defaults`. The other arguments are those of
+    /// [`open_encoded`], for a caller that may have to open the map again.
+    fn map_id(
+        &self,
+        name: &str,
+        defaults: MapDefaults,
+        encoding: &str,
+        is_certain: bool,
+    ) -> impl Future<Output = Result<MapId, Error>> + Send;
+}
+
+/// A request to open a map, which [`Client::open`](crate::Client::open) and `Node::open` return. Await it to get the [`Map`].
+///
+/// # Errors
+/// Awaiting the request returns [`Error::Encoding`] if the map's values have another encoding, and [`Error::MapRefused`] if
+/// the name is invalid or there are too many maps. It also fails if the cluster is unavailable.
+///
+/// # Cancel safety
+/// If the future is dropped, the map may still be created. Opening it again is harmless.
+#[must_use = "the map is only opened when this request is awaited"]
+pub struct OpenMap<K: ?Sized, V, C, E = Json> {
+    caller: C,
+    /// `None` for the unnamed map.
+    name: Option<String>,
+    options: MapOptions,
+    codec: E,
+    /// Whether the program has named the codec.
+    is_explicit: bool,
+    types: PhantomData<super::Types<K, V>>,
+}
+
+impl<K: ?Sized, V, C> OpenMap<K, V, C> {
+    #[doc(hidden)]
+    pub fn new(caller: C, name: Option<&str>) -> OpenMap<K, V, C> {
+        let (name, options) = (name.map(str::to_owned), MapOptions::default());
+        OpenMap { caller, name, options, codec: Json, is_explicit: false, types: PhantomData }
+    }
+}
+
+impl<K: ?Sized, V, C, E> OpenMap<K, V, C, E> {
+    /// Uses another [codec](crate::codec) than [`Json`].
+    ///
+    /// Naming a codec also opens an existing map that has recorded no encoding, such as one that the deprecated `map` methods
+    /// have created. The map then records this codec for good, so name the one with which its values were written.
+    pub fn codec<F: Encoding>(self, codec: F) -> OpenMap<K, V, C, F> {
+        let OpenMap { caller, name, options, types, .. } = self;
+        OpenMap { caller, name, options, codec, is_explicit: true, types }
+    }
+
+    /// Sets the defaults of a named map that doesn't exist yet. An existing map keeps its defaults, and the unnamed map has none.
+    pub fn options(self, options: MapOptions) -> OpenMap<K, V, C, E> {
+        OpenMap { options, ..self }
+    }
+}
+
+impl<K: ?Sized + 'static, V: 'static, C: MapOpener, E: Encoding + 'static> IntoFuture
+    for OpenMap<K, V, C, E>
+{
+    type Output = Result<Map<K, V, C, E>, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let OpenMap { caller, name, options, codec, is_explicit, types } = self;
+        Box::pin(async move {
+            let id: MapId = match name.map(|name| MapDefinition { name, defaults: options.defaults() }) {
+                Some(definition) => open_encoded(&caller, &definition, codec.name(), is_explicit).await?,
+                None => MapId(0),
+            };
+            Ok(Map { caller, id, codec, types })
+        })
+    }
+}
+
+impl<K: ?Sized, V, C, E> fmt::Debug for OpenMap<K, V, C, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OpenMap")
+            .field("name", &self.name)
+            .field("options", &self.options)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Opens a map whose values have this encoding. If `is_certain`, the map need not have recorded the encoding, and the cluster
+/// need not be able to record it.
+///
+/// # Errors
+/// See [`OpenMap`].
+#[doc(hidden)]
+pub async fn open_encoded<C: MapOpener>(
+    caller: &C,
+    MapDefinition { name, defaults }: &MapDefinition,
+    encoding: &str,
+    is_certain: bool,
+) -> Result<MapId, Error> {
+    let numbers: [String; 3] =
+        [defaults.ttl_ms, defaults.idle_ms, defaults.bytes_max].map(|it| it.to_string());
+    let mode: &str = if is_certain { "ADOPT" } else { "CREATE" };
+    let mut args: [&[u8]; 7] =
+        ["RD.OPENMAP", name, encoding, mode, &numbers[0], &numbers[1], &numbers[2]].map(str::as_bytes);
+    let until: Instant = Instant::now() + C::PATIENCE;
+    loop {
+        match caller.call(MapId(0), &args).await.and_then(reply::ok) {
+            Err(Error::TryAgain | Error::ClusterDown | Error::InDoubt) if Instant::now() < until => {
+                tokio::time::sleep(PAUSE).await;
+            }
+            // A user who may not write all keys can still create a map.
+            Err(Error::NotAuthorised(_)) if args[3] == b"ADOPT" => args[3] = b"CREATE",
+            Err(error) if !(is_certain && (error.needs_upgrade() || is_read_only(&error))) => {
+                return Err(explain(error, name, encoding));
+            }
+            // This request also waits until the map is on disk.
+            _ => return caller.map_id(name, *defaults, encoding, is_certain).await,
+        }
+    }
+}
+
+/// Refuses a map for the deprecated `map` methods if it has recorded an encoding that they never write.
+///
+/// # Errors
+/// Returns [`Error::Encoding`] for such a map. Also fails if the cluster is unavailable.
+#[doc(hidden)]
+pub async fn check_postcard(caller: &impl Caller, name: &str) -> Result<(), Error> {
+    let encodings: Vec<(Reply, Reply)> = match caller.call(MapId(0), &[b"RD.ENCODINGS"]).await {
+        Ok(Reply::Map(encodings)) => encodings,
+        Err(error) if error.is_temporary() => return Err(error),
+        // The cluster records no encodings, or the user may not list them.
+        _ => Vec::new(),
+    };
+    let recorded =
+        encodings.into_iter().find(|(map, _)| matches!(map, Reply::Bulk(it) if it == name.as_bytes()));
+    match recorded {
+        Some((_, Reply::Bulk(it)))
+            if ![Postcard.name(), Utf8.name(), Binary.name()].map(str::as_bytes).contains(&&it[..]) =>
+        {
+            Err(Error::Encoding(format!(
+                "the map {name:?} stores `{}` and not postcard; use `open`",
+                it.escape_ascii()
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn is_read_only(error: &Error) -> bool {
+    matches!(error, Error::Command(text) if text.starts_with("READONLY"))
+}
+
+fn explain(error: Error, name: &str, encoding: &str) -> Error {
+    let remedy: &str =
+        "Name the codec of its values with `codec`; the deprecated `map` methods use `Postcard`";
+    match error {
+        Error::Encoding(cause) => {
+            Error::Encoding(format!("the map {name:?} cannot be opened as `{encoding}`: {cause}. {remedy}"))
+        }
+        error if error.needs_upgrade() => Error::Encoding(format!(
+            "the map {name:?} cannot record its encoding until all nodes run ringdove 0.4.0 or later. {remedy}"
+        )),
+        error => error,
+    }
+}

@@ -1,0 +1,193 @@
+//! Tests the reservations of missing keys, and the waits for a key to change.
+
+use crate::mutants::catches;
+use ringdove_core::clients::ConnectionId;
+use ringdove_core::ids::{NodeId, Slot};
+use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, formed_with};
+use ringdove_sim::workload::Connections;
+
+const SETTINGS: ClusterSettings =
+    ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
+
+/// A cluster of three nodes, whose clients use the key `k` at a node that is not its primary.
+struct Stage {
+    cluster: Cluster,
+    connections: Connections,
+    primary: NodeId,
+    others: Vec<NodeId>,
+}
+
+impl Stage {
+    fn new(seed: u64, mutation: Mutation) -> Stage {
+        let (mut cluster, mut others) =
+            formed_with(seed, EngineConfig { mutation, ..EngineConfig::default() }, SETTINGS, 3);
+        cluster.run(5 * SECOND_US);
+        let table = cluster.agreed().expect("a table");
+        let primary = table.partitions[table.partition_of(Slot::of(b"k")).index()].primary;
+        others.retain(|&node| node != primary);
+        Stage { cluster, connections: Connections::default(), primary, others }
+    }
+
+    /// Sends a command on a new connection.
+    fn begin(&mut self, command: &str) -> ConnectionId {
+        let id = self.connections.connect(&self.cluster, self.others[0]);
+        self.connections.send(&mut self.cluster, id, command);
+        self.run(SECOND_US / 20);
+        id
+    }
+
+    fn run(&mut self, us: u64) {
+        self.connections.serve_for(&mut self.cluster, us);
+    }
+
+    fn reply(&mut self, id: ConnectionId) -> Option<String> {
+        self.connections.take(id).pop()
+    }
+
+    fn ask(&mut self, command: &str) -> String {
+        let id = self.begin(command);
+        self.run(SECOND_US / 5);
+        self.reply(id).unwrap_or_else(|| panic!("no reply to {command}"))
+    }
+
+    fn reserve(&mut self, owner: &str) -> String {
+        ticket(self.ask(&format!("RD.LOAD k {owner} 60000 0")))
+    }
+
+    fn store(&mut self, ticket: &str) -> bool {
+        self.ask(&format!("RD.LOADED k {ticket} 60000 loaded")) == ":1"
+    }
+
+    fn fail_over(&mut self) {
+        self.cluster.crash(self.primary);
+        self.run(7 * SECOND_US);
+    }
+}
+
+fn ticket(reply: String) -> String {
+    reply.rsplit_once(" :").unwrap_or_else(|| panic!("no ticket in {reply}")).1.to_owned()
+}
+
+#[test]
+fn every_write_ends_a_reservation() {
+    let writes = [
+        "DEL k",
+        "UNLINK a k b",
+        "GETDEL k",
+        "SET k v PX 1",
+        "SUNIONSTORE k a b",
+        "EVAL return(redis.call('DEL',KEYS[2])) 2 a k",
+        "EVAL return(redis.call('DEL',KEYS[1])) 2 k b",
+        "EVAL return(redis.call('DEL',KEYS[1])) 3 k c d",
+        "FLUSHALL",
+    ];
+    catches(Mutant::KeepReservation, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        writes.iter().all(|write| {
+            let ticket = stage.reserve("ann");
+            assert!(!stage.ask(write).starts_with('-'), "{write}");
+            // The same owner reserves the key again, as a request that was delayed would.
+            stage.reserve("ann");
+            let is_refused = !stage.store(&ticket);
+            assert!(is_refused || mutation != Mutation::default(), "{write}");
+            stage.ask("RD.LOADCANCEL k ann");
+            is_refused
+        })
+    });
+}
+
+#[test]
+fn reads_neither_see_nor_end_a_reservation() {
+    let mut stage = Stage::new(1, Mutation::default());
+    let ticket = stage.reserve("ann");
+    for node in stage.cluster.live() {
+        stage.others[0] = node;
+        for read in [
+            "GET k",
+            "MGET k a",
+            "EXISTS k",
+            "TYPE k",
+            "PTTL k",
+            "KEYS *",
+            "RANDOMKEY",
+            "SUNION k a b",
+            "RD.LOCKINFO k",
+        ] {
+            assert_eq!(stage.ask(read), stage.ask(&read.replace(" k", " missing")), "{read}");
+        }
+    }
+    assert_eq!(stage.ask("KEYS *"), "*0");
+    assert!(stage.store(&ticket));
+    assert_eq!(stage.ask("GET k"), "$6 loaded");
+}
+
+#[test]
+fn a_load_survives_a_failover_and_serves_all_who_wait() {
+    let mut stage = Stage::new(2, Mutation::default());
+    let ticket = stage.reserve("ann");
+    let waiting = ["bob", "cat", "dan"].map(|owner| stage.begin(&format!("RD.LOAD k {owner} 60000 50000")));
+    stage.fail_over();
+    assert_eq!(waiting.map(|id| stage.reply(id)), [None, None, None]);
+    assert!(stage.store(&ticket));
+    assert!(
+        waiting.into_iter().all(|id| stage.reply(id).is_some_and(|reply| reply.starts_with("*2 $6 loaded")))
+    );
+}
+
+#[test]
+fn one_waiting_client_takes_over_when_a_reservation_ends() {
+    let mut stage = Stage::new(3, Mutation::default());
+    let first = ticket(stage.ask("RD.LOAD k ann 1000 0"));
+    let [bob, cat, dan] =
+        ["bob", "cat", "dan"].map(|owner| stage.begin(&format!("RD.LOAD k {owner} 60000 50000")));
+    assert_eq!(stage.ask("RD.LOADEXTEND k ann 2000"), ":1");
+    stage.run(SECOND_US);
+    assert_eq!(stage.reply(bob), None);
+    stage.run(SECOND_US);
+    assert!(stage.reply(bob).is_some() && stage.reply(cat).is_none());
+    assert!(!stage.store(&first));
+    assert_eq!([stage.ask("RD.LOADCANCEL k ann"), stage.ask("RD.LOADCANCEL k bob")], [":0", ":1"]);
+    let third = ticket(stage.reply(cat).expect("its turn"));
+    assert!(stage.reply(dan).is_none() && stage.store(&third) && stage.reply(dan).is_some());
+}
+
+#[test]
+fn a_wait_for_a_change_ends_with_a_write_or_an_expiry_also_after_a_failover() {
+    let mut stage = Stage::new(4, Mutation::default());
+    let watchers = [0, 1].map(|_| stage.begin("RD.GETWAIT k 0 50000"));
+    stage.reserve("ann");
+    stage.fail_over();
+    assert_eq!(watchers.map(|id| stage.reply(id)), [None, None]);
+    stage.ask("SET k v PX 2000");
+    let [first, second] = watchers.map(|id| stage.reply(id).expect("the change"));
+    assert!(first == second && first.starts_with("*2 $1 v :"), "{first} {second}");
+
+    let watchers = [0, 1].map(|_| stage.begin(&format!("RD.GETWAIT k {} 50000", ticket(first.clone()))));
+    stage.run(SECOND_US);
+    assert_eq!(watchers.map(|id| stage.reply(id)), [None, None]);
+    stage.run(SECOND_US);
+    assert!(watchers.into_iter().all(|id| stage.reply(id).is_some_and(|reply| reply.ends_with(" :0"))));
+}
+
+#[test]
+fn no_key_is_reserved_while_a_node_may_not_know_reservations() {
+    let mut config = EngineConfig::default();
+    config.peers.level_max = ringdove_core::ids::Level(5);
+    let (mut cluster, nodes) = formed_with(1, config, SETTINGS, 3);
+    let mut connections = Connections::default();
+    for node in nodes {
+        let id = connections.connect(&cluster, node);
+        for command in
+            ["RD.LOAD k me 60000 0", "RD.GETWAIT k 1 0", "RD.EXEC GROW 7629 0 5 RD.LOAD k me 60000 0"]
+        {
+            connections.send(&mut cluster, id, command);
+            connections.serve_for(&mut cluster, SECOND_US);
+            let reply = connections.take(id).concat();
+            assert!(reply.contains("until all nodes"), "{command}: {reply}");
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Rust clients that log in as a user, and have neither the secret nor a certificate.
+
+use crate::typed_streams::block_on;
+use ringdove::codec::Utf8;
+use ringdove::types::Trust;
+use ringdove::{Client, ClientConfig, Error, Event, Script};
+use ringdove_client::pki::{Role, files};
+use ringdove_core::resp::Reply;
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process::{Process, start};
+use ringdove_testkit::program::ringdove;
+use std::path::Path;
+use std::time::Duration;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const USERS: [&str; 4] = [
+    "ACL SETUSER shop on >word ~shop:* &shop:* +@all -@dangerous",
+    "ACL SETUSER admin on >word ~* &* +@all",
+    "ACL SETUSER reader on >word ~* +@read",
+    "ACL SETUSER guest on nopass ~* +@all",
+];
+
+fn is_denied<T>(result: Result<T, Error>) -> bool {
+    matches!(result, Err(Error::NotAuthorised(_)))
+}
+
+async fn use_logins(node: Process, authority: &Path) -> Result<(), Box<dyn std::error::Error>> {
+    node.serve();
+    let change = |command: &str| {
+        assert!(!matches!(node.connect().words(command).unwrap(), Reply::Error(_)), "{command}")
+    };
+    USERS.into_iter().for_each(change);
+    let config = ClientConfig::new([node.quic.to_string()]).trust(Trust::from_authority_file(authority)?);
+    let log_in =
+        async |user: &str, password: &str| Client::connect(config.clone().login(user, password)).await;
+    assert!(is_denied(Client::connect(config.clone()).await));
+    for (user, password) in
+        [("shop", "wrong"), ("nobody", "word"), ("guest", ""), ("default", ""), ("shop", &"x".repeat(600))]
+    {
+        assert!(is_denied(log_in(user, password).await), "{user}");
+    }
+
+    let shop = log_in("shop", "word").await?;
+    let map = shop.open::<str, u64>("stock").await?;
+    assert_eq!(map.get_or_load("shop:1", MINUTE, async || 5).await?, 5);
+    map.transaction(async |tx| tx.put(&map, "shop:2", &6)).await?;
+    assert!(is_denied(map.set("other", &1).await) && is_denied(map.get_many(["shop:1", "other"]).await));
+    assert!(
+        is_denied(map.clear().await)
+            && is_denied(shop.subscribe(["other"]).await)
+            && is_denied(shop.publish("other", "").await)
+    );
+    let escape = "return redis.call('SET', 'other{shop:1}', 1)";
+    assert!(matches!(
+        map.script(&Script::new(escape)).key("shop:1").run::<()>().await,
+        Err(Error::Script(_))
+    ));
+
+    // No internal command evades the permissions.
+    let transactions: [&[&str]; 3] = [
+        &["RD.TX", "RUN", "ALL", "0", "", "4", "0", "SET", "other", "1"],
+        &["RD.TX", "RUN", "ALL", "0", "", "4", "WATCH", "0", "other", "0"],
+        &["RD.TX", "RUN", "ONE", "0", "admin", "5", "0", "EVAL", escape, "1", "shop:1"],
+    ];
+    for words in transactions.into_iter().chain([&["EVAL", escape, "2", "shop:1", "shop:2"][..]]) {
+        let result = shop.command(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).await;
+        assert!(result.is_err(), "{words:?}: {result:?}");
+    }
+    let admin = log_in("admin", "word").await?;
+    assert_eq!(admin.command(&[b"DBSIZE"]).await?, Reply::Integer(0));
+    for command in ["RD.OBSERVE 0 x", "RD.FOLLOW 0 x", "RD.ROLE 0 x", "RD.EVAL WRITE 0 0 0 0 0"] {
+        assert!(
+            is_denied(admin.command(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>()).await),
+            "{command}"
+        );
+    }
+    assert!(Trust::from_authority_file(authority)?.client_config(Role::Node).is_err());
+
+    let reader = log_in("reader", "word").await?;
+    assert_eq!(reader.open::<str, u64>("stock").await?.get("shop:2").await?, Some(6));
+    assert!(
+        is_denied(reader.open::<str, u64>("new").await)
+            && is_denied(reader.open_map("new", Default::default()).await)
+    );
+
+    // A user needs further permissions for another database, and for the encoding of somebody else's map.
+    let database = ringdove::types::MapId::of_database(1);
+    assert!(is_denied(ringdove::Caller::call(&reader, database, &[b"GET", b"key"]).await));
+    assert_eq!(ringdove::Caller::call(&admin, database, &[b"GET", b"key"]).await?, Reply::Null);
+    admin.open_map("billing", Default::default()).await?;
+    assert!(matches!(shop.open::<str, u64>("billing").codec(Utf8).await, Err(Error::Encoding(_))));
+    shop.open::<str, u64>("prices").codec(Utf8).await?;
+
+    // A change of the user reaches the connections that exist.
+    let (mut watch, mut news) = (map.watch("shop:1")?, shop.subscribe(["shop:news"]).await?);
+    assert_eq!(watch.next().await, Some(Ok(Some(5))));
+    assert!(tokio::time::timeout(Duration::from_millis(100), watch.next()).await.is_err());
+    change("ACL SETUSER shop resetkeys ~shop:2 resetchannels");
+    admin.open::<str, u64>("stock").await?.set("shop:1", &7).await?;
+    admin.publish("shop:news", "secret").await?;
+    assert!(is_denied(watch.next().await.expect("an item")));
+    while let Some(event) = news.next().await {
+        assert_eq!(event, Event::MayHaveMissed);
+    }
+    assert_eq!(map.get("shop:2").await?, Some(6));
+    change("ACL DELUSER shop");
+    assert!(is_denied(map.get("shop:2").await));
+    node.lines.wait_for("refused the logins");
+    Ok(())
+}
+
+#[test]
+fn users_log_in_to_a_cluster_with_a_secret() {
+    let (_permit, directory) = (permit(), tempfile::tempdir().unwrap());
+    let (secret, authority) = (directory.path().join("secret"), directory.path().join("ca.pem"));
+    std::fs::write(&secret, "a-secret-that-no-application-knows").unwrap();
+    let printed = ringdove().args(["certs", "authority", "--secret-file"]).arg(&secret).output().unwrap();
+    std::fs::write(&authority, printed.stdout).unwrap();
+    block_on(use_logins(start(&["--secret-file", secret.to_str().unwrap()]), &authority));
+}
+
+#[test]
+fn users_log_in_to_a_cluster_with_certificates() {
+    let (_permit, directory) = (permit(), tempfile::tempdir().unwrap());
+    files::init(directory.path()).unwrap();
+    let certificates = files::issue(directory.path(), "alpha", Role::Node).unwrap();
+    block_on(use_logins(
+        start(&["--certs", certificates.to_str().unwrap()]),
+        &directory.path().join("ca.pem"),
+    ));
+}
