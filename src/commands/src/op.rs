@@ -7,7 +7,7 @@ use crate::command::{self, CommandSpec, Flags};
 use bytes::Bytes;
 use ringdove_core::database::{DatabaseMaps, Spread};
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::{ClientId, MapId, PartitionId};
+use ringdove_core::ids::{ClientId, MapId, PartitionId, TableVersion};
 use ringdove_core::key::KeyRef;
 use ringdove_core::large::LargeValue;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
@@ -312,7 +312,7 @@ impl Submitted {
 
 /// An operation that is encoded for queueing or forwarding. All numbers are little-endian.
 ///
-/// `partition u16, map u16, flags u8, [client u64, request u64, below u64, age_ms u32], argc u32, (len u32, bytes)…`
+/// `partition u16, map u16, flags u8, [client u64, request u64, below u64, age_ms u32], argc u32, (len u32, bytes)…, [table u64]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnedOp {
     encoded: Vec<u8>,
@@ -412,6 +412,11 @@ impl OwnedOp {
     /// Sets the partition in which the operation runs.
     pub fn set_partition(&mut self, partition: PartitionId) {
         self.encoded[..2].copy_from_slice(&partition.0.to_le_bytes());
+    }
+
+    /// Appends the version of the partition table by which the operation was routed. Only level 6 and later understand it.
+    pub fn note_table(&mut self, version: TableVersion) {
+        self.encoded.extend_from_slice(&version.0.to_le_bytes());
     }
 
     /// Records that the operation was sent to a node that never reported its outcome.
@@ -528,6 +533,16 @@ impl<'a> EncodedOp<'a> {
         table.partition_of_database(self.map_name()).filter(|&partition| partition != self.partition())
     }
 
+    /// The version that [`OwnedOp::note_table`] has appended.
+    pub fn noted_table(self) -> Option<TableVersion> {
+        let mut rest = Reader(self.0.get(HEAD + if self.has(FLAG_EXACTLY_ONCE) { TAG } else { 0 }..)?);
+        for _ in 0..rest.u32()? {
+            let len = rest.u32()? as usize;
+            rest.take(len)?;
+        }
+        rest.u64().map(TableVersion)
+    }
+
     /// The first argument after the command name, which is usually a key. The rest of the operation is not validated.
     pub fn first_key(self, places: &DatabaseMaps) -> Option<KeyRef<'a>> {
         let mut rest = Reader(self.0.get(2..)?);
@@ -562,7 +577,8 @@ impl<'a> EncodedOp<'a> {
             let len = rest.u32()? as usize;
             args.push(rest.take(len)?);
         }
-        if !rest.0.is_empty() {
+        let ends_with_table = || rest.0.len() == size_of::<u64>() && self.map_name().is_swappable();
+        if !rest.0.is_empty() && !ends_with_table() {
             return None;
         }
         let spec = command::resolve(&args).ok()?;

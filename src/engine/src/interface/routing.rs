@@ -134,6 +134,15 @@ impl Engine {
         }
     }
 
+    /// Whether the database of an operation has moved since the operation was routed.
+    #[inline(never)]
+    fn has_moved(&self, op: EncodedOp<'_>, reply_to: ReplyTo) -> bool {
+        let (table, swapped) = (&self.node.view.table, &self.node.waiting.swapped);
+        op.moved_to(table).is_some()
+            || (matches!(reply_to, ReplyTo::Node(..))
+                && op.noted_table().is_some_and(|sent| swapped.has_moved_since(op.map_name(), sent, table)))
+    }
+
     fn fits(&self, opened: &OpenedOp<'_>) -> bool {
         opened.fits(self.node.view.table.settings.partitions)
     }
@@ -144,7 +153,7 @@ impl Engine {
         if matches!(reply_to, ReplyTo::Node(..)) && op.wants_relay() && !self.leads(op.partition()) {
             return self.node.relay(op, reply_to, deadline_us);
         }
-        if op.moved_to(&self.node.view.table).is_some() {
+        if op.map_name().is_swappable() && self.has_moved(op, reply_to) {
             // The sender may not know yet that the operation's database was swapped.
             let stale = ForwardOutcome::Stale(self.node.view.table.version);
             self.node.answer(reply_to, stale, &[]);

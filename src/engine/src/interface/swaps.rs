@@ -20,14 +20,15 @@ impl Engine {
         let (has_moved, tag) = (op.moved_to(&view.table).is_some(), op.tag());
         let unsettled: Option<RequestTag> =
             tag.filter(|_| op.may_have_run() && !view.config.mutation.is(Mutant::RepeatAfterSwap));
+        let is_collected: bool = has_moved || swapped.collects(op.map_name());
         match unsettled {
-            None if has_moved || swapped.collects(op.map_name()) => {
+            None if is_collected => {
                 if tag.is_some_and(|tag| tag.is_of_node() || Window::number_in(view, tag).is_some()) {
                     parked.op.clear_tag();
                 }
                 swapped.keep(parked);
             }
-            Some(tag) if has_moved && tag.is_of_node() => {
+            Some(tag) if is_collected && tag.is_of_node() => {
                 let op: OwnedOp = settling_step(parked.partition(), tag);
                 let deadline_us: u64 = parked.deadline_us.min(view.next_deadline_us());
                 let reply_to: ReplyTo = swapped.keep_unsettled(parked).reply_to();

@@ -157,7 +157,9 @@ impl Engine {
         // Returned operations were sent before the recalled ones, so they end up ahead of them.
         for (partition, should_pause) in node.router.routes.reopen() {
             node.park_deferred(partition);
-            for Parked { reply_to, op, .. } in node.waiting.park_returned(partition, node.view.me) {
+            for Parked { reply_to, op, .. } in
+                node.waiting.park_returned(partition, node.view.me, &|it| node.router.departures.includes(it))
+            {
                 node.expire(reply_to, op.encoded(), WaitReason::Overtaken);
             }
             if !should_pause {

@@ -141,6 +141,12 @@ impl Node {
             return Err(Unsent::TooLong);
         }
         encoded.set_relay(is_relayed);
+        if encoded.encoded().map_name().is_swappable()
+            && order == Order::Routed
+            && self.view.table.level >= Level::FORWARD_TAGS
+        {
+            encoded.note_table(self.view.table.version);
+        }
         let reply_to = ReplyTo::Local(request_id);
         if op.spec.flags.has(Flags::SCRIPT) && self.view.table.level >= Level::SCRIPT_READS {
             self.clients.await_reads(reply_to);
@@ -172,11 +178,12 @@ impl Node {
         let route = router.routes.route(op.partition);
         let resent: Option<u64> =
             op.exactly_once.and_then(|tag| Window::number_in(view, tag)).filter(|_| order == Order::Routed);
-        let follows_reads: bool = op.spec.is_write() && !mutation.is(Mutant::RepeatOvertaken);
+        let has_departed = || router.departures.includes(ReplyTo::Local(request_id));
+        let follows_reads = || op.spec.is_write() && !mutation.is(Mutant::RepeatOvertaken) && !has_departed();
         // A primary only keeps the order among the writes of the window.
         let follows_writes: bool = order == Order::Blocking && op.spec.is_write() && !op.is_unordered;
         if order != Order::Free
-            && (route.lines.holds_back(sink, || (follows_reads || is_relayed).then(|| Claim::of(op)))
+            && (route.lines.holds_back(sink, || (is_relayed || follows_reads()).then(|| Claim::of(op)))
                 || (follows_writes && route.window.has_write_of(sink)))
         {
             if resent.is_none() {
@@ -197,7 +204,11 @@ impl Node {
         let (number, tag): (u64, RequestTag) = match resent.zip(op.exactly_once) {
             Some(earlier) => earlier,
             None if is_limited && !route.window.has_room(reply) => {
-                return Err(Unsent::Deferred(Awaited::Window));
+                if !has_departed() {
+                    return Err(Unsent::Deferred(Awaited::Window));
+                }
+                router.routes.drain(op.partition);
+                return Err(Unsent::Parked(WaitReason::Order));
             }
             None => route.window.issue(view),
         };

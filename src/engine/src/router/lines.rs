@@ -6,6 +6,10 @@
 //!
 //! A write is also deferred while its [window](super::tags::Window) is full. All later operations of the connection on the
 //! partition then wait behind the deferred one.
+//!
+//! Other connections pass a deferred write, and a client that has given up its connection may use one of those. The writes of
+//! such a connection therefore do not wait for its reads, which are then not repeated. If they find the window full, the whole
+//! route waits with them.
 
 use crate::waiting::Parked;
 use ringdove_commands::command::Flags;
@@ -106,6 +110,10 @@ impl Lines {
     #[inline]
     pub(super) fn has_deferred(&self) -> bool {
         self.deferring > 0
+    }
+
+    pub(super) fn has_deferred_of(&self, sink: u64) -> bool {
+        self.all.get(&sink).is_some_and(|line| !line.deferred.is_empty())
     }
 
     pub(super) fn deferred(&self) -> impl Iterator<Item = &Parked> {

@@ -202,6 +202,13 @@ impl Routes {
         self.closed.entry(partition).or_default();
     }
 
+    /// Drains the routes on which the connection `sink` has deferred operations, which are then routed again.
+    pub fn drain_deferring(&mut self, sink: u64) {
+        let deferring: Vec<PartitionId> =
+            self.deferring().filter(|id| self.all[id.index()].lines.has_deferred_of(sink)).collect();
+        deferring.into_iter().for_each(|partition| self.drain(partition));
+    }
+
     /// Closes the routes on which operations are in flight to another epoch than that of `table`. Call this before any
     /// operation runs under `table`.
     pub fn follow(&mut self, table: &Table) {

@@ -3,7 +3,8 @@
 //! **Invariant:** an operation does not run again once a later write of its connection to the same key may have run. A read
 //! would see that write, and a write would overwrite it.
 //!
-//! For a read, the invariant holds because no such write is sent before the read's reply (`router/lines.rs`). For a write
+//! For a read, the invariant holds because no such write is sent before the read's reply (`router/lines.rs`), unless
+//! its client has gone, in which case the read is refused here. For a write
 //! with a tag of level 6, the primary keeps it (`partition/primary/retries.rs`). And the Rust client, which tags its own writes,
 //! promises no order. Below level 6, the primary only keeps the order among the scripts that this node has tagged and that
 //! may have run. Any other write is then refused if a later write of its connection may have run.
@@ -22,7 +23,11 @@ pub(super) struct Returned {
 
 impl Returned {
     /// Divides the operations into those that may be repeated and those that may not, each beginning with the latest.
-    pub fn divide(mut self, me: NodeId) -> (Vec<Parked>, Vec<Parked>) {
+    pub fn divide(
+        mut self,
+        me: NodeId,
+        has_departed: &dyn Fn(ReplyTo) -> bool,
+    ) -> (Vec<Parked>, Vec<Parked>) {
         let (mut repeated, mut overtaken) = (Vec::new(), Vec::new());
         let mut with_later_script: BTreeSet<u64> = BTreeSet::new();
         for (ticket, parked) in self.operations.into_iter().rev() {
@@ -33,7 +38,9 @@ impl Returned {
             let is_overtaken: bool = match op.tag() {
                 Some(tag) if tag.is_of_node() || tag.client.0 != me.0 => false,
                 Some(_) => has_later_write || (has_later_script && !op.may_have_run()),
-                None => op.writes() && (has_later_write || has_later_script),
+                None => {
+                    (op.writes() || has_departed(parked.reply_to)) && (has_later_write || has_later_script)
+                }
             };
             if op.may_have_run() && op.tag().is_some() && !is_overtaken {
                 with_later_script.insert(sink);
@@ -74,7 +81,7 @@ mod tests {
                 let parked = Parked { reply_to, op, deadline_us: 0, reason: WaitReason::Rerouting };
                 returned.operations.insert(Ticket(request), parked);
             }
-            let (repeated, overtaken) = returned.divide(NodeId(1));
+            let (repeated, overtaken) = returned.divide(NodeId(1), &|_| false);
             assert_eq!((repeated.len(), overtaken.len()), (repeated_count, 2 - repeated_count));
         }
     }

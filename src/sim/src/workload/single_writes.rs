@@ -78,6 +78,7 @@ impl SingleWrites {
         self.written += 1;
         let key: String = format!("single:{}", self.written);
         let occasion = Occasion::LostReply(cluster.network.unordered_frames);
+        tracing::trace!(%node, key, "single write sent");
         connections.send(cluster, id, &format!("SET {key} 1"));
         self.writer = Some((node, id, (key, occasion)));
         if random.below(4) == 0 {
@@ -104,6 +105,7 @@ impl SingleWrites {
     ) {
         let has_room = |reader: &&mut Reader| cluster.runs(node) && reader.in_flight.len() < READS_MAX;
         if let Some(reader) = self.readers.get_mut(&node).filter(has_room) {
+            tracing::trace!(%node, key = read.0, occasion = ?read.1, "single read sent");
             connections.send(cluster, reader.id, &format!("GET {}", read.0));
             reader.in_flight.push_back(read);
         }
@@ -123,6 +125,7 @@ impl SingleWrites {
         for (&node, reader) in &mut self.readers {
             for reply in connections.take(reader.id) {
                 let (key, occasion) = reader.in_flight.pop_front().expect("each reply has a command");
+                tracing::trace!(%node, key, reply, "single read answered");
                 let may_overtake: bool = matches!(occasion, Occasion::LostReply(frames) if frames != cluster.network.unordered_frames);
                 if reply == "$-1" && !may_overtake {
                     self.missed.entry(key).or_insert((node, occasion));

@@ -104,11 +104,11 @@ impl Stage {
         self.cluster.crash(self.primary);
     }
 
-    /// A database whose partition has the outsider as its primary.
-    fn database_of_outsider(&self) -> u16 {
+    /// A database whose partition has this primary.
+    fn database_of(&self, primary: NodeId) -> u16 {
         let table = self.cluster.agreed().unwrap();
         (2..16)
-            .find(|&it| table.partitions[partition_of(&self.cluster, it).index()].primary == self.outsider)
+            .find(|&it| table.partitions[partition_of(&self.cluster, it).index()].primary == primary)
             .unwrap()
     }
 
@@ -382,7 +382,7 @@ fn commands_wait_for_a_missing_replica() {
 fn a_write_that_follows_a_swap_reaches_the_database_of_its_client() {
     for seed in [0, 1] {
         let mut stage = Stage::new(seed, Mutation::default());
-        let other = stage.database_of_outsider();
+        let other = stage.database_of(stage.outsider);
         let clients = [stage.primary, stage.outsider].map(|node| stage.send(node, "SELECT 1"));
         stage.swap(other);
         stage.pass(2 * SECOND_US);
@@ -398,7 +398,7 @@ fn a_write_that_follows_a_swap_reaches_the_database_of_its_client() {
 fn a_pipeline_keeps_its_order_across_a_swap() {
     catches(Mutant::OvertakeAtSwap, |seed, mutation| {
         let mut stage = Stage::new(seed, mutation);
-        let (other, client) = (stage.database_of_outsider(), stage.send(stage.outsider, "SELECT 1"));
+        let (other, client) = (stage.database_of(stage.outsider), stage.send(stage.outsider, "SELECT 1"));
         stage.cluster.network.slow_down(stage.primary, 10 * HOP_US);
         stage.swap(other);
         let mut sent = 0;
@@ -423,7 +423,7 @@ fn a_write_that_may_have_run_is_settled_at_its_old_partition() {
         ["INCR n", "EVAL return(redis.call('INCR',KEYS[1])) 1 n"].into_iter().all(|write| {
             let mut stage = Stage::new(seed, mutation);
             let (other, client) =
-                (stage.database_of_outsider(), stage.send(stage.outsider, "SELECT 1; GET n"));
+                (stage.database_of(stage.outsider), stage.send(stage.outsider, "SELECT 1; GET n"));
             stage.wait(client, 2);
             stage.lose_replies();
             stage.send_on(client, write);
@@ -440,4 +440,60 @@ fn a_write_that_may_have_run_is_settled_at_its_old_partition() {
             replies == [":1", ":10"] && values == ["+OK", "$2 10", "+OK", "$1 1"]
         })
     });
+}
+
+/// The database moves away and back while a pipeline is in transit to its primary.
+#[test]
+fn a_pipeline_keeps_its_order_when_a_swap_is_undone() {
+    for seed in 0..2 {
+        let mut stage = Stage::new(seed, Mutation::default());
+        let (other, client) = (stage.database_of(stage.outsider), stage.send(stage.follower, "SELECT 1"));
+        stage.ask(stage.follower, &["RPUSH {$}warm 1"; 80].join("; "));
+        stage.cluster.network.slow_down(stage.follower, 100 * HOP_US);
+        let sent = 300;
+        for number in 0..sent {
+            for (_, node) in
+                [(100, stage.outsider), (120, stage.primary)].into_iter().filter(|it| it.0 == number)
+            {
+                assert!(
+                    stage.cluster.input(node, |engine, now| engine.admin(now).swap([1, other as u8]).is_ok())
+                );
+            }
+            stage.send_on(client, &format!("RPUSH list {number}"));
+            stage.pass(2 * HOP_US);
+        }
+        let replies = stage.wait(client, sent + 1);
+        assert!(replies[1..].iter().all(|reply| reply.starts_with(':')), "{replies:?}");
+        stage.pass(2 * SECOND_US);
+        let lists = stage
+            .ask(stage.follower, &format!("SELECT 1; LRANGE list 0 -1; SELECT {other}; LRANGE list 0 -1"));
+        let numbers =
+            |list: &str| list.split(' ').filter_map(|word| word.parse().ok()).collect::<Vec<usize>>();
+        let (here, there) = (numbers(&lists[1]), numbers(&lists[3]));
+        assert!(here.is_sorted() && there.is_sorted() && here.len() + there.len() == sent, "{lists:?}");
+    }
+}
+
+#[test]
+fn the_pipeline_of_a_closed_connection_runs_without_holding_up_others() {
+    let mut stage = Stage::new(1, Mutation::default());
+    stage.ask(stage.outsider, &["INCR {$}warm"; 50].join("; "));
+    let closed = stage.send(stage.outsider, &["GET $; INCR $"; 200].join("; "));
+    stage.connections.close(&mut stage.cluster, closed);
+    let reader = stage.send(stage.outsider, "GET $");
+    stage.pass(50 * HOP_US);
+    assert_eq!(stage.connections.take(reader), ["$3 200"]);
+}
+
+#[test]
+fn a_read_does_not_overtake_an_abandoned_write_that_waits_for_the_window() {
+    let mut stage = Stage::new(1, Mutation::default());
+    let flood = vec!["INCR {$}n"; WINDOW_MAX * 3 / 4].join("; ");
+    stage.ask(stage.outsider, "INCR {$}n; SET {$}warm 1");
+    stage.cluster.network.slow_down(stage.primary, 10 * HOP_US);
+    let _floods = [(); 3].map(|()| stage.send(stage.outsider, &flood));
+    let writer = stage.send(stage.outsider, "SET $ new");
+    stage.pass(HOP_US);
+    stage.connections.close(&mut stage.cluster, writer);
+    assert_eq!(stage.ask(stage.outsider, "GET $"), ["$3 new"]);
 }
