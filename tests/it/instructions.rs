@@ -22,12 +22,13 @@ const WORKLOAD: &str = "RINGDOVE_WORKLOAD";
 /// Instructions per command in the test profile, in batches of 64. A command is counted from its request bytes to its
 /// reply bytes. "apply" is counted at a replica, from a frame of records to the frame that acknowledges them. A
 /// forwarded SET is counted at both nodes of a pair, of which the client's node is the follower.
-const NOTED: [(&str, f64); 5] = [
+const NOTED: [(&str, f64); 6] = [
     ("GET", 2_569.0),
     ("SET", 4_344.0),
     ("replicated SET", 6_880.0),
     ("apply", 3_820.0),
     ("forwarded SET", 1.0),
+    ("forwarded SET without a tag", 1.0),
 ];
 
 /// Only instructions inside this function are counted.
@@ -53,7 +54,8 @@ fn workload() {
     let (mut connection, mut seed) = (connect(), 7);
     let [mut primary, mut backup] = match workload.as_str() {
         "GET" | "SET" => [Node::alone(), Node::idle()],
-        "forwarded SET" => return forward_sets(),
+        "forwarded SET" => return forward_sets(Level::NEWEST),
+        "forwarded SET without a tag" => return forward_sets(Level(5)),
         _ => Node::pair(),
     };
     for key in 0..KEYS {
@@ -96,9 +98,9 @@ fn workload() {
     }
 }
 
-fn forward_sets() {
+fn forward_sets(level: Level) {
     let (mut connection, mut seed) = (connect(), 7);
-    let [mut primary, mut entry] = Node::pair_at(Level::NEWEST);
+    let [mut primary, mut entry] = Node::pair_at(level);
     for round in 0..(KEYS + COMMANDS) / BATCH {
         let bytes = batch("SET", &mut seed);
         let mut run = || {

@@ -87,11 +87,12 @@ pub(super) fn execute_within(
 /// Ends the reservations of the keys that a command writes, and keeps those of the keys that it only reads.
 #[inline(never)]
 fn revoke_written(spec: &CommandSpec, request: &Request<'_>, keys: &mut Keyspace<'_>) {
-    // Only its lookup finds a key in another database.
-    if spec.accepts(request.args.len()) && spec.target_database(request.args).is_none() {
-        keys.revokes_reservations = false;
-        let written = spec.accesses(request.args).filter(|&(_, access)| access != Access::Read);
-        written.for_each(|(key, _)| keys.revoke(KeyRef::new(request.map, key)));
+    keys.revokes_reservations = false;
+    if spec.accepts(request.args.len()) {
+        let target: Option<u16> = spec.target_database(request.args);
+        let map: MapId = target.map_or(request.map, |number| keys.context().places.map_of(number));
+        let written = spec.accesses(request.args).filter(|&(_, access)| access == Access::Write);
+        written.for_each(|(key, _)| keys.revoke(KeyRef::new(map, key)));
     }
 }
 
