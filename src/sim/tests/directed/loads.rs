@@ -191,3 +191,15 @@ fn no_key_is_reserved_while_a_node_may_not_know_reservations() {
         }
     }
 }
+
+#[test]
+fn a_request_that_lacks_memory_is_refused_although_others_wait_for_its_key() {
+    let mut stage = Stage::new(1, Mutation::default());
+    stage.reserve("first");
+    let waiter = stage.begin("RD.LOAD k second 60000 60000");
+    stage
+        .cluster
+        .input(stage.primary, |engine, now| engine.admin(now).configure(|it| it.bytes_max = 1 << 20));
+    assert!(stage.ask(&format!("RD.LOAD k {} 60000 0", "x".repeat(2 << 20))).starts_with("-OOM"));
+    assert_eq!(stage.reply(waiter), None);
+}

@@ -182,9 +182,10 @@ impl Primary {
         sources: Sources,
         out: &mut Vec<u8>,
     ) -> Result<Executed, Recheck> {
-        cx.lane.has_freed_memory = true;
+        // The operation that lets this one go first may be in its last attempt.
+        let had_freed: bool = std::mem::replace(&mut cx.lane.has_freed_memory, true);
         let executed = self.run(cx, op, reply_to, deadline_us, sources, out);
-        cx.lane.has_freed_memory = false;
+        cx.lane.has_freed_memory = had_freed;
         executed
     }
 
