@@ -107,6 +107,11 @@ impl Router {
         self.forwarded.len() + self.routes.deferred_count()
     }
 
+    /// When the oldest operation in flight was sent, apart from those that block.
+    pub fn oldest_sent_us(&self) -> Option<u64> {
+        self.forwarded.values().filter(|it| !it.op.encoded().waits()).map(|it| it.sent_us).min()
+    }
+
     /// Forgets the closed connections that have no operation here or among the `waiting` ones.
     pub(crate) fn forget_departures(&mut self, waiting: impl Iterator<Item = ReplyTo>) {
         let in_flight = self.forwarded.values().map(|forwarded| forwarded.reply_to);

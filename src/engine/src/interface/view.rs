@@ -357,6 +357,11 @@ impl<'a> EngineView<'a> {
         self.node.cross_slot_scripts.latest.as_ref()
     }
 
+    /// For how long the oldest forwarded operation that does not block has been unanswered.
+    pub fn unanswered_us(&self) -> Option<u64> {
+        Some(self.node.view.now.mono_us.saturating_sub(self.node.router.oldest_sent_us()?))
+    }
+
     /// The memory of this node's Lua interpreters, in bytes.
     pub fn script_memory(&self) -> u64 {
         self.lanes.sum(|lane| lane.state.scripts.used_memory() as u64)

@@ -32,6 +32,8 @@ pub struct Pauses {
     /// does not end an outage.
     outage_us: Option<Range<u64>>,
     known: (Incarnation, u64),
+    /// When a frame was last lost or reordered.
+    lost_us: u64,
     /// The number of times that a partition was served again while the conditions held.
     pub covered: u64,
 }
@@ -49,6 +51,9 @@ impl Pauses {
             self.covered += u64::from(is_long && self.has_held(cluster, self.disturbed_us));
         }
         let known: (Incarnation, u64) = (table.incarnation, cluster.network.unordered_frames);
+        if known.1 != self.known.1 {
+            self.lost_us = now_us;
+        }
         if std::mem::replace(&mut self.known, known) != known
             || self
                 .outage_us
@@ -60,7 +65,10 @@ impl Pauses {
             self.disturbed_us = now_us;
         }
         for node in cluster.live() {
-            if !is_serving(cluster, node, table) {
+            // An operation whose frame was lost can outlast its timeout, because long jobs at its primary extend that timeout.
+            let awaits_lost_frame: bool = self.lost_us + cluster.config().op_timeout_us < now_us
+                && cluster.engine(node).unanswered_us().is_some_and(|us| now_us <= self.lost_us + us);
+            if awaits_lost_frame || !is_serving(cluster, node, table) {
                 self.stopped_us.insert(node, now_us);
             }
         }
