@@ -3,13 +3,14 @@
 use crate::typed_streams::block_on;
 use futures_util::future::{join_all, try_join_all};
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
-use ringdove::codec::{Json, Postcard, Utf8};
-use ringdove::map::{JsonKey, LoadOptions, MapOptions, SetOptions, StreamId, TimeToLive};
+use ringdove::codec::{Codec, Encoding, Json, Postcard, Utf8};
+use ringdove::map::{JsonKey, LoadOptions, MapOptions, SetOptions, StreamId, TimeToLive, ValueCodec};
 use ringdove::{Caller, Client, ClientConfig, Error, Event, JsonMap, Node, Script};
 use ringdove_core::resp::Reply;
 use ringdove_testkit::permits::permit;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::borrow::Cow;
 use std::future::pending;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
@@ -288,7 +289,7 @@ fn a_map_is_only_opened_with_its_encoding() {
     let _permit = permit();
     block_on(async {
         let (node, client) = start().await?;
-        let options = MapOptions { ttl: Some(MINUTE), ..MapOptions::default() };
+        let options = MapOptions::new().ttl(MINUTE);
         let values = node.open::<str, serde_json::Value>("values").options(options).await?;
         values.set("a", &json!({"user": 7, "admin": 0})).await?;
         assert!(matches!(values.ttl("a").await?, TimeToLive::For(_)));
@@ -321,6 +322,53 @@ fn a_map_is_only_opened_with_its_encoding() {
 }
 
 #[test]
+fn a_map_records_the_codec_of_a_user() {
+    #[derive(Clone)]
+    struct Hex;
+    impl Encoding for Hex {
+        fn name(&self) -> &str {
+            "hex"
+        }
+    }
+    impl Codec<u8> for Hex {
+        fn encode<'a>(&self, value: &'a u8) -> Result<Cow<'a, [u8]>, Error> {
+            Ok(format!("{value:x}").into_bytes().into())
+        }
+        fn decode(&self, bytes: &[u8]) -> Result<u8, Error> {
+            u8::from_str_radix(&String::from_utf8_lossy(bytes), 16)
+                .map_err(|it| Error::Decode(it.to_string()))
+        }
+    }
+    let _permit = permit();
+    block_on(async {
+        let (node, client) = start().await?;
+        node.open::<str, u8>("map").codec(Hex).await?.set("key", &16).await?;
+        assert_eq!(client.open::<str, u8>("map").codec(Hex).await?.get("key").await?, Some(16));
+        assert!(
+            matches!(client.open::<str, u8>("map").await, Err(Error::Encoding(text)) if text.contains("`hex`"))
+        );
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "the next test runs it as a program, because a process warns only once"]
+fn decode_with_bytes_left_over() {
+    tracing_subscriber::fmt().init();
+    for bytes in [&[7][..], &[7, 0, 0], &[7, 0]] {
+        assert_eq!(ValueCodec.decode(bytes), Ok(7_u32));
+    }
+}
+
+#[test]
+fn bytes_that_are_left_over_cause_one_warning() {
+    let mut command = std::process::Command::new(std::env::current_exe().unwrap());
+    let output = command.args(["decode_with_bytes_left_over", "--ignored", "--nocapture"]).output().unwrap();
+    let log = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && log.matches("bytes were left over").count() == 1, "{log}");
+}
+
+#[test]
 fn streams_of_an_embedded_node_end_with_the_node() {
     let _permit = permit();
     block_on(async {
@@ -346,7 +394,7 @@ fn a_lock_is_neither_evicted_nor_idle() {
     let _permit = permit();
     block_on(async {
         let (_node, client) = start().await?;
-        let options = MapOptions { idle: Some(MOMENT), bytes_max: Some(1 << 16), ..MapOptions::default() };
+        let options = MapOptions::new().idle(MOMENT).bytes_max(1 << 16);
         let map = client.open::<str, String>("cache").options(options).await?;
         let (_guard, value) = (map.acquire("lock", 10 * MINUTE).await?, "x".repeat(1_000));
         for number in 0..1_000 {
@@ -365,7 +413,7 @@ fn handles_find_their_maps_in_a_cluster_that_has_restarted_without_its_data() {
     let _permit = permit();
     block_on(async {
         let (node, client) = start().await?;
-        let options = MapOptions { ttl: Some(MINUTE), ..MapOptions::default() };
+        let options = MapOptions::new().ttl(MINUTE);
         let visits = client.open::<str, u64>("visits").await?;
         let accounts = client.open::<str, u64>("accounts").options(options).await?;
         let mut config = ringdove::config::NodeConfig::default();

@@ -63,7 +63,7 @@ pub trait Codec<V>: Clone + Send + Sync {
     /// Encodes a value.
     ///
     /// # Errors
-    /// Returns [`Error::Encode`] if the bytes could not be decoded as the same value.
+    /// Returns [`Error::Encode`] if the codec cannot represent the value. Only [`Json`] also checks that it can decode the bytes.
     fn encode<'a>(&self, value: &'a V) -> Result<Cow<'a, [u8]>, Error>;
 
     /// Decodes a value.

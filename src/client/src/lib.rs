@@ -34,6 +34,7 @@ pub mod pki;
 pub mod quic;
 #[doc(hidden)]
 pub mod subscription;
+mod task;
 pub mod types;
 
 pub use client::{Client, ClientConfig};

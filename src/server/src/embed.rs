@@ -12,7 +12,8 @@ use futures_util::future::OptionFuture;
 use ringdove_client::client::WriteSequence;
 use ringdove_client::error::Error;
 use ringdove_client::map::{
-    Answer, Caller, Key, Libraries, Map, MapOpener, MapOptions, OpenMap, Raw, ReplyBuffer, Transaction, Value,
+    Answer, Caller, Key, Libraries, Map, MapOpener, MapOptions, OpenMap, Raw, ReplyBuffer, Transaction,
+    Value, ValueCodec,
 };
 use ringdove_client::subscription::{self, Feed, Message, Subscription, subscription};
 use ringdove_commands::command::CommandError;
@@ -261,12 +262,16 @@ impl Node {
         note = "may decode a wrong value; use `open_unnamed`, with `.codec(Postcard)` for existing data"
     )]
     pub fn unnamed<K: Key + ?Sized, V: Value>(&self) -> Map<K, V, LocalCaller> {
-        Map::new(self.caller.clone(), MapId(0))
+        Map::with_id(self.caller.clone(), MapId(0), ValueCodec)
     }
 
     /// A handle to the unnamed map that treats keys and values as raw bytes.
+    #[deprecated(
+        since = "0.4.0",
+        note = "its collections may decode wrong values; use `open_unnamed` with `.codec(Binary)`"
+    )]
     pub fn bytes(&self) -> Map<[u8], Raw, LocalCaller> {
-        Map::new(self.caller.clone(), MapId(0))
+        Map::with_id(self.caller.clone(), MapId(0), ValueCodec)
     }
 
     /// A handle to the cluster's libraries of Lua functions.
@@ -576,7 +581,7 @@ impl LocalCaller {
         if V::IS_POSTCARD {
             ringdove_client::map::check_postcard(self, name).await?;
         }
-        Ok(Map::new(self.clone(), map))
+        Ok(Map::with_id(self.clone(), map, ValueCodec))
     }
 
     async fn subscribe<C: AsRef<[u8]>>(

@@ -2,6 +2,7 @@
 //! neighbouring files use the others. It is written like programs that rely on the items: names, arguments and
 //! results are those of the releases, enums are matched in full, and structs without a default are written out. If
 //! something no longer compiles here, it breaks such programs.
+#![allow(deprecated, reason = "released items must keep working")]
 
 use bytes::Bytes;
 use ringdove::config::{

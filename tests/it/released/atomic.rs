@@ -1,4 +1,5 @@
 //! The scripts, functions and transactions of version 0.2.0, with the types of their results.
+#![allow(deprecated, reason = "released items must keep working")]
 
 use ringdove::embed::LocalCaller;
 use ringdove::map::{BorrowKey, Coded, FromReply, Key, Libraries, Raw, ScriptCall};

@@ -10,7 +10,8 @@ use super::write_numbers::{WriteNumber, WriteNumbers, WriteSequence};
 use crate::deadline::deadline_after;
 use crate::error::Error;
 use crate::map::{
-    Caller, Key, Libraries, Map, MapOpener, MapOptions, OpenMap, Raw, Transaction, Value, check_postcard,
+    Caller, Key, Libraries, Map, MapOpener, MapOptions, OpenMap, Raw, Transaction, Value, ValueCodec,
+    check_postcard,
 };
 use crate::pki::{Secret, Trust};
 use crate::quic::ClientDialer;
@@ -61,7 +62,7 @@ pub struct Client {
 }
 
 struct Inner {
-    nodes: Nodes,
+    nodes: Arc<Nodes>,
     write_numbers: WriteNumbers,
     deadline: Duration,
     /// The error for an offline partition.
@@ -72,7 +73,7 @@ struct Inner {
     blocked: Semaphore,
     has_login: bool,
     units_max: u32,
-    maps: OpenedMaps,
+    maps: Arc<OpenedMaps>,
 }
 
 /// The request of a call, which may be sent several times.
@@ -172,6 +173,7 @@ impl Client {
     /// # Cancel safety
     /// Dropping the future closes its connections.
     pub async fn connect(mut config: ClientConfig) -> Result<Client, Error> {
+        let lacks_authority: bool = config.login.is_some() && config.trust.is_none();
         let trust = match config.trust.take() {
             Some(trust) => trust,
             None => Trust::from_secret(&Secret::development())
@@ -182,7 +184,12 @@ impl Client {
             .silence_max(config.silence_max)
             .login(config.login.clone())
             .map_err(|error| Error::NotAuthorised(error.to_string()))?;
-        Client::connect_by(config, Arc::new(dialer)).await
+        Client::connect_by(config, Arc::new(dialer)).await.map_err(|error| match error {
+            Error::NotAuthorised(reason) if lacks_authority => Error::NotAuthorised(format!(
+                "{reason}. If the cluster has a secret or certificates, pass its authority to `ClientConfig::trust`"
+            )),
+            error => error,
+        })
     }
 
     /// Like [`connect`](Self::connect), but opens connections with `dialer`, which tests replace.
@@ -190,7 +197,7 @@ impl Client {
         let units = config.in_flight_bytes_max.div_ceil(UNIT_BYTES);
         let client = Client {
             inner: Arc::new(Inner {
-                nodes: Nodes::new(&config, dialer),
+                nodes: Arc::new(Nodes::new(&config, dialer)),
                 write_numbers: WriteNumbers::new(ClientId(rand::random())),
                 deadline: config.deadline,
                 offline: if config.reports_offline { Error::Offline } else { Error::ClusterDown },
@@ -199,7 +206,7 @@ impl Client {
                 blocked: Semaphore::new(BLOCKED_MAX),
                 has_login: config.login.is_some(),
                 units_max: u32::try_from(units).unwrap_or(u32::MAX),
-                maps: OpenedMaps::default(),
+                maps: Arc::default(),
             }),
         };
         client.fetch_table().await?;
@@ -278,7 +285,7 @@ impl Client {
             check_postcard(self, name).await?;
             self.inner.maps.note_postcard(map);
         }
-        Ok(Map::new(self.clone(), map))
+        Ok(Map::with_id(self.clone(), map, ValueCodec))
     }
 
     /// Returns a typed handle to the unnamed map, which Redis clients see as database 0.
@@ -287,12 +294,16 @@ impl Client {
         note = "may decode a wrong value; use `open_unnamed`, with `.codec(Postcard)` for existing data"
     )]
     pub fn unnamed<K: Key + ?Sized, V: Value>(&self) -> Map<K, V, Client> {
-        Map::new(self.clone(), MapId(0))
+        Map::with_id(self.clone(), MapId(0), ValueCodec)
     }
 
     /// Returns a handle to the unnamed map whose keys and values are raw bytes, exactly as Redis clients see them.
+    #[deprecated(
+        since = "0.4.0",
+        note = "its collections may decode wrong values; use `open_unnamed` with `.codec(Binary)`"
+    )]
     pub fn bytes(&self) -> Map<[u8], Raw, Client> {
-        Map::new(self.clone(), MapId(0))
+        Map::with_id(self.clone(), MapId(0), ValueCodec)
     }
 
     /// Returns a handle to the cluster's libraries of Lua functions.
@@ -510,21 +521,18 @@ impl Client {
                 Some(partition) if routing.is_numbered() => Some(inner.write_numbers.take(partition).await),
                 _ => None,
             };
-            if !routing.wait.is_zero() {
-                let too_many = |_| {
-                    Error::Command(format!("ERR a client can have at most {BLOCKED_MAX} calls that wait"))
-                };
-                return Ok((number, Some(inner.blocked.try_acquire().map_err(too_many)?), None));
-            }
             // The semaphores are never closed, so acquiring can't fail.
-            Ok((
+            if !routing.wait.is_zero() {
+                return (number, inner.blocked.acquire().await.ok(), None);
+            }
+            (
                 number,
                 inner.in_flight.acquire().await.ok(),
                 inner.in_flight_units.acquire_many(units).await.ok(),
-            ))
+            )
         };
         let (number, _one, _units) =
-            timeout_at(deadline, permits).await.unwrap_or(Err(Error::DeadlineExceeded))?;
+            timeout_at(deadline, permits).await.map_err(|_| Error::DeadlineExceeded)?;
         let mut attempts = Attempts {
             call,
             partition,
@@ -541,7 +549,7 @@ impl Client {
             avoided: Vec::new(),
             pause: BACKOFF_MIN,
         };
-        let mut write = UnansweredWrite(routing.write.then_some(&inner.nodes));
+        let mut write = UnansweredWrite(routing.write.then_some(&*inner.nodes));
         let result: Result<Success, Error> = loop {
             match timeout_at(deadline, attempts.once(inner)).await {
                 Ok(Next::Done(result)) => break result,

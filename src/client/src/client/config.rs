@@ -69,8 +69,8 @@ impl ClientConfig {
     ///
     /// Such a client needs neither the secret nor a certificate of its own. To recognize the nodes, it needs
     /// [`Trust::from_authority_file`].
-    pub fn login(mut self, user: impl Into<String>, password: impl Into<Vec<u8>>) -> ClientConfig {
-        self.login = Some(Login { user: user.into(), password: password.into() });
+    pub fn login(mut self, user: impl Into<String>, password: impl AsRef<[u8]>) -> ClientConfig {
+        self.login = Some(Login { user: user.into(), password: password.as_ref().to_vec() });
         self
     }
 

@@ -7,13 +7,14 @@
 use super::link::{Answer, Link, Pending};
 use crate::error::Error;
 use crate::map::{Caller, MapOpener, check_postcard, open_encoded};
+use crate::task::Task;
 use ringdove_core::client_wire::frame::RequestHead;
 use ringdove_core::client_wire::{Outcome, Refusal};
 use ringdove_core::ids::{Incarnation, MapId};
 use ringdove_core::resp::Reply;
 use ringdove_core::table::{MapDefaults, MapDefinition};
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// A map's id in the cluster with this incarnation.
@@ -102,7 +103,7 @@ impl OpenedMaps {
 
     /// Translates the map of a request, and the maps that a transaction names.
     pub(super) async fn translate(
-        &self,
+        self: &Arc<Self>,
         link: &Link,
         map: MapId,
         args: &[&[u8]],
@@ -128,13 +129,16 @@ impl OpenedMaps {
         }
     }
 
-    async fn id_at(&self, link: &Link, handle: MapId) -> Result<MapId, Error> {
+    async fn id_at(self: &Arc<Self>, link: &Link, handle: MapId) -> Result<MapId, Error> {
         if handle.slot().is_none() {
             return Ok(handle);
         }
         match self.look_up(link, handle) {
             Ok(id) => Ok(id),
-            Err(_) => Box::pin(self.open_again(link, handle)).await,
+            Err(_) => {
+                let (maps, link) = (self.clone(), link.clone());
+                Task::spawn(async move { maps.open_again(&link, handle).await }).await?
+            }
         }
     }
 

@@ -3,6 +3,7 @@
 use super::config::ClientConfig;
 use super::dial::{Channel, Dial, DialFailure};
 use super::link::Link;
+use crate::task::{RUNTIME_ENDED, Task};
 use ringdove_core::client_wire::{ClusterView, ViewMember};
 use ringdove_core::ids::{PartitionId, TableVersion};
 use std::collections::HashMap;
@@ -11,7 +12,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 /// Minimum time before an unreachable address is dialled again. Without it, every waiting command would dial the
@@ -127,13 +127,7 @@ impl NoAddressLeft {
 /// A link and its task. Dropping this value aborts the task.
 struct LinkTask {
     link: Link,
-    task: AbortHandle,
-}
-
-impl Drop for LinkTask {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+    _task: Task<()>,
 }
 
 impl Nodes {
@@ -166,7 +160,7 @@ impl Nodes {
 
     /// The link to a replica of `partition` in the client's zone. An address that fails is added to `avoided`.
     pub(super) async fn nearby_link(
-        &self,
+        self: &Arc<Self>,
         partition: PartitionId,
         avoided: &mut Vec<SocketAddr>,
     ) -> Option<Link> {
@@ -180,7 +174,7 @@ impl Nodes {
     /// # Errors
     /// Fails if no address is left to try. The error lists the failed attempts.
     pub(super) async fn link_for(
-        &self,
+        self: &Arc<Self>,
         partition: Option<PartitionId>,
         avoided: &mut Vec<SocketAddr>,
     ) -> Result<Link, NoAddressLeft> {
@@ -255,7 +249,7 @@ impl Nodes {
     /// Returns the link to `address`, unless the address is in `avoided`. If dialling fails, adds the address to
     /// `avoided`.
     async fn try_link(
-        &self,
+        self: &Arc<Self>,
         address: SocketAddr,
         avoided: &mut Vec<SocketAddr>,
         failures: &mut NoAddressLeft,
@@ -274,10 +268,17 @@ impl Nodes {
     }
 
     /// Returns the open link to `address`, or dials a new link.
-    async fn link(&self, address: SocketAddr) -> Result<Link, DialFailure> {
+    async fn link(self: &Arc<Self>, address: SocketAddr) -> Result<Link, DialFailure> {
         if let Some(link) = self.open_link(address) {
             return Ok(link);
         }
+        let nodes: Arc<Nodes> = self.clone();
+        let dialled = Task::spawn_on(&self.runtime, async move { nodes.dial(address).await }).await;
+        dialled.map_err(|_| DialFailure { reason: RUNTIME_ENDED.to_owned(), is_permanent: false })?
+    }
+
+    /// Dials `address`, or shares the result of a dial that is in progress or has just failed.
+    async fn dial(&self, address: SocketAddr) -> Result<Link, DialFailure> {
         let dial_lock = lock(&self.dialing).entry(address).or_default().clone();
         let mut failed = dial_lock.lock().await;
         if let Some(link) = self.open_link(address) {
@@ -291,28 +292,23 @@ impl Nodes {
         if !lock(&self.links).values().any(|running| running.link.is_open()) {
             self.views.any_version.store(true, Ordering::Relaxed);
         }
-        let (dialer, timeout) = (self.dialer.clone(), self.connect_timeout);
-        let dial = async move { tokio::time::timeout(timeout, dialer.dial(address)).await };
-        let failure = match self.runtime.spawn(dial).await {
-            Ok(Ok(Ok(channel))) => {
+        let timeout: Duration = self.connect_timeout;
+        let failure = match tokio::time::timeout(timeout, self.dialer.dial(address)).await {
+            Ok(Ok(channel)) => {
                 *failed = None;
                 let (link, task) = Link::new(address, channel, self.views.clone(), self.silence_max);
                 if let Some(zone) = &self.zone {
                     link.state_zone(zone);
                     link.request_table();
                 }
-                let task = self.runtime.spawn(task).abort_handle();
-                self.keep(LinkTask { link: link.clone(), task });
+                self.keep(LinkTask { link: link.clone(), _task: Task::spawn(task) });
                 return Ok(link);
             }
-            Ok(Ok(Err(failure))) => DialFailure { reason: format!("{address}: {failure}"), ..failure },
-            Ok(Err(_)) => DialFailure {
+            Ok(Err(failure)) => DialFailure { reason: format!("{address}: {failure}"), ..failure },
+            Err(_) => DialFailure {
                 reason: format!("{address}: no answer in {timeout:?} over QUIC (UDP)"),
                 is_permanent: false,
             },
-            Err(_) => {
-                DialFailure { reason: "the client's runtime has ended".to_owned(), is_permanent: false }
-            }
         };
         *failed = Some(FailedDial { at: Instant::now(), failure: failure.clone() });
         Err(failure)

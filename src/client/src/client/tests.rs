@@ -49,6 +49,19 @@ async fn commands_go_straight_to_the_primary() {
 }
 
 #[tokio::test]
+async fn a_call_that_is_no_longer_polled_delays_no_other_call() {
+    let cluster = FakeCluster::new(3);
+    let client = cluster.client().await;
+    for node in 0..3 {
+        let read = format!("GET {}", key_at(&cluster, node));
+        let mut parked = std::pin::pin!(run(&client, &read));
+        assert_eq!(futures_util::FutureExt::now_or_never(&mut parked), None);
+        assert_eq!((run(&client, &read).await, parked.await), (Ok(Reply::Null), Ok(Reply::Null)));
+    }
+    assert_eq!(cluster.dials(), 3);
+}
+
+#[tokio::test]
 async fn many_commands_share_connections() {
     let cluster = FakeCluster::new(3);
     let client = cluster.client().await;

@@ -192,6 +192,16 @@ proptest! {
         prop_assert!(matches!(read_as::<_, Shorter, _>(Postcard, &old), Err(Error::Decode(_))));
         prop_assert_eq!(read_as(ValueCodec, &old), Ok(Shorter { admin: user }), "released programs keep their result");
     }
+
+    #[test]
+    fn postcard_reads_a_changed_struct_as_released_programs_do_or_refuses_it(user in 0u32..3, admin in 0u32..300, name in ".?") {
+        fn agrees<V: Serialize + serde::de::DeserializeOwned + PartialEq>(old: &Account) -> bool {
+            let strict = read_as::<_, V, _>(Postcard, old);
+            matches!(strict, Err(Error::Decode(_))) || strict == read_as(ValueCodec, old)
+        }
+        let old = Account { user, admin, name };
+        prop_assert!(agrees::<Reordered>(&old) && agrees::<Longer>(&old) && agrees::<Stricter>(&old));
+    }
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Conversion of the results of scripts and functions to Rust types.
 
-use super::{Coded, Raw, Text, Value, reply};
+#[allow(deprecated, reason = "a released type")]
+use super::Coded;
+use super::{Raw, Text, Value, reply};
 use crate::error::Error;
 use ringdove_core::resp::Reply;
 
@@ -61,6 +63,7 @@ impl FromReply for Raw {
     }
 }
 
+#[allow(deprecated, reason = "a released type")]
 impl<V: Value> FromReply for Coded<V> {
     fn from_reply(reply: Reply) -> Result<Coded<V>, Error> {
         decoded(reply::present(reply)).map(Coded)

@@ -1,10 +1,12 @@
 //! Locks whose leases renew themselves.
 
 use super::lease::{Claim, Commands, Lease, RETRY_PAUSE};
+use super::lock_request::LockRequest;
 use super::target::Target;
-use super::{BorrowKey, Caller, Key, Map, reply};
+use super::{BorrowKey, Caller, Key, Map};
 use crate::deadline::deadline_after;
 use crate::error::Error;
+use ringdove_core::ids::MapId;
 use ringdove_core::token::FencingToken;
 use std::fmt;
 use std::time::Duration;
@@ -26,30 +28,35 @@ pub struct LockGuard {
 }
 
 impl LockGuard {
-    async fn acquire(target: Target, lease: Duration, wait: Duration) -> Result<Option<LockGuard>, Error> {
-        let (claim, until): (Claim, Instant) = (Claim::new(target, lease, COMMANDS), deadline_after(wait));
+    async fn acquire<C: Caller + 'static>(
+        caller: &C,
+        map: MapId,
+        key: &[u8],
+        lease: Duration,
+        until: Instant,
+    ) -> Result<Option<LockGuard>, Error> {
+        let claim = Claim::new(Target::new(caller.clone(), map, key), lease, COMMANDS);
         loop {
-            match LockGuard::ask(&claim, until).await {
+            let request = LockRequest { caller, map, key, owner: claim.owner(), lease: claim.length() };
+            let granted = match request.wait(until).await {
+                Ok(Some((token, sent))) => claim.confirm(sent).await.map(|since| Some((token, since?))),
+                other => other,
+            };
+            match granted {
                 Ok(Some((token, since))) => return Ok(Some(LockGuard { token, lease: claim.keep(since) })),
                 Ok(None) if Instant::now() >= until => {
                     claim.forget();
                     return Ok(None);
                 }
                 Ok(None) => {}
-                Err(error) if error.is_temporary() && Instant::now() < until => {
+                Err(error)
+                    if (error.is_temporary() || matches!(error, Error::OutOfMemory(_)))
+                        && Instant::now() < until =>
+                {
                     tokio::time::sleep(RETRY_PAUSE).await
                 }
                 Err(error) => return Err(error),
             }
-        }
-    }
-
-    /// Asks for the lock once. Returns its token, and a time at or before which its lease has begun.
-    async fn ask(claim: &Claim, until: Instant) -> Result<Option<(FencingToken, Instant)>, Error> {
-        let sent: Instant = Instant::now();
-        match reply::token(claim.request("RD.LOCKWAIT", until.saturating_duration_since(sent)).await?)? {
-            Some(token) => Ok(claim.confirm(sent).await?.map(|since| (token, since))),
-            None => Ok(None),
         }
     }
 
@@ -99,7 +106,8 @@ impl<K: Key + ?Sized, V, C: Caller + 'static, E> Map<K, V, C, E> {
     /// more if the lock has to survive the failover of its primary.
     ///
     /// # Errors
-    /// Returns [`Error::WrongType`] if the key holds a value. The wait continues while the cluster is unavailable.
+    /// Returns [`Error::WrongType`] if the key holds a value. The wait continues while the cluster is unavailable or has no memory
+    /// for the lock.
     ///
     /// # Panics
     /// Panics if called outside a Tokio runtime.
@@ -132,6 +140,6 @@ impl<K: Key + ?Sized, V, C: Caller + 'static, E> Map<K, V, C, E> {
     where
         K: BorrowKey<Q>,
     {
-        LockGuard::acquire(Target::new(self.caller.clone(), self.id, &key.to_bytes()?), lease, wait).await
+        LockGuard::acquire(&self.caller, self.id, &key.to_bytes()?, lease, deadline_after(wait)).await
     }
 }

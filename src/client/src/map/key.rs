@@ -57,6 +57,10 @@ impl<T: Serialize + DeserializeOwned> Key for JsonKey<T> {
 /// A key of any type that serde supports, encoded with postcard. A key that was written for another type may decode as a wrong
 /// value, which does not happen with [`JsonKey`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[deprecated(
+    since = "0.4.0",
+    note = "may decode a wrong value; use `JsonKey` for keys, and `run_for_value` for scripts"
+)]
 pub struct Coded<T>(pub T);
 
 impl Key for str {
@@ -139,6 +143,7 @@ macro_rules! integer_keys {
 
 integer_keys!(u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize);
 
+#[allow(deprecated, reason = "a released type")]
 impl<T: Serialize + DeserializeOwned> Key for Coded<T> {
     type Owned = Coded<T>;
 
@@ -156,6 +161,7 @@ impl<T: Serialize + DeserializeOwned> Key for Coded<T> {
 }
 
 #[cfg(test)]
+#[allow(deprecated, reason = "a released type")]
 mod tests {
     use super::*;
 

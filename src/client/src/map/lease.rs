@@ -5,11 +5,11 @@ use super::reply;
 use super::target::Target;
 use crate::deadline::deadline_after;
 use crate::error::Error;
+use crate::task::Task;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// A lease is renewed this many times within its length.
@@ -69,11 +69,12 @@ impl Claim {
         Claim { terms, runtime: Some(Handle::current()) }
     }
 
-    /// Runs `command key owner lease-ms wait-ms`, which may be repeated.
-    pub async fn request(&self, command: &str, wait: Duration) -> Result<ringdove_core::resp::Reply, Error> {
-        let Terms { target, owner, length, .. } = &self.terms;
-        let wait_ms: String = millis(wait.min(LENGTH_MAX));
-        target.call(command, &[owner, millis(*length).as_bytes(), wait_ms.as_bytes()]).await
+    pub fn owner(&self) -> &[u8] {
+        &self.terms.owner
+    }
+
+    pub fn length(&self) -> Duration {
+        self.terms.length
     }
 
     /// Returns a time at or before which a granted lease has begun, or `None` if the lease has ended already. The request for
@@ -94,7 +95,7 @@ impl Claim {
     /// Keeps renewing a lease that has begun at `since`.
     pub fn keep(self, since: Instant) -> Lease {
         let (sender, end) = watch::channel(self.terms.end(since));
-        let renewals = Renewals(tokio::spawn(renew(self.terms.clone(), since, sender)).abort_handle());
+        let renewals = Task::spawn(renew(self.terms.clone(), since, sender));
         Lease { end, is_lost: AtomicBool::new(false), renewals, claim: self }
     }
 }
@@ -127,16 +128,6 @@ async fn renew(terms: Terms, since: Instant, end: watch::Sender<Instant>) {
     }
 }
 
-/// Ends the renewals when it is dropped.
-#[derive(Debug)]
-struct Renewals(AbortHandle);
-
-impl Drop for Renewals {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
 /// A lease that is renewed until it is lost or dropped.
 #[derive(Debug)]
 pub(super) struct Lease {
@@ -144,7 +135,7 @@ pub(super) struct Lease {
     end: watch::Receiver<Instant>,
     /// Set once the holder has seen the loss, which a renewal that is just ending must not undo.
     is_lost: AtomicBool,
-    renewals: Renewals,
+    renewals: Task<()>,
     claim: Claim,
 }
 

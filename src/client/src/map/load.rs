@@ -51,8 +51,10 @@ async fn take_turn(target: &Target, lease: Duration) -> Result<Turn, Error> {
     let claim = Claim::new(target.clone(), lease, COMMANDS);
     // The requests of a dead process end before its lease does, so none of them gets the next reservation.
     let wait: Duration = (lease / 2).clamp(Duration::from_millis(50), LEASE);
+    let (lease_ms, wait_ms): (String, String) = (millis(claim.length()), millis(wait));
     loop {
-        let Some((value, ticket)) = reply::pair(claim.request("RD.LOAD", wait).await?)? else { continue };
+        let turn = target.call("RD.LOAD", &[claim.owner(), lease_ms.as_bytes(), wait_ms.as_bytes()]).await?;
+        let Some((value, ticket)) = reply::pair(turn)? else { continue };
         let Some(value) = reply::bytes(value)? else {
             return Ok(Turn::Load(claim.keep(Instant::now()), reply::integer(ticket)?.to_string()));
         };

@@ -1,5 +1,6 @@
 //! Locks with a lease and a fencing token.
 
+use super::lock_request::LockRequest;
 use super::options::millis;
 use super::{Caller, reply};
 use crate::deadline::deadline_after;
@@ -9,10 +10,6 @@ use ringdove_core::resp::Reply;
 use ringdove_core::token::FencingToken;
 use std::fmt;
 use std::time::Duration;
-use tokio::time::Instant;
-
-/// The pause between two attempts at a node of the first release, which cannot wait for a lock.
-const PAUSE: Duration = Duration::from_millis(50);
 
 /// A lock that is held until its lease expires. A [`LockGuard`](super::LockGuard) renews its lease instead.
 ///
@@ -36,29 +33,10 @@ impl<C: Caller> Lock<C> {
         lease: Duration,
         wait: Duration,
     ) -> Result<Option<Lock<C>>, Error> {
-        let (owner, lease_ms, until): ([u8; 16], String, Instant) =
-            (rand::random(), millis(lease), deadline_after(wait));
-        let mut may_block: bool = !wait.is_zero();
-        loop {
-            let wait_ms: String = millis(until.saturating_duration_since(Instant::now()));
-            let granted: Result<Reply, Error> = match may_block {
-                true => {
-                    caller
-                        .call(map, &[b"RD.LOCKWAIT", &key, &owner, lease_ms.as_bytes(), wait_ms.as_bytes()])
-                        .await
-                }
-                false => caller.call(map, &[b"RD.LOCK", &key, &owner, lease_ms.as_bytes()]).await,
-            };
-            if may_block && granted.as_ref().is_err_and(Error::needs_upgrade) {
-                may_block = false;
-            } else if let Some(token) = reply::token(granted?)? {
-                return Ok(Some(Lock { caller, map, key, owner, token }));
-            } else if Instant::now() >= until {
-                return Ok(None);
-            } else {
-                tokio::time::sleep_until(until.min(deadline_after(PAUSE))).await;
-            }
-        }
+        let owner: [u8; 16] = rand::random();
+        let request = LockRequest { caller: &caller, map, key: &key, owner: &owner, lease };
+        let granted = request.wait(deadline_after(wait)).await?;
+        Ok(granted.map(|(token, _)| Lock { caller, map, key, owner, token }))
     }
 
     /// Returns the fencing token. Send it with each access to the resource that the lock protects. A resource that

@@ -20,6 +20,7 @@ mod lease;
 mod list;
 mod load;
 mod lock;
+mod lock_request;
 mod open;
 mod options;
 mod reply;
@@ -42,7 +43,9 @@ pub use counter::Counter;
 pub use from_reply::FromReply;
 pub use guard::LockGuard;
 pub use hash::Hash;
-pub use key::{Coded, JsonKey, Key};
+#[allow(deprecated, reason = "a released type")]
+pub use key::Coded;
+pub use key::{JsonKey, Key};
 pub use list::List;
 pub use load::LoadOptions;
 pub use lock::Lock;
@@ -153,10 +156,22 @@ pub struct Inserted<V> {
     pub inserted: bool,
 }
 
+impl<K: Key + ?Sized, V, C: Caller, E> Map<K, V, C, E> {
+    /// Creates a handle to the map with this id, such as one of the databases 1 to 15. The handle runs its commands through
+    /// `caller`. Unlike `open`, this function does not check `codec` against the map's encoding.
+    pub fn with_id(caller: C, id: MapId, codec: E) -> Map<K, V, C, E> {
+        Map { caller, id, codec, types: PhantomData }
+    }
+}
+
 impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Creates a handle to the map with this id. The handle runs its commands through `caller`.
+    #[deprecated(
+        since = "0.4.0",
+        note = "may decode a wrong value; use `Map::with_id`, with `Postcard` for existing data"
+    )]
     pub fn new(caller: C, id: MapId) -> Map<K, V, C> {
-        Map { caller, id, codec: ValueCodec, types: PhantomData }
+        Map::with_id(caller, id, ValueCodec)
     }
 
     /// Adds `by` to the integer at `key`, and returns the new value. A key that doesn't exist counts as 0. The integer

@@ -123,7 +123,13 @@ pub async fn open_encoded<C: MapOpener>(
         ["RD.OPENMAP", name, encoding, mode, &numbers[0], &numbers[1], &numbers[2]].map(str::as_bytes);
     let until: Instant = Instant::now() + C::PATIENCE;
     loop {
-        match caller.call(MapId(0), &args).await.and_then(reply::ok) {
+        // A recorded encoding is final, and looking it up adds nothing to the Raft log.
+        let recorded: Result<(), Error> = match encoding_of(caller, name).await {
+            Ok(Some(known)) if known == encoding.as_bytes() => Ok(()),
+            Ok(_) => caller.call(MapId(0), &args).await.and_then(reply::ok),
+            Err(error) => Err(error),
+        };
+        match recorded {
             Err(Error::TryAgain | Error::ClusterDown | Error::InDoubt) if Instant::now() < until => {
                 tokio::time::sleep(PAUSE).await;
             }
@@ -144,6 +150,19 @@ pub async fn open_encoded<C: MapOpener>(
 /// Returns [`Error::Encoding`] for such a map. Also fails if the cluster is unavailable.
 #[doc(hidden)]
 pub async fn check_postcard(caller: &impl Caller, name: &str) -> Result<(), Error> {
+    match encoding_of(caller, name).await? {
+        Some(it) if ![Postcard.name(), Utf8.name(), Binary.name()].map(str::as_bytes).contains(&&it[..]) => {
+            Err(Error::Encoding(format!(
+                "the map {name:?} stores `{}` and not postcard; use `open`",
+                it.escape_ascii()
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The encoding that a map has recorded.
+async fn encoding_of(caller: &impl Caller, name: &str) -> Result<Option<Vec<u8>>, Error> {
     let encodings: Vec<(Reply, Reply)> = match caller.call(MapId(0), &[b"RD.ENCODINGS"]).await {
         Ok(Reply::Map(encodings)) => encodings,
         Err(error) if error.is_temporary() => return Err(error),
@@ -152,17 +171,7 @@ pub async fn check_postcard(caller: &impl Caller, name: &str) -> Result<(), Erro
     };
     let recorded =
         encodings.into_iter().find(|(map, _)| matches!(map, Reply::Bulk(it) if it == name.as_bytes()));
-    match recorded {
-        Some((_, Reply::Bulk(it)))
-            if ![Postcard.name(), Utf8.name(), Binary.name()].map(str::as_bytes).contains(&&it[..]) =>
-        {
-            Err(Error::Encoding(format!(
-                "the map {name:?} stores `{}` and not postcard; use `open`",
-                it.escape_ascii()
-            )))
-        }
-        _ => Ok(()),
-    }
+    recorded.map(|(_, encoding)| reply::raw(encoding)).transpose()
 }
 
 fn is_read_only(error: &Error) -> bool {

@@ -21,6 +21,26 @@ pub struct MapOptions {
 }
 
 impl MapOptions {
+    /// Creates the options of a map whose entries neither expire nor have a size limit.
+    pub fn new() -> MapOptions {
+        MapOptions::default()
+    }
+
+    /// Sets the time to live of entries that are written without their own expiry.
+    pub fn ttl(self, ttl: Duration) -> MapOptions {
+        MapOptions { ttl: Some(ttl), ..self }
+    }
+
+    /// Lets entries expire after this time without a read or a write.
+    pub fn idle(self, idle: Duration) -> MapOptions {
+        MapOptions { idle: Some(idle), ..self }
+    }
+
+    /// Limits the size of the map's entries on one node.
+    pub fn bytes_max(self, bytes: u64) -> MapOptions {
+        MapOptions { bytes_max: Some(bytes), ..self }
+    }
+
     /// Returns the options in the form in which the cluster stores them.
     pub fn defaults(&self) -> MapDefaults {
         let ms = |duration: Option<Duration>| duration.map_or(0, whole_millis);

@@ -3,14 +3,13 @@
 use super::key::Key;
 use super::{Caller, reply};
 use crate::error::Error;
+use crate::task::Task;
 use futures_util::Stream;
-use futures_util::future::BoxFuture;
 use ringdove_core::ids::MapId;
 use std::collections::VecDeque;
 use std::fmt;
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 /// Default number of keys to examine per page.
@@ -18,7 +17,7 @@ const PAGE_SIZE: usize = 1_000;
 
 /// A scan in progress. Read it page by page, or key by key as a [`Stream`].
 ///
-/// As a stream, the scan continues after a key that isn't a `K`, and ends after any other error.
+/// As a stream, the scan needs a Tokio runtime. It continues after a key that isn't a `K`, and ends after any other error.
 ///
 /// ```no_run
 /// # async fn run<C: ringdove_client::map::Caller>(
@@ -42,8 +41,8 @@ pub struct Scan<K: ?Sized, C> {
     page_size: usize,
     /// The keys that the stream has received, but not returned.
     unread: VecDeque<Vec<u8>>,
-    /// The stream's request for the next page. The mutex is never locked, and only makes the scan `Sync`.
-    request: Mutex<Option<BoxFuture<'static, Result<Page, Error>>>>,
+    /// The stream's request for the next page.
+    request: Option<Task<Result<Page, Error>>>,
     keys: PhantomData<fn(&K)>,
 }
 
@@ -57,7 +56,7 @@ impl<K: Key + ?Sized, C: Caller> Scan<K, C> {
             pattern: None,
             page_size: PAGE_SIZE,
             unread: VecDeque::new(),
-            request: Mutex::default(),
+            request: None,
             keys: PhantomData,
         }
     }
@@ -84,7 +83,7 @@ impl<K: Key + ?Sized, C: Caller> Scan<K, C> {
     /// # Cancel safety
     /// Dropping the future loses no key, because the next call requests the same page.
     pub async fn next_page(&mut self) -> Result<Option<Vec<K::Owned>>, Error> {
-        self.request = Mutex::default();
+        self.request = None;
         if self.unread.is_empty() {
             let Some(words) = self.words() else { return Ok(None) };
             (self.cursor, self.unread) = fetch(&self.caller, self.map, words).await?;
@@ -127,13 +126,12 @@ impl<K: Key + ?Sized, C: Caller + 'static> Stream for Scan<K, C> {
                 return Poll::Ready(Some(K::from_bytes(key)));
             }
             let Some(words) = scan.words() else { return Poll::Ready(None) };
-            let request =
-                scan.request.get_mut().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(|| {
-                    let (caller, map): (C, MapId) = (scan.caller.clone(), scan.map);
-                    Box::pin(async move { fetch(&caller, map, words).await })
-                });
-            let page: Result<Page, Error> = ready!(request.as_mut().poll(cx));
-            (scan.request, scan.cursor) = (Mutex::default(), None);
+            let request = scan.request.get_or_insert_with(|| {
+                let (caller, map): (C, MapId) = (scan.caller.clone(), scan.map);
+                Task::spawn(async move { fetch(&caller, map, words).await })
+            });
+            let page: Result<Page, Error> = ready!(Pin::new(request).poll(cx)).flatten();
+            (scan.request, scan.cursor) = (None, None);
             (scan.cursor, scan.unread) = page?;
         }
     }

@@ -1,12 +1,17 @@
 //! Tests of typed maps against a fake cluster that runs the real commands.
 #![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
-use super::{Coded, Inserted, Map, MapOptions, Raw, SetOptions, SetOutcome, Text, TimeToLive, Versioned};
+use super::{
+    Caller, Coded, Inserted, Map, MapOptions, Raw, SetOptions, SetOutcome, Text, TimeToLive, Versioned,
+};
 use crate::client::Client;
 use crate::client::fake_cluster::{FakeCluster, Fault};
 use crate::error::{Error, WriteOutcome};
+use ringdove_core::ids::MapId;
+use ringdove_core::resp::Reply;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -255,6 +260,57 @@ async fn a_lock_has_one_holder_and_tokens_that_grow() {
     assert_eq!(second.unlock().await, Ok(true));
     assert!(map.lock("job", SECOND, Duration::MAX).await.unwrap().is_some());
     assert_eq!(map.get("job").await, Err(Error::WrongType));
+}
+
+/// A node that gives the replies in the order of the list, and no reply after the last.
+#[derive(Clone)]
+struct Scripted(Arc<Mutex<VecDeque<Exchange>>>);
+
+type Exchange = (&'static str, Result<Reply, Error>);
+
+impl Scripted {
+    fn map(exchanges: impl Into<VecDeque<Exchange>>) -> Map<str, (), Scripted> {
+        Map::new(Scripted(Arc::new(Mutex::new(exchanges.into()))), MapId(0))
+    }
+}
+
+impl Caller for Scripted {
+    async fn call(&self, _: MapId, args: &[&[u8]]) -> Result<Reply, Error> {
+        let next = self.0.lock().unwrap().pop_front();
+        let Some((command_and_lease, reply)) = next else { return std::future::pending().await };
+        assert_eq!(command_and_lease.as_bytes(), [args[0], args[3]].join(&b' '));
+        reply
+    }
+}
+
+fn granted() -> Result<Reply, Error> {
+    Ok(Reply::Array(vec![Reply::Integer(1); 3]))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_outlasts_old_nodes_full_nodes_and_lapsed_offers() {
+    let taken = || ("RD.LOCK 60000", Ok(Reply::Null));
+    let map = Scripted::map([
+        taken(),
+        ("RD.LOCKWAIT 0", Err(Error::Command("ERR invalid lease".into()))),
+        taken(),
+        ("RD.LOCKWAIT 0", Err(Error::OutOfMemory(String::new()))),
+        taken(),
+        ("RD.LOCKWAIT 0", granted()),
+        taken(),
+        ("RD.LOCKWAIT 0", granted()),
+        ("RD.LOCK 60000", granted()),
+    ]);
+    assert!(map.acquire("lock", 60 * SECOND).await.unwrap().is_held());
+    assert!(map.caller.0.lock().unwrap().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guard_reports_its_loss_before_an_unrenewed_lease_ends() {
+    let map = Scripted::map([("RD.LOCK 8000", granted()), ("RD.EXTEND 8000", Ok(Reply::Integer(1)))]);
+    let began = tokio::time::Instant::now();
+    map.acquire("lock", 8 * SECOND).await.unwrap().lost().await;
+    assert!((9 * SECOND..10 * SECOND).contains(&began.elapsed()), "the only renewal was sent after 2 s");
 }
 
 #[tokio::test]

@@ -7,12 +7,12 @@ use super::target::Target;
 use super::{BorrowKey, Caller, Key, Map, reply};
 use crate::codec::{Codec, Json};
 use crate::error::Error;
-use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+use crate::task::Task;
+use futures_util::stream::{Stream, StreamExt};
 use std::fmt;
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 /// How long one request waits, in milliseconds. The next request finds out whether its node is still the primary.
@@ -22,9 +22,19 @@ const UNKNOWN: i64 = -1;
 /// The pause after an error.
 const PAUSE: Duration = Duration::from_millis(500);
 
-type Changes = BoxStream<'static, Result<Option<Vec<u8>>, Error>>;
+/// The value of a key, and its version.
+type Change = (Option<Vec<u8>>, i64);
 
-/// The values of one key, as a [`Stream`]. [`Map::watch`] creates it.
+/// What a watch has returned last.
+enum Position {
+    /// The value with this version.
+    At(i64),
+    /// An error in place of the value, so the current value comes next.
+    Failed,
+    Ended,
+}
+
+/// The values of one key, as a [`Stream`]. [`Map::watch`] creates it, and polling it needs a Tokio runtime.
 ///
 /// The first item is the key's current value, and each further item is its value after a later write, which may only
 /// have changed its expiry. `None` stands for a key
@@ -35,8 +45,9 @@ type Changes = BoxStream<'static, Result<Option<Vec<u8>>, Error>>;
 /// write. After other errors, such as a long outage, it tries again.
 #[must_use = "a watch does nothing unless it is polled"]
 pub struct Watch<V, E = Json> {
-    /// The mutex only makes the watch `Sync`, and is never locked.
-    changes: Mutex<Changes>,
+    target: Target,
+    position: Position,
+    request: Option<Task<Result<Change, Error>>>,
     codec: E,
     values: PhantomData<fn() -> V>,
 }
@@ -51,47 +62,27 @@ impl<K: Key + ?Sized, V, C: Caller + 'static, E: Codec<V>> Map<K, V, C, E> {
         K: BorrowKey<Q>,
     {
         let target = Target::new(self.caller.clone(), self.id, &key.to_bytes()?);
-        Ok(Watch { changes: Mutex::new(changes(target)), codec: self.codec.clone(), values: PhantomData })
+        Ok(Watch {
+            target,
+            position: Position::At(UNKNOWN),
+            request: None,
+            codec: self.codec.clone(),
+            values: PhantomData,
+        })
     }
 }
 
-struct Position {
-    target: Target,
-    version: i64,
-    /// The error of the latest request.
-    error: Option<Error>,
-}
-
-impl Position {
-    async fn advance(&mut self) -> Result<Option<Vec<u8>>, Error> {
-        loop {
-            let changed =
-                self.target.call("RD.GETWAIT", &[self.version.to_string().as_bytes(), WAIT_MS]).await?;
-            if let Some((value, version)) = reply::pair(changed)? {
-                self.version = reply::integer(version)?;
-                return reply::bytes(value);
-            }
+/// Waits for `pause`, and then for another version of a key.
+async fn next_change(target: Target, version: i64, pause: Duration) -> Result<Change, Error> {
+    if !pause.is_zero() {
+        tokio::time::sleep(pause).await;
+    }
+    loop {
+        let changed = target.call("RD.GETWAIT", &[version.to_string().as_bytes(), WAIT_MS]).await?;
+        if let Some((value, version)) = reply::pair(changed)? {
+            return Ok((reply::bytes(value)?, reply::integer(version)?));
         }
     }
-}
-
-fn changes(target: Target) -> Changes {
-    let changes =
-        stream::unfold(Position { target, version: UNKNOWN, error: None }, async |mut position: Position| {
-            match position.error.take() {
-                Some(Error::ShutDown) => return None,
-                // The caller has seen an error in place of the value, so it gets the current value again.
-                Some(_) => {
-                    position.version = UNKNOWN;
-                    tokio::time::sleep(PAUSE).await;
-                }
-                None => {}
-            }
-            let changed: Result<Option<Vec<u8>>, Error> = position.advance().await;
-            position.error = changed.as_ref().err().cloned();
-            Some((changed, position))
-        });
-    changes.fuse().boxed()
 }
 
 impl<V, E: Codec<V>> Watch<V, E> {
@@ -110,10 +101,21 @@ impl<V, E: Codec<V>> Stream for Watch<V, E> {
     type Item = Result<Option<V>, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Watch { changes, codec, .. } = &mut *self;
-        let decode = |bytes: Option<Vec<u8>>| bytes.map(|bytes| codec.decode_owned(bytes)).transpose();
-        let changes: &mut Changes = changes.get_mut().unwrap_or_else(PoisonError::into_inner);
-        changes.poll_next_unpin(cx).map(|item| item.map(|changed| changed.and_then(decode)))
+        let Watch { target, position, request, codec, .. } = &mut *self;
+        let (version, pause): (i64, Duration) = match *position {
+            Position::At(version) => (version, Duration::ZERO),
+            Position::Failed => (UNKNOWN, PAUSE),
+            Position::Ended => return Poll::Ready(None),
+        };
+        let task = request.get_or_insert_with(|| Task::spawn(next_change(target.clone(), version, pause)));
+        let change: Result<Change, Error> = ready!(Pin::new(task).poll(cx)).flatten();
+        *request = None;
+        *position = match change {
+            Ok((_, version)) => Position::At(version),
+            Err(Error::ShutDown) => Position::Ended,
+            Err(_) => Position::Failed,
+        };
+        Poll::Ready(Some(change.and_then(|(bytes, _)| bytes.map(|it| codec.decode_owned(it)).transpose())))
     }
 }
 

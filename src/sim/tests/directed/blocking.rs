@@ -36,6 +36,25 @@ fn roles(cluster: &Cluster) -> (NodeId, Vec<NodeId>) {
 }
 
 #[test]
+fn an_offer_passes_on_unless_its_owner_takes_the_lock() {
+    let (mut cluster, nodes) = formed(1, SETTINGS, 3);
+    take(&mut cluster, nodes[0], 1, "60000");
+    for owner in 2..5 {
+        lock(&mut cluster, nodes[owner as usize % 3], owner, "0", "50000");
+        cluster.run(SECOND_US / 10);
+    }
+    unlock(&mut cluster, nodes[0], 1);
+    assert!(arrived(&mut cluster, 2).is_some() && reply(&mut cluster, 3).is_none());
+    let token = arrived(&mut cluster, 3).expect("the next offer");
+    assert!(token.starts_with(b"*3"));
+    assert_eq!(call(&mut cluster, nodes[0], 10, &[b"RD.LOCK", b"l", b"3", b"60000"]), token);
+    // A late copy of the request leaves the long lease alone.
+    assert_eq!(call(&mut cluster, nodes[1], 11, &[b"RD.LOCKWAIT", b"l", b"3", b"0", b"50000"]), token);
+    assert_eq!(arrived(&mut cluster, 4), None);
+    unlock(&mut cluster, nodes[0], 3);
+}
+
+#[test]
 fn a_lock_goes_to_those_who_wait_in_the_order_of_their_arrival() {
     let (mut cluster, nodes) = formed(1, SETTINGS, 3);
     take(&mut cluster, nodes[0], 1, "60000");

@@ -375,10 +375,10 @@ fn failed(error: &ringdove_client::Error) -> Outcome {
 
 async fn numbered_counter(shared: Shared, client: Client, id: u16) {
     let key = format!("numbered:{id}");
-    let counter = client.bytes().counter(key.as_bytes()).expect("a plain key");
+    let counters = client.open_unnamed::<str, i64>().await.expect("the unnamed map");
     while !shared.is_stopped() {
         let invoke_us = shared.recorder.now_us();
-        let outcome = match counter.add(1).await {
+        let outcome = match counters.increment(&key, 1).await {
             Ok(sum) => Outcome::Number(sum),
             Err(error) => failed(&error),
         };

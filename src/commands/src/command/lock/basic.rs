@@ -19,12 +19,14 @@ use ringdove_store::value::lock::Lock;
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
 const WRITE: Flags = Flags::WRITE.and(Flags::FAST);
 const R: Group = Group::RINGDOVE;
+/// The lease of an *offer*, for which `RD.LOCKWAIT` asks with a lease of 0. A waiter that has died holds the lock no longer.
+const OFFER_MS: u64 = 2_000;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(R, "rd.lock", 4, WRITE.and(Flags::DENYOOM), lock, "0.1.0", "Take a lock for an owner, with a lease in milliseconds; returns a fencing token, or null if another owner holds the lock. A token is three numbers, compared from the first on, and later holders get greater tokens")
         .with_events(Events::Changed("set")),
-    CommandSpec::key(R, "rd.lockwait", 5, WRITE.and(Flags::DENYOOM).and(Flags::REPEATABLE), lock, "0.1.1", "As RD.LOCK, but wait while another client holds the lock, for a time in milliseconds")
+    CommandSpec::key(R, "rd.lockwait", 5, WRITE.and(Flags::DENYOOM).and(Flags::REPEATABLE), lock, "0.1.1", "As RD.LOCK, but wait while another client holds the lock, for a time in milliseconds. A lease of 0 keeps the lock for two seconds, in which the owner can take it with RD.LOCK")
         .with_events(Events::Changed("set"))
         .blocking(Timeout::Millis(4), AwaitedKeys::All, Until::Released),
     CommandSpec::key(R, "rd.unlock", 3, WRITE, unlock, "0.1.0", "Release a lock that the owner holds")
@@ -67,7 +69,8 @@ pub(super) fn lock_wait_ms(args: &[&[u8]]) -> Result<u64, CommandError> {
 
 fn lock(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, owner) = (e.key(1), e.args[2]);
-    let expire_at_ms = lease_end(e, 3)?;
+    let is_offer: bool = matches!(e.args, [_, _, _, b"0", _]);
+    let expire_at_ms: u64 = if is_offer { e.keys.now_ms() + OFFER_MS } else { lease_end(e, 3)? };
     let waits = lock_wait_ms(e.args)? > 0;
     e.check_value_len(owner.len().saturating_add(Lock::OVERHEAD_BYTES))?;
     let found = e.keys.peek(key).map(|view| {
@@ -75,6 +78,8 @@ fn lock(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         (lock, view.expire_at_ms)
     });
     let token = match found {
+        // A request that was sent twice must not shorten the lease that its owner has taken meanwhile.
+        Some((Some((token, true)), _)) if is_offer => token,
         Some((Some((token, true)), _)) => {
             e.keys.set_expiry(key, expire_at_ms);
             token
