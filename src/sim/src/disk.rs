@@ -115,12 +115,10 @@ impl Disk {
             return;
         }
         let needed_from = engine.view().needed_from().0 as usize;
-        while let [_, second, ..] = self.segments[..]
-            && second <= needed_from
-        {
-            self.segments.remove(0);
-            self.bytes.drain(..second - self.base);
-            self.base = second;
+        if let Some(first @ 1..) = self.segments.iter().rposition(|&begin| begin <= needed_from) {
+            self.segments.drain(..first);
+            self.bytes.drain(..self.segments[0] - self.base);
+            self.base = self.segments[0];
         }
     }
 
