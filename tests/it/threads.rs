@@ -323,10 +323,12 @@ fn a_long_command_completes_while_another_node_fails() {
     assert_eq!(union.size(1, "union"), union.members);
 }
 
+/// As with the default settings, the command times out before its lane does. It must not hang the next primary too.
 #[test]
 fn a_node_with_a_hung_lane_is_replaced() {
-    let union = LongUnion::prepare("4", &["--lane-timeout", "1s"]);
-    let _waiting = union.begin(1, 600);
+    let union = LongUnion::prepare("4", &["--op-timeout", "2s", "--lane-timeout", "3s"]);
+    let reply = hear(&mut union.begin(1, 600));
+    assert!(reply.starts_with("-INDOUBT"), "{reply}");
     assert_eq!(union.size(1, "set"), union.members);
     assert_eq!(union.size(1, "union"), 0);
     assert_ne!(union.standing(0), Some(Standing::Up));

@@ -249,6 +249,10 @@ fn seeds_that_restart_together_never_serve_an_empty_cluster() {
                 && !cluster.engine(node).table().members.contains_key(&survivors[0])
         };
         let has_stranger = |cluster: &Cluster| again.iter().any(|&node| is_stranger(cluster, node));
+        if kind == 4 {
+            // These survivors send no probes, so the seeds only hear of them when they dial a lost peer again.
+            cluster.run(15 * SECOND_US);
+        }
         assert!(!cluster.run_until(10 * SECOND_US, has_stranger), "seed {seed}");
         if !one(&cluster) {
             // The survivors cannot know whether their replicas are current.

@@ -228,7 +228,6 @@ struct Run {
     /// through that node have finished.
     victim: NodeId,
     number: u64,
-    in_doubt: u64,
     seed: u64,
 }
 
@@ -249,14 +248,8 @@ impl Run {
     }
 
     fn read(&mut self, model: &Model) -> Reply {
-        for _ in 0..20 {
-            let sent = self.send(&model.read());
-            match self.reply(sent) {
-                Reply::Error(_) => self.cluster.run(SECOND_US),
-                reply => return reply,
-            }
-        }
-        panic!("seed {}: {} can't be read", self.seed, model.key)
+        let sent = self.send(&model.read());
+        self.reply(sent)
     }
 
     /// Sends a command for a key. Returns the command with its expected reply, and the model after the command.
@@ -271,19 +264,7 @@ impl Run {
         self.cluster.run(self.random.below(1_000));
         fault(&mut self.cluster);
         for (at, (sent, (command, expected), after)) in in_flight.into_iter().enumerate() {
-            let (reply, seed) = (self.reply(sent), self.seed);
-            match reply.error().and_then(|error| error.split(' ').next()) {
-                Some("TRYAGAIN" | "CLUSTERDOWN" | "NOREPLICAS") => continue,
-                Some("INDOUBT") => {
-                    self.in_doubt += 1;
-                    let found = self.read(&after);
-                    if self.models[at].is(&found) {
-                        continue;
-                    }
-                    assert!(after.is(&found), "seed {seed}: {command:.80} was done in part");
-                }
-                _ => assert_eq!(reply, expected, "seed {seed}: {command:.80}"),
-            }
+            assert_eq!(self.reply(sent), expected, "seed {}: {command:.80}", self.seed);
             self.models[at] = after;
         }
     }
@@ -310,7 +291,7 @@ impl Run {
 
 #[test]
 fn collections_behave_as_their_model_while_nodes_come_and_go() {
-    let mut in_doubt = 0;
+    let mut delayed = 0;
     for seed in seeds_at_least(2, 0..5) {
         let config = EngineConfig {
             chunk_bytes: 1_000,
@@ -323,24 +304,23 @@ fn collections_behave_as_their_model_while_nodes_come_and_go() {
         let model =
             |(kind, size)| Model { key: format!("{kind:?} {size} {seed}"), kind, size, elements: Vec::new() };
         let (models, random) = (shapes.map(model).collect(), Random::new(seed));
-        let mut run = Run { cluster, random, models, victim: nodes[0], number: 0, in_doubt: 0, seed };
+        let mut run = Run { cluster, random, models, victim: nodes[0], number: 0, seed };
         for round in 0..4 {
             run.victim = run.random.pick(&run.cluster.live()).expect("a node");
             run.step(|cluster| _ = cluster.start());
             run.settle(4);
-            let victim = run.victim;
-            run.step(
-                |cluster| if (seed + round) % 2 == 0 { cluster.leave(victim) } else { cluster.crash(victim) },
-            );
+            let (victim, crashes, began_us) =
+                (run.victim, (seed + round) % 2 == 1, run.cluster.now().mono_us);
+            run.step(|cluster| if crashes { cluster.crash(victim) } else { cluster.leave(victim) });
+            delayed += u32::from(crashes && run.cluster.now().mono_us > began_us + SECOND_US / 2);
             run.settle(3);
             for node in run.cluster.live() {
                 let stats = run.cluster.engine(node).stats();
                 assert_eq!((stats.digest_mismatches, stats.snapshot_mismatches), (0, 0), "seed {seed}");
             }
         }
-        in_doubt += run.in_doubt;
     }
-    assert!(in_doubt > 0 || !runs_all(0..5), "no write was in flight when its node died");
+    assert!(delayed > 0 || !runs_all(0..5), "no write was in flight when its node died");
 }
 
 /// The journals are compacted continuously and their oldest files are removed, so range deletes are replayed on partial
@@ -352,7 +332,7 @@ fn lists_and_sorted_sets_return_from_the_disks_as_their_model() {
         (0..count).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
         let model = |kind| Model { key: format!("{kind:?}"), kind, size: SIZES[1], elements: Vec::new() };
         let (models, random) = ([List, SortedSet].map(model).into(), Random::new(seed));
-        let mut run = Run { cluster, random, models, victim: NodeId(0), number: 0, in_doubt: 0, seed };
+        let mut run = Run { cluster, random, models, victim: NodeId(0), number: 0, seed };
         for _ in 0..5 {
             assert!(run.cluster.run_until(60 * SECOND_US, whole), "seed {seed}");
             run.settle(count.into());

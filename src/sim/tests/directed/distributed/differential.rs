@@ -2,7 +2,7 @@
 //!
 //! An *episode* fills three keys, runs one random action on them, and records all that clients can observe. The reference is
 //! a cluster without faults in which the keys share a slot. Without a fault, an episode must yield exactly the same
-//! observation. With a fault, the action may fail instead, and the rules for that are the same for both forms.
+//! observation. With a fault, the reply and the keys must be the same, but events may be lost and more keys may be invalidated.
 
 use super::{HOP_US, NODES, Stage, place_of};
 use crate::disks::node_spec;
@@ -11,7 +11,7 @@ use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::notifications::Classes;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, runs_all, seeds};
+use ringdove_sim::testing::{SECOND_US, seeds};
 use std::collections::BTreeSet;
 
 const KEYS: [&str; 3] = ["$x", "$y", "$z"];
@@ -65,10 +65,8 @@ struct Episode {
     setup: String,
     tracking: &'static str,
     before: Vec<Step>,
-    /// The action, which may fail because of a fault.
     action: String,
     during: Vec<Step>,
-    only_reads: bool,
 }
 
 impl Episode {
@@ -81,14 +79,8 @@ impl Episode {
             setup += &format!("; {value}{then}").replace("$1", key);
         }
         let tracking: &str = pick(random, &["ON", "ON NOLOOP", "ON BCAST", "ON BCAST NOLOOP"]);
-        let mut episode = Episode {
-            setup,
-            tracking,
-            before: Vec::new(),
-            action: String::new(),
-            during: Vec::new(),
-            only_reads: false,
-        };
+        let mut episode =
+            Episode { setup, tracking, before: Vec::new(), action: String::new(), during: Vec::new() };
         let transaction = |random: &mut Random| {
             let lists: [&[&str]; 4] = [COMMANDS[kind], &FOR_ALL_TYPES, &IN_TRANSACTIONS, &IN_TRANSACTIONS];
             let commands: Vec<String> = (0..random.between(1, 4))
@@ -102,7 +94,7 @@ impl Episode {
         match random.below(8) {
             0 => episode.action = with_keys(pick(random, COMMANDS[kind]), random),
             1 => episode.action = with_keys(pick(random, &FOR_ALL_TYPES), random),
-            2 => (episode.action, episode.only_reads) = ("MULTI; TYPE $x; EXISTS $y $z; EXEC".into(), true),
+            2 => episode.action = "MULTI; TYPE $x; EXISTS $y $z; EXEC".into(),
             3 | 4 => episode.action = transaction(random),
             5 | 6 => {
                 let changes = [
@@ -175,6 +167,8 @@ struct World {
     stage: Stage,
     names: Vec<String>,
     machines: u16,
+    /// The number of faults that have come before the reply to their action.
+    interruptions: usize,
 }
 
 impl World {
@@ -189,7 +183,7 @@ impl World {
             .filter(|tag| primaries.insert(place_of(&stage.cluster, tag.to_string()).primary))
             .collect();
         let names = (0..3).map(|at| format!("{{{}}}{at}", tags[if is_one_slot { 0 } else { at }])).collect();
-        World { stage, names, machines: NODES }
+        World { stage, names, machines: NODES, interruptions: 0 }
     }
 
     fn named(&self, commands: &str) -> String {
@@ -286,8 +280,10 @@ impl World {
         match fault {
             Some((fault, key, hops)) => {
                 self.stage.pass(hops * HOP_US + HOP_US / 2);
-                self.inject(fault, key);
                 own = self.take(actor);
+                self.interruptions += usize::from(!is_answered(&own));
+                self.inject(fault, key);
+                own.extend(self.take(actor));
             }
             None => (0..100).for_each(|_| {
                 if !is_answered(&own) {
@@ -342,20 +338,12 @@ fn check_faulty(
     expected: &Observation,
     skipped: &Observation,
 ) -> Result<(), &'static str> {
-    // A blocking command that is in doubt closes its connection.
-    let reply: &str =
-        seen.reply.as_deref().unwrap_or(if episode.during.is_empty() { "" } else { "-INDOUBT" });
-    // A new primary cannot know that a watched key has been missing all the time.
-    let is_refused: bool =
-        ["-TRYAGAIN", "-NOREPLICAS", "-CLUSTERDOWN"].iter().any(|code| reply.starts_with(code))
-            || (reply == "_" && !episode.before.is_empty());
-    let has_run: bool = match reply {
-        _ if seen.reply == expected.reply => true,
-        _ if is_refused => false,
-        _ if reply.starts_with("-INDOUBT") && !episode.only_reads => seen.state != skipped.state,
+    let reference: &Observation = match seen.reply.as_deref() {
+        _ if seen.reply == expected.reply => expected,
+        // A new primary cannot know that a watched key has been missing all the time.
+        Some("_") if !episode.before.is_empty() => skipped,
         _ => return Err("the reply"),
     };
-    let reference: &Observation = if has_run { expected } else { skipped };
     if seen.state != reference.state {
         return Err("the keys");
     }
@@ -365,11 +353,7 @@ fn check_faulty(
         let mut all = all.iter();
         seen.iter().filter(|event| *event != "keymiss").all(|event| all.any(|it| it == event))
     };
-    if [reference, expected]
-        .into_iter()
-        .take(1 + usize::from(reply.starts_with("-INDOUBT")))
-        .all(|it| !seen.events.iter().zip(&it.events).all(is_part))
-    {
+    if !seen.events.iter().zip(&reference.events).all(is_part) {
         return Err("the events");
     }
     let is_answered: bool = seen.reply.is_some() && seen.reply == expected.reply;
@@ -398,7 +382,6 @@ fn an_operation_on_several_slots_has_the_same_results_as_on_one_slot() {
 
 fn compare_under_faults(is_one_slot: bool, episodes: usize) {
     let (mut reference, mut world, mut random) = (World::new(true), World::new(is_one_slot), Random::new(2));
-    let mut in_doubt: usize = 0;
     for _ in 0..episodes {
         let episode = Episode::draw(&mut random);
         let fault = (
@@ -413,17 +396,16 @@ fn compare_under_faults(is_one_slot: bool, episodes: usize) {
         if let Err(what) = check_faulty(&episode, &seen, &expected, &skipped) {
             panic!("{what} after {fault:?}\n{episode:?}\nseen:     {seen:?}\nexpected: {expected:?}");
         }
-        in_doubt += usize::from(seen.reply.is_some_and(|reply| reply.starts_with("-INDOUBT")));
     }
-    assert!(in_doubt > 0 || !runs_all(0..8), "no fault has interrupted an action");
+    assert!(world.interruptions > 0, "no fault has interrupted an action");
 }
 
 #[test]
-fn faults_leave_an_operation_on_one_slot_done_or_undone() {
+fn faults_only_delay_an_operation_on_one_slot() {
     compare_under_faults(true, 10 * seeds(0..4).count());
 }
 
 #[test]
-fn faults_leave_an_operation_on_several_slots_done_or_undone() {
+fn faults_only_delay_an_operation_on_several_slots() {
     compare_under_faults(false, 10 * seeds(0..8).count());
 }
