@@ -7,7 +7,7 @@ use crate::command::{self, CommandSpec, Flags};
 use bytes::Bytes;
 use ringdove_core::database::{DatabaseMaps, Spread};
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::{ClientId, MapId, PartitionId, TableVersion};
+use ringdove_core::ids::{ClientId, Epoch, MapId, PartitionId};
 use ringdove_core::key::KeyRef;
 use ringdove_core::large::LargeValue;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
@@ -414,9 +414,9 @@ impl OwnedOp {
         self.encoded[..2].copy_from_slice(&partition.0.to_le_bytes());
     }
 
-    /// Appends the version of the partition table by which the operation was routed. Only level 6 and later understand it.
-    pub fn note_table(&mut self, version: TableVersion) {
-        self.encoded.extend_from_slice(&version.0.to_le_bytes());
+    /// Appends the epoch of the partition to which the operation was routed. Only level 6 and later understand it.
+    pub fn note_epoch(&mut self, epoch: Epoch) {
+        self.encoded.extend_from_slice(&epoch.0.to_le_bytes());
     }
 
     /// Records that the operation was sent to a node that never reported its outcome.
@@ -533,14 +533,14 @@ impl<'a> EncodedOp<'a> {
         table.partition_of_database(self.map_name()).filter(|&partition| partition != self.partition())
     }
 
-    /// The version that [`OwnedOp::note_table`] has appended.
-    pub fn noted_table(self) -> Option<TableVersion> {
+    /// The epoch that [`OwnedOp::note_epoch`] has appended.
+    pub fn noted_epoch(self) -> Option<Epoch> {
         let mut rest = Reader(self.0.get(HEAD + if self.has(FLAG_EXACTLY_ONCE) { TAG } else { 0 }..)?);
         for _ in 0..rest.u32()? {
             let len = rest.u32()? as usize;
             rest.take(len)?;
         }
-        rest.u64().map(TableVersion)
+        rest.u64().map(Epoch)
     }
 
     /// The first argument after the command name, which is usually a key. The rest of the operation is not validated.

@@ -136,6 +136,7 @@ impl Connection {
                 output_read: 0,
                 is_due: false,
                 pending_bytes: 0,
+                pending_max: limits.pending_max,
                 split: None,
                 scripts: ScriptSender::default(),
                 turn_us: 0,
@@ -393,6 +394,7 @@ impl Connection {
                     lap.note(begun, has_reply == Some(true));
                     if has_reply == Some(false) {
                         pipeline.save_prefix(&input[start..at + command.end]);
+                        pipeline.follow_load(host);
                     }
                     if is_alone {
                         pipeline.end_lap(&mut lap, begun + 1, true, &batch, host);
@@ -431,6 +433,7 @@ impl Connection {
                         if let Some(has_reply) = pipeline.begin(&args, None, None, host) {
                             if !has_reply {
                                 pipeline.save_prefix_of_args(&args);
+                                pipeline.follow_load(host);
                             }
                             pipeline.end_call(&args, has_reply, host);
                         }
@@ -523,6 +526,8 @@ struct Pipeline {
     /// `next - 1`.
     pending: VecDeque<Pending>,
     next: u64,
+    /// The current limit on the length of `pending`.
+    pending_max: usize,
     /// The number of the latest socket read. Commands with the same number were received together.
     read: u64,
     /// The number of the socket read whose command produced the last reply in `output`.
@@ -594,8 +599,15 @@ impl Pipeline {
             && !self.is_held
             && !self.publications.is_barring
             && self.turn_us < TURN_US
-            && self.pending.len() < self.limits.pending_max
+            && self.pending.len() < self.pending_max
             && self.output_len() + self.pending_bytes < self.limits.output_bytes_max
+    }
+
+    /// Lets a crowded node slow the client down, so that the node need not refuse its commands.
+    #[inline]
+    fn follow_load(&mut self, host: &mut impl Host) {
+        self.pending_max =
+            if super::Backend::is_crowded(host.backend()) { 1 } else { self.limits.pending_max };
     }
 
     /// The address to redirect the client to, if any. Only clients of database 0 are redirected.

@@ -48,6 +48,14 @@ pub enum Step {
     Other,
 }
 
+/// What decides which errors an operation may get.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct OpKind {
+    /// For how long the operation may block.
+    pub wait_us: u64,
+    pub takes_lock: bool,
+}
+
 /// A cluster under virtual time.
 pub struct Cluster {
     /// The randomness of the run.
@@ -61,6 +69,8 @@ pub struct Cluster {
     /// The replies that report an unavailable partition or an unknown outcome to a client that is still there, if they are
     /// collected.
     pub(crate) errors: Option<Vec<(NodeId, RequestId, ReplyBytes)>>,
+    /// The operations of clients that block or take a lock.
+    pub(crate) op_kinds: Vec<(NodeId, RequestId, OpKind)>,
     /// The sinks of the connections that have been closed.
     pub(crate) closed: BTreeSet<u64>,
     /// Messages that subscribers have not collected yet, each with the subscriber's node and connection.
@@ -162,6 +172,7 @@ impl Cluster {
             nodes: SmallMap::new(),
             replies: Vec::new(),
             errors: None,
+            op_kinds: Vec::new(),
             closed: BTreeSet::new(),
             messages: Vec::new(),
             woken: Vec::new(),

@@ -631,9 +631,10 @@ impl Run {
     fn check_errors(&mut self) -> Result<(), Violation> {
         for (node, request_id, error) in self.cluster.errors.as_mut().map(std::mem::take).unwrap_or_default()
         {
-            if !self.workload.cancels(node, request_id) && !Import::owns(request_id.sink) {
-                let blocked_us: u64 = self.workload.blocks_us(request_id.sink);
-                self.pauses.check(&self.cluster, node, &error, blocked_us).map_err(|detail| {
+            let noted = self.cluster.op_kinds.iter().rfind(|it| (it.0, it.1) == (node, request_id));
+            let kind = noted.map(|&(_, _, kind)| kind).unwrap_or_default();
+            if !self.workload.cancels(node, request_id, kind.wait_us > 0) && !Import::owns(request_id.sink) {
+                self.pauses.check(&self.cluster, node, &error, kind).map_err(|detail| {
                     self.broken(
                         "the failure of another node is only a pause",
                         format!("{detail} to {request_id:?}"),

@@ -230,7 +230,8 @@ impl Terms {
 
     /// Gives some runs the conditions under which no client may get an error, and lets some swap databases.
     pub fn draw_pauses(&mut self, random: &mut Random, has_import: bool) {
-        self.has_only_deaths = self.fault_mode == FaultMode::Survivable && random.per_million(300_000);
+        self.has_only_deaths =
+            matches!(self.fault_mode, FaultMode::Survivable | FaultMode::Pair) && random.per_million(300_000);
         if self.has_only_deaths {
             (self.network.loss_per_million, self.network.reorder) = (0, false);
         }

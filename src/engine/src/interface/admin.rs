@@ -55,9 +55,9 @@ impl Admin<'_> {
     }
 
     /// Requests a change to the classes of keyspace notifications. Returns false if some member doesn't support this
-    /// yet, or if there is currently no Raft leader.
+    /// yet, or if no Raft leader can be elected.
     pub fn set_notifications(&mut self, classes: Classes) -> bool {
-        let can_commit = self.engine.node.can_commit();
+        let can_commit = self.engine.node.can_commit_soon();
         let Node { requests, view, queues, .. } = &mut self.engine.node;
         requests.set_notifications(view, queues, classes, can_commit)
     }
@@ -79,7 +79,7 @@ impl Admin<'_> {
             ClusterRole::Switching { .. } => return Err(SwapError::Busy),
             _ => return Err(SwapError::ReadOnly),
         }
-        let can_commit = self.engine.node.can_commit();
+        let can_commit = self.engine.node.can_commit_soon();
         self.engine.node.requests.swap(&mut self.engine.node.queues, databases, can_commit)
     }
 

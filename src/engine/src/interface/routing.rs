@@ -134,13 +134,16 @@ impl Engine {
         }
     }
 
-    /// Whether the database of an operation has moved since the operation was routed.
+    /// Whether the database of an operation may have moved since the operation was routed.
     #[inline(never)]
     fn has_moved(&self, op: EncodedOp<'_>, reply_to: ReplyTo) -> bool {
-        let (table, swapped) = (&self.node.view.table, &self.node.waiting.swapped);
+        let table = &self.node.view.table;
         op.moved_to(table).is_some()
             || (matches!(reply_to, ReplyTo::Node(..))
-                && op.noted_table().is_some_and(|sent| swapped.has_moved_since(op.map_name(), sent, table)))
+                && op
+                    .noted_epoch()
+                    .zip(table.assignment(op.partition()))
+                    .is_some_and(|(sent, held)| sent < held.epoch))
     }
 
     fn fits(&self, opened: &OpenedOp<'_>) -> bool {

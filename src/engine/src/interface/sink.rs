@@ -188,6 +188,10 @@ impl Backend for EngineSink<'_> {
         submitted
     }
 
+    fn is_crowded(&self) -> bool {
+        self.engine.view().is_crowded()
+    }
+
     fn users_state(&self) -> ringdove_session::UsersState {
         self.engine.view().users_state()
     }

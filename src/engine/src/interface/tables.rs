@@ -9,7 +9,7 @@ use crate::message::TableStep;
 use ringdove_core::catalog::TableDelta;
 use ringdove_core::ids::{Epoch, NodeId, TableVersion};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::table::Table;
+use ringdove_core::table::{Assignment, Table};
 use std::sync::Arc;
 
 /// A partition table that some lanes don't have yet. Until all lanes have it, the node uses and announces the previous
@@ -195,12 +195,18 @@ impl Engine {
             }
         }
         if keeps_replicas {
-            // Replies that are still held back belong to the previous incarnation. A fencing token in them may be
-            // smaller than one that the other side of a network split has issued since.
             for lane in self.lanes().lanes_mut() {
                 lane.each(|partition, state| {
                     partition.flush(state);
-                    partition.step_down(state);
+                    let continues = |held: &Assignment| {
+                        held.primary == state.view.me && (held.origin..held.epoch).contains(&partition.epoch)
+                    };
+                    match table.carried_by == Some(state.view.me)
+                        && table.assignment(partition.id).is_some_and(continues)
+                    {
+                        true => partition.outlast_incarnation(state, former),
+                        false => partition.step_down(state),
+                    }
                     let epoch = table.assignment(partition.id).map_or(Epoch(0), |held| held.epoch);
                     if !table.members.contains_key(&state.view.me) || partition.epoch > epoch {
                         partition.return_in_place(state);

@@ -150,6 +150,11 @@ impl<'a> EngineView<'a> {
     pub fn waiting(&self) -> usize {
         self.node.pending_operations()
     }
+    /// Whether half of the room for waiting operations is taken. The other half is for connections that have none.
+    #[inline]
+    pub fn is_crowded(&self) -> bool {
+        self.node.pending_operations() > self.node.view.config.waiting_max / 2
+    }
     /// Whether a majority of the members answers, if this cluster needs one.
     pub fn sees_majority(&self) -> bool {
         self.node.view.sees_majority()

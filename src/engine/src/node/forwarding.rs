@@ -145,7 +145,7 @@ impl Node {
             && order == Order::Routed
             && self.view.table.level >= Level::FORWARD_TAGS
         {
-            encoded.note_table(self.view.table.version);
+            encoded.note_epoch(epoch);
         }
         let reply_to = ReplyTo::Local(request_id);
         if op.spec.flags.has(Flags::SCRIPT) && self.view.table.level >= Level::SCRIPT_READS {

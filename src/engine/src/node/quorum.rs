@@ -159,6 +159,15 @@ impl Node {
         self.has_working_leader() && self.view.sees_majority()
     }
 
+    /// Whether a request can be committed now, or after an election or a takeover that is under way.
+    pub(crate) fn can_commit_soon(&self) -> bool {
+        let may_take_over: bool = !self.view.table.requires_majority() && self.takeover.remedy().is_none();
+        self.can_commit()
+            || (self.view.table.is_live(self.view.me)
+                && self.view.sees_majority()
+                && (self.quorum.can_decide(&self.view) || may_take_over))
+    }
+
     /// Whether `node` has answered within the time of a lease.
     pub(crate) fn answers(&self, node: NodeId) -> bool {
         answers(&self.view, &self.peers, node)

@@ -149,7 +149,7 @@ impl ControllerRequests {
         self.pending_notifications.unwrap_or(view.table.notifications)
     }
 
-    /// Requests new classes of keyspace notifications. Returns false in the same cases as [`Self::set_replicas`].
+    /// Requests new classes of keyspace notifications. Returns false if the level is too low, or unless `can_commit`.
     pub(crate) fn set_notifications(
         &mut self,
         view: &NodeView,

@@ -4,16 +4,15 @@
 //! partition. Until then, the node collects all operations of that database here.
 //!
 //! **Invariant:** a primary that has returned an operation because of a swap also returns the later ones, even if a further swap
-//! has moved the database back. Each operation states its sender's table, which must include the latest move of its database.
+//! has moved the database back. Every swap begins a new epoch, and a primary returns the operations of earlier epochs.
 //!
 //! **Invariant:** a tag belongs to one partition. A write that may have run is therefore *settled* at its old partition, which
 //! either has its reply, or promises that the write will never run there.
 
 use super::{Parked, ReplyTo, StepId};
 use ringdove_core::database::DATABASES;
-use ringdove_core::ids::{Incarnation, MapId, PartitionId, TableVersion};
+use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::table::Table;
-use std::collections::BTreeMap;
 
 /// The operations of the databases that have just moved.
 #[derive(Debug, Default)]
@@ -25,8 +24,6 @@ pub(crate) struct Swapped {
     /// The operations that have not run, each with the step that settles it if that is not yet known for certain.
     operations: Vec<(Parked, Option<StepId>)>,
     steps: u64,
-    /// The latest table with which the node has seen each database move.
-    moves: BTreeMap<MapId, (Incarnation, TableVersion)>,
 }
 
 impl Swapped {
@@ -36,7 +33,6 @@ impl Swapped {
             let partitions = [before, table].map(|table| table.partition_of_database(name));
             if partitions[0] != partitions[1] {
                 self.databases.push(name);
-                self.moves.insert(name, (table.incarnation, table.version));
                 self.partitions.extend(partitions.into_iter().flatten());
             }
         }
@@ -44,13 +40,6 @@ impl Swapped {
         self.databases.dedup();
         self.partitions.sort_unstable();
         self.partitions.dedup();
-    }
-
-    /// Whether a database has moved since the version `sent` of `table`.
-    pub fn has_moved_since(&self, name: MapId, sent: TableVersion, table: &Table) -> bool {
-        self.moves
-            .get(&name)
-            .is_some_and(|&(incarnation, version)| incarnation == table.incarnation && version > sent)
     }
 
     #[inline]

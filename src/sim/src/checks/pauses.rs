@@ -5,7 +5,7 @@
 //! waited. The check does not cover a network that loses or reorders frames, which QUIC hides from a real node.
 
 use super::Finding;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, OpKind};
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId};
 use ringdove_core::small_map::SmallMap;
@@ -31,7 +31,10 @@ pub struct Pauses {
     /// From when until when some partition was last not served. An interruption that is too short to resume the operations
     /// does not end an outage.
     outage_us: Option<Range<u64>>,
-    known: (Incarnation, u64),
+    /// The latest incarnation, and when it began.
+    incarnation: Incarnation,
+    incarnation_us: u64,
+    unordered_frames: u64,
     /// When a frame was last lost or reordered.
     lost_us: u64,
     /// The number of times that a partition was served again while the conditions held.
@@ -50,11 +53,15 @@ impl Pauses {
             let is_long: bool = outage.end > outage.start + RESUMING_US;
             self.covered += u64::from(is_long && self.has_held(cluster, self.disturbed_us));
         }
-        let known: (Incarnation, u64) = (table.incarnation, cluster.network.unordered_frames);
-        if known.1 != self.known.1 {
-            self.lost_us = now_us;
+        let has_lost_frame: bool = self.unordered_frames != cluster.network.unordered_frames;
+        if has_lost_frame {
+            (self.lost_us, self.unordered_frames) = (now_us, cluster.network.unordered_frames);
         }
-        if std::mem::replace(&mut self.known, known) != known
+        let is_new_incarnation: bool = self.incarnation != table.incarnation;
+        if is_new_incarnation {
+            (self.incarnation_us, self.incarnation) = (now_us, table.incarnation);
+        }
+        if has_lost_frame
             || self
                 .outage_us
                 .as_ref()
@@ -68,23 +75,25 @@ impl Pauses {
             // An operation whose frame was lost can outlast its timeout, because long jobs at its primary extend that timeout.
             let awaits_lost_frame: bool = self.lost_us + cluster.config().op_timeout_us < now_us
                 && cluster.engine(node).unanswered_us().is_some_and(|us| now_us <= self.lost_us + us);
-            if awaits_lost_frame || !is_serving(cluster, node, table) {
+            let is_superseded: bool = is_new_incarnation && table.carried_by != Some(node);
+            if awaits_lost_frame || is_superseded || !is_serving(cluster, node, table) {
                 self.stopped_us.insert(node, now_us);
             }
         }
     }
 
-    /// Checks an error that `node` has given to a client, whose command may have been blocked for `blocked_us`. A command that
-    /// waits at several keys cancels the remaining waits itself, and hides their errors.
-    pub fn check(&mut self, cluster: &Cluster, node: NodeId, error: &ReplyBytes, blocked_us: u64) -> Finding {
+    /// Checks an error that `node` has given to a client.
+    pub fn check(&mut self, cluster: &Cluster, node: NodeId, error: &ReplyBytes, kind: OpKind) -> Finding {
         let text = String::from_utf8_lossy(error);
         self.observe(cluster);
         let Some(&stopped_us) = self.stopped_us.get(&node).filter(|_| cluster.lives(node)) else {
             return Ok(());
         };
-        match self.has_held(cluster, stopped_us.max(self.disturbed_us) + blocked_us)
-            && !text.contains(WaitReason::Cancelled.cause())
-        {
+        // A takeover gives out no fencing token of the former incarnation.
+        let since_us: u64 = stopped_us.max(if kind.takes_lock { self.incarnation_us } else { 0 });
+        // A command that waits at several keys cancels the remaining waits itself, and hides their errors.
+        let is_cancelled: bool = kind.wait_us > 0 && text.contains(WaitReason::Cancelled.cause());
+        match self.has_held(cluster, since_us.max(self.disturbed_us) + kind.wait_us) && !is_cancelled {
             true => Err(format!("{node} answers {}", text.trim_end())),
             false => Ok(()),
         }
@@ -95,14 +104,15 @@ impl Pauses {
     }
 }
 
-/// Whether a node runs as a member of the cluster, and a majority of the members runs too.
+/// Whether a node runs as a member of the cluster, and a majority of the members runs too if the cluster needs one.
 fn is_serving(cluster: &Cluster, node: NodeId, agreed: &Table) -> bool {
     let own: &Table = cluster.engine(node).table();
     let has_majority = |table: &Table| {
-        2 * table.members.keys().filter(|&&member| cluster.runs(member)).count() > table.members.len()
+        !table.requires_majority()
+            || 2 * table.members.keys().filter(|&&member| cluster.runs(member)).count() > table.members.len()
     };
     cluster.runs(node)
-        && own.incarnation == agreed.incarnation
+        && (own.incarnation == agreed.incarnation || agreed.carried_by == Some(node))
         && own.level >= Level::FORWARD_TAGS
         && [own, agreed].into_iter().all(|table| table.is_live(node) && has_majority(table))
 }

@@ -19,6 +19,7 @@ impl Faults {
         };
         let may_join = cluster.agreed().is_some_and(|table| up(table) < 2) && live.len() < 3;
         match cluster.random.below(100) {
+            0..45 if self.terms.has_only_deaths => {}
             0..30 if live.len() > 1 && self.cuts_until_us == 0 => self.part(cluster, &live, left_us),
             30..45 if live.len() > 1 => {
                 let us = cluster.random.between(500_000, 10_000_000);

@@ -8,7 +8,6 @@ use ringdove_core::clients::{Query, Question};
 use ringdove_core::ids::NodeId;
 use ringdove_core::resp::reply_len;
 use ringdove_core::table::Table;
-use ringdove_engine::interface::EngineSink;
 use ringdove_session::{Connection, ConnectionId, ConnectionLimits, Host, OpId};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -186,19 +185,17 @@ impl Connections {
             return R::default();
         };
         let (operations, has_old_tables) = (&mut self.operations, self.has_old_tables);
-        let result: R = cluster.input(*node, |engine, now| {
+        TrackedEngine::input(cluster, (*node, id.0), operations, |backend| {
+            let engine = &*backend.sink.engine;
             let is_comparable =
                 |old: &Arc<Table>| has_old_tables && old.incarnation == engine.table().incarnation;
             let old: Option<Arc<Table>> = table.replace(engine.table().clone()).filter(is_comparable);
-            let mut host =
-                Node(TrackedEngine { sink: EngineSink { engine, now, sink: id.0 }, operations }, old);
+            let mut host = Node(backend, old);
             let result = step(connection, &mut host);
             connection.put_pushes(&mut host);
             received.append(connection.output());
             connection.output_written();
             result
-        });
-        self.operations.report_error(cluster, *node, id.0);
-        result
+        })
     }
 }

@@ -13,7 +13,6 @@ use ringdove_commands::op::ReplyBytes;
 use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::small_map::SmallMap;
-use ringdove_engine::interface::EngineSink;
 use ringdove_session::{Call, Calls};
 
 /// How a command is sent.
@@ -65,18 +64,18 @@ impl FrontEnds {
         };
         let FrontEnds { calls, connections, operations, commands } = self;
         let node = pending.node;
-        let reply = cluster.input(node, |engine, now| {
-            let mut tracked_engine =
-                TrackedEngine { sink: EngineSink { engine, now, sink: transport.sink() }, operations };
-            if transport == Transport::Pipeline {
-                let connection = connections.entry(node).or_insert_with(|| RedisConnection::new(now));
-                return Some(connection.ask(number, &args, tracked_engine));
-            }
-            let (call, mut out) = (Call { number, map: MapId(0), exactly_once, args: &args }, Vec::new());
-            let submitted = calls.entry(node).or_default().submit(&call, &mut tracked_engine, &mut out);
-            Some(submitted.outcome().map(|outcome| Reply::decode(outcome, &out)))
-        });
-        operations.report_error(cluster, node, transport.sink());
+        let reply =
+            TrackedEngine::input(cluster, (node, transport.sink()), operations, |mut tracked_engine| {
+                if transport == Transport::Pipeline {
+                    let connection = connections
+                        .entry(node)
+                        .or_insert_with(|| RedisConnection::new(tracked_engine.sink.now));
+                    return Some(connection.ask(number, &args, tracked_engine));
+                }
+                let (call, mut out) = (Call { number, map: MapId(0), exactly_once, args: &args }, Vec::new());
+                let submitted = calls.entry(node).or_default().submit(&call, &mut tracked_engine, &mut out);
+                Some(submitted.outcome().map(|outcome| Reply::decode(outcome, &out)))
+            });
         // A node that isn't running refuses everything.
         let reply = reply.unwrap_or(Some(Reply::Refused));
         if reply.is_none() {
@@ -96,19 +95,21 @@ impl FrontEnds {
     ) -> Result<Vec<(u64, Reply)>, String> {
         let FrontEnds { calls, connections, operations, commands } = self;
         operations.answered(node, request_id)?;
-        let answered = cluster.input(node, |engine, now| {
-            let mut tracked_engine =
-                TrackedEngine { sink: EngineSink { engine, now, sink: request_id.sink }, operations };
-            if request_id.sink == Transport::Pipeline.sink() {
-                let connection = connections.get_mut(&node);
-                return connection
-                    .map(|connection| connection.take(request_id.number, &reply, tracked_engine))
-                    .unwrap_or_default();
-            }
-            let calls = calls.entry(node).or_default();
-            let answered = calls.reply(request_id.number, reply, &mut tracked_engine);
-            answered.map(|(call, reply)| (call, Reply::decode(reply.outcome(), &reply))).into_iter().collect()
-        });
+        let answered =
+            TrackedEngine::input(cluster, (node, request_id.sink), operations, |mut tracked_engine| {
+                if request_id.sink == Transport::Pipeline.sink() {
+                    let connection = connections.get_mut(&node);
+                    return connection
+                        .map(|connection| connection.take(request_id.number, &reply, tracked_engine))
+                        .unwrap_or_default();
+                }
+                let calls = calls.entry(node).or_default();
+                let answered = calls.reply(request_id.number, reply, &mut tracked_engine);
+                answered
+                    .map(|(call, reply)| (call, Reply::decode(reply.outcome(), &reply)))
+                    .into_iter()
+                    .collect()
+            });
         for &(number, _) in &answered {
             commands.answered(node, RequestId { sink: CLIENTS, number })?;
         }

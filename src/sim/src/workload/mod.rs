@@ -333,13 +333,8 @@ impl Workload {
     }
 
     /// Whether the client of an operation may have cancelled it, which can leave the operation in doubt.
-    pub(crate) fn cancels(&self, node: NodeId, request_id: RequestId) -> bool {
-        self.users.owns(request_id.sink) || self.streams.operations.is_cancelled(node, request_id)
-    }
-
-    /// The longest timeout of a blocking command of the clients with this sink, if it exceeds a second.
-    pub(crate) fn blocks_us(&self, sink: u64) -> u64 {
-        if sink == streams::TOKEN { streams::BLOCK_MS_MAX * 1_000 } else { 0 }
+    pub(crate) fn cancels(&self, node: NodeId, request_id: RequestId, blocks: bool) -> bool {
+        self.users.owns(request_id.sink) || (blocks && self.streams.operations.is_cancelled(node, request_id))
     }
 
     /// Stops the retries at these partitions, where they would never succeed.

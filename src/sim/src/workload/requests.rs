@@ -1,7 +1,7 @@
 //! Checks that every operation is answered exactly once, unless its node dies.
 
-use crate::cluster::Cluster;
-use ringdove_commands::op::ReplyBytes;
+use crate::cluster::{Cluster, OpKind};
+use ringdove_commands::op::{Op, ReplyBytes};
 use ringdove_core::ids::NodeId;
 use ringdove_core::outcome::RequestId;
 use std::collections::BTreeSet;
@@ -12,8 +12,9 @@ pub(super) struct PendingRequests {
     open: BTreeSet<(NodeId, RequestId)>,
     /// The operations that were open when their clients cancelled their blocked commands.
     cancelled: BTreeSet<(NodeId, RequestId)>,
-    /// The error with which an operation has just been refused.
-    error: Option<ReplyBytes>,
+    /// What has not been reported to the cluster yet.
+    kinds: Vec<(RequestId, OpKind)>,
+    errors: Vec<(RequestId, ReplyBytes)>,
 }
 
 impl PendingRequests {
@@ -31,16 +32,22 @@ impl PendingRequests {
         self.cancelled.contains(&(node, request_id))
     }
 
-    /// Records that an operation was refused when it was submitted.
-    pub(super) fn note_error(&mut self, error: ReplyBytes) {
-        self.error = Some(error);
+    /// Records that an operation is being submitted.
+    pub(super) fn note_kind(&mut self, request_id: RequestId, op: &Op<'_>) {
+        let kind =
+            OpKind { wait_us: op.wait_us(), takes_lock: matches!(op.spec.name, "rd.lock" | "rd.lockwait") };
+        self.kinds.extend((kind != OpKind::default()).then_some((request_id, kind)));
     }
 
-    /// Tells the cluster if `node` has just refused an operation of the client with this sink.
-    pub(super) fn report_error(&mut self, cluster: &mut Cluster, node: NodeId, sink: u64) {
-        if let Some(error) = self.error.take() {
-            cluster.note_outcome(node, RequestId { sink, number: 0 }, &error);
-        }
+    /// Records that an operation was refused when it was submitted.
+    pub(super) fn note_error(&mut self, request_id: RequestId, error: ReplyBytes) {
+        self.errors.push((request_id, error));
+    }
+
+    /// Tells the cluster about the operations that have just been submitted to `node`.
+    pub(super) fn report(&mut self, cluster: &mut Cluster, node: NodeId) {
+        cluster.op_kinds.extend(self.kinds.drain(..).map(|(request_id, kind)| (node, request_id, kind)));
+        self.errors.drain(..).for_each(|(request_id, error)| cluster.note_outcome(node, request_id, &error));
     }
 
     /// Records a reply. Fails if `node` did not owe it.

@@ -14,7 +14,6 @@ use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot};
 use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::resp::{Reply, ReplyLimits};
 use ringdove_core::small_map::SmallMap;
-use ringdove_engine::interface::EngineSink;
 use ringdove_session::{Call, Calls};
 use ringdove_store::value::stream::StreamId;
 use std::collections::BTreeMap;
@@ -27,7 +26,7 @@ const KEYS: [&str; 2] = ["stream-a", "stream-b"];
 /// The maximum pause between two commands.
 const PAUSE_US_MAX: u64 = 100_000;
 /// The longest timeout of a read. It outlasts a failover.
-pub(super) const BLOCK_MS_MAX: u64 = 8_000;
+const BLOCK_MS_MAX: u64 = 8_000;
 /// A stream is trimmed when it has this many entries. With `VALUE_BYTES`, it is then a large collection.
 const LEN_MAX: usize = 40;
 const VALUE_BYTES: usize = 60;
@@ -245,9 +244,7 @@ impl Streams {
         run: impl FnOnce(&mut Calls, &mut TrackedEngine<'_>) -> Option<R>,
     ) -> Option<R> {
         let (calls, operations) = (self.calls.entry(node).or_default(), &mut self.operations);
-        cluster.input(node, |engine, now| {
-            run(calls, &mut TrackedEngine { sink: EngineSink { engine, now, sink: TOKEN }, operations })
-        })
+        TrackedEngine::input(cluster, (node, TOKEN), operations, |mut backend| run(calls, &mut backend))
     }
 
     /// Handles an engine's reply to an operation.

@@ -1,11 +1,12 @@
 //! The backend of simulated commands: an engine whose pending operations are recorded.
 
 use super::requests::PendingRequests;
+use crate::cluster::Cluster;
 use crate::cluster::lanes::submit_in_lane;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::clients::Pushes;
 use ringdove_core::forget::{ForgetError, Forgetting};
-use ringdove_core::ids::{Level, PartitionId, TableVersion};
+use ringdove_core::ids::{Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome::RequestId;
@@ -24,6 +25,20 @@ pub(super) struct TrackedEngine<'a> {
 }
 
 impl TrackedEngine<'_> {
+    /// Lets the client with this sink use the engine of `node`, and tells the cluster about the client's operations.
+    pub fn input<R: Default>(
+        cluster: &mut Cluster,
+        (node, sink): (NodeId, u64),
+        operations: &mut PendingRequests,
+        act: impl FnOnce(TrackedEngine<'_>) -> R,
+    ) -> R {
+        let result: R = cluster.input(node, |engine, now| {
+            act(TrackedEngine { sink: EngineSink { engine, now, sink }, operations })
+        });
+        operations.report(cluster, node);
+        result
+    }
+
     fn note(&mut self, request_id: OpId, submitted: Submitted) -> Submitted {
         if submitted.outcome().is_none() {
             let request_id = RequestId { sink: self.sink.sink, number: request_id.0 };
@@ -49,10 +64,12 @@ impl Backend for TrackedEngine<'_> {
     fn submit(&mut self, request_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
         let EngineSink { ref mut engine, now, sink } = self.sink;
         let start: usize = out.len();
-        let in_lane = submit_in_lane(engine, now, RequestId { sink, number: request_id.0 }, &op, out);
+        let id = RequestId { sink, number: request_id.0 };
+        self.operations.note_kind(id, &op);
+        let in_lane = submit_in_lane(engine, now, id, &op, out);
         let submitted = in_lane.unwrap_or_else(|| self.sink.submit(request_id, op, out));
         if let Submitted::Failed(outcome) = submitted {
-            self.operations.note_error(ReplyBytes::of(outcome, out[start..].to_vec()));
+            self.operations.note_error(id, ReplyBytes::of(outcome, out[start..].to_vec()));
         }
         self.note(request_id, submitted)
     }
@@ -137,6 +154,10 @@ impl Backend for TrackedEngine<'_> {
 
     fn leave(&mut self) -> Option<usize> {
         self.sink.leave()
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.sink.is_crowded()
     }
 
     fn users_state(&self) -> ringdove_session::UsersState {

@@ -37,13 +37,22 @@ impl Stage {
     }
 
     fn configured(seed: u64, config: EngineConfig, spec_of: fn(u16) -> NodeSpec) -> Stage {
+        Stage::of(3, seed, config, spec_of)
+    }
+
+    /// A stage without an outsider.
+    fn pair(seed: u64) -> Stage {
+        Stage::of(2, seed, EngineConfig::default(), node_spec)
+    }
+
+    fn of(count: u16, seed: u64, config: EngineConfig, spec_of: fn(u16) -> NodeSpec) -> Stage {
         let network =
             NetworkConfig { delay_us_min: HOP_US, delay_us_max: HOP_US, ..NetworkConfig::default() };
         let mut cluster = Cluster::new(seed, network, EngineConfig { lanes: 2, ..config }, SETTINGS);
         cluster.shares_lanes = seed.is_multiple_of(2);
-        let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(spec_of(machine))).collect();
+        let nodes: Vec<NodeId> = (0..count).map(|machine| cluster.start_on(spec_of(machine))).collect();
         let is_ready = |cluster: &Cluster| {
-            let has_voters = cluster.latest_log().is_some_and(|log| log.voters.len() == 3);
+            let has_voters = cluster.latest_log().is_some_and(|log| count < 3 || log.voters.len() == 3);
             has_voters && cluster.level() == config.peers.level_max && whole(cluster)
         };
         assert!(cluster.run_until(90 * SECOND_US, is_ready));
@@ -56,7 +65,7 @@ impl Stage {
             connections: Connections::default().with_old_tables(),
             primary: held.primary,
             follower: *held.isr.iter().find(|&&node| node != held.primary).unwrap(),
-            outsider: nodes.into_iter().find(|&node| !held.holds(node)).unwrap(),
+            outsider: nodes.into_iter().find(|&node| !held.holds(node)).unwrap_or(NodeId(0)),
             key: (0..).map(|number| format!("k{number}")).find(is_there).unwrap(),
         }
     }
@@ -102,6 +111,12 @@ impl Stage {
     fn kill_primary(&mut self) {
         self.pass(20 * HOP_US);
         self.cluster.crash(self.primary);
+    }
+
+    fn leader_and_other(&self) -> (NodeId, NodeId) {
+        let (leaders, others): (Vec<_>, Vec<_>) =
+            self.cluster.live().into_iter().partition(|&node| self.cluster.engine(node).is_leading());
+        (leaders[0], others[0])
     }
 
     /// A database whose partition has this primary.
@@ -173,9 +188,63 @@ fn a_pipeline_gets_its_normal_replies_whenever_another_node_dies() {
         stage.pass(case / 6 * HOP_US + HOP_US / 2);
         stage.cluster.crash(nodes[(entry + 1 + case as usize / 3 % 2) % 3]);
         let replies = stage.wait(client, PIPELINE.len());
-        let is_right = replies.iter().zip(PIPELINE).all(|(reply, (_, expected))| reply.starts_with(expected));
-        assert!(is_right && replies.len() == PIPELINE.len(), "case {case}: {replies:?}");
+        assert!(are_normal(&replies), "case {case}: {replies:?}");
     }
+}
+
+fn are_normal(replies: &[String]) -> bool {
+    replies.len() == PIPELINE.len()
+        && replies.iter().zip(PIPELINE).all(|(reply, (_, start))| reply.starts_with(start))
+}
+
+#[test]
+fn a_pipeline_gets_its_normal_replies_when_either_node_of_a_pair_dies() {
+    let commands = PIPELINE.map(|(command, _)| command).join("; ");
+    for case in (0..2 * 30).step_by(if ringdove_sim::testing::runs_all(0..2) { 1 } else { 11 }) {
+        let mut stage = Stage::pair(case / 2 % 4);
+        let nodes: [NodeId; 2] = stage.leader_and_other().into();
+        let client = stage.send(nodes[case as usize % 2], &commands);
+        stage.pass(case / 2 * HOP_US + HOP_US / 2);
+        stage.cluster.crash(nodes[1 - case as usize % 2]);
+        let replies = stage.wait(client, PIPELINE.len());
+        assert!(are_normal(&replies), "case {case}: {replies:?}");
+    }
+}
+
+#[test]
+fn a_takeover_delivers_popped_elements_but_no_token_of_the_former_incarnation() {
+    let mut stage = Stage::pair(0);
+    let (voter, survivor) = stage.leader_and_other();
+    let select = format!("SELECT {}", stage.database_of(survivor));
+    let worker = stage.send(survivor, &format!("{select}; BLPOP jobs 0"));
+    stage.cluster.crash(voter);
+    let replies = stage.ask(survivor, &format!("{select}; RPUSH jobs a; RD.LOCK lock ann 60000; INCR n"));
+    assert!(replies[1] == ":1" && replies[2].starts_with("-INDOUBT") && replies[3] == ":1", "{replies:?}");
+    assert_eq!(stage.wait(worker, 2)[1], "*2 $4 jobs $1 a");
+}
+
+#[test]
+fn a_swap_waits_for_the_next_leader() {
+    for mut stage in [Stage::new(0, Mutation::default()), Stage::pair(0)] {
+        let leader;
+        (leader, stage.follower) = stage.leader_and_other();
+        stage.cluster.live().into_iter().for_each(|node| stage.cluster.break_link(node, leader));
+        stage.cluster.crash(leader);
+        stage.pass(100 * HOP_US);
+        stage.swap(2);
+        stage.await_swap(stage.follower);
+    }
+}
+
+#[test]
+fn a_crowded_node_slows_pipelines_down_instead_of_refusing_them() {
+    let mut stage =
+        Stage::configured(0, EngineConfig { waiting_max: 100, ..EngineConfig::default() }, node_spec);
+    let clients = [(); 10].map(|()| stage.send(stage.outsider, &["INCR $"; 100].join("; ")));
+    stage.kill_primary();
+    let replies = clients.map(|client| stage.wait(client, 100)).concat();
+    assert_eq!(replies.iter().find(|reply| !reply.starts_with(':')), None);
+    assert_eq!(stage.ask(stage.outsider, "GET $"), ["$4 1000"]);
 }
 
 /// The primary runs what it receives of the pipeline and replicates the writes, but the client's node gets no reply.

@@ -21,7 +21,6 @@ use ringdove_core::clients::ConnectionId;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ClientId, Level, MapId, NodeId};
 use ringdove_core::small_map::SmallMap;
-use ringdove_engine::interface::EngineSink;
 use ringdove_session::{Call, Calls};
 use std::collections::VecDeque;
 
@@ -269,8 +268,7 @@ impl Transactions {
             request.command(MapId(0), &text.split(' ').map(str::as_bytes).collect::<Vec<&[u8]>>());
         }
         let (calls, operations) = (self.calls.entry(node).or_default(), &mut self.operations);
-        let reply: Option<Reply> = cluster.input(node, |engine, now| {
-            let mut backend = TrackedEngine { sink: EngineSink { engine, now, sink: TOKEN }, operations };
+        let reply: Option<Reply> = TrackedEngine::input(cluster, (node, TOKEN), operations, |mut backend| {
             request.with_words(&[b"RD.TX", b"RUN", Form::All.word()], |args| {
                 let (call, mut out) =
                     (Call { number, map: MapId(0), exactly_once: Some(tag), args }, Vec::new());
@@ -306,8 +304,7 @@ impl Transactions {
                 .answered(node, request_id)
                 .map_err(|detail| violation(cluster, ANSWERED, detail))?;
             let (calls, operations) = (self.calls.entry(node).or_default(), &mut self.operations);
-            let answered = cluster.input(node, |engine, now| {
-                let mut backend = TrackedEngine { sink: EngineSink { engine, now, sink: TOKEN }, operations };
+            let answered = TrackedEngine::input(cluster, (node, TOKEN), operations, |mut backend| {
                 calls.reply(request_id.number, reply, &mut backend)
             });
             if let Some((number, reply)) = answered {

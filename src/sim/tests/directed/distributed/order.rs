@@ -86,9 +86,11 @@ fn relayed_commands_keep_their_order() {
 /// A write waits behind an operation on a locked key, and the primary has no room for the next write.
 #[test]
 fn a_command_that_cannot_wait_does_not_overtake() {
-    let mut stage = Stage::configured(1, EngineConfig { waiting_max: 2, ..EngineConfig::default() }, |_| {});
+    let mut stage = Stage::configured(1, EngineConfig { waiting_max: 8, ..EngineConfig::default() }, |_| {});
     stage.hold("MULTI; INCR $a; INCR $b; EXEC");
-    stage.send(stage.b.primary, "GET $b");
+    for _ in 0..7 {
+        stage.send(stage.b.primary, "GET $b");
+    }
     let client: ConnectionId = stage.send(stage.b.follower, "APPEND {$b}log 1; APPEND {$b}log 2");
     stage.pass(10 * SECOND_US);
     let replies: Vec<String> = stage.connections.take(client);
