@@ -53,6 +53,8 @@ pub enum Step {
 pub(crate) struct OpKind {
     /// For how long the operation may block.
     pub wait_us: u64,
+    /// Whether the operation belongs to a blocking command.
+    pub is_cancellable: bool,
     pub takes_lock: bool,
 }
 
@@ -69,7 +71,7 @@ pub struct Cluster {
     /// The replies that report an unavailable partition or an unknown outcome to a client that is still there, if they are
     /// collected.
     pub(crate) errors: Option<Vec<(NodeId, RequestId, ReplyBytes)>>,
-    /// The operations of clients that block or take a lock.
+    /// The operations of clients that can be cancelled or take a lock.
     pub(crate) op_kinds: Vec<(NodeId, RequestId, OpKind)>,
     /// The sinks of the connections that have been closed.
     pub(crate) closed: BTreeSet<u64>,

@@ -633,7 +633,8 @@ impl Run {
         {
             let noted = self.cluster.op_kinds.iter().rfind(|it| (it.0, it.1) == (node, request_id));
             let kind = noted.map(|&(_, _, kind)| kind).unwrap_or_default();
-            if !self.workload.cancels(node, request_id, kind.wait_us > 0) && !Import::owns(request_id.sink) {
+            if !self.workload.cancels(node, request_id, kind.is_cancellable) && !Import::owns(request_id.sink)
+            {
                 self.pauses.check(&self.cluster, node, &error, kind).map_err(|detail| {
                     self.broken(
                         "the failure of another node is only a pause",

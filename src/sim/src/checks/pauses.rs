@@ -92,7 +92,7 @@ impl Pauses {
         // A takeover gives out no fencing token of the former incarnation.
         let since_us: u64 = stopped_us.max(if kind.takes_lock { self.incarnation_us } else { 0 });
         // A command that waits at several keys cancels the remaining waits itself, and hides their errors.
-        let is_cancelled: bool = kind.wait_us > 0 && text.contains(WaitReason::Cancelled.cause());
+        let is_cancelled: bool = kind.is_cancellable && text.contains(WaitReason::Cancelled.cause());
         match self.has_held(cluster, since_us.max(self.disturbed_us) + kind.wait_us) && !is_cancelled {
             true => Err(format!("{node} answers {}", text.trim_end())),
             false => Ok(()),

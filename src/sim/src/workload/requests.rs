@@ -34,8 +34,11 @@ impl PendingRequests {
 
     /// Records that an operation is being submitted.
     pub(super) fn note_kind(&mut self, request_id: RequestId, op: &Op<'_>) {
-        let kind =
-            OpKind { wait_us: op.wait_us(), takes_lock: matches!(op.spec.name, "rd.lock" | "rd.lockwait") };
+        let kind = OpKind {
+            wait_us: op.wait_us(),
+            is_cancellable: op.is_cancellable || op.wait_us() > 0,
+            takes_lock: matches!(op.spec.name, "rd.lock" | "rd.lockwait"),
+        };
         self.kinds.extend((kind != OpKind::default()).then_some((request_id, kind)));
     }
 
