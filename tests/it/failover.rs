@@ -2,7 +2,7 @@
 
 use ringdove_core::ids::Slot;
 use ringdove_core::resp::Reply;
-use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
 use ringdove_testkit::failover::{SERVED_AGAIN, survive};
 use ringdove_testkit::http;
 use ringdove_testkit::load::{Load, touch_everything};
@@ -137,4 +137,14 @@ fn killing_the_source_or_the_target_of_migrations_loses_nothing() {
             written.check(node.resp);
         }
     }
+}
+
+#[test]
+fn a_setting_that_cannot_be_committed_is_not_confirmed() {
+    let mut cluster = Cluster::start(3);
+    let mut client = cluster.connect(0);
+    client.set_timeout(HEAL_DEADLINE).unwrap();
+    cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
+    let reply = client.words("CONFIG SET notify-keyspace-events KEA").unwrap();
+    assert!(reply.error().is_some(), "{reply:?}");
 }

@@ -197,7 +197,11 @@ async fn a_dropped_wait_takes_nothing<C: Caller + 'static>(map: JsonMap<str, (),
     assert_eq!(list.range(0, -1).await?, [1]);
     assert!(guard.release().await? && map.acquire("lock", MINUTE).await?.release().await?);
     for _ in 0..20 {
-        drop(map.acquire("lock", 10 * MINUTE).now_or_never());
+        tokio::select! {
+            biased;
+            _ = map.acquire("lock", 10 * MINUTE) => {}
+            () = tokio::task::yield_now() => {}
+        }
         assert!(map.acquire("lock", MINUTE).await?.release().await?);
     }
     Ok(())

@@ -1,7 +1,8 @@
 //! Work that continues while its owner is not being polled.
 //!
 //! A program may keep a future or a stream without polling it, as `select!` does while it runs another branch. Such a future
-//! must hold no lock that other calls need, so the client only awaits its locks in a [`Task`].
+//! would keep what it holds from other calls. The client therefore takes its async mutexes only in a [`Task`], and runs the
+//! requests of streams and of lock guards in one.
 
 use crate::error::Error;
 use std::pin::Pin;

@@ -213,8 +213,8 @@ pub trait Host: NodeInfo {
     fn kill(&mut self, connection: ConnectionId);
     /// Completes the operation `op_id` with `+OK` after `us` microseconds.
     fn sleep(&mut self, op_id: OpId, us: u64);
-    /// Completes the operation `op_id` with `+OK` once all nodes have the change to the partition table that the local
-    /// node has requested.
+    /// Completes the operation `op_id` with `+OK` once all nodes have the classes of keyspace notifications that the local
+    /// node has requested, or with `INDOUBT` if the change is not committed in time.
     fn await_agreement(&mut self, op_id: OpId);
     /// Performs a task after the connection's earlier commands have replied, and completes the operation `op_id` with
     /// the task's reply. The default suits a host in cluster mode whose clients send neither SAVE nor its relatives.

@@ -145,8 +145,9 @@ pub struct Value<'a> {
 }
 
 impl<'a> Value<'a> {
+    /// A value that consists only of these bytes, as the value of a record does.
     #[inline]
-    pub(crate) fn new(kind: EntryKind, bytes: &'a [u8]) -> Value<'a> {
+    pub fn new(kind: EntryKind, bytes: &'a [u8]) -> Value<'a> {
         Value { kind, bytes, large: None, elements: None }
     }
 

@@ -521,18 +521,21 @@ impl Client {
                 Some(partition) if routing.is_numbered() => Some(inner.write_numbers.take(partition).await),
                 _ => None,
             };
-            // The semaphores are never closed, so acquiring can't fail.
             if !routing.wait.is_zero() {
-                return (number, inner.blocked.acquire().await.ok(), None);
+                let too_many = |_| {
+                    Error::Command(format!("ERR a client can have at most {BLOCKED_MAX} calls that wait"))
+                };
+                return Ok((number, Some(inner.blocked.try_acquire().map_err(too_many)?), None));
             }
-            (
+            // The semaphores are never closed, so acquiring can't fail.
+            Ok((
                 number,
                 inner.in_flight.acquire().await.ok(),
                 inner.in_flight_units.acquire_many(units).await.ok(),
-            )
+            ))
         };
         let (number, _one, _units) =
-            timeout_at(deadline, permits).await.map_err(|_| Error::DeadlineExceeded)?;
+            timeout_at(deadline, permits).await.unwrap_or(Err(Error::DeadlineExceeded))?;
         let mut attempts = Attempts {
             call,
             partition,

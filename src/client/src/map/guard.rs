@@ -6,6 +6,7 @@ use super::target::Target;
 use super::{BorrowKey, Caller, Key, Map};
 use crate::deadline::deadline_after;
 use crate::error::Error;
+use crate::task::Task;
 use ringdove_core::ids::MapId;
 use ringdove_core::token::FencingToken;
 use std::fmt;
@@ -140,6 +141,8 @@ impl<K: Key + ?Sized, V, C: Caller + 'static, E> Map<K, V, C, E> {
     where
         K: BorrowKey<Q>,
     {
-        LockGuard::acquire(&self.caller, self.id, &key.to_bytes()?, lease, deadline_after(wait)).await
+        let (caller, map, key) = (self.caller.clone(), self.id, key.to_bytes()?.into_owned());
+        Task::spawn(async move { LockGuard::acquire(&caller, map, &key, lease, deadline_after(wait)).await })
+            .await?
     }
 }

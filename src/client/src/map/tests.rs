@@ -262,6 +262,18 @@ async fn a_lock_has_one_holder_and_tokens_that_grow() {
     assert_eq!(map.get("job").await, Err(Error::WrongType));
 }
 
+#[tokio::test]
+async fn a_request_for_a_guard_that_is_no_longer_polled_delays_no_write() {
+    let cluster = FakeCluster::new(1);
+    let map = sessions(&cluster).await;
+    let mut parked = std::pin::pin!(map.acquire("{k}lock", 600 * SECOND));
+    assert!(futures_util::FutureExt::now_or_never(&mut parked).is_none());
+    for _ in 0..=ringdove_core::dedup::WINDOW_MAX {
+        map.set("{k}key", &session(1)).await.unwrap();
+    }
+    assert!(parked.await.unwrap().is_held());
+}
+
 /// A node that gives the replies in the order of the list, and no reply after the last.
 #[derive(Clone)]
 struct Scripted(Arc<Mutex<VecDeque<Exchange>>>);

@@ -10,22 +10,26 @@ use super::draft::Draft;
 use super::message::{Order, Sealed};
 use super::resender::{Resender, Unanswered};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
-use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Swap, Table, TableChange};
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, VecDeque};
 
 /// A request that isn't repeated for this time is dropped.
 const REPEATED_WITHIN_US: u64 = 3_000_000;
+/// The pause before a swap that has waited for another one. In this time, the operations that were held up get their turn.
+const PAUSE_US: u64 = 100_000;
 
 /// The pending `SWAPDB` requests. They are carried out one at a time.
 #[derive(Debug, Default)]
 pub(super) struct Swaps {
-    /// Each member's request, with the time at which it was last repeated.
-    wanted: SmallMap<NodeId, (Swap, u64)>,
+    /// Each member's request in the order of arrival, with the time at which it was last repeated.
+    wanted: Vec<(NodeId, Swap, u64)>,
     /// The promises received for the next swap.
     promised: BTreeMap<PartitionId, Epoch>,
     resender: Resender,
+    /// The requester and the number of the next swap, and when that swap may begin.
+    current: Option<(NodeId, u64)>,
+    begins_us: u64,
 }
 
 impl Swaps {
@@ -33,22 +37,32 @@ impl Swaps {
     pub(super) fn want(&mut self, now: Now, table: &Table, by: NodeId, swap: Swap) -> bool {
         let is_new = is_wanted(table, by, &swap);
         if is_new {
-            self.wanted.insert(by, (swap, now.mono_us));
+            self.wanted.retain(|&(node, known, _)| node != by || known == swap);
+            match self.wanted.iter_mut().find(|(node, ..)| *node == by) {
+                Some((.., at_us)) => *at_us = now.mono_us,
+                None => self.wanted.push((by, swap, now.mono_us)),
+            }
         }
         is_new
     }
 
     /// The next swap, with the partitions of its databases.
     fn next(&self, table: &Table) -> Option<(NodeId, Swap, [PartitionId; 2])> {
-        let (&by, &(swap, _)) = self.wanted.iter().find(|(by, (swap, _))| is_wanted(table, **by, swap))?;
+        let &(by, swap, _) = self.wanted.iter().find(|(by, swap, _)| is_wanted(table, *by, swap))?;
         Some((by, swap, table.places.partitions_of(swap.databases, table.settings.partitions)))
     }
 
     /// Orders the primaries of the two databases in the next swap to promise the next epoch.
     pub(super) fn follow(&mut self, now: Now, table: &Table, outputs: &mut VecDeque<ControllerOutput>) {
-        self.wanted.retain(|_, (_, at_us)| now.mono_us < *at_us + REPEATED_WITHIN_US);
+        self.wanted.retain(|(.., at_us)| now.mono_us < *at_us + REPEATED_WITHIN_US);
         let mut orders = Unanswered::new();
-        if let Some((_, _, partitions)) = self.next(table) {
+        let next = self.next(table);
+        let before = std::mem::replace(&mut self.current, next.map(|(by, swap, _)| (by, swap.number)));
+        let is_done = |(by, number)| table.swaps.get(&by).is_some_and(|&last| last >= number);
+        if next.is_some() && before.is_some_and(is_done) {
+            self.begins_us = now.mono_us + PAUSE_US;
+        }
+        if let Some((_, _, partitions)) = next.filter(|_| now.mono_us >= self.begins_us) {
             self.promised.retain(|partition, _| partitions.contains(partition));
             for partition in partitions {
                 let Some(assignment) = table.assignment(partition) else { continue };
@@ -97,9 +111,9 @@ impl Swaps {
         }
     }
 
-    /// When orders are to be sent again.
+    /// When orders are to be sent.
     pub(super) fn alarms_us(&self) -> impl Iterator<Item = u64> {
-        self.resender.alarms_us()
+        self.resender.alarms_us().chain([self.begins_us])
     }
 }
 

@@ -42,13 +42,18 @@ impl Engine {
     }
 
     /// Why an operation that would wait for `reason` is refused instead, if it is. Waiting is in vain if the cause has
-    /// already outlasted the timeout of operations.
-    fn reason_to_refuse(&self, partition: PartitionId, reason: WaitReason) -> Option<WaitReason> {
+    /// already outlasted the timeout of operations. An operation that `has_place` has waited or been forwarded before.
+    fn reason_to_refuse(
+        &self,
+        partition: PartitionId,
+        reason: WaitReason,
+        has_place: bool,
+    ) -> Option<WaitReason> {
         match self.lasting_outage(partition) {
             _ if reason == WaitReason::StuckLock => Some(reason),
             // A lack of replicas only concerns the operations that need them.
             Some(outage) if outage != WaitReason::NoReplicas || outage == reason => Some(outage),
-            _ if self.node.has_room_to_wait() => None,
+            _ if has_place || self.node.has_room_to_wait() => None,
             _ if reason.unavailable() == Unavailable::TryAgain => Some(WaitReason::Overload),
             _ => Some(reason),
         }
@@ -64,7 +69,7 @@ impl Engine {
         reason: WaitReason,
         out: &mut Vec<u8>,
     ) -> Submitted {
-        if let Some(reason) = self.reason_to_refuse(op.partition, reason) {
+        if let Some(reason) = self.reason_to_refuse(op.partition, reason, false) {
             let reply = Refusal::of(op.may_have_run, reason).reply(&self.node.view, request_id, op.partition);
             self.node.stats.expired_patience += 1;
             self.node.stats.in_doubt += u64::from(op.may_have_run);
@@ -91,7 +96,11 @@ impl Engine {
             return self.node.answer(parked.reply_to, ForwardOutcome::Stale(version), &[]);
         }
         let is_overdue: bool = self.node.view.is_overdue(parked.deadline_us);
-        match self.reason_to_refuse(partition, parked.reason).or(is_overdue.then_some(parked.reason)) {
+        let has_place: bool = matches!(parked.reply_to, ReplyTo::Local(_));
+        match self
+            .reason_to_refuse(partition, parked.reason, has_place)
+            .or(is_overdue.then_some(parked.reason))
+        {
             Some(reason) => self.node.expire(parked.reply_to, parked.op.encoded(), reason),
             None => {
                 self.node.stats.parked += 1;

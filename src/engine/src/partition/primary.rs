@@ -34,6 +34,7 @@ mod script;
 mod sender;
 mod sharing;
 mod stall;
+mod takeover;
 mod transactions;
 
 pub use follower::{Follower, Stage};

@@ -12,6 +12,8 @@ use tokio::sync::{mpsc, watch};
 /// Maximum wait for other nodes to receive a partition table. The limit is needed because a node may have failed
 /// without being detected yet.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum wait for the commit of a change, which may need an election first.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits up to `TIMEOUT` until all connected members have the partition table changes that the local node requested.
 pub async fn wait_for_all_members(core: &NodeCore) {
@@ -23,11 +25,24 @@ pub async fn wait_for_all_members(core: &NodeCore) {
     let _in_time = tokio::time::timeout(TIMEOUT, waiting).await;
 }
 
+/// Waits until the members have the classes of keyspace notifications that the local node has requested, and returns the
+/// RESP reply.
+pub async fn confirm_notifications(core: &NodeCore) -> &'static str {
+    let (mut tables, (wanted, before)) =
+        (core.tables(), core.inspect(|engine, _| (engine.notifications(), engine.table().notifications)));
+    // A later request may replace this one before it is committed.
+    let committed = tables.wait_for(|table| table.notifications == wanted || table.notifications != before);
+    if !tokio::time::timeout(COMMIT_TIMEOUT, committed).await.is_ok_and(|table| table.is_ok()) {
+        return "-INDOUBT The cluster has not confirmed the setting, which may still take effect\r\n";
+    }
+    wait_for_all_members(core).await;
+    "+OK\r\n"
+}
+
 /// Swaps two databases for `SWAPDB`, and returns the RESP reply. Waits for earlier swaps requested on this node.
 pub async fn swap(core: &NodeCore, databases: [u8; 2]) -> &'static str {
-    const TIMEOUT: Duration = Duration::from_secs(10);
     let mut tables = core.tables();
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    let deadline = tokio::time::Instant::now() + COMMIT_TIMEOUT;
     let number = loop {
         match core.with(|engine, now| engine.admin(now).swap(databases)) {
             Ok(number) => break number,

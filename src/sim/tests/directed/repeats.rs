@@ -218,7 +218,8 @@ fn a_takeover_delivers_popped_elements_but_no_token_of_the_former_incarnation() 
     let select = format!("SELECT {}", stage.database_of(survivor));
     let worker = stage.send(survivor, &format!("{select}; BLPOP jobs 0"));
     stage.cluster.crash(voter);
-    let replies = stage.ask(survivor, &format!("{select}; RPUSH jobs a; RD.LOCK lock ann 60000; INCR n"));
+    let lock = "EVAL return(redis.call('RD.LOCK','lock','ann',60000)[3]) 0";
+    let replies = stage.ask(survivor, &format!("{select}; RPUSH jobs a; {lock}; INCR n"));
     assert!(replies[1] == ":1" && replies[2].starts_with("-INDOUBT") && replies[3] == ":1", "{replies:?}");
     assert_eq!(stage.wait(worker, 2)[1], "*2 $4 jobs $1 a");
 }
@@ -234,6 +235,35 @@ fn a_swap_waits_for_the_next_leader() {
         stage.swap(2);
         stage.await_swap(stage.follower);
     }
+}
+
+#[test]
+fn swaps_without_a_gap_leave_time_for_commands_and_for_each_other() {
+    let mut stage = Stage::new(0, Mutation::default());
+    let nodes = stage.cluster.live();
+    let pipeline = format!("SELECT 1; {}", ["INCR n; GET n"; 20].join("; "));
+    let clients: Vec<_> = nodes.iter().map(|&node| stage.send(node, &pipeline)).collect();
+    for _ in 0..1_000 {
+        for &node in &nodes {
+            stage.cluster.input(node, |engine, now| engine.admin(now).swap([1, 2]).ok());
+        }
+        stage.pass(HOP_US);
+    }
+    for (client, node) in clients.into_iter().zip(nodes) {
+        assert_eq!(stage.connections.take(client).iter().filter(|reply| !reply.starts_with('-')).count(), 41);
+        assert!(stage.cluster.agreed().unwrap().swaps[&node] > 1);
+    }
+}
+
+#[test]
+fn the_parts_of_a_forwarded_command_keep_their_room_in_a_failover() {
+    let mut stage =
+        Stage::configured(0, EngineConfig { waiting_max: 2, ..EngineConfig::default() }, node_spec);
+    stage.lose_replies();
+    let pairs: String = (0..100).map(|key| format!(" {key} v")).collect();
+    let client = stage.send(stage.outsider, &format!("MSET{pairs}"));
+    stage.kill_primary();
+    assert_eq!(stage.wait(client, 1), ["+OK"]);
 }
 
 #[test]

@@ -1,13 +1,13 @@
 //! The lifecycle of a primary: promotion, continuing in a later epoch, updating the ack set (the replicas that must
 //! acknowledge each write) from the partition table, and stepping down.
 
-use super::replies::{refuse_tokens, retry_waiters};
+use super::replies::retry_waiters;
 use super::sharing::Shared;
 use super::{Context, Follower, Primary, Stage};
 use crate::context::LaneState;
 use crate::partition::{Partition, Role};
 use crate::waiting::WaitReason;
-use ringdove_core::ids::{Incarnation, Level, NodeId, Sequence};
+use ringdove_core::ids::{Level, NodeId, Sequence};
 use ringdove_core::table::Assignment;
 
 impl Partition {
@@ -108,18 +108,6 @@ impl Partition {
         self.advance_handover(lane);
         self.check_links(lane);
         lane.outbox.wake(self.id);
-    }
-
-    /// Prepares a primary that keeps its log and its role in the next incarnation. The writes of its own clients keep waiting for
-    /// their commit, and the other operations are routed again.
-    pub(crate) fn outlast_incarnation(&mut self, lane: &mut LaneState, former: Incarnation) {
-        self.undo_script(lane);
-        let Role::Primary(primary) = &mut self.role else { return };
-        primary.hand_over_blocked(lane);
-        primary.hand_over_attempts(lane);
-        primary.end_stall(lane);
-        retry_waiters(lane, (self.id, &mut primary.waiters), WaitReason::Rerouting, true);
-        refuse_tokens(lane, (self.id, &mut primary.waiters), former);
     }
 
     /// Ends this node's term as primary. The outcome of uncommitted writes is unknown, and waiting reads are retried at

@@ -8,7 +8,7 @@ use crate::partition::Partition;
 use crate::waiting::{Parked, ReplyTo, WaitReason};
 use ringdove_commands::command::{Flags, Route};
 use ringdove_commands::op::{LargeArgs, Op, OwnedOp, ReplyBytes, Splice};
-use ringdove_core::ids::{Incarnation, PartitionId};
+use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
 use std::collections::BTreeMap;
 
@@ -72,23 +72,6 @@ pub(super) fn retry_waiters(
     }
     // These reads have run before an undone script, and before the blocked operations of their connections.
     reads.into_iter().rev().for_each(|read| lane.outbox.retry_first(read));
-}
-
-/// Refuses the replies with a fencing token of an incarnation that has ended here. The other side of a network split may have
-/// issued greater tokens in that incarnation.
-pub(super) fn refuse_tokens(
-    lane: &mut LaneState,
-    (partition, queue): (PartitionId, &mut Queue),
-    former: Incarnation,
-) {
-    // A token begins with its incarnation, and may be nested in the reply of a transaction.
-    let mark: String = format!("*3\r\n:{}\r\n", former.0);
-    for waiter in std::iter::from_fn(|| next_waiter(lane, queue)).collect::<Vec<Waiter>>() {
-        match waiter.reply.windows(mark.len()).any(|part| part == mark.as_bytes()) {
-            true => lane.refuse(waiter.reply_to, partition, waiter.refusal(lane, WaitReason::Rerouting)),
-            false => _ = lane.waiters.push_back(queue, waiter),
-        }
-    }
 }
 
 impl Partition {

@@ -477,8 +477,8 @@ impl Host for RespHost<'_> {
         let Some(sink) = self.own_sink() else { return };
         let core = self.front.core.clone();
         tokio::task::spawn_local(async move {
-            raft_tasks::wait_for_all_members(&core).await;
-            sink.complete(request_id.0, ReplyBytes::from_slice(b"+OK\r\n"));
+            let reply = raft_tasks::confirm_notifications(&core).await;
+            sink.complete(request_id.0, ReplyBytes::from_slice(reply.as_bytes()));
         });
     }
 

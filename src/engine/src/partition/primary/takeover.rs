@@ -1,0 +1,63 @@
+//! Lets a primary keep its role when its node continues the cluster as a new incarnation.
+//!
+//! The log continues, so the writes of local clients keep waiting for their commit. Only a write that has taken a lock is
+//! refused, because the other side of a network split may have issued greater fencing tokens in the former incarnation.
+
+use super::replies::{next_waiter, retry_waiters};
+use crate::context::{LaneState, Queue, Release, ReleaseCondition, Waiter};
+use crate::partition::{Partition, Replica, Role};
+use crate::waiting::WaitReason;
+use ringdove_core::ids::{Incarnation, PartitionId, Sequence};
+use ringdove_store::record::{self, Effect};
+use ringdove_store::value::Value;
+use ringdove_store::value::lock::Lock;
+
+impl Partition {
+    /// Routes all operations again, except for the writes of local clients that have run. The partition must have been flushed.
+    pub(crate) fn outlast_incarnation(&mut self, lane: &mut LaneState, former: Incarnation) {
+        self.undo_script(lane);
+        let (Role::Primary(primary), Some(replica)) = (&mut self.role, &self.replica) else { return };
+        primary.hand_over_blocked(lane);
+        primary.hand_over_attempts(lane);
+        primary.end_stall(lane);
+        let grants: Vec<Sequence> = lock_grants(lane, &primary.waiters, replica, former);
+        retry_waiters(lane, (self.id, &mut primary.waiters), WaitReason::Rerouting, true);
+        refuse_writes(lane, (self.id, &mut primary.waiters), &grants);
+    }
+}
+
+/// The last records of the unanswered writes that have taken a lock in `incarnation`.
+fn lock_grants(
+    lane: &LaneState,
+    queue: &Queue,
+    replica: &Replica,
+    incarnation: Incarnation,
+) -> Vec<Sequence> {
+    let is_grant = |effect: &Effect<'_>| match *effect {
+        Effect::Put { kind, value, .. } => {
+            Lock::of(&Value::new(kind, value)).is_some_and(|lock| lock.token.incarnation == incarnation)
+        }
+        _ => false,
+    };
+    let records = replica
+        .tail
+        .groups()
+        .flat_map(|group| (group.first.0..).map(Sequence).zip(record::effects(group.records)));
+    let mut ends: Vec<Sequence> = lane.waiters.iter(queue).map(|waiter| waiter.release.sequence).collect();
+    ends.sort_unstable();
+    records
+        .filter(|(sequence, effect)| *sequence > replica.commit && is_grant(effect))
+        .filter_map(|(sequence, _)| ends.get(ends.partition_point(|&end| end < sequence)).copied())
+        .collect()
+}
+
+/// Refuses the replies of the writes that end at these positions, which are sorted.
+fn refuse_writes(lane: &mut LaneState, (partition, queue): (PartitionId, &mut Queue), ends: &[Sequence]) {
+    for waiter in std::iter::from_fn(|| next_waiter(lane, queue)).collect::<Vec<Waiter>>() {
+        let Release { sequence, condition } = waiter.release;
+        match condition == ReleaseCondition::Commit && ends.binary_search(&sequence).is_ok() {
+            true => lane.refuse(waiter.reply_to, partition, waiter.refusal(lane, WaitReason::Rerouting)),
+            false => _ = lane.waiters.push_back(queue, waiter),
+        }
+    }
+}
