@@ -144,7 +144,7 @@ fn a_setting_that_cannot_be_committed_is_not_confirmed() {
     let mut cluster = Cluster::start(3);
     let mut client = cluster.connect(0);
     client.set_timeout(HEAL_DEADLINE).unwrap();
-    cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
+    cluster.nodes[1..].iter_mut().for_each(|node| _ = node.kill());
     let reply = client.words("CONFIG SET notify-keyspace-events KEA").unwrap();
     assert!(reply.error().is_some(), "{reply:?}");
 }

@@ -364,6 +364,15 @@ impl Peers {
         }
     }
 
+    /// Whether `node` is linked, and not known to be in another incarnation, from which it would drop an operation without an
+    /// answer. A new member is in another incarnation until it has its first table.
+    #[inline]
+    pub fn takes_operations(&self, node: NodeId) -> bool {
+        self.peers
+            .get(&node)
+            .is_some_and(|peer| peer.linked && peer.stated.is_none_or(|it| it == self.incarnation))
+    }
+
     /// Notes what a batch from another incarnation says about its sender: its table's version and its uptime.
     pub fn note_foreign_batch(&mut self, node: NodeId, now_us: u64, batch: &Batch) {
         if let Some(peer) = self.peers.get_mut(&node) {

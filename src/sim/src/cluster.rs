@@ -56,6 +56,8 @@ pub(crate) struct OpKind {
     /// Whether the operation belongs to a blocking command.
     pub is_cancellable: bool,
     pub takes_lock: bool,
+    /// Whether the operation may be a change of the catalog, which waits for the Raft log instead of a partition.
+    pub needs_log: bool,
 }
 
 /// A cluster under virtual time.

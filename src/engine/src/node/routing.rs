@@ -45,17 +45,22 @@ impl Node {
     /// have one.
     pub(super) fn next_hop(&mut self, primary: NodeId, partition: PartitionId) -> Option<NodeId> {
         let Node { view, peers, router, .. } = self;
-        let is_linked = |node| peers.linked(node);
-        let current_relay = router.relayed_over(partition).filter(|&over| is_linked(over));
-        if current_relay.is_some() || is_linked(primary) {
+        let is_usable = |node| peers.takes_operations(node);
+        let current_relay = router.relayed_over(partition).filter(|&over| is_usable(over));
+        if current_relay.is_some() || is_usable(primary) {
             return current_relay.or(Some(primary));
+        }
+        if peers.linked(primary) {
+            // The answer shows when the primary has entered this incarnation.
+            peers.send_heartbeat_now(primary);
+            return None;
         }
         if view.config.mutation.is(Mutant::NoRelays) {
             return None;
         }
         let (me, now_us) = (view.me, view.now.mono_us);
         let others = view.table.members.keys().copied().filter(|&node| node != me && node != primary);
-        router.relays.choose(primary, now_us, others.filter(|&node| is_linked(node)))
+        router.relays.choose(primary, now_us, others.filter(|&node| is_usable(node)))
     }
 
     /// Relays an operation to its primary, on behalf of a node that has no link to that primary. Returns the reason if
@@ -73,7 +78,7 @@ impl Node {
         // client to wait for the next primary.
         let answers = view.now.mono_us < peers.answered_us(primary) + ANSWERED_LATELY_US
             || self.is_vouched_for(primary);
-        if !peers.linked(primary) || !answers || !view.table.is_live(primary) {
+        if !peers.takes_operations(primary) || !answers || !view.table.is_live(primary) {
             self.contact.note_wanted(primary, self.view.now.mono_us);
             return Some(WaitReason::NoPrimary);
         }

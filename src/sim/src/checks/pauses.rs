@@ -20,6 +20,8 @@ const LATE_US: u64 = 3_000_000;
 const RESUMING_US: u64 = 1_000_000;
 /// The messages in a row that a resumed transaction on several slots needs.
 const RESUMING_HOPS: u64 = 16;
+/// With slower commits, the clients change the catalog more often than the Raft log can commit.
+const COMMIT_US_MAX: u64 = 1_000_000;
 
 /// When the conditions of the guarantee were last broken.
 #[derive(Default)]
@@ -34,6 +36,8 @@ pub struct Pauses {
     /// The latest incarnation, and when it began.
     incarnation: Incarnation,
     incarnation_us: u64,
+    /// When the Raft log was last unavailable or too slow.
+    slow_log_us: u64,
     unordered_frames: u64,
     /// When a frame was last lost or reordered.
     lost_us: u64,
@@ -52,6 +56,10 @@ impl Pauses {
         } else if let Some(outage) = self.outage_us.take_if(|outage| now_us > outage.end + resuming_us) {
             let is_long: bool = outage.end > outage.start + RESUMING_US;
             self.covered += u64::from(is_long && self.has_held(cluster, self.disturbed_us));
+        }
+        let log = &cluster.log_config;
+        if log.slow_us_max + log.sync_us > COMMIT_US_MAX || now_us < log.unavailable_until_us {
+            self.slow_log_us = now_us;
         }
         let has_lost_frame: bool = self.unordered_frames != cluster.network.unordered_frames;
         if has_lost_frame {
@@ -91,6 +99,7 @@ impl Pauses {
         };
         // A takeover gives out no fencing token of the former incarnation.
         let since_us: u64 = stopped_us.max(if kind.takes_lock { self.incarnation_us } else { 0 });
+        let since_us: u64 = since_us.max(if kind.needs_log { self.slow_log_us } else { 0 });
         // A command that waits at several keys cancels the remaining waits itself, and hides their errors.
         let is_cancelled: bool = kind.is_cancellable && text.contains(WaitReason::Cancelled.cause());
         match self.has_held(cluster, since_us.max(self.disturbed_us) + kind.wait_us) && !is_cancelled {

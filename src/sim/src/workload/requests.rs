@@ -38,6 +38,7 @@ impl PendingRequests {
             wait_us: op.wait_us(),
             is_cancellable: op.is_cancellable || op.wait_us() > 0,
             takes_lock: matches!(op.spec.name, "rd.lock" | "rd.lockwait"),
+            needs_log: false,
         };
         self.kinds.extend((kind != OpKind::default()).then_some((request_id, kind)));
     }

@@ -11,6 +11,7 @@ use crate::cluster::Cluster;
 use crate::random::Random;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::{Incarnation, Level, MapId, NodeId};
+use ringdove_core::small_map::SmallMap;
 use std::ops::Range;
 
 const ROUND_COMMANDS: usize = 80;
@@ -103,6 +104,8 @@ pub(crate) struct Swaps {
     rounds: u64,
     /// The number of swaps that have been committed.
     committed: u64,
+    /// The number of the latest committed swap of each member.
+    counted: SmallMap<NodeId, u64>,
     /// The node and the number of the swap that has been requested last.
     requested: Option<(NodeId, u64)>,
 }
@@ -110,7 +113,16 @@ pub(crate) struct Swaps {
 impl Swaps {
     pub(super) fn new(seed: u64, is_active: bool) -> Swaps {
         let (random, connections) = (Random::new(seed ^ 0x5A_AB), Connections::of_set(5).with_old_tables());
-        Swaps { random, is_active, connections, round: None, rounds: 0, committed: 0, requested: None }
+        Swaps {
+            random,
+            is_active,
+            connections,
+            round: None,
+            rounds: 0,
+            committed: 0,
+            counted: SmallMap::new(),
+            requested: None,
+        }
     }
 
     /// Sends no more commands.
@@ -133,10 +145,14 @@ impl Swaps {
         let Some(table) = cluster.agreed().filter(|table| table.level >= Level::FORWARD_TAGS) else {
             return Ok(());
         };
+        self.committed +=
+            table.swaps.iter().filter(|&(node, last)| self.counted.get(node) != Some(last)).count() as u64;
+        self.counted.clone_from(&table.swaps);
+        // The table forgets the swaps of a member that has left.
         let is_swapped: bool = table.places.map_of(1) != MapId::of_database(1);
         self.committed += u64::from(is_swapped != (self.committed % 2 == 1));
         let state: (Incarnation, u64) = (table.incarnation, cluster.network.unordered_frames);
-        // One swap at a time is requested, so that each is counted.
+        // One swap at a time is requested. A node that returns may add the swap that it had requested earlier.
         self.requested = self.requested.filter(|(node, number)| {
             table.is_live(*node) && table.swaps.get(node).is_none_or(|last| last < number)
         });

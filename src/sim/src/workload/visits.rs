@@ -2,7 +2,7 @@
 //!
 //! No command of the handshake may fail. Once the node has begun to close the connection, the worker receives no error, and
 //! no element that is pushed later. As in `users.rs`, the push goes through the worker's node, and the check needs links that
-//! keep frames in order.
+//! lose no frames and keep them in order.
 
 use super::connections::Connections;
 use super::violation;
@@ -26,6 +26,8 @@ struct Visit {
     worker: ConnectionId,
     producer: ConnectionId,
     steps: u64,
+    /// The number of lost or reordered frames when the visit began.
+    unordered_frames: u64,
 }
 
 /// A worker and a producer, who make one visit after another.
@@ -67,9 +69,10 @@ impl Visits {
         if cluster.runs(node) {
             visit.steps += 1;
             let replies: Vec<String> = self.connections.take(worker);
-            let is_wrong = |reply: &String| {
-                reply.starts_with("-TRYAGAIN") || (reply.contains("late") && !cluster.network.config.reorder)
-            };
+            let is_ordered: bool =
+                !cluster.network.config.reorder && cluster.network.unordered_frames == visit.unordered_frames;
+            let is_wrong =
+                |reply: &String| reply.starts_with("-TRYAGAIN") || (reply.contains("late") && is_ordered);
             if visit.steps == 1 {
                 self.connections.wind_down(cluster, worker);
                 self.send(cluster, producer, "RPUSH visit:# late");
@@ -101,7 +104,13 @@ impl Visits {
             return Err(violation(cluster, "a handshake never fails", format!("{error} at {node}")));
         }
         self.random.pick(&POPS).into_iter().for_each(|pop| self.send(cluster, worker, pop));
-        self.visit = Some(Visit { node, worker, producer, steps: 0 });
+        self.visit = Some(Visit {
+            node,
+            worker,
+            producer,
+            steps: 0,
+            unordered_frames: cluster.network.unordered_frames,
+        });
         Ok(())
     }
 

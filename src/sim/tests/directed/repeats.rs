@@ -341,6 +341,28 @@ fn repeated_writes_keep_their_order_when_a_relay_returns_them() {
     assert_eq!(stage.wait(clients[1], 1), [":1"]);
 }
 
+/// A new member drops all operations until it has its first table.
+#[test]
+fn a_member_without_a_table_is_no_relay() {
+    let mut stage = Stage::new(1, Mutation::default());
+    let (nodes, new) = (stage.cluster.live(), stage.cluster.start_on(NodeSpec { weight: 0, ..node_spec(3) }));
+    stage.cluster.network.slow_down(new, 50 * HOP_US);
+    let outsider = stage.outsider;
+    assert!(
+        stage.cluster.run_until(10 * SECOND_US, |it| it.engine(outsider).table().members.contains_key(&new))
+    );
+    assert!(stage.cluster.engine(new).table().members.is_empty());
+    nodes
+        .into_iter()
+        .filter(|&node| node != outsider)
+        .for_each(|node| stage.cluster.break_link(outsider, node));
+    stage.cluster.run(1);
+    let before = stage.cluster.engine(outsider).stats().forwarded;
+    let client = stage.send(outsider, "INCR $");
+    assert_eq!(stage.cluster.engine(outsider).stats().forwarded, before);
+    assert_eq!(stage.wait(client, 1), [":1"]);
+}
+
 #[test]
 fn below_level_6_only_scripts_are_repeated_and_no_write_changes_its_place() {
     let mut config = EngineConfig::default();
