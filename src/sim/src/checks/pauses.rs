@@ -102,7 +102,13 @@ impl Pauses {
         let since_us: u64 = since_us.max(if kind.needs_log { self.slow_log_us } else { 0 });
         // A command that waits at several keys cancels the remaining waits itself, and hides their errors.
         let is_cancelled: bool = kind.is_cancellable && text.contains(WaitReason::Cancelled.cause());
-        match self.has_held(cluster, since_us.max(self.disturbed_us) + kind.wait_us) && !is_cancelled {
+        // On such links, the clients' transactions queue for seconds even without a failure.
+        let is_contended: bool = RESUMING_HOPS * cluster.network.config.delay_us_max > RESUMING_US
+            && text.contains(WaitReason::Lock.cause());
+        match self.has_held(cluster, since_us.max(self.disturbed_us) + kind.wait_us)
+            && !is_cancelled
+            && !is_contended
+        {
             true => Err(format!("{node} answers {}", text.trim_end())),
             false => Ok(()),
         }
