@@ -3,16 +3,17 @@
 
 use crate::disks::node_spec;
 use crate::mutants::catches;
+use ringdove_commands::op::Op;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::dedup::WINDOW_MAX;
-use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::dedup::{RequestTag, WINDOW_MAX};
+use ringdove_core::ids::{ClientId, Level, MapId, NodeId, PartitionId, Slot};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, arrived, submit_call, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, op_of, submit, submit_call, whole};
 use ringdove_sim::workload::Connections;
 
 const SETTINGS: ClusterSettings =
@@ -222,6 +223,33 @@ fn a_takeover_delivers_popped_elements_but_no_token_of_the_former_incarnation() 
     let replies = stage.ask(survivor, &format!("{select}; RPUSH jobs a; {lock}; INCR n"));
     assert!(replies[1] == ":1" && replies[2].starts_with("-INDOUBT") && replies[3] == ":1", "{replies:?}");
     assert_eq!(stage.wait(worker, 2)[1], "*2 $4 jobs $1 a");
+}
+
+#[test]
+fn a_takeover_answers_a_retry_that_waits_behind_a_lock() {
+    let mut stage = Stage::pair(0);
+    let ((voter, survivor), cluster) = (stage.leader_and_other(), &mut stage.cluster);
+    let table = cluster.engine(survivor).table().clone();
+    let is_there = |key: &String| {
+        table.partitions[table.partition_of(Slot::of(key.as_bytes())).index()].primary == survivor
+    };
+    let key = (0..).map(|number| format!("k{number}")).find(is_there).unwrap();
+    let (lock, tag) = (
+        format!("{{{key}}}lock"),
+        RequestTag { client: ClientId(7), request: 0, acknowledged_below: 0, age_ms: 0 },
+    );
+    let increment = |cluster: &mut Cluster, number| {
+        cluster.input(survivor, |engine, now| {
+            let args = [&b"INCR"[..], key.as_bytes()];
+            let op = Op { exactly_once: Some(tag), ..op_of(engine, &args, None) };
+            engine.submit(now, RequestId { sink: 1, number }, &op, &mut Vec::new());
+        })
+    };
+    cluster.crash(voter);
+    increment(cluster, 1);
+    submit(cluster, survivor, 2, &[b"RD.LOCK", lock.as_bytes(), b"ann", b"60000"]);
+    increment(cluster, 3);
+    assert_eq!(arrived(cluster, 3).unwrap(), b":1\r\n");
 }
 
 #[test]

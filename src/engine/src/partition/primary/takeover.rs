@@ -4,10 +4,11 @@
 //! refused, because the other side of a network split may have issued greater fencing tokens in the former incarnation.
 
 use super::replies::{next_waiter, retry_waiters};
-use crate::context::{LaneState, Queue, Release, ReleaseCondition, Waiter};
+use crate::context::{LaneState, Queue, ReleaseCondition, Waiter};
 use crate::partition::{Partition, Replica, Role};
-use crate::waiting::WaitReason;
+use crate::waiting::{ReplyTo, WaitReason};
 use ringdove_core::ids::{Incarnation, PartitionId, Sequence};
+use ringdove_core::outcome::RequestId;
 use ringdove_store::record::{self, Effect};
 use ringdove_store::value::Value;
 use ringdove_store::value::lock::Lock;
@@ -20,19 +21,22 @@ impl Partition {
         primary.hand_over_blocked(lane);
         primary.hand_over_attempts(lane);
         primary.end_stall(lane);
-        let grants: Vec<Sequence> = lock_grants(lane, &primary.waiters, replica, former);
+        let grants: Vec<RequestId> = lock_grants(lane, &primary.waiters, replica, former);
         retry_waiters(lane, (self.id, &mut primary.waiters), WaitReason::Rerouting, true);
         refuse_writes(lane, (self.id, &mut primary.waiters), &grants);
     }
 }
 
-/// The last records of the unanswered writes that have taken a lock in `incarnation`.
+/// The unanswered local requests that have taken a lock in `incarnation`, sorted.
+///
+/// **Invariant:** writes wait in the order of the log, so a record belongs to the first write that waits for it. A later write
+/// that waits for the same position, such as a retry, has logged nothing.
 fn lock_grants(
     lane: &LaneState,
     queue: &Queue,
     replica: &Replica,
     incarnation: Incarnation,
-) -> Vec<Sequence> {
+) -> Vec<RequestId> {
     let is_grant = |effect: &Effect<'_>| match *effect {
         Effect::Put { kind, value, .. } => {
             Lock::of(&Value::new(kind, value)).is_some_and(|lock| lock.token.incarnation == incarnation)
@@ -43,19 +47,29 @@ fn lock_grants(
         .tail
         .groups()
         .flat_map(|group| (group.first.0..).map(Sequence).zip(record::effects(group.records)));
-    let mut ends: Vec<Sequence> = lane.waiters.iter(queue).map(|waiter| waiter.release.sequence).collect();
-    ends.sort_unstable();
-    records
-        .filter(|(sequence, effect)| *sequence > replica.commit && is_grant(effect))
-        .filter_map(|(sequence, _)| ends.get(ends.partition_point(|&end| end < sequence)).copied())
-        .collect()
+    let mut grants =
+        records.filter(|(sequence, effect)| *sequence > replica.commit && is_grant(effect)).peekable();
+    let writes =
+        lane.waiters.iter(queue).filter(|waiter| waiter.release.condition == ReleaseCondition::Commit);
+    let mut requests: Vec<RequestId> = Vec::new();
+    for write in writes {
+        let own = std::iter::from_fn(|| grants.next_if(|(sequence, _)| *sequence <= write.release.sequence));
+        if let (1.., ReplyTo::Local(request_id)) = (own.count(), write.reply_to) {
+            requests.push(request_id);
+        }
+    }
+    requests.sort_unstable();
+    requests
 }
 
-/// Refuses the replies of the writes that end at these positions, which are sorted.
-fn refuse_writes(lane: &mut LaneState, (partition, queue): (PartitionId, &mut Queue), ends: &[Sequence]) {
+/// Refuses the replies to these requests, which are sorted.
+fn refuse_writes(
+    lane: &mut LaneState,
+    (partition, queue): (PartitionId, &mut Queue),
+    requests: &[RequestId],
+) {
     for waiter in std::iter::from_fn(|| next_waiter(lane, queue)).collect::<Vec<Waiter>>() {
-        let Release { sequence, condition } = waiter.release;
-        match condition == ReleaseCondition::Commit && ends.binary_search(&sequence).is_ok() {
+        match matches!(waiter.reply_to, ReplyTo::Local(id) if requests.binary_search(&id).is_ok()) {
             true => lane.refuse(waiter.reply_to, partition, waiter.refusal(lane, WaitReason::Rerouting)),
             false => _ = lane.waiters.push_back(queue, waiter),
         }
