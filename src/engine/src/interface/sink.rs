@@ -129,7 +129,7 @@ impl Backend for EngineSink<'_> {
             ClientRequest::Depart { has_writes } => {
                 node.router.departures.note(connection.0);
                 if has_writes {
-                    node.router.routes.drain_deferring(connection.0);
+                    node.router.drain_writes_of(connection.0);
                     node.abandon_writes();
                 }
             }

@@ -155,8 +155,12 @@ impl Node {
             || self.peers.get(primary).is_some_and(|peer| peer.table_version >= self.view.table.version);
         let ticket =
             (order == Order::Routed).then(|| self.router.routes.sent(partition, (epoch, primary), has_table));
-        if is_relayed && op.may_have_run && order == Order::Routed {
-            // If the relay returned this write and passed a later one on, the primary would refuse this one.
+        if is_relayed
+            && order == Order::Routed
+            && (op.may_have_run || (op.spec.is_write() && self.router.departures.includes(reply_to)))
+        {
+            // The relay may return this write and pass a later operation on. The primary would then refuse a repeated write,
+            // and a client that has given the write up would not find it.
             self.router.routes.drain(partition);
         }
         let direct = Forwarded::new(reply_to, encoded, primary, self.view.now.mono_us..deadline_us);

@@ -646,3 +646,19 @@ fn a_read_does_not_overtake_an_abandoned_write_that_waits_for_the_window() {
     stage.connections.close(&mut stage.cluster, writer);
     assert_eq!(stage.ask(stage.outsider, "GET $"), ["$3 new"]);
 }
+
+/// A relay may return the write, and pass the read on.
+#[test]
+fn a_read_is_not_sent_while_an_abandoned_write_is_relayed() {
+    let mut stage = Stage::new(1, Mutation::default());
+    stage.ask(stage.outsider, "SET $ old");
+    stage.lose_replies();
+    stage.cluster.break_link(stage.outsider, stage.primary);
+    stage.pass(HOP_US);
+    let forwarded = |stage: &Stage| stage.cluster.engine(stage.outsider).stats().forwarded;
+    let (before, writer) = (forwarded(&stage), stage.send(stage.outsider, "SET $ new"));
+    stage.connections.close(&mut stage.cluster, writer);
+    let reader = stage.send(stage.outsider, "GET $");
+    assert_eq!(forwarded(&stage), before + 1);
+    assert_eq!(stage.wait(reader, 1), ["$3 new"]);
+}
