@@ -284,13 +284,16 @@ fn swaps_without_a_gap_leave_time_for_commands_and_for_each_other() {
 }
 
 #[test]
-fn the_parts_of_a_forwarded_command_keep_their_room_in_a_failover() {
+fn the_parts_of_a_forwarded_command_keep_their_room_when_links_break() {
     let mut stage =
         Stage::configured(0, EngineConfig { waiting_max: 2, ..EngineConfig::default() }, node_spec);
     stage.lose_replies();
     let pairs: String = (0..100).map(|key| format!(" {key} v")).collect();
     let client = stage.send(stage.outsider, &format!("MSET{pairs}"));
-    stage.kill_primary();
+    stage.pass(20 * HOP_US);
+    stage.cluster.break_link(stage.outsider, stage.follower);
+    stage.cluster.break_link(stage.outsider, stage.primary);
+    stage.cluster.network.heal();
     assert_eq!(stage.wait(client, 1), ["+OK"]);
 }
 
