@@ -51,7 +51,9 @@ impl Pauses {
         let (now_us, timeout_us) = (cluster.now().mono_us, cluster.config().op_timeout_us);
         let resuming_us: u64 = RESUMING_US + RESUMING_HOPS * cluster.network.config.delay_us_max;
         let Some(table) = cluster.agreed() else { return self.disturbed_us = now_us };
-        if table.partition_ids().zip(&table.partitions).any(|(id, held)| !is_served(cluster, id, held)) {
+        if is_contended(cluster)
+            || table.partition_ids().zip(&table.partitions).any(|(id, held)| !is_served(cluster, id, held))
+        {
             self.outage_us.get_or_insert(now_us..now_us).end = now_us;
         } else if let Some(outage) = self.outage_us.take_if(|outage| now_us > outage.end + resuming_us) {
             let is_long: bool = outage.end > outage.start + RESUMING_US;
@@ -102,13 +104,7 @@ impl Pauses {
         let since_us: u64 = since_us.max(if kind.needs_log { self.slow_log_us } else { 0 });
         // A command that waits at several keys cancels the remaining waits itself, and hides their errors.
         let is_cancelled: bool = kind.is_cancellable && text.contains(WaitReason::Cancelled.cause());
-        // On such links, the clients' transactions queue for seconds even without a failure.
-        let is_contended: bool = RESUMING_HOPS * cluster.network.config.delay_us_max > RESUMING_US
-            && text.contains(WaitReason::Lock.cause());
-        match self.has_held(cluster, since_us.max(self.disturbed_us) + kind.wait_us)
-            && !is_cancelled
-            && !is_contended
-        {
+        match self.has_held(cluster, since_us.max(self.disturbed_us) + kind.wait_us) && !is_cancelled {
             true => Err(format!("{node} answers {}", text.trim_end())),
             false => Ok(()),
         }
@@ -130,6 +126,20 @@ fn is_serving(cluster: &Cluster, node: NodeId, agreed: &Table) -> bool {
         && (own.incarnation == agreed.incarnation || agreed.carried_by == Some(node))
         && own.level >= Level::FORWARD_TAGS
         && [own, agreed].into_iter().all(|table| table.is_live(node) && has_majority(table))
+}
+
+/// Whether a partition is held up by the locks of transactions, on links so long that each transaction takes over a second.
+/// Operations then queue for seconds even without a failure.
+fn is_contended(cluster: &Cluster) -> bool {
+    let waits_for_locks = |node: NodeId| {
+        cluster
+            .engine(node)
+            .waiting_by_reason()
+            .iter()
+            .any(|&(reason, count)| reason == WaitReason::Lock && count > 0)
+    };
+    RESUMING_HOPS * cluster.network.config.delay_us_max > RESUMING_US
+        && cluster.live().into_iter().any(waits_for_locks)
 }
 
 /// Whether the primary of a partition can execute a write, and has the replicas to commit it.
