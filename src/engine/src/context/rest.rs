@@ -12,15 +12,22 @@ pub(crate) struct Rest {
     pub is_resting: bool,
     /// When the driver took the first step of background work in this rest.
     began_us: Option<u64>,
+    /// No operation starts a job before this time, even if the rest is over.
+    pub jobs_from_us: u64,
 }
 
 impl Rest {
+    /// Whether an operation may start a job.
+    pub fn allows_job(&self, now_us: u64) -> bool {
+        !self.is_resting && now_us >= self.jobs_from_us
+    }
+
     /// Counts a step of background work. Ends the rest, and returns true, if no work or no time is left.
     pub fn end_if_over(&mut self, now_us: u64, has_work: bool) -> bool {
         let until_us: u64 = *self.began_us.get_or_insert(now_us) + self.earned_us.min(REST_US_MAX);
         let is_over: bool = !has_work || now_us >= until_us;
         if is_over {
-            *self = Rest::default();
+            *self = Rest { jobs_from_us: self.jobs_from_us, ..Rest::default() };
         }
         is_over
     }
@@ -33,7 +40,7 @@ mod tests {
     #[test]
     fn endless_work_gets_as_much_time_as_the_jobs_had_up_to_a_limit() {
         for (earned_us, rest_us) in [(30_000, 30_000), (20_000_000, 250_000)] {
-            let mut rest = Rest { earned_us, is_resting: true, began_us: None };
+            let mut rest = Rest { earned_us, is_resting: true, ..Rest::default() };
             let ends = [0, rest_us - 1, rest_us].map(|us| rest.end_if_over(7_000_000 + us, true));
             assert_eq!((ends, rest.is_resting), ([false, false, true], false));
         }

@@ -57,8 +57,6 @@ pub struct LaneState {
     pub(crate) has_freed_memory: bool,
     /// True while the lane is lent to a job, in which long work may run.
     pub(crate) is_in_job: bool,
-    /// The lane starts no job for an operation before this time.
-    pub(crate) no_job_until_us: u64,
     pub(crate) rest: super::rest::Rest,
     /// How long this lane's replies have waited for jobs in total, here or at followers. This time does not count towards
     /// their timeouts.

@@ -20,7 +20,7 @@
 //! an operation has started, the time that its reply waits for jobs does not count towards its timeout.
 
 use super::Engine;
-use crate::context::{LaneState, ScriptInProgress};
+use crate::context::ScriptInProgress;
 use crate::lane::{Absence, BusyLane, Job, LaneId, LaneInput, Work};
 use crate::message::{self, AppendError, Message, Records};
 use crate::partition::Partition;
@@ -130,9 +130,8 @@ impl Engine {
     }
 
     fn may_start_job(&mut self, partition: PartitionId) -> bool {
-        let lane: &LaneState = &self.lanes.lane_of(partition).state;
-        let from_us: u64 = lane.no_job_until_us.max(self.jobs.none_until_us);
-        self.node.view.now.mono_us >= from_us && !lane.rest.is_resting && self.jobs.postponed.is_none()
+        let (rest, now_us) = (&self.lanes.lane_of(partition).state.rest, self.node.view.now.mono_us);
+        rest.allows_job(now_us) && now_us >= self.jobs.none_until_us && self.jobs.postponed.is_none()
     }
 
     /// Applies records from a primary, unless their lane is busy or they are long work.
@@ -337,6 +336,6 @@ impl Engine {
     }
 
     pub(super) fn postpone_jobs(&mut self, id: LaneId, until_us: u64) {
-        self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.state.no_job_until_us = until_us);
+        self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.state.rest.jobs_from_us = until_us);
     }
 }

@@ -30,9 +30,9 @@ impl Engine {
             return true;
         }
         // The short scripts that have waited run before the next job.
-        let no_job_until_us: u64 = std::mem::replace(&mut lane.state.no_job_until_us, u64::MAX);
+        let jobs_from_us: u64 = std::mem::replace(&mut lane.state.rest.jobs_from_us, u64::MAX);
         self.run_parked_of(id);
-        self.postpone_jobs(id, no_job_until_us);
+        self.postpone_jobs(id, jobs_from_us);
         self.run_scripts_of(id);
         self.run_parked_of(id);
         false
