@@ -606,7 +606,7 @@ fn reply_of(bytes: &ReplyBytes) -> Result<Reply, Error> {
 impl MapOpener for LocalCaller {
     const PATIENCE: Duration = maps::TIMEOUT;
 
-    async fn map_id(&self, name: &str, defaults: MapDefaults, _: &str, _: bool) -> Result<MapId, Error> {
+    async fn map_id(&self, name: &str, defaults: MapDefaults) -> Result<MapId, Error> {
         self.open_map(name, defaults).await
     }
 }

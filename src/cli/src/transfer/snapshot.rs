@@ -8,7 +8,7 @@ use crate::Failure;
 use crate::backup::{find_map_with_keys, with_retries};
 use crate::progress::Progress;
 use ringdove_client::Client;
-use ringdove_client::map::open_encoded;
+use ringdove_client::map::{WantedEncoding, open_encoded};
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::MapId;
 use ringdove_store::rdb;
@@ -152,7 +152,10 @@ impl Contents {
             let destination = match self.maps.get(&number) {
                 Some(NamedMap { definition, .. }) => {
                     let open = async || match self.encodings.get(&definition.name) {
-                        Some(encoding) => open_encoded(client, definition, encoding, true).await,
+                        Some(encoding) => {
+                            let wanted = WantedEncoding { name: encoding.to_owned(), is_certain: true };
+                            open_encoded(client, definition, &wanted).await
+                        }
                         None => client.open_map(&definition.name, definition.defaults).await,
                     };
                     Destination { map: with_retries(open).await?, expires: definition.defaults.ttl_ms != 0 }

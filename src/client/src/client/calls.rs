@@ -11,7 +11,7 @@ use crate::deadline::deadline_after;
 use crate::error::Error;
 use crate::map::{
     Caller, Key, Libraries, Map, MapOpener, MapOptions, OpenMap, Raw, Transaction, Value, ValueCodec,
-    check_postcard,
+    WantedEncoding, check_postcard,
 };
 use crate::pki::{Secret, Trust};
 use crate::quic::ClientDialer;
@@ -63,7 +63,7 @@ pub struct Client {
 
 struct Inner {
     nodes: Arc<Nodes>,
-    write_numbers: WriteNumbers,
+    write_numbers: Arc<WriteNumbers>,
     deadline: Duration,
     /// The error for an offline partition.
     offline: Error,
@@ -138,7 +138,7 @@ struct Attempts<'a> {
     suits_replicas: bool,
     /// Whether it is safe to resend the call even if it may already have run.
     repeatable: bool,
-    number: Option<WriteNumber<'a>>,
+    number: Option<WriteNumber>,
     first_sent: Option<(Instant, SystemTime)>,
     /// When a blocking command times out, and its argument for that. A retry blocks only for the remaining time.
     blocks_until: Option<(Instant, Timeout)>,
@@ -681,7 +681,7 @@ impl Attempts<'_> {
                 let partition = self.partition.filter(|_| self.is_single_partition);
                 let head = RequestHead { id: 0, map: translation.map, partition, exactly_once };
                 let Some((until, timeout)) = self.blocks_until.filter(|_| self.last.is_some()) else {
-                    return link.send(head, &args);
+                    return link.send_numbered(head, &args, self.number.as_ref());
                 };
                 let left_ms: u64 = until.saturating_duration_since(Instant::now()).as_millis() as u64 + 1;
                 link.send(head, &timeout.replace(&args, timeout.text(left_ms).as_bytes()))
@@ -785,16 +785,16 @@ pub(super) fn age_of((instant, wall): (Instant, SystemTime)) -> Duration {
 impl MapOpener for Client {
     const PATIENCE: Duration = Duration::ZERO;
 
-    async fn map_id(
-        &self,
-        name: &str,
-        defaults: MapDefaults,
-        encoding: &str,
-        is_certain: bool,
-    ) -> Result<MapId, Error> {
-        self.open_map(name, defaults)
-            .await
-            .inspect(|&map| self.inner.maps.note_encoding(map, encoding, is_certain))
+    async fn map_id(&self, name: &str, defaults: MapDefaults) -> Result<MapId, Error> {
+        self.open_map(name, defaults).await
+    }
+
+    fn note_opened(&self, map: MapId, wanted: &WantedEncoding, is_recorded: bool) {
+        self.inner.maps.note_encoding(map, wanted, is_recorded);
+    }
+
+    fn opened_with(&self, name: &str, wanted: &WantedEncoding) -> Option<MapId> {
+        self.inner.maps.opened_with(name, wanted)
     }
 }
 

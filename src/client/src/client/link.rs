@@ -7,6 +7,7 @@
 
 use super::dial::Channel;
 use super::nodes::Views;
+use super::write_numbers::{Outstanding, WriteNumber};
 use bytes::{Buf, BytesMut};
 use ringdove_core::client_wire::frame::{self, RequestHead, encode_request};
 use ringdove_core::client_wire::session::CANCEL_REQUEST;
@@ -72,7 +73,7 @@ struct State {
     next_id: u64,
     /// Requests with lower ids have been handed to the writer, and may have been sent.
     taken_below: u64,
-    waiting: HashMap<u64, oneshot::Sender<Answer>>,
+    waiting: HashMap<u64, (oneshot::Sender<Answer>, Option<Outstanding>)>,
     closed: bool,
 }
 
@@ -127,12 +128,22 @@ impl Link {
 
     /// Sends a command. `None` if the link is closed. The id in `head` is filled in.
     pub(super) fn send(&self, head: RequestHead, args: &[&[u8]]) -> Option<Pending> {
-        self.append(|id, out| encode_request(out, &RequestHead { id, ..head }, args))
+        self.send_numbered(head, args, None)
+    }
+
+    /// Like [`Link::send`], and frees `number` as soon as the command succeeds.
+    pub(super) fn send_numbered(
+        &self,
+        head: RequestHead,
+        args: &[&[u8]],
+        number: Option<&WriteNumber>,
+    ) -> Option<Pending> {
+        self.append(number, |id, out| encode_request(out, &RequestHead { id, ..head }, args))
     }
 
     /// Requests the id of a named map. Returns `None` if the link is closed.
     pub(super) fn open_map(&self, name: &str, defaults: MapDefaults) -> Option<Pending> {
-        self.append(|id, out| ToNode::OpenMap { id, name, defaults }.encode(out))
+        self.append(None, |id, out| ToNode::OpenMap { id, name, defaults }.encode(out))
     }
 
     /// Requests the partition table, which arrives in [`Views`].
@@ -152,7 +163,11 @@ impl Link {
         let _unawaited: Option<Pending> = self.send(head, args);
     }
 
-    fn append(&self, encode: impl FnOnce(u64, &mut Vec<u8>)) -> Option<Pending> {
+    fn append(
+        &self,
+        number: Option<&WriteNumber>,
+        encode: impl FnOnce(u64, &mut Vec<u8>),
+    ) -> Option<Pending> {
         let (sender, answer) = oneshot::channel();
         let mut state = self.shared.state();
         if state.closed {
@@ -161,7 +176,7 @@ impl Link {
         let id = state.next_id;
         state.next_id += 1;
         encode(id, &mut state.outgoing);
-        state.waiting.insert(id, sender);
+        state.waiting.insert(id, (sender, number.map(|number| number.0.clone())));
         drop(state);
         self.shared.appended.notify_one();
         Some(Pending { shared: self.shared.clone(), id, answer, blocks: false })
@@ -193,7 +208,10 @@ impl Shared {
 
     fn answer(&self, id: u64, answer: Answer) {
         let waiting = self.state().waiting.remove(&id);
-        if let Some(waiting) = waiting {
+        if let Some((waiting, number)) = waiting {
+            if matches!(&answer, Answer::Reply(reply) if !matches!(reply, Reply::Error(_))) {
+                number.iter().for_each(Outstanding::free);
+            }
             // The caller may no longer be waiting.
             let _ = waiting.send(answer);
         }
@@ -211,7 +229,7 @@ impl Drop for CloseGuard {
         let waiting = std::mem::take(&mut state.waiting);
         state.outgoing = Vec::new();
         drop(state);
-        for (id, waiting) in waiting {
+        for (id, (waiting, _)) in waiting {
             let _ = waiting.send(Answer::Lost { sent: id < taken_below });
         }
     }

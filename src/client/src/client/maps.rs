@@ -6,7 +6,7 @@
 
 use super::link::{Answer, Link, Pending};
 use crate::error::Error;
-use crate::map::{Caller, MapOpener, check_postcard, open_encoded};
+use crate::map::{Caller, MapOpener, WantedEncoding, check_postcard, open_encoded};
 use crate::task::Task;
 use ringdove_core::client_wire::frame::RequestHead;
 use ringdove_core::client_wire::{Outcome, Refusal};
@@ -23,8 +23,8 @@ pub(super) type Location = (Incarnation, MapId);
 #[derive(Clone)]
 struct Opened {
     definition: MapDefinition,
-    /// The encoding with which the program has opened the map, and whether the program is certain of it.
-    encoding: Option<(String, bool)>,
+    /// The encoding with which the program has opened the map, and whether the map has recorded it.
+    encoding: Option<(WantedEncoding, bool)>,
     location: Location,
     /// Whether a deprecated `map` method has opened the map for values in postcard.
     suits_postcard: bool,
@@ -86,11 +86,15 @@ impl OpenedMaps {
         Ok(handle)
     }
 
-    pub fn note_encoding(&self, handle: MapId, encoding: &str, is_certain: bool) {
-        self.state()
-            .opened
-            .entry(handle)
-            .and_modify(|it| it.encoding = Some((encoding.to_owned(), is_certain)));
+    pub fn note_encoding(&self, handle: MapId, wanted: &WantedEncoding, is_recorded: bool) {
+        self.state().opened.entry(handle).and_modify(|it| it.encoding = Some((wanted.clone(), is_recorded)));
+    }
+
+    /// The handle of a map that has been opened in this way, and has recorded the encoding.
+    pub fn opened_with(&self, name: &str, wanted: &WantedEncoding) -> Option<MapId> {
+        let handle: MapId = self.handle_of(name)?;
+        matches!(&self.state().opened.get(&handle)?.encoding, Some((known, true)) if known == wanted)
+            .then_some(handle)
     }
 
     pub fn suits_postcard(&self, handle: MapId) -> bool {
@@ -153,8 +157,8 @@ impl OpenedMaps {
             link.request_table();
         }
         let id: MapId = match &encoding {
-            Some((encoding, is_certain)) => open_encoded(link, &definition, encoding, *is_certain).await?,
-            None => link.map_id(&definition.name, definition.defaults, "", false).await?,
+            Some((wanted, _)) => open_encoded(link, &definition, wanted).await?,
+            None => link.map_id(&definition.name, definition.defaults).await?,
         };
         if suits_postcard {
             check_postcard(link, &definition.name).await?;
@@ -180,7 +184,7 @@ impl Caller for Link {
 impl MapOpener for Link {
     const PATIENCE: Duration = Duration::ZERO;
 
-    async fn map_id(&self, name: &str, defaults: MapDefaults, _: &str, _: bool) -> Result<MapId, Error> {
+    async fn map_id(&self, name: &str, defaults: MapDefaults) -> Result<MapId, Error> {
         match answer_to(self.open_map(name, defaults)).await {
             Answer::MapOpened(id) => Ok(id),
             Answer::Reply(Reply::Error(text)) => Err(Error::of_reply(&text)),

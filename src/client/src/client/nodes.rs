@@ -95,9 +95,10 @@ pub(super) struct Nodes {
     connect_timeout: Duration,
     silence_max: Duration,
     links: Mutex<HashMap<SocketAddr, LinkTask>>,
-    /// One lock per address. A caller holds the lock while it dials, so that other callers wait and then share the new
-    /// link. The lock guards the last failed attempt.
-    dialing: Mutex<HashMap<SocketAddr, Arc<tokio::sync::Mutex<Option<FailedDial>>>>>,
+    /// One lock per address. A caller holds the lock while it dials, so that other callers wait and then share the result.
+    dialing: Mutex<HashMap<SocketAddr, Arc<tokio::sync::Mutex<()>>>>,
+    /// The last failed attempt at each address.
+    failed: Mutex<HashMap<SocketAddr, FailedDial>>,
     /// Connections and links run on the runtime on which the client was created, not on the caller's.
     runtime: tokio::runtime::Handle,
 }
@@ -143,6 +144,7 @@ impl Nodes {
             silence_max: config.silence_max,
             links: Mutex::default(),
             dialing: Mutex::default(),
+            failed: Mutex::default(),
             runtime: tokio::runtime::Handle::current(),
         }
     }
@@ -269,25 +271,30 @@ impl Nodes {
 
     /// Returns the open link to `address`, or dials a new link.
     async fn link(self: &Arc<Self>, address: SocketAddr) -> Result<Link, DialFailure> {
-        if let Some(link) = self.open_link(address) {
-            return Ok(link);
+        if let Some(known) = self.last_result(address) {
+            return known;
         }
         let nodes: Arc<Nodes> = self.clone();
         let dialled = Task::spawn_on(&self.runtime, async move { nodes.dial(address).await }).await;
         dialled.map_err(|_| DialFailure { reason: RUNTIME_ENDED.to_owned(), is_permanent: false })?
     }
 
+    /// The open link to `address`, or the failure of a recent dial.
+    fn last_result(&self, address: SocketAddr) -> Option<Result<Link, DialFailure>> {
+        self.open_link(address).map(Ok).or_else(|| {
+            lock(&self.failed)
+                .get(&address)
+                .filter(|it| it.at.elapsed() < DIAL_PAUSE)
+                .map(|it| Err(it.failure.clone()))
+        })
+    }
+
     /// Dials `address`, or shares the result of a dial that is in progress or has just failed.
     async fn dial(&self, address: SocketAddr) -> Result<Link, DialFailure> {
         let dial_lock = lock(&self.dialing).entry(address).or_default().clone();
-        let mut failed = dial_lock.lock().await;
-        if let Some(link) = self.open_link(address) {
-            return Ok(link);
-        }
-        if let Some(failed) = &*failed
-            && failed.at.elapsed() < DIAL_PAUSE
-        {
-            return Err(failed.failure.clone());
+        let _turn = dial_lock.lock().await;
+        if let Some(known) = self.last_result(address) {
+            return known;
         }
         if !lock(&self.links).values().any(|running| running.link.is_open()) {
             self.views.any_version.store(true, Ordering::Relaxed);
@@ -295,7 +302,6 @@ impl Nodes {
         let timeout: Duration = self.connect_timeout;
         let failure = match tokio::time::timeout(timeout, self.dialer.dial(address)).await {
             Ok(Ok(channel)) => {
-                *failed = None;
                 let (link, task) = Link::new(address, channel, self.views.clone(), self.silence_max);
                 if let Some(zone) = &self.zone {
                     link.state_zone(zone);
@@ -310,7 +316,7 @@ impl Nodes {
                 is_permanent: false,
             },
         };
-        *failed = Some(FailedDial { at: Instant::now(), failure: failure.clone() });
+        lock(&self.failed).insert(address, FailedDial { at: Instant::now(), failure: failure.clone() });
         Err(failure)
     }
 

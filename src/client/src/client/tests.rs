@@ -62,6 +62,18 @@ async fn a_call_that_is_no_longer_polled_delays_no_other_call() {
 }
 
 #[tokio::test]
+async fn a_write_that_is_no_longer_polled_leaves_the_window_when_it_succeeds() {
+    let cluster = FakeCluster::new(1);
+    let client = cluster.client().await;
+    let mut parked = std::pin::pin!(run(&client, "INCRBY key 1"));
+    assert_eq!(futures_util::FutureExt::now_or_never(&mut parked), None);
+    for count in 0..=ringdove_core::dedup::WINDOW_MAX as i64 {
+        assert_eq!(run(&client, "INCRBY key 1").await, Ok(Reply::Integer(count + 2)));
+    }
+    assert_eq!(parked.await, Ok(Reply::Integer(1)));
+}
+
+#[tokio::test]
 async fn many_commands_share_connections() {
     let cluster = FakeCluster::new(3);
     let client = cluster.client().await;

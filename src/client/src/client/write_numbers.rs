@@ -1,8 +1,8 @@
 //! Sequence numbers for writes. Each partition has its own sequence, without gaps.
 //!
 //! Numbers let a primary tell a repeated write from a new one ([`dedup`](ringdove_core::dedup)). A number is
-//! outstanding from [`WriteNumbers::take`] until its [`WriteNumber`] is dropped. Each write tells the primary the
-//! lowest outstanding number, so that the primary can drop the stored replies of all earlier writes.
+//! outstanding from [`WriteNumbers::take`] until the write succeeds or its [`WriteNumber`] is dropped. Each write tells
+//! the primary the lowest outstanding number, so that the primary can drop the stored replies of all earlier writes.
 //!
 //! **Invariant:** no two writes have the same tag, whatever view of the cluster the client had when it numbered them.
 //! Each counter therefore has a client id of its own. With a shared id, a write that was numbered under a wrong number of
@@ -15,7 +15,7 @@ use ringdove_core::dedup::{RequestTag, WINDOW_MAX};
 use ringdove_core::ids::{ClientId, PartitionId};
 use ringdove_core::resp::Reply;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -39,7 +39,7 @@ pub(super) struct WriteNumbers {
 /// A sequence of writes to one map; see [`Client::write_once`](super::Client::write_once). The cluster sees each
 /// sequence as a client of its own, so the numbers of two maps cannot collide in a partition that holds both.
 #[derive(Debug)]
-pub struct WriteSequence(pub(super) WriteNumbers);
+pub struct WriteSequence(pub(super) Arc<WriteNumbers>);
 
 impl Default for WriteSequence {
     fn default() -> WriteSequence {
@@ -60,7 +60,7 @@ impl WriteSequence {
     ) -> Result<Reply, Error> {
         let routing = Routing::of(args);
         let Some(slot) = routing.slot.filter(|_| routing.is_numbered()) else { return send(None).await };
-        let number: WriteNumber<'_> = self.0.take(slot.partition(EMBEDDED_COUNTERS)).await;
+        let number: WriteNumber = self.0.take(slot.partition(EMBEDDED_COUNTERS)).await;
         let first_sent = (Instant::now(), SystemTime::now());
         match send(Some(number.tag(Duration::ZERO))).await {
             Err(Error::InDoubt) => {}
@@ -86,26 +86,30 @@ struct Counter {
     outstanding: BTreeSet<u64>,
 }
 
-/// The sequence number of one write. The write counts as outstanding until this value is dropped.
+/// The sequence number of one write. Dropping this value frees the number.
 #[derive(Debug)]
-pub(super) struct WriteNumber<'a> {
-    write_numbers: &'a WriteNumbers,
+pub(super) struct WriteNumber(pub Outstanding);
+
+/// Lets a link free the number of a write that has succeeded, because the caller may not poll its future for a long time.
+#[derive(Clone, Debug)]
+pub(super) struct Outstanding {
+    write_numbers: Arc<WriteNumbers>,
     partition: PartitionId,
     request: u64,
 }
 
 impl WriteNumbers {
-    pub(super) fn new(client: ClientId) -> WriteNumbers {
-        WriteNumbers { first_client: client, partitions: Mutex::default(), moved: Notify::new() }
+    pub(super) fn new(client: ClientId) -> Arc<WriteNumbers> {
+        Arc::new(WriteNumbers { first_client: client, partitions: Mutex::default(), moved: Notify::new() })
     }
 
     /// Returns the next number for a partition. The primary remembers only a window of `WINDOW_MAX` writes, so this
     /// function waits while the next number would push the oldest outstanding write out of that window.
-    pub(super) async fn take(&self, partition: PartitionId) -> WriteNumber<'_> {
+    pub(super) async fn take(self: &Arc<Self>, partition: PartitionId) -> WriteNumber {
         loop {
             let moved = self.moved.notified();
             if let Some(request) = self.counters().entry(partition).or_default().take() {
-                return WriteNumber { write_numbers: self, partition, request };
+                return WriteNumber(Outstanding { write_numbers: self.clone(), partition, request });
             }
             moved.await;
         }
@@ -132,26 +136,33 @@ impl Counter {
     }
 }
 
-impl WriteNumber<'_> {
+impl WriteNumber {
     /// The deduplication tag of a request that is sent now and was first sent `age` ago.
     pub(super) fn tag(&self, age: Duration) -> RequestTag {
-        let counters = self.write_numbers.counters();
-        let acknowledged_below = counters.get(&self.partition).map_or(0, Counter::acknowledged_below);
+        let Outstanding { ref write_numbers, partition, request } = self.0;
+        let acknowledged_below =
+            write_numbers.counters().get(&partition).map_or(0, Counter::acknowledged_below);
         RequestTag {
-            client: ClientId(self.write_numbers.first_client.0.wrapping_add(u64::from(self.partition.0))),
-            request: self.request,
+            client: ClientId(write_numbers.first_client.0.wrapping_add(u64::from(partition.0))),
+            request,
             acknowledged_below,
             age_ms: u32::try_from(age.as_millis()).unwrap_or(u32::MAX),
         }
     }
 }
 
-impl Drop for WriteNumber<'_> {
+impl Drop for WriteNumber {
     fn drop(&mut self) {
+        self.0.free();
+    }
+}
+
+impl Outstanding {
+    /// Frees the number of a write that will not be sent again. A second call has no effect.
+    pub(super) fn free(&self) {
         if let Some(counter) = self.write_numbers.counters().get_mut(&self.partition) {
             let full = counter.next - counter.acknowledged_below() >= WINDOW_MAX as u64;
-            counter.outstanding.remove(&self.request);
-            if full {
+            if counter.outstanding.remove(&self.request) && full {
                 self.write_numbers.moved.notify_waiters();
             }
         }
@@ -178,7 +189,7 @@ mod tests {
         let first = now(write_numbers.take(PartitionId(3))).unwrap();
         let second = now(write_numbers.take(PartitionId(3))).unwrap();
         let other = now(write_numbers.take(PartitionId(4))).unwrap();
-        assert_eq!((first.request, second.request, other.request), (0, 1, 0));
+        assert_eq!((first.0.request, second.0.request, other.0.request), (0, 1, 0));
         assert_eq!(second.tag(Duration::ZERO).acknowledged_below, 0);
         drop(first);
         assert_eq!(second.tag(Duration::from_millis(5)).acknowledged_below, 1);
@@ -201,7 +212,7 @@ mod tests {
     #[test]
     fn a_full_window_waits_for_its_oldest() {
         let write_numbers = WriteNumbers::new(ClientId(1));
-        let mut held: Vec<WriteNumber<'_>> =
+        let mut held: Vec<WriteNumber> =
             (0..WINDOW_MAX).map(|_| now(write_numbers.take(PartitionId(0))).unwrap()).collect();
         drop(held.pop());
         assert!(now(write_numbers.take(PartitionId(0))).is_none(), "the span counts, not the number");

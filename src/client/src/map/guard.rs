@@ -142,6 +142,7 @@ impl<K: Key + ?Sized, V, C: Caller + 'static, E> Map<K, V, C, E> {
         K: BorrowKey<Q>,
     {
         let (caller, map, key) = (self.caller.clone(), self.id, key.to_bytes()?.into_owned());
+        // The task accepts an offered lock and renews its lease, even while the caller does not poll this future.
         Task::spawn(async move { LockGuard::acquire(&caller, map, &key, lease, deadline_after(wait)).await })
             .await?
     }

@@ -51,7 +51,7 @@ pub use load::LoadOptions;
 pub use lock::Lock;
 pub use open::OpenMap;
 #[doc(hidden)]
-pub use open::{MapOpener, check_postcard, open_encoded};
+pub use open::{MapOpener, WantedEncoding, check_postcard, open_encoded};
 pub use options::{MapOptions, SetOptions, SetOutcome, TimeToLive};
 #[doc(inline)]
 pub use ringdove_core::token::FencingToken;

@@ -22,15 +22,26 @@ pub trait MapOpener: Caller + 'static {
     /// For how long a request is repeated while the cluster is unavailable. Zero if the caller repeats requests itself.
     const PATIENCE: Duration;
 
-    /// Returns the id of a map. A map that doesn't exist yet is created with `defaults`. The other arguments are those of
-    /// [`open_encoded`], for a caller that may have to open the map again.
-    fn map_id(
-        &self,
-        name: &str,
-        defaults: MapDefaults,
-        encoding: &str,
-        is_certain: bool,
-    ) -> impl Future<Output = Result<MapId, Error>> + Send;
+    /// Returns the id of a map. A map that doesn't exist yet is created with `defaults`.
+    fn map_id(&self, name: &str, defaults: MapDefaults) -> impl Future<Output = Result<MapId, Error>> + Send;
+
+    /// Tells a caller that may have to open a map again how the program has opened the map.
+    fn note_opened(&self, _map: MapId, _wanted: &WantedEncoding, _is_recorded: bool) {}
+
+    /// The id of a map that is known to have recorded the wanted encoding.
+    fn opened_with(&self, _name: &str, _wanted: &WantedEncoding) -> Option<MapId> {
+        None
+    }
+}
+
+/// The encoding with which a program opens a map.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WantedEncoding {
+    /// The name of the codec.
+    pub name: String,
+    /// If true, the map need not have recorded the encoding, and the cluster need not be able to record it.
+    pub is_certain: bool,
 }
 
 /// A request to open a map, which [`Client::open`](crate::Client::open) and `Node::open` return. Await it to get the [`Map`].
@@ -86,8 +97,10 @@ impl<K: ?Sized + 'static, V: 'static, C: MapOpener, E: Encoding + 'static> IntoF
     fn into_future(self) -> Self::IntoFuture {
         let OpenMap { caller, name, options, codec, is_explicit, types } = self;
         Box::pin(async move {
+            let wanted = WantedEncoding { name: codec.name().to_owned(), is_certain: is_explicit };
             let id: MapId = match name.map(|name| MapDefinition { name, defaults: options.defaults() }) {
-                Some(definition) => open_encoded(&caller, &definition, codec.name(), is_explicit).await?,
+                Some(definition) if let Some(id) = caller.opened_with(&definition.name, &wanted) => id,
+                Some(definition) => open_encoded(&caller, &definition, &wanted).await?,
                 None => MapId(0),
             };
             Ok(Map { caller, id, codec, types })
@@ -104,8 +117,7 @@ impl<K: ?Sized, V, C, E> fmt::Debug for OpenMap<K, V, C, E> {
     }
 }
 
-/// Opens a map whose values have this encoding. If `is_certain`, the map need not have recorded the encoding, and the cluster
-/// need not be able to record it.
+/// Opens a map whose values have the `wanted` encoding.
 ///
 /// # Errors
 /// See [`OpenMap`].
@@ -113,9 +125,9 @@ impl<K: ?Sized, V, C, E> fmt::Debug for OpenMap<K, V, C, E> {
 pub async fn open_encoded<C: MapOpener>(
     caller: &C,
     MapDefinition { name, defaults }: &MapDefinition,
-    encoding: &str,
-    is_certain: bool,
+    wanted: &WantedEncoding,
 ) -> Result<MapId, Error> {
+    let (encoding, is_certain): (&str, bool) = (&wanted.name, wanted.is_certain);
     let numbers: [String; 3] =
         [defaults.ttl_ms, defaults.idle_ms, defaults.bytes_max].map(|it| it.to_string());
     let mode: &str = if is_certain { "ADOPT" } else { "CREATE" };
@@ -139,7 +151,11 @@ pub async fn open_encoded<C: MapOpener>(
                 return Err(explain(error, name, encoding));
             }
             // This request also waits until the map is on disk.
-            _ => return caller.map_id(name, *defaults, encoding, is_certain).await,
+            _ => {
+                let map: MapId = caller.map_id(name, *defaults).await?;
+                caller.note_opened(map, wanted, recorded.is_ok());
+                return Ok(map);
+            }
         }
     }
 }
