@@ -513,6 +513,11 @@ impl Table {
         slot.partition(self.settings.partitions)
     }
 
+    /// Whether the swap of databases that the member `by` has requested under this number has been made.
+    pub fn has_swapped(&self, by: NodeId, number: u64) -> bool {
+        self.swaps.get(&by).is_some_and(|&last| last >= number)
+    }
+
     /// Whether `node` is a member that is not `Down`.
     pub fn is_live(&self, node: NodeId) -> bool {
         self.members.get(&node).is_some_and(|member| member.status != MemberStatus::Down)

@@ -24,6 +24,7 @@ use crate::waiting::{ReplyTo, Ticket};
 use ringdove_commands::op::{EncodedOp, OwnedOp};
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{NodeId, PartitionId};
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -178,8 +179,14 @@ impl Router {
 
     /// Removes and returns the operation that `from` has answered; `None` if no such operation was sent to `from`.
     pub fn answered(&mut self, from: NodeId, id: u64) -> Option<Forwarded> {
-        self.forwarded.get(&id).filter(|forwarded| forwarded.to == from)?;
-        self.forwarded.remove(&id).inspect(|forwarded| self.ended(forwarded))
+        let answered: Option<Forwarded> = match self.forwarded.entry(id) {
+            Entry::Occupied(entry) if entry.get().to == from => Some(entry.remove()),
+            _ => None,
+        };
+        if let Some(forwarded) = &answered {
+            self.ended(forwarded);
+        }
+        answered
     }
 
     /// The member that is currently relaying operations on this partition. Later operations must not overtake them.

@@ -446,7 +446,7 @@ impl Table {
     /// current epochs.
     fn swap(&mut self, swap: &Swap, by: NodeId, epochs: &[Epoch; 2]) -> bool {
         let &Swap { number, databases } = swap;
-        let is_new = self.members.contains_key(&by) && self.swaps.get(&by).is_none_or(|&last| last < number);
+        let is_new = self.members.contains_key(&by) && !self.has_swapped(by, number);
         if !is_new
             || self.level < Level::DATABASES
             || !DatabaseMaps::may_swap(databases)

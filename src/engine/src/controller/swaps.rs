@@ -58,8 +58,7 @@ impl Swaps {
         let mut orders = Unanswered::new();
         let next = self.next(table);
         let before = std::mem::replace(&mut self.current, next.map(|(by, swap, _)| (by, swap.number)));
-        let is_done = |(by, number)| table.swaps.get(&by).is_some_and(|&last| last >= number);
-        if next.is_some() && before.is_some_and(is_done) {
+        if next.is_some() && before.is_some_and(|(by, number)| table.has_swapped(by, number)) {
             self.begins_us = now.mono_us + PAUSE_US;
         }
         if let Some((_, _, partitions)) = next.filter(|_| now.mono_us >= self.begins_us) {
@@ -119,5 +118,5 @@ impl Swaps {
 
 /// Whether a swap has not been made yet.
 fn is_wanted(table: &Table, by: NodeId, swap: &Swap) -> bool {
-    table.members.contains_key(&by) && table.swaps.get(&by).is_none_or(|&last| last < swap.number)
+    table.members.contains_key(&by) && !table.has_swapped(by, swap.number)
 }

@@ -35,6 +35,7 @@ pub(crate) struct Numbered {
     pub reply: ExpectedReply,
 }
 
+#[inline]
 fn tag(view: &NodeView, client: ClientId, number: u64, acknowledged_below: u64) -> RequestTag {
     let first: u64 = if view.table.level >= Level::FORWARD_TAGS { NODE_REQUESTS_FROM } else { 0 };
     // A retry carries the same tag, so the tag states the highest possible age.

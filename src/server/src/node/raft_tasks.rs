@@ -4,6 +4,7 @@
 use super::{LogOrder, NodeCore};
 use crate::quic::{Mesh, RequestError};
 use crate::raft::{FILE_NAME, OutgoingRpc, ProposeError, RaftLog, RpcFailure, Space, Synced};
+use ringdove_engine::interface::EngineView;
 use ringdove_engine::node::SwapError;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,10 +31,17 @@ pub async fn wait_for_all_members(core: &NodeCore) {
 pub async fn confirm_notifications(core: &NodeCore) -> &'static str {
     let (mut tables, (wanted, before)) =
         (core.tables(), core.inspect(|engine, _| (engine.notifications(), engine.table().notifications)));
-    // A later request may replace this one before it is committed.
-    let committed = tables.wait_for(|table| table.notifications == wanted || table.notifications != before);
-    if !tokio::time::timeout(COMMIT_TIMEOUT, committed).await.is_ok_and(|table| table.is_ok()) {
-        return "-INDOUBT The cluster has not confirmed the setting, which may still take effect\r\n";
+    // A later request may replace this one before it is committed. A change by another node leaves this request pending.
+    let is_decided = |engine: EngineView<'_>| {
+        let committed = engine.table().notifications;
+        committed == wanted
+            || (committed != before && committed == engine.notifications() && engine.sees_majority())
+    };
+    let deadline = tokio::time::Instant::now() + COMMIT_TIMEOUT;
+    while !core.inspect(|engine, _| is_decided(engine)) {
+        if !matches!(tokio::time::timeout_at(deadline, tables.changed()).await, Ok(Ok(()))) {
+            return "-INDOUBT The cluster has not confirmed the setting, which may still take effect\r\n";
+        }
     }
     wait_for_all_members(core).await;
     "+OK\r\n"
@@ -59,7 +67,7 @@ pub async fn swap(core: &NodeCore, databases: [u8; 2]) -> &'static str {
         }
     };
     let me = core.inspect(|engine, _| engine.me());
-    let swapped = tables.wait_for(|table| table.swaps.get(&me).is_some_and(|&last| last >= number));
+    let swapped = tables.wait_for(|table| table.has_swapped(me, number));
     match tokio::time::timeout_at(deadline, swapped).await {
         Ok(Ok(_)) => "+OK\r\n",
         _ => {
