@@ -56,8 +56,14 @@ pub(crate) struct OpKind {
     /// Whether the operation belongs to a blocking command.
     pub is_cancellable: bool,
     pub takes_lock: bool,
-    /// Whether the operation may be a change of the catalog, which waits for the Raft log instead of a partition.
+    /// Whether the operation waits for a change of the catalog, and so for the Raft log instead of a partition.
     pub needs_log: bool,
+}
+
+impl OpKind {
+    pub fn awaiting_log() -> OpKind {
+        OpKind { needs_log: true, ..OpKind::default() }
+    }
 }
 
 /// A cluster under virtual time.

@@ -632,8 +632,7 @@ impl Run {
         for (node, request_id, error) in self.cluster.errors.as_mut().map(std::mem::take).unwrap_or_default()
         {
             let noted = self.cluster.op_kinds.iter().rfind(|it| (it.0, it.1) == (node, request_id));
-            let mut kind = noted.map(|&(_, _, kind)| kind).unwrap_or_default();
-            kind.needs_log = Workload::changes_catalog(request_id.sink);
+            let kind = noted.map(|&(_, _, kind)| kind).unwrap_or_default();
             if !self.workload.cancels(node, request_id, kind.is_cancellable) && !Import::owns(request_id.sink)
             {
                 self.pauses.check(&self.cluster, node, &error, kind).map_err(|detail| {

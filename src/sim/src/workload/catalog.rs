@@ -11,7 +11,7 @@ mod users;
 
 use super::violation;
 use crate::checks::Violation;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, OpKind};
 use crate::random::Random;
 use crate::testing::submit_call;
 
@@ -172,7 +172,13 @@ impl CatalogWorkload {
             request => request,
         };
         self.next_number += 1;
-        match submit_call(cluster, node, RequestId { sink: SINK, number: self.next_number }, args) {
+        let request_id = RequestId { sink: SINK, number: self.next_number };
+        // A call may wait for code that its node is loading.
+        let is_load = |&(at, request): &(NodeId, Request)| at == node && matches!(request, Request::Load(_));
+        if is_load(&(node, request)) || self.pending.values().any(is_load) {
+            cluster.op_kinds.push((node, request_id, OpKind::awaiting_log()));
+        }
+        match submit_call(cluster, node, request_id, args) {
             Some(reply) => return self.check(cluster, node, request, &reply),
             None => self.pending.insert(self.next_number, (node, request)),
         };

@@ -337,11 +337,6 @@ impl Workload {
         self.users.owns(request_id.sink) || (blocks && self.streams.operations.is_cancelled(node, request_id))
     }
 
-    /// Whether the clients with this sink change scripts, functions or users.
-    pub(crate) fn changes_catalog(sink: u64) -> bool {
-        CatalogWorkload::owns(sink)
-    }
-
     /// Stops the retries at these partitions, where they would never succeed.
     pub fn give_up(&mut self, partitions: Vec<PartitionId>) {
         self.given_up = partitions;

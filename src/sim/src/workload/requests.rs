@@ -43,6 +43,11 @@ impl PendingRequests {
         self.kinds.extend((kind != OpKind::default()).then_some((request_id, kind)));
     }
 
+    /// Records that a change of the catalog is being submitted.
+    pub(super) fn note_catalog_change(&mut self, request_id: RequestId) {
+        self.kinds.push((request_id, OpKind::awaiting_log()));
+    }
+
     /// Records that an operation was refused when it was submitted.
     pub(super) fn note_error(&mut self, request_id: RequestId, error: ReplyBytes) {
         self.errors.push((request_id, error));

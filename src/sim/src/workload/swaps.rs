@@ -153,9 +153,9 @@ impl Swaps {
         self.committed += u64::from(is_swapped != (self.committed % 2 == 1));
         let state: (Incarnation, u64) = (table.incarnation, cluster.network.unordered_frames);
         // One swap at a time is requested. A node that returns may add the swap that it had requested earlier.
-        self.requested = self.requested.filter(|(node, number)| {
-            table.is_live(*node) && table.swaps.get(node).is_none_or(|last| last < number)
-        });
+        self.requested = self
+            .requested
+            .filter(|(node, number)| table.is_live(*node) && !table.has_swapped(*node, *number));
         let mut nodes: Vec<NodeId> = cluster.live();
         nodes.retain(|&node| cluster.runs(node) && cluster.engine(node).table().level >= Level::FORWARD_TAGS);
         let Some(node) = self.random.pick(&nodes).filter(|_| self.is_active) else { return Ok(()) };

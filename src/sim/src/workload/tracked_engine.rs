@@ -128,6 +128,9 @@ impl Backend for TrackedEngine<'_> {
     }
 
     fn use_catalog(&mut self, op_id: OpId, command: CatalogCommand, out: &mut Vec<u8>) -> Submitted {
+        if matches!(command, CatalogCommand::Update(_)) {
+            self.operations.note_catalog_change(RequestId { sink: self.sink.sink, number: op_id.0 });
+        }
         let submitted = self.sink.use_catalog(op_id, command, out);
         self.note(op_id, submitted)
     }

@@ -172,16 +172,18 @@ impl UsersWorkload {
         let (sink, address) = (SINKS.start + self.sent, SocketAddr::from(([127, 0, 0, 1], 1)));
         let words = |command: &&str| encode(&command.split(' ').map(str::as_bytes).collect::<Vec<&[u8]>>());
         let input: Vec<u8> = commands.iter().flat_map(words).collect();
-        cluster.input(node, |engine, now| {
+        let operations = &mut PendingRequests::default();
+        let replies: String = cluster.input(node, |engine, now| {
             let mut connection =
                 Connection::new(ConnectionId(sink), address, address, now, None, ConnectionLimits::default());
-            let operations = &mut PendingRequests::default();
             connection.receive(
                 &input,
                 &mut Node(TrackedEngine { sink: EngineSink { engine, now, sink }, operations }, None),
             );
             String::from_utf8_lossy(connection.output()).into_owned()
-        })
+        });
+        operations.report(cluster, node);
+        replies
     }
 }
 
