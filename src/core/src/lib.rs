@@ -23,6 +23,7 @@ pub mod acl;
 pub mod catalog;
 pub mod client_wire;
 pub mod clients;
+mod counters;
 pub mod database;
 pub mod dedup;
 pub mod forget;

@@ -97,8 +97,6 @@ pub struct EngineConfig {
 impl EngineConfig {
     /// The value of `short_steps_max` for a driver that runs jobs: about 10 ms.
     pub const SHORT_STEPS_MAX: u64 = 10_000_000;
-    /// The default of `observer_bytes_per_s`.
-    pub const OBSERVER_BYTES_PER_S: u64 = 100 << 20;
 
     /// Maximum bytes of records in one message. The last operation in a message may take it past `group_bytes_max`.
     pub fn records_bytes_max(&self) -> usize {
@@ -127,7 +125,7 @@ impl Default for EngineConfig {
             snapshot_window_bytes: 2 << 20,
             snapshot_bytes_per_s: 0,
             backlog_bytes_max: 128 << 20,
-            observer_bytes_per_s: EngineConfig::OBSERVER_BYTES_PER_S,
+            observer_bytes_per_s: 100 << 20,
             snapshot_timeout_us: 5_000_000,
             handover_us_max: 2_000_000,
             digest_period_us: 30_000_000,

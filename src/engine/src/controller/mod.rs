@@ -56,6 +56,7 @@ pub use message::{Held, Order, Report, Sealed, SealedPartition, Taken};
 pub use removal::check_removal;
 pub use voters::{pending_voters, voters};
 
+use crate::config::EngineConfig;
 use goal::Goal;
 use leader::{COALESCE_US, LeaderState};
 use observed::Observed;
@@ -98,7 +99,7 @@ impl ControllerConfig {
             me,
             migrations_per_node_max: 32,
             handovers_max: 32,
-            rebuild_after_ms: 60_000,
+            rebuild_after_ms: EngineConfig::default().rebuild_after_us / 1_000,
             mutation: Mutation::default(),
         }
     }

@@ -229,13 +229,14 @@ impl Default for Limits {
             key_bytes_max: KEY_BYTES_MAX,
             value_bytes_max: VALUE_BYTES_MAX,
             clients_max: 10_000,
-            op_timeout_ms: 8_000,
+            op_timeout_ms: (EngineConfig::default().op_timeout_us / 1_000) as u32,
         }
     }
 }
 
 impl Default for NodeConfig {
     fn default() -> NodeConfig {
+        let engine = EngineConfig::default();
         let loopback = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         NodeConfig {
             seeds: Vec::new(),
@@ -280,14 +281,14 @@ impl Default for NodeConfig {
             data_moved: false,
             data_damaged: false,
             sync: SyncPolicy::default(),
-            rebuild_after: Duration::from_secs(60),
+            rebuild_after: Duration::from_micros(engine.rebuild_after_us),
             limits: Limits::default(),
             unbatched_replication: None,
             threads: ThreadCount::Fixed(1),
-            lane_timeout: Duration::from_secs(50),
+            lane_timeout: Duration::from_micros(engine.job_us_max),
             drain_timeout: Duration::from_secs(60),
             copy_bytes_per_s: 0,
-            observer_bytes_per_s: EngineConfig::OBSERVER_BYTES_PER_S,
+            observer_bytes_per_s: engine.observer_bytes_per_s,
             observer_buffer_bytes: None,
             log_filter: "info".to_owned(),
             log_format: LogFormat::Text,

@@ -418,49 +418,13 @@ fn copying(engine: EngineView<'_>, rates: &Rates) -> CopyingStatus {
 fn counters(engine: EngineView<'_>) -> BTreeMap<String, u64> {
     let stats = engine.stats();
     let gossip = engine.membership_counters();
-    [
-        ("operations", stats.operations),
-        ("forwarded", stats.forwarded),
-        ("local_reads", stats.local_reads),
-        ("remote_reads", stats.remote_reads),
-        ("replica_reads", stats.replica_reads),
-        ("jobs", stats.jobs),
-        ("transactions", stats.transactions),
-        ("transactions_aborted", stats.transactions_aborted),
-        ("transaction_conflicts", stats.transaction_conflicts),
-        ("lock_waits", stats.lock_waits),
-        ("cross_slot_scripts", stats.cross_slot_scripts),
-        ("parked", stats.parked),
-        ("expired_patience", stats.expired_patience),
-        ("in_doubt", stats.in_doubt),
-        ("hits", stats.hits),
-        ("misses", stats.misses),
-        ("keys_expired", stats.expired),
-        ("fields_expired", stats.fields_expired),
-        ("keys_evicted", stats.evicted),
-        ("messages_published", stats.published),
-        ("messages_delivered", stats.delivered),
-        ("records_applied", stats.records_applied),
-        ("records_resent", stats.resent),
-        ("fenced", stats.fenced),
-        ("promotions", stats.promotions),
-        ("snapshots_sent", stats.snapshots_sent),
-        ("snapshot_mismatches", stats.snapshot_mismatches),
-        ("snapshots_without_room", stats.snapshots_without_room),
-        ("snapshot_bytes_sent", stats.snapshot_bytes_sent),
-        ("snapshot_bytes_received", stats.snapshot_bytes_received),
-        ("digests_equal", stats.digests_equal),
-        ("digest_mismatches", stats.digest_mismatches),
-        ("frames_broken", stats.frames_broken),
-        ("divergent_writes", stats.divergent),
-        ("partitions_recovered", stats.recovered),
-        ("invariant_alarms", stats.invariant_alarms),
-        ("gossip_refused", gossip.refused()),
-    ]
-    .into_iter()
-    .map(|(name, count)| (name.to_owned(), count))
-    .chain(stats.refused.named().map(|(reason, count)| (format!("{REFUSED}{reason}"), count)))
-    .collect()
+    stats
+        .named()
+        .into_iter()
+        .chain([("gossip_refused", gossip.refused())])
+        .map(|(name, count)| (name.to_owned(), count))
+        .chain(stats.refused.named().map(|(reason, count)| (format!("{REFUSED}{reason}"), count)))
+        .collect()
 }
 
 fn observer_metrics((buffer_bytes, sent_bytes): (u64, u64), metrics: &mut Metrics) {
