@@ -14,6 +14,7 @@ mod dev;
 mod forget;
 mod http;
 mod import;
+mod key_commands;
 mod leave;
 mod node;
 mod observing;
@@ -21,6 +22,7 @@ mod one_node;
 mod progress;
 mod promote;
 mod ready;
+mod retries;
 mod service_manager;
 mod signals;
 mod status;
@@ -31,7 +33,8 @@ mod usage;
 #[doc(hidden)]
 pub use bench::rig;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use client::WithConnection;
 use std::fmt;
 use std::process::ExitCode;
 
@@ -59,7 +62,16 @@ Examples:
                                          a second node on the same machine
   ringdove dev --nodes 3                 a local cluster to play with
   ringdove set greeting hello && ringdove get greeting
-  ringdove status --watch";
+  ringdove status --watch
+  ringdove help backup                   the details of one command";
+
+/// The first subcommand of each group in `--help`, and the heading of the group.
+const GROUPS: &[(&str, &str)] = &[
+    ("node", "Commands to run nodes"),
+    ("status", "Commands to operate a cluster"),
+    ("backup", "Commands to move data"),
+    ("get", "Commands for keys, locks and channels"),
+];
 
 #[derive(Subcommand)]
 enum Command {
@@ -67,17 +79,60 @@ enum Command {
     Node(Box<node::NodeArgs>),
     /// Run a local cluster of several processes, for development
     Dev(dev::DevArgs),
+    /// Create certificates, as an alternative to a shared secret
+    #[command(subcommand)]
+    Certs(certs::CertsCommand),
     /// Show members, partitions, replication and migrations
     ///
     /// Exits with 1 if the node reports that some keys are unavailable.
     Status(status::StatusArgs),
     /// Measure throughput and latency over RESP or QUIC
     Bench(bench::BenchArgs),
-    /// Create certificates, as an alternative to a shared secret
-    #[command(subcommand)]
-    Certs(certs::CertsCommand),
+    /// Accept a loss of data so that the cluster can serve again
+    ///
+    /// Each offline partition continues from its best remaining replica, or empty if there is none. Prints the number of these
+    /// partitions or, with --of-members, of the removed members.
+    AcceptLoss(WithConnection<accept_loss::AcceptLossArgs>),
+    /// Remove a running node from the cluster
+    ///
+    /// The node at --quic hands over its partitions, leaves the cluster permanently and stops. A node without a data
+    /// directory also does this on a normal stop. A node with a data directory stays a member after a normal stop, and
+    /// returns with its data.
+    ///
+    /// Exits with 0 only if the node confirms that it has left and that no partition is offline. Otherwise keep its data
+    /// directory.
+    Leave(WithConnection<leave::LeaveArgs>),
+    /// Remove a member that is down and will not return
+    ///
+    /// The member no longer counts as a voter, and its replicas are rebuilt. To remove a running node, use `ringdove leave`.
+    ///
+    /// Refuses a member that is running, or that may hold the only copy of a partition.
+    Forget(WithConnection<forget::ForgetArgs>),
+    /// Copy all keys of a cluster or a data directory to a file
+    ///
+    /// The file has the format of Redis's dump.rdb, and holds a running cluster as it was at one moment, while clients keep
+    /// writing. That needs the memory of the largest partition, and temporary space for all data. Locks are not included.
+    Backup(WithConnection<backup::SaveArgs>),
+    /// Load a backup, or the files of Redis, into a running cluster
+    ///
+    /// The cluster may have any size. The command reads both the dump.rdb and the append-only file of Redis.
+    Restore(WithConnection<backup::LoadArgs>),
+    /// Copy a running Redis, Valkey or ringdove into a running cluster
+    ///
+    /// With --follow, the command then applies the source's writes. To switch over from Redis or Valkey, stop the writes to
+    /// the source, press Ctrl-C, and wait for the command to exit with 0. The cluster then has every write that the source had
+    /// accepted.
+    ///
+    /// A cluster that imports a ringdove cluster is a standby: it serves reads, and refuses other writes. Such an import
+    /// continues when it is started again. To switch over, run `ringdove promote`.
+    Import(WithConnection<import::ImportArgs>),
+    /// Open a standby cluster for writes, in place of its source
+    ///
+    /// The running `ringdove import --follow` pauses the source's writes, waits until the standby has all of them, compares the
+    /// clusters, and opens the standby. The source stays read-only. If the source is lost, use --force.
+    Promote(WithConnection<promote::PromoteArgs>),
     #[command(flatten)]
-    Data(client::DataCommand),
+    Key(key_commands::KeyCommand),
 }
 
 /// Why a command failed, for the person who ran it.
@@ -103,7 +158,9 @@ type Outcome = Result<ExitCode, Failure>;
 ///
 /// `before_serving` is called first if the subcommand runs nodes. The program uses it to set up its allocator.
 pub fn run(before_serving: fn()) -> ExitCode {
-    let command = Cli::try_parse().unwrap_or_else(|error| usage::refuse(error)).command;
+    let matches = usage::with_groups(Cli::command(), GROUPS).try_get_matches();
+    let Cli { command } =
+        matches.and_then(|it| Cli::from_arg_matches(&it)).unwrap_or_else(|error| usage::refuse(error));
     if matches!(command, None | Some(Command::Node(_) | Command::Dev(_))) {
         before_serving();
     }
@@ -114,7 +171,14 @@ pub fn run(before_serving: fn()) -> ExitCode {
         Some(Command::Status(args)) => status::run(args),
         Some(Command::Bench(args)) => bench::run(args),
         Some(Command::Certs(command)) => certs::run(command),
-        Some(Command::Data(command)) => client::run(command),
+        Some(Command::AcceptLoss(at)) => accept_loss::run(&at.connection, &at.what),
+        Some(Command::Leave(at)) => leave::run(&at.connection, &at.what),
+        Some(Command::Forget(at)) => forget::run(&at.connection, &at.what),
+        Some(Command::Backup(at)) => backup::save(&at.connection, &at.what),
+        Some(Command::Restore(at)) => backup::load(&at.connection, &at.what),
+        Some(Command::Import(at)) => import::import(&at.connection, &at.what),
+        Some(Command::Promote(at)) => promote::run(&at.connection, &at.what),
+        Some(Command::Key(command)) => key_commands::run(command),
     };
     outcome.unwrap_or_else(|failure| {
         eprintln!("ringdove: {failure}");
@@ -130,7 +194,6 @@ fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Fa
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
     use ringdove_core::ids::Level;
 
     #[test]
@@ -139,6 +202,19 @@ mod tests {
         let (oldest, newest) = (Level::FIRST, Level::NEWEST);
         assert!(VERSION.ends_with(&format!(" (protocol {newest})")));
         assert!(LONG_VERSION.starts_with(&format!("{VERSION}\nlevels {oldest} to {newest}, commit ")));
+    }
+
+    #[test]
+    fn help_lists_each_subcommand_on_one_line_of_a_group() {
+        let help = usage::with_groups(Cli::command(), GROUPS).term_width(80).render_long_help().to_string();
+        let groups: Vec<&str> = help.split("\n\n").filter(|part| part.starts_with("Commands")).collect();
+        let lines: Vec<&str> = groups.iter().flat_map(|group| group.lines().skip(1)).collect();
+        assert_eq!(
+            (groups.len(), lines.len()),
+            (GROUPS.len(), Cli::command().get_subcommands().count()),
+            "{help}"
+        );
+        assert!(lines.iter().all(|line| line.len() <= 80), "{help}");
     }
 
     #[test]

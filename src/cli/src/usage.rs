@@ -1,8 +1,25 @@
-//! Error messages for invalid command lines.
+//! The list of subcommands in `--help`, and error messages for invalid command lines.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use ringdove_core::text::visible;
 use ringdove_server::config::place_of_secret;
+
+/// Lists the subcommands of `program` in groups. Each of `groups` names its first subcommand and its heading.
+pub fn with_groups(program: clap::Command, groups: &[(&str, &str)]) -> clap::Command {
+    let (header, literal) = (*program.get_styles().get_header(), *program.get_styles().get_literal());
+    let width: usize = program.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or(0);
+    let mut template = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
+    for command in program.get_subcommands() {
+        let (name, about) = (command.get_name(), command.get_about().unwrap_or_default());
+        if let Some((_, heading)) = groups.iter().find(|(first, _)| *first == name) {
+            template += &format!("\n{header}{heading}:{header:#}\n");
+        }
+        template += &format!("  {literal}{name:width$}{literal:#}  {about}");
+        template.extend(command.get_visible_aliases().map(|alias| format!(" [alias: {alias}]")));
+        template.push('\n');
+    }
+    program.help_template(template + &format!("\n{header}Options:{header:#}\n{{options}}{{after-help}}"))
+}
 
 /// Prints why the command line is refused, or the requested help, and ends the process.
 pub fn refuse(error: clap::Error) -> ! {

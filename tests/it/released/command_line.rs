@@ -31,7 +31,8 @@ fn entries(help: &str) -> Vec<Entry> {
             _ => indent <= 6 && line.starts_with('-'),
         };
         if indent == 0 {
-            section = line.strip_suffix(':').unwrap_or_default().to_owned();
+            let heading = line.strip_suffix(':').unwrap_or_default();
+            section = if heading.starts_with("Commands") { "Commands" } else { heading }.to_owned();
         } else if begins {
             let (name, text) = line.split_once("  ").unwrap_or((line, ""));
             entries.push(Entry {

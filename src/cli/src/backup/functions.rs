@@ -1,7 +1,7 @@
 //! Reads the function libraries of a cluster for a backup, and restores them.
 
-use super::with_retries;
 use crate::Failure;
+use crate::retries::with_retries;
 use ringdove_client::{Client, Error};
 use ringdove_core::resp::Reply;
 use ringdove_core::text::visible;

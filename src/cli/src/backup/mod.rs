@@ -13,41 +13,4 @@ pub mod source;
 mod spool;
 
 pub use load::{LoadArgs, load};
-pub use pages::find_map_with_keys;
 pub use save::{SaveArgs, save};
-
-use crate::progress::Progress;
-use ringdove_client::Error;
-use std::time::{Duration, Instant};
-
-/// How long a command is retried while the cluster recovers, beyond the client's own deadline.
-pub const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_DELAY: Duration = Duration::from_millis(500);
-
-/// Retries a command until it succeeds, fails permanently, or `RETRY_TIMEOUT` runs out. The command must be safe to repeat.
-/// The user is told what the command waits for.
-pub async fn with_retries<T>(mut command: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
-    let (began, limit_s): (Instant, u64) = (Instant::now(), RETRY_TIMEOUT.as_secs());
-    let mut progress: Option<Progress> = None;
-    loop {
-        let result: Result<T, Error> = command().await;
-        let Some(error) = result.as_ref().err().filter(|error| is_temporary(error)) else {
-            progress.iter().for_each(Progress::clear);
-            return result;
-        };
-        let progress: &mut Progress = progress.get_or_insert_with(Progress::new);
-        if began.elapsed() >= RETRY_TIMEOUT {
-            progress.clear();
-            eprintln!("giving up after {limit_s} s; `ringdove status` shows what the cluster is waiting for");
-            return result;
-        }
-        progress.state(|| format!("retrying for up to {limit_s} s: {error}"));
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
-}
-
-/// Whether a command that has failed with this error may succeed once the cluster has recovered.
-fn is_temporary(error: &Error) -> bool {
-    use Error::{ClusterDown, DeadlineExceeded, InDoubt, NoReplicas, TryAgain, Unreachable};
-    matches!(error, TryAgain | NoReplicas | ClusterDown | Unreachable(_) | DeadlineExceeded | InDoubt)
-}

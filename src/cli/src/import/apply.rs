@@ -4,7 +4,7 @@ use super::across_slots;
 use super::expiry::{Expiries, items};
 use super::history::History;
 use crate::Failure;
-use crate::backup::with_retries;
+use crate::retries::with_retries;
 use crate::transfer::footprint::{Operand, operands, sort_patterns};
 use crate::transfer::replay::Change;
 use crate::transfer::rewrite::field_options;

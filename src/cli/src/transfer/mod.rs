@@ -11,6 +11,7 @@ pub mod footprint;
 pub mod log;
 pub mod replay;
 pub mod rewrite;
+pub mod scan;
 pub mod scratch;
 pub mod skipped;
 pub mod snapshot;

@@ -1,12 +1,13 @@
 //! Loads an RDB file into a cluster. The file is read twice: once to check all of it, and once to write its keys.
 
+use super::scan::find_map_with_keys;
 use super::skipped::Skipped;
 use super::target::{Capabilities, Refusal, Sink, has_keys};
 use super::value::Decoded;
 use super::{command, now_ms, shown};
 use crate::Failure;
-use crate::backup::{find_map_with_keys, with_retries};
 use crate::progress::Progress;
+use crate::retries::with_retries;
 use ringdove_client::Client;
 use ringdove_client::map::{WantedEncoding, open_encoded};
 use ringdove_core::database::DATABASES;

@@ -11,7 +11,7 @@ use super::footprint::operands;
 use super::skipped::{Reason, failed};
 use super::{Command, borrowed, command, shown};
 use crate::Failure;
-use crate::backup::{RETRY_TIMEOUT, with_retries};
+use crate::retries::{RETRY_TIMEOUT, with_retries};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ringdove_client::client::WriteSequence;
 use ringdove_client::error::WriteOutcome;

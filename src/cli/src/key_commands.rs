@@ -1,0 +1,449 @@
+//! `ringdove get`, `set` and similar subcommands, which send commands over QUIC for interactive use and for scripts.
+//!
+//! Values are written to standard output. On a terminal, a newline is appended to every value. Otherwise, a newline is
+//! appended only to text that lacks one. The exit code is 0 if there was a result. It is 1 if there was none (no such
+//! key, condition not met) or if the command failed, and the reason then goes to standard error.
+
+use crate::client::{Connection, WithConnection, reply_of, with_client};
+use crate::{Failure, Outcome};
+use clap::{Args, Subcommand};
+use ringdove_client::Event;
+use ringdove_core::resp::Reply;
+use ringdove_server::config::Millis;
+use std::ffi::{OsStr, OsString};
+use std::io::{IsTerminal, Read, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::process::ExitCode;
+
+/// Page size of `scan`, in keys.
+const SCAN_PAGE: &str = "1000";
+
+#[derive(Subcommand)]
+pub enum KeyCommand {
+    /// Print the value of a key
+    Get(WithConnection<GetArgs>),
+    /// Set a key
+    Set(WithConnection<SetArgs>),
+    /// Delete keys, and print how many of them existed
+    Del(WithConnection<Keys>),
+    /// Print how many of the keys exist
+    Exists(WithConnection<Keys>),
+    /// Increment a number, and print the result
+    Incr(WithConnection<StepArgs>),
+    /// Decrement a number, and print the result
+    Decr(WithConnection<StepArgs>),
+    /// Print the remaining time to live of a key
+    Ttl(WithConnection<OneKey>),
+    /// Set the time to live of a key
+    Expire(WithConnection<ExpireArgs>),
+    /// Remove the time to live of a key
+    Persist(WithConnection<OneKey>),
+    /// Print the keys of the whole cluster, one per line
+    #[command(visible_alias = "keys")]
+    Scan(WithConnection<ScanArgs>),
+    /// Print the number of keys in the whole cluster
+    Count(WithConnection<NoArgs>),
+    /// Set a key if it has the expected value (compare and swap)
+    Cas(WithConnection<CasArgs>),
+    /// Acquire a lock, and print its fencing token
+    ///
+    /// A token is three numbers, compared from left to right, and each new holder gets a greater token.
+    Lock(WithConnection<LockArgs>),
+    /// Release a lock
+    Unlock(WithConnection<UnlockArgs>),
+    /// Publish a message to a channel, and print its number of receivers
+    Publish(WithConnection<PublishArgs>),
+    /// Print the messages of channels, one per line, until interrupted
+    Subscribe(WithConnection<SubscribeArgs>),
+    /// Run any Redis command that works on keys
+    ///
+    /// An example is `ringdove call SET key value XX GET`. For connection and server commands (PING, INFO, CONFIG), use a Redis client.
+    Call(WithConnection<CallArgs>),
+}
+
+#[derive(Args)]
+pub struct NoArgs {}
+
+#[derive(Args)]
+pub struct OneKey {
+    /// The key
+    key: OsString,
+}
+
+#[derive(Args)]
+pub struct GetArgs {
+    /// The key
+    key: OsString,
+    /// Print the exact value. Without this flag, a newline is appended to text that does not end with one
+    #[arg(long)]
+    raw: bool,
+}
+
+#[derive(Args)]
+pub struct Keys {
+    /// The keys
+    #[arg(required = true)]
+    keys: Vec<OsString>,
+}
+
+#[derive(Args)]
+pub struct SetArgs {
+    /// The key
+    key: OsString,
+    /// The value, or `-` to read it from standard input
+    value: OsString,
+    /// Time to live, such as 500ms, 10s, 5m, 2h or 7d
+    #[arg(long, value_name = "TIME")]
+    ttl: Option<Millis>,
+    /// Keep the key's current time to live
+    #[arg(long, conflicts_with = "ttl")]
+    keep_ttl: bool,
+    /// Set the key only if it does not exist
+    #[arg(long)]
+    if_absent: bool,
+    /// Set the key only if it exists
+    #[arg(long, conflicts_with = "if_absent")]
+    if_present: bool,
+}
+
+#[derive(Args)]
+pub struct StepArgs {
+    /// The key
+    key: OsString,
+    /// The amount to add or subtract
+    #[arg(default_value_t = 1, allow_negative_numbers = true)]
+    by: i64,
+}
+
+#[derive(Args)]
+pub struct ExpireArgs {
+    /// The key
+    key: OsString,
+    /// Time to live, such as 500ms, 10s, 5m, 2h or 7d
+    ttl: Millis,
+}
+
+#[derive(Args)]
+pub struct ScanArgs {
+    /// Print only keys that match this pattern, such as 'user:*'
+    pattern: Option<OsString>,
+}
+
+#[derive(Args)]
+pub struct CasArgs {
+    /// The key
+    key: OsString,
+    /// The value that the key must currently have
+    expected: OsString,
+    /// The value to set
+    value: OsString,
+}
+
+#[derive(Args)]
+pub struct LockArgs {
+    /// The lock's key
+    key: OsString,
+    /// A unique name for the owner. The same name is needed to release the lock
+    owner: OsString,
+    /// The lock expires after this time, unless the same owner acquires it again
+    #[arg(long, value_name = "TIME", default_value = "30s")]
+    lease: Millis,
+}
+
+#[derive(Args)]
+pub struct UnlockArgs {
+    /// The lock's key
+    key: OsString,
+    /// The owner name with which the lock was acquired
+    owner: OsString,
+}
+
+#[derive(Args)]
+pub struct PublishArgs {
+    /// The channel
+    channel: OsString,
+    /// The message
+    message: OsString,
+}
+
+#[derive(Args)]
+pub struct SubscribeArgs {
+    /// The channels
+    #[arg(required = true)]
+    channels: Vec<OsString>,
+    /// Treat the channels as patterns, such as 'user:*', and print the channel before each message
+    #[arg(long)]
+    patterns: bool,
+}
+
+#[derive(Args)]
+pub struct CallArgs {
+    /// The command and its arguments
+    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    words: Vec<OsString>,
+}
+
+pub fn run(command: KeyCommand) -> Outcome {
+    use KeyCommand as C;
+    match command {
+        C::Get(at) => match reply_of(&at.connection, &[b"GET", at.what.key.as_bytes()])? {
+            Reply::Bulk(value) if at.what.raw => print(&value),
+            reply => print_reply(&reply),
+        },
+        C::Set(at) => set(&at),
+        C::Del(at) => run_and_print(&at.connection, &words(b"DEL", &at.what.keys)),
+        C::Exists(at) => run_and_print(&at.connection, &words(b"EXISTS", &at.what.keys)),
+        C::Incr(at) => step(&at, b"INCRBY"),
+        C::Decr(at) => step(&at, b"DECRBY"),
+        C::Ttl(at) => ttl(&at),
+        C::Expire(at) => {
+            let ms = at.what.ttl.0.to_string();
+            condition(&at.connection, &[b"PEXPIRE", at.what.key.as_bytes(), ms.as_bytes()], "no such key")
+        }
+        C::Persist(at) => condition(
+            &at.connection,
+            &[b"PERSIST", at.what.key.as_bytes()],
+            "no such key, or it has no expiry",
+        ),
+        C::Scan(at) => scan(&at),
+        C::Count(at) => run_and_print(&at.connection, &[b"DBSIZE"]),
+        C::Cas(at) => cas(&at),
+        C::Lock(at) => lock(&at),
+        C::Unlock(at) => {
+            let command: [&[u8]; 3] = [b"RD.UNLOCK", at.what.key.as_bytes(), at.what.owner.as_bytes()];
+            condition(&at.connection, &command, "the lock is not held by that owner")
+        }
+        C::Publish(at) => run_and_print(
+            &at.connection,
+            &[b"PUBLISH", at.what.channel.as_bytes(), at.what.message.as_bytes()],
+        ),
+        C::Subscribe(at) => subscribe(&at),
+        C::Call(at) => {
+            let words: Vec<&[u8]> = at.what.words.iter().map(|word| word.as_bytes()).collect();
+            run_and_print(&at.connection, &words)
+        }
+    }
+}
+
+fn words<'a>(name: &'a [u8], rest: &'a [OsString]) -> Vec<&'a [u8]> {
+    std::iter::once(name).chain(rest.iter().map(|word| word.as_bytes())).collect()
+}
+
+/// Runs one command and prints its reply.
+fn run_and_print(connection: &Connection, command: &[&[u8]]) -> Outcome {
+    print_reply(&reply_of(connection, command)?)
+}
+
+/// Runs one command that answers 1 or 0; 0 is an error with the text `otherwise`.
+fn condition(connection: &Connection, command: &[&[u8]], otherwise: &str) -> Outcome {
+    match reply_of(connection, command)? {
+        Reply::Integer(0) | Reply::Null | Reply::Boolean(false) => Err(Failure(otherwise.to_owned())),
+        _ => Ok(ExitCode::SUCCESS),
+    }
+}
+
+fn set(at: &WithConnection<SetArgs>) -> Outcome {
+    let SetArgs { key, value, ttl, keep_ttl, if_absent, if_present } = &at.what;
+    let mut input = Vec::new();
+    let value = if value == OsStr::new("-") {
+        std::io::stdin().lock().read_to_end(&mut input)?;
+        &input
+    } else {
+        value.as_bytes()
+    };
+    let ttl = ttl.map(|ttl| ttl.0.to_string());
+    let mut command: Vec<&[u8]> = vec![b"SET", key.as_bytes(), value];
+    if let Some(ttl) = &ttl {
+        command.extend([&b"PX"[..], ttl.as_bytes()]);
+    }
+    let switches: [(bool, &[u8]); 3] = [(*keep_ttl, b"KEEPTTL"), (*if_absent, b"NX"), (*if_present, b"XX")];
+    command.extend(switches.iter().filter(|(on, _)| *on).map(|(_, word)| word));
+    let otherwise = if *if_absent { "the key exists" } else { "no such key" };
+    condition(&at.connection, &command, otherwise)
+}
+
+fn step(at: &WithConnection<StepArgs>, name: &[u8]) -> Outcome {
+    let by = at.what.by.to_string();
+    run_and_print(&at.connection, &[name, at.what.key.as_bytes(), by.as_bytes()])
+}
+
+fn ttl(at: &WithConnection<OneKey>) -> Outcome {
+    match reply_of(&at.connection, &[b"PTTL", at.what.key.as_bytes()])? {
+        Reply::Integer(-2) => Err(Failure("no such key".to_owned())),
+        Reply::Integer(-1) => print_reply(&Reply::Simple("for ever".to_owned())),
+        Reply::Integer(ms) => print_reply(&Reply::Simple(format!("{}s", ms as f64 / 1_000.0))),
+        other => print_reply(&other),
+    }
+}
+
+fn scan(at: &WithConnection<ScanArgs>) -> Outcome {
+    with_client(&at.connection, async |client| {
+        let mut cursor = b"0".to_vec();
+        loop {
+            let mut command: Vec<&[u8]> = vec![b"SCAN", &cursor, b"COUNT", SCAN_PAGE.as_bytes()];
+            if let Some(pattern) = &at.what.pattern {
+                command.extend([&b"MATCH"[..], pattern.as_bytes()]);
+            }
+            let Reply::Array(page) = client.command(&command).await? else {
+                return Err(Failure("unexpected reply to SCAN: expected a page of keys".to_owned()));
+            };
+            let [Reply::Bulk(next), keys] = page.as_slice() else {
+                return Err(Failure("unexpected reply to SCAN: expected a page of keys".to_owned()));
+            };
+            print_reply(keys)?;
+            if next == b"0" {
+                return Ok(ExitCode::SUCCESS);
+            }
+            cursor.clone_from(next);
+        }
+    })
+}
+
+/// Compares the value on the client, and then sets the key only if its version is unchanged, so that any write in
+/// between makes the swap fail.
+fn cas(at: &WithConnection<CasArgs>) -> Outcome {
+    let CasArgs { key, expected, value } = &at.what;
+    with_client(&at.connection, async |client| {
+        let differs = || Err(Failure("the key has another value".to_owned()));
+        let current = client.command(&[b"RD.GETV", key.as_bytes()]).await?;
+        let version = match &current {
+            Reply::Null => return Err(Failure("no such key".to_owned())),
+            Reply::Array(pair) => match pair.as_slice() {
+                [Reply::Bulk(current), Reply::Integer(_)] if current != expected.as_bytes() => {
+                    return differs();
+                }
+                [Reply::Bulk(_), Reply::Integer(version)] => version.to_string(),
+                _ => return Err(Failure("unexpected reply to RD.GETV".to_owned())),
+            },
+            _ => return Err(Failure("unexpected reply to RD.GETV".to_owned())),
+        };
+        let command: [&[u8]; 4] = [b"RD.CAS", key.as_bytes(), version.as_bytes(), value.as_bytes()];
+        match client.command(&command).await? {
+            Reply::Null => differs(),
+            _ => Ok(ExitCode::SUCCESS),
+        }
+    })
+}
+
+fn lock(at: &WithConnection<LockArgs>) -> Outcome {
+    let LockArgs { key, owner, lease } = &at.what;
+    let lease = lease.0.to_string();
+    let command: [&[u8]; 4] = [b"RD.LOCK", key.as_bytes(), owner.as_bytes(), lease.as_bytes()];
+    match reply_of(&at.connection, &command)? {
+        Reply::Null => Err(Failure("the lock is held by another owner".to_owned())),
+        // Print the fencing token's three numbers on one line: the cluster's identity (incarnation), the primary's
+        // epoch and the sequence number.
+        Reply::Array(token) => {
+            let mut line = Vec::new();
+            for part in &token {
+                write_reply(part, &mut line);
+            }
+            let words: Vec<_> = line.split(|&byte| byte == b'\n').filter(|word| !word.is_empty()).collect();
+            print_reply(&Reply::Bulk(words.join(&b' ')))
+        }
+        other => print_reply(&other),
+    }
+}
+
+fn subscribe(at: &WithConnection<SubscribeArgs>) -> Outcome {
+    let SubscribeArgs { channels, patterns } = &at.what;
+    with_client(&at.connection, async |client| {
+        let names = channels.iter().map(|channel| channel.as_bytes());
+        let mut subscription =
+            if *patterns { client.subscribe_patterns(names).await? } else { client.subscribe(names).await? };
+        while let Some(event) = subscription.next().await {
+            let Event::Message(message) = event else {
+                eprintln!("messages may be missing here: the node was lost, and another has taken over");
+                continue;
+            };
+            let channel = if *patterns { [&message.channel[..], b" "].concat() } else { Vec::new() };
+            let line = [&channel[..], &message.payload, b"\n"].concat();
+            let mut out = std::io::stdout().lock();
+            match out.write_all(&line).and_then(|()| out.flush()) {
+                // The reader has closed the pipe.
+                Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => break,
+                written => written?,
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+/// Prints a reply to standard output. If nothing was found, that is an error.
+fn print_reply(reply: &Reply) -> Outcome {
+    if *reply == Reply::Null {
+        return Err(Failure("nothing found".to_owned()));
+    }
+    if let Reply::Bulk(value) = reply
+        && !std::io::stdout().is_terminal()
+        && (!is_text(value) || value.ends_with(b"\n"))
+    {
+        return print(value);
+    }
+    let mut text = Vec::new();
+    write_reply(reply, &mut text);
+    print(&text)
+}
+
+/// Whether the value is text without control characters.
+fn is_text(value: &[u8]) -> bool {
+    let is_legible = |c: char| !c.is_control() || matches!(c, '\t' | '\n' | '\r');
+    std::str::from_utf8(value).is_ok_and(|text| text.chars().all(is_legible))
+}
+
+/// Writes to standard output.
+fn print(bytes: &[u8]) -> Outcome {
+    let mut out = std::io::stdout().lock();
+    match out.write_all(bytes).and_then(|()| out.flush()) {
+        // The reader has closed the pipe.
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(ExitCode::SUCCESS),
+        Err(error) => Err(error.into()),
+        Ok(()) => Ok(ExitCode::SUCCESS),
+    }
+}
+
+/// Writes one line for each scalar in the reply.
+fn write_reply(reply: &Reply, out: &mut Vec<u8>) {
+    match reply {
+        Reply::Bulk(bytes) => out.extend_from_slice(bytes),
+        Reply::Simple(text) | Reply::Error(text) | Reply::BigNumber(text) => {
+            out.extend_from_slice(text.as_bytes());
+        }
+        Reply::Integer(number) => out.extend_from_slice(number.to_string().as_bytes()),
+        Reply::Double(number) => out.extend_from_slice(number.to_string().as_bytes()),
+        Reply::Boolean(truth) => out.extend_from_slice(truth.to_string().as_bytes()),
+        Reply::Null => out.extend_from_slice(b"(nil)"),
+        Reply::Array(items) | Reply::Set(items) => {
+            items.iter().for_each(|item| write_reply(item, out));
+            return;
+        }
+        Reply::Map(pairs) => {
+            for (key, value) in pairs {
+                write_reply(key, out);
+                write_reply(value, out);
+            }
+            return;
+        }
+    }
+    out.push(b'\n');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replies_are_lines() {
+        let mut text = Vec::new();
+        let reply = Reply::Array(vec![
+            Reply::Bulk(b"\xffraw".to_vec()),
+            Reply::Integer(-3),
+            Reply::Null,
+            Reply::Map(vec![(Reply::Simple("a".to_owned()), Reply::Double(1.5))]),
+        ]);
+        write_reply(&reply, &mut text);
+        assert_eq!(text, b"\xffraw\n-3\n(nil)\na\n1.5\n");
+        assert!(print_reply(&Reply::Null).is_err());
+        assert!(is_text("café\r\n\t".as_bytes()) && !is_text(b"\0") && !is_text(b"\xff"));
+    }
+}
