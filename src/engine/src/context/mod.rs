@@ -32,7 +32,7 @@ pub(crate) use outbox::HELD_BACK_BYTES_MIN;
 pub use outbox::{ForNode, Outbox};
 pub(crate) use partition_set::PartitionSet;
 pub(crate) use queues::{Queue, Queues};
-pub(crate) use refusal::Refusal;
+pub(crate) use refusal::{Notice, Refusal};
 pub(crate) use scripts::ScriptInProgress;
 pub use scripts::Scripts;
 pub use snapshot_pace::SnapshotPace;

@@ -4,7 +4,7 @@ use super::{LaneState, NodeView};
 use crate::message::ForwardOutcome;
 use crate::waiting::{ReplyTo, StepId, WaitReason};
 use ringdove_commands::op::{EncodedOp, IN_DOUBT, ReplyBytes};
-use ringdove_core::ids::{Level, PartitionId};
+use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::outcome::{OpOutcome, RequestId};
 
 /// Why an operation ends without a reply from its partition.
@@ -18,6 +18,15 @@ pub(crate) enum Refusal {
         /// counts from the deadline, or from the end of the contact with the primary.
         age_us: u64,
     },
+}
+
+/// A refusal that is ready to be sent, by a lane or by the node.
+pub(crate) enum Notice {
+    Reply(RequestId, ReplyBytes),
+    /// A local client's write is in doubt. The reply is delayed according to this age (`node/doubts.rs`).
+    Doubt(RequestId, u64),
+    /// The answer to the operation that a node has forwarded with this id.
+    Answer(NodeId, u64, (ForwardOutcome, Vec<u8>)),
 }
 
 impl Refusal {
@@ -53,8 +62,20 @@ impl Refusal {
         }
     }
 
+    /// The form in which `reply_to` learns of the refusal.
+    pub(crate) fn notice(self, view: &NodeView, reply_to: ReplyTo, partition: PartitionId) -> Option<Notice> {
+        Some(match (reply_to, self) {
+            (ReplyTo::Nobody, _) => return None,
+            (ReplyTo::Local(id), Refusal::InDoubt { age_us }) if StepId::of(id).is_none() => {
+                Notice::Doubt(id, age_us)
+            }
+            (ReplyTo::Local(id), _) => Notice::Reply(id, self.reply(view, id, partition)),
+            (ReplyTo::Node(node, id), _) => Notice::Answer(node, id, self.answer(view.table.level)),
+        })
+    }
+
     /// The answer for the node that has forwarded the operation.
-    pub(crate) fn answer(self, level: Level) -> (ForwardOutcome, Vec<u8>) {
+    fn answer(self, level: Level) -> (ForwardOutcome, Vec<u8>) {
         match self {
             Refusal::NotRun(reason) => (ForwardOutcome::Expired(reason.unavailable()), reason.encode(level)),
             Refusal::InDoubt { .. } if level < Level::REPLICA_READS => (ForwardOutcome::InDoubt, Vec::new()),
@@ -67,20 +88,11 @@ impl LaneState {
     /// Refuses an operation that one of the lane's primaries has held.
     pub(crate) fn refuse(&mut self, reply_to: ReplyTo, partition: PartitionId, refusal: Refusal) {
         self.stats.in_doubt += u64::from(refusal.is_in_doubt() && reply_to != ReplyTo::Nobody);
-        match reply_to {
-            ReplyTo::Nobody => {}
-            ReplyTo::Local(request_id)
-                if let (Refusal::InDoubt { age_us }, None) = (refusal, StepId::of(request_id)) =>
-            {
-                self.outbox.report_doubt(request_id, age_us)
-            }
-            ReplyTo::Local(request_id) => {
-                self.outbox.complete(request_id, refusal.reply(&self.view, request_id, partition))
-            }
-            ReplyTo::Node(node, id) => {
-                let (outcome, detail) = refusal.answer(self.view.table.level);
-                self.outbox.reply(node, id, outcome, &detail);
-            }
+        match refusal.notice(&self.view, reply_to, partition) {
+            Some(Notice::Reply(request_id, reply)) => self.outbox.complete(request_id, reply),
+            Some(Notice::Doubt(request_id, age_us)) => self.outbox.report_doubt(request_id, age_us),
+            Some(Notice::Answer(node, id, (outcome, bytes))) => self.outbox.reply(node, id, outcome, &bytes),
+            None => {}
         }
     }
 }

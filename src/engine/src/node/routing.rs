@@ -2,10 +2,10 @@
 //! other member relays the operation. `forwarding.rs` decides when the operation of a local client is sent.
 
 use super::Node;
-use crate::context::Refusal;
+use crate::context::{Notice, Refusal};
 use crate::message::{ForwardOutcome, Message};
 use crate::router::Forwarded;
-use crate::waiting::{Parked, ReplyTo, StepId, Ticket, WaitReason};
+use crate::waiting::{Parked, ReplyTo, Ticket, WaitReason};
 use ringdove_commands::op::{EncodedOp, ReplyBytes};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
@@ -187,15 +187,13 @@ impl Node {
     }
 
     pub(crate) fn refuse(&mut self, reply_to: ReplyTo, partition: PartitionId, refusal: Refusal) {
-        if let ReplyTo::Local(request_id) = reply_to {
-            self.stats.in_doubt += u64::from(refusal.is_in_doubt());
-            if let (Refusal::InDoubt { age_us }, None) = (refusal, StepId::of(request_id)) {
-                return self.report_doubt(request_id, age_us);
-            }
-            return self.queues.complete(request_id, refusal.reply(&self.view, request_id, partition));
+        self.stats.in_doubt += u64::from(refusal.is_in_doubt() && matches!(reply_to, ReplyTo::Local(_)));
+        match refusal.notice(&self.view, reply_to, partition) {
+            Some(Notice::Reply(request_id, reply)) => self.queues.complete(request_id, reply),
+            Some(Notice::Doubt(request_id, age_us)) => self.report_doubt(request_id, age_us),
+            Some(Notice::Answer(node, id, (outcome, bytes))) => self.peers.reply(node, id, outcome, &bytes),
+            None => {}
         }
-        let (outcome, detail) = refusal.answer(self.view.table.level);
-        self.answer(reply_to, outcome, &detail);
     }
 
     /// Refuses a forwarded operation whose last attempt has not run.

@@ -309,32 +309,25 @@ impl Situation {
     }
 
     /// The node that takes precedence over this one as the founder of the incarnation. A running member comes first,
-    /// because it has its replicas in memory. Among returned nodes, the newer table wins. The lower id breaks a tie.
+    /// because it has its replicas in memory. Among returned nodes, the newer table wins.
     fn founder(&self) -> Option<NodeId> {
-        let rank = |node: NodeId, is_running: bool, table: Age| {
-            (is_running, if is_running { Age::Same } else { table }, Reverse(node))
-        };
-        let own = rank(self.me, matches!(self.role, Role::Running(_)), Age::Same);
-        let ranks = self
-            .candidates
-            .iter()
-            .map(|candidate| rank(candidate.node, candidate.is_running, candidate.table));
-        ranks.max().filter(|&first| first > own).map(|(_, _, node)| node.0)
+        self.outranked_by(true, |it| (it.is_running, if it.is_running { Age::Same } else { it.table }))
     }
 
     /// The node that takes precedence over this one when an operator gives up the absent members. The newest table wins,
     /// because a member that kept running may have been paused while the returned nodes acknowledged writes.
     pub(crate) fn operators_founder(&self) -> Option<NodeId> {
-        let own = match self.role {
-            Role::Returning(Returning { is_copy: true, .. })
-                if self.candidate(|it| it.is_running).is_some() =>
-            {
-                None
-            }
-            role => Some((Age::Same, matches!(role, Role::Running(_)), Reverse(self.me))),
-        };
-        let ranks = self.candidates.iter().map(|it| (it.table, it.is_running, Reverse(it.node)));
-        ranks.max().filter(|&first| Some(first) > own).map(|(_, _, node)| node.0)
+        let is_copy: bool = matches!(self.role, Role::Returning(Returning { is_copy: true, .. }));
+        let competes: bool = !is_copy || self.candidate(|it| it.is_running).is_none();
+        self.outranked_by(competes, |it| (it.table, it.is_running))
+    }
+
+    /// The candidate with the highest `rank`, unless this node `competes` and ranks higher. The lower id breaks a tie.
+    fn outranked_by<R: Ord>(&self, competes: bool, rank: impl Fn(&Candidate) -> R) -> Option<NodeId> {
+        let is_running: bool = matches!(self.role, Role::Running(_));
+        let own = competes.then_some(Candidate { node: self.me, is_running, table: Age::Same });
+        let first = self.candidates.iter().chain(&own).max_by_key(|it| (rank(it), Reverse(it.node)));
+        first.map(|it| it.node).filter(|&node| node != self.me)
     }
 
     fn candidate(&self, is_wanted: impl Fn(&Candidate) -> bool) -> Option<NodeId> {
