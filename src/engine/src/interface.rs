@@ -60,7 +60,7 @@ use crate::config::EngineConfig;
 use crate::context::{LaneState, NodeView};
 use crate::lane::{Lane, LaneId, LaneInput, Lanes};
 use crate::membership::MembershipConfig;
-use crate::node::{Node, Output};
+use crate::node::{Context, Node, Output};
 use crate::partition::Partition;
 use crate::partition::primary::Executed;
 use crate::peers::PeerViews;
@@ -195,17 +195,17 @@ impl Engine {
 
     /// The id of this node.
     pub fn me(&self) -> NodeId {
-        self.node.view.me
+        self.node.cx.view.me
     }
 
     /// See [`EngineView::table`].
     pub fn table(&self) -> &Arc<Table> {
-        &self.node.view.table
+        &self.node.cx.view.table
     }
 
     /// Limits and timeouts in force.
     pub fn config(&self) -> &EngineConfig {
-        &self.node.view.config
+        &self.node.cx.view.config
     }
 
     /// Read-only access to the state of the node.
@@ -224,7 +224,7 @@ impl Engine {
 
     /// Access to the settings of the node and its cluster.
     pub fn admin(&mut self, now: Now) -> Admin<'_> {
-        self.node.view.set_now(now);
+        self.node.cx.view.set_now(now);
         self.schedule.stir(now);
         Admin { engine: self }
     }
@@ -239,15 +239,18 @@ impl Engine {
     /// Updates the views from which the lanes learn, if the node's view or that of a peer has changed.
     #[inline(always)]
     fn sync_views(&mut self) {
-        if self.node.view.version() != self.peer_views.view_version || self.node.peers.has_changed_views() {
+        if self.node.cx.view.version() != self.peer_views.view_version
+            || self.node.cx.peers.has_changed_views()
+        {
             self.copy_views();
         }
     }
 
     #[inline(never)]
     fn copy_views(&mut self) {
-        self.peer_views.peers.earlier_grants_end_us = self.node.earlier_grants_end_us();
-        let (Node { view, peers, .. }, known) = (&mut self.node, &mut self.peer_views);
+        self.peer_views.peers.earlier_grants_end_us =
+            self.node.directories.earlier_grants_end_us(&self.node.cx);
+        let (Context { view, peers, .. }, known) = (&mut self.node.cx, &mut self.peer_views);
         for (node, peer_view) in peers.take_changed_views() {
             known.peers.set_view(node, peer_view);
         }
@@ -261,7 +264,7 @@ impl Engine {
     fn enter(&mut self, id: PartitionId) -> Option<(&mut Partition, &mut LaneState)> {
         self.sync_views();
         let (partition, lane) = self.lanes.enter(id)?;
-        self.peer_views.teach(&self.node.view, lane);
+        self.peer_views.teach(&self.node.cx.view, lane);
         Some((partition, lane))
     }
 
@@ -270,14 +273,14 @@ impl Engine {
     fn lane(&mut self, id: LaneId) -> Option<&mut Lane> {
         self.sync_views();
         let lane = self.lanes.lane_mut(id)?;
-        self.peer_views.teach(&self.node.view, &mut lane.state);
+        self.peer_views.teach(&self.node.cx.view, &mut lane.state);
         Some(lane)
     }
 
     /// Updates the view and the time of all lanes that are not busy.
     fn update_lanes(&mut self) {
         self.sync_views();
-        self.lanes.lanes_mut().for_each(|lane| self.peer_views.teach(&self.node.view, &mut lane.state));
+        self.lanes.lanes_mut().for_each(|lane| self.peer_views.teach(&self.node.cx.view, &mut lane.state));
     }
 
     /// Returns all lanes, after updating their view and their time.
@@ -290,14 +293,14 @@ impl Engine {
     /// call.
     fn collect(&mut self) {
         let Engine { node, lanes, .. } = self;
-        let (is_prompt, turn) = (node.view.config.lane_lag_us_max == 0, node.view.now.mono_us >> 9);
+        let (is_prompt, turn) = (node.cx.view.config.lane_lag_us_max == 0, node.cx.view.now.mono_us >> 9);
         lanes.each_active(|id, lane| {
             let outbox = &mut lane.state.outbox;
             match outbox.has_output()
                 && (is_prompt || (turn + u64::from(id.0)) % 4 != 0 || outbox.has_retries())
             {
                 true => node.collect(outbox),
-                false => node.queues.take_completions(outbox),
+                false => node.cx.queues.take_completions(outbox),
             }
         });
     }
@@ -319,7 +322,7 @@ impl Engine {
     /// Handles an input: sets the time, calls `handle`, and does the follow-up work.
     #[inline(always)]
     fn routine_input<R>(&mut self, now: Now, handle: impl FnOnce(&mut Engine) -> R) -> R {
-        self.node.view.set_now(now);
+        self.node.cx.view.set_now(now);
         let result: R = handle(self);
         self.settle();
         result
@@ -338,18 +341,18 @@ impl Engine {
             if !engine.node.accept_committed(&table) {
                 return;
             }
-            let before = engine.node.view.table.clone();
+            let before = engine.node.cx.view.table.clone();
             let incarnation = table.incarnation;
             engine.install(table.clone());
             // Skip this if the incarnation (the cluster's identity) has changed, because `install` has then started the
             // controller with this table.
             if engine.node.voting.is_leader()
-                && [before.incarnation, engine.node.view.table.incarnation] == [incarnation; 2]
+                && [before.incarnation, engine.node.cx.view.table.incarnation] == [incarnation; 2]
             {
                 // This must happen before the controller's next decision, even if some lanes don't have the table yet.
                 engine.node.drop_outdated_joins(before.level, table.level);
                 engine.node.controller.table_applied(now, table.clone());
-                engine.node.push_table(Some(&before), &table);
+                engine.node.cx.push_table(Some(&before), &table);
             }
         });
     }
@@ -359,7 +362,8 @@ impl Engine {
         self.input(now, |engine| {
             // A new leader must start from the latest table, which it will not receive again.
             engine.finish_installing();
-            engine.node.leadership(now, leadership);
+            engine.node.voting.record(leadership);
+            engine.node.follow_leader(now);
             engine.node.tick_recovery(now);
         });
     }
@@ -384,10 +388,10 @@ impl Engine {
         op: &Op<'_>,
         out: &mut Vec<u8>,
     ) -> Submitted {
-        let (is_collected, op) = (self.node.waiting.swapped.collects(op.map), op.resolve(self.table()));
+        let (is_collected, op) = (self.node.ops.waiting.swapped.collects(op.map), op.resolve(self.table()));
         if is_collected {
             // The operation passes through the queue of its partition.
-            self.node.queues.mark_runnable(op.partition);
+            self.node.cx.queues.mark_runnable(op.partition);
         }
         self.submit_resolved(now, request_id, &op, is_collected.then_some(WaitReason::Rerouting), out)
     }
@@ -402,11 +406,11 @@ impl Engine {
         reason: Option<WaitReason>,
         out: &mut Vec<u8>,
     ) -> Submitted {
-        self.node.view.set_now(now);
-        let mut deadline_us = self.node.view.next_deadline_us();
+        self.node.cx.view.set_now(now);
+        let mut deadline_us = self.node.cx.view.next_deadline_us();
         let wait_us = op.wait_us();
         if wait_us > 0 {
-            if self.node.view.table.level < Level::BLOCKING {
+            if self.node.cx.view.table.level < Level::BLOCKING {
                 append_error(out, CANNOT_WAIT);
                 return Submitted::Done;
             }
@@ -418,9 +422,9 @@ impl Engine {
             _ => self.attempt(op, ReplyTo::Local(request_id), deadline_us, out),
         };
         if op.spec.flags.has(Flags::READONLY) {
-            match attempt == Executed::Done || self.node.view.is_led_here(op.partition) {
-                true => self.node.stats.local_reads += 1,
-                false => self.node.stats.remote_reads += 1,
+            match attempt == Executed::Done || self.node.cx.view.is_led_here(op.partition) {
+                true => self.node.cx.stats.local_reads += 1,
+                false => self.node.cx.stats.remote_reads += 1,
             }
         }
         match attempt {
@@ -449,7 +453,7 @@ impl Engine {
     /// Cancels the blocked operations whose requesters are gone.
     fn unblock(&mut self, gone: Gone) {
         self.tell_lanes(&LaneInput::Unblock(gone.clone()));
-        self.node.unblock(&|reply_to| gone.includes(reply_to));
+        self.node.ops.unblock(&mut self.node.cx, &|reply_to| gone.includes(reply_to));
     }
 
     /// Frees a small part of the memory of deleted collections, deleted elements and discarded replicas. Returns false
@@ -487,35 +491,35 @@ impl Engine {
             self.schedule.hurry(now);
         }
         self.routine_input(now, |engine| {
-            engine.node.share_topics();
+            engine.node.pubsub.share_topics(&mut engine.node.cx);
             engine.sync_views();
             let Engine { node, lanes, peer_views, .. } = engine;
             lanes.each_active(|_, lane| {
                 if lane.state.needs_engine_flush() {
-                    peer_views.teach(&node.view, &mut lane.state);
+                    peer_views.teach(&node.cx.view, &mut lane.state);
                     lane.flush();
                 }
             });
         });
         self.acknowledge_applied();
-        if self.node.peers.has_heartbeats_due() {
+        if self.node.cx.peers.has_heartbeats_due() {
             self.node.send_heartbeats();
         }
-        if self.node.view.config.keeps_journal {
+        if self.node.cx.view.config.keeps_journal {
             self.journal().report_progress();
         }
-        self.node.peers.flush(now.mono_us);
+        self.node.cx.peers.flush(now.mono_us);
     }
 
     /// Moves the replies for local clients to `empty`. They are the outputs that [`Engine::poll`] would return first.
     #[inline]
     pub fn take_replies(&mut self, empty: &mut VecDeque<(RequestId, ReplyBytes)>) {
-        self.node.queues.take_replies(empty);
+        self.node.cx.queues.take_replies(empty);
     }
 
     /// The next action for the driver.
     pub fn poll(&mut self) -> Option<Output> {
-        self.node.queues.poll(&mut self.node.peers)
+        self.node.cx.queues.poll(&mut self.node.cx.peers)
     }
 }
 

@@ -9,9 +9,9 @@
 //!
 //! | purpose | parts |
 //! |---|---|
-//! | used by most other parts | `SharedView`, `Process`, `WorkQueues`, [`Stats`] |
-//! | contact with other nodes | [`Peers`], `Contact`, [`Membership`], `Addresses`, `ClockSync` |
-//! | requests of clients | [`Router`], `Waiting`, `Surveys`, `PubSub`, `CatalogClient` |
+//! | used by most other parts | `Context`, with `SharedView`, [`Peers`], `Process`, `WorkQueues` and [`Stats`] |
+//! | contact with other nodes | `Contact`, [`Membership`], `Addresses`, `ClockSync` |
+//! | requests of clients | `Operations`, `Reading`, `Clients`, `Surveys`, `PubSub`, `CatalogClient` |
 //! | Raft and the partition table | `Voting`, `Quorum`, [`Controller`], `ControllerRequests` |
 //! | entering a cluster | `Joining`, `Directories`, `Recovery`, `Takeover` |
 //! | leaving a cluster | `Departure`, `Shutdown`, `Rivals` |
@@ -25,6 +25,7 @@ mod claims;
 mod clients;
 mod clocks;
 mod contact;
+mod context;
 mod cross_slot;
 mod departure;
 pub mod directories;
@@ -36,6 +37,7 @@ mod join;
 mod loss;
 mod messages;
 mod notifications;
+mod operations;
 mod output;
 mod process;
 mod progress;
@@ -83,17 +85,17 @@ use crate::controller::{Controller, ControllerConfig};
 use crate::membership::{Membership, MembershipConfig, MembershipOutput};
 use crate::message::Message;
 use crate::peers::Peers;
-use crate::router::Router;
 use crate::stats::Stats;
-use crate::waiting::Waiting;
 use addresses::Addresses;
 use catalog::CatalogClient;
 use clients::Clients;
 use clocks::ClockSync;
+pub(crate) use context::Context;
 use cross_slot::CrossSlotScripts;
 use departure::Departure;
 use directories::Directories;
 use join::Joining;
+use operations::Operations;
 use process::Process;
 use pubsub::PubSub;
 use queues::WorkQueues;
@@ -101,7 +103,7 @@ use quorum::Quorum;
 use recovery::Recovery;
 use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::table::Member;
-use ringdove_core::time::Now;
+
 use rivals::Rivals;
 use settings::ControllerRequests;
 use shutdown::Shutdown;
@@ -110,34 +112,19 @@ use voter::Voting;
 
 /// The state of a node, except for its partitions.
 pub struct Node {
-    /// The time, the configuration and the partition table. Each lane has a copy.
-    pub(crate) view: SharedView,
-    /// Links, batches and leases.
-    pub(crate) peers: Peers,
+    pub(crate) cx: Context,
+    /// The operations that are parked, or in flight to other nodes.
+    pub(crate) ops: Operations,
     /// Which peers this node needs.
     pub(crate) contact: Contact,
     /// Gossip, which detects failed nodes.
     pub(crate) membership: Membership,
-    /// This process's description, start time and random number generator.
-    pub(crate) process: Process,
-    /// Output for the driver, and work that follows the current input.
-    pub(crate) queues: WorkQueues,
-    /// Counters that belong to no lane.
-    pub(crate) stats: Stats,
     /// The links that the driver keeps, and the members whose address another process has taken.
     pub(crate) addresses: Addresses,
     /// The cluster's time.
     pub(crate) clock: ClockSync,
-    /// Operations that were forwarded to other nodes, or are queued until they can run.
-    pub(crate) router: Router,
-    /// The operations that have not run yet.
-    pub(crate) waiting: Waiting,
     /// The questions and publications that wait for the answers of other nodes.
     pub(crate) surveys: Surveys,
-    /// The replies that report writes as in doubt, and are not due yet.
-    pub(crate) doubts: doubts::Doubts,
-    /// The writes that reads at followers must not overtake.
-    abandoned: abandoned::Abandoned,
     /// The demand for reads at followers.
     pub(crate) reading: reading::Reading,
     /// Subscriptions.
@@ -185,20 +172,19 @@ impl Node {
     ) -> Node {
         let me = member.node;
         Node {
-            view: SharedView::new(me, config),
-            peers: Peers::new(config.peers),
-            contact: Contact::default(),
             membership: Membership::new(me, member.quic, membership, entropy ^ 0x5117_AB1E),
-            process: Process::new(member, entropy),
-            queues: WorkQueues::default(),
-            stats: Stats::default(),
+            cx: Context {
+                view: SharedView::new(me, config),
+                peers: Peers::new(config.peers),
+                process: Process::new(member, entropy),
+                queues: WorkQueues::default(),
+                stats: Stats::default(),
+            },
+            ops: Operations::default(),
+            contact: Contact::default(),
             addresses: Addresses::default(),
             clock: ClockSync::new(me),
-            router: Router::default(),
-            waiting: Waiting::default(),
             surveys: Surveys::default(),
-            doubts: doubts::Doubts::default(),
-            abandoned: abandoned::Abandoned::default(),
             reading: reading::Reading::default(),
             pubsub: PubSub::default(),
             catalog: CatalogClient::default(),
@@ -225,21 +211,21 @@ impl Node {
 
     /// Collects the output of a lane.
     pub(crate) fn collect(&mut self, outbox: &mut Outbox) {
-        self.queues.take_completions(outbox);
+        self.cx.queues.take_completions(outbox);
         if !outbox.activities.is_empty() {
-            self.report_activity(&std::mem::take(&mut outbox.activities));
+            self.clients.report_activity(&mut self.cx, &std::mem::take(&mut outbox.activities));
         }
-        let peers = &mut self.peers;
+        let peers = &mut self.cx.peers;
         peers.take_receipts(&mut outbox.receipts);
         let mut work = outbox.collect(|node, to| peers.take_output(node, to));
-        self.waiting.recall_earlier(work.to_retry.drain(..));
-        self.waiting.add_steps(&mut work.steps);
-        self.queues.append(&mut work);
+        self.ops.waiting.recall_earlier(work.to_retry.drain(..));
+        self.ops.waiting.add_steps(&mut work.steps);
+        self.cx.queues.append(&mut work);
         for (request_id, age_us) in work.doubts {
-            self.report_doubt(request_id, age_us);
+            self.ops.doubts.report(&mut self.cx, request_id, age_us);
         }
         if let Some(failed) = work.cross_slot_script {
-            self.cross_slot_scripts.note(*failed, self.view.now.mono_us);
+            self.cross_slot_scripts.note(*failed, self.cx.view.now.mono_us);
         }
         if !work.events.is_empty() {
             self.notify(&work.events);
@@ -248,24 +234,24 @@ impl Node {
 
     /// Acts on changes that gossip has reported, and returns whether there were any.
     pub(crate) fn drain_membership(&mut self) -> bool {
-        let (now, mut has_changed) = (self.view.now, false);
+        let (now, mut has_changed) = (self.cx.view.now, false);
         while let Some(output) = self.membership.poll() {
             has_changed |= !matches!(output, MembershipOutput::Send { .. });
             match output {
                 MembershipOutput::Send { to, addr, bytes } => {
-                    self.queues.emit(Output::Datagram(to, addr, bytes))
+                    self.cx.queues.emit(Output::Datagram(to, addr, bytes))
                 }
                 MembershipOutput::Up(node, addr) => {
                     tracing::debug!(%node, %addr, "gossip: node is up");
                     self.controller.set_gossip_status(now, node, true);
-                    self.addresses.maintain_if_unknown(&mut self.queues, node, addr);
+                    self.addresses.maintain_if_unknown(&mut self.cx.queues, node, addr);
                 }
                 MembershipOutput::Suspect(node) => tracing::debug!(%node, "gossip: node is suspect"),
                 MembershipOutput::Down(node) => {
-                    tracing::info!(%node, name = self.view.table.name_of(node), "gossip: node is down");
+                    tracing::info!(%node, name = self.cx.view.table.name_of(node), "gossip: node is down");
                     self.controller.set_gossip_status(now, node, false);
-                    if !self.view.table.members.contains_key(&node) {
-                        self.addresses.forget(&mut self.queues, node);
+                    if !self.cx.view.table.members.contains_key(&node) {
+                        self.addresses.forget(&mut self.cx.queues, node);
                     }
                 }
             }
@@ -275,29 +261,30 @@ impl Node {
 
     /// Sends the queued requests for partition tables, if they are due.
     pub(crate) fn send_pulls(&mut self) {
-        let Some(nodes) = self.queues.take_due_pulls(self.view.now.mono_us, self.contact.slowdown()) else {
+        let Some(nodes) = self.cx.queues.take_due_pulls(self.cx.view.now.mono_us, self.contact.slowdown())
+        else {
             return;
         };
         let mut nodes: Vec<NodeId> = nodes.into_iter().collect();
         if self.contact.is_crowd() {
-            nodes = self.choose_among(nodes, 1);
+            nodes = self.cx.process.choose_among(nodes, 1);
         }
         for node in nodes {
-            let (incarnation, version) = match self.view.table.incarnation {
-                Incarnation(0) => self.joining.known_table_of(&self.peers, node),
-                incarnation => (incarnation, self.view.table.version),
+            let (incarnation, version) = match self.cx.view.table.incarnation {
+                Incarnation(0) => self.joining.known_table_of(&self.cx.peers, node),
+                incarnation => (incarnation, self.cx.view.table.version),
             };
-            if self.joining.is_provisional(&self.view) {
-                self.clock.request_time(&self.view, &mut self.peers, node);
+            if self.joining.is_provisional(&self.cx.view) {
+                self.clock.request_time(&mut self.cx, node);
             }
-            self.peers.send_control(node, &Message::TablePull { incarnation, version });
+            self.cx.peers.send_control(node, &Message::TablePull { incarnation, version });
         }
     }
 
     /// Whether no operation or command waits at this node.
     #[inline]
     pub(crate) fn has_no_requests(&self) -> bool {
-        self.pending_operations() == 0
+        self.ops.pending() == 0
             && self.catalog.is_idle()
             && self.clients.is_idle()
             && self.surveys.len() == 0
@@ -306,14 +293,14 @@ impl Node {
 
     /// Whether this node has nothing to do until its next heartbeats, which are due at `until_us`.
     pub(crate) fn is_idle(&self, until_us: u64) -> bool {
-        let table = &self.view.table;
+        let table = &self.cx.view.table;
         let is_alone: bool = table.members.len() == 1 && self.addresses.maintains_none();
         let is_in_touch = || {
-            table.is_live(self.view.me)
+            table.is_live(self.cx.view.me)
                 && table.has_begun()
                 && self.hears_working_leader()
-                && self.reaches_all()
-                && (self.is_attested() || self.voting.is_leader() || !self.contact.is_large())
+                && self.contact.reaches_all(&self.cx)
+                && (self.contact.is_attested(&self.cx) || self.voting.is_leader() || !self.contact.is_large())
                 && self.membership.suspects().next().is_none()
         };
         self.has_no_requests()
@@ -324,18 +311,11 @@ impl Node {
             && (is_alone || is_in_touch())
     }
 
-    /// Handles the loss of the link to a peer.
-    pub(crate) fn link_down(&mut self, now: Now, peer: NodeId) {
-        self.peers.link_down(peer);
-        self.clock.time.forget(peer);
-        self.controller.link(now, peer, false);
-    }
-
     /// Whether there is output for the driver, or queued work.
     pub(crate) fn wants_flush(&self) -> bool {
-        !self.queues.is_empty()
-            || self.waiting.has_work()
-            || self.peers.wants_flush()
+        !self.cx.queues.is_empty()
+            || self.ops.waiting.has_work()
+            || self.cx.peers.wants_flush()
             || self.pubsub.registry().has_changes()
     }
 }

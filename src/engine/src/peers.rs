@@ -252,6 +252,11 @@ impl Peers {
         self.peers.iter().map(|(&node, peer)| (node, peer))
     }
 
+    /// The peers to which this node has a link.
+    pub fn links(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
+        self.iter().filter(|(_, peer)| peer.linked)
+    }
+
     /// Whether a link to `node` is up.
     pub fn linked(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.linked)

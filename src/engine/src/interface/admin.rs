@@ -29,43 +29,40 @@ impl Drop for Admin<'_> {
 impl Admin<'_> {
     /// Changes limits and timeouts at run time.
     pub fn configure(&mut self, change: impl FnOnce(&mut EngineConfig)) {
-        change(&mut self.engine.node.view.edit().config);
+        change(&mut self.engine.node.cx.view.edit().config);
         // Update the lanes now, because the very next write must be checked against the new memory limit.
         self.engine.lanes().divide_memory();
     }
 
     /// Sets whether this node prevents the cluster from moving to a higher protocol level.
     pub fn hold_level(&mut self, holds: bool) {
-        self.engine.node.hold_level(holds);
+        self.engine.node.cx.hold_level(holds);
     }
 
     /// Requests the definition of a named map, if the partition table [accepts](ringdove_core::table::Table::accepts_map)
     /// it. The map appears in the table once it is defined.
     pub fn define_map(&mut self, definition: MapDefinition) {
-        let Node { requests, view, queues, .. } = &mut self.engine.node;
-        requests.define_map(view, queues, definition);
+        self.engine.node.requests.define_map(&mut self.engine.node.cx, definition);
     }
 
     /// Requests new replica counts, which appear in the partition table once they are committed. Returns false if some
     /// member doesn't support this yet, or if there is currently no Raft leader.
     pub fn set_replicas(&mut self, replicas: CopyCounts) -> bool {
         let can_commit = self.engine.node.can_commit();
-        let Node { requests, view, queues, .. } = &mut self.engine.node;
-        requests.set_replicas(view, queues, replicas, can_commit)
+        self.engine.node.requests.set_replicas(&mut self.engine.node.cx, replicas, can_commit)
     }
 
     /// Requests a change to the classes of keyspace notifications. Returns false if some member doesn't support this
     /// yet, or if no Raft leader can be elected.
     pub fn set_notifications(&mut self, classes: Classes) -> bool {
         let can_commit = self.engine.node.can_commit_soon();
-        let Node { requests, view, queues, .. } = &mut self.engine.node;
-        requests.set_notifications(view, queues, classes, can_commit)
+        self.engine.node.requests.set_notifications(&mut self.engine.node.cx, classes, can_commit)
     }
 
     /// Whether the changes that this node has requested are in the partition tables of all linked members. Sends a
     /// heartbeat to each member that is not known to have the current table, to learn its version.
     pub fn is_agreed_everywhere(&mut self) -> bool {
-        self.engine.node.requests.is_agreed_everywhere(&self.engine.node.view, &mut self.engine.node.peers)
+        self.engine.node.requests.is_agreed_everywhere(&mut self.engine.node.cx)
     }
 
     /// Requests a swap of two databases, and returns the request's sequence number. The swap is complete when the
@@ -80,7 +77,7 @@ impl Admin<'_> {
             _ => return Err(SwapError::ReadOnly),
         }
         let can_commit = self.engine.node.can_commit_soon();
-        self.engine.node.requests.swap(&mut self.engine.node.queues, databases, can_commit)
+        self.engine.node.requests.swap(&mut self.engine.node.cx.queues, databases, can_commit)
     }
 
     /// Withdraws the swap request with this number.
@@ -91,7 +88,7 @@ impl Admin<'_> {
     /// Starts to leave the cluster. The node hands over its partitions, and then emits
     /// [`Output::Left`](crate::node::Output::Left).
     pub fn leave(&mut self) {
-        let now: Now = self.engine.node.view.now;
+        let now: Now = self.engine.node.cx.view.now;
         self.engine.node.departure.begin(now);
         self.engine.node.requests.repeat_soon();
         self.engine.tick_membership(now);
@@ -101,17 +98,17 @@ impl Admin<'_> {
     /// partitions. Returns the number of handovers and answers that are outstanding. Call this every few milliseconds.
     /// Once it returns 0, the node can stop without affecting the clients of other nodes.
     pub fn prepare_stop(&mut self) -> usize {
-        self.engine.node.end_reading();
+        self.engine.node.reading.end(&mut self.engine.node.cx);
         self.engine.update_lanes();
-        let Node { shutdown, view, peers, queues, voting, .. } = &mut self.engine.node;
-        let left = shutdown.advance(view, peers, queues, voting.is_leader());
-        self.engine.node.tick_voters(self.engine.node.view.now);
+        let Node { cx, shutdown, voting, .. } = &mut self.engine.node;
+        let left = shutdown.advance(cx, voting.is_leader());
+        self.engine.node.tick_voters(self.engine.node.cx.view.now);
         left
     }
 
     /// Announces through gossip that this node is stopping, so that the other nodes need not wait for a timeout.
     pub fn announce_stop(&mut self) {
-        self.engine.node.membership.leave(self.engine.node.view.now);
+        self.engine.node.membership.leave(self.engine.node.cx.view.now);
         self.engine.node.drain_membership();
     }
 
@@ -120,7 +117,8 @@ impl Admin<'_> {
     pub fn leave_for_good(&mut self) -> Option<usize> {
         let me = self.engine.me();
         if !self.engine.node.departure.is_leaving() {
-            let is_other = |member: &Member| member.node != me && self.engine.node.peers.linked(member.node);
+            let is_other =
+                |member: &Member| member.node != me && self.engine.node.cx.peers.linked(member.node);
             if !self.engine.table().owners().any(is_other) {
                 return None;
             }
@@ -146,7 +144,10 @@ impl Admin<'_> {
         }
         // The new incarnation starts from the node's current table, so no lane may have a later one.
         self.engine.finish_installing();
-        self.engine.node.accept_loss(loss)
+        match loss {
+            Loss::Partitions => self.engine.node.accept_loss_of_partitions(),
+            Loss::Members => self.engine.node.accept_loss_of_members(),
+        }
     }
 
     /// Asks the leader to remove a member that is down for good. `member` is its name or node id. The request may be
@@ -160,7 +161,7 @@ impl Admin<'_> {
 
     /// Requests a permanent map of this name, unless the partition table has one. A map that exists keeps its defaults.
     pub fn open_map(&mut self, name: &str, defaults: MapDefaults) {
-        let table = &self.engine.node.view.table;
+        let table = &self.engine.node.cx.view.table;
         if table.permanent_map_id(name).is_none() {
             let defaults = table.map_id(name).map_or(defaults, |map| table.map_defaults(map));
             self.define_map(MapDefinition { name: name.to_owned(), defaults });
@@ -170,7 +171,7 @@ impl Admin<'_> {
     /// Requests the creation or the destruction of a temporary map. The request is repeated until the partition table
     /// shows its result.
     pub fn change_map(&mut self, change: MapChange) {
-        self.engine.node.requests.change_map(&self.engine.node.view, &mut self.engine.node.queues, change);
+        self.engine.node.requests.change_map(&mut self.engine.node.cx, change);
     }
 
     /// Stops repeating a request of [`Admin::change_map`].
@@ -180,16 +181,16 @@ impl Admin<'_> {
 
     /// Asks all members at once for newer partition tables, so that [`Admin::has_newest_table`] soon holds.
     pub fn ask_for_tables(&mut self) {
-        let table = &self.engine.node.view.table;
+        let table = &self.engine.node.cx.view.table;
         let pull = Message::TablePull { incarnation: table.incarnation, version: table.version };
-        table.live_members().for_each(|member| self.engine.node.peers.send_control(member.node, &pull));
-        self.engine.node.peers.send_heartbeats_now();
+        self.engine.node.cx.tell_members(&pull);
+        self.engine.node.cx.peers.send_heartbeats_now();
     }
 
     /// Whether this node's partition table is at least as new as the tables that the reachable members, who must be a
     /// majority, had at the time `since_us`. Asks the members that have not answered since then.
     pub fn has_newest_table(&mut self, since_us: u64) -> bool {
-        let (view, peers) = (&self.engine.node.view, &mut self.engine.node.peers);
+        let (view, peers) = (&self.engine.node.cx.view, &mut self.engine.node.cx.peers);
         let awaited = peers.iter().filter(|&(node, peer)| {
             let is_known = peers.answered_us(node) > since_us && peer.table_version <= view.table.version;
             peer.linked && view.table.is_live(node) && !is_known
@@ -202,6 +203,6 @@ impl Admin<'_> {
     /// Sets the users of this node's ACL file, ordered by name. The node applies them to each cluster that it enters, and
     /// does not [know its users](super::EngineView::users_state) before that.
     pub fn set_acl_file(&mut self, users: Vec<Arc<User>>) {
-        self.engine.node.catalog.set_acl_file(&self.engine.node.view.table, users);
+        self.engine.node.catalog.set_acl_file(&self.engine.node.cx.view.table, users);
     }
 }

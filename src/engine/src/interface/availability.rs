@@ -13,18 +13,18 @@ impl Engine {
     /// Updates the record of partitions that this node cannot serve.
     pub(super) fn update_outages(&mut self) {
         let node = &mut self.node;
-        node.router.relays.retain(|to| node.view.table.is_live(to) && !node.peers.linked(to));
-        let checked: Vec<PartitionId> = match node.reaches_all() {
+        node.ops.router.relays.retain(|to| node.cx.view.table.is_live(to) && !node.cx.peers.linked(to));
+        let checked: Vec<PartitionId> = match node.contact.reaches_all(&node.cx) {
             // If all members are reachable, a partition can only be unavailable if it has parked operations or was
             // unavailable before.
-            true => self.outages.partitions().chain(node.waiting.partitions()).collect(),
-            false => node.view.table.partition_ids().collect(),
+            true => self.outages.partitions().chain(node.ops.waiting.partitions()).collect(),
+            false => node.cx.view.table.partition_ids().collect(),
         };
         // `obstacle` depends on the lanes' view of the node.
         self.update_lanes();
         let unserved = checked.iter().filter_map(|&id| Some((id, self.obstacle(id)?.unavailable())));
         let unserved: Vec<(PartitionId, Unavailable)> = unserved.collect();
-        self.outages.update(self.node.view.now.mono_us, unserved);
+        self.outages.update(self.node.cx.view.now.mono_us, unserved);
         for id in checked {
             let gives_up = self.lasting_outage(id) == Some(WaitReason::NoPrimary);
             if let Some((partition, _)) = self.enter(id) {
@@ -37,15 +37,15 @@ impl Engine {
     /// outages are forgotten, and their operations are parked again instead of being refused.
     pub(super) fn live_members_changed(&mut self) {
         let node = &mut self.node;
-        node.view.live_members_changed(&node.peers);
-        let table = &node.view.table;
+        node.cx.view.live_members_changed(&node.cx.peers);
+        let table = &node.cx.view.table;
         self.outages.retain(|id| table.assignment(id).is_some_and(|held| !table.is_live(held.primary)));
         self.update_outages();
     }
 
     /// The reason why operations on a partition can't be served, as far as this node can tell.
     fn obstacle(&self, id: PartitionId) -> Option<WaitReason> {
-        let NodeView { me, ref table, .. } = *self.node.view;
+        let NodeView { me, ref table, .. } = *self.node.cx.view;
         let assignment = table.assignment(id)?;
         let primary = assignment.primary;
         if assignment.epoch > Epoch(0) && primary == me {
@@ -59,8 +59,9 @@ impl Engine {
     /// The reason why a partition is unavailable, if it has been so for at least the operation timeout.
     pub(super) fn lasting_outage(&self, id: PartitionId) -> Option<WaitReason> {
         let reason = self.obstacle(id)?;
-        let NodeView { config, .. } = &*self.node.view;
-        let is_long = self.outages.lasted_us(id, reason.unavailable()) >= self.node.view.current_timeout_us();
+        let NodeView { config, .. } = &*self.node.cx.view;
+        let is_long =
+            self.outages.lasted_us(id, reason.unavailable()) >= self.node.cx.view.current_timeout_us();
         (is_long && !config.mutation.is(Mutant::WaitForEachRequest)).then_some(reason)
     }
 }

@@ -11,21 +11,22 @@ use std::sync::Arc;
 impl Engine {
     /// Sets the number of connected clients, for status pages.
     pub fn set_clients(&mut self, clients: u32) {
-        self.node.peers.load.clients = clients;
+        self.node.cx.peers.load.clients = clients;
     }
 
     /// Forgets a closed connection, with its subscriptions and its tracking state.
     pub fn close_connection(&mut self, connection: ConnectionId) {
         self.registry_mut().close(connection.0);
-        self.node.close_connection(connection);
-        let has_pending: bool = self.node.pending_operations() > 0;
-        self.node.router.departures.close(connection.0, has_pending);
+        self.node.surveys.forget(connection);
+        self.node.clients.close_connection(&mut self.node.cx, connection);
+        let has_pending: bool = self.node.ops.pending() > 0;
+        self.node.ops.router.departures.close(connection.0, has_pending);
         self.set_no_touch(connection, false);
     }
 
     /// Notes that a connection may have ended with an unanswered write, which later reads must not overtake.
     pub fn abandon_writes(&mut self, now: Now) {
-        self.input(now, |engine| engine.node.abandon_writes());
+        self.input(now, |engine| engine.node.ops.abandon_writes(&mut engine.node.cx));
     }
 
     pub(super) fn set_no_touch(&mut self, connection: ConnectionId, is_on: bool) {
@@ -33,7 +34,7 @@ impl Engine {
             let no_touch = Arc::make_mut(&mut self.no_touch);
             _ = if is_on { no_touch.insert(connection) } else { no_touch.remove(&connection) };
             // The set is part of the summary.
-            self.node.view.mark_changed();
+            self.node.cx.view.mark_changed();
         }
     }
 
@@ -52,8 +53,8 @@ impl Engine {
     /// after the request has been [completed](crate::node::Output::Complete), which takes a second at most. Requests are
     /// completed in order.
     pub fn share_subscriptions(&mut self, now: Now, request_id: RequestId) -> bool {
-        self.node.view.set_now(now);
-        self.node.share_subscriptions(request_id)
+        self.node.cx.view.set_now(now);
+        self.node.pubsub.share_subscriptions(&mut self.node.cx, request_id)
     }
 
     /// Publishes a message to all subscribers in the cluster. The reply is the number of subscribers on reachable

@@ -6,8 +6,7 @@
 
 use crate::context::NodeView;
 use crate::message::{DatabaseLoad, Load};
-use crate::node::SharedView;
-use crate::peers::Peers;
+use crate::node::Context;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use smallvec::SmallVec;
 
@@ -42,11 +41,11 @@ impl Databases {
 
     /// Records the sizes of the databases that this node is the primary of, and reports them to its peers. Writes are
     /// refused for a database that no spare node has room for.
-    pub(crate) fn update(&mut self, view: &mut SharedView, peers: &mut Peers, mut led: Vec<PrimaryDatabase>) {
+    pub(crate) fn update(&mut self, cx: &mut Context, mut led: Vec<PrimaryDatabase>) {
         let mut outgrown = SmallVec::new();
         for PrimaryDatabase { map, load, together } in &mut led {
             let Some((partition, bytes)) = *together else { continue };
-            let (here, elsewhere) = size_limits(view, peers, partition, bytes);
+            let (here, elsewhere) = size_limits(cx, partition, bytes);
             load.room = here.into_iter().chain(elsewhere).min();
             if elsewhere.is_some_and(|room| bytes > room) {
                 outgrown.push(*map);
@@ -54,10 +53,10 @@ impl Databases {
             self.warn_if_nearly_full(*map, load);
         }
         self.warned.retain(|map| led.iter().any(|led| led.map == *map));
-        if outgrown != view.outgrown {
-            view.edit().outgrown = outgrown;
+        if outgrown != cx.view.outgrown {
+            cx.view.edit().outgrown = outgrown;
         }
-        peers.set_own_databases(led.into_iter().map(|led| led.load).collect());
+        cx.peers.set_own_databases(led.into_iter().map(|led| led.load).collect());
     }
 
     /// Warns an operator once before a database outgrows its node.
@@ -83,13 +82,8 @@ impl Databases {
 
 /// Returns two limits for a partition that now has `bytes` bytes: the size that it can reach on its current
 /// replicas, and the free memory of the spare node with the most room. `None` means unlimited.
-fn size_limits(
-    view: &NodeView,
-    peers: &Peers,
-    partition: PartitionId,
-    bytes: u64,
-) -> (Option<u64>, Option<u64>) {
-    let table = &view.table;
+fn size_limits(cx: &Context, partition: PartitionId, bytes: u64) -> (Option<u64>, Option<u64>) {
+    let (view, peers, table) = (&cx.view, &cx.peers, &cx.view.table);
     let Some(assignment) = table.assignment(partition) else { return (None, None) };
     if view.config.eviction.evicts_any_key() {
         return (None, None);

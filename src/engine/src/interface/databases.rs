@@ -51,9 +51,9 @@ fn count_in(shard: &Shard, arena: &Arena, map: MapId, property: Property) -> u64
 impl Engine {
     /// Measures the databases in the partitions that this node is the primary of, if a measurement is due.
     pub(super) fn measure_databases(&mut self) {
-        if !self.lanes.has_busy() && self.databases.take_measurement_due(&self.node.view) {
+        if !self.lanes.has_busy() && self.databases.take_measurement_due(&self.node.cx.view) {
             let led = self.view().primary_databases();
-            self.databases.update(&mut self.node.view, &mut self.node.peers, led);
+            self.databases.update(&mut self.node.cx, led);
         }
     }
 }
@@ -140,7 +140,7 @@ impl<'a> EngineView<'a> {
     /// The sizes of the databases that this node is the primary of. For database 0, only the partitions that this node
     /// is the primary of are counted.
     pub fn own_databases(&self) -> &'a [DatabaseLoad] {
-        self.node.peers.own_databases()
+        self.node.cx.peers.own_databases()
     }
 
     /// The sizes of all databases that have keys, as last reported by their primaries. A database that is stored in a
@@ -148,7 +148,7 @@ impl<'a> EngineView<'a> {
     pub fn databases(&self) -> Vec<(DatabaseLoad, Option<NodeId>)> {
         let mut all = BTreeMap::<u8, (DatabaseLoad, Option<NodeId>)>::new();
         let table = self.table();
-        let others = self.peers().iter().filter(|(_, peer)| peer.linked);
+        let others = self.peers().links();
         let own = self.own_databases().iter().map(|load| (self.me(), load));
         for (node, load) in
             others.flat_map(|(node, peer)| peer.databases.iter().map(move |load| (node, load))).chain(own)

@@ -20,27 +20,27 @@ impl Engine {
             }
             DirectoryMessage::Witnessed(peer_ancestry) => self.node.check_witnessed(from, &peer_ancestry),
             DirectoryMessage::Descends(ancestry) => {
-                self.node.directories.record_ancestry(&self.node.view, from, *ancestry);
+                self.node.directories.record_ancestry(&self.node.cx.view, from, *ancestry);
             }
             DirectoryMessage::Checked { is_stale } => {
                 if self.node.handle_check_result(from, is_stale) {
                     let incarnation = self.table().incarnation;
                     let reason = "the data directory had been set back to an older state";
                     self.record_data_loss(incarnation, incarnation, reason);
-                    self.node.directories.marks_mut().found_stale();
+                    self.node.directories.marks.found_stale();
                     self.journal().with_marks(|marks, journal| marks.write_own(journal));
                 }
                 self.journal().write_entry();
-                self.node.tick_recovery(self.node.view.now);
+                self.node.tick_recovery(self.node.cx.view.now);
             }
             DirectoryMessage::IsSeed => {
-                self.node.joining.add_reverse_seed(&self.node.view, &self.node.directories, from)
+                self.node.joining.add_reverse_seed(&self.node.cx.view, &self.node.directories, from)
             }
             DirectoryMessage::Reached(progress) => {
                 // Journal the peer's progress now only if other items are waiting to be written. Otherwise it waits for
                 // the next tick, because a separate write would delay replies.
                 let is_member = !self.node.recovery.is_returning();
-                if self.node.directories.record_progress(self.node.view.now, from, progress, is_member)
+                if self.node.directories.record_progress(self.node.cx.view.now, from, progress, is_member)
                     && self.view().unwritten_bytes() > 0
                 {
                     self.journal().write_notes();

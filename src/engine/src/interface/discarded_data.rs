@@ -35,7 +35,8 @@ impl Engine {
 
     fn unreplaced_keys(&self, id: PartitionId, before: &Table, held: &Assignment) -> u64 {
         let since = held.lossless_since();
-        let is_chosen: bool = since > held.origin && held.isr.iter().any(|&node| self.node.view.is_own(node));
+        let is_chosen: bool =
+            since > held.origin && held.isr.iter().any(|&node| self.node.cx.view.is_own(node));
         let Some(partition) = self.lanes.get(id.index()) else {
             let is_new: bool = before.assignment(id).is_some_and(|known| known.lossless_since() < since);
             let figures = self.lanes.busy_figures(id).filter(|_| is_new && !is_chosen);
@@ -46,7 +47,7 @@ impl Engine {
         }
         // A copy that the table still lists has lost nothing if it is a prefix of the history.
         let is_listed: bool =
-            held.copies().any(|node| self.node.view.is_own(node)) && !held.eligible.is_empty();
+            held.copies().any(|node| self.node.cx.view.is_own(node)) && !held.eligible.is_empty();
         let is_kept = |it: &Replica| {
             it.epoch >= since
                 || (is_listed && Some(it.last) <= held.shared_until(Level::RETAINED_COPIES, it.epoch))

@@ -93,7 +93,7 @@ impl Engine {
     /// Finds the peers on whose account writes are refused: those that would still be full if every primary evicted as
     /// large a part of its entries there as the local node can.
     pub(super) fn update_full_peers(&mut self) {
-        let view = &self.node.view;
+        let view = &self.node.cx.view;
         let stays_full = |node: NodeId, Load { bytes, bytes_max, .. }: Load| {
             if view.config.eviction.evicts_any_key() || !view.is_full(bytes, bytes_max) {
                 return false;
@@ -104,29 +104,29 @@ impl Engine {
             let freed = u128::from(bytes) * u128::from(evictable) / u128::from(led_bytes);
             view.is_full(bytes - freed as u64, bytes_max)
         };
-        let full = self.node.peers.iter().filter(|(node, peer)| stays_full(*node, peer.load));
+        let full = self.node.cx.peers.iter().filter(|(node, peer)| stays_full(*node, peer.load));
         let full: SmallVec<[NodeId; 4]> = full.map(|(node, _)| node).collect();
-        self.node.view.set_full_peers(full);
+        self.node.cx.view.set_full_peers(full);
     }
 
     /// Exchanges offers, and evicts entries if the local node is nearly full.
     pub(super) fn tick_eviction(&mut self) {
         self.send_offers();
-        let Load { bytes, bytes_max, .. } = *self.node.load();
-        let view = &self.node.view;
+        let Load { bytes, bytes_max, .. } = self.node.cx.peers.load;
+        let view = &self.node.cx.view;
         let division = self.offers.division(view.me, view.config.eviction, view.now.mono_us);
         let overdraft_bytes = if division.has_colder { view.overdraft_bytes_max(bytes_max) } else { 0 };
         for lane in self.lanes.lanes_mut() {
             lane.state.memory.overdraft_bytes = overdraft_bytes;
         }
-        self.evict_share(self.node.view.me, bytes, bytes_max);
+        self.evict_share(self.node.cx.view.me, bytes, bytes_max);
     }
 
     /// Evicts entries that have replicas on `node`, if a snapshot chunk of `bytes` would take that node over its memory
     /// limit. A whole send window can arrive before the node reports its load again, and the node may have no primary
     /// from which it could evict that much itself.
     pub(super) fn evict_for_chunk(&mut self, node: NodeId, bytes: u64) {
-        let Load { bytes: used, bytes_max, .. } = self.node.peers.load_of(node);
+        let Load { bytes: used, bytes_max, .. } = self.node.cx.peers.load_of(node);
         if bytes_max == 0 || self.config().eviction == EvictionPolicy::NoEviction {
             return;
         }
@@ -135,12 +135,12 @@ impl Engine {
             0 => 0,
             _ => self.lanes().evict_from(excess, Coldness::default(), held_by(node, me)),
         };
-        self.node.peers.estimate_bytes(node, used.saturating_add(bytes).saturating_sub(freed));
+        self.node.cx.peers.estimate_bytes(node, used.saturating_add(bytes).saturating_sub(freed));
     }
 
     /// Whether this node and other primaries may send each other offers.
     fn exchanges_offers(&self) -> bool {
-        let view = &self.node.view;
+        let view = &self.node.cx.view;
         view.config.eviction != EvictionPolicy::NoEviction
             && view.table.level >= Level::EVICTION_OFFERS
             && view.table.members.len() > 1
@@ -149,18 +149,18 @@ impl Engine {
 
     /// Tells the other primaries with replicas on a node that is nearly full how cold this node's next victims are.
     fn send_offers(&mut self) {
-        let (me, now_us) = (self.node.view.me, self.node.view.now.mono_us);
+        let (me, now_us) = (self.node.cx.view.me, self.node.cx.view.now.mono_us);
         self.offers.received.retain(|_, (until_us, _)| now_us < *until_us);
         let before = std::mem::take(&mut self.offers.needs);
         if !self.exchanges_offers() {
             return;
         }
-        let table = self.node.view.table.clone();
+        let table = self.node.cx.view.table.clone();
         let mut offers = Vec::new();
         for node in table.live_members().map(|member| member.node) {
             let Load { bytes, bytes_max, .. } =
-                if node == me { *self.node.load() } else { self.node.peers.load_of(node) };
-            let limit = self.node.view.bytes_writable(bytes_max);
+                if node == me { self.node.cx.peers.load } else { self.node.cx.peers.load_of(node) };
+            let limit = self.node.cx.view.bytes_writable(bytes_max);
             // Offers begin well below the limit, so that they have usually arrived when eviction begins.
             if bytes_max == 0 || bytes < limit - limit / 4 {
                 continue;
@@ -168,7 +168,7 @@ impl Engine {
             let led_bytes = self.lanes.sum(|lane| lane.led_bytes(held_by(node, me)));
             let coldness = self.lanes().coldness_of_victims(held_by(node, me));
             let old = before.get(&node);
-            let is_overdrawn = bytes > limit + self.node.view.overdraft_bytes_max(bytes_max);
+            let is_overdrawn = bytes > limit + self.node.cx.view.overdraft_bytes_max(bytes_max);
             let need = Need {
                 since_us: old.map_or(now_us, |old| old.since_us),
                 overdrawn_since_us: is_overdrawn
@@ -188,14 +188,14 @@ impl Engine {
             };
             let primaries: BTreeSet<NodeId> =
                 table.partitions.iter().filter(is_concerned).map(|held| held.primary).collect();
-            let message = Message::Offers { policy: self.node.view.config.eviction as u8, offers };
-            primaries.into_iter().for_each(|primary| self.node.peers.send_control(primary, &message));
+            let message = Message::Offers { policy: self.node.cx.view.config.eviction as u8, offers };
+            primaries.into_iter().for_each(|primary| self.node.cx.peers.send_control(primary, &message));
         }
     }
 
     /// Stores another primary's offers. Offers that were made under another policy can't be compared, and are dropped.
     pub(super) fn offers_received(&mut self, from: NodeId, policy: u8, offers: Vec<Offer>) {
-        let view = &self.node.view;
+        let view = &self.node.cx.view;
         if policy == view.config.eviction as u8 && view.table.members.contains_key(&from) {
             self.offers.received.insert(from, (view.now.mono_us + OFFER_VALID_US, offers));
         }
@@ -204,20 +204,20 @@ impl Engine {
     /// Evicts the local node's share of entries if `node` is nearly full. `node` uses `bytes` of `bytes_max`, and may be
     /// the local node.
     pub(super) fn evict_share(&mut self, node: NodeId, bytes: u64, bytes_max: u64) {
-        let view = &self.node.view;
+        let view = &self.node.cx.view;
         let (me, now_us, policy) = (view.me, view.now.mono_us, view.config.eviction);
         let goal = view.bytes_writable(bytes_max) - bytes_max / 32;
         if bytes_max == 0 || bytes <= goal || policy == EvictionPolicy::NoEviction {
             return;
         }
         if node == me {
-            self.node.report_load_to_primaries();
+            self.node.contact.report_load_to_primaries(&mut self.node.cx);
         }
         let has_waited = |need: &Need| now_us >= need.since_us + FIRST_OFFERS_US;
         if self.exchanges_offers() && !self.offers.needs.get(&node).is_some_and(has_waited) {
             return;
         }
-        if node != me && !self.node.peers.may_evict_for(node, now_us) {
+        if node != me && !self.node.cx.peers.may_evict_for(node, now_us) {
             return;
         }
         let Division { coldness_min, spared_bytes, .. } = self.offers.division(node, policy, now_us);

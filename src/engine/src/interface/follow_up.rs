@@ -12,7 +12,7 @@ impl Engine {
         self.requeue();
         self.run_held();
         if !self.node.catalog.is_idle() {
-            self.node.catalog.advance(&self.node.view, &self.node.peers, &mut self.node.queues);
+            self.node.catalog.advance(&mut self.node.cx);
         }
         // Work that is left after the last round stays queued for the next call.
         for _ in 0..8 {
@@ -24,8 +24,8 @@ impl Engine {
                 self.run_steps();
             }
             self.requeue();
-            let runnable = self.node.queues.take_runnable();
-            if runnable.is_empty() && !self.node.queues.has_reports() {
+            let runnable = self.node.cx.queues.take_runnable();
+            if runnable.is_empty() && !self.node.cx.queues.has_reports() {
                 break;
             }
             runnable.into_iter().for_each(|id| self.run_parked(id));
@@ -38,12 +38,12 @@ impl Engine {
         while let Some(output) = self.node.controller.poll() {
             match output {
                 ControllerOutput::Propose(entry) => {
-                    self.node.queues.emit(crate::node::Output::Propose(entry))
+                    self.node.cx.queues.emit(crate::node::Output::Propose(entry))
                 }
-                ControllerOutput::Send { to, order } if to == self.node.view.me => self.order(to, order),
+                ControllerOutput::Send { to, order } if to == self.node.cx.view.me => self.order(to, order),
                 ControllerOutput::Send { to, order } => {
-                    let term = self.node.peers.term;
-                    self.node.peers.send_control(to, &Message::Order { term, order })
+                    let term = self.node.cx.peers.term;
+                    self.node.cx.peers.send_control(to, &Message::Order { term, order })
                 }
             }
         }

@@ -25,24 +25,24 @@ impl Engine {
     /// [`RECEIVING_REPORT_US`](ringdove_core::frame::RECEIVING_REPORT_US) for each stream.
     pub fn receiving(&mut self, from: NodeId, class: Class) {
         match class {
-            Class::Records => self.node.peers.send_control(from, &Message::ReceivingRecords),
-            Class::Bulk => self.node.peers.send_control(from, &Message::ReceivingBulk),
+            Class::Records => self.node.cx.peers.send_control(from, &Message::ReceivingRecords),
+            Class::Bulk => self.node.cx.peers.send_control(from, &Message::ReceivingBulk),
             Class::Hot | Class::Control => {}
         }
     }
 
     fn take_frame(&mut self, now: Now, from: NodeId, frame: &Bytes) {
         let Some((incarnation, mut rest)) = message::open(frame) else {
-            self.node.stats.frames_broken += 1;
+            self.node.cx.stats.frames_broken += 1;
             return;
         };
-        self.node.peers.heard(from, now.mono_us);
-        self.node.peers.stated(from, now.mono_us, incarnation);
+        self.node.cx.peers.heard(from, now.mono_us);
+        self.node.cx.peers.stated(from, now.mono_us, incarnation);
         self.node.membership.link_live(from, now.mono_us);
         // If the sender's data directory is stale (set back to an older state), its history has forked from the local
         // node's. Only the messages in which the sender describes itself are handled then.
         let is_refused = incarnation.0 != 0 && self.node.directories.refuses(from);
-        let foreign = incarnation != self.node.view.table.incarnation;
+        let foreign = incarnation != self.node.cx.view.table.incarnation;
         let mut batch: Option<Received> = None;
         let mut ahead = ArrayVec::new();
         let posts: bool = !foreign && self.posts_records(from, frame.len());
@@ -72,7 +72,7 @@ impl Engine {
                 }
             }
             if let Err(error) = broken {
-                self.node.stats.frames_broken += 1;
+                self.node.cx.stats.frames_broken += 1;
                 tracing::warn!(%from, %error, "received a frame that doesn't decode; dropping the rest of it");
                 // An ack would confirm the records in the part that was lost.
                 batch.take().iter_mut().for_each(|batch| self.post_records(from, frame, batch));
@@ -84,7 +84,7 @@ impl Engine {
             if batch.has_records {
                 self.schedule.stir(now);
             }
-            self.node.peers.acknowledge(from, now.mono_us, batch, self.node.view.config.mutation);
+            self.node.cx.peers.acknowledge(from, now.mono_us, batch, self.node.cx.view.config.mutation);
         }
     }
 
@@ -99,7 +99,7 @@ impl Engine {
         batch: &mut Option<Received>,
     ) {
         if !message.is_possible() {
-            self.node.stats.refused.sequence += 1;
+            self.node.cx.stats.refused.sequence += 1;
             return;
         }
         if let Some(incarnation) = foreign
@@ -119,48 +119,44 @@ impl Engine {
             )
         {
             if let Message::Batch(batch) = &message {
-                self.node.peers.note_foreign_batch(from, self.node.view.now.mono_us, batch);
+                self.node.cx.peers.note_foreign_batch(from, self.node.cx.view.now.mono_us, batch);
             }
-            self.node.stats.refused.incarnation += 1;
-            if incarnation > self.node.view.table.incarnation
-                || self.node.joining.is_provisional(&self.node.view)
+            self.node.cx.stats.refused.incarnation += 1;
+            if incarnation > self.node.cx.view.table.incarnation
+                || self.node.joining.is_provisional(&self.node.cx.view)
             {
-                self.node.queues.pull_table(from);
+                self.node.cx.queues.pull_table(from);
             }
             return;
         }
         match message {
             Message::Batch(head) => {
                 if let Some(earlier) = batch.take() {
-                    self.node.peers.acknowledge(
-                        from,
-                        self.node.view.now.mono_us,
-                        earlier,
-                        self.node.view.config.mutation,
-                    );
+                    let cx = &mut self.node.cx;
+                    cx.peers.acknowledge(from, cx.view.now.mono_us, earlier, cx.view.config.mutation);
                 }
-                if self.node.is_implausible_version(head.table_version) {
-                    self.node.stats.refused.sequence += 1;
+                if self.node.cx.is_implausible_version(head.table_version) {
+                    self.node.cx.stats.refused.sequence += 1;
                     return;
                 }
-                if head.table_version > self.node.view.table.version {
-                    self.node.queues.pull_table(from);
+                if head.table_version > self.node.cx.view.table.version {
+                    self.node.cx.queues.pull_table(from);
                 }
                 if let Some(load) = &head.load
-                    && let Some(peer) = self.node.peers.get(from)
+                    && let Some(peer) = self.node.cx.peers.get(from)
                     && (peer.load.bytes != load.bytes || self.offers.is_deferred(from))
                 {
                     self.evict_share(from, load.bytes, load.bytes_max);
                 }
                 if head.load.is_some() {
                     // If the sender's voters are still changing, the next message of this frame says so.
-                    self.node.peers.set_changing_voters(from, false);
+                    self.node.cx.peers.set_changing_voters(from, false);
                 }
                 if head.number == 0 {
                     // A batch of records may be much older than the heartbeats that have overtaken it.
-                    self.node.correct_leader(from, head.term, head.leader);
+                    self.node.cx.correct_leader(&self.node.voting, from, &head);
                 }
-                self.node.learn_leader(head.term, head.leader);
+                self.node.cx.learn_leader(head.term, head.leader);
                 *batch = Some(Received::new(head));
             }
             Message::Records(records) => {
@@ -176,7 +172,7 @@ impl Engine {
             }
             other => {
                 if !is_routine(&other) {
-                    self.schedule.stir(self.node.view.now);
+                    self.schedule.stir(self.node.cx.view.now);
                 }
                 self.message(from, other);
                 // A table or an order may have undone a script, which the next operation of this frame must not overtake.

@@ -12,19 +12,19 @@ impl JournalHandle<'_> {
     /// Sets whether the disk is full. While it is full, only commands that need no space are executed, both by this
     /// node and by the primaries of this node's replicas.
     pub fn set_disk_full(&mut self, is_full: bool) {
-        if self.node.view.is_disk_full != is_full {
-            self.node.view.edit().is_disk_full = is_full;
+        if self.node.cx.view.is_disk_full != is_full {
+            self.node.cx.view.edit().is_disk_full = is_full;
             self.send_disk_full();
         }
     }
 
     /// Sets whether the Raft log lacks the disk space to grow. While it does, this node adds nothing to a large catalog.
     pub fn set_raft_log_full(&mut self, is_full: bool) {
-        self.node.view.edit().is_raft_log_full = is_full;
+        self.node.cx.view.edit().is_raft_log_full = is_full;
     }
 
     fn send_disk_full(&mut self) {
-        let (view, peers) = (&self.node.view, &mut self.node.peers);
+        let (view, peers) = (&self.node.cx.view, &mut self.node.cx.peers);
         for &member in view.table.members.keys() {
             peers.send_control(member, &Message::DiskFull(view.is_disk_full));
         }
@@ -32,7 +32,7 @@ impl JournalHandle<'_> {
 
     /// Handles another node's report on whether its disk is full.
     pub(super) fn handle_disk_full(&mut self, from: NodeId, is_full: bool) {
-        let view = self.node.view.edit();
+        let view = self.node.cx.view.edit();
         view.full_disks.retain(|(node, _)| *node != from);
         if is_full {
             view.full_disks.push((from, view.now.mono_us + FULL_FOR_US));
@@ -41,16 +41,16 @@ impl JournalHandle<'_> {
 
     /// Repeats the report that this node's disk is full, and expires the reports that other nodes have not repeated.
     pub(super) fn tick_full_disks(&mut self) {
-        if self.node.view.is_disk_full {
+        if self.node.cx.view.is_disk_full {
             self.send_disk_full();
         }
-        self.node.view.expire_full_disks();
+        self.node.cx.view.expire_full_disks();
     }
 
     /// Sets the length of the longest write for which the disk has room; `None` if it has room for any.
     pub fn set_disk_free_bytes(&mut self, bytes: Option<u64>) {
-        if self.node.view.disk_free_bytes != bytes {
-            self.node.view.edit().disk_free_bytes = bytes;
+        if self.node.cx.view.disk_free_bytes != bytes {
+            self.node.cx.view.edit().disk_free_bytes = bytes;
         }
     }
 }

@@ -53,11 +53,11 @@ impl Engine {
     /// Handles a primary's request to reserve `bytes` for a snapshot. The primary repeats a request that gets no answer.
     pub(super) fn reserve(&mut self, from: NodeId, id: PartitionId, attempt: u64, bytes: u64) {
         self.count_reservations();
-        let (view, intake) = (&self.node.view, &self.intake);
+        let (view, intake) = (&self.node.cx.view, &self.intake);
         let (Some((partition, lane)), Some(held)) =
             (self.lanes.get_with_state(id), view.table.assignment(id))
         else {
-            return self.node.stats.refused.partition += u64::from(!self.lanes.is_busy(id));
+            return self.node.cx.stats.refused.partition += u64::from(!self.lanes.is_busy(id));
         };
         let (bytes_max, now_us) = (view.config.bytes_max, view.now.mono_us);
         let is_needed: bool = view.table.needs_replica(held, view.me, view.config.eviction.evicts_any_key());
@@ -86,7 +86,7 @@ impl Engine {
     }
 
     fn count_reservations(&mut self) {
-        let now_us: u64 = self.node.view.now.mono_us;
+        let now_us: u64 = self.node.cx.view.now.mono_us;
         if now_us < self.intake.counts_at_us || (self.lanes.has_busy() && self.intake.growth.added > 0) {
             return;
         }
@@ -116,34 +116,30 @@ impl Engine {
     /// Tells the controller the members' memory, and the sizes of the partitions of which this node is the primary.
     pub(super) fn report_sizes(&mut self) {
         let (node, last) = (&mut self.node, &mut self.reported_sizes);
-        let now_us: u64 = node.view.now.mono_us;
+        let now_us: u64 = node.cx.view.now.mono_us;
         if now_us < last.measures_at_us {
             return;
         }
         last.measures_at_us = now_us + MEASURE_US;
         node.note_memory();
-        if node.view.table.level < Level::PLACEMENT_BY_BYTES || node.view.table.members.len() < 2 {
+        if node.cx.view.table.level < Level::PLACEMENT_BY_BYTES || node.cx.view.table.members.len() < 2 {
             return;
         }
-        let led = node
-            .view
-            .table
-            .partition_ids()
-            .zip(self.lanes.figures())
-            .filter(|(_, figures)| figures.is_primary);
+        let figures = node.cx.view.table.partition_ids().zip(self.lanes.figures());
+        let led = figures.filter(|(_, figures)| figures.is_primary);
         let sizes: Vec<(PartitionId, u64)> =
             led.map(|(id, it)| (id, if it.keys > 0 { it.bytes } else { 0 })).collect();
         let is_similar = |(old, new): (&(PartitionId, u64), &(PartitionId, u64))| {
             old.0 == new.0 && old.1.abs_diff(new.1) <= old.1 / CHANGE_PART
         };
-        let leader: (Option<NodeId>, u64) = (node.peers.leader, node.peers.term);
+        let leader: (Option<NodeId>, u64) = (node.cx.peers.leader, node.cx.peers.term);
         let is_known: bool = leader == last.leader
             && now_us < last.reported_us + REPORT_US_MAX
             && sizes.len() == last.sizes.len()
             && last.sizes.iter().zip(&sizes).all(is_similar);
         let has_data: bool = sizes.iter().chain(&last.sizes).any(|&(_, bytes)| bytes > 0);
         if !is_known && has_data && leader.0.is_some() {
-            node.queues.report(Report::Sizes(sizes.clone()));
+            node.cx.queues.report(Report::Sizes(sizes.clone()));
             *last = ReportedSizes { sizes, leader, reported_us: now_us, ..*last };
         }
     }

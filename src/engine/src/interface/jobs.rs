@@ -74,16 +74,16 @@ impl Engine {
     /// Returns true if `table` cannot be installed now, because it changes the incarnation while a lane is busy. No new
     /// job starts for a while then.
     pub(super) fn must_await_lanes(&mut self, table: &Table) -> bool {
-        let must = self.lanes.has_busy() && table.incarnation != self.node.view.table.incarnation;
+        let must = self.lanes.has_busy() && table.incarnation != self.node.cx.view.table.incarnation;
         if must {
-            self.jobs.none_until_us = self.node.view.now.mono_us + 1_000_000;
+            self.jobs.none_until_us = self.node.cx.view.now.mono_us + 1_000_000;
         }
         must
     }
 
     /// Whether many short operations have together occupied the engine for too long during the current input.
     pub(super) fn is_input_overlong(&mut self) -> bool {
-        let view = &self.node.view;
+        let view = &self.node.cx.view;
         if view.config.short_steps_max == u64::MAX {
             return false;
         }
@@ -99,14 +99,14 @@ impl Engine {
     /// Starts a job for an operation that is long work.
     #[cold]
     pub(super) fn start_operation(&mut self, op: &Op<'_>, reply_to: ReplyTo, deadline_us: u64) -> Executed {
-        let now_us = self.node.view.now.mono_us;
+        let now_us = self.node.cx.view.now.mono_us;
         if !self.may_start_job(op.partition) {
             return Executed::NotNow(WaitReason::Job);
         }
         if op.spec.flags.has(Flags::DENYOOM) || op.spec.flags.has(Flags::SCRIPT | Flags::WRITE) {
             self.lanes().free_memory_for_write(op.partition, op.bytes());
         }
-        let owned = OwnedOp::new(op, &self.node.view.table.places);
+        let owned = OwnedOp::new(op, &self.node.cx.view.table.places);
         let parked = Parked { reply_to, op: owned, deadline_us, reason: WaitReason::Job };
         let work = Work::Operation { parked, executed: Executed::NotNow(WaitReason::Job), reply: Vec::new() };
         let job = BusyLane { partition: op.partition, command: Some(op.spec.name), since_us: now_us };
@@ -125,12 +125,12 @@ impl Engine {
             self.lanes().free_memory_for_write(partition, 0);
         }
         let command = script.as_ref().map(|script| script.spec.name);
-        let job = BusyLane { partition, command, since_us: self.node.view.now.mono_us };
+        let job = BusyLane { partition, command, since_us: self.node.cx.view.now.mono_us };
         self.lend(job, script, Work::Script(partition));
     }
 
     fn may_start_job(&mut self, partition: PartitionId) -> bool {
-        let (rest, now_us) = (&self.lanes.lane_of(partition).state.rest, self.node.view.now.mono_us);
+        let (rest, now_us) = (&self.lanes.lane_of(partition).state.rest, self.node.cx.view.now.mono_us);
         rest.allows_job(now_us) && now_us >= self.jobs.none_until_us && self.jobs.postponed.is_none()
     }
 
@@ -142,8 +142,8 @@ impl Engine {
         frame: &Bytes,
         records: &Records<'_>,
     ) -> Result<(), AppendError> {
-        let mut steps_max = self.node.view.config.short_steps_max;
-        if self.node.view.table.level < Level::JOBS {
+        let mut steps_max = self.node.cx.view.config.short_steps_max;
+        if self.node.cx.view.table.level < Level::JOBS {
             steps_max = steps_max.saturating_mul(EARLIER_BUILD_FACTOR);
         }
         let Some((partition, lane)) = self.enter(records.partition) else {
@@ -153,7 +153,7 @@ impl Engine {
             return partition.records(lane, from, frame, records);
         }
         let job =
-            BusyLane { partition: records.partition, command: None, since_us: self.node.view.now.mono_us };
+            BusyLane { partition: records.partition, command: None, since_us: self.node.cx.view.now.mono_us };
         let (head, bytes) = (Records { records: &[], ..*records }, frame.slice_ref(records.records));
         self.lend(job, None, Work::Records { from, head, bytes });
         self.refuse_records(from, records)
@@ -162,15 +162,15 @@ impl Engine {
     #[cold]
     fn refuse_records(&mut self, from: NodeId, records: &Records<'_>) -> Result<(), AppendError> {
         let Some(absence) = self.lanes.absence_of(records.partition) else {
-            self.node.stats.refused.partition += 1;
+            self.node.cx.stats.refused.partition += 1;
             return Err(AppendError::Unknown);
         };
-        if self.node.view.config.mutation.is(Mutant::AcknowledgeForBusyLane) {
+        if self.node.cx.view.config.mutation.is(Mutant::AcknowledgeForBusyLane) {
             return Ok(());
         }
         absence.refused.insert((from, records.partition));
         let is_applying = absence.job.command.is_none() && absence.job.partition == records.partition;
-        Err(match self.node.peers.level(from) >= Level::JOBS {
+        Err(match self.node.cx.peers.level(from) >= Level::JOBS {
             true => AppendError::Busy { is_applying },
             false => AppendError::Unknown,
         })
@@ -184,7 +184,7 @@ impl Engine {
         self.node.collect(&mut lane.state.outbox);
         let absence = Absence::new(lane, job, script);
         let lane = self.lanes.lend(id, absence).expect("the lane is not busy");
-        self.node.stats.jobs += 1;
+        self.node.cx.stats.jobs += 1;
         self.jobs.ready.push_back(Job { id, lane, work });
     }
 
@@ -242,11 +242,12 @@ impl Engine {
 
     /// Tells the other members to keep waiting for the operations that they have forwarded to delayed lanes.
     pub(super) fn announce_delays(&mut self) {
-        let view = &self.node.view;
-        let delay_us_min = view.config.op_timeout_us / 8;
-        let busy = self.lanes.absences().map(|(id, absence)| {
-            (id, absence.delayed_us + view.now.mono_us.saturating_sub(absence.job.since_us))
-        });
+        let (now_us, cx) = (self.node.cx.view.now.mono_us, &mut self.node.cx);
+        let delay_us_min = cx.view.config.op_timeout_us / 8;
+        let busy = self
+            .lanes
+            .absences()
+            .map(|(id, absence)| (id, absence.delayed_us + now_us.saturating_sub(absence.job.since_us)));
         let available =
             self.lanes.available().filter_map(|id| Some((id, self.lanes.lane(id)?.state.delayed_us)));
         for (id, delayed_us) in busy.chain(available) {
@@ -256,12 +257,12 @@ impl Engine {
             }
             let by_us = delayed_us - std::mem::replace(announced_us, delayed_us);
             let in_lane =
-                view.table.partition_ids().filter(|&partition| self.lanes.lane_id(partition) == Some(id));
+                cx.view.table.partition_ids().filter(|&partition| self.lanes.lane_id(partition) == Some(id));
             let message = Message::Delayed {
                 partitions: in_lane.collect(),
                 by_ms: (by_us / 1_000).try_into().unwrap_or(u32::MAX),
             };
-            view.table.live_members().for_each(|member| self.node.peers.send_control(member.node, &message));
+            cx.tell_members(&message);
         }
     }
 
@@ -269,7 +270,7 @@ impl Engine {
 
     /// Takes a lane back after [`Job::run`]. The driver must then call [`Engine::continue_rests`].
     pub fn finish_job(&mut self, now: Now, job: Job) {
-        self.node.view.set_now(now);
+        self.node.cx.view.set_now(now);
         self.finish_installing();
         let Job { id, mut lane, work } = job;
         let duration_us = now.mono_us.saturating_sub(lane.state.view.now.mono_us);
@@ -290,7 +291,7 @@ impl Engine {
                     if !absence.runs_script() {
                         parked.deadline_us += duration_us;
                     }
-                    self.node.waiting.park_first(parked);
+                    self.node.ops.waiting.park_first(parked);
                 }
                 executed => self.conclude(parked.reply_to, executed, &reply),
             }
@@ -299,7 +300,7 @@ impl Engine {
         self.tick_seals();
         let mut resend_us = 0;
         for &(primary, partition) in &absence.refused {
-            let peers = &mut self.node.peers;
+            let peers = &mut self.node.cx.peers;
             if peers.level(primary) >= Level::JOBS {
                 peers.send_control(primary, &Message::Resume { partition });
             }
@@ -324,10 +325,10 @@ impl Engine {
     fn catch_up(&mut self, id: LaneId) {
         self.update_lanes();
         self.lanes.divide_memory();
-        let table = self.node.view.table.clone();
+        let table = self.node.cx.view.table.clone();
         let is_behind =
             self.lanes.lane(id).is_some_and(|lane| lane.state.view.table.version != table.version);
-        if is_behind && !self.node.view.config.mutation.is(Mutant::ReturnWithOldTable) {
+        if is_behind && !self.node.cx.view.config.mutation.is(Mutant::ReturnWithOldTable) {
             // The replay must apply this table to the job's records too, which follow its first copy in the journal.
             self.journal().write_table(&table, table.version);
             self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.install(&table));

@@ -50,19 +50,19 @@ impl<'a> JournalHandle<'a> {
             && table.incarnation.0 != 0
             && let Ok(table) = tables::encode(table, since)
         {
-            journal.push(&Item::Table { node: self.node.view.me, table: &table });
+            journal.push(&Item::Table { node: self.node.cx.view.me, table: &table });
         }
     }
 
     /// Appends the items that start a new segment, so that the segment can be read without the earlier ones.
     pub fn begin_segment(&mut self, now: Now) {
-        let omits_catalog = self.node.view.config.mutation.is(Mutant::SegmentWithoutCatalog);
-        let since = if omits_catalog { self.node.view.table.version } else { TableVersion(0) };
+        let omits_catalog = self.node.cx.view.config.mutation.is(Mutant::SegmentWithoutCatalog);
+        let since = if omits_catalog { self.node.cx.view.table.version } else { TableVersion(0) };
         // Other threads may have added records since the last write, and a segment must begin with the table. The journal
         // may have the latest table already, and a replay of an older one would discard the records of new learners.
-        let latest = self.installation.as_ref().map_or(&self.node.view.table, |pending| &pending.table);
+        let latest = self.installation.as_ref().map_or(&self.node.cx.view.table, |pending| &pending.table);
         self.write_table_ahead(&latest.clone(), since);
-        let table: &Table = &self.node.view.table;
+        let table: &Table = &self.node.cx.view.table;
         let level =
             if table.incarnation.0 != 0 { Some(table.level) } else { self.journal_state.level_at_start };
         self.write_identity(now, level.unwrap_or(Level::FIRST));
@@ -74,11 +74,11 @@ impl<'a> JournalHandle<'a> {
     /// that a start begins, which gets its partition table when the node has rejoined its cluster.
     pub(super) fn write_identity(&mut self, now: Now, level: Level) {
         // A node that has not rejoined its cluster yet has no table, and any of its processes may still be listed.
-        let table: &Table = &self.node.view.table;
+        let table: &Table = &self.node.cx.view.table;
         let may_be_listed =
             |process: &&NodeId| table.incarnation.0 == 0 || table.members.contains_key(process);
         let earlier = self.node.directories.processes().iter().filter(may_be_listed);
-        for node in earlier.copied().chain([self.node.view.me]).collect::<Vec<_>>() {
+        for node in earlier.copied().chain([self.node.cx.view.me]).collect::<Vec<_>>() {
             self.push(&Item::Process { node });
         }
         if level >= Level::ANCESTRY {
@@ -93,7 +93,7 @@ impl<'a> JournalHandle<'a> {
     /// local node has already reached that incarnation or a later one.
     pub(super) fn write_promise(&mut self) {
         let (incarnation, present) =
-            (self.node.directories.promised(), self.node.recovery.former_incarnation(&self.node.view));
+            (self.node.directories.promised(), self.node.recovery.former_incarnation(&self.node.cx.view));
         if incarnation > present && incarnation.same_lineage(present) {
             self.push(&Item::Promised { incarnation });
         }
@@ -114,8 +114,8 @@ impl<'a> JournalHandle<'a> {
     /// Tells the other nodes whether this node's disk is falling behind with the journal. Returns true if the disk is
     /// behind but replies need not wait for it, because each write soon reaches the disk of another node.
     pub fn set_disk_late(&mut self, is_late: bool) -> bool {
-        self.node.directories.set_disk_late(&mut self.node.peers, is_late);
-        is_late && self.node.directories.others_keep_up(&self.node.view, &self.node.peers)
+        self.node.directories.set_disk_late(&mut self.node.cx.peers, is_late);
+        is_late && self.node.directories.others_keep_up(&self.node.cx)
     }
 
     /// Journals that the node is stopping cleanly. No operation may be executed after this call.
@@ -126,17 +126,17 @@ impl<'a> JournalHandle<'a> {
 
     /// Records that the Raft log of `voter` has synced this many changes.
     pub fn log_written(&mut self, voter: VoterId, writes: u64) {
-        if self.node.directories.marks_mut().log_written(voter, writes) {
+        if self.node.directories.marks.log_written(voter, writes) {
             self.with_marks(|marks, journal| marks.write_own(journal));
         }
     }
 
     /// Journals that this process has entered a cluster of level 4 or later. Does nothing until that is the case.
     pub(super) fn write_entry(&mut self) {
-        let (table, voter) = (&self.node.view.table, self.node.voting.voter());
+        let (table, voter) = (&self.node.cx.view.table, self.node.voting.voter());
         if table.incarnation.0 != 0
             && table.level >= Level::DURABLE
-            && self.node.directories.marks_mut().enter(voter)
+            && self.node.directories.marks.enter(voter)
         {
             self.with_marks(Marks::write_all);
         }
@@ -145,14 +145,14 @@ impl<'a> JournalHandle<'a> {
     /// Journals the progress that peers have reported since the last call.
     pub(super) fn write_notes(&mut self) {
         self.with_marks(Marks::write_notes);
-        if self.node.view.table.level >= Level::ANCESTRY {
+        if self.node.cx.view.table.level >= Level::ANCESTRY {
             self.with_marks(Marks::write_peer_ancestries);
         }
     }
 
     pub(super) fn with_marks(&mut self, write: impl FnOnce(&mut Marks, &mut Buffer)) {
         if let Some(journal) = self.lanes.journal() {
-            write(self.node.directories.marks_mut(), journal);
+            write(&mut self.node.directories.marks, journal);
         }
     }
 
@@ -160,7 +160,7 @@ impl<'a> JournalHandle<'a> {
     pub(super) fn report_progress(&mut self) {
         let Some(buffer) = self.lanes.journal() else { return };
         let (written, synced, is_written) = (buffer.changed_until(), buffer.synced(), buffer.is_empty());
-        let Node { directories, peers, view, .. } = &mut *self.node;
-        directories.marks_mut().report(peers, view.now.mono_us, written, synced, is_written);
+        let Node { cx, directories, .. } = &mut *self.node;
+        directories.marks.report(&mut cx.peers, cx.view.now.mono_us, written, synced, is_written);
     }
 }

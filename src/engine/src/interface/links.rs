@@ -18,25 +18,25 @@ impl Engine {
             // Any output that is still queued in the lanes was meant for the previous link.
             engine.collect_all();
             let node = &mut engine.node;
-            if node.peers.get(peer).is_some() {
-                node.pubsub.notify_possible_gap(&mut node.queues);
+            if node.cx.peers.get(peer).is_some() {
+                node.pubsub.notify_possible_gap(&mut node.cx.queues);
             }
             // The peer is alive, even if another process was found at its address: two nodes may report the same address.
             node.addresses.clear_replaced(peer);
-            node.peers.link_up(peer, now.mono_us);
-            node.peers.met(peer, quic);
-            node.directories.announce(&mut node.peers, peer);
-            send_build(&node.view, &mut node.peers, peer);
+            node.cx.peers.link_up(peer, now.mono_us);
+            node.cx.peers.met(peer, quic);
+            node.directories.announce(&mut node.cx.peers, peer);
+            send_build(&mut node.cx, peer);
             if incarnation.0 == 0 {
-                node.send_claim(peer);
+                node.joining.send_claim(&mut node.cx, peer);
             }
-            node.clock.request_time(&node.view, &mut node.peers, peer);
-            node.pubsub.sharing.link_up(&mut node.peers, now.mono_us, peer);
+            node.clock.request_time(&mut node.cx, peer);
+            node.pubsub.sharing.link_up(&mut node.cx.peers, now.mono_us, peer);
             node.controller.link(now, peer, true);
-            if node.joining.settled_incarnation(&node.view).0 == 0
-                || incarnation > node.view.table.incarnation
+            if node.joining.settled_incarnation(&node.cx.view).0 == 0
+                || incarnation > node.cx.view.table.incarnation
             {
-                node.queues.pull_table(peer);
+                node.cx.queues.pull_table(peer);
             }
             node.membership.link_live(peer, now.mono_us);
             if !node.membership.is_alive(peer) {
@@ -44,7 +44,7 @@ impl Engine {
             }
             engine.tell_lanes(&LaneInput::LinkUp(peer));
             engine.node.joining.request_soon();
-            engine.node.queues.mark_all_runnable(engine.node.waiting.partitions());
+            engine.node.cx.queues.mark_all_runnable(engine.node.ops.waiting.partitions());
         });
     }
 
@@ -52,19 +52,21 @@ impl Engine {
     pub fn link_down(&mut self, now: Now, peer: NodeId) {
         self.input(now, |engine| {
             engine.collect_all();
-            engine.node.link_down(now, peer);
+            engine.node.cx.peers.link_down(peer);
+            engine.node.clock.time.forget(peer);
+            engine.node.controller.link(now, peer, false);
             engine.tell_lanes(&LaneInput::LinkDown);
-            engine.node.waiting.drop_held(peer);
+            engine.node.ops.waiting.drop_held(peer);
             engine.unblock(Gone::Node(peer));
-            engine.node.abort_forwarded_to(peer);
-            engine.node.tick_surveys();
+            engine.node.ops.abort_forwarded_to(&mut engine.node.cx, peer);
+            engine.node.surveys.tick(&mut engine.node.cx, &mut engine.node.clients);
         });
     }
 
     /// Handles a gossip datagram.
     pub fn datagram(&mut self, now: Now, from: NodeId, bytes: &[u8]) {
         self.routine_input(now, |engine| {
-            engine.node.peers.heard(from, now.mono_us);
+            engine.node.cx.peers.heard(from, now.mono_us);
             engine.node.membership.datagram(now, from, bytes);
             if engine.node.drain_membership() {
                 engine.schedule.stir(now);
@@ -81,18 +83,23 @@ impl Engine {
     /// cluster's time (0 if it has none). Call this before [`Engine::link_up`]. Otherwise the peer is only sent
     /// messages of the first level.
     pub fn greeted(&mut self, now: Now, peer: NodeId, level: Level, incarnation: Incarnation, wall_ms: u64) {
-        self.node.greeted(now, peer, level, incarnation, wall_ms);
+        self.node.cx.peers.builds.met(peer, level);
+        if self.node.cx.peers.level(peer) < Level::TIME && wall_ms != 0 {
+            self.node.clock.time.greeted(now, peer, incarnation, wall_ms);
+        }
     }
 
     /// Ends the lease from `peer`, which has reported that it no longer knows the link. Either the peer was restarted,
     /// or this node was silent for longer than any lease from the peer lasts.
     pub fn lease_ended(&mut self, peer: NodeId) {
-        self.node.peers.end_lease(peer);
+        self.node.cx.peers.end_lease(peer);
     }
 
     /// Tells the engine that another process was found at the address of a peer.
     pub fn replaced(&mut self, now: Now, peer: NodeId) {
-        self.input(now, |engine| engine.node.mark_replaced(now, peer));
+        self.input(now, |engine| {
+            engine.node.addresses.mark_replaced(&engine.node.cx, &mut engine.node.controller, peer)
+        });
     }
 
     /// Converts a reading of the machine's clocks into the `now` of an input, by replacing the wall clock with the
@@ -102,7 +109,7 @@ impl Engine {
     /// read leases that have expired everywhere else. The freeze only becomes visible as a step of the wall clock, when
     /// that clock is corrected.
     pub fn clocks(&mut self, reading: Now) -> Now {
-        self.node.clock.observe(&mut self.node.view, &mut self.node.peers, reading)
+        self.node.clock.observe(&mut self.node.cx, reading)
     }
 
     /// Records that this node was given seeds. Call this before the first seed has answered.
@@ -112,7 +119,7 @@ impl Engine {
 
     /// Records all addresses that the seeds resolve to. Call this before dialling them.
     pub fn seeds_resolved(&mut self, addresses: &[SocketAddr]) {
-        self.node.seeds_resolved(addresses);
+        self.node.joining.seeds_resolved(&mut self.node.cx, addresses);
     }
 
     /// Handles the result of dialling the seeds. Forms a cluster if this node has none and that is due, and returns the

@@ -3,7 +3,7 @@
 use super::Engine;
 use crate::lane::{LaneInput, Lanes};
 use crate::message::{Ack, Message};
-use crate::node::Answer;
+use crate::node::{Answer, Node};
 use crate::peers::{AckFault, Arrival, Mark};
 use crate::waiting::{Gone, ReplyTo};
 use ringdove_commands::op::EncodedOp;
@@ -15,7 +15,8 @@ use std::sync::Arc;
 
 impl Engine {
     pub(super) fn message(&mut self, from: NodeId, message: Message<'_>) {
-        let now = self.node.view.now;
+        let Node { cx, ops, clients, contact, pubsub, surveys, .. } = &mut self.node;
+        let now = cx.view.now;
         match message {
             Message::Attach { partition, .. }
             | Message::Attached { partition, .. }
@@ -40,112 +41,113 @@ impl Engine {
             Message::Uses(uses) => self.count_uses(uses),
             Message::Grants(message) => self.handle_grant_message(from, message),
             Message::Forward { id, patience_ms, op } => {
-                let arrival = self.node.peers.arrived(from, id);
+                let arrival = cx.peers.arrived(from, id);
                 let (reply_to, op, patience_us) =
                     (ReplyTo::Node(from, id), EncodedOp(op), u64::from(patience_ms) * 1_000);
-                let patience_us_max = if op.waits() { u64::MAX } else { self.node.view.config.op_timeout_us };
+                let patience_us_max = if op.waits() { u64::MAX } else { cx.view.config.op_timeout_us };
                 let deadline_us = now.mono_us + patience_us.min(patience_us_max);
                 match arrival {
-                    Arrival::Again => self.node.stats.refused.sequence += 1,
-                    Arrival::Runnable if !self.node.waiting.has_held(from) => {
+                    Arrival::Again => cx.stats.refused.sequence += 1,
+                    Arrival::Runnable if !ops.waiting.has_held(from) => {
                         self.run_forwarded(reply_to, op, deadline_us);
                     }
-                    _ => self.node.hold(from, reply_to, op, deadline_us),
+                    _ => ops.hold(cx, from, reply_to, op, deadline_us),
                 }
             }
             Message::Cancel { id } => self.unblock(Gone::Forwarded(from, id)),
-            Message::Delayed { partitions, by_ms } => self.node.handle_delay(from, partitions, by_ms),
-            Message::Wake { id } => self.node.wake(from, id),
+            Message::Delayed { partitions, by_ms } => ops.handle_delay(cx, from, partitions, by_ms),
+            Message::Wake { id } => ops.wake(cx, from, id),
             Message::Claim { partition, id } if self.lanes.is_busy(partition) => {
-                self.node.relay_claim(from, id);
+                ops.relay_claim(cx, from, id);
                 self.queue_if_busy(from, partition, &message);
             }
             Message::Claim { partition, id } => {
                 if !self.enter(partition).is_some_and(|(partition, lane)| partition.claim(lane, from, id)) {
-                    self.node.relay_claim(from, id);
+                    self.node.ops.relay_claim(&mut self.node.cx, from, id);
                 }
             }
-            Message::ForwardReply { id, outcome, reply } => self.node.forward_reply(from, id, outcome, reply),
+            Message::ForwardReply { id, outcome, reply } => ops.forward_reply(cx, from, id, outcome, reply),
             Message::Publish { number, sharded, channel, payload } => {
-                self.node.handle_publish(from, number, &Publication { sharded, channel, payload });
+                pubsub.handle_publish(cx, from, number, &Publication { sharded, channel, payload });
             }
             Message::TopicsPull { asked_us, version, has_gap, shared_with } => {
                 self.node.handle_topics_pull(from, asked_us, version, has_gap, shared_with)
             }
-            Message::AttestationPull { asked_us } => self.node.attest(from, asked_us),
-            Message::Attestation(attestation) => self.node.handle_attestation(from, &attestation),
-            Message::Topics(update) => self.node.handle_topics(from, &update),
-            Message::TopicsNoted(version) => self.node.handle_topics_noted(from, version),
+            Message::AttestationPull { .. } if !self.node.voting.is_leader() => {}
+            Message::AttestationPull { asked_us } => contact.attest(cx, pubsub, from, asked_us),
+            Message::Attestation(attestation) => contact.handle_attestation(cx, pubsub, from, &attestation),
+            Message::Topics(update) => pubsub.handle_topics(cx, from, &update),
+            Message::TopicsNoted(version) => pubsub.sharing.handle_noted(cx, from, version),
             Message::Events { number, missed, events } => {
-                self.node.handle_events(from, number, missed, events)
+                pubsub.handle_events(cx, from, number, missed, events)
             }
             Message::KillScripts { number } => {
-                if self.node.peers.arrived(from, number) != Arrival::Again {
+                if cx.peers.arrived(from, number) != Arrival::Again {
                     let receivers = self.kill_local_scripts();
-                    self.node.peers.send(from, &Message::Published { number, receivers });
+                    self.node.cx.peers.send(from, &Message::Published { number, receivers });
                 }
             }
-            Message::Subscribe(interest) => self.node.handle_subscribe(from, interest, false),
-            Message::SubscribeForBroadcast(interest) => self.node.handle_subscribe(from, interest, true),
-            Message::Feed { header, items } => self.node.handle_feed(from, header, items),
+            Message::Subscribe(interest) => clients.subscribe(cx, surveys, from, interest, false),
+            Message::SubscribeForBroadcast(interest) => clients.subscribe(cx, surveys, from, interest, true),
+            Message::Feed { header, items } => clients.handle_feed(cx, &ops.router, from, header, items),
             Message::RedirectBroken(gone) => {
-                self.node.break_redirects(|node, id| (node, id) == (Some(from), gone))
+                clients.break_redirects(cx, |node, id| (node, id) == (Some(from), gone))
             }
-            Message::Query { number, question } => match self.node.peers.arrived(from, number) {
-                Arrival::Again => self.node.stats.refused.sequence += 1,
+            Message::Query { number, question } => match cx.peers.arrived(from, number) {
+                Arrival::Again => cx.stats.refused.sequence += 1,
                 _ => self.start_answering(Arc::new(Query { from, number, question: *question })),
             },
-            Message::Answer { number, tally } => self.node.take_answer(from, number, Answer::Tally(tally)),
-            Message::Databases(databases) => self.node.peers.set_databases(from, databases),
+            Message::Answer { number, tally } => {
+                surveys.take_answer(cx, clients, from, number, Answer::Tally(tally))
+            }
+            Message::Databases(databases) => cx.peers.set_databases(from, databases),
             Message::Published { number, receivers } => {
-                self.node.take_answer(from, number, Answer::Count(receivers))
+                surveys.take_answer(cx, clients, from, number, Answer::Count(receivers))
             }
             Message::Table(table) => self.table_received(from, *table),
             Message::TableStep(step) => self.table_step(from, step),
             Message::TableStepWithPasts(step, pasts) => self.table_step(from, step.with_pasts(pasts)),
             Message::TableDelta(delta) => self.table_delta(from, *delta),
             Message::TablePull { incarnation, version } => self.node.answer_pull(from, incarnation, version),
-            Message::TimePull { asked_us } => {
-                self.node.clock.send_time(&self.node.view, &mut self.node.peers, from, asked_us)
-            }
+            Message::TimePull { asked_us } => self.node.clock.send_time(cx, from, asked_us),
             Message::Time { asked_us, incarnation, wall_ms } => {
                 let asked =
                     self.node.clock.time.record_time_reply(now.mono_us, from, asked_us, incarnation, wall_ms);
-                self.node.stats.refused.unasked += u64::from(!asked);
+                cx.stats.refused.unasked += u64::from(!asked);
             }
             // A node may only send its own join requests and reports, but a member may relay those of other nodes.
-            Message::Join { ref member, relayed } if !self.node.may_send_for(from, member.node, relayed) => {
-                self.node.stats.refused.sender += 1;
+            Message::Join { ref member, relayed } if !cx.may_send_for(from, member.node, relayed) => {
+                cx.stats.refused.sender += 1;
             }
-            Message::Report { from: reporter, relayed, .. }
-                if !self.node.may_send_for(from, reporter, relayed) =>
-            {
-                self.node.stats.refused.sender += 1;
+            Message::Report { from: reporter, relayed, .. } if !cx.may_send_for(from, reporter, relayed) => {
+                cx.stats.refused.sender += 1;
             }
-            Message::Returned(returned) => self.node.handle_returned(from, *returned),
+            Message::Returned(returned) => {
+                self.node.directories.handle_returned(cx, &mut self.node.controller, from, *returned)
+            }
             Message::ProposeIncarnation { asked_us, incarnation, agreed: false } => {
                 if self.node.incarnation_proposed(from, asked_us, incarnation) {
                     self.journal().write_promise();
                 }
             }
             Message::ProposeIncarnation { asked_us, incarnation, agreed: true } => {
-                self.node.recovery.record_consent(self.node.view.now, from, asked_us, incarnation);
+                self.node.recovery.record_consent(cx.view.now, from, asked_us, incarnation);
             }
             Message::Store(news) => self.handle_directory_message(from, news),
             Message::Offers { policy, offers } => self.offers_received(from, policy, offers),
             Message::ClaimSeeds(seeds) => {
-                self.node.joining.claims.record(&self.node.peers, from, seeds.into_iter().collect())
+                self.node.joining.claims.record(&cx.peers, from, seeds.into_iter().collect())
             }
             Message::Rival(notice) => {
-                self.node.rivals.record_notice(&self.node.view.table, now.mono_us, from, notice)
+                self.node.rivals.record_notice(&cx.view.table, now.mono_us, from, notice)
             }
-            Message::ReceivingRecords => self.node.peers.note_receiving(from, Class::Records, now.mono_us),
-            Message::ReceivingBulk => self.node.peers.note_receiving(from, Class::Bulk, now.mono_us),
-            Message::VotersChanging => self.node.peers.set_changing_voters(from, true),
+            Message::ReceivingRecords => cx.peers.note_receiving(from, Class::Records, now.mono_us),
+            Message::ReceivingBulk => cx.peers.note_receiving(from, Class::Bulk, now.mono_us),
+            Message::VotersChanging => cx.peers.set_changing_voters(from, true),
             Message::DiskFull(is_full) => self.journal().handle_disk_full(from, is_full),
             Message::DiskLate(is_late) => self.node.directories.record_disk_late(from, is_late),
             Message::Build { version, holds_level } => {
-                self.node.peers.builds.record_version(from, version, holds_level);
+                cx.peers.builds.record_version(from, version, holds_level);
             }
             // The joining node's build is too old for this cluster, and its link is about to be closed.
             Message::Join { ref member, .. } if self.node.is_outdated(member.node) => {}
@@ -153,24 +155,24 @@ impl Engine {
                 if self.node.voting.is_leader() {
                     self.node.note_memory_of(member.node);
                     self.node.controller.join(now, *member);
-                } else if !relayed && let Some(leader) = self.node.peers.leader {
-                    self.node.peers.send_control(leader, &Message::Join { member, relayed: true });
+                } else if !relayed && let Some(leader) = cx.peers.leader {
+                    cx.peers.send_control(leader, &Message::Join { member, relayed: true });
                 }
             }
             Message::Order { term, order } => {
-                self.node.learn_leader(term, Some(from));
-                match self.node.peers.leader == Some(from) && self.node.peers.term == term {
+                cx.learn_leader(term, Some(from));
+                match cx.peers.leader == Some(from) && cx.peers.term == term {
                     true => self.order(from, order),
-                    false => self.node.stats.refused.sender += 1,
+                    false => cx.stats.refused.sender += 1,
                 }
             }
             Message::Report { from: reporter, report, relayed } => {
                 if self.node.voting.is_leader() {
-                    self.node.count_refused_report(reporter, &report);
+                    cx.count_refused_report(reporter, &report);
                     self.node.controller.report(now, reporter, *report);
-                } else if !relayed && let Some(leader) = self.node.peers.leader {
+                } else if !relayed && let Some(leader) = cx.peers.leader {
                     let report = Message::Report { from: reporter, report, relayed: true };
-                    self.node.peers.send_control(leader, &report);
+                    cx.peers.send_control(leader, &report);
                 }
             }
             Message::Sealed(sealed) if self.node.voting.is_leader() => {
@@ -195,28 +197,28 @@ impl Engine {
         }
         match self.enter(id) {
             Some((partition, lane)) => partition.message(lane, from, message),
-            None => self.node.stats.refused.partition += 1,
+            None => self.node.cx.stats.refused.partition += 1,
         }
     }
 
     /// Handles the acknowledgement of a batch: tells each partition whether its records were accepted.
     fn acked(&mut self, from: NodeId, ack: Ack) {
         if ack.refused.len() > self.lanes.len() {
-            self.node.stats.refused.oversize += 1;
+            self.node.cx.stats.refused.oversize += 1;
             return;
         }
-        if self.node.is_implausible_version(ack.table_version) {
-            self.node.stats.refused.sequence += 1;
+        if self.node.cx.is_implausible_version(ack.table_version) {
+            self.node.cx.stats.refused.sequence += 1;
             return;
         }
-        let mut marks = match self.node.peers.acked(from, self.node.view.now.mono_us, &ack) {
-            Err(AckFault::Impossible) => return self.node.stats.refused.sequence += 1,
-            Err(AckFault::UnexpectedAnswer) => return self.node.stats.refused.unasked += 1,
+        let mut marks = match self.node.cx.peers.acked(from, self.node.cx.view.now.mono_us, &ack) {
+            Err(AckFault::Impossible) => return self.node.cx.stats.refused.sequence += 1,
+            Err(AckFault::UnexpectedAnswer) => return self.node.cx.stats.refused.unasked += 1,
             Ok(marks) => marks,
         };
-        if ack.table_version > self.node.view.table.version && self.node.contact.is_large() {
+        if ack.table_version > self.node.cx.view.table.version && self.node.contact.is_large() {
             // A resting peer sends no heartbeat that would announce its table.
-            self.node.queues.pull_table(from);
+            self.node.cx.queues.pull_table(from);
         }
         if ack.refused.is_empty() {
             self.post_marks(from, &mut marks);
@@ -242,8 +244,8 @@ impl Engine {
                 own.next().map(|first| Mark { round: own.next_back().unwrap_or(first).round, ..*first });
             match (self.lanes.lane_id(id), mark) {
                 (Some(lane), Some(mark)) => self.tell_lane(lane, LaneInput::Refused(from, mark, refusal)),
-                (Some(_), None) => self.node.stats.refused.unasked += 1,
-                (None, _) => self.node.stats.refused.partition += 1,
+                (Some(_), None) => self.node.cx.stats.refused.unasked += 1,
+                (None, _) => self.node.cx.stats.refused.partition += 1,
             }
         }
     }

@@ -29,7 +29,7 @@ impl Engine {
     /// Applies the rate limit to what the lanes have sent, and trims the backlogs.
     pub(super) fn tick_observers(&mut self) {
         let (mut sent, mut appended, mut is_due): (u64, usize, bool) = (0, 0, false);
-        let (now_us, config) = (self.node.view.now.mono_us, &self.node.view.config);
+        let (now_us, config) = (self.node.cx.view.now.mono_us, &self.node.cx.view.config);
         for lane in self.lanes.lanes_mut() {
             sent += std::mem::take(&mut lane.state.observed.sent_bytes);
             appended += lane.state.observed.appended_bytes;
@@ -41,7 +41,7 @@ impl Engine {
         limits.sent_bytes += sent;
         if sent > 0 && rate > 0 {
             limits.paid_until_us = limits.paid_until_us.max(since_us) + sent * 1_000_000 / rate;
-            self.node.view.edit().observers_wait_until_us = limits.paid_until_us;
+            self.node.cx.view.edit().observers_wait_until_us = limits.paid_until_us;
         }
         if is_due || (appended > 0 && limits.bytes() + appended > bytes_max) {
             self.trim_backlogs(bytes_max);

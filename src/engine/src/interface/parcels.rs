@@ -35,7 +35,7 @@ impl Engine {
     #[inline]
     pub(super) fn posts_records(&self, from: NodeId, frame_bytes: usize) -> bool {
         let Some(records_min) = self.inbox_records_min() else { return false };
-        let (peers, mutation) = (&self.node.peers, self.config().mutation);
+        let (peers, mutation) = (&self.node.cx.peers, self.config().mutation);
         // For an earlier build, an answered heartbeat means that all batches before it are answered.
         peers.level(from) >= Level::SHARED_LINKS
             && match peers.unapplied_batches(from) {
@@ -99,7 +99,7 @@ impl Engine {
             let packed: &mut Vec<RecordsAt> = &mut self.parcels.records[id.index()];
             let messages: Vec<RecordsAt> = std::mem::replace(packed, Vec::with_capacity(packed.len()));
             let content = Content::Records { ticket: batch.ticket, frame: frame.clone(), messages };
-            self.lanes.post(id, Parcel { from, now: self.node.view.now, content });
+            self.lanes.post(id, Parcel { from, now: self.node.cx.view.now, content });
         }
     }
 
@@ -116,15 +116,15 @@ impl Engine {
             self.available_lane(mark.partition).map(|id| by_lane[id.index()].push(mark)).is_none()
         });
         for (id, marks) in (0..).map(LaneId).zip(by_lane).filter(|(_, marks)| !marks.is_empty()) {
-            self.lanes.post(id, Parcel { from, now: self.node.view.now, content: Content::Acks(marks) });
+            self.lanes.post(id, Parcel { from, now: self.node.cx.view.now, content: Content::Acks(marks) });
         }
     }
 
     /// Acknowledges the batches that the lanes have applied.
     #[inline]
     pub(super) fn acknowledge_applied(&mut self) {
-        let (now_us, mutation) = (self.node.view.now.mono_us, self.config().mutation);
-        for partition in self.node.peers.acknowledge_applied(now_us, mutation) {
+        let (now_us, mutation) = (self.node.cx.view.now.mono_us, self.config().mutation);
+        for partition in self.node.cx.peers.acknowledge_applied(now_us, mutation) {
             self.parcels.long.insert(partition);
         }
     }

@@ -45,7 +45,7 @@ impl EngineView<'_> {
                     let op = EncodedOp(op);
                     writes |= op.writes();
                     keys.extend(
-                        op.first_key(&self.node.view.table.places).map(|key| (op.partition(), key.hash)),
+                        op.first_key(&self.node.cx.view.table.places).map(|key| (op.partition(), key.hash)),
                     );
                 }
                 _ => {}

@@ -71,7 +71,7 @@ impl EngineView<'_> {
     /// Whether a member answers, and is not about to leave.
     fn stays(&self, node: NodeId) -> bool {
         let is_up = self.table().members.get(&node).is_some_and(|member| member.status == MemberStatus::Up);
-        is_up && self.node.is_responsive(node)
+        is_up && self.node.contact.is_responsive(&self.node.cx, node)
     }
 
     /// Explains why the voters would have no majority without one more of them, if the cluster needs a majority.
@@ -102,19 +102,18 @@ impl EngineView<'_> {
     /// The number of replicas that this node is receiving, or is going to receive. Replicas whose rebuild waits for an
     /// absent member don't count, because that member may never return.
     pub fn pending_replicas(&self) -> usize {
-        let Node { view, peers, controller, directories, joining, .. } = &self.node;
-        let (me, table) = (view.me, &view.table);
-        let leader = peers.leader.and_then(|leader| match leader == me {
+        let Node { cx, controller, directories, joining, .. } = &self.node;
+        let (me, table) = (cx.view.me, &cx.view.table);
+        let leader = cx.peers.leader.and_then(|leader| match leader == me {
             true => Some(self.load()),
-            false => Some(&peers.get(leader)?.load),
+            false => Some(&cx.peers.get(leader)?.load),
         });
         // Only the leader knows its plan, which this node can merely compute again. The leader's word ends the wait.
         let is_balanced = leader.is_some_and(|load| load.moves_wanted == 0)
-            && view.now.mono_us >= joining.entered_us() + PLANNED_WITHIN_US;
+            && cx.view.now.mono_us >= joining.entered_us() + PLANNED_WITHIN_US;
         let planned: Vec<PartitionId> =
             if is_balanced { Vec::new() } else { controller.planned_partitions(table) };
-        let is_member_away =
-            table.members.keys().any(|&node| directories.is_away(view, peers, controller, node));
+        let is_member_away = table.members.keys().any(|&node| directories.is_away(cx, controller, node));
         let is_deferred = |held: &Assignment| {
             self.awaits_member(held)
                 || (is_member_away && !held.holds(me) && held.isr.len() < table.replicas_wanted())

@@ -35,32 +35,32 @@ impl Engine {
     /// Renews the grants if clients have lately asked followers for reads.
     pub(super) fn tick_replica_reads(&mut self) {
         if let Some(read_us) = self.lanes.lanes().filter_map(|lane| lane.state.replica_read_us).max() {
-            self.node.renew_grants(read_us, 0);
+            self.node.reading.renew_grants(&mut self.node.cx, read_us, 0);
         }
     }
 
     pub(super) fn handle_grant_message(&mut self, from: NodeId, message: GrantMessage) {
-        let now_us: u64 = self.node.view.now.mono_us;
+        let now_us: u64 = self.node.cx.view.now.mono_us;
         match message {
             GrantMessage::Request { sent_us, table_version } => {
-                if table_version == self.node.peers.table_version
+                if table_version == self.node.cx.peers.table_version
                     && let Some(committed_us) = self.committed_until_us()
                 {
                     let has_lag: bool = !self.config().mutation.is(Mutant::GrantDespiteLag);
                     let lag_us: u64 = if has_lag { now_us.saturating_sub(committed_us) } else { 0 };
-                    self.node.peers.give_grant(from, now_us, sent_us, lag_us);
+                    self.node.cx.peers.give_grant(from, now_us, sent_us, lag_us);
                 }
             }
             GrantMessage::Grant { echo_us, table_version, lag_us } => {
-                self.node.peers.take_grant(from, echo_us, table_version, lag_us);
+                self.node.cx.peers.take_grant(from, echo_us, table_version, lag_us);
                 self.update_lanes();
             }
             GrantMessage::Recall => {
-                self.node.peers.release_grant(from, now_us);
+                self.node.cx.peers.release_grant(from, now_us);
                 self.update_lanes();
             }
             GrantMessage::Release { sent_us } => {
-                self.node.peers.grant_released(from, sent_us);
+                self.node.cx.peers.grant_released(from, sent_us);
                 self.tick_seals();
             }
         }

@@ -91,7 +91,7 @@ impl Replay {
         at: Position,
         items: &[u8],
     ) -> Result<(), ReplayError> {
-        engine.node.view.set_now(now);
+        engine.node.cx.view.set_now(now);
         engine.journal_state.replay.as_deref_mut().expect(REPLAYS).apply(&mut engine.lanes, now, at, items)
     }
 
@@ -105,7 +105,7 @@ impl Replay {
     /// # Errors
     /// See [`Unusable`]. The node can't start with this journal.
     pub fn finish(self, engine: &mut Engine, findings: Findings) -> Result<ReadJournal, Unusable> {
-        let (first_level, mutation) = (engine.node.first_level(), engine.config().mutation);
+        let (first_level, mutation) = (engine.node.cx.first_level(), engine.config().mutation);
         let state: &ReplayState = engine.replay_state();
         if self.is_damaged && state.table.is_none() {
             return Err(Unusable::MissingTable);
@@ -149,7 +149,7 @@ impl Resumed {
     /// Afterwards the driver must begin a new segment before it passes any other event to the engine: the appended items
     /// follow no partition table, so their segment must never become the first.
     pub fn continue_rewrite(&self, engine: &mut Engine, at: Position, bytes_max: usize) -> bool {
-        let (now, state) = (engine.node.view.now, engine.journal_state.replay.as_deref_mut());
+        let (now, state) = (engine.node.cx.view.now, engine.journal_state.replay.as_deref_mut());
         state.is_some_and(|state| state.continue_rewrite(&mut engine.lanes, now, at, bytes_max))
     }
 }
@@ -196,11 +196,11 @@ impl Engine {
 
     /// Returns whether the journal records a cluster that this node belongs to.
     fn resume(&mut self, now: Now, journal: ReadJournal, log: Option<StoredLog>) -> bool {
-        self.node.view.set_now(now);
+        self.node.cx.view.set_now(now);
         let ReadJournal { condition, findings: Findings { end, is_moved, .. }, .. } = journal;
         let replay: &mut ReplayState = self.journal_state.replay.as_deref_mut().expect(REPLAYS);
         replay.is_read = true;
-        let node = self.node.view.me;
+        let node = self.node.cx.view.me;
         let processes = [&replay.originals[..], &replay.processes].concat();
         let is_whole = condition == Condition::Whole || replay.is_stopped;
         let mark = replay.own.map_or(Mark::default(), |own| Mark::at(own.run, end));
@@ -221,7 +221,7 @@ impl Engine {
             waits_with: Some(standing),
             is_stale,
         };
-        self.node.directories.marks_mut().resume(
+        self.node.directories.marks.resume(
             own,
             std::mem::take(&mut replay.ancestry),
             std::mem::take(&mut replay.peers),
@@ -306,7 +306,7 @@ impl Engine {
 
     /// Moves the replayed replicas into the newly created partitions, before the partitions are given their roles.
     pub(super) fn restore_replicas(&mut self, table: &Table) {
-        if table.incarnation.0 == 0 || self.node.view.table.incarnation.0 != 0 {
+        if table.incarnation.0 == 0 || self.node.cx.view.table.incarnation.0 != 0 {
             return;
         }
         let loss = self.node.finish_recovery(table);
@@ -317,7 +317,7 @@ impl Engine {
             let next = table.incarnation;
             self.journal_state.record_discarded(DiscardedData { former, next, keys, reason });
         }
-        let now = self.node.view.now;
+        let now = self.node.cx.view.now;
         for Replayed { id, mut replica, is_whole, is_reverted, known_loss, learner: (state, since) } in
             replay.into_replicas(&mut self.lanes)
         {

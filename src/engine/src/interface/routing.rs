@@ -26,7 +26,7 @@ impl Engine {
         deadline_us: u64,
         out: &mut Vec<u8>,
     ) -> Executed {
-        if self.node.view.needs_exact_memory(op) {
+        if self.node.cx.view.needs_exact_memory(op) {
             self.lanes().divide_memory();
         }
         match self.enter(op.partition) {
@@ -44,7 +44,7 @@ impl Engine {
                 if let Some(read_us) =
                     lane.replica_read_us.filter(|_| op.may_use_replica && partition.serves_clients())
                 {
-                    self.node.renew_grants(read_us, op.connected_us);
+                    self.node.reading.renew_grants(&mut self.node.cx, read_us, op.connected_us);
                 }
                 if op.spec.flags.has(Flags::AT_PRIMARY) {
                     self.report_uses(op.partition);
@@ -62,7 +62,7 @@ impl Engine {
                     append_error(out, LOADING.error);
                     return Executed::Failed(LOADING.outcome);
                 }
-                if self.node.view.table.incarnation.0 == 0 {
+                if self.node.cx.view.table.incarnation.0 == 0 {
                     append_error(out, NO_CLUSTER);
                     return Executed::Failed(OpOutcome::NotRun(Unavailable::NoPrimary));
                 }
@@ -92,15 +92,15 @@ impl Engine {
 
     /// Retries a parked operation, which is then answered or parked again.
     pub(super) fn run(&mut self, mut parked: Parked) {
-        if self.node.is_abandoned(&parked) {
-            return self.node.expire(parked.reply_to, parked.op.encoded(), WaitReason::Cancelled);
+        if self.node.ops.is_abandoned(&self.node.cx, &parked) {
+            return self.node.ops.expire_parked(&mut self.node.cx, &parked, WaitReason::Cancelled);
         }
         if matches!(parked.reply_to, ReplyTo::Local(_)) && parked.op.encoded().map_name().is_swappable() {
             let Some(instead) = self.follow_swap(parked) else { return };
             parked = instead;
         }
         let reason: Option<WaitReason> = match parked.reply_to {
-            ReplyTo::Node(node, _) if !self.node.peers.has_capacity(node) => Some(WaitReason::FullLink),
+            ReplyTo::Node(node, _) if !self.node.cx.peers.has_capacity(node) => Some(WaitReason::FullLink),
             reply_to => self.run_encoded(parked.op.encoded(), reply_to, parked.deadline_us),
         };
         if let Some(reason) = reason {
@@ -112,13 +112,15 @@ impl Engine {
     pub(super) fn run_forwarded(&mut self, reply_to: ReplyTo, op: EncodedOp<'_>, deadline_us: u64) {
         let parked = |reason| Parked { reply_to, op: op.to_owned(), deadline_us, reason };
         if let Some(reason) = self.must_queue(op, reply_to)
-            && (self.node.has_room_to_wait() || self.leads(op.partition()))
-            && op.open(&self.node.view.table.places).is_some_and(|opened| self.fits(&opened))
+            && (self.node.ops.has_room_to_wait(&self.node.cx) || self.leads(op.partition()))
+            && op.open(&self.node.cx.view.table.places).is_some_and(|opened| self.fits(&opened))
         {
-            match self.node.view.now.mono_us < deadline_us {
-                true if self.node.has_room_to_wait() => self.node.waiting.park(parked(reason)),
-                true => self.node.expire(reply_to, op, WaitReason::Overload),
-                false => self.node.expire(reply_to, op, reason),
+            match self.node.cx.view.now.mono_us < deadline_us {
+                true if self.node.ops.has_room_to_wait(&self.node.cx) => {
+                    self.node.ops.waiting.park(parked(reason))
+                }
+                true => self.node.ops.expire(&mut self.node.cx, reply_to, op, WaitReason::Overload),
+                false => self.node.ops.expire(&mut self.node.cx, reply_to, op, reason),
             }
         } else if let Some(reason) = self.run_encoded(op, reply_to, deadline_us) {
             self.park_or_refuse(parked(reason));
@@ -129,7 +131,7 @@ impl Engine {
     /// lane has not begun or ended yet.
     pub(super) fn leads(&self, partition: PartitionId) -> bool {
         match self.lanes.busy_figures(partition) {
-            Some(figures) => figures.is_primary || self.node.view.is_led_here(partition),
+            Some(figures) => figures.is_primary || self.node.cx.view.is_led_here(partition),
             None => self.lanes.get(partition.index()).is_some_and(Partition::is_primary),
         }
     }
@@ -137,7 +139,7 @@ impl Engine {
     /// Whether the database of an operation may have moved since the operation was routed.
     #[inline(never)]
     fn has_moved(&self, op: EncodedOp<'_>, reply_to: ReplyTo) -> bool {
-        let table = &self.node.view.table;
+        let table = &self.node.cx.view.table;
         op.moved_to(table).is_some()
             || (matches!(reply_to, ReplyTo::Node(..))
                 && op
@@ -147,29 +149,29 @@ impl Engine {
     }
 
     fn fits(&self, opened: &OpenedOp<'_>) -> bool {
-        opened.fits(self.node.view.table.settings.partitions)
+        opened.fits(self.node.cx.view.table.settings.partitions)
     }
 
     /// Runs an operation and answers it, unless the reply waits for its commit. Returns the reason if it
     /// can't run now.
     fn run_encoded(&mut self, op: EncodedOp<'_>, reply_to: ReplyTo, deadline_us: u64) -> Option<WaitReason> {
         if matches!(reply_to, ReplyTo::Node(..)) && op.wants_relay() && !self.leads(op.partition()) {
-            return self.node.relay(op, reply_to, deadline_us);
+            return self.node.ops.relay(&mut self.node.cx, &mut self.node.contact, op, reply_to, deadline_us);
         }
         if op.map_name().is_swappable() && self.has_moved(op, reply_to) {
             // The sender may not know yet that the operation's database was swapped.
-            let stale = ForwardOutcome::Stale(self.node.view.table.version);
-            self.node.answer(reply_to, stale, &[]);
+            let stale = ForwardOutcome::Stale(self.node.cx.view.table.version);
+            self.node.cx.answer(reply_to, stale, &[]);
             return None;
         }
-        let Some(opened) = op.open(&self.node.view.table.places) else {
-            self.node.stats.refused.malformed += 1;
-            self.node.answer(reply_to, ForwardOutcome::Done, b"-ERR malformed operation\r\n");
+        let Some(opened) = op.open(&self.node.cx.view.table.places) else {
+            self.node.cx.stats.refused.malformed += 1;
+            self.node.cx.answer(reply_to, ForwardOutcome::Done, b"-ERR malformed operation\r\n");
             return None;
         };
         if matches!(reply_to, ReplyTo::Node(..)) && !self.fits(&opened) {
-            self.node.stats.refused.partition += 1;
-            self.node.answer(reply_to, ForwardOutcome::Done, MISDIRECTED);
+            self.node.cx.stats.refused.partition += 1;
+            self.node.cx.answer(reply_to, ForwardOutcome::Done, MISDIRECTED);
             return None;
         }
         if self.is_input_overlong() && self.leads(op.partition()) {
@@ -192,14 +194,14 @@ impl Engine {
     pub(super) fn conclude(&mut self, reply_to: ReplyTo, executed: Executed, reply: &[u8]) {
         match (executed, reply_to) {
             (Executed::Failed(outcome), ReplyTo::Local(request_id)) => {
-                self.node.queues.complete(request_id, ReplyBytes::of(outcome, reply.to_vec()));
+                self.node.cx.queues.complete(request_id, ReplyBytes::of(outcome, reply.to_vec()));
             }
             (Executed::Done | Executed::Failed(_), _) => {
-                if self.node.view.reported != Interest::default() {
+                if self.node.cx.view.reported != Interest::default() {
                     // The report of a write must precede its reply.
                     self.collect();
                 }
-                self.node.answer(reply_to, ForwardOutcome::Done, reply);
+                self.node.cx.answer(reply_to, ForwardOutcome::Done, reply);
             }
             // Collect the lanes' output now, so that the size of the pending reply counts against the link's capacity
             // before the next operation runs.

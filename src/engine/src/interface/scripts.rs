@@ -3,7 +3,7 @@
 use super::Engine;
 use crate::lane::{LaneId, LaneInput};
 use crate::message::Message;
-use crate::node::Purpose;
+use crate::node::{Node, Purpose};
 use crate::partition::Partition;
 use crate::partition::primary::{Executed, ScriptJob};
 use ringdove_commands::op::Submitted;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 impl Engine {
     /// Sets the clock that measures how long scripts run. Call this before the first script runs.
     pub fn set_stopwatch(&mut self, stopwatch: Arc<dyn Stopwatch>) {
-        self.node.view.edit().stopwatch = stopwatch;
+        self.node.cx.view.edit().stopwatch = stopwatch;
     }
 
     /// Whether the driver must call [`Engine::run_scripts`], after it has done its other pending work.
@@ -39,7 +39,7 @@ impl Engine {
 
     fn run_turn(&mut self, id: PartitionId) {
         if self.lanes.get(id.index()).and_then(Partition::paused_script).is_none() {
-            return self.node.queues.mark_runnable(id);
+            return self.node.cx.queues.mark_runnable(id);
         }
         if self.config().bytes_max != 0 {
             self.lanes().divide_memory();
@@ -48,11 +48,11 @@ impl Engine {
             None => {}
             Some(ScriptJob::Continue) => self.start_slice(id),
             Some(ScriptJob::Restart(parked)) => {
-                let opened = parked.op.encoded().open(&self.node.view.table.places);
+                let opened = parked.op.encoded().open(&self.node.cx.view.table.places);
                 let started =
                     opened.map(|op| self.start_operation(&op.as_op(), parked.reply_to, parked.deadline_us));
                 if !matches!(started, Some(Executed::Waiting(_))) {
-                    self.node.waiting.park_first(parked);
+                    self.node.ops.waiting.park_first(parked);
                 }
             }
         }
@@ -63,7 +63,9 @@ impl Engine {
     pub fn kill_scripts(&mut self, now: Now, request_id: RequestId, out: &mut Vec<u8>) -> Submitted {
         self.input(now, |engine| {
             let own = (Purpose::Kill(request_id), engine.kill_local_scripts());
-            engine.node.count_at_nodes(own, |_, _| None, |number| Message::KillScripts { number }, out)
+            let Node { cx, ops, surveys, .. } = &mut engine.node;
+            let number: u64 = ops.router.number();
+            surveys.count_at_nodes(cx, number, own, |_, _| None, Message::KillScripts { number }, out)
         })
     }
 

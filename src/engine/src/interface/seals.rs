@@ -53,7 +53,7 @@ impl Engine {
             Order::Seal { ref partitions, .. } | Order::SealEligible { ref partitions, .. }
                 if partitions.len() > self.lanes.len() =>
             {
-                self.node.stats.refused.oversize += 1;
+                self.node.cx.stats.refused.oversize += 1;
             }
             Order::Seal { deposed, partitions } => self.seal(from, deposed, partitions, false),
             Order::SealEligible { deposed, partitions } => self.seal(from, deposed, partitions, true),
@@ -64,14 +64,12 @@ impl Engine {
             }
             Order::Merge { partition, epoch, to } => match self.enter(partition) {
                 Some((partition, lane)) => partition.send_delta(lane, epoch, to),
-                None => self.node.stats.refused.partition += 1,
+                None => self.node.cx.stats.refused.partition += 1,
             },
-            Order::Stop(version) => {
-                self.node.shutdown.confirm(&self.node.view, &self.node.peers, from, version)
-            }
+            Order::Stop(version) => self.node.shutdown.confirm(&self.node.cx, from, version),
             Order::Handover { partition, epoch, to } => match self.enter(partition) {
                 Some((partition, lane)) => partition.begin_handover(lane, epoch, to),
-                None => self.node.stats.refused.partition += 1,
+                None => self.node.cx.stats.refused.partition += 1,
             },
         }
     }
@@ -104,8 +102,8 @@ impl Engine {
             lanes.get(id.index()).is_some_and(|partition| epoch <= partition.epoch.next())
         });
         if partitions.len() < before {
-            node.stats.refused.epoch += (before - partitions.len()) as u64;
-            node.queues.pull_table(controller);
+            node.cx.stats.refused.epoch += (before - partitions.len()) as u64;
+            node.cx.queues.pull_table(controller);
         }
         for &(id, epoch) in &partitions {
             let Some((partition, lane)) = self.enter(id) else { continue };
@@ -113,17 +111,17 @@ impl Engine {
                 continue;
             }
             partition.seal(lane, epoch);
-            let NodeView { me, config, .. } = &*self.node.view;
+            let NodeView { me, config, .. } = &*self.node.cx.view;
             if deposed != *me && !config.mutation.is(Mutant::LeaseDespiteSeal) {
-                self.node.peers.seal(deposed, id, epoch);
+                self.node.cx.peers.seal(deposed, id, epoch);
             }
         }
         // The promise is reported once the lease that was granted to the old primary has run out.
         let node = &self.node;
-        let ready_us = node.peers.granted_until_us(deposed).max(node.view.now.mono_us);
-        let ready_us = ready_us.max(node.earlier_leases_end_us());
-        if deposed == node.view.me {
-            self.node.peers.recall_grants(self.node.view.now.mono_us);
+        let ready_us = node.cx.peers.granted_until_us(deposed).max(node.cx.view.now.mono_us);
+        let ready_us = ready_us.max(node.directories.earlier_leases_end_us(&node.cx));
+        if deposed == node.cx.view.me {
+            self.node.cx.peers.recall_grants(self.node.cx.view.now.mono_us);
         }
         self.seals.insert(PendingSeal { controller, deposed, recovery, partitions, ready_us });
         self.tick_seals();
@@ -131,11 +129,11 @@ impl Engine {
 
     /// Reports to the controller each seal whose wait for the old primary's lease has ended.
     pub(super) fn tick_seals(&mut self) {
-        let (me, now) = (self.node.view.me, self.node.view.now);
+        let (me, now) = (self.node.cx.view.me, self.node.cx.view.now);
         // A primary seals its own partition for `SWAPDB`, which must also end the reads at its followers.
         let has_readers = || {
-            self.node.peers.grant_holders(now.mono_us).next().is_some()
-                && !self.node.view.config.mutation.is(Mutant::SwapUnderReaders)
+            self.node.cx.peers.grant_holders(now.mono_us).next().is_some()
+                && !self.node.cx.view.config.mutation.is(Mutant::SwapUnderReaders)
         };
         let is_ready =
             |seal: &mut PendingSeal| seal.ready_us <= now.mono_us && !(seal.deposed == me && has_readers());
@@ -161,7 +159,7 @@ impl Engine {
                     self.node.controller.report(now, me, report);
                 } else {
                     let report = Message::Report { from: me, report: Box::new(report), relayed: true };
-                    self.node.peers.send_control(controller, &report);
+                    self.node.cx.peers.send_control(controller, &report);
                 }
                 continue;
             }
@@ -177,7 +175,7 @@ impl Engine {
             if controller == me {
                 self.node.controller.sealed(now, me, sealed);
             } else {
-                self.node.peers.send_control(controller, &Message::Sealed(sealed));
+                self.node.cx.peers.send_control(controller, &Message::Sealed(sealed));
             }
         }
     }
@@ -222,7 +220,7 @@ mod tests {
         assert!(sealed(Vec::new()).seals.pending.is_empty(), "the first process reports at once");
         let mut engine = sealed(vec![NodeId(3)]);
         for (after_us, pending) in [(config.peers.lease_us - 1, 1), (config.peers.lease_us, 0)] {
-            engine.node.view.set_now(start.plus_us(after_us));
+            engine.node.cx.view.set_now(start.plus_us(after_us));
             engine.tick_seals();
             assert_eq!(engine.seals.pending.len(), pending, "after {after_us} µs");
         }

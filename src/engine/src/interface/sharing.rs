@@ -131,13 +131,13 @@ impl Engine {
 
     #[inline(never)]
     fn release_to_store(&mut self) {
-        let version = self.node.view.version();
+        let version = self.node.cx.view.version();
         if self.sharing.view_version.replace(version) != Some(version) {
             self.update_lanes();
         }
-        let held_up = self.node.waiting.partitions().chain(self.node.router.routes.closed());
+        let held_up = self.node.ops.waiting.partitions().chain(self.node.ops.router.routes.closed());
         let lanes =
-            held_up.chain(self.node.waiting.swapped.partitions()).filter_map(|id| self.lanes.lane_id(id));
+            held_up.chain(self.node.ops.waiting.swapped.partitions()).filter_map(|id| self.lanes.lane_id(id));
         let with_parked = lanes.fold(LaneSet::default(), LaneSet::with);
         for id in LaneSet(std::mem::replace(&mut self.sharing.with_parked, with_parked).0 ^ with_parked.0) {
             self.lanes.lane(id);
@@ -152,13 +152,13 @@ impl Engine {
     /// lock or acts on any output.
     #[inline]
     pub fn take_summary(&mut self) -> Option<Summary> {
-        let version = self.node.view.version();
+        let version = self.node.cx.view.version();
         (self.sharing.summary_version.replace(version) != Some(version)).then(|| self.summary())
     }
 
     /// The current summary.
     pub fn summary(&self) -> Summary {
-        let view = &self.node.view;
+        let view = &self.node.cx.view;
         Summary {
             me: view.me,
             table: view.table.clone(),

@@ -1,11 +1,9 @@
 //! Connects client sessions to the engine.
 
 use super::Engine;
-use crate::context::Activity;
 use crate::node::{Node, Purpose, Then, is_cut_off_from_voters, latest_version, refuse};
 use ringdove_commands::op::{LOADING, Lookup, Op, Submitted};
 use ringdove_core::clients::{ConnectionId, Pushes, Question, Tally};
-use ringdove_core::database::Spread;
 use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -32,7 +30,7 @@ pub struct EngineSink<'a> {
 impl EngineSink<'_> {
     /// The engine, which has been told the time.
     fn engine(&mut self) -> &mut Engine {
-        self.engine.node.view.set_now(self.now);
+        self.engine.node.cx.view.set_now(self.now);
         self.engine
     }
 
@@ -115,30 +113,16 @@ impl Backend for EngineSink<'_> {
         engine.collect();
         let node = &mut engine.node;
         match request {
-            ClientRequest::Track { number, map, key } => {
-                let table = &node.view.table;
-                let partition =
-                    Spread { map: table.places.named(map), partitions: table.settings.partitions }
-                        .partition(key);
-                node.clients.track(connection, number, partition, key);
-                node.deliver_invalidations();
-            }
-            ClientRequest::TrackScripts { number } => node.clients.track_scripts(connection, number),
-            ClientRequest::UnreportedReads { number } => node.clients.miss_reads(connection, number),
-            ClientRequest::Wrote(key) => node.invalidate_own(connection, key),
             ClientRequest::Depart { has_writes } => {
-                node.router.departures.note(connection.0);
+                node.ops.router.departures.note(connection.0);
                 if has_writes {
-                    node.router.drain_writes_of(connection.0);
-                    node.abandon_writes();
+                    node.ops.router.drain_writes_of(connection.0);
+                    node.ops.abandon_writes(&mut node.cx);
                 }
             }
-            ClientRequest::StopTracking => node.stop_tracking(connection),
             ClientRequest::NoTouch(is_on) => engine.set_no_touch(connection, is_on),
-            ClientRequest::StopMonitoring => node.stop_monitoring(connection),
-            ClientRequest::ShowCommand(line) => node.report_activity(&[Activity::Command(line)]),
-            ClientRequest::AwaitEndOfPause => node.clients.await_end_of_pause(connection),
             ClientRequest::Answer(query, count) => node.answer_query(query, Tally::of(count)),
+            request => node.clients.request(&mut node.cx, connection, request),
         }
     }
 
@@ -148,13 +132,13 @@ impl Backend for EngineSink<'_> {
         // The connection's own writes may have invalidated keys, and the keys that its scripts have read must be
         // registered before those reads end.
         engine.collect_all();
-        engine.node.take_pushes(connection, replied_before)
+        engine.node.clients.take_pushes(&mut engine.node.cx, connection, replied_before)
     }
 
     #[inline]
     fn oversight(&self) -> Oversight {
         let (engine, now) = (&*self.engine, self.now);
-        let view = &engine.node.view;
+        let view = &engine.node.cx.view;
         Oversight { is_monitored: view.reported.commands, pause: view.pause.mode_at(now.wall_ms), now }
     }
 
@@ -167,19 +151,19 @@ impl Backend for EngineSink<'_> {
     }
 
     fn entropy(&mut self) -> u64 {
-        self.engine.node.process.random()
+        self.engine.node.cx.process.random()
     }
 
     fn use_catalog(&mut self, op_id: OpId, command: CatalogCommand, out: &mut Vec<u8>) -> Submitted {
         let request_id: RequestId = self.request_id(op_id);
         let engine: &mut Engine = self.engine();
         let is_loading = engine.view().is_loading();
-        let Node { catalog, view, peers, .. } = &mut engine.node;
+        let Node { cx, catalog, .. } = &mut engine.node;
         let submitted = match command {
             CatalogCommand::Query(query) if query.is_local() || !is_loading => {
-                catalog.query(view, peers, request_id, query, out)
+                catalog.query(cx, request_id, query, out)
             }
-            CatalogCommand::Update(update) => catalog.update(view, peers, request_id, update, out),
+            CatalogCommand::Update(update) => catalog.update(cx, request_id, update, out),
             CatalogCommand::Query(_) => refuse(LOADING, out),
         };
         if let Submitted::Pending(_) = submitted {
@@ -198,21 +182,21 @@ impl Backend for EngineSink<'_> {
 
     fn cache_script(&mut self, body: &[u8]) -> Result<ScriptHash, String> {
         let engine: &mut Engine = self.engine();
-        engine.node.catalog.cache.insert(&engine.node.view.table.catalog, body)
+        engine.node.catalog.cache.insert(&engine.node.cx.view.table.catalog, body)
     }
 
     fn find_script(&mut self, hash: &ScriptHash) -> ScriptLocation {
         let engine: &mut Engine = self.engine();
-        match engine.node.catalog.find_script(&engine.node.view, hash) {
+        match engine.node.catalog.find_script(&engine.node.cx.view, hash) {
             Some(location) => location,
-            None if is_cut_off_from_voters(&engine.node.view, &engine.node.peers) => ScriptLocation::Unknown,
-            None => ScriptLocation::Catalog(latest_version(&engine.node.view, &engine.node.peers)),
+            None if is_cut_off_from_voters(&engine.node.cx) => ScriptLocation::Unknown,
+            None => ScriptLocation::Catalog(latest_version(&engine.node.cx.view, &engine.node.cx.peers)),
         }
     }
 
     fn find_function(&mut self, name: &[u8]) -> TableVersion {
         let engine: &mut Engine = self.engine();
-        let (table, latest) = (engine.table(), latest_version(&engine.node.view, &engine.node.peers));
+        let (table, latest) = (engine.table(), latest_version(&engine.node.cx.view, &engine.node.cx.peers));
         // Unlike a script, a function that this node knows may have been replaced in a later table.
         match table.catalog.function(name) {
             Some(_) if latest == table.version => table.catalog.version(),

@@ -12,7 +12,7 @@ impl Engine {
     /// Whether distributed transactions have steps to send or answers to receive.
     #[inline]
     pub(super) fn has_steps(&self) -> bool {
-        self.node.waiting.has_steps() || self.node.queues.has_answers()
+        self.node.ops.waiting.has_steps() || self.node.cx.queues.has_answers()
     }
 
     /// Sends the queued steps, and passes the queued answers to their partitions.
@@ -21,7 +21,7 @@ impl Engine {
         for _ in 0..ROUNDS_MAX {
             // A step may depend on a write in another lane, so it must follow that write in the journal.
             self.lanes.journal();
-            let (steps, answers) = (self.node.waiting.take_steps(), self.node.queues.take_answers());
+            let (steps, answers) = (self.node.ops.waiting.take_steps(), self.node.cx.queues.take_answers());
             for (call, reply) in answers {
                 match self.lanes.lane_id(call.partition()) {
                     Some(lane) => self.tell_lane(lane, LaneInput::StepAnswered(call, reply)),

@@ -1,7 +1,7 @@
 //! Begins surveys, and answers the queries of other nodes. `node/surveys.rs` collects the answers.
 
 use super::{Engine, EngineView};
-use crate::node::{Answer, Inquiry, InquiryId, Output, Purpose};
+use crate::node::{Answer, Inquiry, InquiryId, Node, Output, Purpose};
 use ringdove_core::clients::{Query, Question, Tally};
 use ringdove_core::ids::NodeId;
 use ringdove_core::time::Now;
@@ -22,13 +22,17 @@ impl Engine {
 
     /// Takes the result of an [`Output::AskEarlierBuild`]. `tally` is `None` if the node has not answered.
     pub fn query_answered(&mut self, now: Now, from: NodeId, query: &Query, tally: Option<Tally>) {
-        self.input(now, |engine| engine.node.take_answer(from, query.number, Answer::Tally(tally)));
+        self.input(now, |engine| {
+            let Node { cx, surveys, clients, .. } = &mut engine.node;
+            surveys.take_answer(cx, clients, from, query.number, Answer::Tally(tally))
+        });
     }
 
     pub(super) fn ask(&mut self, question: Question, purpose: Purpose) {
         // Earlier writes and commands must be handled first.
         self.collect();
-        let query: Arc<Query> = self.node.ask_nodes(question, purpose);
+        let query = Arc::new(Query { from: self.me(), number: self.node.ops.router.number(), question });
+        self.node.surveys.ask(&mut self.node.cx, &mut self.node.clients, &query, purpose);
         self.start_answering(query);
     }
 
@@ -40,7 +44,7 @@ impl Engine {
         };
         match tally {
             Some(tally) => self.node.answer_query(&query, tally),
-            None => self.node.queues.emit(Output::Query(query)),
+            None => self.node.cx.queues.emit(Output::Query(query)),
         }
     }
 }

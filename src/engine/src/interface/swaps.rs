@@ -3,6 +3,7 @@
 
 use super::Engine;
 use crate::context::Refusal;
+use crate::node::Node;
 use crate::partition::primary::{NEVER_RUNS, settling_step};
 use crate::router::tags::Window;
 use crate::waiting::{Parked, ReplyTo, StepId, WaitReason};
@@ -15,7 +16,7 @@ impl Engine {
     /// Examines a parked operation of a local client on one of the databases 1 to 15. Returns the operation that runs in its
     /// place, which is the operation itself unless its database has moved.
     pub(super) fn follow_swap(&mut self, mut parked: Parked) -> Option<Parked> {
-        let (view, swapped) = (&self.node.view, &mut self.node.waiting.swapped);
+        let (view, swapped) = (&self.node.cx.view, &mut self.node.ops.waiting.swapped);
         let op: EncodedOp<'_> = parked.op.encoded();
         let (has_moved, tag) = (op.moved_to(&view.table).is_some(), op.tag());
         let unsettled: Option<RequestTag> =
@@ -34,7 +35,9 @@ impl Engine {
                 let reply_to: ReplyTo = swapped.keep_unsettled(parked).reply_to();
                 return Some(Parked { reply_to, op, deadline_us, reason: WaitReason::Rerouting });
             }
-            Some(_) if has_moved => self.node.expire(parked.reply_to, op, WaitReason::Rerouting),
+            Some(_) if has_moved => {
+                self.node.ops.expire_parked(&mut self.node.cx, &parked, WaitReason::Rerouting)
+            }
             _ => return Some(parked),
         }
         None
@@ -42,16 +45,17 @@ impl Engine {
 
     /// Handles the answer to the step that settles a write.
     pub(super) fn write_settled(&mut self, step: StepId, reply: ReplyBytes) {
-        let Some(mut parked) = self.node.waiting.swapped.take_settled(step) else { return };
+        let Node { cx, ops, .. } = &mut self.node;
+        let Some(mut parked) = ops.waiting.swapped.take_settled(step) else { return };
         let ReplyTo::Local(request_id) = parked.reply_to else { return };
-        let is_departed: bool = self.node.router.departures.includes(parked.reply_to);
+        let is_departed: bool = ops.router.departures.includes(parked.reply_to);
         if reply.outcome() == OpOutcome::Answered && *reply != *NEVER_RUNS {
-            self.node.queues.complete(request_id, reply);
+            cx.queues.complete(request_id, reply);
         } else if reply.outcome() == OpOutcome::Answered && !is_departed {
             parked.op.clear_tag();
-            self.node.waiting.swapped.keep(parked);
+            ops.waiting.swapped.keep(parked);
         } else {
-            self.node.refuse(parked.reply_to, parked.partition(), Refusal::InDoubt { age_us: 0 });
+            ops.refuse(cx, parked.reply_to, parked.partition(), Refusal::InDoubt { age_us: 0 });
         }
     }
 
@@ -59,22 +63,22 @@ impl Engine {
     #[cold]
     pub(super) fn end_swap(&mut self) {
         let node = &mut self.node;
-        let swapped = &node.waiting.swapped;
+        let swapped = &node.ops.waiting.swapped;
         let is_earlier = |parked: &Parked| {
             matches!(parked.reply_to, ReplyTo::Local(_)) && swapped.collects(parked.op.encoded().map_name())
         };
         if swapped
             .partitions()
-            .any(|id| node.router.routes.is_closed(id) || node.waiting.at(id).any(is_earlier))
+            .any(|id| node.ops.router.routes.is_closed(id) || node.ops.waiting.at(id).any(is_earlier))
         {
             return;
         }
-        for mut parked in node.waiting.swapped.end() {
-            if let Some(partition) = parked.op.encoded().moved_to(&node.view.table) {
+        for mut parked in node.ops.waiting.swapped.end() {
+            if let Some(partition) = parked.op.encoded().moved_to(&node.cx.view.table) {
                 parked.op.set_partition(partition);
             }
-            node.queues.mark_runnable(parked.partition());
-            node.waiting.park(parked);
+            node.cx.queues.mark_runnable(parked.partition());
+            node.ops.waiting.park(parked);
         }
     }
 }

@@ -48,7 +48,7 @@ impl Engine {
     /// Applies the changes that lead to the next table; asks for the whole table if earlier changes are missing here.
     pub(super) fn table_step(&mut self, from: NodeId, step: TableStep) {
         self.finish_installing();
-        if let Some(table) = self.node.apply_table_step(from, step) {
+        if let Some(table) = self.node.cx.apply_table_step(from, step) {
             self.install_checked(from, table);
         }
     }
@@ -60,7 +60,7 @@ impl Engine {
         if table.incarnation == mine.incarnation && table.version > mine.version {
             match catalog.apply_to(&mine.catalog) {
                 Some(catalog) => self.table_received(from, Table { catalog, ..table }),
-                None => self.node.queues.pull_table(from),
+                None => self.node.cx.queues.pull_table(from),
             }
         }
     }
@@ -74,9 +74,9 @@ impl Engine {
 
     /// Installs a table if it supersedes the current one.
     pub(super) fn install(&mut self, table: Arc<Table>) {
-        let is_next = table.supersedes(&self.node.view.table)
-            && !self.node.takeover.blocks_table(&self.node.view, &table);
-        if self.node.is_foreign(table.incarnation) || is_next {
+        let is_next = table.supersedes(&self.node.cx.view.table)
+            && !self.node.takeover.blocks_table(&self.node.cx.view, &table);
+        if self.node.cx.is_foreign(table.incarnation) || is_next {
             self.install_unconditionally(table);
         }
     }
@@ -84,7 +84,7 @@ impl Engine {
     /// Installs a table without comparing it with the current one.
     fn install_unconditionally(&mut self, table: Arc<Table>) {
         self.finish_installing();
-        let before = self.node.view.table.clone();
+        let before = self.node.cx.view.table.clone();
         if table.incarnation != before.incarnation {
             self.enter_incarnation(&table);
         }
@@ -99,20 +99,20 @@ impl Engine {
                 .is_some_and(|epoch| assignment.epoch > epoch)
         });
         if has_ended {
-            self.node.peers.epochs_end(table.version);
+            self.node.cx.peers.epochs_end(table.version);
         }
-        let mutation = self.node.view.config.mutation;
+        let mutation = self.node.cx.view.config.mutation;
         if mutation.is(Mutant::AnnounceTableEarly) {
-            self.node.peers.table_version = table.version;
+            self.node.cx.peers.table_version = table.version;
         }
-        let now_us = self.node.view.now.mono_us;
+        let now_us = self.node.cx.view.now.mono_us;
         // Operations are mapped to databases by the node's table, so no lane may install a swap of databases before the
         // node does.
         let may_lag = before.incarnation == table.incarnation && before.places == table.places;
-        let lag_us = if may_lag { self.node.view.config.lane_lag_us_max } else { 0 };
+        let lag_us = if may_lag { self.node.cx.view.config.lane_lag_us_max } else { 0 };
         let mut due_us = |_| match lag_us {
             0 => Some(now_us),
-            _ => Some(now_us + self.node.process.random() % lag_us),
+            _ => Some(now_us + self.node.cx.process.random() % lag_us),
         };
         let due_us = (0..self.lanes.count()).map(&mut due_us).collect();
         self.installation = Some(Installation { before, table, due_us });
@@ -121,7 +121,7 @@ impl Engine {
 
     /// Installs the table in the lanes that are due. The node starts to use the table once all lanes have it.
     pub(super) fn tick_installing(&mut self) {
-        self.install_until(self.node.view.now.mono_us);
+        self.install_until(self.node.cx.view.now.mono_us);
     }
 
     /// Installs the table in all lanes that still lack it.
@@ -142,9 +142,10 @@ impl Engine {
             // The journal already has the catalog of this version.
             let since =
                 if before.incarnation == table.incarnation { before.version } else { TableVersion(0) };
-            self.node.router.routes.follow(&table);
-            if before.places != table.places && !self.node.view.config.mutation.is(Mutant::OvertakeAtSwap) {
-                self.node.waiting.swapped.begin(&before, &table);
+            self.node.ops.router.routes.follow(&table);
+            if before.places != table.places && !self.node.cx.view.config.mutation.is(Mutant::OvertakeAtSwap)
+            {
+                self.node.ops.waiting.swapped.begin(&before, &table);
             }
             self.journal().write_table(&table, since);
             // A busy lane installs the node's table when it returns.
@@ -157,9 +158,9 @@ impl Engine {
         if self.node.activate_table(&before, table.clone()) {
             self.live_members_changed();
         }
-        self.node.publish_cluster_events(&before, &table);
+        self.node.pubsub.publish_cluster_events(&mut self.node.cx, &before, &table);
         if before.places != table.places {
-            self.node.announce_swap();
+            self.node.clients.announce_swap(&mut self.node.cx);
         }
         self.journal().write_entry();
         // A node that enters a cluster may have forgotten an ended history, which must not return after a kill.
@@ -168,7 +169,7 @@ impl Engine {
 
     fn enter_incarnation(&mut self, table: &Table) {
         let keeps_replicas = self.node.leave_incarnation(table);
-        let former = self.node.view.table.incarnation;
+        let former = self.node.cx.view.table.incarnation;
         if former.0 != 0 && !keeps_replicas {
             let reason = "other nodes have continued the cluster without this one";
             self.record_data_loss(former, table.incarnation, reason);
@@ -191,7 +192,7 @@ impl Engine {
                     divergent, %survivor,
                     "dropping writes that were accepted here after the cluster had continued without this node"
                 );
-                self.node.stats.divergent += divergent;
+                self.node.cx.stats.divergent += divergent;
             }
         }
         if keeps_replicas {
@@ -224,13 +225,13 @@ impl Engine {
         }
         self.restore_replicas(table);
         // Write the time to the journal before the table, because a node that restarts from this table needs both.
-        let now = self.node.view.now;
+        let now = self.node.cx.view.now;
         self.journal().write_time(now, 1);
     }
 
     /// Abandons the current cluster. The node then looks for a cluster as it does at startup.
     pub(super) fn forget_cluster(&mut self, reason: &str) {
-        let nothing = self.node.joining.abandon_cluster(&self.node.view, reason);
+        let nothing = self.node.joining.abandon_cluster(&self.node.cx.view, reason);
         self.node.clock.time.leave();
         self.install_unconditionally(Arc::new(nothing));
         self.lanes.replace_partitions(0);

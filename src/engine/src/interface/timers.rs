@@ -89,13 +89,13 @@ impl Engine {
         self.routine_input(now, |engine| {
             let node = &mut engine.node;
             // A change of the Raft leader alone does not mark the view as changed, so each tick updates the lanes.
-            node.view.mark_changed();
-            node.process.record_tick(now);
+            node.cx.view.mark_changed();
+            node.cx.process.record_tick(now);
             node.membership.tick(now);
             if node.drain_membership() {
                 engine.schedule.stir(now);
             }
-            node.peers.expire_batches(now.mono_us);
+            node.cx.peers.expire_batches(now.mono_us);
             engine.tick_installing();
             engine.tick_seals();
             engine.journal().write_notes();
@@ -103,12 +103,12 @@ impl Engine {
             engine.tick_observers();
             let node = &mut engine.node;
             node.tick_parked();
-            node.tick_doubts();
-            node.tick_abandoned();
-            node.catalog.tick(&node.view, &mut node.peers, &mut node.queues);
-            node.tick_surveys();
+            node.ops.doubts.tick(&mut node.cx);
+            node.ops.tick_abandoned(&mut node.cx);
+            node.catalog.tick(&mut node.cx);
+            node.surveys.tick(&mut node.cx, &mut node.clients);
 
-            node.tick_clients();
+            node.clients.tick(&mut node.cx, &node.surveys);
             if node.voting.is_leader() {
                 if node.controller.awaits_answers() {
                     node.probe_peers(now);
@@ -119,29 +119,28 @@ impl Engine {
                 engine.tick_slow(now);
             }
             engine.update_lanes();
-            engine.lanes.tick_expiry(&engine.node.view);
+            engine.lanes.tick_expiry(&engine.node.cx.view);
             let horizon_us: u64 = engine.next_wake_us() - TICK_US / 2;
-            engine.node.peers.schedule_heartbeats(
-                now.mono_us,
-                horizon_us,
-                engine.node.contact.news_slowdown(),
-            );
-            engine.node.send_heartbeats();
-            engine.node.tick_topics();
+            let node = &mut engine.node;
+            node.cx.peers.schedule_heartbeats(now.mono_us, horizon_us, node.contact.news_slowdown());
+            node.send_heartbeats();
+            let Node { cx, contact, voting, pubsub, .. } = node;
+            pubsub.sharing.tick(cx, contact.leasing(cx, voting));
         });
     }
 
     fn tick_slow(&mut self, now: Now) {
         self.tick_replica_reads();
         let node = &mut self.node;
-        node.view.update_majority(&node.peers);
-        node.quorum.log_majority_change(&node.view, &node.peers);
+        node.cx.view.update_majority(&node.cx.peers);
+        node.quorum.log_majority_change(&node.cx);
         node.tick_quorum(now);
         node.update_paces();
         node.tick_recovery(now);
-        node.tick_joining(now);
+        node.tick_joining();
         if !self.lanes.has_busy()
-            && let Some(reason) = node.tick_provisional(now)
+            && let Some(reason) =
+                node.joining.tick_provisional(&mut node.cx, &node.contact, &node.voting, &mut node.controller)
         {
             self.forget_cluster(reason);
         }
@@ -159,10 +158,10 @@ impl Engine {
         self.lanes().divide_memory();
         self.lanes().lanes_mut().for_each(|lane| lane.tick_digests());
         self.announce_delays();
-        self.node.tick_forwarded(now);
-        self.node.queues.mark_all_runnable(self.node.waiting.partitions());
-        let is_provisional = self.node.joining.is_provisional(&self.node.view);
-        self.node.clock.tick(&mut self.node.view, &mut self.node.peers, is_provisional);
+        self.node.ops.tick_forwarded(&mut self.node.cx);
+        self.node.cx.queues.mark_all_runnable(self.node.ops.waiting.partitions());
+        let is_provisional = self.node.joining.is_provisional(&self.node.cx.view);
+        self.node.clock.tick(&mut self.node.cx, is_provisional);
         self.tick_membership(now);
         if !self.view().is_installing() && !self.view().has_long_job() {
             // This may start a new incarnation of the cluster from the node's current table, so no lane (group of
@@ -170,12 +169,12 @@ impl Engine {
             self.node.tick_succession(now);
         }
         self.node.tick_level(now);
-        if self.node.view.config.keeps_journal {
+        if self.node.cx.view.config.keeps_journal {
             self.journal().write_time(now, TIME_MS_MIN);
         }
-        let Node { view, peers, directories, recovery, .. } = &mut self.node;
-        peers.retain(now.mono_us, |node| view.table.members.contains_key(&node));
-        directories.tick(view, peers, now, recovery.is_returning());
+        let Node { cx, directories, recovery, .. } = &mut self.node;
+        cx.peers.retain(now.mono_us, |node| cx.view.table.members.contains_key(&node));
+        directories.tick(cx, recovery.is_returning());
     }
 
     /// Repeats this node's requests (to join, to leave, to report and to change voters) until the partition table shows
@@ -183,7 +182,8 @@ impl Engine {
     pub(super) fn tick_membership(&mut self, now: Now) {
         let Engine { node, lanes, .. } = self;
         node.repeat_requests(now);
-        node.tick_departure(lanes, now);
+        node.departure.track_successors(&node.cx, &node.voting, &mut node.controller);
+        node.departure.tick(&mut node.cx, &node.membership, &node.controller, lanes);
         node.tick_voters(now);
     }
 
@@ -205,7 +205,7 @@ impl Engine {
         }
         let sending_lanes = surveys.iter().filter(|survey| survey.is_sending).count();
         self.lanes.lanes_mut().for_each(|lane| lane.state.snapshots.sending_lanes = sending_lanes);
-        let now_us: u64 = self.node.view.now.mono_us;
+        let now_us: u64 = self.node.cx.view.now.mono_us;
         self.schedule.is_idle = !all.wants_tick
             && now_us >= self.schedule.stirred_us + STIRRED_US
             && self.node.is_idle(now_us + self.config().peers.heartbeat_us);

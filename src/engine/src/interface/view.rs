@@ -40,21 +40,21 @@ pub struct EngineView<'a> {
 impl<'a> EngineView<'a> {
     /// The id of this node.
     pub fn me(&self) -> NodeId {
-        self.node.view.me
+        self.node.cx.view.me
     }
     /// This node's description of itself.
     pub fn member(&self) -> &'a Member {
-        self.node.process.member()
+        self.node.cx.process.member()
     }
     /// The current partition table of this node. Its incarnation (the cluster's identity) is 0 until the node is part
     /// of a cluster.
     pub fn table(&self) -> &'a Arc<Table> {
-        &self.node.view.table
+        &self.node.cx.view.table
     }
     /// The incarnation that this node reports to other nodes. It is 0 while this node would abandon its cluster for
     /// another one.
     pub fn settled_incarnation(&self) -> Incarnation {
-        self.node.joining.settled_incarnation(&self.node.view)
+        self.node.joining.settled_incarnation(&self.node.cx.view)
     }
     /// Whether this node has had many links, and has had too little processor time for a while.
     pub fn is_strained(&self) -> bool {
@@ -62,13 +62,13 @@ impl<'a> EngineView<'a> {
     }
     /// The other nodes.
     pub fn peers(&self) -> &'a Peers {
-        &self.node.peers
+        &self.node.cx.peers
     }
     /// Counters of the node and its lanes.
     pub fn stats(&self) -> Stats {
         let busy = self.lanes.absences().map(|(_, absence)| &absence.stats);
         busy.chain(self.lanes.lanes().map(|lane| &lane.state.stats))
-            .fold(self.node.stats, |sum, stats| sum.plus(stats))
+            .fold(self.node.cx.stats, |sum, stats| sum.plus(stats))
     }
     /// Counters of gossip.
     pub fn membership_counters(&self) -> MembershipCounters {
@@ -92,11 +92,11 @@ impl<'a> EngineView<'a> {
     }
     /// The Raft voters, identified by the members that hold their voter ids.
     pub fn voters(&self) -> Voters {
-        self.node.voting.voters(&self.node.view)
+        self.node.voting.voters(&self.node.cx.view)
     }
     /// The process that receives the Raft messages for `voter`. Only this process may send messages as that voter.
     pub fn process_of(&self, voter: VoterId) -> NodeId {
-        self.node.voting.process_of(&self.node.view, &self.node.peers, &self.node.directories, voter)
+        self.node.voting.process_of(&self.node.cx.view, &self.node.cx.peers, &self.node.directories, voter)
     }
     /// The lanes, which hold this node's partitions.
     pub fn partitions(&self) -> &'a Lanes {
@@ -112,15 +112,15 @@ impl<'a> EngineView<'a> {
     }
     /// The memory usage in bytes up to which a node with the limit `bytes_max` accepts new writes.
     pub fn bytes_writable(&self, bytes_max: u64) -> u64 {
-        self.node.view.bytes_writable(bytes_max)
+        self.node.cx.view.bytes_writable(bytes_max)
     }
     /// Limits and timeouts in force.
     pub fn config(&self) -> &'a EngineConfig {
-        &self.node.view.config
+        &self.node.cx.view.config
     }
     /// The load that this node last reported.
     pub fn load(&self) -> &'a Load {
-        self.node.load()
+        &self.node.cx.peers.load
     }
 
     /// For how long a node has been running, as far as this node knows. A resting peer reports no new uptime.
@@ -128,7 +128,7 @@ impl<'a> EngineView<'a> {
         let Some(peer) = self.peers().get(node) else {
             return if node == self.me() { self.load().uptime_s } else { 0 };
         };
-        let since = |began_us: u64| self.node.view.now.mono_us.saturating_sub(began_us) / 1_000_000;
+        let since = |began_us: u64| self.node.cx.view.now.mono_us.saturating_sub(began_us) / 1_000_000;
         peer.began_by_us.filter(|_| peer.linked).map_or(0, since).max(peer.load.uptime_s)
     }
     /// The load that this node would report now. Other nodes receive the load with the next heartbeat.
@@ -148,21 +148,21 @@ impl<'a> EngineView<'a> {
     }
     /// The number of operations that wait for another node's reply, for their partition, or for room on a link.
     pub fn waiting(&self) -> usize {
-        self.node.pending_operations()
+        self.node.ops.pending()
     }
     /// Whether half of the room for waiting operations is taken. The other half is for connections that have none.
     #[inline]
     pub fn is_crowded(&self) -> bool {
-        self.node.pending_operations() > self.node.view.config.waiting_max / 2
+        self.node.ops.pending() > self.node.cx.view.config.waiting_max / 2
     }
     /// Whether a majority of the members answers, if this cluster needs one.
     pub fn sees_majority(&self) -> bool {
-        self.node.view.sees_majority()
+        self.node.cx.view.sees_majority()
     }
     /// Whether a Raft leader can commit entries. This stays true for a short time without a leader, to allow for an
     /// election.
     pub fn can_decide(&self) -> bool {
-        self.node.quorum.can_decide(&self.node.view)
+        self.node.quorum.can_decide(&self.node.cx.view)
     }
     /// Whether a link to this peer is to be kept.
     pub fn maintains(&self, peer: NodeId) -> bool {
@@ -179,7 +179,7 @@ impl<'a> EngineView<'a> {
     }
     /// The cluster's settings, with the replica counts that were last requested through this node.
     pub fn settings(&self) -> ClusterSettings {
-        self.node.requests.settings(&self.node.view)
+        self.node.requests.settings(&self.node.cx.view)
     }
     /// Returns `reading` with the wall clock replaced by the cluster's time. Unlike `clocks`, this changes no state.
     pub fn cluster_now(&self, reading: Now) -> Now {
@@ -197,16 +197,16 @@ impl<'a> EngineView<'a> {
     }
     /// The newest level that this node supports.
     pub fn level_max(&self) -> Level {
-        self.node.level_max()
+        self.node.cx.view.config.peers.level_max
     }
     /// What keeps the cluster from moving to the next level. `None` if nothing does, or if this node supports no higher
     /// level.
     pub fn level_obstacle(&self) -> Option<LevelObstacle> {
-        self.node.level_obstacle()
+        self.node.cx.level_obstacle(&self.node.addresses)
     }
     /// The reason why this node is in no cluster yet, or in one that doesn't serve yet.
     pub fn waits_for(&self) -> Option<Reason> {
-        self.node.joining.waits_for(&self.node.view, &self.node.peers, self.node.voting.is_leader())
+        self.node.joining.waits_for(&self.node.cx, self.node.voting.is_leader())
     }
     /// Why the cluster cannot continue without an operator, if that is so.
     pub fn remedy(&self) -> Option<crate::node::Remedy> {
@@ -222,19 +222,19 @@ impl<'a> EngineView<'a> {
     }
     /// The number of partitions that are still assigned to this node. It shows the progress of leaving.
     pub fn held(&self) -> usize {
-        self.node.held()
+        self.table().partitions.iter().filter(|held| held.holds(self.node.cx.view.me)).count()
     }
     /// The data that would be lost with this node, because no other member that is up and not leaving has a complete
     /// replica.
     pub fn unreplicated(&self) -> UnreplicatedData {
-        unreplicated(&self.node.view, &self.node.peers, &self.node.membership, self.lanes)
+        unreplicated(&self.node.cx, &self.node.membership, self.lanes)
     }
 
     /// Whether every replica that this node should hold is in sync. Just after a cluster has restarted, this is also
     /// false while any partition is offline, because that partition may still be waiting for its replicas.
     pub fn is_ready(&self) -> bool {
         let (me, table) = (self.me(), self.table());
-        let may_wait = self.node.joining.has_just_entered(&self.node.view)
+        let may_wait = self.node.joining.has_just_entered(&self.node.cx.view)
             && table.partition_ids().any(|id| table.is_dead(id));
         table.incarnation.0 != 0
             && !may_wait
@@ -255,9 +255,7 @@ impl<'a> EngineView<'a> {
     }
 
     pub(super) fn awaits_member(&self, held: &Assignment) -> bool {
-        held.awaited().any(|node| {
-            self.node.directories.is_away(&self.node.view, &self.node.peers, &self.node.controller, node)
-        })
+        held.awaited().any(|node| self.node.directories.is_away(&self.node.cx, &self.node.controller, node))
     }
 
     /// Whether some lanes don't have the newest table yet.
@@ -309,14 +307,14 @@ impl<'a> EngineView<'a> {
     /// over. The driver must then stay silent until that job returns, so that the cluster replaces this node.
     #[inline]
     pub fn has_hung_lane(&self) -> bool {
-        let view = &self.node.view;
+        let view = &self.node.cx.view;
         self.has_job_longer_than(view.config.job_us_max)
             && view.table.settings.replicas > 1
             && view.table.live_members().any(|member| member.node != view.me)
     }
 
     fn has_job_longer_than(&self, us: u64) -> bool {
-        let now_us = self.node.view.now.mono_us;
+        let now_us = self.node.cx.view.now.mono_us;
         self.lanes.absences().any(|(_, absence)| now_us.saturating_sub(absence.job.since_us) > us)
     }
 
@@ -328,13 +326,13 @@ impl<'a> EngineView<'a> {
     /// The classes of keyspace notifications that are published, including a change that was requested through this
     /// node and is still pending.
     pub fn notifications(&self) -> Classes {
-        self.node.requests.notifications(&self.node.view)
+        self.node.requests.notifications(&self.node.cx.view)
     }
 
     /// The number of subscriptions in the cluster that match a message, without asking other nodes. A member whose
     /// subscriptions are unknown counts as one subscriber, unless it is down.
     pub fn count_subscribers(&self, now: Now, publication: &Publication<'_>) -> u64 {
-        let elsewhere = self.node.view.subscribers.count_elsewhere(publication, now.mono_us);
+        let elsewhere = self.node.cx.view.subscribers.count_elsewhere(publication, now.mono_us);
         self.registry().topics().count(publication) + elsewhere
     }
 
@@ -353,7 +351,7 @@ impl<'a> EngineView<'a> {
         let script = self.scripts_in_progress().min_by_key(|script| script.started_us)?;
         Some(RunningScript {
             command: script.command.to_vec(),
-            duration_ms: self.node.view.now.mono_us.saturating_sub(script.started_us) / 1_000,
+            duration_ms: self.node.cx.view.now.mono_us.saturating_sub(script.started_us) / 1_000,
         })
     }
 
@@ -364,7 +362,7 @@ impl<'a> EngineView<'a> {
 
     /// For how long the oldest forwarded operation that does not block has been unanswered.
     pub fn unanswered_us(&self) -> Option<u64> {
-        Some(self.node.view.now.mono_us.saturating_sub(self.node.router.oldest_sent_us()?))
+        Some(self.node.cx.view.now.mono_us.saturating_sub(self.node.ops.router.oldest_sent_us()?))
     }
 
     /// The memory of this node's Lua interpreters, in bytes.
@@ -386,11 +384,8 @@ impl<'a> EngineView<'a> {
     pub fn waiting_by_reason(&self) -> Vec<(WaitReason, usize)> {
         let mut counts: Vec<(WaitReason, usize)> =
             WaitReason::ALL.iter().map(|&reason| (reason, 0)).collect();
-        self.node
-            .waiting
-            .iter()
-            .chain(self.node.router.routes.deferred())
-            .for_each(|parked| counts[parked.reason as usize].1 += 1);
+        let waiting = self.node.ops.waiting.iter().chain(self.node.ops.router.routes.deferred());
+        waiting.for_each(|parked| counts[parked.reason as usize].1 += 1);
         counts
     }
 }

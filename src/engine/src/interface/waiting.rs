@@ -24,7 +24,7 @@ impl Engine {
     /// route may be waiting for that very operation or for its sender.
     #[inline]
     pub(super) fn reason_to_queue(&self, partition: PartitionId, is_local: bool) -> Option<WaitReason> {
-        let (waiting, is_closed) = (&self.node.waiting, self.node.router.routes.is_closed(partition));
+        let (waiting, is_closed) = (&self.node.ops.waiting, self.node.ops.router.routes.is_closed(partition));
         match waiting.first(partition) {
             Some(first) if is_local || !is_closed || waiting.parks_for_others(partition) => {
                 Some(first.reason.passed_on())
@@ -38,7 +38,7 @@ impl Engine {
     #[inline]
     pub(super) fn must_queue(&self, op: EncodedOp<'_>, reply_to: ReplyTo) -> Option<WaitReason> {
         self.reason_to_queue(op.partition(), !matches!(reply_to, ReplyTo::Node(..)))
-            .filter(|_| !op.releases_locks() || self.node.view.config.mutation.is(Mutant::ParkCommit))
+            .filter(|_| !op.releases_locks() || self.node.cx.view.config.mutation.is(Mutant::ParkCommit))
     }
 
     /// Why an operation that would wait for `reason` is refused instead, if it is. Waiting is in vain if the cause has
@@ -53,7 +53,7 @@ impl Engine {
             _ if reason == WaitReason::StuckLock => Some(reason),
             // A lack of replicas only concerns the operations that need them.
             Some(outage) if outage != WaitReason::NoReplicas || outage == reason => Some(outage),
-            _ if has_place || self.node.has_room_to_wait() => None,
+            _ if has_place || self.node.ops.has_room_to_wait(&self.node.cx) => None,
             _ if reason.unavailable() == Unavailable::TryAgain => Some(WaitReason::Overload),
             _ => Some(reason),
         }
@@ -70,16 +70,17 @@ impl Engine {
         out: &mut Vec<u8>,
     ) -> Submitted {
         if let Some(reason) = self.reason_to_refuse(op.partition, reason, false) {
-            let reply = Refusal::of(op.may_have_run, reason).reply(&self.node.view, request_id, op.partition);
-            self.node.stats.expired_patience += 1;
-            self.node.stats.in_doubt += u64::from(op.may_have_run);
-            self.node.contact.note_refusal(self.node.view.now.mono_us);
+            let reply =
+                Refusal::of(op.may_have_run, reason).reply(&self.node.cx.view, request_id, op.partition);
+            self.node.cx.stats.expired_patience += 1;
+            self.node.cx.stats.in_doubt += u64::from(op.may_have_run);
+            self.node.contact.note_refusal(self.node.cx.view.now.mono_us);
             out.extend_from_slice(&reply);
             return Submitted::Failed(reply.outcome());
         }
-        self.node.stats.parked += 1;
-        let (reply_to, op) = (ReplyTo::Local(request_id), OwnedOp::new(op, &self.node.view.table.places));
-        self.node.waiting.park(Parked { reply_to, op, deadline_us, reason });
+        self.node.cx.stats.parked += 1;
+        let (reply_to, op) = (ReplyTo::Local(request_id), OwnedOp::new(op, &self.node.cx.view.table.places));
+        self.node.ops.waiting.park(Parked { reply_to, op, deadline_us, reason });
         Submitted::Pending(0)
     }
 
@@ -92,19 +93,19 @@ impl Engine {
             self.leads(partition) || (wants_relay && parked.reason.unavailable() == Unavailable::TryAgain);
         if matches!(parked.reply_to, ReplyTo::Node(..)) && !parks_for_others {
             let has_no_link: bool = wants_relay && parked.reason == WaitReason::NoPrimary;
-            let version = if has_no_link { NO_LINK } else { self.node.view.table.version };
-            return self.node.answer(parked.reply_to, ForwardOutcome::Stale(version), &[]);
+            let version = if has_no_link { NO_LINK } else { self.node.cx.view.table.version };
+            return self.node.cx.answer(parked.reply_to, ForwardOutcome::Stale(version), &[]);
         }
-        let is_overdue: bool = self.node.view.is_overdue(parked.deadline_us);
+        let is_overdue: bool = self.node.cx.view.is_overdue(parked.deadline_us);
         let has_place: bool = matches!(parked.reply_to, ReplyTo::Local(_));
         match self
             .reason_to_refuse(partition, parked.reason, has_place)
             .or(is_overdue.then_some(parked.reason))
         {
-            Some(reason) => self.node.expire(parked.reply_to, parked.op.encoded(), reason),
+            Some(reason) => self.node.ops.expire_parked(&mut self.node.cx, &parked, reason),
             None => {
-                self.node.stats.parked += 1;
-                self.node.waiting.park(parked);
+                self.node.cx.stats.parked += 1;
+                self.node.ops.waiting.park(parked);
             }
         }
     }
@@ -114,10 +115,10 @@ impl Engine {
     /// Handles an operation that has left its queue. An overdue operation expires, an operation that must not overtake
     /// an earlier operation is parked again, and any other operation is retried.
     fn resume_waiting(&mut self, parked: Parked) {
-        if self.node.view.now.mono_us >= parked.deadline_us {
-            self.node.expire(parked.reply_to, parked.op.encoded(), parked.reason);
+        if self.node.cx.view.now.mono_us >= parked.deadline_us {
+            self.node.ops.expire_parked(&mut self.node.cx, &parked, parked.reason);
         } else if self.must_queue(parked.op.encoded(), parked.reply_to).is_some() {
-            self.node.waiting.park(parked);
+            self.node.ops.waiting.park(parked);
         } else {
             self.run(parked);
         }
@@ -125,8 +126,8 @@ impl Engine {
 
     /// Retries the operations that are parked at a partition.
     pub(super) fn run_parked(&mut self, id: PartitionId) {
-        let mut queue = self.node.waiting.unpark(id);
-        if queue.len() > 1 && self.node.view.config.mutation.is(Mutant::LoseLastQueued) {
+        let mut queue = self.node.ops.waiting.unpark(id);
+        if queue.len() > 1 && self.node.cx.view.config.mutation.is(Mutant::LoseLastQueued) {
             queue.pop_back();
         }
         queue.into_iter().for_each(|parked| self.resume_waiting(parked));
@@ -134,7 +135,7 @@ impl Engine {
 
     /// Retries the operations that are parked for a lane, beginning with the partition that has waited longest.
     pub(super) fn run_parked_of(&mut self, lane: LaneId) {
-        let waiting = &self.node.waiting;
+        let waiting = &self.node.ops.waiting;
         let mut partitions: Vec<PartitionId> =
             waiting.partitions().filter(|&id| self.lanes.lane_id(id) == Some(lane)).collect();
         partitions.sort_by_key(|&id| waiting.first(id).map(|first| first.deadline_us));
@@ -145,11 +146,10 @@ impl Engine {
     /// Retries the held operations of other nodes, as far as their links have room for the replies now.
     #[inline]
     pub(super) fn run_held(&mut self) {
-        let now_us: u64 = self.node.view.now.mono_us;
-        while let Some(parked) = self
-            .node
-            .waiting
-            .next_held(|node, first| self.node.peers.has_capacity(node) || now_us >= first.deadline_us)
+        while let Node { cx, ops, .. } = &mut self.node
+            && let Some(parked) = ops.waiting.next_held(|node, first| {
+                cx.peers.has_capacity(node) || cx.view.now.mono_us >= first.deadline_us
+            })
         {
             self.resume_waiting(parked);
         }
@@ -159,23 +159,22 @@ impl Engine {
     #[inline]
     pub(super) fn requeue(&mut self) {
         let node: &mut Node = &mut self.node;
-        node.waiting.park_recalled(|partition| node.queues.mark_runnable(partition));
-        while let Some(partition) = node.router.routes.next_advanced() {
+        node.ops.waiting.park_recalled(|partition| node.cx.queues.mark_runnable(partition));
+        while let Some(partition) = node.ops.router.routes.next_advanced() {
             node.send_deferred(partition);
         }
         // Returned operations were sent before the recalled ones, so they end up ahead of them.
-        for (partition, should_pause) in node.router.routes.reopen() {
-            node.park_deferred(partition);
-            for Parked { reply_to, op, .. } in
-                node.waiting.park_returned(partition, node.view.me, &|it| node.router.departures.includes(it))
-            {
-                node.expire(reply_to, op.encoded(), WaitReason::Overtaken);
+        for (partition, should_pause) in node.ops.router.routes.reopen() {
+            node.ops.park_deferred(&node.cx, partition);
+            let has_departed = |it| node.ops.router.departures.includes(it);
+            for parked in node.ops.waiting.park_returned(partition, node.cx.view.me, &has_departed) {
+                node.ops.expire_parked(&mut node.cx, &parked, WaitReason::Overtaken);
             }
             if !should_pause {
-                node.queues.mark_runnable(partition);
+                node.cx.queues.mark_runnable(partition);
             }
         }
-        if !node.waiting.swapped.is_idle() {
+        if !node.ops.waiting.swapped.is_idle() {
             self.end_swap();
         }
     }

@@ -8,7 +8,7 @@
 //! - A write may not have been executed by then, so no follower reads its keys until it is answered. The same applies to any
 //!   write that takes long, because the node may notice the end of its connection only after the read.
 
-use super::Node;
+use super::{Context, Operations};
 use crate::context::UnansweredKeys;
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::EncodedOp;
@@ -45,41 +45,35 @@ fn only_key(op: EncodedOp<'_>, places: &DatabaseMaps) -> Option<u64> {
     keys.next().filter(|_| names_all && keys.next().is_none()).map(|key| KeyRef::new(op.map, key).hash)
 }
 
-impl Node {
+impl Operations {
     /// Notes that a connection has ended with an unanswered write.
-    pub(crate) fn abandon_writes(&mut self) {
-        if !self.view.config.mutation.is(Mutant::OvertakeAbandoned) {
-            self.renew_connections();
+    pub(crate) fn abandon_writes(&mut self, cx: &mut Context) {
+        if !cx.view.config.mutation.is(Mutant::OvertakeAbandoned) {
+            cx.renew_connections();
             self.abandoned.ids.end = self.router.next_id();
             // The next tick lists the keys, because thousands of clients may give up at once.
-            if self.pending_operations() > 0 {
+            if self.pending() > 0 {
                 self.abandoned.had_parked |= self.waiting.len() + self.router.routes.deferred_count() > 0;
-                self.view.edit().unanswered_keys = UnansweredKeys::All;
+                cx.view.edit().unanswered_keys = UnansweredKeys::All;
             }
         }
     }
 
-    /// Treats all connections as new.
-    pub(super) fn renew_connections(&mut self) {
-        let view = self.view.edit();
-        view.renewed_us = view.now.mono_us;
-    }
-
     /// Adds the writes that take long, and removes those that are answered.
-    pub(crate) fn tick_abandoned(&mut self) {
-        let (Abandoned { ids, sample, .. }, now_us) = (&mut self.abandoned, self.view.now.mono_us);
-        if self.view.config.mutation.is(Mutant::OvertakeAbandoned) {
+    pub(crate) fn tick_abandoned(&mut self, cx: &mut Context) {
+        let (Abandoned { ids, sample, .. }, now_us) = (&mut self.abandoned, cx.view.now.mono_us);
+        if cx.view.config.mutation.is(Mutant::OvertakeAbandoned) {
             return;
         }
         if now_us >= sample.1 + PATIENCE_US {
             ids.end = ids.end.max(sample.0);
             *sample = (self.router.next_id(), now_us);
         }
-        self.update_unanswered_keys();
+        self.update_unanswered_keys(cx);
     }
 
-    fn update_unanswered_keys(&mut self) {
-        let Node { abandoned: Abandoned { ids, had_parked, .. }, router, waiting, view, .. } = self;
+    fn update_unanswered_keys(&mut self, cx: &mut Context) {
+        let Operations { abandoned: Abandoned { ids, had_parked, .. }, router, waiting, .. } = self;
         let mut keys: BTreeSet<(PartitionId, Option<u64>)> =
             waiting.partitions().chain(waiting.swapped.partitions()).map(|id| (id, None)).collect();
         keys.extend(router.routes.deferring().map(|id| (id, None)));
@@ -94,11 +88,19 @@ impl Node {
             UnansweredKeys::All
         } else {
             ids.start = writes.iter().map(|(id, _)| *id).min().unwrap_or(ids.end);
-            keys.extend(writes.iter().map(|&(_, op)| (op.partition(), only_key(op, &view.table.places))));
+            keys.extend(writes.iter().map(|&(_, op)| (op.partition(), only_key(op, &cx.view.table.places))));
             if keys.is_empty() { UnansweredKeys::None } else { UnansweredKeys::Listed(Arc::new(keys)) }
         };
-        if view.unanswered_keys != unanswered {
-            view.edit().unanswered_keys = unanswered;
+        if cx.view.unanswered_keys != unanswered {
+            cx.view.edit().unanswered_keys = unanswered;
         }
+    }
+}
+
+impl Context {
+    /// Treats all connections as new.
+    pub(super) fn renew_connections(&mut self) {
+        let view = self.view.edit();
+        view.renewed_us = view.now.mono_us;
     }
 }

@@ -1,11 +1,10 @@
 //! Tracks which nodes the driver keeps links to, and which members were replaced by another process at their address.
 
-use super::queues::WorkQueues;
-use super::{Node, Output};
+use super::{Context, Output, WorkQueues};
+use crate::controller::Controller;
 use ringdove_core::ids::NodeId;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
-use ringdove_core::time::Now;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
@@ -74,18 +73,16 @@ impl Addresses {
             queues.emit(Output::Maintain(node, quic));
         }
     }
-}
 
-impl Node {
     /// Records that another process was found at the address of a peer.
-    pub(crate) fn mark_replaced(&mut self, now: Now, peer: NodeId) {
-        if !self.view.table.members.contains_key(&peer) || self.peers.linked(peer) {
+    pub(crate) fn mark_replaced(&mut self, cx: &Context, controller: &mut Controller, peer: NodeId) {
+        if !cx.view.table.members.contains_key(&peer) || cx.peers.linked(peer) {
             return;
         }
-        if self.addresses.replaced.insert(peer) {
-            let name = self.view.table.name_of(peer);
+        if self.replaced.insert(peer) {
+            let name = cx.view.table.name_of(peer);
             tracing::info!(%peer, name, "another process answers at this member's address: its own process has ended");
         }
-        self.controller.replaced(now, peer);
+        controller.replaced(cx.view.now, peer);
     }
 }

@@ -15,8 +15,8 @@ mod propagation;
 mod seeding;
 mod waiters;
 
-use super::queues::WorkQueues;
 use super::quorum::{hears_leader, learns_of_changes};
+use super::{Context, WorkQueues};
 use crate::context::NodeView;
 use crate::controller::Report;
 use crate::peers::Peers;
@@ -97,21 +97,17 @@ pub(crate) fn latest_version(view: &NodeView, peers: &Peers) -> TableVersion {
 }
 
 /// Whether this node is in a cluster, and knows of no later table than its own.
-fn has_latest_table(view: &NodeView, peers: &Peers) -> bool {
-    view.table.incarnation.0 != 0 && latest_version(view, peers) == view.table.version
+fn has_latest_table(cx: &Context) -> bool {
+    cx.view.table.incarnation.0 != 0 && latest_version(&cx.view, &cx.peers) == cx.view.table.version
 }
 
 /// Decides a change without Raft, if it has no effect or is refused, and this node has every acknowledged change.
 /// Returns the table version on which the outcome depends, and the refusal.
-fn decide_locally(
-    view: &NodeView,
-    peers: &Peers,
-    change: &CatalogChange,
-) -> Option<(TableVersion, Option<Refusal>)> {
-    let table = &view.table;
+fn decide_locally(cx: &Context, change: &CatalogChange) -> Option<(TableVersion, Option<Refusal>)> {
+    let table = &cx.view.table;
     // A client recovers from a script load that was wrongly skipped, but not from a skipped change of users or functions.
-    let is_safe: bool = matches!(change, CatalogChange::LoadScript(_)) || hears_leader(view, peers);
-    let is_current = is_safe && learns_of_changes(view, peers) && has_latest_table(view, peers);
+    let is_safe: bool = matches!(change, CatalogChange::LoadScript(_)) || hears_leader(cx);
+    let is_current = is_safe && learns_of_changes(cx) && has_latest_table(cx);
     match is_current.then(|| table.catalog.satisfied_since(change))? {
         Ok(version) => Some((version?, None)),
         Err(refusal) => Some((table.catalog.version(), Some(refusal))),
@@ -195,20 +191,19 @@ impl CatalogClient {
     /// Answers a query, after fetching any later table that a member has announced.
     pub(crate) fn query(
         &mut self,
-        view: &NodeView,
-        peers: &Peers,
+        cx: &Context,
         request_id: RequestId,
         query: CatalogQuery,
         out: &mut Vec<u8>,
     ) -> Submitted {
-        if query.is_local() || has_latest_table(view, peers) {
-            self.answer(view, &query, out);
+        if query.is_local() || has_latest_table(cx) {
+            self.answer(&cx.view, &query, out);
             return Submitted::Done;
         }
-        if self.queries.len() >= view.config.waiting_max {
+        if self.queries.len() >= cx.view.config.waiting_max {
             return refuse(BUSY, out);
         }
-        self.queries.push((request_id, view.next_deadline_us(), query));
+        self.queries.push((request_id, cx.view.next_deadline_us(), query));
         Submitted::Pending(0)
     }
 
@@ -220,8 +215,7 @@ impl CatalogClient {
     /// Begins an update. The caller must then call [`Self::advance`].
     pub(crate) fn update(
         &mut self,
-        view: &NodeView,
-        peers: &Peers,
+        cx: &Context,
         request_id: RequestId,
         mut update: CatalogUpdate,
         out: &mut Vec<u8>,
@@ -231,11 +225,11 @@ impl CatalogClient {
         }
         let is_checked = self.waiters.share_body(&mut update);
         let compiled =
-            if is_checked { Ok(true) } else { update.compile(&view.table.catalog, &view.stopwatch) };
+            if is_checked { Ok(true) } else { update.compile(&cx.view.table.catalog, &cx.view.stopwatch) };
         let stage = match compiled {
             Ok(false) => &mut self.compiling,
-            Ok(true) => match decide_locally(view, peers, update.change()) {
-                Some((version, refusal)) if self.propagation.has_reached(view, peers, version) => {
+            Ok(true) => match decide_locally(cx, update.change()) {
+                Some((version, refusal)) if self.propagation.has_reached(cx, version) => {
                     update.answer(refusal.as_ref(), out);
                     return Submitted::Done;
                 }
@@ -247,47 +241,47 @@ impl CatalogClient {
             }
         };
         let bytes = update.bytes();
-        stage.push_back(self.waiters.add(view, Some(request_id), update));
+        stage.push_back(self.waiters.add(&cx.view, Some(request_id), update));
         Submitted::Pending(bytes)
     }
 
     /// Moves the commands on as far as the table and the peers allow. Called after each input.
-    pub(crate) fn advance(&mut self, view: &NodeView, peers: &Peers, queues: &mut WorkQueues) {
-        if !self.queries.is_empty() && has_latest_table(view, peers) {
+    pub(crate) fn advance(&mut self, cx: &mut Context) {
+        if !self.queries.is_empty() && has_latest_table(cx) {
             for (request_id, _, query) in std::mem::take(&mut self.queries) {
                 let mut reply = Vec::new();
-                self.answer(view, &query, &mut reply);
-                queues.complete(request_id, reply.into());
+                self.answer(&cx.view, &query, &mut reply);
+                cx.queues.complete(request_id, reply.into());
             }
         }
         // A cluster that does not serve yet may still be abandoned for another one.
-        if self.in_flight.is_none() && !self.queued.is_empty() && view.table.has_begun() {
-            self.begin_request(view, peers, queues);
+        if self.in_flight.is_none() && !self.queued.is_empty() && cx.view.table.has_begun() {
+            self.begin_request(cx);
         }
         if let Some(sent) = &mut self.in_flight
-            && (view.now.mono_us >= sent.repeat_at_us || sent.leader != peers.leader)
+            && (cx.view.now.mono_us >= sent.repeat_at_us || sent.leader != cx.peers.leader)
         {
-            sent.repeat_at_us = view.now.mono_us + REPEAT_US + sent.request.bytes() as u64;
-            sent.leader = peers.leader;
-            queues.report(Report::Catalog(sent.request.clone()));
+            sent.repeat_at_us = cx.view.now.mono_us + REPEAT_US + sent.request.bytes() as u64;
+            sent.leader = cx.peers.leader;
+            cx.queues.report(Report::Catalog(sent.request.clone()));
         }
-        for waiter in self.propagation.take_finished(view, peers) {
-            self.waiters.answer(queues, waiter);
+        for waiter in self.propagation.take_finished(cx) {
+            self.waiters.answer(&mut cx.queues, waiter);
         }
     }
 
     /// Combines queued updates into the next request.
-    fn begin_request(&mut self, view: &NodeView, peers: &Peers, queues: &mut WorkQueues) {
+    fn begin_request(&mut self, cx: &mut Context) {
         let (mut changes, mut waiters, mut bytes) = (Vec::new(), Vec::new(), 0);
         while !changes.last().is_some_and(CatalogChange::may_be_refused)
             && let Some(mut waiter) = self.queued.pop_front()
         {
             let change = waiter.update.change();
-            if let Some((version, refusal)) = decide_locally(view, peers, change) {
+            if let Some((version, refusal)) = decide_locally(cx, change) {
                 waiter.refusal = refusal;
                 self.propagation.add(version, waiter);
-            } else if let Some(error) = obstacle_to(view, change) {
-                self.waiters.end(queues, waiter, waiters::error_reply(&error));
+            } else if let Some(error) = obstacle_to(&cx.view, change) {
+                self.waiters.end(&mut cx.queues, waiter, waiters::error_reply(&error));
             } else if changes.contains(change) {
                 waiters.push(waiter);
             } else if changes.is_empty() || bytes + change.bytes() <= BATCH_BYTES_MAX {
@@ -307,46 +301,40 @@ impl CatalogClient {
     }
 
     /// Handles the installation of `view.table`, which has replaced `before`.
-    pub(crate) fn table_installed(
-        &mut self,
-        view: &NodeView,
-        peers: &mut Peers,
-        queues: &mut WorkQueues,
-        before: &Table,
-    ) {
-        let catalog = &view.table.catalog;
+    pub(crate) fn table_installed(&mut self, cx: &mut Context, before: &Table) {
+        let catalog = &cx.view.table.catalog;
         if let Some(seeding) = &mut self.seeding {
-            seeding.table_installed(&view.table);
+            seeding.table_installed(&cx.view.table);
         }
         self.switch = match ClusterRole::of(catalog) {
             role @ ClusterRole::Switching { pause_ms, .. } => {
-                let until_us: u64 = view.now.mono_us.saturating_add(pause_ms.saturating_mul(1_000));
+                let until_us: u64 = cx.view.now.mono_us.saturating_add(pause_ms.saturating_mul(1_000));
                 self.switch.take().filter(|(known, _)| *known == role).or(Some((role, until_us)))
             }
             _ => None,
         };
-        self.propagation.note_exclusions(view, before);
-        if before.incarnation != view.table.incarnation {
+        self.propagation.note_exclusions(&cx.view, before);
+        if before.incarnation != cx.view.table.incarnation {
             // The new incarnation may have started from an older table, which lacks the latest changes.
             for waiter in std::mem::take(&mut self.propagation).take_if(|_| true) {
                 match waiter.update.change() {
                     _ if *catalog == before.catalog => self.propagation.add(catalog.version(), waiter),
                     CatalogChange::LoadScript(_) => self.queued.push_front(waiter),
-                    _ => self.waiters.end(queues, waiter, IN_DOUBT.into()),
+                    _ => self.waiters.end(&mut cx.queues, waiter, IN_DOUBT.into()),
                 }
             }
-            if view.table.incarnation.0 == 0 {
-                self.end_abandoned_updates(queues);
+            if cx.view.table.incarnation.0 == 0 {
+                self.end_abandoned_updates(&mut cx.queues);
             }
         } else if before.catalog.version() == catalog.version() {
             return;
         }
         self.cache.follow(&before.catalog, catalog);
         // The members that requested these changes wait to learn this node's table version.
-        let members = view.table.members.keys().copied();
+        let members = cx.view.table.members.keys().copied();
         let requesters = members.filter(|&member| catalog.receipt(member) != before.catalog.receipt(member));
-        requesters.for_each(|member| peers.send_heartbeat_now(member));
-        if let Some(receipt) = catalog.receipt(view.me)
+        requesters.for_each(|member| cx.peers.send_heartbeat_now(member));
+        if let Some(receipt) = catalog.receipt(cx.view.me)
             && let Some(sent) = self.in_flight.take_if(|sent| sent.request.number == receipt.number)
         {
             for mut waiter in sent.waiters {
@@ -383,40 +371,40 @@ impl CatalogClient {
     }
 
     /// Compiles the next libraries, asks peers for their table versions, and fails the commands that are overdue.
-    pub(crate) fn tick(&mut self, view: &NodeView, peers: &mut Peers, queues: &mut WorkQueues) {
-        self.propagation.expire_exclusions(view, peers);
+    pub(crate) fn tick(&mut self, cx: &mut Context) {
+        self.propagation.expire_exclusions(cx);
         if let Some(mut waiter) = self.compiling.pop_front() {
-            waiter.deadline_us = view.next_deadline_us();
-            match waiter.update.compile(&view.table.catalog, &view.stopwatch) {
+            waiter.deadline_us = cx.view.next_deadline_us();
+            match waiter.update.compile(&cx.view.table.catalog, &cx.view.stopwatch) {
                 Ok(true) => self.queued.push_back(waiter),
                 Ok(false) => self.compiling.push_back(waiter),
-                Err(error) => self.waiters.end(queues, waiter, waiters::error_reply(&error)),
+                Err(error) => self.waiters.end(&mut cx.queues, waiter, waiters::error_reply(&error)),
             }
         }
         if self.queued.is_empty()
             && self.in_flight.is_none()
-            && let Some(change) = self.seeding.as_mut().and_then(|seeding| seeding.take_due(view))
+            && let Some(change) = self.seeding.as_mut().and_then(|seeding| seeding.take_due(&cx.view))
         {
-            self.queued.push_back(self.waiters.add(view, None, CatalogUpdate::of(change)));
+            self.queued.push_back(self.waiters.add(&cx.view, None, CatalogUpdate::of(change)));
         }
-        self.end_overdue_switch(view);
-        self.propagation.probe(view, peers);
+        self.end_overdue_switch(&cx.view);
+        self.propagation.probe(cx);
         for (request_id, ..) in
-            self.queries.extract_if(.., |(_, deadline_us, _)| view.is_overdue(*deadline_us))
+            self.queries.extract_if(.., |(_, deadline_us, _)| cx.view.is_overdue(*deadline_us))
         {
-            queues.complete(request_id, UNAVAILABLE.into());
+            cx.queues.complete(request_id, UNAVAILABLE.into());
         }
-        let is_overdue = |waiter: &Waiter| view.is_overdue(waiter.deadline_us);
+        let is_overdue = |waiter: &Waiter| cx.view.is_overdue(waiter.deadline_us);
         for waiter in self.queued.drain(..self.queued.iter().take_while(|waiter| is_overdue(waiter)).count())
         {
-            self.waiters.end(queues, waiter, UNAVAILABLE.into());
+            self.waiters.end(&mut cx.queues, waiter, UNAVAILABLE.into());
         }
         let mut in_doubt = self.propagation.take_if(is_overdue);
         if let Some(sent) = &mut self.in_flight {
             in_doubt.extend(sent.waiters.extract_if(.., |waiter| is_overdue(waiter)));
         }
         self.in_flight.take_if(|sent| sent.waiters.is_empty());
-        in_doubt.into_iter().for_each(|waiter| self.waiters.end(queues, waiter, IN_DOUBT.into()));
+        in_doubt.into_iter().for_each(|waiter| self.waiters.end(&mut cx.queues, waiter, IN_DOUBT.into()));
     }
 }
 

@@ -5,7 +5,7 @@
 //! addresses are seeds of the receiver, or if it has most of the receiver's seeds. The sender then counts as a seed. One
 //! shared address among several is not enough, because another cluster may have reused the address of a dead member.
 
-use super::Node;
+use super::{Context, Joining};
 use crate::message::{CLAIMED_SEEDS_MAX, Message};
 use crate::peers::Peers;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
@@ -65,7 +65,7 @@ impl Claims {
 
     /// The addresses and clusters of the linked members that count as seeds of this node.
     pub(super) fn claimants(&self, peers: &Peers) -> impl Iterator<Item = (SocketAddr, Incarnation)> {
-        peers.iter().filter(|(_, peer)| peer.linked).filter_map(move |(node, peer)| {
+        peers.links().filter_map(move |(node, peer)| {
             let (address, cluster) = (peer.quic?, peer.stated.filter(|stated| stated.0 != 0)?);
             let is_rival: bool = self.rival.is_some_and(|(rival, _)| rival == address);
             (is_rival || self.has_claimed(node)).then_some((address, cluster))
@@ -74,7 +74,7 @@ impl Claims {
 
     /// The address of a member whose cluster this node must join instead of forming one.
     pub(super) fn awaited(&self, peers: &Peers, now_us: u64) -> Option<SocketAddr> {
-        let is_linked = |address| peers.iter().any(|(_, peer)| peer.linked && peer.quic == Some(address));
+        let is_linked = |address| peers.links().any(|(_, peer)| peer.quic == Some(address));
         let rival = self.rival.filter(|&(address, until_us)| now_us < until_us && !is_linked(address));
         self.claimants(peers).next().map(|(address, _)| address).or(rival.map(|(address, _)| address))
     }
@@ -84,23 +84,23 @@ fn holds(claim: &BTreeSet<SocketAddr>, known: &BTreeSet<SocketAddr>) -> bool {
     2 * claim.intersection(known).count() > claim.len().min(known.len())
 }
 
-impl Node {
+impl Joining {
     /// Records the addresses that the seeds resolve to, and repeats the claim to the linked nodes without a cluster.
-    pub(crate) fn seeds_resolved(&mut self, addresses: &[SocketAddr]) {
-        let claims = &mut self.joining.claims;
+    pub(crate) fn seeds_resolved(&mut self, cx: &mut Context, addresses: &[SocketAddr]) {
+        let claims = &mut self.claims;
         claims.seeds = addresses.iter().copied().take(CLAIMED_SEEDS_MAX).collect();
-        claims.known = addresses.iter().copied().chain([self.process.member().quic]).collect();
-        let outside = self.peers.iter().filter(|(_, peer)| peer.stated == Some(Incarnation(0)));
+        claims.known = addresses.iter().copied().chain([cx.process.member().quic]).collect();
+        let outside = cx.peers.iter().filter(|(_, peer)| peer.stated == Some(Incarnation(0)));
         for node in outside.map(|(node, _)| node).collect::<Vec<NodeId>>() {
-            self.send_claim(node);
+            self.send_claim(cx, node);
         }
     }
 
     /// Sends this node's claim to `node`, which is in no cluster or may still abandon its cluster.
-    pub(crate) fn send_claim(&mut self, node: NodeId) {
-        let seeds: &[SocketAddr] = &self.joining.claims.seeds;
-        if !seeds.is_empty() && !self.joining.is_provisional(&self.view) {
-            self.peers.send_control(node, &Message::ClaimSeeds(seeds.to_vec()));
+    pub(crate) fn send_claim(&mut self, cx: &mut Context, node: NodeId) {
+        let seeds: &[SocketAddr] = &self.claims.seeds;
+        if !seeds.is_empty() && !self.is_provisional(&cx.view) {
+            cx.peers.send_control(node, &Message::ClaimSeeds(seeds.to_vec()));
         }
     }
 }

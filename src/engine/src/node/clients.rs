@@ -29,18 +29,19 @@ mod reads;
 mod subscriptions;
 mod tracking;
 
-use super::queues::WorkQueues;
 use super::quorum::{learns_of_changes, may_be_left_behind};
-use super::{Node, Output, Then};
+use super::{Context, Output, Surveys, Then, WorkQueues};
 use crate::context::Activity;
 use crate::message::{FeedHeader, Interest, Message};
+use crate::router::Router;
 use crate::waiting::ReplyTo;
 use feeds::{Feeds, Item};
 use inboxes::Inboxes;
 use ringdove_core::clients::{ConnectionId, Pushes, TrackingCounts};
-use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::Mutant;
-use ringdove_session::OpId;
+use ringdove_session::{ClientRequest, OpId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use subscriptions::Subscriptions;
@@ -78,29 +79,32 @@ impl Clients {
         self.tracking.counts()
     }
 
-    /// Wakes a connection when the current pause ends or changes.
-    pub(crate) fn await_end_of_pause(&mut self, connection: ConnectionId) {
-        self.paused.insert(connection);
-    }
-
-    /// Registers a key of the tracking client's command with this `number`, before that command is submitted.
-    pub(crate) fn track(
-        &mut self,
-        connection: ConnectionId,
-        number: u64,
-        partition: PartitionId,
-        key: &[u8],
-    ) {
-        self.tracking.track(connection, number, partition, key);
-    }
-
-    /// Accepts reports of the keys that the scripts of the tracking client's command with this `number` read.
-    pub(crate) fn track_scripts(&mut self, connection: ConnectionId, number: u64) {
-        self.tracking.track_scripts(connection, number);
+    /// Handles a connection's request that concerns tracking, MONITOR or a pause.
+    pub(crate) fn request(&mut self, cx: &mut Context, connection: ConnectionId, request: ClientRequest<'_>) {
+        match request {
+            ClientRequest::Track { number, map, key } => {
+                let table = &cx.view.table;
+                let spread = Spread { map: table.places.named(map), partitions: table.settings.partitions };
+                self.tracking.track(connection, number, spread.partition(key), key);
+                self.deliver_invalidations(cx);
+            }
+            ClientRequest::TrackScripts { number } => self.tracking.track_scripts(connection, number),
+            ClientRequest::UnreportedReads { number } => self.miss_reads(connection, number),
+            ClientRequest::Wrote(key) => {
+                self.tracking.invalidate_own(connection, key);
+                self.deliver_invalidations(cx);
+            }
+            ClientRequest::StopTracking => self.tracking.stop(connection),
+            ClientRequest::StopMonitoring => drop(self.monitors.remove(&connection)),
+            ClientRequest::ShowCommand(line) => self.report_activity(cx, &[Activity::Command(line)]),
+            ClientRequest::AwaitEndOfPause => drop(self.paused.insert(connection)),
+            // `EngineSink` passes these to other parts.
+            ClientRequest::Depart { .. } | ClientRequest::NoTouch(_) | ClientRequest::Answer(..) => {}
+        }
     }
 
     /// Notes that the scripts of a command read keys that will remain unknown.
-    pub(crate) fn miss_reads(&mut self, connection: ConnectionId, number: u64) {
+    fn miss_reads(&mut self, connection: ConnectionId, number: u64) {
         if let Some(script) = self.tracking.scripts_mut((connection, number)) {
             script.is_incomplete = true;
         }
@@ -119,137 +123,147 @@ impl Clients {
             self.monitors.iter().for_each(|&monitor| self.inboxes.add_command(queues, monitor, line.clone()));
         }
     }
-}
 
-impl Node {
     /// Passes the writes and commands of this node to its own clients, and to the nodes that subscribe to its feed.
-    pub(crate) fn report_activity(&mut self, activities: &[Activity]) {
-        let Node { view, clients, queues, .. } = self;
+    pub(crate) fn report_activity(&mut self, cx: &mut Context, activities: &[Activity]) {
         for activity in activities {
             match activity {
                 Activity::Written { partition, key, by } => {
                     let writer = local_connection(*by);
-                    clients.tracking.invalidate(*partition, key, writer);
+                    self.tracking.invalidate(*partition, key, writer);
                 }
                 Activity::Committed { partition, key, writer } => {
-                    let exempt = (writer.node == view.me).then_some(writer.connection);
-                    clients.tracking.invalidate_except(*partition, key, exempt);
+                    let exempt = (writer.node == cx.view.me).then_some(writer.connection);
+                    self.tracking.invalidate_except(*partition, key, exempt);
                 }
                 Activity::Read { partition, epoch, keys, by } => match (local_command(*by), keys) {
                     (Some(command), Some(keys)) => {
                         let keys = keys.iter().map(|key| &**key);
-                        clients.tracking.track_reported(command, *partition, *epoch, keys);
+                        self.tracking.track_reported(command, *partition, *epoch, keys);
                     }
-                    (Some((connection, number)), None) => clients.miss_reads(connection, number),
+                    (Some((connection, number)), None) => self.miss_reads(connection, number),
                     (None, _) => {}
                 },
-                Activity::Cleared => clients.tracking.invalidate_all(),
-                Activity::Command(line) => clients.show_command(queues, line),
+                Activity::Cleared => self.tracking.invalidate_all(),
+                Activity::Command(line) => self.show_command(&mut cx.queues, line),
             }
         }
-        clients.feeds.send_activities(&self.view, &mut self.peers, activities);
-        self.deliver_invalidations();
+        self.feeds.send_activities(cx, activities);
+        self.deliver_invalidations(cx);
     }
 
     /// Moves the invalidations that `Tracking` has decided on to their connections, which may be at other nodes.
-    pub(crate) fn deliver_invalidations(&mut self) {
-        let Node { view, peers, clients, queues, .. } = self;
-        for (recipient, key) in clients.tracking.take_invalidations() {
+    fn deliver_invalidations(&mut self, cx: &mut Context) {
+        for (recipient, key) in self.tracking.take_invalidations() {
             match recipient.node {
-                Some(node) => {
-                    clients.feeds.send_redirected(view, peers, node, recipient.connection, key.as_deref())
-                }
-                None => clients.inboxes.add_invalidation(queues, recipient.connection, key),
+                Some(node) => self.feeds.send_redirected(cx, node, recipient.connection, key.as_deref()),
+                None => self.inboxes.add_invalidation(&mut cx.queues, recipient.connection, key),
             }
         }
     }
 
     /// Takes the messages for a connection that has output the replies to all its commands before `replied_before`.
-    pub(crate) fn take_pushes(&mut self, connection: ConnectionId, replied_before: u64) -> Pushes {
-        let is_early = self.view.config.mutation.is(Mutant::InvalidateBeforeReply);
-        self.clients.tracking.end_reads(connection, if is_early { u64::MAX } else { replied_before });
-        self.deliver_invalidations();
-        self.clients.inboxes.take(connection)
-    }
-
-    /// See [`ClientRequest::Wrote`](ringdove_session::ClientRequest::Wrote).
-    pub(crate) fn invalidate_own(&mut self, connection: ConnectionId, key: Option<(PartitionId, &[u8])>) {
-        self.clients.tracking.invalidate_own(connection, key);
-        self.deliver_invalidations();
+    pub(crate) fn take_pushes(
+        &mut self,
+        cx: &mut Context,
+        connection: ConnectionId,
+        replied_before: u64,
+    ) -> Pushes {
+        let is_early = cx.view.config.mutation.is(Mutant::InvalidateBeforeReply);
+        self.tracking.end_reads(connection, if is_early { u64::MAX } else { replied_before });
+        self.deliver_invalidations(cx);
+        self.inboxes.take(connection)
     }
 
     /// Starts tracking or MONITOR once all nodes have answered. `found_at` has the connection to redirect to.
-    pub(super) fn start_pushes(&mut self, connection: ConnectionId, then: Then, found_at: Option<NodeId>) {
+    pub(super) fn start_pushes(
+        &mut self,
+        cx: &mut Context,
+        connection: ConnectionId,
+        then: Then,
+        found_at: Option<NodeId>,
+    ) {
         match then {
             Then::Track(options) if options.redirect.is_none() || found_at.is_some() => {
-                let node = found_at.filter(|&node| node != self.view.me && options.redirect.is_some());
+                let node = found_at.filter(|&node| node != cx.view.me && options.redirect.is_some());
                 let recipient = Recipient { node, connection: options.redirect.unwrap_or(connection) };
-                self.clients.tracking.start(connection, options, recipient);
-                self.update_coverage();
+                self.tracking.start(connection, options, recipient);
+                self.update_coverage(cx);
             }
-            Then::Monitor => drop(self.clients.monitors.insert(connection)),
+            Then::Monitor => drop(self.monitors.insert(connection)),
             Then::Track(_) | Then::Reply => {}
         }
     }
 
     /// Notes that a client of `node` redirects its invalidations to the local connection `target`.
-    pub(super) fn expect_redirects(&mut self, target: ConnectionId, node: NodeId) {
-        self.clients.tracking.add_target(target, node, self.view.now.mono_us);
-        self.update_interest();
-    }
-
-    /// Ends CLIENT TRACKING.
-    pub(crate) fn stop_tracking(&mut self, connection: ConnectionId) {
-        self.clients.tracking.stop(connection);
-    }
-
-    /// Ends MONITOR.
-    pub(crate) fn stop_monitoring(&mut self, connection: ConnectionId) {
-        self.clients.monitors.remove(&connection);
+    pub(super) fn expect_redirects(
+        &mut self,
+        cx: &mut Context,
+        surveys: &Surveys,
+        target: ConnectionId,
+        node: NodeId,
+    ) {
+        self.tracking.add_target(target, node, cx.view.now.mono_us);
+        self.update_interest(cx, surveys);
     }
 
     /// Forgets a connection that has been closed.
-    pub(crate) fn close_connection(&mut self, connection: ConnectionId) {
-        self.stop_tracking(connection);
-        self.stop_monitoring(connection);
-        let Node { peers, clients, surveys, .. } = self;
-        clients.paused.remove(&connection);
-        surveys.forget(connection);
-        clients.inboxes.take(connection);
-        for node in clients.tracking.remove_target(connection) {
-            peers.send(node, &Message::RedirectBroken(connection));
+    pub(crate) fn close_connection(&mut self, cx: &mut Context, connection: ConnectionId) {
+        self.tracking.stop(connection);
+        self.monitors.remove(&connection);
+        self.paused.remove(&connection);
+        self.inboxes.take(connection);
+        for node in self.tracking.remove_target(connection) {
+            cx.peers.send(node, &Message::RedirectBroken(connection));
         }
-        self.break_redirects(|_, target| target == connection);
+        self.break_redirects(cx, |_, target| target == connection);
     }
 
     /// Tells the tracking clients whose invalidations go to a connection for which `is_gone` returns true. Its first
     /// argument is the connection's node, or `None` for this node.
-    pub(crate) fn break_redirects(&mut self, is_gone: impl Fn(Option<NodeId>, ConnectionId) -> bool) {
-        for connection in self.clients.tracking.break_redirects(is_gone) {
-            self.clients.inboxes.add_broken_redirect(&mut self.queues, connection);
+    pub(crate) fn break_redirects(
+        &mut self,
+        cx: &mut Context,
+        is_gone: impl Fn(Option<NodeId>, ConnectionId) -> bool,
+    ) {
+        for connection in self.tracking.break_redirects(is_gone) {
+            self.inboxes.add_broken_redirect(&mut cx.queues, connection);
         }
     }
 
     /// Handles a node's request to start or renew its subscription to this node's feed.
-    pub(crate) fn handle_subscribe(&mut self, from: NodeId, interest: Interest, for_broadcast: bool) {
-        self.clients.feeds.subscribe(&self.view, &mut self.peers, from, interest, for_broadcast);
-        self.update_interest();
+    pub(crate) fn subscribe(
+        &mut self,
+        cx: &mut Context,
+        surveys: &Surveys,
+        from: NodeId,
+        interest: Interest,
+        for_broadcast: bool,
+    ) {
+        self.feeds.subscribe(cx, from, interest, for_broadcast);
+        self.update_interest(cx, surveys);
     }
 
     /// Handles a message of another node's feed.
-    pub(crate) fn handle_feed(&mut self, from: NodeId, header: FeedHeader, mut items: &[u8]) {
-        let Node { view, clients, router, queues, stats, .. } = self;
-        let arrival = clients.subscriptions.arrived(view, from, header);
+    pub(crate) fn handle_feed(
+        &mut self,
+        cx: &mut Context,
+        router: &Router,
+        from: NodeId,
+        header: FeedHeader,
+        mut items: &[u8],
+    ) {
+        let arrival = self.subscriptions.arrived(&cx.view, from, header);
         if arrival.has_missed_writes {
-            clients.tracking.uncover(&view.table, from);
+            self.tracking.uncover(&cx.view.table, from);
         }
         if arrival.has_missed_redirected {
-            clients.tracking.invalidate_targets(|node| node == from);
+            self.tracking.invalidate_targets(|node| node == from);
         }
         while !items.is_empty() {
             let Ok((item, rest)) = postcard::take_from_bytes::<Item<'_>>(items) else {
-                stats.refused.malformed += 1;
-                clients.tracking.invalidate_all();
+                cx.stats.refused.malformed += 1;
+                self.tracking.invalidate_all();
                 break;
             };
             items = rest;
@@ -257,81 +271,79 @@ impl Node {
                 Item::Written { partition, key, forward_id } => {
                     let operation = forward_id.and_then(|id| router.awaited(from, id));
                     let writer = operation.and_then(|forwarded| local_connection(forwarded.reply_to));
-                    clients.tracking.invalidate(partition, key, writer);
+                    self.tracking.invalidate(partition, key, writer);
                 }
                 Item::Read { partition, epoch, keys, forward_id } => {
                     let operation = router.awaited(from, forward_id);
                     if let Some(command) = operation.and_then(|forwarded| local_command(forwarded.reply_to)) {
-                        clients.tracking.track_reported(command, partition, epoch, keys);
+                        self.tracking.track_reported(command, partition, epoch, keys);
                         // A local report cannot end the wait, because it may belong to a run before a redirection.
-                        if let Some(script) = clients.tracking.scripts_mut(command) {
+                        if let Some(script) = self.tracking.scripts_mut(command) {
                             script.is_awaited = false;
                         }
                     }
                 }
                 Item::Committed { partition, key, writer } => {
-                    clients.tracking.invalidate_except(partition, key, Some(writer))
+                    self.tracking.invalidate_except(partition, key, Some(writer))
                 }
-                Item::Cleared => clients.tracking.invalidate_all(),
-                Item::Command(line) => clients.show_command(queues, line),
-                Item::Redirected(target, key) => clients.tracking.pass_to_target(target, key),
+                Item::Cleared => self.tracking.invalidate_all(),
+                Item::Command(line) => self.show_command(&mut cx.queues, line),
+                Item::Redirected(target, key) => self.tracking.pass_to_target(target, key),
             }
         }
         if arrival.changes_coverage {
-            self.update_coverage();
+            self.update_coverage(cx);
         }
-        self.deliver_invalidations();
+        self.deliver_invalidations(cx);
     }
 
     /// Subscribes to the feeds that this node's clients need, and tells the lanes what to report.
-    pub(super) fn update_interest(&mut self) {
-        let local = self.clients.local_interest(self.surveys.interest());
-        let may_report_early: bool = self.view.table.level < Level::COMMITTED_FEEDS;
+    pub(super) fn update_interest(&mut self, cx: &mut Context, surveys: &Surveys) {
+        let local = self.local_interest(surveys.interest());
+        let may_report_early: bool = cx.view.table.level < Level::COMMITTED_FEEDS;
         let has_broadcast: bool =
-            may_report_early && (self.clients.tracking.has_broadcast() || self.surveys.starts_broadcast());
-        self.clients.subscriptions.renew(&self.view, &mut self.peers, local, has_broadcast);
+            may_report_early && (self.tracking.has_broadcast() || surveys.starts_broadcast());
+        self.subscriptions.renew(cx, local, has_broadcast);
         let needed = (
-            local.and(self.clients.feeds.interest()),
-            has_broadcast || (may_report_early && self.clients.feeds.has_broadcast()),
+            local.and(self.feeds.interest()),
+            has_broadcast || (may_report_early && self.feeds.has_broadcast()),
         );
-        if (self.view.reported, self.view.has_broadcast_clients) != needed {
-            let view = self.view.edit();
+        if (cx.view.reported, cx.view.has_broadcast_clients) != needed {
+            let view = cx.view.edit();
             (view.reported, view.has_broadcast_clients) = needed;
         }
     }
 
     /// Empties the caches after SWAPDB, before the command's reply.
-    pub(crate) fn announce_swap(&mut self) {
-        self.update_coverage();
-        self.deliver_invalidations();
+    pub(crate) fn announce_swap(&mut self, cx: &mut Context) {
+        self.update_coverage(cx);
+        self.deliver_invalidations(cx);
     }
 
-    fn update_coverage(&mut self) {
-        let view = &self.view;
-        let learns_of_failovers: bool =
-            learns_of_changes(view, &self.peers) && !may_be_left_behind(view, &self.peers);
-        let Clients { tracking, subscriptions, .. } = &mut self.clients;
+    fn update_coverage(&mut self, cx: &Context) {
+        let view = &cx.view;
+        let learns_of_failovers: bool = learns_of_changes(cx) && !may_be_left_behind(cx);
+        let Clients { tracking, subscriptions, .. } = self;
         tracking.update_coverage(view, |node| {
             learns_of_failovers && (node == view.me || subscriptions.hears(view, node))
         });
     }
 
     /// Renews subscriptions, notices silent feeds and new epochs, and ends overdue pauses.
-    pub(crate) fn tick_clients(&mut self) {
-        if self.clients.is_idle() {
+    pub(crate) fn tick(&mut self, cx: &mut Context, surveys: &Surveys) {
+        if self.is_idle() {
             return;
         }
-        self.clients.feeds.tick(&self.view, &mut self.peers);
-        self.update_interest();
-        self.update_coverage();
-        let Node { view, clients, queues, .. } = self;
-        clients.tracking.tick_targets(view, |node| clients.subscriptions.hears(view, node));
-        if view.pause.mode_at(view.now.wall_ms).is_none() {
-            std::mem::take(&mut clients.paused).into_iter().for_each(|id| queues.emit(Output::Wake(id)));
+        self.feeds.tick(cx);
+        self.update_interest(cx, surveys);
+        self.update_coverage(cx);
+        self.tracking.tick_targets(&cx.view, |node| self.subscriptions.hears(&cx.view, node));
+        if cx.view.pause.mode_at(cx.view.now.wall_ms).is_none() {
+            std::mem::take(&mut self.paused).into_iter().for_each(|id| cx.queues.emit(Output::Wake(id)));
         }
-        let table = self.view.table.clone();
-        self.break_redirects(|node, _| node.is_some_and(|node| !table.is_live(node)));
-        self.deliver_invalidations();
+        let table = cx.view.table.clone();
+        self.break_redirects(cx, |node, _| node.is_some_and(|node| !table.is_live(node)));
+        self.deliver_invalidations(cx);
     }
 }
 

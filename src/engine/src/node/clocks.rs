@@ -1,11 +1,8 @@
 //! Replaces the machine's wall clock with the cluster's time, keeps that time in step with other members, and distrusts
 //! read leases after a clock has stood still.
 
-use super::Node;
-use super::view::SharedView;
-use crate::context::NodeView;
+use super::{Context, Node, SharedView};
 use crate::message::Message;
-use crate::peers::Peers;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Table;
@@ -37,7 +34,7 @@ impl ClockSync {
     /// The boot-time clock of a frozen virtual machine stands still, so the node may hold read leases that have expired
     /// everywhere else. The freeze only shows when the wall clock is corrected, so a forward step invalidates the
     /// leases.
-    pub(crate) fn observe(&mut self, view: &mut SharedView, peers: &mut Peers, reading: Now) -> Now {
+    pub(crate) fn observe(&mut self, cx: &mut Context, reading: Now) -> Now {
         let Some(step_ms) = self.time.notice(reading) else { return self.time.read(reading) };
         let now = self.time.read(reading);
         if self.time.is_settled() && step_ms.unsigned_abs() >= LOGGED_MS_MIN {
@@ -49,24 +46,24 @@ impl ClockSync {
             );
         }
         if step_ms > 0 {
-            view.distrust_leases(peers, now);
+            cx.view.distrust_leases(&mut cx.peers, now);
         }
         now
     }
 
     /// Asks `node` for its time, if its build supports that request.
-    pub(crate) fn request_time(&mut self, view: &NodeView, peers: &mut Peers, node: NodeId) {
-        let now_us = view.now.mono_us;
-        if peers.level(node) >= Level::TIME && self.time.asks(now_us, node) {
-            peers.send_control(node, &Message::TimePull { asked_us: now_us });
+    pub(crate) fn request_time(&mut self, cx: &mut Context, node: NodeId) {
+        let now_us = cx.view.now.mono_us;
+        if cx.peers.level(node) >= Level::TIME && self.time.asks(now_us, node) {
+            cx.peers.send_control(node, &Message::TimePull { asked_us: now_us });
         }
     }
 
     /// Answers a node that asks for the time.
-    pub(crate) fn send_time(&self, view: &NodeView, peers: &mut Peers, to: NodeId, asked_us: u64) {
-        let incarnation = if self.time.is_settled() { view.table.incarnation } else { Incarnation(0) };
-        let wall_ms = view.now.wall_ms;
-        peers.send_control(to, &Message::Time { asked_us, incarnation, wall_ms });
+    pub(crate) fn send_time(&self, cx: &mut Context, to: NodeId, asked_us: u64) {
+        let incarnation = if self.time.is_settled() { cx.view.table.incarnation } else { Incarnation(0) };
+        let wall_ms = cx.view.now.wall_ms;
+        cx.peers.send_control(to, &Message::Time { asked_us, incarnation, wall_ms });
     }
 
     /// Initializes the time of a cluster that this node forms.
@@ -88,28 +85,28 @@ impl ClockSync {
     }
 
     /// Compares the time with that of the other members, one after the other.
-    pub(crate) fn tick(&mut self, view: &mut SharedView, peers: &mut Peers, is_provisional: bool) {
-        let now = view.now;
+    pub(crate) fn tick(&mut self, cx: &mut Context, is_provisional: bool) {
+        let now = cx.view.now;
         if now.mono_us < self.last_asked_us + COMPARE_US {
             return;
         }
         self.last_asked_us = now.mono_us;
-        if let Some(node) = peers.linked_after(self.last_asked) {
+        if let Some(node) = cx.peers.linked_after(self.last_asked) {
             self.last_asked = node;
-            self.request_time(view, peers, node);
+            self.request_time(cx, node);
         }
-        let incarnation = view.table.incarnation;
-        if incarnation.0 == 0 || is_provisional || view.config.mutation.is(Mutant::KeepOwnTime) {
+        let incarnation = cx.view.table.incarnation;
+        if incarnation.0 == 0 || is_provisional || cx.view.config.mutation.is(Mutant::KeepOwnTime) {
             return;
         }
         let behind_ms = self.time.compare(now, incarnation);
         if behind_ms > 0 {
-            view.set_now(self.time.read(now));
+            cx.view.set_now(self.time.read(now));
             tracing::warn!(
                 behind_ms,
                 "this node's time was behind the others' and is set forward; its machine may have been frozen"
             );
-            view.distrust_leases(peers, view.now);
+            cx.view.distrust_leases(&mut cx.peers, cx.view.now);
         }
     }
 }
@@ -119,9 +116,9 @@ impl Node {
     /// the table came from the Raft log. Returns false if the table can't be installed because the time is not known
     /// yet. A linked sender is then asked again for the time and the table.
     pub(crate) fn sync_time_for(&mut self, from: Option<NodeId>, table: &Table) -> bool {
-        let mine = &self.view.table;
-        let enters = mine.incarnation.0 == 0 || self.is_foreign(table.incarnation);
-        if self.is_survived_by(table) || self.view.config.mutation.is(Mutant::KeepOwnTime) {
+        let mine = &self.cx.view.table;
+        let enters = mine.incarnation.0 == 0 || self.cx.is_foreign(table.incarnation);
+        if self.is_survived_by(table) || self.cx.view.config.mutation.is(Mutant::KeepOwnTime) {
             return true;
         }
         // Other members have continued the cluster as a new incarnation. They may have restarted its time from the
@@ -129,33 +126,25 @@ impl Node {
         let is_renewed = mine.incarnation.0 != 0
             && mine.incarnation != table.incarnation
             && mine.requires_majority()
-            && table.carried_by != Some(self.view.me);
+            && table.carried_by != Some(self.cx.view.me);
         if !is_renewed && (!enters || self.clock.time.is_of(table.incarnation)) {
             return true;
         }
-        let Node { view, peers, queues, clock, .. } = self;
-        if !clock.time.join(view.now, table.incarnation) {
+        let Node { cx, clock, .. } = self;
+        if !clock.time.join(cx.view.now, table.incarnation) {
             // Without a link to the sender, neither its protocol level nor its time is known.
-            let Some(from) = from.filter(|&from| peers.linked(from)) else { return false };
-            if peers.level(from) >= Level::TIME {
-                clock.request_time(view, peers, from);
-                queues.pull_table(from);
+            let Some(from) = from.filter(|&from| cx.peers.linked(from)) else { return false };
+            if cx.peers.level(from) >= Level::TIME {
+                clock.request_time(cx, from);
+                cx.queues.pull_table(from);
                 return false;
             }
-            clock.time.join_from_hello(view.now, from, table.incarnation);
+            clock.time.join_from_hello(cx.view.now, from, table.incarnation);
         }
         clock.switch_time(
-            view,
+            &mut cx.view,
             "this machine's wall clock differs from the cluster's time; entries expire by the cluster's time",
         );
         true
-    }
-
-    /// Records the contents of a peer's hello. See [`Engine::greeted`](crate::interface::Engine::greeted).
-    pub fn greeted(&mut self, now: Now, peer: NodeId, level: Level, incarnation: Incarnation, wall_ms: u64) {
-        self.peers.builds.met(peer, level);
-        if self.peers.level(peer) < Level::TIME && wall_ms != 0 {
-            self.clock.time.greeted(now, peer, incarnation, wall_ms);
-        }
     }
 }

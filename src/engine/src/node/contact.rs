@@ -13,16 +13,17 @@
 //! neighbours in the order of ids, because those ask it too, and the exchanges then serve both. If the cluster stays without
 //! a leader, every member asks all others, because a new incarnation is formed from the members that answer.
 
-use super::Node;
 use super::catalog::latest_version;
+use super::pubsub::Leasing;
 use super::strain::Strain;
 use super::voter::recorded_voters;
+use super::{Context, Node, PubSub, Voting};
 use crate::message::{Attestation, MemberReport, MembersDigest, Message};
 use crate::peers::Attested;
 use ringdove_core::ids::{Level, NodeId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
-use ringdove_core::table::Table;
+use ringdove_core::table::{MemberStatus, Table};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -88,11 +89,6 @@ impl Contact {
         if self.is_crowd { NEWS_FACTOR * self.strain.factor() } else { 1 }
     }
 
-    /// Whether this node needs a lease from `node` to serve reads.
-    pub(super) fn needs_lease_of(&self, node: NodeId) -> bool {
-        self.lessors.contains(&node)
-    }
-
     /// Whether this node has had many links, and has had too little processor time for a while.
     pub(crate) fn is_strained(&self) -> bool {
         self.was_crowd && self.strain.factor() > STRAINED_FACTOR
@@ -108,92 +104,209 @@ impl Contact {
         self.refused_until_us = now_us + WANTED_US;
     }
 
-    /// Whether this node has many links, and is not a live member.
-    pub(super) fn is_outsider(&self) -> bool {
-        self.is_crowd && !self.is_live
+    /// Counts the links, and forgets the primaries that are no longer wanted.
+    fn refresh(&mut self, cx: &Context) {
+        let links: usize = cx.peers.links().count();
+        self.is_crowd = links >= cx.view.config.peers.crowd_links;
+        self.was_crowd |= self.is_crowd;
+        self.wanted_us.retain(|_, until_us| cx.view.now.mono_us < *until_us);
+    }
+
+    /// How this node gets its leases on the topics of other nodes.
+    pub(crate) fn leasing(&self, cx: &Context, voting: &Voting) -> Leasing<'_> {
+        match self.is_large {
+            true if voting.is_leader() => Leasing::Shares(&self.members, self.digest),
+            true => Leasing::Shared(self.is_attested(cx)),
+            false if self.is_crowd && !self.is_live => Leasing::None,
+            false => Leasing::Direct,
+        }
     }
 
     /// The live members, and their digest.
     pub(super) fn members(&self) -> (&Arc<[NodeId]>, MembersDigest) {
         (&self.members, self.digest)
     }
-}
 
-impl Node {
-    /// Updates the paces for the table that has just been installed.
-    pub(super) fn follow_table(&mut self) {
-        let (me, table): (NodeId, &Table) = (self.view.me, &self.view.table);
+    /// Derives the needs from the table that has just been installed. The paces must be updated afterwards.
+    pub(super) fn follow_table(&mut self, cx: &Context) {
+        let (me, table): (NodeId, &Table) = (cx.view.me, &cx.view.table);
         let members: Arc<[NodeId]> = table.live_members().map(|member| member.node).collect();
         let is_large: bool = table.level >= Level::RESTING_LINKS
             && table.requires_majority()
             && table.is_live(me)
-            && members.len() > self.view.config.peers.small_cluster_max;
+            && members.len() > cx.view.config.peers.small_cluster_max;
         let led = || table.partitions.iter().filter(|held| held.primary == me);
         let mut lessors: BTreeSet<NodeId> = led().flat_map(|held| held.ack_set()).collect();
         // The leases of the voters rule out a recovery from an eligible replica (`partition/primary/fencing.rs`).
         if led().any(|held| !held.eligible.is_empty()) {
-            let voters: Vec<NodeId> = recorded_voters(&self.view).all();
+            let voters: Vec<NodeId> = recorded_voters(&cx.view).all();
             lessors.extend(if voters.is_empty() { &members[..] } else { &voters[..] });
         }
         let primaries =
             table.partitions.iter().filter(|held| held.holds(me)).map(|held| held.primary).collect();
-        self.contact = Contact {
+        *self = Contact {
             is_live: table.is_live(me),
             is_large,
             members,
             digest: MembersDigest::of(table),
             lessors,
             primaries,
-            ..std::mem::take(&mut self.contact)
+            ..std::mem::take(self)
         };
-        self.update_paces();
     }
 
     /// Whether this node may leave it to the Raft leader to stay in contact with a majority.
-    pub(crate) fn is_attested(&self) -> bool {
-        let (now_us, lease_us) = (self.view.now.mono_us, self.view.config.peers.lease_us);
+    pub(crate) fn is_attested(&self, cx: &Context) -> bool {
+        let (now_us, lease_us) = (cx.view.now.mono_us, cx.view.config.peers.lease_us);
         // A leader that is merely slow would get no faster if all members began to ask each other.
         let is_heard: bool =
-            self.peers.leader.is_some_and(|leader| !self.peers.is_silent(leader, now_us, lease_us / 2));
+            cx.peers.leader.is_some_and(|leader| !cx.peers.is_silent(leader, now_us, lease_us / 2));
         let due_us: u64 = now_us + if is_heard { lease_us / 3 } else { lease_us / 2 };
-        self.contact.is_large && due_us < self.peers.attested.majority_until_us
+        self.is_large && due_us < cx.peers.attested.majority_until_us
     }
 
     /// Whether the Raft leader has recently heard `node`, and this node has no sign to the contrary.
-    pub(crate) fn is_vouched_for(&self, node: NodeId) -> bool {
-        let (now_us, attested) = (self.view.now.mono_us, &self.peers.attested);
-        self.contact.is_large
+    pub(crate) fn is_vouched_for(&self, cx: &Context, node: NodeId) -> bool {
+        let (now_us, attested) = (cx.view.now.mono_us, &cx.peers.attested);
+        self.is_large
             && now_us < attested.majority_until_us
-            && now_us < self.peers.responded_us(node) + self.view.config.peers.lease_us
-            && self.peers.linked(node)
-            && !self.peers.is_silent(node, now_us, self.view.config.peers.lease_us / 2)
+            && now_us < cx.peers.responded_us(node) + cx.view.config.peers.lease_us
+            && cx.peers.linked(node)
+            && !cx.peers.is_silent(node, now_us, cx.view.config.peers.lease_us / 2)
     }
 
     /// Whether `node` has recently answered this node or the Raft leader.
-    pub(crate) fn is_responsive(&self, node: NodeId) -> bool {
-        self.answers(node) || self.is_vouched_for(node)
+    pub(crate) fn is_responsive(&self, cx: &Context, node: NodeId) -> bool {
+        cx.answers(node) || self.is_vouched_for(cx, node)
     }
 
     /// Like [`Contact::slowdown`], for gossip and requests to join.
-    pub(super) fn discovery_slowdown(&self) -> u64 {
-        match self.contact.is_crowd && !self.view.table.has_begun() {
-            true => self.contact.slowdown() * FORMING_FACTOR,
+    pub(super) fn discovery_slowdown(&self, cx: &Context) -> u64 {
+        match self.is_crowd && !cx.view.table.has_begun() {
+            true => self.slowdown() * FORMING_FACTOR,
             // Failures must still be detected in time.
-            false => self.contact.slowdown().min(FORMING_FACTOR),
+            false => self.slowdown().min(FORMING_FACTOR),
         }
     }
 
+    /// The members next to this node in the order of ids that form a majority, or all members if too many of those are silent.
+    fn members_to_ask(&self, cx: &Context) -> BTreeSet<NodeId> {
+        let (members, now_us) = (&self.members, cx.view.now.mono_us);
+        let (at, count) = (members.partition_point(|&node| node < cx.view.me), members.len());
+        let nearest: BTreeSet<NodeId> = (1..=count / 2)
+            .flat_map(|step| [at + step, at + count - step])
+            .map(|index| members[index % count])
+            .filter(|&node| cx.peers.linked(node))
+            .take(count / 2 + SPARE_MEMBERS)
+            .collect();
+        let is_silent =
+            |node: &&NodeId| cx.peers.is_silent(**node, now_us, cx.view.config.peers.lease_us / 3);
+        match nearest.iter().filter(is_silent).count() > SPARE_MEMBERS {
+            true => members.iter().copied().collect(),
+            false => nearest,
+        }
+    }
+
+    /// Reports this node's load at once to the nodes that may evict entries for it.
+    pub(crate) fn report_load_to_primaries(&mut self, cx: &mut Context) {
+        self.primaries.iter().for_each(|&node| cx.peers.send_heartbeat_now(node));
+    }
+
+    /// Answers a member's request for an attestation, if this node has a majority. This node must be the leader.
+    pub(crate) fn attest(&mut self, cx: &mut Context, pubsub: &PubSub, to: NodeId, asked_us: u64) {
+        if !self.is_large || !cx.view.table.is_live(to) {
+            return;
+        }
+        cx.view.update_majority(&cx.peers);
+        let majority_us: u64 = match cx.view.config.mutation.is(Mutant::AttestWithoutMajority) {
+            true => cx.view.config.peers.lease_us,
+            false => cx.view.majority_until_us.saturating_sub(cx.view.now.mono_us),
+        };
+        if majority_us == 0 {
+            return;
+        }
+        let version_of = |&node: &NodeId| match cx.peers.get(node) {
+            _ if node == cx.view.me => cx.view.table.version,
+            peer => peer.map_or(TableVersion(0), |peer| peer.table_version),
+        };
+        let mut versions: Vec<TableVersion> = self.members.iter().map(version_of).collect();
+        let (_, &mut agreed, _) = versions.select_nth_unstable((self.members.len() - 1) / 2);
+        let report = |&node: &NodeId| MemberReport {
+            answered_ms_ago: cx.answers(node).then(|| match node == cx.view.me {
+                true => 0,
+                false => (cx.view.now.mono_us - cx.peers.answered_us(node)).div_ceil(1_000) as u16,
+            }),
+            topics: pubsub.sharing.lease_for(&cx.view, node, to),
+        };
+        let attestation = Attestation {
+            asked_us,
+            majority_us,
+            latest: latest_version(&cx.view, &cx.peers),
+            agreed,
+            members: self.digest,
+            reports: self.members.iter().map(report).collect(),
+        };
+        cx.peers.send_control(to, &Message::Attestation(Box::new(attestation)));
+    }
+
+    /// Handles the Raft leader's attestation.
+    pub(crate) fn handle_attestation(
+        &mut self,
+        cx: &mut Context,
+        pubsub: &mut PubSub,
+        from: NodeId,
+        attestation: &Attestation,
+    ) {
+        let &Attestation { asked_us, majority_us, latest, agreed, members, ref reports } = attestation;
+        if asked_us > cx.view.now.mono_us || cx.is_implausible_version(latest) {
+            return cx.stats.refused.sequence += 1;
+        }
+        if cx.peers.leader != Some(from) || !cx.peers.trusts(asked_us) {
+            return cx.stats.refused.sender += 1;
+        }
+        let config = &cx.view.config.peers;
+        let until_us: u64 =
+            asked_us + majority_us.min(config.lease_us).saturating_sub(config.lease_margin_us);
+        let attested: &mut Attested = &mut cx.peers.attested;
+        attested.majority_until_us = attested.majority_until_us.max(until_us);
+        (attested.latest, attested.agreed) = (attested.latest.max(latest), attested.agreed.max(agreed));
+        if members == self.digest {
+            let reported = || self.members.iter().copied().zip(reports);
+            for (node, report) in reported() {
+                let answered_us: Option<u64> =
+                    report.answered_ms_ago.and_then(|ms| asked_us.checked_sub(u64::from(ms) * 1_000));
+                cx.peers.vouch(node, answered_us.unwrap_or(0));
+            }
+            let leases = reported().filter_map(|(node, report)| Some((node, report.topics?)));
+            pubsub.sharing.accept_shared(&mut cx.view, asked_us, leases);
+        }
+        cx.view.update_majority(&cx.peers);
+    }
+
+    /// Whether every live member answers, and no partition has a member that is down as its primary.
+    pub(crate) fn reaches_all(&self, cx: &Context) -> bool {
+        let (me, now_us, table) = (cx.view.me, cx.view.now.mono_us, &cx.view.table);
+        let is_reached = |node: NodeId| match cx.peers.get(node) {
+            _ if node == me => true,
+            Some(peer) if peer.linked && now_us < cx.peers.lease_until_us(node) => true,
+            _ => !self.lessors.contains(&node) && self.is_vouched_for(cx, node),
+        };
+        cx.view.sees_majority()
+            && table.live_members().all(|member| is_reached(member.node))
+            && (table.members.values().all(|member| member.status != MemberStatus::Down)
+                || table.partitions.iter().all(|held| table.is_live(held.primary)))
+    }
+}
+
+impl Node {
     /// Decides how often each peer gets a heartbeat: as often as the most urgent reason demands.
     pub(crate) fn update_paces(&mut self) {
-        let links: usize = self.peers.iter().filter(|(_, peer)| peer.linked).count();
-        self.contact.is_crowd = links >= self.view.config.peers.crowd_links;
-        self.contact.was_crowd |= self.contact.is_crowd;
-        self.contact.wanted_us.retain(|_, until_us| self.view.now.mono_us < *until_us);
-        self.membership.set_slowdown(self.discovery_slowdown());
-        let (table, regular_us) = (&self.view.table, self.view.config.peers.heartbeat_us);
+        self.contact.refresh(&self.cx);
+        self.membership.set_slowdown(self.contact.discovery_slowdown(&self.cx));
+        let (table, regular_us) = (&self.cx.view.table, self.cx.view.config.peers.heartbeat_us);
         let Contact { is_live, is_large, is_crowd, .. } = self.contact;
         if self.voting.is_leader() || !(is_large || is_crowd) {
-            return self.peers.set_paces(|_| Some(regular_us));
+            return self.cx.peers.set_paces(|_| Some(regular_us));
         }
         let mut paces: SmallMap<NodeId, u64> = SmallMap::new();
         self.list_needed_peers(|node, period_us| {
@@ -204,7 +317,7 @@ impl Node {
         });
         let occasional_us: u64 = if is_crowd { OCCASIONAL_US * self.contact.slowdown() } else { regular_us };
 
-        self.peers.set_paces(|node| match is_live && table.is_live(node) {
+        self.cx.peers.set_paces(|node| match is_live && table.is_live(node) {
             true if !is_large => Some(regular_us),
             true => paces.get(&node).copied(),
             false => Some(paces.get(&node).copied().unwrap_or(occasional_us)),
@@ -213,30 +326,31 @@ impl Node {
 
     /// Calls `need` for each reason to ask a peer, with the time between the heartbeats that this reason demands.
     fn list_needed_peers(&self, mut need: impl FnMut(NodeId, u64)) {
-        let (me, table, config) = (self.view.me, &self.view.table, &self.view.config.peers);
+        let (me, table, config) = (self.cx.view.me, &self.cx.view.table, &self.cx.view.config.peers);
         let Contact { is_large, is_crowd, .. } = self.contact;
-        let awaited = self.router.receivers().chain(self.surveys.awaited()).chain(self.membership.suspects());
+        let awaited =
+            self.ops.router.receivers().chain(self.surveys.awaited()).chain(self.membership.suspects());
         let wanted = self.contact.wanted_us.keys().copied();
-        awaited.chain(wanted).chain(self.peers.leader).for_each(|node| need(node, config.heartbeat_us));
+        awaited.chain(wanted).chain(self.cx.peers.leader).for_each(|node| need(node, config.heartbeat_us));
         let renewal_us: u64 = config.heartbeat_us * if is_crowd && is_large { 2 } else { 1 };
         self.contact.lessors.iter().for_each(|&node| need(node, renewal_us));
 
         // Clients that wait need the majority at once. Otherwise, the other members should not be slowed down further.
         let is_urgent: bool =
-            !self.has_no_requests() || self.view.now.mono_us < self.contact.refused_until_us;
+            !self.has_no_requests() || self.cx.view.now.mono_us < self.contact.refused_until_us;
         let poll_factor: u64 = if is_urgent { 1 } else { self.contact.slowdown() };
         let (lacks_attestation, voters) =
-            (is_large && !self.is_attested(), self.voting.voters(&self.view).all());
+            (is_large && !self.contact.is_attested(&self.cx), self.voting.voters(&self.cx.view).all());
         if voters.contains(&me) || lacks_attestation {
             let factor: u64 = if voters.contains(&me) { 1 } else { poll_factor };
             voters.iter().for_each(|&node| need(node, config.heartbeat_us * factor));
         }
         let polled: BTreeSet<NodeId> = if is_crowd && !table.has_begun() {
             return;
-        } else if table.members.contains_key(&me) && !self.quorum.can_decide(&self.view) {
+        } else if table.members.contains_key(&me) && !self.quorum.can_decide(&self.cx.view) {
             table.members.keys().copied().collect()
         } else if lacks_attestation {
-            self.members_to_ask()
+            self.contact.members_to_ask(&self.cx)
         } else {
             return;
         };
@@ -244,103 +358,15 @@ impl Node {
         polled.into_iter().for_each(|node| need(node, poll_us * poll_factor));
     }
 
-    /// The members next to this node in the order of ids that form a majority, or all members if too many of those are silent.
-    fn members_to_ask(&self) -> BTreeSet<NodeId> {
-        let (members, now_us) = (&self.contact.members, self.view.now.mono_us);
-        let (at, count) = (members.partition_point(|&node| node < self.view.me), members.len());
-        let nearest: BTreeSet<NodeId> = (1..=count / 2)
-            .flat_map(|step| [at + step, at + count - step])
-            .map(|index| members[index % count])
-            .filter(|&node| self.peers.linked(node))
-            .take(count / 2 + SPARE_MEMBERS)
-            .collect();
-        let is_silent =
-            |node: &&NodeId| self.peers.is_silent(**node, now_us, self.view.config.peers.lease_us / 3);
-        match nearest.iter().filter(is_silent).count() > SPARE_MEMBERS {
-            true => members.iter().copied().collect(),
-            false => nearest,
-        }
-    }
-
     /// Queues the heartbeats that are due, with the requests that share their packets.
     pub(crate) fn send_heartbeats(&mut self) {
-        let asked_us: u64 = self.view.now.mono_us;
-        while let Some(node) = self.peers.write_next_heartbeat(asked_us) {
-            if self.contact.is_large && self.peers.leader == Some(node) {
-                self.peers.send_control(node, &Message::AttestationPull { asked_us });
+        let asked_us: u64 = self.cx.view.now.mono_us;
+        while let Some(node) = self.cx.peers.write_next_heartbeat(asked_us) {
+            if self.contact.is_large && self.cx.peers.leader == Some(node) {
+                self.cx.peers.send_control(node, &Message::AttestationPull { asked_us });
             }
-            self.renew_topics_of(node);
+            let leasing = self.contact.leasing(&self.cx, &self.voting);
+            self.pubsub.sharing.renew(&mut self.cx, node, leasing);
         }
-    }
-
-    /// Reports this node's load at once to the nodes that may evict entries for it.
-    pub(crate) fn report_load_to_primaries(&mut self) {
-        self.contact.primaries.iter().for_each(|&node| self.peers.send_heartbeat_now(node));
-    }
-
-    /// Answers a member's request for an attestation, if this node leads and has a majority.
-    pub(crate) fn attest(&mut self, to: NodeId, asked_us: u64) {
-        if !self.voting.is_leader() || !self.contact.is_large || !self.view.table.is_live(to) {
-            return;
-        }
-        self.view.update_majority(&self.peers);
-        let Node { view, peers, contact, .. } = &*self;
-        let majority_us: u64 = match view.config.mutation.is(Mutant::AttestWithoutMajority) {
-            true => view.config.peers.lease_us,
-            false => view.majority_until_us.saturating_sub(view.now.mono_us),
-        };
-        if majority_us == 0 {
-            return;
-        }
-        let version_of = |&node: &NodeId| match peers.get(node) {
-            _ if node == view.me => view.table.version,
-            peer => peer.map_or(TableVersion(0), |peer| peer.table_version),
-        };
-        let mut versions: Vec<TableVersion> = contact.members.iter().map(version_of).collect();
-        let (_, &mut agreed, _) = versions.select_nth_unstable((contact.members.len() - 1) / 2);
-        let report = |&node: &NodeId| MemberReport {
-            answered_ms_ago: self.answers(node).then(|| match node == view.me {
-                true => 0,
-                false => (view.now.mono_us - peers.answered_us(node)).div_ceil(1_000) as u16,
-            }),
-            topics: self.pubsub.sharing.lease_for(view, node, to),
-        };
-        let attestation = Attestation {
-            asked_us,
-            majority_us,
-            latest: latest_version(view, peers),
-            agreed,
-            members: contact.digest,
-            reports: contact.members.iter().map(report).collect(),
-        };
-        self.peers.send_control(to, &Message::Attestation(Box::new(attestation)));
-    }
-
-    /// Handles the Raft leader's attestation.
-    pub(crate) fn handle_attestation(&mut self, from: NodeId, attestation: &Attestation) {
-        let &Attestation { asked_us, majority_us, latest, agreed, members, ref reports } = attestation;
-        if asked_us > self.view.now.mono_us || self.is_implausible_version(latest) {
-            return self.stats.refused.sequence += 1;
-        }
-        if self.peers.leader != Some(from) || !self.peers.trusts(asked_us) {
-            return self.stats.refused.sender += 1;
-        }
-        let config = &self.view.config.peers;
-        let until_us: u64 =
-            asked_us + majority_us.min(config.lease_us).saturating_sub(config.lease_margin_us);
-        let attested: &mut Attested = &mut self.peers.attested;
-        attested.majority_until_us = attested.majority_until_us.max(until_us);
-        (attested.latest, attested.agreed) = (attested.latest.max(latest), attested.agreed.max(agreed));
-        if members == self.contact.digest {
-            let reported = || self.contact.members.iter().copied().zip(reports);
-            for (node, report) in reported() {
-                let answered_us: Option<u64> =
-                    report.answered_ms_ago.and_then(|ms| asked_us.checked_sub(u64::from(ms) * 1_000));
-                self.peers.vouch(node, answered_us.unwrap_or(0));
-            }
-            let leases = reported().filter_map(|(node, report)| Some((node, report.topics?)));
-            self.pubsub.sharing.accept_shared(&mut self.view, asked_us, leases);
-        }
-        self.view.update_majority(&self.peers);
     }
 }

@@ -1,12 +1,11 @@
 //! Removes this node from its cluster gracefully. If the node holds the only replica of some keys, it first waits for
 //! another node to take them over, provided that one can be expected.
 
-use super::{Node, Output};
+use super::{Context, Output, Voting};
 use crate::context::NodeView;
 use crate::controller::Controller;
 use crate::lane::Lanes;
 use crate::membership::Membership;
-use crate::peers::Peers;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{MemberStatus, Table};
@@ -96,17 +95,20 @@ impl Departure {
 
     /// When all members are leaving, decides whether to keep waiting for a new node that could take over their data.
     /// The wait helps when a deployment stops all old nodes shortly before it starts the new ones.
-    fn expects_successors(&mut self, view: &NodeView, peers: &Peers, now: Now, has_keys: bool) -> bool {
-        let expects = has_keys && self.may_be_replaced(view, peers, now);
-        expects && now.mono_us < *self.wait_until_us.get_or_insert(now.mono_us + SUCCESSOR_WAIT_US)
+    fn expects_successors(&mut self, cx: &Context, has_keys: bool) -> bool {
+        let expects = has_keys && self.may_be_replaced(cx);
+        expects
+            && cx.view.now.mono_us
+                < *self.wait_until_us.get_or_insert(cx.view.now.mono_us + SUCCESSOR_WAIT_US)
     }
 
     /// Whether a new node may join soon: the cluster has recently had several members, or such a node is linked.
-    fn may_be_replaced(&self, view: &NodeView, peers: &Peers, now: Now) -> bool {
-        let table = &view.table;
-        let had_peers = self.had_peers_us.is_some_and(|since_us| now.mono_us < since_us + SINGLE_NODE_US);
+    fn may_be_replaced(&self, cx: &Context) -> bool {
+        let table = &cx.view.table;
+        let had_peers =
+            self.had_peers_us.is_some_and(|since_us| cx.view.now.mono_us < since_us + SINGLE_NODE_US);
         had_peers
-            || peers.iter().any(|(node, peer)| {
+            || cx.peers.iter().any(|(node, peer)| {
                 let fits =
                     peer.stated.is_some_and(|stated| stated.0 == 0 || stated.same_lineage(table.incarnation));
                 peer.linked && fits && !table.members.contains_key(&node) && !table.is_retired(node)
@@ -117,15 +119,14 @@ impl Departure {
     /// return or be replaced. `--drain-timeout` limits the wait.
     fn waits_for_successors(
         &mut self,
-        view: &NodeView,
-        peers: &Peers,
+        cx: &Context,
         controller: &Controller,
         only: UnreplicatedData,
     ) -> bool {
-        let (me, now) = (view.me, view.now);
+        let (me, now) = (cx.view.me, cx.view.now);
         let stays = |node: NodeId| node != me && !self.also_leaving.contains(&node);
-        let successors = view.table.successors().any(|member| stays(member.node))
-            || self.expects_successors(view, peers, now, only.keys > 0);
+        let successors = cx.view.table.successors().any(|member| stays(member.node))
+            || self.expects_successors(cx, only.keys > 0);
         // The only voter waits even without keys, because the Raft log ends with it. The other member may have received
         // all the data without knowing that yet.
         let decides = controller.voters() == [me];
@@ -139,7 +140,7 @@ impl Departure {
                     keys,
                     "leaving: waiting for another node to take over the only replicas of these keys"
                 ),
-                false if view.table.has_store(me) => tracing::warn!(
+                false if cx.view.table.has_store(me) => tracing::warn!(
                     partitions,
                     keys,
                     "no node can take over these keys: this node stays a member, and keeps them in its data directory"
@@ -153,64 +154,54 @@ impl Departure {
         }
         waits
     }
-}
-
-/// Whether any member is known to hold keys.
-fn cluster_has_keys(view: &NodeView, peers: &Peers) -> bool {
-    let others = view.table.members.keys().filter_map(|&node| peers.get(node));
-    peers.load.keys > 0 || others.into_iter().any(|peer| peer.linked && peer.load.keys > 0)
-}
-
-impl Node {
-    /// The number of partitions that still have a replica on this node. Shows the progress of leaving.
-    pub fn held(&self) -> usize {
-        self.view.table.partitions.iter().filter(|assignment| assignment.holds(self.view.me)).count()
-    }
 
     /// Records whether the cluster has other members. On the Raft leader, also tells the controller whether to expect a
     /// node that can take over the data of leaving members.
-    pub(super) fn track_successors(&mut self, now: Now) {
-        let Node { view, peers, departure, .. } = self;
-        let table = &view.table;
+    pub(crate) fn track_successors(&mut self, cx: &Context, voting: &Voting, controller: &mut Controller) {
+        let table = &cx.view.table;
         if table.members.len() > 1 {
-            departure.had_peers_us = Some(now.mono_us);
+            self.had_peers_us = Some(cx.view.now.mono_us);
         }
-        if self.voting.is_leader() {
+        if voting.is_leader() {
             let expects = match table.successors().next() {
                 // The controller must expect a new node to take over the data before the last member is marked as
                 // leaving, because one Raft entry may mark all members at once.
                 Some(_) => {
-                    departure.no_successor_since_us = None;
-                    departure.may_be_replaced(view, peers, now)
+                    self.no_successor_since_us = None;
+                    self.may_be_replaced(cx)
                 }
                 None => {
-                    let since_us = *departure.no_successor_since_us.get_or_insert(now.mono_us);
+                    let since_us = *self.no_successor_since_us.get_or_insert(cx.view.now.mono_us);
                     let may_have_keys =
-                        now.mono_us < since_us + KEY_COUNT_AGE_US || cluster_has_keys(view, peers);
-                    departure.expects_successors(view, peers, now, may_have_keys)
+                        cx.view.now.mono_us < since_us + KEY_COUNT_AGE_US || cluster_has_keys(cx);
+                    self.expects_successors(cx, may_have_keys)
                 }
             };
-            self.controller.expect_successors(expects);
+            controller.expect_successors(expects);
         }
     }
 
-    /// Watches for successors, and completes this node's departure if there is no other node to wait for.
-    pub(crate) fn tick_departure(&mut self, lanes: &Lanes, now: Now) {
-        self.track_successors(now);
-        let Node { view, peers, membership, controller, departure, queues, .. } = self;
-        if !departure.is_leaving() {
+    /// Completes this node's departure if there is no other node to wait for.
+    pub(crate) fn tick(
+        &mut self,
+        cx: &mut Context,
+        membership: &Membership,
+        controller: &Controller,
+        lanes: &Lanes,
+    ) {
+        if !self.is_leaving() {
             return;
         }
-        let (me, table) = (view.me, &view.table);
+        let (me, table) = (cx.view.me, &cx.view.table);
         let leavers = table.members.values().filter(|member| member.status == MemberStatus::Leaving);
-        departure.also_leaving.extend(leavers.map(|member| member.node));
+        self.also_leaving.extend(leavers.map(|member| member.node));
         let reached = || {
-            let is_reached = |node: NodeId| membership.is_alive(node) || peers.linked(node);
+            let is_reached = |node: NodeId| membership.is_alive(node) || cx.peers.linked(node);
             table.members.values().filter(move |member| member.node != me && is_reached(member.node))
         };
         // If this node ended before the table records that it leaves, the other members would wait for its return.
         let is_expected = table.members.get(&me).is_some_and(|member| member.status == MemberStatus::Up);
-        let has_time = now.mono_us < departure.began_us + ANNOUNCE_US;
+        let has_time = cx.view.now.mono_us < self.began_us + ANNOUNCE_US;
         if is_expected && has_time && reached().next().is_some() {
             return;
         }
@@ -222,22 +213,23 @@ impl Node {
         if !is_unlisted && !alone {
             return;
         }
-        let data = unreplicated(view, peers, membership, lanes);
-        if !departure.waits_for_successors(view, peers, controller, data) {
-            departure.stage = Stage::Left;
-            queues.emit(Output::Left);
+        let data = unreplicated(cx, membership, lanes);
+        if !self.waits_for_successors(cx, controller, data) {
+            self.stage = Stage::Left;
+            cx.queues.emit(Output::Left);
         }
     }
 }
 
+/// Whether any member is known to hold keys.
+fn cluster_has_keys(cx: &Context) -> bool {
+    let others = cx.view.table.members.keys().filter_map(|&node| cx.peers.get(node));
+    cx.peers.load.keys > 0 || others.into_iter().any(|peer| peer.linked && peer.load.keys > 0)
+}
+
 /// The data that would be lost with this node, because no other reachable, `Up` member has an in-sync replica.
-pub(crate) fn unreplicated(
-    view: &NodeView,
-    peers: &Peers,
-    membership: &Membership,
-    lanes: &Lanes,
-) -> UnreplicatedData {
-    let NodeView { me, ref table, ref config, .. } = *view;
+pub(crate) fn unreplicated(cx: &Context, membership: &Membership, lanes: &Lanes) -> UnreplicatedData {
+    let NodeView { me, ref table, ref config, .. } = *cx.view;
     let relies = config.mutation.is(Mutant::RelyOnLeavers);
     let stays = |member: NodeId| match table.members.get(&member).map(|member| member.status) {
         Some(MemberStatus::Up) => true,
@@ -245,7 +237,7 @@ pub(crate) fn unreplicated(
         Some(MemberStatus::Down) | None => false,
     };
     let is_reached = |member: NodeId| {
-        member != me && stays(member) && (membership.is_alive(member) || peers.linked(member))
+        member != me && stays(member) && (membership.is_alive(member) || cx.peers.linked(member))
     };
     let mut only = UnreplicatedData::default();
     for (assignment, figures) in table.partitions.iter().zip(lanes.figures()) {

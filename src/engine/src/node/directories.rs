@@ -6,10 +6,9 @@
 //! recorded for the directory, and answers whether the directory is *stale*, which means set back to an older state
 //! (see [`marks`](crate::journal::marks)).
 
-use super::addresses::Addresses;
 use super::availability::linked_peers;
 use super::succession::Log;
-use super::{Marks, Node, Output, send_build};
+use super::{Addresses, Contact, Context, Marks, Node, Output, Recovery, send_build};
 use crate::config::PeerConfig;
 use crate::context::NodeView;
 use crate::controller::Controller;
@@ -40,7 +39,7 @@ pub(crate) const SUPERSEDED: &str =
 #[derive(Debug, Default)]
 pub(crate) struct Directories {
     /// The journal progress of the directories, by which stale ones are detected.
-    pub(super) marks: Marks,
+    pub(crate) marks: Marks,
     own: Option<(Returned, Store)>,
     /// The processes that used this node's directory before. Set when the directory turns out to be stale, and these
     /// ids are no longer announced.
@@ -153,10 +152,6 @@ impl Directories {
         is_later
     }
 
-    pub(crate) fn marks_mut(&mut self) -> &mut Marks {
-        &mut self.marks
-    }
-
     /// Forgets the notes and peer ancestries of a history that has ended. The peers' next reports replace them.
     pub(super) fn forget_history(&mut self) {
         self.marks.forget_peers();
@@ -199,23 +194,23 @@ impl Directories {
     }
 
     /// Repeats the announcement where it may have been lost, and forgets the directories of nodes that are gone.
-    pub(crate) fn tick(&mut self, view: &NodeView, peers: &mut Peers, now: Now, is_returning: bool) {
-        self.others.retain(|&node, _| peers.get(node).is_some());
-        self.marks.retain_peers(|node| peers.linked(node));
-        if self.own.is_none() || now.mono_us < self.asked_us + ASK_AGAIN_US {
+    pub(crate) fn tick(&mut self, cx: &mut Context, is_returning: bool) {
+        self.others.retain(|&node, _| cx.peers.get(node).is_some());
+        self.marks.retain_peers(|node| cx.peers.linked(node));
+        if self.own.is_none() || cx.view.now.mono_us < self.asked_us + ASK_AGAIN_US {
             return;
         }
-        self.asked_us = now.mono_us;
-        let table = &view.table;
-        let is_needed = now.mono_us >= self.announced_us + ANNOUNCE_AGAIN_US
+        self.asked_us = cx.view.now.mono_us;
+        let table = &cx.view.table;
+        let is_needed = cx.view.now.mono_us >= self.announced_us + ANNOUNCE_AGAIN_US
             && (is_returning || table.partition_ids().any(|id| table.is_dead(id)));
         if is_needed {
-            self.announced_us = now.mono_us;
+            self.announced_us = cx.view.now.mono_us;
         }
-        for node in linked_peers(peers) {
-            if is_needed || (peers.level(node) >= Level::DURABLE && !self.is_checked_by(peers, node)) {
-                self.send_announcement(peers, node);
-                send_build(view, peers, node);
+        for node in linked_peers(&cx.peers) {
+            if is_needed || (cx.peers.level(node) >= Level::DURABLE && !self.is_checked_by(&cx.peers, node)) {
+                self.send_announcement(&mut cx.peers, node);
+                send_build(cx, node);
             }
         }
     }
@@ -233,14 +228,13 @@ impl Directories {
     /// has not arrived yet. `returns_to` is the incarnation in this node's directory, while this node is returning.
     fn record_store(
         &mut self,
-        view: &NodeView,
-        peers: &Peers,
+        cx: &Context,
         from: NodeId,
         store: Store,
         returns_to: Option<Incarnation>,
     ) -> Option<&PeerDirectory> {
         let other = self.others.get_mut(&from)?;
-        let descent = match view.config.mutation.is(Mutant::TrustReplicas) {
+        let descent = match cx.view.config.mutation.is(Mutant::TrustReplicas) {
             true => Descent::Current,
             false => self.marks.descent(from, &other.returned.processes, &store, &other.ancestry),
         };
@@ -254,7 +248,7 @@ impl Directories {
         other.is_accepted_fork =
             is_stale && (other.is_accepted_fork || is_shared || store.entry == Entry::Confirmed);
         if is_stale && !was_stale {
-            let address = peers.get(from).and_then(|peer| peer.quic).map(|quic| quic.to_string());
+            let address = cx.peers.get(from).and_then(|peer| peer.quic).map(|quic| quic.to_string());
             tracing::warn!(
                 node = %from, address,
                 "the data directory of another node lacks writes that it had reported: it was set back to an older state"
@@ -299,11 +293,11 @@ impl Directories {
 
     /// Whether every partition for which this node is in sync has another in-sync replica that is linked and whose disk
     /// keeps up. Each write then soon reaches another node's disk.
-    pub(crate) fn others_keep_up(&self, view: &NodeView, peers: &Peers) -> bool {
-        let me = view.me;
+    pub(crate) fn others_keep_up(&self, cx: &Context) -> bool {
+        let me = cx.view.me;
         let keeps_up =
-            |&node: &NodeId| peers.linked(node) && self.of(node).is_some_and(|other| !other.is_late);
-        let mut own = view.table.partitions.iter().filter(|held| held.isr.contains(&me));
+            |&node: &NodeId| cx.peers.linked(node) && self.of(node).is_some_and(|other| !other.is_late);
+        let mut own = cx.view.table.partitions.iter().filter(|held| held.isr.contains(&me));
         own.all(|held| held.isr.iter().any(keeps_up))
     }
 
@@ -315,7 +309,7 @@ impl Directories {
 
     /// The linked nodes that are in a cluster, each with its incarnation.
     pub(crate) fn linked_members(&self, peers: &Peers) -> impl Iterator<Item = (NodeId, Incarnation)> {
-        let linked = peers.iter().filter(|&(node, peer)| peer.linked && !self.refuses(node));
+        let linked = peers.links().filter(|&(node, _)| !self.refuses(node));
         linked.filter_map(|(node, peer)| Some((node, peer.stated.filter(|stated| stated.0 != 0)?)))
     }
 
@@ -350,15 +344,16 @@ impl Directories {
     }
 
     /// Whether this node must exit because it uses a clone of the data directory of `other`.
-    fn is_clone_of(&self, view: &NodeView, peers: &Peers, other: NodeId, returned: &Returned) -> bool {
+    fn is_clone_of(&self, cx: &Context, other: NodeId, returned: &Returned) -> bool {
         let Some((own, _)) = &self.own else { return false };
-        let is_member = peers.get(other).is_some_and(|peer| peer.stated.is_some_and(|stated| stated.0 != 0));
+        let is_member =
+            cx.peers.get(other).is_some_and(|peer| peer.stated.is_some_and(|stated| stated.0 != 0));
         let is_same = returned.processes.iter().any(|process| own.processes.contains(process));
         // If both nodes have restarted from the same directory, the node that is in the cluster keeps running. If both
         // or neither are in the cluster, the node with the original directory keeps running.
-        let both_returned = is_same && !returned.processes.contains(&view.me);
-        let comes_second = (own.was_moved, view.me) > (returned.was_moved, other);
-        let is_out = view.table.incarnation.0 == 0;
+        let both_returned = is_same && !returned.processes.contains(&cx.view.me);
+        let comes_second = (own.was_moved, cx.view.me) > (returned.was_moved, other);
+        let is_out = cx.view.table.incarnation.0 == 0;
         own.processes.contains(&other)
             || (is_out && self.disowned.contains(&other))
             || (both_returned && if is_member == is_out { is_out } else { comes_second })
@@ -406,96 +401,177 @@ impl Directories {
     }
 
     /// Whether a member is down, and is expected back with its data directory.
-    pub(crate) fn is_away(
-        &self,
-        view: &NodeView,
-        peers: &Peers,
-        controller: &Controller,
-        node: NodeId,
-    ) -> bool {
-        let table = &view.table;
+    pub(crate) fn is_away(&self, cx: &Context, controller: &Controller, node: NodeId) -> bool {
+        let table = &cx.view.table;
         !table.is_live(node)
-            && (table.has_store(node) || self.may_return(peers, node))
+            && (table.has_store(node) || self.may_return(&cx.peers, node))
             && !self.processes().contains(&node)
-            && self.holder_of(peers, node).is_none()
-            && !controller.is_lost(view.now, node)
+            && self.holder_of(&cx.peers, node).is_none()
+            && !controller.is_lost(cx.view.now, node)
     }
 
     /// Whether `node` has announced a directory that held a cluster's data when its process started.
     pub(crate) fn has_cluster_data(&self, node: NodeId) -> bool {
         self.of(node).is_some_and(|other| other.returned.incarnation.0 != 0)
     }
-}
 
-impl Node {
+    /// Whether the member `node` is known to have had a data directory, whatever has happened at its address since.
+    pub(super) fn had_directory(&self, cx: &Context, node: NodeId) -> bool {
+        cx.view.table.has_store(node) || self.of(node).is_some() || self.may_return(&cx.peers, node)
+    }
+
     /// The time until which primaries may still serve reads under leases that this node granted before its restart.
-    pub(crate) fn earlier_leases_end_us(&self) -> u64 {
-        match self.directories.processes() {
+    pub(crate) fn earlier_leases_end_us(&self, cx: &Context) -> u64 {
+        match self.processes() {
             [] => 0,
-            _ if self.view.config.mutation.is(Mutant::ForgetEarlierLeases) => 0,
-            _ => self.process.started_us() + self.view.config.peers.lease_us,
+            _ if cx.view.config.mutation.is(Mutant::ForgetEarlierLeases) => 0,
+            _ => cx.process.started_us() + cx.view.config.peers.lease_us,
         }
     }
 
     /// Like [`Node::earlier_leases_end_us`], for the read grants of followers.
-    pub(crate) fn earlier_grants_end_us(&self) -> u64 {
-        let PeerConfig { lease_us, grant_us, .. } = self.view.config.peers;
-        (self.earlier_leases_end_us() + grant_us).saturating_sub(lease_us)
+    pub(crate) fn earlier_grants_end_us(&self, cx: &Context) -> u64 {
+        let PeerConfig { lease_us, grant_us, .. } = cx.view.config.peers;
+        (self.earlier_leases_end_us(cx) + grant_us).saturating_sub(lease_us)
     }
 
+    /// Sends a returning node the ancestries of the directories that are absent, and can't announce them. When all
+    /// nodes restart, many are absent, so a returning node sends only those of the voters. Only their Raft logs can fork.
+    fn pass_on_peer_ancestries(
+        &mut self,
+        cx: &mut Context,
+        contact: &Contact,
+        recovery: &Recovery,
+        to: NodeId,
+    ) {
+        let (table, is_returning) = (recovery.former_table(&cx.view), recovery.is_returning());
+        let is_listed = |voter: VoterId| match is_returning {
+            true => table.stores.voters.contains(&voter),
+            false => table.member_of(voter).is_some(),
+        };
+        let present = self.others.iter().filter(|&(&node, _)| node == to || contact.is_responsive(cx, node));
+        let present: BTreeSet<VoterId> = present.filter_map(|(_, other)| Some(other.store?.voter)).collect();
+        let is_absent = |peer_ancestry: &&PeerAncestry| {
+            is_listed(peer_ancestry.ancestry.voter()) && !present.contains(&peer_ancestry.ancestry.voter())
+        };
+        for peer_ancestry in self.marks.peer_ancestries().filter(is_absent).take(WITNESSED_MAX) {
+            let witnessed = DirectoryMessage::Witnessed(Box::new(peer_ancestry.clone()));
+            cx.peers.send_control(to, &Message::Store(witnessed));
+        }
+    }
+
+    /// Sets the announcement of this node's directory, and sends it to all linked peers.
+    pub(super) fn set_own(
+        &mut self,
+        cx: &mut Context,
+        controller: &mut Controller,
+        returned: Returned,
+        store: Store,
+    ) {
+        let (now, me) = (cx.view.now, cx.view.me);
+        cx.view.edit().processes = returned.processes.as_slice().into();
+        controller.keeps_data(me);
+        controller.keeps_store(now, me, store.voter);
+        controller.returned(now, me, &returned.processes, returned.is_whole);
+        self.own = Some((returned, store));
+        linked_peers(&cx.peers).into_iter().for_each(|node| self.announce(&mut cx.peers, node));
+    }
+
+    /// Handles a peer's list of the earlier processes that have used its directory.
+    pub(crate) fn handle_returned(
+        &mut self,
+        cx: &mut Context,
+        controller: &mut Controller,
+        from: NodeId,
+        returned: Returned,
+    ) {
+        let (now, peers) = (cx.view.now, &mut cx.peers);
+        tracing::debug!(%from, ?returned, "a node has a data directory");
+        let other = self.others.entry(from).or_default();
+        let before = std::mem::replace(&mut other.returned, returned.clone());
+        other.is_late = false;
+        for withdrawn in before.processes.into_iter().filter(|node| !returned.processes.contains(node)) {
+            peers.returns(withdrawn, Returns::Never);
+        }
+        let returns = Returns::As { node: from, at_us: now.mono_us };
+        returned.processes.iter().for_each(|&ended| peers.returns(ended, returns));
+        peers.returns(from, Returns::Perhaps);
+        handle_address_reuse(cx, controller, from, &returned);
+        controller.keeps_data(from);
+        controller.returned(now, from, &returned.processes, returned.is_whole);
+        if self.is_clone_of(cx, from, &returned) {
+            cx.queues.emit(Output::Twin(from));
+        }
+    }
+}
+
+/// Decides what became of the directories of the nodes that previously had the address of `from`. If `from` has
+/// moved there from another address, those directories may return elsewhere. Otherwise they count as lost. `own` is
+/// the announcement of `from`.
+fn handle_address_reuse(cx: &mut Context, controller: &mut Controller, from: NodeId, own: &Returned) {
+    let Some(quic) = cx.peers.get(from).and_then(|peer| peer.quic) else { return };
+    if own.had_other_address {
+        // Exclude `from` too, because it repeats its announcement after it has become a member.
+        let processes = [&own.processes[..], &[from]].concat();
+        return displace(cx, controller, quic, &processes, &cx.view.table.clone());
+    }
+    let was_there = |&(node, peer): &(NodeId, &Peer)| {
+        node != from && peer.quic == Some(quic) && peer.returns == Returns::Perhaps
+    };
+    let lost = cx.peers.iter().filter(was_there).map(|(node, _)| node);
+    for node in lost.collect::<Vec<_>>() {
+        cx.peers.returns(node, Returns::Never);
+    }
+}
+
+/// Tells the controller that the members which had the address `quic` were displaced by a node that moved there.
+/// Their directories may return at another address. `own` lists the moved node's processes, which are skipped.
+pub(super) fn displace(
+    cx: &Context,
+    controller: &mut Controller,
+    quic: SocketAddr,
+    own: &[NodeId],
+    table: &Table,
+) {
+    let was_there = |member: &&Member| member.quic == quic && !own.contains(&member.node);
+    for member in table.members.values().filter(was_there) {
+        controller.displaced(cx.view.now, member.node);
+    }
+}
+
+impl Node {
     /// Checks the directory that a peer announces against the progress recorded for it, and answers whether it is
     /// stale. Returns true if the caller must set this node's data aside.
     pub(crate) fn check_store(&mut self, from: NodeId, store: Store) -> bool {
-        let own = self.recovery.former_incarnation(&self.view);
+        let own = self.recovery.former_incarnation(&self.cx.view);
         let returns_to = self.recovery.is_returning().then_some(own);
         let was_fork = self.directories.of(from).is_some_and(|other| other.is_accepted_fork);
-        let Some(other) = self.directories.record_store(&self.view, &self.peers, from, store, returns_to)
-        else {
+        let Some(other) = self.directories.record_store(&self.cx, from, store, returns_to) else {
             return false;
         };
         let is_stale = other.is_refused();
         let is_new_fork = other.is_accepted_fork && !was_fork && other.returned.incarnation == own;
         let must_set_aside = is_new_fork && self.give_way_to_fork();
         if store.entry == Entry::Waiting {
-            self.pass_on_peer_ancestries(from);
+            self.directories.pass_on_peer_ancestries(&mut self.cx, &self.contact, &self.recovery, from);
         }
-        self.controller.keeps_store(self.view.now, from, store.voter);
+        self.controller.keeps_store(self.cx.view.now, from, store.voter);
         // Raft may have named the leader before this node knew which process has that voter id.
         if self.voting.reported().leader == Some(store.voter) {
-            self.follow_leader(self.view.now);
+            self.follow_leader(self.cx.view.now);
         }
         // Don't answer while the local node is starting a new incarnation of the cluster, because the answer would let
         // the peer resume the old one.
-        if !self.takeover.is_starting(self.view.now) {
-            self.peers.send_control(from, &Message::Store(DirectoryMessage::Checked { is_stale }));
+        if !self.takeover.is_starting(self.cx.view.now) {
+            self.cx.peers.send_control(from, &Message::Store(DirectoryMessage::Checked { is_stale }));
         }
         must_set_aside
     }
 
-    /// Sends a returning node the ancestries of the directories that are absent, and can't announce them. When all
-    /// nodes restart, many are absent, so a returning node sends only those of the voters. Only their Raft logs can fork.
-    fn pass_on_peer_ancestries(&mut self, to: NodeId) {
-        let (table, is_returning) = (self.recovery.former_table(&self.view), self.recovery.is_returning());
-        let is_listed = |voter: VoterId| match is_returning {
-            true => table.stores.voters.contains(&voter),
-            false => table.member_of(voter).is_some(),
-        };
-        let present =
-            self.directories.others.iter().filter(|&(&node, _)| node == to || self.is_responsive(node));
-        let present: BTreeSet<VoterId> = present.filter_map(|(_, other)| Some(other.store?.voter)).collect();
-        let is_absent = |peer_ancestry: &&PeerAncestry| {
-            is_listed(peer_ancestry.ancestry.voter()) && !present.contains(&peer_ancestry.ancestry.voter())
-        };
-        for peer_ancestry in self.directories.marks.peer_ancestries().filter(is_absent).take(WITNESSED_MAX) {
-            let witnessed = DirectoryMessage::Witnessed(Box::new(peer_ancestry.clone()));
-            self.peers.send_control(to, &Message::Store(witnessed));
-        }
-    }
-
     /// Checks the ancestry of an absent member's directory, which `from` has passed on.
     pub(crate) fn check_witnessed(&mut self, from: NodeId, peer_ancestry: &PeerAncestry) {
-        let own = self.recovery.former_incarnation(&self.view);
-        let is_member: bool = self.peers.get(from).is_some_and(|peer| peer.stated == Some(own));
+        let own = self.recovery.former_incarnation(&self.cx.view);
+        let is_member: bool = self.cx.peers.get(from).is_some_and(|peer| peer.stated == Some(own));
         let returns = |other: &PeerDirectory| other.returned.incarnation == own && !other.returned.is_void();
         if self.recovery.is_returning()
             && (is_member || self.directories.of(from).is_some_and(returns))
@@ -506,74 +582,13 @@ impl Node {
         }
     }
 
-    /// Sets the announcement of this node's directory, and sends it to all linked peers.
-    pub(super) fn set_directory(&mut self, returned: Returned, store: Store) {
-        let Node { view, peers, controller, directories, .. } = self;
-        let (now, me) = (view.now, view.me);
-        view.edit().processes = returned.processes.as_slice().into();
-        controller.keeps_data(me);
-        controller.keeps_store(now, me, store.voter);
-        controller.returned(now, me, &returned.processes, returned.is_whole);
-        directories.own = Some((returned, store));
-        linked_peers(peers).into_iter().for_each(|node| directories.announce(peers, node));
-    }
-
     /// Applies `change` to the announcement of this node's directory, and sends the announcement again if the change
     /// had an effect. Does nothing on a node without a directory.
     pub(super) fn update_directory(&mut self, change: impl FnOnce(&mut Returned, &mut Store)) {
         let Some((mut returned, mut store)) = self.directories.own.clone() else { return };
         change(&mut returned, &mut store);
         if self.directories.own.as_ref().is_some_and(|own| (&own.0, &own.1) != (&returned, &store)) {
-            self.set_directory(returned, store);
-        }
-    }
-
-    /// Handles a peer's list of the earlier processes that have used its directory.
-    pub(crate) fn handle_returned(&mut self, from: NodeId, returned: Returned) {
-        let (now, peers) = (self.view.now, &mut self.peers);
-        tracing::debug!(%from, ?returned, "a node has a data directory");
-        let other = self.directories.others.entry(from).or_default();
-        let before = std::mem::replace(&mut other.returned, returned.clone());
-        other.is_late = false;
-        for withdrawn in before.processes.into_iter().filter(|node| !returned.processes.contains(node)) {
-            peers.returns(withdrawn, Returns::Never);
-        }
-        let returns = Returns::As { node: from, at_us: now.mono_us };
-        returned.processes.iter().for_each(|&ended| peers.returns(ended, returns));
-        peers.returns(from, Returns::Perhaps);
-        self.handle_address_reuse(from, &returned);
-        self.controller.keeps_data(from);
-        self.controller.returned(now, from, &returned.processes, returned.is_whole);
-        if self.directories.is_clone_of(&self.view, &self.peers, from, &returned) {
-            self.queues.emit(Output::Twin(from));
-        }
-    }
-
-    /// Decides what became of the directories of the nodes that previously had the address of `from`. If `from` has
-    /// moved there from another address, those directories may return elsewhere. Otherwise they count as lost. `own` is
-    /// the announcement of `from`.
-    fn handle_address_reuse(&mut self, from: NodeId, own: &Returned) {
-        let Some(quic) = self.peers.get(from).and_then(|peer| peer.quic) else { return };
-        if own.had_other_address {
-            // Exclude `from` too, because it repeats its announcement after it has become a member.
-            let processes = [&own.processes[..], &[from]].concat();
-            return self.displace(quic, &processes, &self.view.table.clone());
-        }
-        let was_there = |&(node, peer): &(NodeId, &Peer)| {
-            node != from && peer.quic == Some(quic) && peer.returns == Returns::Perhaps
-        };
-        let lost = self.peers.iter().filter(was_there).map(|(node, _)| node);
-        for node in lost.collect::<Vec<_>>() {
-            self.peers.returns(node, Returns::Never);
-        }
-    }
-
-    /// Tells the controller that the members which had the address `quic` were displaced by a node that moved there.
-    /// Their directories may return at another address. `own` lists the moved node's processes, which are skipped.
-    pub(super) fn displace(&mut self, quic: SocketAddr, own: &[NodeId], table: &Table) {
-        let was_there = |member: &&Member| member.quic == quic && !own.contains(&member.node);
-        for member in table.members.values().filter(was_there) {
-            self.controller.displaced(self.view.now, member.node);
+            self.directories.set_own(&mut self.cx, &mut self.controller, returned, store);
         }
     }
 }

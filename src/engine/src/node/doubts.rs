@@ -3,7 +3,7 @@
 //! **Invariant:** once a client has such a reply, no follower answers a read as if the write had not been executed. A follower
 //! may read without a write for the length of a grant (`peers/grants.rs`), so the reply waits until the write is that old.
 
-use super::Node;
+use super::Context;
 use ringdove_commands::op::IN_DOUBT;
 use ringdove_core::ids::Level;
 use ringdove_core::mutants::Mutant;
@@ -22,31 +22,27 @@ impl Doubts {
     pub(crate) fn len(&self) -> usize {
         self.count
     }
-}
 
-impl Node {
     /// Tells a local client that its write is in doubt. If the write was executed, that was at least `age_us` ago.
-    pub(crate) fn report_doubt(&mut self, request_id: RequestId, age_us: u64) {
-        let (table, config) = (&self.view.table, &self.view.config);
+    pub(crate) fn report(&mut self, cx: &mut Context, request_id: RequestId, age_us: u64) {
+        let (table, config) = (&cx.view.table, &cx.view.config);
         let has_readers: bool = table.level >= Level::REPLICA_READS && table.members.len() > 1;
         let delay_us: u64 = config.peers.grant_us.saturating_sub(age_us);
         if delay_us == 0 || !has_readers || config.mutation.is(Mutant::ReportDoubtAtOnce) {
-            return self.queues.complete(request_id, IN_DOUBT.into());
+            return cx.queues.complete(request_id, IN_DOUBT.into());
         }
-        self.doubts.held.entry(self.view.now.mono_us + delay_us).or_default().push(request_id);
-        self.doubts.count += 1;
+        self.held.entry(cx.view.now.mono_us + delay_us).or_default().push(request_id);
+        self.count += 1;
         // The client may not wait for the reply.
-        self.renew_connections();
+        cx.renew_connections();
     }
 
     /// Sends the replies that are due.
-    pub(crate) fn tick_doubts(&mut self) {
-        while let Some(due) =
-            self.doubts.held.first_entry().filter(|first| *first.key() <= self.view.now.mono_us)
-        {
+    pub(crate) fn tick(&mut self, cx: &mut Context) {
+        while let Some(due) = self.held.first_entry().filter(|first| *first.key() <= cx.view.now.mono_us) {
             for request_id in due.remove() {
-                self.doubts.count -= 1;
-                self.queues.complete(request_id, IN_DOUBT.into());
+                self.count -= 1;
+                cx.queues.complete(request_id, IN_DOUBT.into());
             }
         }
     }

@@ -3,7 +3,7 @@
 //! Each node derives the events from a new partition table and sends them to its own subscribers. This needs no
 //! messages between nodes and works with nodes of any build, and each subscriber receives each event once.
 
-use super::Node;
+use super::{Context, PubSub};
 use ringdove_core::ids::NodeId;
 use ringdove_core::pubsub::{Kind, Publication};
 use ringdove_core::table::Table;
@@ -11,20 +11,20 @@ use ringdove_core::table::Table;
 /// The channel on which the events are published.
 const CHANNEL: &[u8] = b"cluster.events";
 
-impl Node {
+impl PubSub {
     /// Publishes the changes from `before` to `table`, unless the two tables belong to different incarnations (cluster
     /// identities).
-    pub(crate) fn publish_cluster_events(&mut self, before: &Table, table: &Table) {
+    pub(crate) fn publish_cluster_events(&mut self, cx: &mut Context, before: &Table, table: &Table) {
         // Pattern subscribers don't receive these events, because they expect only messages from applications.
-        let listeners = self.pubsub.registry().listeners(Kind::Channel, CHANNEL);
+        let listeners = self.registry().listeners(Kind::Channel, CHANNEL);
         if listeners == 0 || before.incarnation != table.incarnation {
             return;
         }
-        let timestamp_ns = self.view.now.wall_ms.saturating_mul(1_000_000);
-        for event in changes(before, table, self.view.me) {
+        let timestamp_ns = cx.view.now.wall_ms.saturating_mul(1_000_000);
+        for event in changes(before, table, cx.view.me) {
             let payload = format!("{{\"timestamp\":{timestamp_ns},{event}}}");
             let event = Publication { sharded: false, channel: CHANNEL, payload: payload.as_bytes() };
-            self.pubsub.deliver_to(&mut self.queues, &event, |delivery| delivery.kind == Kind::Channel);
+            self.deliver_to(&mut cx.queues, &event, |delivery| delivery.kind == Kind::Channel);
         }
     }
 }

@@ -32,11 +32,11 @@ impl Node {
     /// # Errors
     /// [`ForgetError`]: nothing was requested.
     pub(crate) fn forget(&mut self, name: &[u8]) -> Result<Forgetting, ForgetError> {
-        let (me, table) = (self.view.me, self.view.table.clone());
+        let (me, table) = (self.cx.view.me, self.cx.view.table.clone());
         if table.retired.iter().any(|&node| has_id(node, name)) {
             return Ok(Forgetting::Done);
         }
-        if !table.members.contains_key(&me) || !self.quorum.can_decide(&self.view) {
+        if !table.members.contains_key(&me) || !self.quorum.can_decide(&self.cx.view) {
             return Err(ForgetError::NoMajority);
         }
         let member = resolve(&table, name)?;
@@ -45,22 +45,23 @@ impl Node {
         let processes: Vec<NodeId> = table.members.keys().copied().filter(is_same).collect();
         for &node in &processes {
             // In a large cluster, a member that is down is asked only occasionally.
-            let (now_us, lease_us) = (self.view.now.mono_us, self.view.config.peers.lease_us);
-            let is_linked: bool = self.peers.linked(node) && !self.peers.is_silent(node, now_us, lease_us);
-            if self.is_responsive(node)
+            let (now_us, lease_us) = (self.cx.view.now.mono_us, self.cx.view.config.peers.lease_us);
+            let is_linked: bool =
+                self.cx.peers.linked(node) && !self.cx.peers.is_silent(node, now_us, lease_us);
+            if self.contact.is_responsive(&self.cx, node)
                 || (is_linked && !table.is_live(node))
-                || self.directories.holder_of(&self.peers, node).is_some()
+                || self.directories.holder_of(&self.cx.peers, node).is_some()
             {
-                self.peers.send_heartbeat_now(node);
+                self.cx.peers.send_heartbeat_now(node);
                 return Err(ForgetError::Live);
             }
-            check_removal(&table, node, |node| self.is_responsive(node))?;
+            check_removal(&table, node, |node| self.contact.is_responsive(&self.cx, node))?;
         }
-        let leader = self.peers.leader.filter(|_| self.can_commit()).ok_or(ForgetError::TooEarly)?;
-        if leader != me && self.peers.level(leader) < Level::FORGET {
+        let leader = self.cx.peers.leader.filter(|_| self.can_commit()).ok_or(ForgetError::TooEarly)?;
+        if leader != me && self.cx.peers.level(leader) < Level::FORGET {
             return Err(ForgetError::OutdatedLeader);
         }
-        processes.into_iter().for_each(|node| self.queues.report(Report::Forget(node)));
+        processes.into_iter().for_each(|node| self.cx.queues.report(Report::Forget(node)));
         Ok(Forgetting::Requested(member))
     }
 }

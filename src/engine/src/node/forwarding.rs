@@ -1,6 +1,6 @@
 //! Decides when the operation of a local client is sent to its primary, and with which tag.
 
-use super::Node;
+use super::{Context, Node, Operations};
 use crate::context::NodeView;
 use crate::partition::primary::Executed;
 use crate::router::Forwarded;
@@ -72,112 +72,18 @@ fn runs_scripts(view: &NodeView, op: &Op<'_>) -> bool {
             && matches!(op.args, [_, b"RUN", _, words @ ..] if has_scripts(words)))
 }
 
-impl Node {
-    /// Sends an operation of a local client to its primary, now or when its turn has come.
-    #[inline(never)]
-    pub(crate) fn forward(
-        &mut self,
-        op: &Op<'_>,
-        reply_to: ReplyTo,
-        deadline_us: u64,
-        out: &mut Vec<u8>,
-    ) -> Executed {
-        let ReplyTo::Local(request_id) = reply_to else { return Executed::NotNow(WaitReason::NoPrimary) };
-        match self.send(op, request_id, deadline_us) {
-            Ok(()) => {}
-            Err(Unsent::Parked(reason)) => return Executed::NotNow(reason),
-            Err(Unsent::Deferred(_)) if !self.has_room_to_wait() => {
-                return Executed::NotNow(WaitReason::Overload);
-            }
-            Err(Unsent::Deferred(awaited)) => {
-                let (is_unordered, op) = (op.is_unordered, OwnedOp::new(op, &self.view.table.places));
-                let parked = Parked { reply_to, op, deadline_us, reason: WaitReason::Order };
-                let partition: PartitionId = parked.partition();
-                self.router.routes.defer(
-                    partition,
-                    request_id.sink,
-                    [Deferred { parked, is_unordered }].into(),
-                    awaited,
-                );
-            }
-            Err(Unsent::TooLong) => {
-                append_error(out, COMMAND_TOO_LONG);
-                return Executed::Done;
-            }
-        }
-        Executed::Waiting(0)
-    }
-
-    fn send(&mut self, op: &Op<'_>, request_id: RequestId, deadline_us: u64) -> Result<(), Unsent> {
-        let (partition, order) = (op.partition, Order::of(op, request_id));
-        // The node's table may still name the local node as primary, although the partition has already received a
-        // newer table and stepped down.
-        let is_served = |held: &&Assignment| {
-            held.epoch > Epoch(0) && held.primary != self.view.me && self.view.table.is_live(held.primary)
-        };
-        let &Assignment { primary, epoch, .. } = self
-            .view
-            .table
-            .assignment(partition)
-            .filter(is_served)
-            .ok_or(Unsent::Parked(WaitReason::NoPrimary))?;
-        let to = self.next_hop(primary, partition).ok_or(Unsent::Parked(WaitReason::NoPrimary))?;
-        if !self.peers.has_capacity(to) {
-            return Err(Unsent::Parked(WaitReason::FullLink));
-        }
-        if order != Order::Free && self.router.routes.is_closed(partition) {
-            return Err(Unsent::Parked(WaitReason::Rerouting));
-        }
-        let is_relayed: bool = to != primary;
-        let (exactly_once, tagging) = self.admit(op, request_id, order, is_relayed)?;
-        let has_claim: bool =
-            order == Order::Routed && (is_relayed || !(op.spec.is_write() || op.is_unordered));
-        let claim: Option<Claim> = has_claim.then(|| Claim::of(op));
-        let mut encoded = OwnedOp::with_tag(op, exactly_once, &self.view.table.places);
-        if self.view.table.level < Level::NO_TOUCH {
-            encoded.clear_no_touch();
-        }
-        if encoded.encoded().0.len() > OPERATION_BYTES_MAX {
-            return Err(Unsent::TooLong);
-        }
-        encoded.set_relay(is_relayed);
-        if encoded.encoded().map_name().is_swappable()
-            && order == Order::Routed
-            && self.view.table.level >= Level::FORWARD_TAGS
-        {
-            encoded.note_epoch(epoch);
-        }
-        let reply_to = ReplyTo::Local(request_id);
-        if op.spec.flags.has(Flags::SCRIPT) && self.view.table.level >= Level::SCRIPT_READS {
-            self.clients.await_reads(reply_to);
-        }
-        let has_table =
-            || self.peers.get(primary).is_some_and(|peer| peer.table_version >= self.view.table.version);
-        let ticket =
-            (order == Order::Routed).then(|| self.router.routes.sent(partition, (epoch, primary), has_table));
-        if is_relayed
-            && order == Order::Routed
-            && (op.may_have_run || (op.spec.is_write() && self.router.departures.includes(reply_to)))
-        {
-            // The relay may return this write and pass a later operation on. The primary would then refuse a repeated write,
-            // and a client that has given the write up would not find it.
-            self.router.routes.drain(partition);
-        }
-        let direct = Forwarded::new(reply_to, encoded, primary, self.view.now.mono_us..deadline_us);
-        self.send_forward(Forwarded { to, ticket, claim, tagging, ..direct });
-        Ok(())
-    }
-
+impl Operations {
     /// Returns the tag with which an operation is sent, unless the operation has to be deferred.
     #[inline(always)]
     fn admit(
         &mut self,
+        cx: &Context,
         op: &Op<'_>,
         request_id: RequestId,
         order: Order,
         is_relayed: bool,
     ) -> Result<(Option<RequestTag>, Tagging), Unsent> {
-        let (view, router, sink): (&NodeView, _, u64) = (&self.view, &mut self.router, request_id.sink);
+        let (view, router, sink): (&NodeView, _, u64) = (&cx.view, &mut self.router, request_id.sink);
         let (is_new, mutation) = (needs_tag(view, op, request_id), view.config.mutation);
         let route = router.routes.route(op.partition);
         let resent: Option<u64> =
@@ -219,27 +125,135 @@ impl Node {
         Ok((Some(tag), Tagging::Window(Numbered { number, sink, reply })))
     }
 
+    /// Parks the deferred operations of a route that has been closed, ahead of the later operations.
+    pub(crate) fn park_deferred(&mut self, cx: &Context, partition: PartitionId) {
+        for parked in self.router.routes.take_deferred(partition, &|_| true).into_iter().rev() {
+            let deadline_us: u64 = self.router.routes.deadline_of(&parked, cx.view.config.op_timeout_us);
+            self.waiting.park_first(Parked { deadline_us, reason: WaitReason::Rerouting, ..parked });
+        }
+    }
+
+    /// Whether an operation must not run, because its client has gone (`router/departures.rs`).
+    pub(crate) fn is_abandoned(&mut self, cx: &Context, parked: &Parked) -> bool {
+        !cx.view.config.mutation.is(Mutant::RepeatForDeparted)
+            && self.router.departures.drops(parked.reply_to, parked.op.encoded().may_have_run())
+    }
+}
+
+impl Node {
+    /// Sends an operation of a local client to its primary, now or when its turn has come.
+    #[inline(never)]
+    pub(crate) fn forward(
+        &mut self,
+        op: &Op<'_>,
+        reply_to: ReplyTo,
+        deadline_us: u64,
+        out: &mut Vec<u8>,
+    ) -> Executed {
+        let ReplyTo::Local(request_id) = reply_to else { return Executed::NotNow(WaitReason::NoPrimary) };
+        match self.send(op, request_id, deadline_us) {
+            Ok(()) => {}
+            Err(Unsent::Parked(reason)) => return Executed::NotNow(reason),
+            Err(Unsent::Deferred(_)) if !self.ops.has_room_to_wait(&self.cx) => {
+                return Executed::NotNow(WaitReason::Overload);
+            }
+            Err(Unsent::Deferred(awaited)) => {
+                let (is_unordered, op) = (op.is_unordered, OwnedOp::new(op, &self.cx.view.table.places));
+                let parked = Parked { reply_to, op, deadline_us, reason: WaitReason::Order };
+                let partition: PartitionId = parked.partition();
+                self.ops.router.routes.defer(
+                    partition,
+                    request_id.sink,
+                    [Deferred { parked, is_unordered }].into(),
+                    awaited,
+                );
+            }
+            Err(Unsent::TooLong) => {
+                append_error(out, COMMAND_TOO_LONG);
+                return Executed::Done;
+            }
+        }
+        Executed::Waiting(0)
+    }
+
+    fn send(&mut self, op: &Op<'_>, request_id: RequestId, deadline_us: u64) -> Result<(), Unsent> {
+        let Node { cx, ops, clients, .. } = self;
+        let (partition, order) = (op.partition, Order::of(op, request_id));
+        // The node's table may still name the local node as primary, although the partition has already received a
+        // newer table and stepped down.
+        let is_served = |held: &&Assignment| {
+            held.epoch > Epoch(0) && held.primary != cx.view.me && cx.view.table.is_live(held.primary)
+        };
+        let served: Option<&Assignment> = cx.view.table.assignment(partition).filter(is_served);
+        let &Assignment { primary, epoch, .. } = served.ok_or(Unsent::Parked(WaitReason::NoPrimary))?;
+        let to = ops.next_hop(cx, primary, partition).ok_or(Unsent::Parked(WaitReason::NoPrimary))?;
+        if !cx.peers.has_capacity(to) {
+            return Err(Unsent::Parked(WaitReason::FullLink));
+        }
+        if order != Order::Free && ops.router.routes.is_closed(partition) {
+            return Err(Unsent::Parked(WaitReason::Rerouting));
+        }
+        let is_relayed: bool = to != primary;
+        let (exactly_once, tagging) = ops.admit(cx, op, request_id, order, is_relayed)?;
+        let has_claim: bool =
+            order == Order::Routed && (is_relayed || !(op.spec.is_write() || op.is_unordered));
+        let claim: Option<Claim> = has_claim.then(|| Claim::of(op));
+        let mut encoded = OwnedOp::with_tag(op, exactly_once, &cx.view.table.places);
+        if cx.view.table.level < Level::NO_TOUCH {
+            encoded.clear_no_touch();
+        }
+        if encoded.encoded().0.len() > OPERATION_BYTES_MAX {
+            return Err(Unsent::TooLong);
+        }
+        encoded.set_relay(is_relayed);
+        if encoded.encoded().map_name().is_swappable()
+            && order == Order::Routed
+            && cx.view.table.level >= Level::FORWARD_TAGS
+        {
+            encoded.note_epoch(epoch);
+        }
+        let reply_to = ReplyTo::Local(request_id);
+        if op.spec.flags.has(Flags::SCRIPT) && cx.view.table.level >= Level::SCRIPT_READS {
+            clients.await_reads(reply_to);
+        }
+        let has_table =
+            || cx.peers.get(primary).is_some_and(|peer| peer.table_version >= cx.view.table.version);
+        let ticket =
+            (order == Order::Routed).then(|| ops.router.routes.sent(partition, (epoch, primary), has_table));
+        if is_relayed
+            && order == Order::Routed
+            && (op.may_have_run || (op.spec.is_write() && ops.router.departures.includes(reply_to)))
+        {
+            // The relay may return this write and pass a later operation on. The primary would then refuse a repeated write,
+            // and a client that has given the write up would not find it.
+            ops.router.routes.drain(partition);
+        }
+        let direct = Forwarded::new(reply_to, encoded, primary, cx.view.now.mono_us..deadline_us);
+        ops.send_forward(cx, Forwarded { to, ticket, claim, tagging, ..direct });
+        Ok(())
+    }
+
     /// Sends the deferred operations of a route, as far as their turn has come.
     #[inline(never)]
     pub(crate) fn send_deferred(&mut self, partition: PartitionId) {
-        while let Some(sink) = self.router.routes.route(partition).lines.next_answered() {
+        while let Some(sink) = self.ops.router.routes.route(partition).lines.next_answered() {
             self.send_line(partition, sink);
         }
-        while let Some(sink) = self.router.routes.route(partition).lines.next_at_window() {
+        while let Some(sink) = self.ops.router.routes.route(partition).lines.next_at_window() {
             if !self.send_line(partition, sink) {
-                return self.router.routes.route(partition).lines.keep_turn();
+                return self.ops.router.routes.route(partition).lines.keep_turn();
             }
         }
     }
 
     /// Sends deferred operations of one connection. Returns false if the window has no room for the first of them.
     fn send_line(&mut self, partition: PartitionId, sink: u64) -> bool {
-        let mut line: VecDeque<Deferred> = self.router.routes.take_line(partition, sink);
+        let mut line: VecDeque<Deferred> = self.ops.router.routes.take_line(partition, sink);
         let count: usize = line.len();
         while let Some(first) = line.front() {
             if let Err(awaited) = self.end_deferral(first) {
                 let has_moved: bool = line.len() < count;
-                self.router.routes.defer(partition, sink, line, awaited);
+                self.ops.router.routes.defer(partition, sink, line, awaited);
                 return has_moved || awaited != Awaited::Window;
             }
             line.pop_front();
@@ -250,44 +264,32 @@ impl Node {
     /// Sends or refuses the first deferred operation of a connection, unless it has to wait further.
     fn end_deferral(&mut self, &Deferred { ref parked, is_unordered }: &Deferred) -> Result<(), Awaited> {
         // When a closed route opens, its deferred operations are parked.
-        if self.router.routes.is_closed(parked.partition()) {
+        if self.ops.router.routes.is_closed(parked.partition()) {
             return Err(Awaited::Turn);
         }
-        let deadline_us: u64 = self.router.routes.deadline_of(parked, self.view.config.op_timeout_us);
-        let opened = parked.op.encoded().open(&self.view.table.places);
-        let (Some(opened), ReplyTo::Local(request_id), false) =
-            (opened, parked.reply_to, self.view.now.mono_us >= deadline_us || self.is_abandoned(parked))
-        else {
-            self.expire(parked.reply_to, parked.op.encoded(), parked.reason);
+        let deadline_us: u64 = self.ops.router.routes.deadline_of(parked, self.cx.view.config.op_timeout_us);
+        let opened = parked.op.encoded().open(&self.cx.view.table.places);
+        let (Some(opened), ReplyTo::Local(request_id), false) = (
+            opened,
+            parked.reply_to,
+            self.cx.view.now.mono_us >= deadline_us || self.ops.is_abandoned(&self.cx, parked),
+        ) else {
+            self.ops.expire_parked(&mut self.cx, parked, parked.reason);
             return Ok(());
         };
         match self.send(&Op { is_unordered, ..opened.as_op() }, request_id, deadline_us) {
             Ok(()) => {}
             Err(Unsent::Deferred(awaited)) => return Err(awaited),
             Err(Unsent::Parked(_)) => {
-                self.router.routes.drain(parked.partition());
+                self.ops.router.routes.drain(parked.partition());
                 return Err(Awaited::Turn);
             }
             Err(Unsent::TooLong) => {
                 let mut out: Vec<u8> = Vec::new();
                 append_error(&mut out, COMMAND_TOO_LONG);
-                self.queues.complete(request_id, ReplyBytes::from(out));
+                self.cx.queues.complete(request_id, ReplyBytes::from(out));
             }
         }
         Ok(())
-    }
-
-    /// Parks the deferred operations of a route that has been closed, ahead of the later operations.
-    pub(crate) fn park_deferred(&mut self, partition: PartitionId) {
-        for parked in self.router.routes.take_deferred(partition, &|_| true).into_iter().rev() {
-            let deadline_us: u64 = self.router.routes.deadline_of(&parked, self.view.config.op_timeout_us);
-            self.waiting.park_first(Parked { deadline_us, reason: WaitReason::Rerouting, ..parked });
-        }
-    }
-
-    /// Whether an operation must not run, because its client has gone (`router/departures.rs`).
-    pub(crate) fn is_abandoned(&mut self, parked: &Parked) -> bool {
-        !self.view.config.mutation.is(Mutant::RepeatForDeparted)
-            && self.router.departures.drops(parked.reply_to, parked.op.encoded().may_have_run())
     }
 }

@@ -9,10 +9,9 @@
 //! *founder*.
 
 use super::claims::Claims;
-use super::directories::Directories;
-use super::recovery::Recovery;
-use super::{Node, Output};
+use super::{Addresses, Contact, Context, Directories, Node, Output, Recovery, Voting};
 use crate::context::NodeView;
+use crate::controller::Controller;
 use crate::message::{DirectoryMessage, Message};
 use crate::node::bootstrap::{Answer, BootstrapStep, Forming, Reason, SeedAnswers};
 use crate::peers::Peers;
@@ -224,13 +223,12 @@ impl Joining {
     /// Records the answers of the seeds, and decides whether this node, whose address is `own`, should form a cluster.
     fn evaluate_seeds(
         &mut self,
-        view: &NodeView,
-        peers: &Peers,
+        cx: &Context,
         directories: &Directories,
         own: SocketAddr,
         seeds: &Seeds,
     ) -> BootstrapStep {
-        let now_us = view.now.mono_us;
+        let now_us = cx.view.now.mono_us;
         let listen_us: u64 = if self.has_seeds() { LISTEN_US } else { 0 };
         let listens_until_us: u64 = *self.listens_until_us.get_or_insert(now_us + listen_us);
         let found: BTreeSet<SocketAddr> = seeds.found.iter().map(|&(addr, _)| addr).collect();
@@ -242,8 +240,8 @@ impl Joining {
                 DialResult::Linked(node) => {
                     self.seed_nodes.insert(node);
                     // Identify the node by its advertised address, whichever address the seed resolves to.
-                    let known = peers.get(node).and_then(|peer| peer.quic);
-                    others.insert(known.unwrap_or(addr), answer_of(view, peers, directories, node));
+                    let known = cx.peers.get(node).and_then(|peer| peer.quic);
+                    others.insert(known.unwrap_or(addr), answer_of(cx, directories, node));
                 }
                 DialResult::Refused | DialResult::OtherCluster => drop(others.insert(addr, Answer::Refuses)),
                 DialResult::Silent => drop(others.entry(addr).or_insert(Answer::Silent)),
@@ -253,24 +251,25 @@ impl Joining {
         // to expect. Otherwise, wait for the seeds: a DNS name that resolves only to the local node may resolve to
         // others a moment later.
         if seeds.alone || seeds.expected.is_some() {
-            let linked = peers.iter().filter(|(_, peer)| peer.linked);
+            let linked = cx.peers.links();
             for (addr, node) in linked.filter_map(|(node, peer)| Some((peer.quic?, node))) {
-                others.entry(addr).or_insert(answer_of(view, peers, directories, node));
+                others.entry(addr).or_insert(answer_of(cx, directories, node));
             }
         }
         others.remove(&own);
         let knows_none = |stated: Incarnation| stated.0 == 0;
-        let linked = peers.iter().filter(|(_, peer)| peer.linked && peer.stated.is_some_and(knows_none));
+        let linked = cx.peers.links().filter(|(_, peer)| peer.stated.is_some_and(knows_none));
         let answers = SeedAnswers {
             linked: linked.filter_map(|(_, peer)| peer.quic).collect(),
             others: others.into_iter().collect(),
             unresolved: seeds.unresolved,
-            alone: seeds.alone || view.config.mutation.is(Mutant::FormUnanswered),
+            alone: seeds.alone || cx.view.config.mutation.is(Mutant::FormUnanswered),
             expected: seeds.expected,
             has_left: self.has_left,
         };
         self.has_silent_seed = answers.has_silent();
-        let step = match (self.forming.decide(now_us, own, &answers), self.claims.awaited(peers, now_us)) {
+        let step = match (self.forming.decide(now_us, own, &answers), self.claims.awaited(&cx.peers, now_us))
+        {
             (step @ BootstrapStep::Wait(Reason::Admission), _) => step,
             (_, Some(member)) => {
                 self.forming = Forming::default();
@@ -376,19 +375,18 @@ impl Joining {
     /// member of the current cluster, its table only counts once `from` has itself left that cluster.
     pub(crate) fn may_switch_to(
         &self,
-        view: &NodeView,
-        peers: &Peers,
+        cx: &Context,
         recovery: &Recovery,
         from: NodeId,
         other: Incarnation,
     ) -> bool {
-        if view.table.members.contains_key(&from) && !has_left_cluster(view, peers, from) {
+        if cx.view.table.members.contains_key(&from) && !has_left_cluster(cx, from) {
             return false;
         }
-        let founded = self.has_founded(view.table.incarnation);
-        self.is_provisional(view)
+        let founded = self.has_founded(cx.view.table.incarnation);
+        self.is_provisional(&cx.view)
             && (founded || self.alone_until_us > 0)
-            && self.may_join(peers, recovery, other)
+            && self.may_join(&cx.peers, recovery, other)
     }
 
     /// Sets `lone_founder` from the first table that this node installs in a cluster.
@@ -408,13 +406,13 @@ impl Joining {
     }
 
     /// Whether `node` has answered since this node entered the current incarnation.
-    fn has_answered(&self, view: &NodeView, peers: &Peers, node: NodeId) -> bool {
-        node != view.me && peers.linked(node) && peers.answered_us(node) > self.entered_us
+    fn has_answered(&self, cx: &Context, node: NodeId) -> bool {
+        node != cx.view.me && cx.peers.linked(node) && cx.peers.answered_us(node) > self.entered_us
     }
 
     /// The number of members that have answered since this node entered the current incarnation, including itself.
-    fn answering(&self, view: &NodeView, peers: &Peers) -> usize {
-        1 + view.table.members.keys().filter(|&&node| self.has_answered(view, peers, node)).count()
+    fn answering(&self, cx: &Context) -> usize {
+        1 + cx.view.table.members.keys().filter(|&&node| self.has_answered(cx, node)).count()
     }
 
     /// Whether this node entered the current incarnation within the last 15 s.
@@ -424,11 +422,11 @@ impl Joining {
     }
 
     /// The reason why this node is in no cluster yet, or in one that doesn't serve yet.
-    pub(crate) fn waits_for(&self, view: &NodeView, peers: &Peers, is_leader: bool) -> Option<Reason> {
-        if view.table.incarnation.0 == 0 {
+    pub(crate) fn waits_for(&self, cx: &Context, is_leader: bool) -> Option<Reason> {
+        if cx.view.table.incarnation.0 == 0 {
             return self.waits_for;
         }
-        let answered = self.answering(view, peers);
+        let answered = self.answering(cx);
         // Only the node that formed the cluster knows how many members are needed.
         let needed = if is_leader { self.needed } else { answered + 1 };
         (!self.has_begun).then_some(Reason::Nodes { answered, needed })
@@ -451,38 +449,213 @@ impl Joining {
         self.last_join_us = 0;
         Table::new(Incarnation(0), former.settings)
     }
+
+    /// Returns the cluster to send a join request to, if a request is due, and records that the cluster was asked.
+    fn next_join_request(
+        &mut self,
+        cx: &mut Context,
+        contact: &Contact,
+        directories: &Directories,
+        recovery: &Recovery,
+    ) -> Option<Incarnation> {
+        let (now_us, last_us) = (cx.view.now.mono_us, self.last_join_us);
+        if now_us
+            < last_us
+                .saturating_add((JOIN_REPEAT_US * contact.discovery_slowdown(cx)).min(JOIN_TIMEOUT_US / 2))
+            && last_us != 0
+        {
+            return None;
+        }
+        let is_binding = |(asked, until_us): (Incarnation, u64)| {
+            now_us < until_us && !directories.linked_in(&cx.peers, asked).is_empty()
+        };
+        if !self.asked.is_some_and(is_binding) {
+            let chosen = self.choose_cluster(cx, directories, recovery);
+            if chosen.is_some_and(|chosen| self.should_delay_request(cx, directories, chosen)) {
+                return None;
+            }
+            self.asked = chosen.map(|chosen| (chosen, now_us + JOIN_TIMEOUT_US));
+        }
+        let (cluster, _) = self.asked?;
+        self.delayed_since_us = None;
+        self.last_join_us = now_us;
+        Some(cluster)
+    }
+
+    /// Chooses the cluster to send the next join request to. Prefers a cluster other than the one that was asked
+    /// last, and then the one with the most linked nodes.
+    fn choose_cluster(
+        &self,
+        cx: &Context,
+        directories: &Directories,
+        recovery: &Recovery,
+    ) -> Option<Incarnation> {
+        let mut sizes: SmallMap<Incarnation, usize> = SmallMap::new();
+        let clusters = directories.linked_members(&cx.peers).map(|(_, stated)| stated);
+        for stated in clusters.filter(|&stated| !self.has_recently_left(&cx.view, stated)) {
+            *sizes.entry(stated).or_default() += 1;
+        }
+        let is_last = |other: Incarnation| self.asked.is_some_and(|(last, _)| last.same_lineage(other));
+        let confirmed =
+            sizes.into_iter().filter(|&(incarnation, _)| self.may_join(&cx.peers, recovery, incarnation));
+        let chosen = confirmed.max_by_key(|&(incarnation, size)| (!is_last(incarnation), size, incarnation));
+        chosen.map(|(incarnation, _)| incarnation)
+    }
+
+    /// Whether to delay the join request to the cluster `chosen`, because it has a single node while other linked nodes
+    /// are in a different cluster. The single node may have been restarted, and be about to rejoin that other cluster.
+    fn should_delay_request(
+        &mut self,
+        cx: &mut Context,
+        directories: &Directories,
+        chosen: Incarnation,
+    ) -> bool {
+        if directories.linked_members(&cx.peers).all(|(_, stated)| stated.same_lineage(chosen)) {
+            return false;
+        }
+        for node in directories.linked_in(&cx.peers, chosen) {
+            cx.queues.pull_table(node);
+        }
+        let since_us = *self.delayed_since_us.get_or_insert(cx.view.now.mono_us);
+        let is_lone = self.seen.get(&chosen).is_none_or(|seen| seen.is_lone);
+        is_lone && cx.view.now.mono_us < since_us + REQUEST_DELAY_US
+    }
+
+    /// Handles a partition table that arrives while this node has no cluster. Returns whether to install the table.
+    pub(super) fn accept_first_table(
+        &mut self,
+        cx: &mut Context,
+        addresses: &mut Addresses,
+        recovery: &Recovery,
+        table: &Table,
+    ) -> bool {
+        let (now_us, incarnation) = (cx.view.now.mono_us, table.incarnation);
+        if self.has_recently_left(&cx.view, incarnation) || !self.may_join(&cx.peers, recovery, incarnation) {
+            return false;
+        }
+        let asked = self.asked.filter(|&(_, until_us)| now_us < until_us);
+        if asked.is_some_and(|(asked, _)| !asked.same_lineage(incarnation)) {
+            return false;
+        }
+        if table.members.contains_key(&cx.view.me) {
+            return recovery.accepts(table);
+        }
+        let seen = KnownCluster {
+            version: table.version,
+            is_lone: table.has_begun() && table.members.len() == 1,
+            has_begun: table.has_begun(),
+            level: table.level,
+        };
+        if self.seen.len() >= SEEN_MAX {
+            self.seen.clear();
+        }
+        self.seen.insert(incarnation, seen);
+        // Connect now, because the members start to send data as soon as their table lists this node.
+        for member in table.live_members() {
+            addresses.maintain(cx.view.me, &mut cx.queues, member.node, member.quic);
+        }
+        if asked.is_none() {
+            self.last_join_us = 0;
+        }
+        false
+    }
+
+    /// Checks whether the cluster that this node is in can still begin to serve. If not, returns the reason
+    /// for leaving it.
+    pub(crate) fn tick_provisional(
+        &mut self,
+        cx: &mut Context,
+        contact: &Contact,
+        voting: &Voting,
+        controller: &mut Controller,
+    ) -> Option<&'static str> {
+        let silence_us: u64 = FOUNDER_SILENCE_US * contact.discovery_slowdown(cx);
+        let (me, table) = (cx.view.me, &cx.view.table);
+        if table.incarnation.0 == 0 {
+            return None;
+        }
+        let is_young = cx.view.now.mono_us < self.entered_us + YOUNG_US;
+        if self.alone_until_us > 0
+            && ((self.answering(cx) > 1 && !is_young) || cx.view.now.mono_us >= self.alone_until_us)
+        {
+            self.alone_until_us = 0;
+            cx.queues.emit(Output::TableChanged);
+        }
+        if self.has_begun {
+            // The founder had formed a single-node cluster, and has since found the cluster that it belongs to.
+            let switched = |node: NodeId| {
+                let peer = cx.peers.get(node);
+                has_left_cluster(cx, node)
+                    && peer.is_some_and(|peer| peer.stated.is_some_and(|stated| stated.0 != 0))
+            };
+            if is_young && table.members.len() == 2 && self.lone_founder.is_some_and(switched) {
+                return Some("the founder of the cluster has joined another cluster");
+            }
+            return None;
+        }
+        if voting.is_leader() {
+            let lately_us = cx.view.now.mono_us.saturating_sub(cx.view.config.peers.lease_us);
+            let answers =
+                |node: NodeId| self.has_answered(cx, node) && cx.peers.answered_us(node) >= lately_us;
+            let answering = 1 + table.members.keys().filter(|&&node| answers(node)).count();
+            if answering >= self.needed && controller.holds_back() {
+                tracing::info!(nodes = answering, "enough nodes have joined; the cluster begins to serve");
+                controller.hold_back(false);
+                controller.tick(cx.view.now);
+            }
+            return None;
+        }
+        if self.has_founded(table.incarnation) {
+            // This node formed the cluster, and is not the Raft leader yet.
+            return None;
+        }
+        // Only the founder can start the cluster serving, so leave if the founder is gone.
+        let founder = cx.peers.leader;
+        let has_switched = |node: NodeId| {
+            cx.peers.get(node).is_some_and(|peer| {
+                peer.linked && peer.stated.is_some_and(|stated| !stated.same_lineage(table.incarnation))
+            })
+        };
+        let founder_switched = match founder {
+            Some(founder) => has_switched(founder),
+            None => table.members.keys().all(|&node| node == me || has_switched(node)),
+        };
+        let heard_us = founder.map_or(0, |founder| cx.peers.answered_us(founder)).max(self.entered_us);
+        let is_over = founder_switched || cx.view.now.mono_us >= heard_us + silence_us;
+        is_over.then_some("the founder left before the cluster began to serve")
+    }
 }
 
-fn answer_of(view: &NodeView, peers: &Peers, directories: &Directories, node: NodeId) -> Answer {
-    let Some(peer) = peers.get(node) else { return Answer::Silent };
+fn answer_of(cx: &Context, directories: &Directories, node: NodeId) -> Answer {
+    let Some(peer) = cx.peers.get(node) else { return Answer::Silent };
     match peer.stated {
         None => Answer::Silent,
         // The peer is about to restart its cluster from its data directory, and the local node can then join that
         // cluster.
         Some(Incarnation(0)) if directories.has_cluster_data(node) => Answer::InCluster,
         // The node may have a data directory that it hasn't announced yet.
-        Some(Incarnation(0)) if !peers.builds.has_reported(node) => Answer::Silent,
+        Some(Incarnation(0)) if !cx.peers.builds.has_reported(node) => Answer::Silent,
         // The node may have just restarted, and its cluster may be about to find it.
-        Some(Incarnation(0)) if view.now.mono_us < peer.linked_us + LISTEN_US => Answer::Silent,
+        Some(Incarnation(0)) if cx.view.now.mono_us < peer.linked_us + LISTEN_US => Answer::Silent,
         Some(Incarnation(0)) => Answer::NoCluster,
         Some(_) => Answer::InCluster,
     }
 }
 
 /// Whether all frames from `node` have named another cluster, or none, for the duration of a lease.
-fn has_left_cluster(view: &NodeView, peers: &Peers, node: NodeId) -> bool {
-    let now_us = view.now.mono_us;
-    let long = |since_us: u64| now_us >= since_us + view.config.peers.lease_us;
-    peers.get(node).is_some_and(|peer| peer.linked && peer.foreign_since_us.is_some_and(long))
+fn has_left_cluster(cx: &Context, node: NodeId) -> bool {
+    let now_us = cx.view.now.mono_us;
+    let long = |since_us: u64| now_us >= since_us + cx.view.config.peers.lease_us;
+    cx.peers.get(node).is_some_and(|peer| peer.linked && peer.foreign_since_us.is_some_and(long))
 }
 
 impl Node {
     /// Handles a round of dialing the seeds. Forms a cluster if this node has none and the rules allow it, and returns
     /// the next step.
     pub fn seeds_answered(&mut self, now: Now, seeds: &Seeds, settings: ClusterSettings) -> BootstrapStep {
-        self.view.set_now(now);
+        self.cx.view.set_now(now);
         self.rivals.record_seeds(seeds);
-        if self.view.table.members.contains_key(&self.view.me) {
+        if self.cx.view.table.members.contains_key(&self.cx.view.me) {
             return BootstrapStep::Wait(self.joining.last_wait_reason());
         }
         if self.recovery.is_returning() {
@@ -491,22 +664,22 @@ impl Node {
             self.recovery.seeds_answered(seeds.unresolved == 0 && seeds.found.iter().all(is_linked));
             for &(_, dialled) in &seeds.found {
                 if let DialResult::Linked(node) = dialled {
-                    self.peers.send_control(node, &Message::Store(DirectoryMessage::IsSeed));
+                    self.cx.peers.send_control(node, &Message::Store(DirectoryMessage::IsSeed));
                 }
             }
             return BootstrapStep::Wait(self.joining.last_wait_reason());
         }
-        let own: SocketAddr = self.process.member().quic;
-        let step = self.joining.evaluate_seeds(&self.view, &self.peers, &self.directories, own, seeds);
+        let own: SocketAddr = self.cx.process.member().quic;
+        let step = self.joining.evaluate_seeds(&self.cx, &self.directories, own, seeds);
         if let BootstrapStep::Form { needed } = step
             && !self.departure.is_requested()
             // Wait for the peers' clock readings, because a new cluster starts with the time of the majority.
             && !self.clock.time.awaits_answers(now.mono_us)
-            && self.view.table.incarnation.0 == 0
+            && self.cx.view.table.incarnation.0 == 0
             && self.joining.may_form(now)
-            && self.catalog.accepts_level(self.first_level())
+            && self.catalog.accepts_level(self.cx.first_level())
         {
-            let entropy = self.process.random();
+            let entropy = self.cx.process.random();
             self.form(now, Incarnation::first(entropy), settings, needed);
         }
         step
@@ -518,199 +691,52 @@ impl Node {
     /// A cluster that needs only one node serves at once, but may remain provisional. See
     /// [`Engine::form`](crate::interface::Engine::form).
     pub fn form(&mut self, now: Now, incarnation: Incarnation, settings: ClusterSettings, needed: usize) {
-        self.view.set_now(now);
-        self.clock.start_cluster(&mut self.view, incarnation);
-        self.joining.begin_forming(&self.view, incarnation, needed);
+        self.cx.view.set_now(now);
+        self.clock.start_cluster(&mut self.cx.view, incarnation);
+        self.joining.begin_forming(&self.cx.view, incarnation, needed);
         self.controller.hold_back(needed > 1);
         let mut table = Table::new(incarnation, settings);
-        table.apply(&[TableChange::PutMember(self.process.member().clone())]);
-        table.level = self.first_level();
+        table.apply(&[TableChange::PutMember(self.cx.process.member().clone())]);
+        table.level = self.cx.first_level();
         self.join_log(incarnation, table.level);
-        self.queues.emit(Output::Form(Box::new(table)));
+        self.cx.queues.emit(Output::Form(Box::new(table)));
     }
 
     /// Asks to join, if a linked node is in a cluster.
-    pub(crate) fn tick_joining(&mut self, now: Now) {
-        if self.view.table.incarnation.0 != 0 || self.departure.is_requested() || !self.recovery.may_join() {
+    pub(crate) fn tick_joining(&mut self) {
+        let Node { cx, joining, contact, directories, recovery, .. } = self;
+        if cx.view.table.incarnation.0 != 0 || self.departure.is_requested() || !recovery.may_join() {
             return;
         }
-        let Some(cluster) = self.next_join_request(now) else { return };
-        let members = self.directories.linked_in(&self.peers, cluster);
-        let join = Message::Join { member: Box::new(self.process.member().clone()), relayed: false };
+        let Some(cluster) = joining.next_join_request(cx, contact, directories, recovery) else {
+            return;
+        };
+        let members = directories.linked_in(&cx.peers, cluster);
+        let join = Message::Join { member: Box::new(cx.process.member().clone()), relayed: false };
         // A node with an ACL file first learns the cluster's level. If it joined and then had to stop, the cluster would be
         // left with a dead member. A node that returns with its data directory is a member anyway.
-        let level = self.joining.seen.get(&cluster).map(|seen| seen.level);
+        let level = joining.seen.get(&cluster).map(|seen| seen.level);
         let may_ask = !self.catalog.has_acl_file()
-            || self.recovery.is_returning()
+            || recovery.is_returning()
             || level.is_some_and(|level| self.catalog.accepts_level(level));
-        for node in self.choose_relays(members) {
-            if may_ask && !self.joining.would_help_to_form(cluster) {
-                self.peers.send_control(node, &join);
+        for node in cx.process.choose_relays(members) {
+            if may_ask && !joining.would_help_to_form(cluster) {
+                cx.peers.send_control(node, &join);
             }
-            self.queues.pull_table(node);
+            cx.queues.pull_table(node);
         }
     }
 
     /// Reports to the controller which members have switched to another cluster: they are alive, but never answer
     /// in this one.
     pub(crate) fn report_foreign_members(&mut self, now: Now) {
-        let patience_us: u64 = FOREIGN_MEMBER_US * self.discovery_slowdown().max(self.contact.slowdown());
+        let patience_us: u64 =
+            FOREIGN_MEMBER_US * self.contact.discovery_slowdown(&self.cx).max(self.contact.slowdown());
         let is_long = |since_us: u64| now.mono_us >= since_us + patience_us;
-        for &node in self.view.table.members.keys() {
-            if let Some(peer) = self.peers.get(node) {
+        for &node in self.cx.view.table.members.keys() {
+            if let Some(peer) = self.cx.peers.get(node) {
                 self.controller.strayed(now, node, peer.linked && peer.foreign_since_us.is_some_and(is_long));
             }
         }
-    }
-
-    /// Returns the cluster to send a join request to, if a request is due, and records that the cluster was asked.
-    fn next_join_request(&mut self, now: Now) -> Option<Incarnation> {
-        let (now_us, last_us) = (now.mono_us, self.joining.last_join_us);
-        if now_us
-            < last_us.saturating_add((JOIN_REPEAT_US * self.discovery_slowdown()).min(JOIN_TIMEOUT_US / 2))
-            && last_us != 0
-        {
-            return None;
-        }
-        let is_binding = |(asked, until_us): (Incarnation, u64)| {
-            now_us < until_us && !self.directories.linked_in(&self.peers, asked).is_empty()
-        };
-        if !self.joining.asked.is_some_and(is_binding) {
-            let chosen = self.choose_cluster();
-            if chosen.is_some_and(|chosen| self.should_delay_request(now, chosen)) {
-                return None;
-            }
-            self.joining.asked = chosen.map(|chosen| (chosen, now_us + JOIN_TIMEOUT_US));
-        }
-        let (cluster, _) = self.joining.asked?;
-        self.joining.delayed_since_us = None;
-        self.joining.last_join_us = now_us;
-        Some(cluster)
-    }
-
-    /// Chooses the cluster to send the next join request to. Prefers a cluster other than the one that was asked
-    /// last, and then the one with the most linked nodes.
-    fn choose_cluster(&self) -> Option<Incarnation> {
-        let Node { view, peers, directories, recovery, joining, .. } = self;
-        let mut sizes: SmallMap<Incarnation, usize> = SmallMap::new();
-        let clusters = directories.linked_members(peers).map(|(_, stated)| stated);
-        for stated in clusters.filter(|&stated| !joining.has_recently_left(view, stated)) {
-            *sizes.entry(stated).or_default() += 1;
-        }
-        let is_last = |other: Incarnation| joining.asked.is_some_and(|(last, _)| last.same_lineage(other));
-        let confirmed =
-            sizes.into_iter().filter(|&(incarnation, _)| joining.may_join(peers, recovery, incarnation));
-        let chosen = confirmed.max_by_key(|&(incarnation, size)| (!is_last(incarnation), size, incarnation));
-        chosen.map(|(incarnation, _)| incarnation)
-    }
-
-    /// Whether to delay the join request to the cluster `chosen`, because it has a single node while other linked nodes
-    /// are in a different cluster. The single node may have been restarted, and be about to rejoin that other cluster.
-    fn should_delay_request(&mut self, now: Now, chosen: Incarnation) -> bool {
-        let Node { peers, directories, queues, joining, .. } = self;
-        if directories.linked_members(peers).all(|(_, stated)| stated.same_lineage(chosen)) {
-            return false;
-        }
-        for node in directories.linked_in(peers, chosen) {
-            queues.pull_table(node);
-        }
-        let since_us = *joining.delayed_since_us.get_or_insert(now.mono_us);
-        let is_lone = joining.seen.get(&chosen).is_none_or(|seen| seen.is_lone);
-        is_lone && now.mono_us < since_us + REQUEST_DELAY_US
-    }
-
-    /// Handles a partition table that arrives while this node has no cluster. Returns whether to install the table.
-    pub(super) fn accept_first_table(&mut self, table: &Table) -> bool {
-        let Node { view, peers, queues, addresses, joining, recovery, .. } = self;
-        let (now_us, incarnation) = (view.now.mono_us, table.incarnation);
-        if joining.has_recently_left(view, incarnation) || !joining.may_join(peers, recovery, incarnation) {
-            return false;
-        }
-        let asked = joining.asked.filter(|&(_, until_us)| now_us < until_us);
-        if asked.is_some_and(|(asked, _)| !asked.same_lineage(incarnation)) {
-            return false;
-        }
-        if table.members.contains_key(&view.me) {
-            return recovery.accepts(table);
-        }
-        let seen = KnownCluster {
-            version: table.version,
-            is_lone: table.has_begun() && table.members.len() == 1,
-            has_begun: table.has_begun(),
-            level: table.level,
-        };
-        if joining.seen.len() >= SEEN_MAX {
-            joining.seen.clear();
-        }
-        joining.seen.insert(incarnation, seen);
-        // Connect now, because the members start to send data as soon as their table lists this node.
-        for member in table.live_members() {
-            addresses.maintain(view.me, queues, member.node, member.quic);
-        }
-        if asked.is_none() {
-            joining.last_join_us = 0;
-        }
-        false
-    }
-
-    /// Checks whether the cluster that this node is in can still begin to serve. If not, returns the reason
-    /// for leaving it.
-    pub(crate) fn tick_provisional(&mut self, now: Now) -> Option<&'static str> {
-        let silence_us: u64 = FOUNDER_SILENCE_US * self.discovery_slowdown();
-        let Node { view, peers, controller, queues, joining, voting, .. } = self;
-        let (me, table) = (view.me, &view.table);
-        if table.incarnation.0 == 0 {
-            return None;
-        }
-        let is_young = now.mono_us < joining.entered_us + YOUNG_US;
-        if joining.alone_until_us > 0
-            && ((joining.answering(view, peers) > 1 && !is_young) || now.mono_us >= joining.alone_until_us)
-        {
-            joining.alone_until_us = 0;
-            queues.emit(Output::TableChanged);
-        }
-        if joining.has_begun {
-            // The founder had formed a single-node cluster, and has since found the cluster that it belongs to.
-            let switched = |node: NodeId| {
-                let peer = peers.get(node);
-                has_left_cluster(view, peers, node)
-                    && peer.is_some_and(|peer| peer.stated.is_some_and(|stated| stated.0 != 0))
-            };
-            if is_young && table.members.len() == 2 && joining.lone_founder.is_some_and(switched) {
-                return Some("the founder of the cluster has joined another cluster");
-            }
-            return None;
-        }
-        if voting.is_leader() {
-            let lately_us = now.mono_us.saturating_sub(view.config.peers.lease_us);
-            let answers = |node: NodeId| {
-                joining.has_answered(view, peers, node) && peers.answered_us(node) >= lately_us
-            };
-            let answering = 1 + table.members.keys().filter(|&&node| answers(node)).count();
-            if answering >= joining.needed && controller.holds_back() {
-                tracing::info!(nodes = answering, "enough nodes have joined; the cluster begins to serve");
-                controller.hold_back(false);
-                controller.tick(now);
-            }
-            return None;
-        }
-        if joining.has_founded(table.incarnation) {
-            // This node formed the cluster, and is not the Raft leader yet.
-            return None;
-        }
-        // Only the founder can start the cluster serving, so leave if the founder is gone.
-        let founder = peers.leader;
-        let has_switched = |node: NodeId| {
-            peers.get(node).is_some_and(|peer| {
-                peer.linked && peer.stated.is_some_and(|stated| !stated.same_lineage(table.incarnation))
-            })
-        };
-        let founder_switched = match founder {
-            Some(founder) => has_switched(founder),
-            None => table.members.keys().all(|&node| node == me || has_switched(node)),
-        };
-        let heard_us = founder.map_or(0, |founder| peers.answered_us(founder)).max(joining.entered_us);
-        let is_over = founder_switched || now.mono_us >= heard_us + silence_us;
-        is_over.then_some("the founder left before the cluster began to serve")
     }
 }

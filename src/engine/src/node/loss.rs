@@ -1,11 +1,11 @@
 //! Implements `accept-loss`, with which an operator gives up offline partitions or a lost majority of the members, so
 //! that the rest of the cluster can continue.
 
-use super::Node;
+use super::{Context, Node};
 use crate::controller::Report;
 use crate::peers::Peer;
 use ringdove_core::ids::{NodeId, PartitionId};
-use ringdove_core::loss::{AcceptLossError, Loss};
+use ringdove_core::loss::AcceptLossError;
 
 /// The members of a cluster that has lost its quorum, by whether they answer.
 pub(crate) struct Survivors {
@@ -15,94 +15,7 @@ pub(crate) struct Survivors {
     pub gone: Vec<NodeId>,
 }
 
-impl Node {
-    fn accept_loss_of_partitions(&mut self) -> Result<usize, AcceptLossError> {
-        if self.recovery.is_returning() && self.takeover.remedy().is_some() {
-            return Err(AcceptLossError::NoMajority);
-        }
-        self.require_member()?;
-        if self.takeover.is_starting(self.view.now) {
-            return Err(AcceptLossError::TooEarly);
-        }
-        let table = &self.view.table;
-        if !self.can_commit() {
-            return Err(if self.quorum.can_decide(&self.view) {
-                AcceptLossError::TooEarly
-            } else {
-                AcceptLossError::NoMajority
-            });
-        }
-        // Some linked nodes are about to be admitted, and may bring the data back: those that have returned with their
-        // data directories, and members that still run although the table lists them as down.
-        let is_returning = |(node, peer): (NodeId, &Peer)| {
-            peer.linked
-                && match table.members.contains_key(&node) {
-                    true => !table.is_live(node) && table.lists_copy_of(node),
-                    false => self.directories.has_cluster_data(node),
-                }
-        };
-        if self.peers.iter().any(is_returning) {
-            return Err(AcceptLossError::TooEarly);
-        }
-        let has_returned = |&process: &NodeId| self.directories.has_returned_whole(&self.peers, process);
-        let is_lost = |&id: &PartitionId| {
-            table.is_dead(id) && !table.partitions[id.index()].isr.iter().any(has_returned)
-        };
-        let lost: usize = table.partition_ids().filter(is_lost).count();
-        self.queues.report(Report::AcceptLoss);
-        Ok(lost)
-    }
-
-    /// Checks that this node is a member. If it is not, the error redirects the operator to a linked member where
-    /// possible.
-    fn require_member(&self) -> Result<(), AcceptLossError> {
-        if self.view.table.members.contains_key(&self.view.me) {
-            return Ok(());
-        }
-        if self.recovery.is_returning() {
-            return Err(AcceptLossError::TooEarly);
-        }
-        let member =
-            self.directories.linked_members(&self.peers).find_map(|(node, _)| self.peers.get(node)?.quic);
-        Err(member.map_or(AcceptLossError::NoMember, |quic| AcceptLossError::Another { resp: None, quic }))
-    }
-
-    fn accept_loss_of_members(&mut self) -> Result<usize, AcceptLossError> {
-        if let Some(outcome) = self.continue_without_missing() {
-            return outcome;
-        }
-        self.require_member()?;
-        self.view.update_majority(&self.peers);
-        if !self.view.in_minority() && self.quorum.can_decide(&self.view) {
-            return Err(if self.has_working_leader() {
-                AcceptLossError::Majority
-            } else {
-                AcceptLossError::TooEarly
-            });
-        }
-        let survivors = self.remaining()?;
-        let lost = self.continue_with(&survivors);
-        tracing::warn!(
-            lost,
-            "an operator accepted the loss of most members; the others continue without them"
-        );
-        Ok(lost)
-    }
-
-    /// Continues the cluster with the members that answer, as a new incarnation with a new Raft log. Returns the number
-    /// of members that are given up.
-    pub(super) fn continue_with(&mut self, Survivors { reachable, gone }: &Survivors) -> usize {
-        let (me, table) = (self.view.me, self.view.table.clone());
-        let incarnation = table.incarnation.offshoot(me);
-        tracing::warn!(
-            %incarnation, survivors = reachable.len(), gone = gone.len(),
-            "continuing as a new incarnation of the cluster, without the members that are gone"
-        );
-        let table = table.survived_by(incarnation, me, |node| reachable.contains(&node));
-        self.takeover.begin_incarnation(&self.view, &mut self.queues, table);
-        gone.len()
-    }
-
+impl Context {
     /// Divides the members by their recent answers, because the link to a dead node stays up for a while.
     pub(super) fn survivors(&self) -> Survivors {
         let table = &self.view.table;
@@ -118,6 +31,83 @@ impl Node {
         survivors.gone.iter().any(|&node| now_us < peers.granted_until_us(node) || peers.linked(node))
             || peers.grant_holders(now_us).any(|node| survivors.gone.contains(&node))
     }
+}
+
+impl Node {
+    pub(crate) fn accept_loss_of_partitions(&mut self) -> Result<usize, AcceptLossError> {
+        if self.recovery.is_returning() && self.takeover.remedy().is_some() {
+            return Err(AcceptLossError::NoMajority);
+        }
+        self.require_member()?;
+        if self.takeover.is_starting(self.cx.view.now) {
+            return Err(AcceptLossError::TooEarly);
+        }
+        let table = &self.cx.view.table;
+        if !self.can_commit() {
+            return Err(if self.quorum.can_decide(&self.cx.view) {
+                AcceptLossError::TooEarly
+            } else {
+                AcceptLossError::NoMajority
+            });
+        }
+        // Some linked nodes are about to be admitted, and may bring the data back: those that have returned with their
+        // data directories, and members that still run although the table lists them as down.
+        let is_returning = |(node, peer): (NodeId, &Peer)| {
+            peer.linked
+                && match table.members.contains_key(&node) {
+                    true => !table.is_live(node) && table.lists_copy_of(node),
+                    false => self.directories.has_cluster_data(node),
+                }
+        };
+        if self.cx.peers.iter().any(is_returning) {
+            return Err(AcceptLossError::TooEarly);
+        }
+        let has_returned = |&process: &NodeId| self.directories.has_returned_whole(&self.cx.peers, process);
+        let is_lost = |&id: &PartitionId| {
+            table.is_dead(id) && !table.partitions[id.index()].isr.iter().any(has_returned)
+        };
+        let lost: usize = table.partition_ids().filter(is_lost).count();
+        self.cx.queues.report(Report::AcceptLoss);
+        Ok(lost)
+    }
+
+    /// Checks that this node is a member. If it is not, the error redirects the operator to a linked member where
+    /// possible.
+    fn require_member(&self) -> Result<(), AcceptLossError> {
+        if self.cx.view.table.members.contains_key(&self.cx.view.me) {
+            return Ok(());
+        }
+        if self.recovery.is_returning() {
+            return Err(AcceptLossError::TooEarly);
+        }
+        let member = self
+            .directories
+            .linked_members(&self.cx.peers)
+            .find_map(|(node, _)| self.cx.peers.get(node)?.quic);
+        Err(member.map_or(AcceptLossError::NoMember, |quic| AcceptLossError::Another { resp: None, quic }))
+    }
+
+    pub(crate) fn accept_loss_of_members(&mut self) -> Result<usize, AcceptLossError> {
+        if let Some(outcome) = self.continue_without_missing() {
+            return outcome;
+        }
+        self.require_member()?;
+        self.cx.view.update_majority(&self.cx.peers);
+        if !self.cx.view.in_minority() && self.quorum.can_decide(&self.cx.view) {
+            return Err(if self.has_working_leader() {
+                AcceptLossError::Majority
+            } else {
+                AcceptLossError::TooEarly
+            });
+        }
+        let survivors = self.remaining()?;
+        let lost = self.takeover.continue_with(&mut self.cx, &survivors);
+        tracing::warn!(
+            lost,
+            "an operator accepted the loss of most members; the others continue without them"
+        );
+        Ok(lost)
+    }
 
     /// The survivors with which an operator may continue the cluster. Only one node may start a new incarnation: a
     /// returned node if it has a newer table, and otherwise the survivor with the lowest id.
@@ -125,8 +115,8 @@ impl Node {
     /// # Errors
     /// It is too early, or another member must decide.
     fn remaining(&self) -> Result<Survivors, AcceptLossError> {
-        let (me, table, peers) = (self.view.me, &self.view.table, &self.peers);
-        if self.voting.raft_voters().have_majority(|node| self.answers(node)) {
+        let (me, table, peers) = (self.cx.view.me, &self.cx.view.table, &self.cx.peers);
+        if self.voting.raft_voters().have_majority(|node| self.cx.answers(node)) {
             // A majority of the voters answers, so Raft can still elect a leader.
             return Err(AcceptLossError::TooEarly);
         }
@@ -135,7 +125,7 @@ impl Node {
         if let Some(quic) = returned.and_then(|node| peers.get(node)?.quic) {
             return Err(AcceptLossError::Another { resp: None, quic });
         }
-        let survivors = self.survivors();
+        let survivors = self.cx.survivors();
         if let Some(&first) = survivors.reachable.iter().min()
             && let Some(member) = table.members.get(&first).filter(|_| first != me)
         {
@@ -149,21 +139,10 @@ impl Node {
         };
         if survivors.reachable.iter().any(is_newer)
             || survivors.gone.iter().any(is_alive)
-            || self.may_hold_leases(&survivors)
+            || self.cx.may_hold_leases(&survivors)
         {
             return Err(AcceptLossError::TooEarly);
         }
         Ok(survivors)
-    }
-
-    /// Implements [`Engine::accept_loss`](crate::interface::Engine::accept_loss).
-    ///
-    /// # Errors
-    /// [`AcceptLossError`]: nothing has changed.
-    pub(crate) fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError> {
-        match loss {
-            Loss::Partitions => self.accept_loss_of_partitions(),
-            Loss::Members => self.accept_loss_of_members(),
-        }
     }
 }

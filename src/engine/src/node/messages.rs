@@ -1,10 +1,11 @@
 //! Checks the claims in other nodes' messages: which node is the Raft leader, and on whose behalf a message is sent.
 
-use super::Node;
+use super::{Context, Voting};
 use crate::controller::Report;
+use crate::message::Batch;
 use ringdove_core::ids::NodeId;
 
-impl Node {
+impl Context {
     /// Adopts the leader that a peer names, if its term is newer or this node knows no leader of the same term.
     pub(crate) fn learn_leader(&mut self, term: u64, leader: Option<NodeId>) {
         let peers = &mut self.peers;
@@ -21,12 +22,12 @@ impl Node {
     ///
     /// Also adopts `from` if it names itself as the leader of the current term. A term has only one leader, but other
     /// nodes may have named an earlier process of the same voter.
-    pub(crate) fn correct_leader(&mut self, from: NodeId, term: u64, leader: Option<NodeId>) {
-        let peers = &mut self.peers;
+    pub(crate) fn correct_leader(&mut self, voting: &Voting, from: NodeId, head: &Batch) {
+        let (peers, &Batch { term, leader, .. }) = (&mut self.peers, head);
         if peers.leader == Some(from) && leader != Some(from) && term < peers.term {
             peers.term = term;
             peers.leader = None;
-        } else if leader == Some(from) && term > 0 && term == peers.term && !self.voting.is_leader() {
+        } else if leader == Some(from) && term > 0 && term == peers.term && !voting.is_leader() {
             peers.leader = leader;
         }
     }

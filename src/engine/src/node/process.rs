@@ -1,7 +1,11 @@
 //! The description, start time and random number generator of this process.
 
+use ringdove_core::ids::NodeId;
 use ringdove_core::table::Member;
 use ringdove_core::time::Now;
+
+/// Number of members that are asked to relay a message to the Raft leader if this node has no link to it.
+const RELAYS_MAX: usize = 3;
 
 /// The state that lasts as long as this process, whichever cluster the node is in.
 pub(crate) struct Process {
@@ -35,5 +39,20 @@ impl Process {
     /// The next of this node's pseudo-random numbers.
     pub(crate) fn random(&mut self) -> u64 {
         ringdove_core::random::next_random(&mut self.entropy)
+    }
+
+    /// Chooses up to `RELAYS_MAX` of `nodes` at random, to relay a message to the leader.
+    pub(crate) fn choose_relays(&mut self, nodes: Vec<NodeId>) -> Vec<NodeId> {
+        self.choose_among(nodes, RELAYS_MAX)
+    }
+
+    /// Chooses up to `count` of `nodes` at random.
+    pub(crate) fn choose_among(&mut self, mut nodes: Vec<NodeId>, count: usize) -> Vec<NodeId> {
+        for chosen in 0..nodes.len().min(count) {
+            let rest = nodes.len() - chosen;
+            nodes.swap(chosen, chosen + self.random() as usize % rest);
+        }
+        nodes.truncate(count);
+        nodes
     }
 }

@@ -3,24 +3,20 @@
 
 mod sharing;
 
-use super::contact::Contact;
-use super::queues::WorkQueues;
 use super::surveys::{Purpose, SILENCE_US};
-use super::{Node, Output};
+use super::{Context, Node, Output, WorkQueues};
+use crate::context::NodeView;
 use crate::message::{MembersDigest, Message, TopicsUpdate};
 use crate::peers::{Arrival, Peer};
-use crate::stats::Stats;
 use ringdove_commands::op::{Submitted, append_error};
 use ringdove_core::ids::NodeId;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::notifications::{Classes, WireEvent};
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
-use ringdove_core::pubsub::{
-    Delivery, NAME_BYTES_MAX, OwnedPublication, Publication, Registry, TopicsVersion,
-};
+use ringdove_core::pubsub::{Delivery, NAME_BYTES_MAX, Publication, Registry, TopicsVersion};
 use ringdove_core::time::Now;
-use sharing::{Leasing, TopicSharing};
+pub(crate) use sharing::{Leasing, TopicSharing};
 
 const LINK_FULL: &str = "TRYAGAIN Too much data is queued for another node; retry in 100 ms";
 
@@ -44,9 +40,9 @@ impl PubSub {
     }
 
     /// Hands a message to the subscribers here.
-    fn deliver(&mut self, queues: &mut WorkQueues, stats: &mut Stats, publication: &Publication<'_>) -> u64 {
-        let receivers = self.deliver_to(queues, publication, |_| true);
-        stats.delivered += receivers;
+    fn deliver(&mut self, cx: &mut Context, publication: &Publication<'_>) -> u64 {
+        let receivers = self.deliver_to(&mut cx.queues, publication, |_| true);
+        cx.stats.delivered += receivers;
         receivers
     }
 
@@ -66,12 +62,7 @@ impl PubSub {
     }
 
     /// Publishes an event to the subscribers here.
-    pub(super) fn publish_event(
-        &mut self,
-        queues: &mut WorkQueues,
-        stats: &mut Stats,
-        wire_event: &WireEvent<'_>,
-    ) {
+    pub(super) fn publish_event(&mut self, cx: &mut Context, wire_event: &WireEvent<'_>) {
         if self.registry.is_empty() {
             return;
         }
@@ -80,7 +71,7 @@ impl PubSub {
         let mut publish = |channel: &[u8], payload: &[u8]| {
             // Skip longer channel names, because matching patterns against them is slow.
             if channel.len() <= NAME_BYTES_MAX {
-                self.deliver(queues, stats, &Publication { sharded: false, channel, payload });
+                self.deliver(cx, &Publication { sharded: false, channel, payload });
             }
         };
         if classes.has(Classes::KEYSPACE) {
@@ -95,47 +86,51 @@ impl PubSub {
     pub(crate) fn notify_possible_gap(&mut self, queues: &mut WorkQueues) {
         self.registry.sinks().for_each(|sink| queues.emit(Output::MayHaveMissed(sink)));
     }
-}
 
-fn leasing(contact: &Contact, is_leader: bool, is_attested: bool) -> Leasing<'_> {
-    let (members, digest) = contact.members();
-    match contact.is_large() {
-        true if is_leader => Leasing::Shares(members, digest),
-        true => Leasing::Shared(is_attested),
-        false if contact.is_outsider() => Leasing::None,
-        false => Leasing::Direct,
-    }
-}
-
-impl Node {
     /// Passes the changes of the subscriptions to the lanes and to the other nodes.
     #[inline]
-    pub(crate) fn share_topics(&mut self) {
-        let PubSub { registry, sharing, .. } = &mut self.pubsub;
+    pub(crate) fn share_topics(&mut self, cx: &mut Context) {
+        let PubSub { registry, sharing, .. } = self;
         if registry.has_changes() {
-            sharing.share(registry, &mut self.view, &mut self.peers);
+            sharing.share(registry, cx);
         }
     }
 
     /// See [`Engine::share_subscriptions`](super::Engine::share_subscriptions).
-    pub(crate) fn share_subscriptions(&mut self, request_id: RequestId) -> bool {
-        self.share_topics();
-        !self.view.config.mutation.is(Mutant::ConfirmSubscriptionAtOnce)
-            && self.pubsub.sharing.await_holders(request_id, self.view.now.mono_us)
+    pub(crate) fn share_subscriptions(&mut self, cx: &mut Context, request_id: RequestId) -> bool {
+        self.share_topics(cx);
+        !cx.view.config.mutation.is(Mutant::ConfirmSubscriptionAtOnce)
+            && self.sharing.await_holders(request_id, cx.view.now.mono_us)
     }
 
-    /// Renews the lease on the topics of `node`, which is being sent a heartbeat.
-    pub(super) fn renew_topics_of(&mut self, node: NodeId) {
-        let leasing = leasing(&self.contact, self.voting.is_leader(), self.is_attested());
-        self.pubsub.sharing.renew(&self.view, &mut self.peers, node, leasing);
+    /// Handles an update of another node's topics.
+    pub(crate) fn handle_topics(&mut self, cx: &mut Context, from: NodeId, update: &TopicsUpdate<'_>) {
+        if update.has_sentinel_clients {
+            self.registry.note_sentinel_client();
+        }
+        self.sharing.apply(cx, from, update);
     }
 
-    /// Runs the timers of the exchange of topics.
-    pub(crate) fn tick_topics(&mut self) {
-        let leasing = leasing(&self.contact, self.voting.is_leader(), self.is_attested());
-        self.pubsub.sharing.tick(&mut self.view, &mut self.peers, &mut self.queues, leasing);
+    /// Delivers a message that was published on another member, and answers with the number of receivers.
+    pub(crate) fn handle_publish(
+        &mut self,
+        cx: &mut Context,
+        from: NodeId,
+        number: u64,
+        publication: &Publication<'_>,
+    ) {
+        if publication.channel.len() > NAME_BYTES_MAX {
+            cx.stats.refused.oversize += 1;
+        } else if cx.peers.arrived(from, number) == Arrival::Again {
+            cx.stats.refused.sequence += 1;
+        } else {
+            let receivers = self.deliver(cx, publication);
+            cx.peers.send(from, &Message::Published { number, receivers });
+        }
     }
+}
 
+impl Node {
     /// Handles a node's request for a lease on its copy of this node's topics.
     pub(crate) fn handle_topics_pull(
         &mut self,
@@ -145,42 +140,20 @@ impl Node {
         has_gap: bool,
         shared_with: Option<MembersDigest>,
     ) {
-        self.share_topics();
+        self.pubsub.share_topics(&mut self.cx);
         let PubSub { registry, sharing, .. } = &mut self.pubsub;
         let before_gap: Option<TopicsVersion> = has_gap.then_some(held);
-        let (me, (members, digest)) = (self.view.me, self.contact.members());
-        let is_recorded: bool = !self.view.config.mutation.is(Mutant::ShareLeaseUnrecorded);
+        let (me, (members, digest)) = (self.cx.view.me, self.contact.members());
+        let is_recorded: bool = !self.cx.view.config.mutation.is(Mutant::ShareLeaseUnrecorded);
         let sharers = (shared_with == Some(digest))
             .then(|| members.iter().copied().filter(|&node| node != me && is_recorded));
-        sharing.grant(
-            registry,
-            &mut self.peers,
-            self.view.now.mono_us,
-            (from, asked_us),
-            before_gap,
-            sharers,
-        );
-        self.handle_topics_noted(from, held);
-    }
-
-    /// Handles a node's report that its copy of this node's topics has reached `version`.
-    pub(crate) fn handle_topics_noted(&mut self, from: NodeId, version: TopicsVersion) {
-        self.pubsub.sharing.handle_noted(&self.view, &mut self.queues, &mut self.stats, from, version);
-    }
-
-    /// Handles an update of another node's topics.
-    pub(crate) fn handle_topics(&mut self, from: NodeId, update: &TopicsUpdate<'_>) {
-        if update.has_sentinel_clients {
-            self.pubsub.registry.note_sentinel_client();
-        }
-        self.pubsub.sharing.apply(&mut self.view, &mut self.peers, &mut self.stats, from, update);
+        sharing.grant(registry, &mut self.cx, (from, asked_us), before_gap, sharers);
+        sharing.handle_noted(&mut self.cx, from, held);
     }
 
     /// Delivers a message to all subscribers in the cluster. The reply is the number of subscribers on reachable
     /// members, and at least 1 if an unreachable member that is not down may have subscribers.
-    ///
-    /// `Done`, `Failed`: the reply was appended to `out`. `Pending`: it comes as [`Output::Complete`]. Each
-    /// subscriber receives the messages of one connection in the order in which they were published.
+    /// See [`Engine::publish`](crate::interface::Engine::publish).
     #[inline(never)]
     pub fn publish(
         &mut self,
@@ -190,7 +163,7 @@ impl Node {
         out: &mut Vec<u8>,
     ) -> Submitted {
         const AROUND: usize = 64;
-        self.view.set_now(now);
+        self.cx.view.set_now(now);
         let &Publication { channel, payload, .. } = publication;
         if channel.len() > NAME_BYTES_MAX || channel.len() + payload.len() + AROUND > OPERATION_BYTES_MAX {
             append_error(out, "ERR The channel's name or the message is too long");
@@ -199,10 +172,10 @@ impl Node {
         // Only a responsive peer with a full queue makes the publisher retry: that peer does receive messages, but too
         // slowly.
         let is_slow = |(node, peer): (NodeId, &Peer)| {
-            !peer.has_capacity() && peer.linked && !self.peers.is_silent(node, now.mono_us, SILENCE_US)
+            !peer.has_capacity() && peer.linked && !self.cx.peers.is_silent(node, now.mono_us, SILENCE_US)
         };
-        if self.surveys.len() + self.pending_operations() >= self.view.config.waiting_max
-            || self.peers.iter().any(is_slow)
+        if self.surveys.len() + self.ops.pending() >= self.cx.view.config.waiting_max
+            || self.cx.peers.iter().any(is_slow)
         {
             // No subscriber has received the message, so the publisher may send it again.
             append_error(out, LINK_FULL);
@@ -214,41 +187,19 @@ impl Node {
         }
     }
 
-    /// Delivers the message of a committed script. The script cannot retry, so a node whose link is full misses the
-    /// message.
-    pub(super) fn publish_for_script(&mut self, publication: &OwnedPublication) {
-        let &OwnedPublication { sharded, ref channel, ref payload } = publication;
-        self.publish_as(None, &Publication { sharded, channel, payload }, &mut Vec::new());
-    }
-
-    fn publish_as(
+    pub(super) fn publish_as(
         &mut self,
         publisher: Option<RequestId>,
         publication: &Publication<'_>,
         out: &mut Vec<u8>,
     ) -> Submitted {
         let &Publication { sharded, channel, payload } = publication;
-        self.stats.published += 1;
-        self.pubsub.sharing.published_us = Some(self.view.now.mono_us);
-        let receivers = self.pubsub.deliver(&mut self.queues, &mut self.stats, publication);
-        self.count_at_nodes(
-            (Purpose::Publish(publisher), receivers),
-            |Node { view, .. }, node| view.subscribers.count_at(node, publication, view.now.mono_us),
-            |number| Message::Publish { number, sharded, channel, payload },
-            out,
-        )
-    }
-
-    /// Delivers a message that was published on another member, and answers with the number of receivers.
-    pub(crate) fn handle_publish(&mut self, from: NodeId, number: u64, publication: &Publication<'_>) {
-        let Node { peers, queues, stats, pubsub, .. } = self;
-        if publication.channel.len() > NAME_BYTES_MAX {
-            stats.refused.oversize += 1;
-        } else if peers.arrived(from, number) == Arrival::Again {
-            stats.refused.sequence += 1;
-        } else {
-            let receivers = pubsub.deliver(queues, stats, publication);
-            peers.send(from, &Message::Published { number, receivers });
-        }
+        self.cx.stats.published += 1;
+        self.pubsub.sharing.published_us = Some(self.cx.view.now.mono_us);
+        let receivers = self.pubsub.deliver(&mut self.cx, publication);
+        let (own, number) = ((Purpose::Publish(publisher), receivers), self.ops.router.number());
+        let expected = |view: &NodeView, node| view.subscribers.count_at(node, publication, view.now.mono_us);
+        let message = Message::Publish { number, sharded, channel, payload };
+        self.surveys.count_at_nodes(&mut self.cx, number, own, expected, message, out)
     }
 }

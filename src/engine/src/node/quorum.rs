@@ -11,11 +11,10 @@
 //! logged the change. Every majority of a replaced set therefore includes a voter that either stops counting with its next
 //! heartbeat, or announces the table that names the new voters.
 
-use super::Node;
 use super::takeover::IN_SYNC_US;
 use super::voter::recorded_voters;
+use super::{Context, Node};
 use crate::context::NodeView;
-use crate::peers::Peers;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::time::Now;
@@ -85,18 +84,18 @@ impl Quorum {
     }
 
     /// Logs when this node loses the majority that it needs, and when it has one again.
-    pub(crate) fn log_majority_change(&mut self, view: &NodeView, peers: &Peers) {
-        if !view.table.members.contains_key(&view.me) {
+    pub(crate) fn log_majority_change(&mut self, cx: &Context) {
+        if !cx.view.table.members.contains_key(&cx.view.me) {
             self.has_majority = None;
-        } else if self.has_majority != Some(true) && view.sees_majority() {
+        } else if self.has_majority != Some(true) && cx.view.sees_majority() {
             if self.has_majority.replace(true).is_some() {
                 tracing::info!("a majority of the members answers again; reads and writes are served");
             }
-        } else if self.has_majority == Some(true) && view.in_minority() {
-            let since_us = view.now.mono_us.saturating_sub(view.config.peers.lease_us);
-            let others = view.table.live_members().filter(|member| member.node != view.me);
+        } else if self.has_majority == Some(true) && cx.view.in_minority() {
+            let since_us = cx.view.now.mono_us.saturating_sub(cx.view.config.peers.lease_us);
+            let others = cx.view.table.live_members().filter(|member| member.node != cx.view.me);
             // A member that has just joined has had no time to answer.
-            let is_silent = |node| (1..since_us).contains(&peers.answered_us(node));
+            let is_silent = |node| (1..since_us).contains(&cx.peers.answered_us(node));
             let silent: Vec<&str> = others.filter(|it| is_silent(it.node)).map(|it| &*it.name).collect();
             if silent.is_empty() {
                 return;
@@ -111,74 +110,72 @@ impl Quorum {
     }
 }
 
-fn answers(view: &NodeView, peers: &Peers, node: NodeId) -> bool {
-    let until_us: u64 = peers.answered_us(node).saturating_add(view.config.peers.lease_us);
-    node == view.me || (peers.linked(node) && view.now.mono_us < until_us)
-}
-
 /// Whether `leader` is known to be in contact with a quorum.
-fn has_quorum(view: &NodeView, peers: &Peers, leader: NodeId) -> bool {
-    match leader == view.me {
-        true => peers.is_quorate,
-        false => answers(view, peers, leader) && peers.get(leader).is_some_and(|peer| peer.leads),
+fn has_quorum(cx: &Context, leader: NodeId) -> bool {
+    match leader == cx.view.me {
+        true => cx.peers.is_quorate,
+        false => cx.answers(leader) && cx.peers.get(leader).is_some_and(|peer| peer.leads),
     }
 }
 
 /// Whether a leader that is in contact with a quorum has answered within the last lease, or the cluster needs no majority.
 /// This is stricter than contact with most voters, which may have logged a table without knowing that it is committed.
-pub(crate) fn hears_leader(view: &NodeView, peers: &Peers) -> bool {
-    !view.table.requires_majority() || peers.leader.is_some_and(|leader| has_quorum(view, peers, leader))
+pub(crate) fn hears_leader(cx: &Context) -> bool {
+    !cx.view.table.requires_majority() || cx.peers.leader.is_some_and(|leader| has_quorum(cx, leader))
 }
 
 /// Whether the voters may change the partition table without this node learning of it. That can happen even while a
 /// majority of the members answers, because the voters mark those members as down and stop waiting for them.
-pub(crate) fn is_cut_off_from_voters(view: &NodeView, peers: &Peers) -> bool {
-    let is_changing = |voter: NodeId| match peers.get(voter) {
-        _ if voter == view.me => peers.is_changing_voters,
+pub(crate) fn is_cut_off_from_voters(cx: &Context) -> bool {
+    let is_changing = |voter: NodeId| match cx.peers.get(voter) {
+        _ if voter == cx.view.me => cx.peers.is_changing_voters,
         peer => peer.is_some_and(|peer| peer.is_changing_voters),
     };
-    let counts = |voter: NodeId| answers(view, peers, voter) && !is_changing(voter);
-    !hears_leader(view, peers) && !recorded_voters(view).have_majority(counts)
+    let counts = |voter: NodeId| cx.answers(voter) && !is_changing(voter);
+    !hears_leader(cx) && !recorded_voters(&cx.view).have_majority(counts)
 }
 
 /// Whether this node hears of every new partition table before the other nodes stop waiting for it.
-pub(crate) fn learns_of_changes(view: &NodeView, peers: &Peers) -> bool {
-    view.table.is_live(view.me) && view.sees_majority() && !is_cut_off_from_voters(view, peers)
+pub(crate) fn learns_of_changes(cx: &Context) -> bool {
+    cx.view.table.is_live(cx.view.me) && cx.view.sees_majority() && !is_cut_off_from_voters(cx)
 }
 
 /// Whether the silent members may have continued without this node, in a cluster that needs no majority for that.
-pub(crate) fn may_be_left_behind(view: &NodeView, peers: &Peers) -> bool {
-    let live = || view.table.live_members();
-    !view.table.requires_majority()
-        && 2 * live().filter(|member| answers(view, peers, member.node)).count() <= live().count()
+pub(crate) fn may_be_left_behind(cx: &Context) -> bool {
+    let live = || cx.view.table.live_members();
+    !cx.view.table.requires_majority()
+        && 2 * live().filter(|member| cx.answers(member.node)).count() <= live().count()
+}
+
+impl Context {
+    /// Whether `node` has answered within the time of a lease.
+    pub(crate) fn answers(&self, node: NodeId) -> bool {
+        let until_us: u64 = self.peers.answered_us(node).saturating_add(self.view.config.peers.lease_us);
+        node == self.view.me || (self.peers.linked(node) && self.view.now.mono_us < until_us)
+    }
 }
 
 impl Node {
     /// Whether a request can be committed now: there is a working Raft leader, and a majority of the members answers.
     pub(crate) fn can_commit(&self) -> bool {
-        self.has_working_leader() && self.view.sees_majority()
+        self.has_working_leader() && self.cx.view.sees_majority()
     }
 
     /// Whether a request can be committed now, or after an election or a takeover that is under way.
     pub(crate) fn can_commit_soon(&self) -> bool {
-        let may_take_over: bool = !self.view.table.requires_majority() && self.takeover.remedy().is_none();
+        let may_take_over: bool = !self.cx.view.table.requires_majority() && self.takeover.remedy().is_none();
         self.can_commit()
-            || (self.view.table.is_live(self.view.me)
-                && self.view.sees_majority()
-                && (self.quorum.can_decide(&self.view) || may_take_over))
-    }
-
-    /// Whether `node` has answered within the time of a lease.
-    pub(crate) fn answers(&self, node: NodeId) -> bool {
-        answers(&self.view, &self.peers, node)
+            || (self.cx.view.table.is_live(self.cx.view.me)
+                && self.cx.view.sees_majority()
+                && (self.quorum.can_decide(&self.cx.view) || may_take_over))
     }
 
     /// Whether there is a reachable Raft leader that is in contact with a quorum.
     pub(crate) fn has_working_leader(&self) -> bool {
         match self.voting.is_leader() {
-            true => self.peers.is_quorate,
-            false => self.peers.leader.is_some_and(|leader| match self.peers.linked(leader) {
-                true => has_quorum(&self.view, &self.peers, leader),
+            true => self.cx.peers.is_quorate,
+            false => self.cx.peers.leader.is_some_and(|leader| match self.cx.peers.linked(leader) {
+                true => has_quorum(&self.cx, leader),
                 // Perhaps only this node's link to the leader is down, so ask gossip whether the leader is alive.
                 false => self.membership.is_alive(leader) && !self.addresses.is_replaced(leader),
             }),
@@ -188,18 +185,17 @@ impl Node {
     /// Whether this node has a working leader that has answered within the time of a lease. Unlike gossip, such an answer
     /// states the version of the leader's table.
     pub(super) fn hears_working_leader(&self) -> bool {
-        self.has_working_leader()
-            && (self.voting.is_leader()
-                || self.peers.leader.is_some_and(|leader| leader != self.view.me && self.answers(leader)))
+        let is_heard = |leader: NodeId| leader != self.cx.view.me && self.cx.answers(leader);
+        self.has_working_leader() && (self.voting.is_leader() || self.cx.peers.leader.is_some_and(is_heard))
     }
 
     /// Checks whether there is a Raft leader that can commit entries, and whether the voters are changing.
     pub(crate) fn tick_quorum(&mut self, now: Now) {
-        self.peers.is_quorate =
-            !self.voting.is_leader() || self.voting.raft_voters().have_majority(|voter| self.answers(voter));
-        let leads: bool = self.voting.is_leader() && self.peers.is_quorate;
-        self.peers.set_raft_state(leads, self.voting.is_changing(&self.view));
+        self.cx.peers.is_quorate = !self.voting.is_leader()
+            || self.voting.raft_voters().have_majority(|voter| self.cx.answers(voter));
+        let leads: bool = self.voting.is_leader() && self.cx.peers.is_quorate;
+        self.cx.peers.set_raft_state(leads, self.voting.is_changing(&self.cx.view));
         self.quorum.record_leader(now, self.has_working_leader());
-        self.quorum.record_contact(&self.view, self.hears_working_leader());
+        self.quorum.record_contact(&self.cx.view, self.hears_working_leader());
     }
 }

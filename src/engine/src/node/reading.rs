@@ -1,6 +1,6 @@
 //! Renews the read grants of this node's followers while its clients read (`peers/grants.rs`).
 
-use super::Node;
+use super::Context;
 use ringdove_core::ids::{Incarnation, NodeId, TableVersion};
 use std::collections::BTreeSet;
 
@@ -18,12 +18,11 @@ pub(crate) struct Reading {
     table: (Incarnation, TableVersion),
 }
 
-impl Node {
+impl Reading {
     /// Requests the grants that are due, for a client that has connected at `connected_us`, and has asked a follower for a
     /// read at `read_us`.
-    pub(crate) fn renew_grants(&mut self, read_us: u64, connected_us: u64) {
-        let (me, now_us, table, reading) =
-            (self.view.me, self.view.now.mono_us, &self.view.table, &mut self.reading);
+    pub(crate) fn renew_grants(&mut self, cx: &mut Context, read_us: u64, connected_us: u64) {
+        let (me, now_us, table, reading) = (cx.view.me, cx.view.now.mono_us, &cx.view.table, self);
         if now_us >= read_us + READING_US || reading.has_ended {
             return;
         }
@@ -33,15 +32,15 @@ impl Node {
             reading.givers = followed.flat_map(|held| held.ack_set()).filter(|&node| node != me).collect();
             reading.table = (table.incarnation, table.version);
         }
-        let needed_us: u64 = connected_us.max(self.view.renewed_us);
-        reading.givers.iter().for_each(|&node| self.peers.request_grant(node, now_us, needed_us));
+        let needed_us: u64 = connected_us.max(cx.view.renewed_us);
+        reading.givers.iter().for_each(|&node| cx.peers.request_grant(node, now_us, needed_us));
     }
 
     /// Releases all grants for good, so that writes need not wait for them once this node has stopped.
-    pub(crate) fn end_reading(&mut self) {
-        if !std::mem::replace(&mut self.reading.has_ended, true) {
-            let nodes: Vec<NodeId> = self.peers.iter().map(|(node, _)| node).collect();
-            nodes.into_iter().for_each(|node| self.peers.release_grant(node, self.view.now.mono_us));
+    pub(crate) fn end(&mut self, cx: &mut Context) {
+        if !std::mem::replace(&mut self.has_ended, true) {
+            let nodes: Vec<NodeId> = cx.peers.iter().map(|(node, _)| node).collect();
+            nodes.into_iter().for_each(|node| cx.peers.release_grant(node, cx.view.now.mono_us));
         }
     }
 }

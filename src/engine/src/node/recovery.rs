@@ -30,12 +30,10 @@ mod startup;
 
 use super::availability::linked_peers;
 use super::bootstrap::Reason;
-use super::directories::{Directories, SUPERSEDED};
-use super::join::Joining;
-use super::process::Process;
+use super::directories::SUPERSEDED;
 use super::succession::{Decision, Remedy, decide};
 use super::voter::Voting;
-use super::{Node, Output};
+use super::{Context, Directories, Joining, Node, Output, Process};
 use crate::context::NodeView;
 use crate::message::Entry;
 use crate::peers::Peers;
@@ -101,7 +99,7 @@ impl Restart {
 
     /// Whether the peers have had their chance to find this directory stale or in use by another process, and this node
     /// has checked their directories.
-    fn is_checked(&self, cx: Context<'_>, now: Now, roll: &RollCall) -> bool {
+    fn is_checked(&self, cx: Surroundings<'_>, now: Now, roll: &RollCall) -> bool {
         let has_moved = cx.directories.own().is_some_and(|(own, _)| own.had_other_address);
         let have_answered = linked_peers(cx.peers).into_iter().all(|node| {
             cx.directories.is_checked_by(cx.peers, node) && cx.directories.has_checked(cx.peers, node)
@@ -112,7 +110,7 @@ impl Restart {
     }
 
     /// Whether this node may rejoin its Raft group with the log in its data directory.
-    fn may_resume_log(&self, cx: Context<'_>, now: Now, roll: &RollCall) -> bool {
+    fn may_resume_log(&self, cx: Surroundings<'_>, now: Now, roll: &RollCall) -> bool {
         let stored = &self.stored;
         let may_lead_alone =
             || self.situation(cx, now, roll).is_accounted_for() && self.has_asked_all(cx, now, roll);
@@ -124,31 +122,31 @@ impl Restart {
 
     /// Whether the seeds, and the members that the table lists as down, have had time to report that they continued
     /// without this node.
-    fn has_asked_all(&self, cx: Context<'_>, now: Now, roll: &RollCall) -> bool {
+    fn has_asked_all(&self, cx: Surroundings<'_>, now: Now, roll: &RollCall) -> bool {
         let knows_seeds = roll.present() > 0 || !cx.joining.has_seeds() || self.have_seeds_answered;
         (!roll.misses_down() && knows_seeds) || self.has_lasted(now, ANSWER_WAIT_US)
     }
 
-    fn is_elected(&self, cx: Context<'_>) -> bool {
+    fn is_elected(&self, cx: Surroundings<'_>) -> bool {
         let reported = cx.voting.reported();
         reported.leader == Some(cx.voting.voter()) && reported.incarnation == self.stored.table.incarnation
     }
 
     /// Whether a linked node is in the incarnation recorded in the local data directory, or in a later incarnation of
     /// that cluster.
-    fn is_cluster_running(&self, cx: Context<'_>) -> bool {
+    fn is_cluster_running(&self, cx: Surroundings<'_>) -> bool {
         cx.directories.linked_members(cx.peers).any(|(_, stated)| self.stored.is_in(stated))
     }
 
     /// Whether a linked node has a later incarnation of the cluster than the local data directory. That node may be
     /// running in the incarnation, or have it in its own directory.
-    fn has_found_later(&self, cx: Context<'_>) -> bool {
+    fn has_found_later(&self, cx: Surroundings<'_>) -> bool {
         let running = cx.directories.linked_members(cx.peers).map(|(_, stated)| stated);
         let returned = cx.directories.returned_peers(cx.peers).map(|(_, returned)| returned.incarnation);
         running.chain(returned).any(|other| self.stored.compare(other) == Some(Ordering::Greater))
     }
 
-    fn reason_to_wait(&self, cx: Context<'_>, roll: &RollCall, decision: Decision) -> Reason {
+    fn reason_to_wait(&self, cx: Surroundings<'_>, roll: &RollCall, decision: Decision) -> Reason {
         let is_foreign = |(_, stated): (NodeId, Incarnation)| self.stored.compare(stated).is_none();
         let missing = roll.absent().count();
         let has_leader = self.phase == Phase::Voting && cx.voting.reported().leader.is_some();
@@ -172,7 +170,7 @@ impl Restart {
     }
 
     /// Whether this node and its linked peers form a quorum.
-    fn has_voters(&self, cx: Context<'_>) -> bool {
+    fn has_voters(&self, cx: Surroundings<'_>) -> bool {
         self.voters(cx).have_majority(|voter| {
             voter == cx.voting.voter()
                 || cx.peers.linked(cx.voting.process_of(cx.view, cx.peers, cx.directories, voter))
@@ -182,7 +180,7 @@ impl Restart {
 
 /// The other parts of the node that the decisions of recovery depend on.
 #[derive(Clone, Copy)]
-struct Context<'a> {
+struct Surroundings<'a> {
     view: &'a NodeView,
     process: &'a Process,
     peers: &'a Peers,
@@ -315,7 +313,7 @@ impl Recovery {
         if std::mem::replace(&mut restart.checked_us, now.mono_us) + PAUSE_US < now.mono_us {
             restart.since_us = now.mono_us;
         }
-        for (node, _) in peers.iter().filter(|(_, peer)| peer.linked) {
+        for (node, _) in peers.links() {
             let earlier = directories.of(node).into_iter().flat_map(|other| &other.returned.processes);
             restart.stored.met.extend(earlier.chain([&node]));
         }
@@ -324,10 +322,10 @@ impl Recovery {
 }
 
 impl Node {
-    fn recovery_context(&self) -> Context<'_> {
-        let Node { view, process, peers, directories, voting, joining, .. } = self;
+    fn surroundings(&self) -> Surroundings<'_> {
+        let Node { cx: Context { view, process, peers, .. }, directories, voting, joining, .. } = self;
         let awaits_founder = self.accepted_founder().is_some();
-        Context { view, process, peers, directories, voting, joining, awaits_founder }
+        Surroundings { view, process, peers, directories, voting, joining, awaits_founder }
     }
 
     /// Advances recovery, if this node is not in its cluster yet.
@@ -335,12 +333,12 @@ impl Node {
         if self.departure.is_requested() {
             return;
         }
-        let Some(latest) = self.recovery.observe(&self.peers, &self.directories, now) else { return };
+        let Some(latest) = self.recovery.observe(&self.cx.peers, &self.directories, now) else { return };
         for &Member { node, quic, .. } in latest.members.values() {
             // Also dial the processes that used this data directory before. If one of them answers, this directory is a
             // clone.
-            if quic != self.process.member().quic {
-                self.addresses.maintain(self.view.me, &mut self.queues, node, quic);
+            if quic != self.cx.process.member().quic {
+                self.addresses.maintain(self.cx.view.me, &mut self.cx.queues, node, quic);
             }
         }
         // Each step may enable the next.
@@ -348,7 +346,7 @@ impl Node {
             self.recovery.set_phase(phase);
         }
         if let Some(restart) = &self.recovery.restart {
-            let cx = self.recovery_context();
+            let cx = self.surroundings();
             let roll = restart.roll_call(cx, now);
             let decision = decide(&restart.situation(cx, now, &roll));
             let reason = restart.reason_to_wait(cx, &roll, decision);
@@ -362,7 +360,7 @@ impl Node {
     /// Does what the present phase allows, and returns the next phase if this one is over.
     fn next_phase(&mut self, now: Now) -> Option<Phase> {
         let restart = self.recovery.restart.as_ref()?;
-        let cx = self.recovery_context();
+        let cx = self.surroundings();
         let roll = restart.roll_call(cx, now);
         let is_elected = restart.is_elected(cx) && !restart.has_found_later(cx);
         match restart.phase {
@@ -391,9 +389,9 @@ impl Node {
     /// Handles a peer's answer on whether this node's directory is stale. Returns true if the directory has just turned
     /// out to be stale, in which case the caller must record that in the journal.
     pub(crate) fn handle_check_result(&mut self, by: NodeId, is_stale: bool) -> bool {
-        self.directories.marks_mut().answered(by);
+        self.directories.marks.answered(by);
         let Some((own, store)) = self.directories.own().filter(|_| is_stale) else { return false };
-        let by = self.peers.get(by).and_then(|peer| peer.quic).map(|quic| quic.to_string());
+        let by = self.cx.peers.get(by).and_then(|peer| peer.quic).map(|quic| quic.to_string());
         match store.entry {
             Entry::Waiting if own.processes.is_empty() => false,
             Entry::Waiting => {
@@ -408,7 +406,7 @@ impl Node {
                 true
             }
             Entry::Alone => {
-                self.queues.emit(Output::Stale);
+                self.cx.queues.emit(Output::Stale);
                 self.update_directory(|own, store| {
                     (own.processes, store.entry) = (Vec::new(), Entry::Waiting)
                 });
@@ -421,7 +419,7 @@ impl Node {
 
     /// Replaces the directory's voter id and Raft log with new ones.
     fn give_up_voter(&mut self, is_stale: bool) {
-        let (former, voter) = (self.voting.voter(), self.view.me.as_voter());
+        let (former, voter) = (self.voting.voter(), self.cx.view.me.as_voter());
         self.voting.set_voter(voter);
         self.update_directory(|own, store| {
             own.processes.retain(|_| !is_stale);
@@ -448,10 +446,10 @@ impl Node {
                 false
             }
             // A member that has stayed in touch with the leader is part of the cluster's present history.
-            None if !self.quorum.was_out_of_touch(self.view.now) => false,
+            None if !self.quorum.was_out_of_touch(self.cx.view.now) => false,
             None => {
                 tracing::error!("{SUPERSEDED}: this node sets its data aside, and has to be restarted");
-                self.queues.emit(Output::Stale);
+                self.cx.queues.emit(Output::Stale);
                 true
             }
         }
@@ -460,7 +458,7 @@ impl Node {
     /// The names and addresses of the members that have not returned and may have newer data.
     pub fn missing_members(&self) -> Vec<String> {
         let Some(restart) = &self.recovery.restart else { return Vec::new() };
-        let roll = restart.roll_call(self.recovery_context(), self.view.now);
+        let roll = restart.roll_call(self.surroundings(), self.cx.view.now);
         let absent = roll.absent().filter_map(|node| restart.latest.members.get(&node));
         absent.map(|member| format!("{} ({})", member.name, member.quic)).collect()
     }

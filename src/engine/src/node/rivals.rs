@@ -18,8 +18,8 @@
 //! A write that runs before its primary is ready makes that member [stay](Stance::Staying), and the others then serve
 //! again. A member of a cluster with data never reaches the second step.
 
-use super::Node;
 use super::join::{DialResult, Seeds};
+use super::{Context, Directories, Node};
 use crate::message::{Entry, Message, Rival, RivalNotice, Stance};
 use crate::peers::Peer;
 use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId, TableVersion};
@@ -121,6 +121,48 @@ impl Rivals {
             }
         });
     }
+
+    /// Whether most live members, and at least two, have met a running rival, given that one has dialled this node. A rival that only dials
+    /// a few members may be looking for former members whose addresses have been reused.
+    fn are_most_members_dialled(&self, cx: &Context) -> bool {
+        let has_met = |node: NodeId| {
+            let met = self.notices.get(&node).and_then(|(notice, _)| notice.met);
+            node == cx.view.me || met.is_some_and(|rival| rival.is_running)
+        };
+        let table = &cx.view.table;
+        let dialled: usize = table.live_members().filter(|member| has_met(member.node)).count();
+        dialled > 1 && 2 * dialled > table.live_members().count()
+    }
+
+    /// The least that the other live members have promised.
+    fn stance_of_others(&self, cx: &Context, table: &Table) -> Stance {
+        let others = table.live_members().map(|member| member.node).filter(|&node| node != cx.view.me);
+        others.map(|node| self.stance_of(node)).min().unwrap_or(Stance::Ready)
+    }
+
+    /// The stance of a blank member.
+    fn stance(&self, cx: &Context, directories: &Directories, table: &Table) -> Stance {
+        // The members that are down may have data of an offline partition, unless one of its replicas has given way.
+        let is_unknown = |(id, held): (PartitionId, &Arc<Assignment>)| {
+            table.is_dead(id) && !held.isr.iter().any(|&node| is_in_rival(cx, directories, table, node))
+        };
+        if !table.is_live(cx.view.me) || table.partition_ids().zip(&table.partitions).any(is_unknown) {
+            return Stance::Staying;
+        }
+        match self.stance_of_others(cx, table) {
+            Stance::Staying => Stance::Willing,
+            Stance::Willing | Stance::Ready => Stance::Ready,
+        }
+    }
+
+    /// Sends a notice to the other members if it has changed, or is due to be repeated.
+    fn send_notice(&mut self, cx: &mut Context, notice: RivalNotice) {
+        let (now_us, (before, sent_us)) = (cx.view.now.mono_us, self.sent);
+        if notice != before || now_us >= sent_us + NOTICE_EVERY_US {
+            self.sent = (notice, now_us);
+            cx.tell_members(&Message::Rival(notice));
+        }
+    }
 }
 
 /// Whether `other` is the cluster of `table`, or is connected to that cluster by `accept-loss`. The nodes of such
@@ -132,12 +174,24 @@ fn is_related(table: &Table, other: Incarnation) -> bool {
         || table.carried_by.is_some_and(|survivor| own.same_lineage(other.offshoot(survivor)))
 }
 
+fn has_lost_member_to_rival(cx: &Context, directories: &Directories, table: &Table) -> bool {
+    table.live_members().any(|member| is_in_rival(cx, directories, table, member.node))
+}
+
+/// Whether a member of `table`, or its data directory, is now in an unrelated cluster.
+fn is_in_rival(cx: &Context, directories: &Directories, table: &Table, member: NodeId) -> bool {
+    let holder = directories.holder_of(&cx.peers, member);
+    let peer = cx.peers.get(holder.map_or(member, |(node, _)| node));
+    let stated = peer.filter(|peer| peer.linked).and_then(|peer| peer.stated);
+    stated.is_some_and(|stated| stated.0 != 0 && !is_related(table, stated))
+}
+
 impl Node {
     /// The table of this node's cluster or, while the node is returning, of its data directory. Returns `None` if the
     /// node has no cluster, or would abandon it anyway.
     pub(crate) fn established_table(&self) -> Option<&Arc<Table>> {
-        let is_established = !self.joining.is_provisional(&self.view);
-        self.recovery.stored_table().or(is_established.then_some(&self.view.table))
+        let is_established = !self.joining.is_provisional(&self.cx.view);
+        self.recovery.stored_table().or(is_established.then_some(&self.cx.view.table))
     }
 
     /// The rival to report, which this node or another member has met. A node that only waits with the directory of
@@ -151,7 +205,7 @@ impl Node {
 
     /// Drops outdated reports, and returns whether there is anything to decide or to tell.
     pub(crate) fn watch_rivals(&mut self) -> bool {
-        let now_us = self.view.now.mono_us;
+        let now_us = self.cx.view.now.mono_us;
         self.rivals.expire(now_us);
         let rival = self.known_rival().filter(|_| !self.recovery.is_returning());
         self.rivals.log(now_us, rival);
@@ -163,27 +217,15 @@ impl Node {
     fn met_rivals(&self) -> impl Iterator<Item = Rival> {
         let Rivals { refusing_seeds, refused_us, .. } = &self.rivals;
         let seeds = refusing_seeds.iter().map(|&address| (address, true));
-        let callers = refused_us.keys().map(|&address| (address, self.are_most_members_dialled()));
+        let callers =
+            refused_us.keys().map(|&address| (address, self.rivals.are_most_members_dialled(&self.cx)));
         let refusals = seeds.chain(callers);
         // A link says more about the node at an address than an earlier refusal does.
-        let is_linked =
-            |address| self.peers.iter().any(|(_, peer)| peer.linked && peer.quic == Some(address));
+        let is_linked = |address| self.cx.peers.links().any(|(_, peer)| peer.quic == Some(address));
         let refusals = refusals.filter(move |&(address, _)| !is_linked(address));
         let refusals = refusals.map(|(address, is_seed)| Rival { is_seed, is_running: true, address });
-        let linked = self.peers.iter().filter_map(|(node, peer)| self.as_rival(node, peer));
+        let linked = self.cx.peers.iter().filter_map(|(node, peer)| self.as_rival(node, peer));
         refusals.filter(|_| self.established_table().is_some()).chain(linked)
-    }
-
-    /// Whether most live members, and at least two, have met a running rival, given that one has dialled this node. A rival that only dials
-    /// a few members may be looking for former members whose addresses have been reused.
-    fn are_most_members_dialled(&self) -> bool {
-        let has_met = |node: NodeId| {
-            let met = self.rivals.notices.get(&node).and_then(|(notice, _)| notice.met);
-            node == self.view.me || met.is_some_and(|rival| rival.is_running)
-        };
-        let table = &self.view.table;
-        let dialled: usize = table.live_members().filter(|member| has_met(member.node)).count();
-        dialled > 1 && 2 * dialled > table.live_members().count()
     }
 
     /// Describes a peer as a rival, if it is one.
@@ -196,12 +238,12 @@ impl Node {
         let since_us = peer.foreign_since_us.unwrap_or(peer.linked_us);
         let is_rival = cluster.0 != 0
             && !cluster.same_lineage(table.incarnation)
-            && self.view.now.mono_us >= since_us + after_us;
+            && self.cx.view.now.mono_us >= since_us + after_us;
         // A link outlives its process, at whose address a member of this cluster may answer by now.
         let is_replaced = |address: SocketAddr| {
-            table
-                .live_members()
-                .any(|it| it.quic == address && it.node != node && self.is_responsive(it.node))
+            table.live_members().any(|it| {
+                it.quic == address && it.node != node && self.contact.is_responsive(&self.cx, it.node)
+            })
         };
         let address = peer.quic.filter(|&address| is_rival && !is_replaced(address))?;
         let is_seed = (self.rivals.seed_nodes.contains(&node) || self.joining.claims.has_claimed(node))
@@ -225,25 +267,25 @@ impl Node {
                 (Stance::Staying, seed.is_running && self.has_nothing_to_return_to(table))
             }
             Some((table, _)) => {
-                let stance = self.stance(table);
+                let stance = self.rivals.stance(&self.cx, &self.directories, table);
                 (stance, self.has_dissolved(table, stance))
             }
         };
         let holds = stance == Stance::Ready && !leaves;
-        self.view.hold_operations(&self.peers, holds);
+        self.cx.view.hold_operations(&self.cx.peers, holds);
         if let Some(seed) = seed.filter(|_| holds) {
-            self.rivals.promise = Some((seed, self.view.now.mono_us + NOTICE_VALID_US));
+            self.rivals.promise = Some((seed, self.cx.view.now.mono_us + NOTICE_VALID_US));
         }
         if leaves {
             return yields_to.map(|(_, seed)| seed.address);
         }
-        self.send_notice(RivalNotice { met, stance });
+        self.rivals.send_notice(&mut self.cx, RivalNotice { met, stance });
         None
     }
 
     /// Whether this node is blank, and is meant to be in the cluster of its seeds.
     fn may_give_way(&self, table: &Table, has_records: bool) -> bool {
-        let mutation = self.view.config.mutation;
+        let mutation = self.cx.view.config.mutation;
         // Clients remember the ids of named maps, which would mean other maps in another cluster.
         let is_blank = !has_records && table.maps.is_empty() && !self.catalog.has_stored_entries(table);
         (is_blank || mutation.is(Mutant::GiveWayWithData))
@@ -253,78 +295,35 @@ impl Node {
             && !self.shutdown.is_requested()
     }
 
-    /// The least that the other live members have promised.
-    fn stance_of_others(&self, table: &Table) -> Stance {
-        let others = table.live_members().map(|member| member.node).filter(|&node| node != self.view.me);
-        others.map(|node| self.rivals.stance_of(node)).min().unwrap_or(Stance::Ready)
-    }
-
-    /// The stance of a blank member.
-    fn stance(&self, table: &Table) -> Stance {
-        // The members that are down may have data of an offline partition, unless one of its replicas has given way.
-        let is_unknown = |(id, held): (PartitionId, &Arc<Assignment>)| {
-            table.is_dead(id) && !held.isr.iter().any(|&node| self.is_in_rival(table, node))
-        };
-        if !table.is_live(self.view.me) || table.partition_ids().zip(&table.partitions).any(is_unknown) {
-            return Stance::Staying;
-        }
-        match self.stance_of_others(table) {
-            Stance::Staying => Stance::Willing,
-            Stance::Willing | Stance::Ready => Stance::Ready,
-        }
-    }
-
     /// Whether all members are ready to leave, or some have left already.
     fn has_dissolved(&self, table: &Table, stance: Stance) -> bool {
         let has_left = |&node: &NodeId| {
             self.rivals.stance_of(node) > Stance::Staying
-                && self.peers.get(node).is_some_and(|peer| peer.foreign_since_us.is_some())
+                && self.cx.peers.get(node).is_some_and(|peer| peer.foreign_since_us.is_some())
         };
-        (stance == Stance::Ready && self.stance_of_others(table) == Stance::Ready)
+        (stance == Stance::Ready && self.rivals.stance_of_others(&self.cx, table) == Stance::Ready)
             || table.members.keys().any(has_left)
-            || (!self.quorum.can_decide(&self.view) && self.has_lost_member_to_rival(table))
-    }
-
-    fn has_lost_member_to_rival(&self, table: &Table) -> bool {
-        table.live_members().any(|member| self.is_in_rival(table, member.node))
-    }
-
-    /// Whether a member of `table`, or its data directory, is now in an unrelated cluster.
-    fn is_in_rival(&self, table: &Table, member: NodeId) -> bool {
-        let holder = self.directories.holder_of(&self.peers, member);
-        let peer = self.peers.get(holder.map_or(member, |(node, _)| node));
-        let stated = peer.filter(|peer| peer.linked).and_then(|peer| peer.stated);
-        stated.is_some_and(|stated| stated.0 != 0 && !is_related(table, stated))
+            || (!self.quorum.can_decide(&self.cx.view)
+                && has_lost_member_to_rival(&self.cx, &self.directories, table))
     }
 
     /// Whether the cluster of this node's blank data directory dissolved while this node was stopped, or was empty as a
     /// whole and shows no sign of returning. The directory of a witness is blank too, but its cluster needs its vote.
     fn has_nothing_to_return_to(&self, table: &Table) -> bool {
-        let mut running = self.directories.linked_members(&self.peers);
-        let mut returned = self.directories.returned_peers(&self.peers);
+        let mut running = self.directories.linked_members(&self.cx.peers);
+        let mut returned = self.directories.returned_peers(&self.cx.peers);
         let is_in_sync =
             |held: &Arc<Assignment>| held.isr.iter().any(|node| self.directories.processes().contains(node));
         !running.any(|(_, stated)| self.recovery.may_return_to(stated))
-            && (self.has_lost_member_to_rival(table)
+            && (has_lost_member_to_rival(&self.cx, &self.directories, table)
                 || (table.partitions.iter().all(is_in_sync)
                     && !returned.any(|(_, other)| self.recovery.may_return_to(other.incarnation))))
-    }
-
-    /// Sends a notice to the other members if it has changed, or is due to be repeated.
-    fn send_notice(&mut self, notice: RivalNotice) {
-        let (now_us, (before, sent_us)) = (self.view.now.mono_us, self.rivals.sent);
-        if notice != before || now_us >= sent_us + NOTICE_EVERY_US {
-            self.rivals.sent = (notice, now_us);
-            for member in self.view.table.live_members() {
-                self.peers.send_control(member.node, &Message::Rival(notice));
-            }
-        }
     }
 
     /// Forgets the cluster that this node has abandoned for the node at `rival`, so that the node and its data
     /// directory count as new.
     pub(crate) fn start_afresh(&mut self, rival: SocketAddr) {
-        self.joining.claims.await_rival(self.view.now.mono_us, rival);
+        self.joining.claims.await_rival(self.cx.view.now.mono_us, rival);
         if self.recovery.abandon() {
             self.join_log(Incarnation(0), Level::FIRST);
         }

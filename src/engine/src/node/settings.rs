@@ -1,10 +1,9 @@
 //! Requests changes of cluster-wide settings from the controller: named maps, replica counts, database swaps and
 //! keyspace notifications.
 
-use super::queues::WorkQueues;
+use super::{Context, WorkQueues};
 use crate::context::NodeView;
 use crate::controller::Report;
-use crate::peers::Peers;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::notifications::Classes;
 use ringdove_core::table::{
@@ -57,25 +56,26 @@ impl ControllerRequests {
     }
 
     /// Requests the definition of a named map, if its name is valid and the partition table has room for it.
-    pub(crate) fn define_map(&mut self, view: &NodeView, queues: &mut WorkQueues, definition: MapDefinition) {
+    pub(crate) fn define_map(&mut self, cx: &mut Context, definition: MapDefinition) {
         let is_wanted = self.pending_maps.iter().any(|wanted| wanted.name == definition.name);
         if is_wanted && definition.defaults == MapDefaults::default() {
             // Keep the earlier request, which may have defaults.
             return;
         }
         self.pending_maps.retain(|wanted| wanted.name != definition.name);
-        if view.table.accepts_map(&definition.name) && self.pending_maps.len() < MAP_COUNT_MAX {
+        if cx.view.table.accepts_map(&definition.name) && self.pending_maps.len() < MAP_COUNT_MAX {
             self.pending_maps.push(definition.clone());
-            queues.report(Report::DefineMap(definition));
+            cx.queues.report(Report::DefineMap(definition));
         }
     }
 
     /// Requests a change to a temporary map, if the change applies to the partition table.
-    pub(crate) fn change_map(&mut self, view: &NodeView, queues: &mut WorkQueues, change: MapChange) {
+    pub(crate) fn change_map(&mut self, cx: &mut Context, change: MapChange) {
         let pending = &mut self.pending_map_changes;
-        if view.table.is_changed_by(&change) && !pending.contains(&change) && pending.len() < MAP_COUNT_MAX {
+        if cx.view.table.is_changed_by(&change) && !pending.contains(&change) && pending.len() < MAP_COUNT_MAX
+        {
             pending.push(change.clone());
-            queues.report(Report::Map(change));
+            cx.queues.report(Report::Map(change));
         }
     }
 
@@ -93,17 +93,11 @@ impl ControllerRequests {
 
     /// Requests new replica counts. Returns false if the cluster is below protocol level 3, or there is no leader with
     /// a majority.
-    pub(crate) fn set_replicas(
-        &mut self,
-        view: &NodeView,
-        queues: &mut WorkQueues,
-        replicas: CopyCounts,
-        can_commit: bool,
-    ) -> bool {
-        let can = view.table.level >= Level::SETTINGS && can_commit;
-        if can && replicas != self.settings(view).copies() {
+    pub(crate) fn set_replicas(&mut self, cx: &mut Context, replicas: CopyCounts, can_commit: bool) -> bool {
+        let can = cx.view.table.level >= Level::SETTINGS && can_commit;
+        if can && replicas != self.settings(&cx.view).copies() {
             self.pending_replicas = Some(replicas);
-            queues.report(Report::SetReplicas(replicas));
+            cx.queues.report(Report::SetReplicas(replicas));
         }
         can
     }
@@ -135,12 +129,12 @@ impl ControllerRequests {
 
     /// Whether this node's notification setting has been committed, and all linked live members have this node's table.
     /// Sends a heartbeat to members that are behind.
-    pub(crate) fn is_agreed_everywhere(&self, view: &NodeView, peers: &mut Peers) -> bool {
-        let outdated = peers.iter().filter(|(node, peer)| {
-            peer.linked && view.table.is_live(*node) && peer.table_version < view.table.version
+    pub(crate) fn is_agreed_everywhere(&self, cx: &mut Context) -> bool {
+        let outdated = cx.peers.iter().filter(|(node, peer)| {
+            peer.linked && cx.view.table.is_live(*node) && peer.table_version < cx.view.table.version
         });
         let outdated: Vec<NodeId> = outdated.map(|(node, _)| node).collect();
-        outdated.iter().for_each(|&node| peers.send_heartbeat_now(node));
+        outdated.iter().for_each(|&node| cx.peers.send_heartbeat_now(node));
         outdated.is_empty() && self.pending_notifications.is_none()
     }
 
@@ -150,52 +144,46 @@ impl ControllerRequests {
     }
 
     /// Requests new classes of keyspace notifications. Returns false if the level is too low, or unless `can_commit`.
-    pub(crate) fn set_notifications(
-        &mut self,
-        view: &NodeView,
-        queues: &mut WorkQueues,
-        classes: Classes,
-        can_commit: bool,
-    ) -> bool {
-        let can = view.table.level >= Level::SETTINGS && can_commit;
-        if can && classes != self.notifications(view) {
+    pub(crate) fn set_notifications(&mut self, cx: &mut Context, classes: Classes, can_commit: bool) -> bool {
+        let can = cx.view.table.level >= Level::SETTINGS && can_commit;
+        if can && classes != self.notifications(&cx.view) {
             self.pending_notifications = Some(classes);
-            queues.report(Report::Notify(classes));
+            cx.queues.report(Report::Notify(classes));
         }
         can
     }
 
     /// Sends the pending requests again if that is due. If `wants_to_leave`, a request to leave is sent first.
-    pub(crate) fn repeat(&mut self, view: &NodeView, queues: &mut WorkQueues, wants_to_leave: bool) {
-        let (table, now_us) = (&view.table, view.now.mono_us);
+    pub(crate) fn repeat(&mut self, cx: &mut Context, wants_to_leave: bool) {
+        let (table, now_us) = (&cx.view.table, cx.view.now.mono_us);
         if now_us < self.last_report_us + REPEAT_US {
             return;
         }
         self.last_report_us = now_us;
         if wants_to_leave {
-            queues.report(Report::Leave);
+            cx.queues.report(Report::Leave);
         }
         // A node that is cut off drops the request, which would be outdated by the time the node is reconnected.
-        self.pending_replicas = self.pending_replicas.filter(|_| view.sees_majority());
+        self.pending_replicas = self.pending_replicas.filter(|_| cx.view.sees_majority());
         if let Some(replicas) = self.pending_replicas {
-            queues.report(Report::SetReplicas(replicas));
+            cx.queues.report(Report::SetReplicas(replicas));
             // If the table already has these counts, don't repeat the report. It is still sent once, to override any
             // earlier request that the controller has pending.
             self.pending_replicas = Some(replicas).filter(|wanted| *wanted != table.settings.copies());
         }
-        self.pending_notifications = self.pending_notifications.filter(|_| view.sees_majority());
+        self.pending_notifications = self.pending_notifications.filter(|_| cx.view.sees_majority());
         if let Some(classes) = self.pending_notifications {
-            queues.report(Report::Notify(classes));
+            cx.queues.report(Report::Notify(classes));
             self.pending_notifications = Some(classes).filter(|wanted| *wanted != table.notifications);
         }
         if let Some(swap) = self.pending_swap {
-            queues.report(Report::Swap(swap));
+            cx.queues.report(Report::Swap(swap));
         }
         for change in &self.pending_map_changes {
-            queues.report(Report::Map(change.clone()));
+            cx.queues.report(Report::Map(change.clone()));
         }
         for wanted in self.pending_maps.clone() {
-            queues.report(Report::DefineMap(wanted));
+            cx.queues.report(Report::DefineMap(wanted));
         }
     }
 

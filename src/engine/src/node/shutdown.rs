@@ -6,10 +6,8 @@
 //!    arrives after all operations that the member has forwarded here. The heartbeat tells the new primaries that this
 //!    node serves no more reads, so that their writes don't wait for its leases to expire.
 
-use super::queues::WorkQueues;
-use crate::context::NodeView;
+use super::Context;
 use crate::controller::Report;
-use crate::peers::Peers;
 use ringdove_core::ids::{NodeId, TableVersion};
 
 /// How often the report is repeated. The interval is short because a stopping leader is replaced, and its successor
@@ -36,16 +34,10 @@ impl Shutdown {
     }
 
     /// See [`Engine::prepare_stop`](super::Engine::prepare_stop).
-    pub(crate) fn advance(
-        &mut self,
-        view: &NodeView,
-        peers: &mut Peers,
-        queues: &mut WorkQueues,
-        is_leader: bool,
-    ) -> usize {
-        let (me, now_us, table) = (view.me, view.now.mono_us, view.table.clone());
+    pub(crate) fn advance(&mut self, cx: &mut Context, is_leader: bool) -> usize {
+        let (me, now_us, table) = (cx.view.me, cx.view.now.mono_us, cx.view.table.clone());
         let others = table.live_members().map(|member| member.node);
-        let mut others: Vec<NodeId> = others.filter(|&node| node != me && peers.linked(node)).collect();
+        let mut others: Vec<NodeId> = others.filter(|&node| node != me && cx.peers.linked(node)).collect();
         self.is_requested = true;
         if others.is_empty() || !table.is_live(me) {
             return 0;
@@ -53,27 +45,27 @@ impl Shutdown {
         let has_successor = |isr: &[NodeId]| isr.iter().any(|node| others.contains(node));
         let led =
             table.partitions.iter().filter(|held| held.primary == me && has_successor(&held.isr)).count();
-        let confirmed = self.confirmed.filter(|&(term, _)| term == peers.term);
+        let confirmed = self.confirmed.filter(|&(term, _)| term == cx.peers.term);
         let lacks_table = confirmed.is_none_or(|(_, version)| table.version < version);
         let left = led + usize::from(is_leader) + usize::from(lacks_table);
         if left > 0 {
             self.handed_over = None;
             if confirmed.is_none() && now_us >= self.report_due_us {
                 self.report_due_us = now_us + REPORT_REPEAT_US;
-                queues.report(Report::Stop);
+                cx.queues.report(Report::Stop);
             }
             return left + others.len();
         }
         let (since_us, version) = *self.handed_over.get_or_insert((now_us, table.version));
-        others.retain(|&node| !peers.is_drained(node, since_us, version));
+        others.retain(|&node| !cx.peers.is_drained(node, since_us, version));
         others.len()
     }
 
     /// Records that the controller on `from` has confirmed the stop. A confirmation from this node's own controller is
     /// ignored, because another node has to become leader first.
-    pub(crate) fn confirm(&mut self, view: &NodeView, peers: &Peers, from: NodeId, version: TableVersion) {
-        if self.is_requested && from != view.me {
-            self.confirmed = Some((peers.term, version));
+    pub(crate) fn confirm(&mut self, cx: &Context, from: NodeId, version: TableVersion) {
+        if self.is_requested && from != cx.view.me {
+            self.confirmed = Some((cx.peers.term, version));
         }
     }
 }

@@ -7,7 +7,8 @@ mod findings;
 
 pub use findings::{Durability, Finding, Inquiry, InquiryId};
 
-use super::{Node, Output};
+use super::{Clients, Context, Node, Output};
+use crate::context::NodeView;
 use crate::message::{Interest, Message};
 
 use ringdove_commands::op::Submitted;
@@ -108,136 +109,74 @@ impl Surveys {
     }
 
     /// Drops the questions of a connection that has been closed.
-    pub(super) fn forget(&mut self, connection: ConnectionId) {
+    pub(crate) fn forget(&mut self, connection: ConnectionId) {
         self.0.retain(|_, it| !matches!(it.purpose, Purpose::Client { request_id, .. } if request_id.sink == connection.0));
     }
-}
 
-impl Node {
-    /// Decides which nodes are asked, and which of them are awaited. `expected` is the count that a node is known to
-    /// answer with, and a node with the count 0 is left out.
-    fn plan_survey(
-        &self,
-        purpose: Purpose,
-        since: Level,
-        expected: impl Fn(NodeId) -> Option<u64>,
-    ) -> (Survey, Nodes) {
-        let Node { view, peers, .. } = self;
-        let (mut asked, mut awaited) = (Nodes::new(), Nodes::new());
-        let mut is_incomplete: bool = view.subscribers.members.iter().any(|&node| peers.get(node).is_none());
-        for (node, peer) in peers.iter() {
-            let expected: Option<u64> = expected(node);
-            if expected == Some(0) {
-                continue;
-            }
-            let has_room: bool =
-                peer.has_capacity() || matches!(purpose, Purpose::Kill(_) | Purpose::Driver(..));
-            let is_asked: bool = peer.linked && has_room && since <= peers.level(node);
-            asked.extend(is_asked.then_some(node));
-            // A joining node can have subscribers before the local partition table lists it. It gets the message, but
-            // is only awaited if it is known to have some.
-            if is_asked
-                && (expected.is_some() || view.table.members.contains_key(&node))
-                && self.awaits(node, &purpose)
-            {
-                awaited.push(node);
-            } else {
-                is_incomplete |= expected.is_some() || view.table.is_live(node);
-            }
-        }
-        let timeout_us: u64 = match &purpose {
-            Purpose::Driver(_, inquiry) => inquiry.timeout_us(),
-            _ => TIMEOUT_US.min(view.config.op_timeout_us),
-        };
-        let deadline_us: u64 = view.now.mono_us + timeout_us;
-        let survey = Survey {
-            purpose,
-            query: None,
-            awaited,
-            deadline_us,
-            count: 0,
-            tallies: Vec::new(),
-            is_incomplete,
-        };
-        (survey, asked)
-    }
-
-    fn awaits(&self, node: NodeId, purpose: &Purpose) -> bool {
-        // A slow disk can keep a node silent while it syncs.
-        let is_patient: bool = matches!(purpose, Purpose::Driver(_, Inquiry::SyncJournals));
-        self.peers.linked(node)
-            && (is_patient || !self.peers.is_silent(node, self.view.now.mono_us, SILENCE_US))
-    }
-
-    /// Sends a message that nodes answer with a count. The reply is made from the sum of their counts and `own_count`. It
+    /// Sends the message with this `number`, which nodes answer with a count. The reply is made from the sum of their counts and `own_count`. It
     /// is appended to `out` if no node is awaited.
-    pub(crate) fn count_at_nodes<'m>(
+    pub(crate) fn count_at_nodes(
         &mut self,
+        cx: &mut Context,
+        number: u64,
         (purpose, own_count): (Purpose, u64),
-        expected: impl Fn(&Node, NodeId) -> Option<u64>,
-        message: impl FnOnce(u64) -> Message<'m>,
+        expected: impl Fn(&NodeView, NodeId) -> Option<u64>,
+        message: Message<'_>,
         out: &mut Vec<u8>,
     ) -> Submitted {
-        let number: u64 = self.router.number();
-        let message: Message<'m> = message(number);
-        let (mut survey, asked) = self.plan_survey(purpose, message.since(), |node| expected(self, node));
+        let (mut survey, asked) = plan_survey(cx, purpose, message.since(), |node| expected(&cx.view, node));
         survey.count = own_count;
-        asked.into_iter().for_each(|node| self.peers.send(node, &message));
+        asked.into_iter().for_each(|node| cx.peers.send(node, &message));
         if survey.awaited.is_empty() {
             survey.write_count(out);
             return Submitted::Done;
         }
-        self.surveys.0.insert(number, survey);
+        self.0.insert(number, survey);
         Submitted::Pending(0)
     }
 
-    /// Asks other nodes a question, and returns the query, which this node has to answer too.
+    /// Sends other nodes a query, which this node has to answer too.
     ///
     /// The feeds that `purpose` needs are requested first, on the same links. They therefore work when the reply arrives.
-    pub(crate) fn ask_nodes(&mut self, question: Question, purpose: Purpose) -> Arc<Query> {
-        let query = Arc::new(Query { from: self.view.me, number: self.router.number(), question });
+    pub(crate) fn ask(
+        &mut self,
+        cx: &mut Context,
+        clients: &mut Clients,
+        query: &Arc<Query>,
+        purpose: Purpose,
+    ) {
         let only: Option<BTreeSet<NodeId>> = match &purpose {
-            Purpose::Driver(_, inquiry) => Some(inquiry.nodes(&self.view.table)),
+            Purpose::Driver(_, inquiry) => Some(inquiry.nodes(&cx.view.table)),
             _ => None,
         };
         let is_left_out = |node: NodeId| only.as_ref().is_some_and(|only| !only.contains(&node));
         let (mut survey, asked) =
-            self.plan_survey(purpose, Level::FEEDS, |node| is_left_out(node).then_some(0));
+            plan_survey(cx, purpose, Level::FEEDS, |node| is_left_out(node).then_some(0));
         survey.query = Some(query.clone());
-        survey.awaited.push(self.view.me);
-        self.surveys.0.insert(query.number, survey);
-        self.update_interest();
+        survey.awaited.push(cx.view.me);
+        self.0.insert(query.number, survey);
+        clients.update_interest(cx, self);
         let message = Message::Query { number: query.number, question: Box::new(query.question.clone()) };
         for node in asked {
-            match message.since() <= self.peers.level(node) {
-                true => self.peers.send(node, &message),
-                false => self.queues.emit(Output::AskEarlierBuild(node, query.clone())),
+            match message.since() <= cx.peers.level(node) {
+                true => cx.peers.send(node, &message),
+                false => cx.queues.emit(Output::AskEarlierBuild(node, query.clone())),
             }
         }
-        query
-    }
-
-    /// Gives this node's answer to a query.
-    pub(crate) fn answer_query(&mut self, query: &Query, tally: Tally) {
-        let &Query { from, number, ref question } = query;
-        if from == self.view.me {
-            return self.take_answer(from, number, Answer::Tally(Some(tally)));
-        }
-        if let Question::Redirect(target) = *question
-            && tally.count(b"") > 0
-        {
-            self.expect_redirects(target, from);
-        }
-        let fits: bool = tally.bytes() <= BATCH_BYTES_MAX / 16
-            || (tally.bytes() <= ANSWER_BYTES_MAX && self.peers.has_capacity(from));
-        self.peers.send(from, &Message::Answer { number, tally: fits.then_some(tally) });
     }
 
     /// Adds a node's answer to its survey.
-    pub(crate) fn take_answer(&mut self, from: NodeId, number: u64, answer: Answer) {
+    pub(crate) fn take_answer(
+        &mut self,
+        cx: &mut Context,
+        clients: &mut Clients,
+        from: NodeId,
+        number: u64,
+        answer: Answer,
+    ) {
         let is_awaited = |survey: &&mut Survey| survey.awaited.contains(&from);
-        let Some(survey) = self.surveys.0.get_mut(&number).filter(is_awaited) else {
-            return self.stats.refused.unasked += u64::from(matches!(answer, Answer::Count(_)));
+        let Some(survey) = self.0.get_mut(&number).filter(is_awaited) else {
+            return cx.stats.refused.unasked += u64::from(matches!(answer, Answer::Count(_)));
         };
         survey.awaited.retain(|node| *node != from);
         match answer {
@@ -245,53 +184,116 @@ impl Node {
             Answer::Tally(tally) => survey.tallies.push((from, tally)),
         }
         if survey.awaited.is_empty() {
-            self.surveys.0.remove(&number).into_iter().for_each(|survey| self.end_survey(survey));
+            self.0.remove(&number).into_iter().for_each(|survey| end_survey(cx, clients, survey));
         }
     }
 
     /// Stops waiting for nodes that are gone or silent, or whose time is up.
-    pub(crate) fn tick_surveys(&mut self) {
-        let (mut surveys, now_us) = (std::mem::take(&mut self.surveys), self.view.now.mono_us);
+    pub(crate) fn tick(&mut self, cx: &mut Context, clients: &mut Clients) {
+        let now_us: u64 = cx.view.now.mono_us;
         let may_answer = |node: NodeId, purpose: &Purpose| {
-            node == self.view.me
-                || (self.view.table.members.contains_key(&node) && self.awaits(node, purpose))
+            node == cx.view.me || (cx.view.table.members.contains_key(&node) && awaits(cx, node, purpose))
         };
-        let ended = surveys.0.extract_if(.., |_, survey| {
+        let ended = self.0.extract_if(.., |_, survey| {
             let before: usize = survey.awaited.len();
             survey.awaited.retain(|node| now_us < survey.deadline_us && may_answer(*node, &survey.purpose));
             survey.is_incomplete |= survey.awaited.len() < before;
             survey.awaited.is_empty()
         });
         let ended: Vec<(u64, Survey)> = ended.collect();
-        self.surveys = surveys;
-        ended.into_iter().for_each(|(_, survey)| self.end_survey(survey));
+        ended.into_iter().for_each(|(_, survey)| end_survey(cx, clients, survey));
     }
+}
 
-    fn end_survey(&mut self, survey: Survey) {
-        let mut reply: Vec<u8> = Vec::new();
-        survey.write_count(&mut reply);
-        let Survey { purpose, query, tallies, .. } = survey;
-        let request_id: RequestId = match (purpose, query) {
-            (Purpose::Publish(Some(request_id)) | Purpose::Kill(request_id), _) => request_id,
-            (Purpose::Client { request_id, proto, then }, Some(query)) => {
-                let found_at: Option<NodeId> =
-                    tallies.iter().rfind(|(_, tally)| is_positive(tally)).map(|&(node, _)| node);
-                let is_cut: bool = tallies.iter().any(|(_, tally)| tally.is_none());
-                let mut writer = ReplyWriter::new(&mut reply, proto);
-                match query.question {
-                    Question::Names(..) if is_cut => writer.error(TOO_LONG),
-                    _ => query.question.write_reply(&sum(tallies), &mut writer),
-                }
-                self.start_pushes(ConnectionId(request_id.sink), then, found_at);
-                request_id
+/// Decides which nodes are asked, and which of them are awaited. `expected` is the count that a node is known to
+/// answer with, and a node with the count 0 is left out.
+fn plan_survey(
+    cx: &Context,
+    purpose: Purpose,
+    since: Level,
+    expected: impl Fn(NodeId) -> Option<u64>,
+) -> (Survey, Nodes) {
+    let (mut asked, mut awaited) = (Nodes::new(), Nodes::new());
+    let mut is_incomplete: bool =
+        cx.view.subscribers.members.iter().any(|&node| cx.peers.get(node).is_none());
+    for (node, peer) in cx.peers.iter() {
+        let expected: Option<u64> = expected(node);
+        if expected == Some(0) {
+            continue;
+        }
+        let has_room: bool = peer.has_capacity() || matches!(purpose, Purpose::Kill(_) | Purpose::Driver(..));
+        let is_asked: bool = peer.linked && has_room && since <= cx.peers.level(node);
+        asked.extend(is_asked.then_some(node));
+        // A joining node can have subscribers before the local partition table lists it. It gets the message, but
+        // is only awaited if it is known to have some.
+        if is_asked
+            && (expected.is_some() || cx.view.table.members.contains_key(&node))
+            && awaits(cx, node, &purpose)
+        {
+            awaited.push(node);
+        } else {
+            is_incomplete |= expected.is_some() || cx.view.table.is_live(node);
+        }
+    }
+    let timeout_us: u64 = match &purpose {
+        Purpose::Driver(_, inquiry) => inquiry.timeout_us(),
+        _ => TIMEOUT_US.min(cx.view.config.op_timeout_us),
+    };
+    let deadline_us: u64 = cx.view.now.mono_us + timeout_us;
+    let survey =
+        Survey { purpose, query: None, awaited, deadline_us, count: 0, tallies: Vec::new(), is_incomplete };
+    (survey, asked)
+}
+
+fn awaits(cx: &Context, node: NodeId, purpose: &Purpose) -> bool {
+    // A slow disk can keep a node silent while it syncs.
+    let is_patient: bool = matches!(purpose, Purpose::Driver(_, Inquiry::SyncJournals));
+    cx.peers.linked(node) && (is_patient || !cx.peers.is_silent(node, cx.view.now.mono_us, SILENCE_US))
+}
+
+fn end_survey(cx: &mut Context, clients: &mut Clients, survey: Survey) {
+    let mut reply: Vec<u8> = Vec::new();
+    survey.write_count(&mut reply);
+    let Survey { purpose, query, tallies, .. } = survey;
+    let request_id: RequestId = match (purpose, query) {
+        (Purpose::Publish(Some(request_id)) | Purpose::Kill(request_id), _) => request_id,
+        (Purpose::Client { request_id, proto, then }, Some(query)) => {
+            let found_at: Option<NodeId> =
+                tallies.iter().rfind(|(_, tally)| is_positive(tally)).map(|&(node, _)| node);
+            let is_cut: bool = tallies.iter().any(|(_, tally)| tally.is_none());
+            let mut writer = ReplyWriter::new(&mut reply, proto);
+            match query.question {
+                Question::Names(..) if is_cut => writer.error(TOO_LONG),
+                _ => query.question.write_reply(&sum(tallies), &mut writer),
             }
-            (Purpose::Driver(id, inquiry), _) => {
-                let finding: Finding = self.evaluate(inquiry, tallies);
-                return self.queues.emit(Output::Found(id, Box::new(finding)));
-            }
-            (Purpose::Publish(None) | Purpose::Client { .. }, _) => return,
-        };
-        self.queues.complete(request_id, reply.into());
+            clients.start_pushes(cx, ConnectionId(request_id.sink), then, found_at);
+            request_id
+        }
+        (Purpose::Driver(id, inquiry), _) => {
+            let finding: Finding = findings::evaluate(cx, inquiry, tallies);
+            return cx.queues.emit(Output::Found(id, Box::new(finding)));
+        }
+        (Purpose::Publish(None) | Purpose::Client { .. }, _) => return,
+    };
+    cx.queues.complete(request_id, reply.into());
+}
+
+impl Node {
+    /// Gives this node's answer to a query.
+    pub(crate) fn answer_query(&mut self, query: &Query, tally: Tally) {
+        let Node { cx, surveys, clients, .. } = self;
+        let &Query { from, number, ref question } = query;
+        if from == cx.view.me {
+            return surveys.take_answer(cx, clients, from, number, Answer::Tally(Some(tally)));
+        }
+        if let Question::Redirect(target) = *question
+            && tally.count(b"") > 0
+        {
+            clients.expect_redirects(cx, surveys, target, from);
+        }
+        let fits: bool = tally.bytes() <= BATCH_BYTES_MAX / 16
+            || (tally.bytes() <= ANSWER_BYTES_MAX && cx.peers.has_capacity(from));
+        cx.peers.send(from, &Message::Answer { number, tally: fits.then_some(tally) });
     }
 }
 

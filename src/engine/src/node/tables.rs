@@ -4,7 +4,7 @@
 //! An incarnation is the identity of a cluster. It changes in a takeover, when survivors continue the cluster without a
 //! majority.
 
-use super::{Node, Output};
+use super::{Context, Node, Output};
 use crate::membership::GossipId;
 use crate::message::{Message, TableStep};
 use crate::waiting::WaitReason;
@@ -34,97 +34,16 @@ fn table_message(table: &Table, since: Option<TableVersion>) -> Message<'static>
     }
 }
 
-impl Node {
+impl Context {
     /// Whether this node is in a cluster and `incarnation` belongs to a different one.
     pub(crate) fn is_foreign(&self, incarnation: Incarnation) -> bool {
         let mine = self.view.table.incarnation;
         mine.0 != 0 && !mine.same_lineage(incarnation)
     }
 
-    /// Whether `table` lists this node and belongs to an incarnation that a survivor started after the majority was
-    /// permanently lost (see [`Engine::accept_loss`](crate::interface::Engine::accept_loss)). This node may have been away
-    /// at the time.
-    pub(crate) fn is_survived_by(&self, table: &Table) -> bool {
-        let (me, mine) = (self.view.me, &self.view.table);
-        mine.incarnation.0 != 0
-            && table.version > mine.version
-            && table.members.contains_key(&me)
-            && table.carried_by.is_some_and(|survivor| {
-                table.incarnation.same_lineage(mine.incarnation.offshoot(survivor))
-                    && (survivor == me || !self.view.sees_majority() || !self.quorum.can_decide(&self.view))
-            })
-    }
-
-    /// Whether `table`, from a new incarnation that other members started, relies on replicas that this node holds.
-    /// In a cluster that needs no majority, this node may have continued apart from those members. Its replicas then
-    /// count only if it has been waiting for them instead.
-    fn relies_on_local_replicas(&self, table: &Table) -> bool {
-        let mine = &self.view.table;
-        let is_own =
-            |process: &NodeId| *process == self.view.me || self.directories.processes().contains(process);
-        let counts = |(theirs, mine): (&Arc<Assignment>, &Arc<Assignment>)| {
-            let former = theirs.eligible.iter().map(|former| &former.node);
-            theirs.isr.iter().chain(former).any(is_own)
-                // The table may also rely on records that this node has received as a learner.
-                || theirs.attachments().any(|listed| is_own(&listed.0) && mine.attachments().any(|own| own == listed))
-        };
-        mine.incarnation.0 != 0
-            && mine.incarnation.same_lineage(table.incarnation)
-            && (mine.requires_majority() || self.awaits_later_writes())
-            && table.partitions.iter().zip(&mine.partitions).any(counts)
-    }
-
-    /// Whether to accept a link with a node of this incarnation. Nodes of two established clusters don't link with each
-    /// other. The exception is a member that an operator gave up with `accept-loss` while it was unreachable.
-    pub fn accepts_link(&self, theirs: Incarnation) -> bool {
-        let mine = self.joining.settled_incarnation(&self.view);
-        let carried = self.view.table.carried_by;
-        mine.0 == 0
-            || theirs.0 == 0
-            || mine.same_lineage(theirs)
-            || !self.quorum.can_decide(&self.view)
-            || carried.is_some_and(|survivor| mine.same_lineage(theirs.offshoot(survivor)))
-    }
-
-    /// Returns the table to send to a peer that is at `incarnation` and `version`, if the peer needs one.
-    ///
-    /// A peer in another cluster may get the table too, and abandon its cluster. If both clusters are new enough to be
-    /// abandoned, the one with the lower incarnation is abandoned. Tables are only sent by members, and by nodes that
-    /// have restarted with a member's data directory.
-    pub(crate) fn newer_table_than(
-        &self,
-        incarnation: Incarnation,
-        version: TableVersion,
-    ) -> Option<Arc<Table>> {
-        let mine = &self.view.table;
-        let greater = (mine.incarnation, mine.version) > (incarnation, version);
-        let other = incarnation.0 != 0 && self.is_foreign(incarnation);
-        let is_needed = greater || (other && !self.joining.is_provisional(&self.view));
-        if mine.members.contains_key(&self.view.me) && is_needed {
-            return Some(mine.clone());
-        }
-        // From level 4 on, a stored table may contain uncommitted entries, and only Raft distributes tables.
-        self.recovery.stored_table().cloned().filter(|stored| {
-            stored.incarnation.same_lineage(incarnation)
-                && (stored.incarnation, stored.version) > (incarnation, version)
-                && !self.directories.is_durable(&self.view, &self.peers, stored)
-        })
-    }
-
     /// Whether `node` has installed a table of the same incarnation as `table`.
     fn is_in_incarnation(&self, node: NodeId, table: &Table) -> bool {
         self.peers.get(node).is_some_and(|peer| peer.stated == Some(table.incarnation))
-    }
-
-    /// Sends a newer table to a peer that has asked for one, unless the previous answer may still be on its way.
-    pub(crate) fn answer_pull(&mut self, from: NodeId, incarnation: Incarnation, version: TableVersion) {
-        let Some(table) = self.newer_table_than(incarnation, version) else { return };
-        let has_base = [incarnation, self.view.table.incarnation] == [table.incarnation; 2]
-            && self.is_in_incarnation(from, &table);
-        let now_us = self.view.now.mono_us;
-        if self.peers.may_send_table(from, now_us) {
-            self.peers.send_table(from, now_us, &table_message(&table, has_base.then_some(version)));
-        }
     }
 
     fn refuse_table(&mut self, from: NodeId, fault: &str) {
@@ -158,40 +77,6 @@ impl Node {
         }
     }
 
-    /// Decides whether to consider a table that `from` has sent. Returns `None` to reject it, and `Some(true)` if it is
-    /// from another cluster for which this node abandons its own.
-    pub(crate) fn screen_table(&mut self, from: NodeId, table: &Table) -> Option<bool> {
-        let is_foreign = self.is_foreign(table.incarnation) && !self.is_survived_by(table);
-        let Node { view, peers, joining, recovery, .. } = self;
-        if joining.is_provisional(view) {
-            joining.claims.record_table(peers, from, table);
-        }
-        let may_switch = || joining.may_switch_to(view, peers, recovery, from, table.incarnation);
-        if table.incarnation.0 == 0 || (is_foreign && !may_switch()) {
-            self.stats.refused.incarnation += 1;
-            if self.joining.take_foreign_warning_due(self.view.now.mono_us) {
-                let (theirs, own) = (table.incarnation, self.view.table.incarnation);
-                tracing::warn!(
-                    %from, %theirs, %own,
-                    "rejected a linked node's partition table: it belongs to another cluster, and this node stays in its own"
-                );
-            }
-            return None;
-        }
-        if is_foreign && let Err(fault) = table.checks() {
-            self.refuse_table(from, &fault);
-            return None;
-        }
-        Some(is_foreign)
-    }
-
-    /// Whether to install a whole table: it must be newer than the current one, or from another cluster.
-    pub(crate) fn should_install(&mut self, table: &Table) -> bool {
-        let is_acceptable = self.view.table.incarnation.0 != 0
-            || (!self.departure.is_requested() && self.accept_first_table(table));
-        is_acceptable && (self.is_foreign(table.incarnation) || table.supersedes(&self.view.table))
-    }
-
     /// Applies the changes in `step` to a clone of the current table. Requests the whole table instead if earlier
     /// changes are missing.
     pub(crate) fn apply_table_step(&mut self, from: NodeId, step: TableStep) -> Option<Table> {
@@ -214,23 +99,143 @@ impl Node {
         }
         Some(table)
     }
+}
+
+impl Node {
+    /// Whether `table` lists this node and belongs to an incarnation that a survivor started after the majority was
+    /// permanently lost (see [`Engine::accept_loss`](crate::interface::Engine::accept_loss)). This node may have been away
+    /// at the time.
+    pub(crate) fn is_survived_by(&self, table: &Table) -> bool {
+        let (me, mine) = (self.cx.view.me, &self.cx.view.table);
+        mine.incarnation.0 != 0
+            && table.version > mine.version
+            && table.members.contains_key(&me)
+            && table.carried_by.is_some_and(|survivor| {
+                table.incarnation.same_lineage(mine.incarnation.offshoot(survivor))
+                    && (survivor == me
+                        || !self.cx.view.sees_majority()
+                        || !self.quorum.can_decide(&self.cx.view))
+            })
+    }
+
+    /// Whether `table`, from a new incarnation that other members started, relies on replicas that this node holds.
+    /// In a cluster that needs no majority, this node may have continued apart from those members. Its replicas then
+    /// count only if it has been waiting for them instead.
+    fn relies_on_local_replicas(&self, table: &Table) -> bool {
+        let mine = &self.cx.view.table;
+        let is_own =
+            |process: &NodeId| *process == self.cx.view.me || self.directories.processes().contains(process);
+        let counts = |(theirs, mine): (&Arc<Assignment>, &Arc<Assignment>)| {
+            let former = theirs.eligible.iter().map(|former| &former.node);
+            theirs.isr.iter().chain(former).any(is_own)
+                // The table may also rely on records that this node has received as a learner.
+                || theirs.attachments().any(|listed| is_own(&listed.0) && mine.attachments().any(|own| own == listed))
+        };
+        mine.incarnation.0 != 0
+            && mine.incarnation.same_lineage(table.incarnation)
+            && (mine.requires_majority() || self.awaits_later_writes())
+            && table.partitions.iter().zip(&mine.partitions).any(counts)
+    }
+
+    /// Whether to accept a link with a node of this incarnation. Nodes of two established clusters don't link with each
+    /// other. The exception is a member that an operator gave up with `accept-loss` while it was unreachable.
+    pub fn accepts_link(&self, theirs: Incarnation) -> bool {
+        let mine = self.joining.settled_incarnation(&self.cx.view);
+        let carried = self.cx.view.table.carried_by;
+        mine.0 == 0
+            || theirs.0 == 0
+            || mine.same_lineage(theirs)
+            || !self.quorum.can_decide(&self.cx.view)
+            || carried.is_some_and(|survivor| mine.same_lineage(theirs.offshoot(survivor)))
+    }
+
+    /// Returns the table to send to a peer that is at `incarnation` and `version`, if the peer needs one.
+    ///
+    /// A peer in another cluster may get the table too, and abandon its cluster. If both clusters are new enough to be
+    /// abandoned, the one with the lower incarnation is abandoned. Tables are only sent by members, and by nodes that
+    /// have restarted with a member's data directory.
+    pub(crate) fn newer_table_than(
+        &self,
+        incarnation: Incarnation,
+        version: TableVersion,
+    ) -> Option<Arc<Table>> {
+        let mine = &self.cx.view.table;
+        let greater = (mine.incarnation, mine.version) > (incarnation, version);
+        let other = incarnation.0 != 0 && self.cx.is_foreign(incarnation);
+        let is_needed = greater || (other && !self.joining.is_provisional(&self.cx.view));
+        if mine.members.contains_key(&self.cx.view.me) && is_needed {
+            return Some(mine.clone());
+        }
+        // From level 4 on, a stored table may contain uncommitted entries, and only Raft distributes tables.
+        self.recovery.stored_table().cloned().filter(|stored| {
+            stored.incarnation.same_lineage(incarnation)
+                && (stored.incarnation, stored.version) > (incarnation, version)
+                && !self.directories.is_durable(&self.cx.view, &self.cx.peers, stored)
+        })
+    }
+
+    /// Sends a newer table to a peer that has asked for one, unless the previous answer may still be on its way.
+    pub(crate) fn answer_pull(&mut self, from: NodeId, incarnation: Incarnation, version: TableVersion) {
+        let Some(table) = self.newer_table_than(incarnation, version) else { return };
+        let has_base = [incarnation, self.cx.view.table.incarnation] == [table.incarnation; 2]
+            && self.cx.is_in_incarnation(from, &table);
+        let now_us = self.cx.view.now.mono_us;
+        if self.cx.peers.may_send_table(from, now_us) {
+            self.cx.peers.send_table(from, now_us, &table_message(&table, has_base.then_some(version)));
+        }
+    }
+
+    /// Decides whether to consider a table that `from` has sent. Returns `None` to reject it, and `Some(true)` if it is
+    /// from another cluster for which this node abandons its own.
+    pub(crate) fn screen_table(&mut self, from: NodeId, table: &Table) -> Option<bool> {
+        let is_foreign = self.cx.is_foreign(table.incarnation) && !self.is_survived_by(table);
+        let Node { cx, joining, recovery, .. } = self;
+        if joining.is_provisional(&cx.view) {
+            joining.claims.record_table(&cx.peers, from, table);
+        }
+        let may_switch = || joining.may_switch_to(cx, recovery, from, table.incarnation);
+        if table.incarnation.0 == 0 || (is_foreign && !may_switch()) {
+            self.cx.stats.refused.incarnation += 1;
+            if self.joining.take_foreign_warning_due(self.cx.view.now.mono_us) {
+                let (theirs, own) = (table.incarnation, self.cx.view.table.incarnation);
+                tracing::warn!(
+                    %from, %theirs, %own,
+                    "rejected a linked node's partition table: it belongs to another cluster, and this node stays in its own"
+                );
+            }
+            return None;
+        }
+        if is_foreign && let Err(fault) = table.checks() {
+            self.cx.refuse_table(from, &fault);
+            return None;
+        }
+        Some(is_foreign)
+    }
+
+    /// Whether to install a whole table: it must be newer than the current one, or from another cluster.
+    pub(crate) fn should_install(&mut self, table: &Table) -> bool {
+        let is_acceptable = self.cx.view.table.incarnation.0 != 0
+            || (!self.departure.is_requested()
+                && self.joining.accept_first_table(&mut self.cx, &mut self.addresses, &self.recovery, table));
+        is_acceptable && (self.cx.is_foreign(table.incarnation) || table.supersedes(&self.cx.view.table))
+    }
 
     /// Whether a newer table from a member is valid.
     pub(crate) fn validate_table(&mut self, from: NodeId, table: &Table) -> bool {
-        let mine = &self.view.table;
+        let mine = &self.cx.view.table;
         let same = table.incarnation == mine.incarnation;
-        if same && self.is_implausible_version(table.version) {
-            self.stats.refused.sequence += 1;
+        if same && self.cx.is_implausible_version(table.version) {
+            self.cx.stats.refused.sequence += 1;
             tracing::warn!(%from, version = %table.version, "rejected a partition table: its version is too far ahead");
             return false;
         }
         let follows = match same {
             true => table.checks_after(mine),
-            false if mine.incarnation.0 == 0 || self.is_foreign(table.incarnation) => table.checks(),
+            false if mine.incarnation.0 == 0 || self.cx.is_foreign(table.incarnation) => table.checks(),
             false => table.checks().and_then(|()| check_takeover(table, mine)),
         };
         if let Err(fault) = follows {
-            self.refuse_table(from, &fault);
+            self.cx.refuse_table(from, &fault);
             return false;
         }
         self.sync_time_for(Some(from), table)
@@ -240,27 +245,27 @@ impl Node {
     /// just abandoned.
     pub(crate) fn accept_committed(&mut self, table: &Arc<Table>) -> bool {
         self.recovery.applied(table);
-        let is_expected = self.view.table.incarnation.0 != 0
-            || self.joining.awaits_table(&self.view, &self.recovery, table);
+        let is_expected = self.cx.view.table.incarnation.0 != 0
+            || self.joining.awaits_table(&self.cx.view, &self.recovery, table);
         is_expected
-            && (!self.is_foreign(table.incarnation) || self.is_survived_by(table))
+            && (!self.cx.is_foreign(table.incarnation) || self.is_survived_by(table))
             && self.sync_time_for(None, table)
     }
 
     /// Prepares for `table`, which is about to be installed.
     pub(crate) fn prepare_for_table(&mut self, table: &Table) {
         self.joining.record_table(table);
-        if self.view.table.incarnation.0 == 0 {
-            self.joining.record_first_table(&self.view, table);
+        if self.cx.view.table.incarnation.0 == 0 {
+            self.joining.record_first_table(&self.cx.view, table);
             // Join the members' gossip, because until now this node may have gossiped with another cluster.
             let mut linked: Vec<NodeId> =
-                table.members.keys().copied().filter(|&node| self.peers.linked(node)).collect();
+                table.members.keys().copied().filter(|&node| self.cx.peers.linked(node)).collect();
             if self.contact.is_crowd() {
-                linked = self.choose_relays(linked);
+                linked = self.cx.process.choose_relays(linked);
             }
             for node in linked {
                 let id = GossipId { node, generation: 0, quic: table.members[&node].quic };
-                self.membership.join(self.view.now, id);
+                self.membership.join(self.cx.view.now, id);
             }
         }
     }
@@ -268,57 +273,58 @@ impl Node {
     /// Makes `table` the node's current table, after all lanes have installed it. Returns whether the set of live
     /// members has changed.
     pub(crate) fn activate_table(&mut self, before: &Table, table: Arc<Table>) -> bool {
-        self.peers.table_version = table.version;
-        self.peers.unseal(|id| table.assignment(id).map_or(Epoch(0), |assignment| assignment.epoch));
-        self.view.set_table(table.clone());
+        self.cx.peers.table_version = table.version;
+        self.cx.peers.unseal(|id| table.assignment(id).map_or(Epoch(0), |assignment| assignment.epoch));
+        self.cx.view.set_table(table.clone());
         for (&node, member) in &table.members {
             // Keep dialing members that are down: another process answering at their address proves that they have
             // ended.
-            self.addresses.maintain(self.view.me, &mut self.queues, node, member.quic);
+            self.addresses.maintain(self.cx.view.me, &mut self.cx.queues, node, member.quic);
             if member.status == MemberStatus::Down && before.is_live(node) {
                 let served = before.partitions.iter().filter(|held| held.primary == node).count();
                 tracing::warn!(%node, name = member.name, served, "a member is down; others take over its partitions");
-                self.abort_forwarded_to(node);
+                self.ops.abort_forwarded_to(&mut self.cx, node);
             }
         }
         for node in self.addresses.non_members(&table) {
-            self.addresses.forget(&mut self.queues, node);
-            self.abort_forwarded_to(node);
+            self.addresses.forget(&mut self.cx.queues, node);
+            self.ops.abort_forwarded_to(&mut self.cx, node);
         }
         if before.incarnation.0 == 0 && table.catalog.users().next().is_some() {
             // The clients were never checked against the users of the cluster that this node has just entered.
             self.refuse_pending_requests();
         }
-        self.requests.drop_completed(&self.view, &table);
-        self.catalog.table_installed(&self.view, &mut self.peers, &mut self.queues, before);
+        self.requests.drop_completed(&self.cx.view, &table);
+        self.catalog.table_installed(&mut self.cx, before);
         if before.incarnation == table.incarnation
             && before.is_short_of_replicas()
             && !table.is_short_of_replicas()
         {
             tracing::info!(members = table.members.len(), "every partition has all its replicas");
         }
-        let me = self.view.me;
+        let me = self.cx.view.me;
         if self.departure.finish_if_removed(me, before, &table) {
-            self.membership.leave(self.view.now);
-            self.queues.emit(Output::Left);
+            self.membership.leave(self.cx.view.now);
+            self.cx.queues.emit(Output::Left);
         }
         if !self.departure.is_requested() && table.is_retired(me) && !before.is_retired(me) {
-            self.queues.emit(Output::Removed);
+            self.cx.queues.emit(Output::Removed);
         }
-        self.queues.emit(Output::TableChanged);
-        self.directories.marks_mut().retain_notes(|voter| table.member_of(voter).is_some());
+        self.cx.queues.emit(Output::TableChanged);
+        self.directories.marks.retain_notes(|voter| table.member_of(voter).is_some());
         // Announce the cluster's protocol level, from which restarted nodes learn whether voters resume their Raft
         // logs.
         self.update_directory(|_, store| store.level = table.level);
-        let now = self.view.now;
+        let now = self.cx.view.now;
         self.controller.table_installed(now, &table);
         if before.incarnation != table.incarnation {
-            self.find_replaced_members(now);
+            self.find_replaced_members();
             self.follow_leader(now);
         } else if before.members != table.members || before.stores != table.stores {
-            self.voting.map_voters(&self.view, &mut self.controller, now);
+            self.voting.map_voters(&self.cx.view, &mut self.controller, now);
         }
-        self.follow_table();
+        self.contact.follow_table(&self.cx);
+        self.update_paces();
         let live = |table: &Table| table.live_members().map(|member| member.node).collect::<Vec<_>>();
         live(before) != live(&table)
     }
@@ -326,9 +332,9 @@ impl Node {
     /// Refuses the requests that are left from a cluster which this node has abandoned.
     pub(super) fn refuse_pending_requests(&mut self) {
         self.requests.drop_all();
-        for partition in self.waiting.partitions().collect::<Vec<_>>() {
-            for parked in self.waiting.unpark(partition) {
-                self.expire(parked.reply_to, parked.op.encoded(), WaitReason::NoPrimary);
+        for partition in self.ops.waiting.partitions().collect::<Vec<_>>() {
+            for parked in self.ops.waiting.unpark(partition) {
+                self.ops.expire_parked(&mut self.cx, &parked, WaitReason::NoPrimary);
             }
         }
     }
@@ -336,8 +342,8 @@ impl Node {
     /// Leaves the current incarnation for that of `table`. Returns whether this node keeps its replicas. Survivors of a
     /// takeover keep them, while a node that was left behind starts without data.
     pub(crate) fn leave_incarnation(&mut self, table: &Table) -> bool {
-        let former = self.view.table.incarnation;
-        let begins = table.carried_by == Some(self.view.me);
+        let former = self.cx.view.table.incarnation;
+        let begins = table.carried_by == Some(self.cx.view.me);
         let keeps_replicas =
             former.0 != 0 && (begins || self.is_survived_by(table) || self.relies_on_local_replicas(table));
         if former.0 != 0 {
@@ -345,7 +351,7 @@ impl Node {
             self.join_log(table.incarnation, table.level);
         }
         self.voting.step_down(&mut self.controller);
-        self.joining.record_entry(self.view.now);
+        self.joining.record_entry(self.cx.view.now);
         if former.0 != 0 && !keeps_replicas && table.incarnation.0 != 0 {
             tracing::warn!(
                 %former, now = %table.incarnation,
@@ -359,12 +365,12 @@ impl Node {
     pub(crate) fn enter_incarnation(&mut self, table: &Table, keeps_replicas: bool) {
         self.takeover.finish();
         self.quorum.reset();
-        self.peers.new_incarnation(table.incarnation);
-        self.pubsub.notify_possible_gap(&mut self.queues);
-        (self.peers.term, self.peers.leader) = (0, None);
+        self.cx.peers.new_incarnation(table.incarnation);
+        self.pubsub.notify_possible_gap(&mut self.cx.queues);
+        (self.cx.peers.term, self.cx.peers.leader) = (0, None);
         match keeps_replicas {
-            true => self.membership.set_incarnation(self.view.now, table.incarnation),
-            false => self.membership.change_cluster(self.view.now, table.incarnation),
+            true => self.membership.set_incarnation(self.cx.view.now, table.incarnation),
+            false => self.membership.change_cluster(self.cx.view.now, table.incarnation),
         }
     }
 }

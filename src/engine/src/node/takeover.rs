@@ -1,16 +1,14 @@
 //! Lets a running member continue its cluster as a new *incarnation*, with a new Raft log. This module gathers what the
 //! member knows, and carries out the result of [`decide`].
 
-use super::queues::WorkQueues;
+use super::loss::Survivors;
 use super::succession::{
     Age, Candidate, Decision, Other, Plan, Presence, Remedy, Role, Rules, Running, Situation, decide,
 };
-use super::voter::recorded_voters;
-use super::{Node, Output};
+use super::{Context, Directories, Node, Output};
 use crate::context::NodeView;
 use ringdove_core::ids::{Epoch, Level, NodeId};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::quorum::Voters;
 use ringdove_core::table::{Assignment, Table};
 use ringdove_core::time::Now;
 use std::collections::BTreeSet;
@@ -72,18 +70,50 @@ impl Takeover {
     }
 
     /// Starts a new incarnation with `table`, which is derived from the current table.
-    pub(crate) fn begin_incarnation(&mut self, view: &NodeView, queues: &mut WorkQueues, table: Table) {
+    pub(crate) fn begin_incarnation(&mut self, cx: &mut Context, table: Table) {
         /// An upper bound on the time to start the new Raft log. After this time, the node accepts tables of its old
         /// incarnation again.
         const FORMED_WITHIN_US: u64 = 2_000_000;
-        self.begins_until_us = view.now.mono_us + FORMED_WITHIN_US;
-        queues.emit(Output::Form(Box::new(table)));
+        self.begins_until_us = cx.view.now.mono_us + FORMED_WITHIN_US;
+        cx.queues.emit(Output::Form(Box::new(table)));
     }
 
     /// Whether `table` must be ignored because this node is starting a new incarnation from its current table.
     pub(crate) fn blocks_table(&self, view: &NodeView, table: &Table) -> bool {
         self.is_starting(view.now) && table.incarnation == view.table.incarnation
     }
+
+    /// Continues the cluster with the members that answer, as a new incarnation with a new Raft log. Returns the number
+    /// of members that are given up.
+    pub(super) fn continue_with(
+        &mut self,
+        cx: &mut Context,
+        Survivors { reachable, gone }: &Survivors,
+    ) -> usize {
+        let (me, table) = (cx.view.me, cx.view.table.clone());
+        let incarnation = table.incarnation.offshoot(me);
+        tracing::warn!(
+            %incarnation, survivors = reachable.len(), gone = gone.len(),
+            "continuing as a new incarnation of the cluster, without the members that are gone"
+        );
+        let table = table.survived_by(incarnation, me, |node| reachable.contains(&node));
+        self.begin_incarnation(cx, table);
+        gone.len()
+    }
+}
+
+/// Whether this node holds data, and is in sync for every partition. If each partition has a single replica, a
+/// partition whose replica cannot return does not count, because its data is lost anyway.
+fn has_all_partitions(cx: &Context, directories: &Directories) -> bool {
+    let (me, table) = (cx.view.me, &cx.view.table);
+    let is_gone = |&node: &NodeId| {
+        !directories.had_directory(cx, node)
+            || (table.is_live(node) && !directories.may_return(&cx.peers, node))
+    };
+    let is_lost = |held: &Assignment| table.settings.replicas < 2 && held.isr.iter().all(is_gone);
+    let is_covered = |held: &Assignment| held.epoch == Epoch(0) || held.isr.contains(&me) || is_lost(held);
+    table.members.get(&me).is_some_and(|member| member.weight > 0)
+        && table.partitions.iter().all(|held| is_covered(held))
 }
 
 impl Node {
@@ -92,9 +122,9 @@ impl Node {
         if self.recovery.is_returning() {
             return;
         }
-        self.addresses.prune_replaced(&self.view.table);
-        let has_leader = self.quorum.can_decide(&self.view) && self.hears_working_leader();
-        if has_leader || !self.view.table.members.contains_key(&self.view.me) {
+        self.addresses.prune_replaced(&self.cx.view.table);
+        let has_leader = self.quorum.can_decide(&self.cx.view) && self.hears_working_leader();
+        if has_leader || !self.cx.view.table.members.contains_key(&self.cx.view.me) {
             self.takeover.cancel_wait();
             return self.takeover.record(Decision::Raft);
         }
@@ -109,7 +139,7 @@ impl Node {
         }
         match decision {
             Decision::Begin(plan) => self.begin(now, plan, &situation),
-            Decision::Fetch(node) => self.queues.pull_table(node),
+            Decision::Fetch(node) => self.cx.queues.pull_table(node),
             Decision::Raft | Decision::Wait | Decision::Defer(_) | Decision::Operator(_) => {}
         }
     }
@@ -122,28 +152,32 @@ impl Node {
 
     /// Carries out `plan`, once the leases of the absent members have expired and the returned nodes have consented.
     fn begin(&mut self, now: Now, plan: Plan, situation: &Situation) {
-        let (me, table) = (self.view.me, self.view.table.clone());
-        let survivors = self.survivors();
+        let (me, table) = (self.cx.view.me, self.cx.view.table.clone());
+        let survivors = self.cx.survivors();
         match plan {
             // The lost voter may still serve reads on its lease from this node: wait until that has run out.
-            Plan::TakeOver if self.takeover.wait_for_lease(now, self.view.config.peers.lease_us) => {
+            Plan::TakeOver if self.takeover.wait_for_lease(now, self.cx.view.config.peers.lease_us) => {
                 self.takeover.cancel_wait();
                 let incarnation = table.incarnation.successor(me);
                 tracing::warn!(%incarnation, "the other members are lost; this node continues as a new single-node cluster");
                 let table = table.after_takeover(incarnation, me);
-                self.takeover.begin_incarnation(&self.view, &mut self.queues, table);
+                self.takeover.begin_incarnation(&mut self.cx, table);
             }
-            Plan::Survive if !self.may_hold_leases(&survivors) => {
-                let lost = self.continue_with(&survivors);
+            Plan::Survive if !self.cx.may_hold_leases(&survivors) => {
+                let lost = self.takeover.continue_with(&mut self.cx, &survivors);
                 tracing::error!(
                     lost,
                     "too many members are lost to form a quorum; the others continue without them"
                 );
             }
-            Plan::Reunite if !self.may_hold_leases(&survivors) => {
+            Plan::Reunite if !self.cx.may_hold_leases(&survivors) => {
                 let returned = situation.candidates.iter().filter(|candidate| !candidate.is_running);
                 let returned: BTreeSet<NodeId> = returned.map(|candidate| candidate.node).collect();
-                let Some(incarnation) = self.collect_consents(now, &returned) else { return };
+                let Some(incarnation) =
+                    self.recovery.collect_consents(&mut self.cx, &self.directories, &returned)
+                else {
+                    return;
+                };
                 let reachable = survivors.reachable;
                 tracing::warn!(
                     %incarnation, members = reachable.len(), returned = returned.len(),
@@ -151,18 +185,19 @@ impl Node {
                      these as a new incarnation of the cluster"
                 );
                 let table = (*table).clone().continued_by(incarnation, me, |node| reachable.contains(&node));
-                self.takeover.begin_incarnation(&self.view, &mut self.queues, table);
+                self.takeover.begin_incarnation(&mut self.cx, table);
             }
             Plan::TakeOver | Plan::Survive | Plan::Reunite => {}
         }
     }
 
     pub(super) fn situation_of_member(&self) -> Situation {
-        let Node { view, peers, directories, .. } = self;
-        let (me, table) = (view.me, &view.table);
+        let Node { cx, directories, .. } = self;
+        let (me, table) = (cx.view.me, &cx.view.table);
         let own = (table.incarnation, table.version);
-        let has_newer_table = |node| peers.get(node).is_some_and(|peer| peer.table_version > table.version);
-        let returned = directories.returned_peers(peers);
+        let has_newer_table =
+            |node| cx.peers.get(node).is_some_and(|peer| peer.table_version > table.version);
+        let returned = directories.returned_peers(&cx.peers);
         let mut returned: BTreeSet<NodeId> = returned
             .filter(|(_, it)| it.incarnation.same_lineage(table.incarnation))
             .map(|(node, _)| node)
@@ -171,8 +206,8 @@ impl Node {
         for &node in
             table.members.keys().filter(|&&node| node != me && !directories.processes().contains(&node))
         {
-            let presence = match directories.holder_of(peers, node) {
-                _ if self.answers(node) => {
+            let presence = match directories.holder_of(&cx.peers, node) {
+                _ if self.cx.answers(node) => {
                     let table = if has_newer_table(node) { Age::Newer } else { Age::Same };
                     candidates.push(Candidate { node, is_running: true, table });
                     Presence::Running
@@ -185,7 +220,7 @@ impl Node {
                 }
                 None => self.presence_of_absent(node),
             };
-            let lingers = peers.linked(node) || self.membership.is_alive(node);
+            let lingers = cx.peers.linked(node) || self.membership.is_alive(node);
             others.push(Other { node, is_live: table.is_live(node), presence, lingers });
         }
         for (node, directory) in returned.into_iter().filter_map(|node| Some((node, directories.of(node)?))) {
@@ -197,52 +232,33 @@ impl Node {
         let running = Running {
             is_ending: self.departure.is_requested()
                 || self.shutdown.is_requested()
-                || self.takeover.is_starting(view.now),
-            lacks_leader: !self.quorum.can_decide(view),
-            is_complete: self.has_all_partitions(),
+                || self.takeover.is_starting(cx.view.now),
+            lacks_leader: !self.quorum.can_decide(&cx.view),
+            is_complete: has_all_partitions(&self.cx, &self.directories),
             is_current: self.are_survivors_current(),
             is_behind: (self.quorum.was_paused() || others.iter().any(has_missed_table))
-                && !view.config.mutation.is(Mutant::TakeOverAfterPause),
+                && !cx.view.config.mutation.is(Mutant::TakeOverAfterPause),
         };
-        let is_first_release = |&node: &NodeId| peers.linked(node) && peers.level(node) == Level::FIRST;
+        let is_first_release = |&node: &NodeId| cx.peers.linked(node) && cx.peers.level(node) == Level::FIRST;
         let rules = Rules {
             has_first_release: table.members.keys().any(is_first_release),
-            ..Rules::of(table, directories.is_durable(view, peers, table))
+            ..Rules::of(table, directories.is_durable(&cx.view, &cx.peers, table))
         };
-        let (role, voters) = (Role::Running(running), self.known_voters());
+        let (role, voters) = (Role::Running(running), self.voting.known_voters(&self.cx));
         Situation { me, is_live: table.is_live(me), role, rules, voters, others, candidates }
-    }
-
-    /// The voters according to this node's Raft log. A node without a log takes them from the partition table, unless a
-    /// voter says that the table is outdated.
-    fn known_voters(&self) -> Voters {
-        let (logged, recorded) = (self.voting.raft_voters(), recorded_voters(&self.view));
-        let is_changing =
-            |voter| self.answers(voter) && self.peers.get(voter).is_some_and(|it| it.is_changing_voters);
-        match logged.all().is_empty() && !recorded.all().into_iter().any(is_changing) {
-            true => recorded,
-            false => logged.clone(),
-        }
-    }
-
-    /// Whether the member `node` is known to have had a data directory, whatever has happened at its address since.
-    fn had_directory(&self, node: NodeId) -> bool {
-        self.view.table.has_store(node)
-            || self.directories.of(node).is_some()
-            || self.directories.may_return(&self.peers, node)
     }
 
     /// What has become of a member that does not answer, and whose directory no linked node has.
     fn presence_of_absent(&self, node: NodeId) -> Presence {
-        let Node { view, peers, directories, .. } = self;
-        let has_directory = self.had_directory(node);
-        if view.config.mutation.is(Mutant::TakeSilenceForDeath) && !self.membership.is_alive(node) {
+        let Node { cx, directories, .. } = self;
+        let has_directory = self.directories.had_directory(&self.cx, node);
+        if cx.view.config.mutation.is(Mutant::TakeSilenceForDeath) && !self.membership.is_alive(node) {
             return Presence::Ended;
         }
         match self.addresses.is_replaced(node) {
             true if !has_directory => Presence::Ended,
-            true if !directories.may_return(peers, node)
-                || directories.is_restored(peers, &view.table, node) =>
+            true if !directories.may_return(&cx.peers, node)
+                || directories.is_restored(&cx.peers, &cx.view.table, node) =>
             {
                 Presence::Emptied
             }
@@ -250,37 +266,22 @@ impl Node {
         }
     }
 
-    /// Whether this node holds data, and is in sync for every partition. If each partition has a single replica, a
-    /// partition whose replica cannot return does not count, because its data is lost anyway.
-    fn has_all_partitions(&self) -> bool {
-        let (me, table) = (self.view.me, &self.view.table);
-        let is_gone = |&node: &NodeId| {
-            !self.had_directory(node)
-                || (table.is_live(node) && !self.directories.may_return(&self.peers, node))
-        };
-        let is_lost = |held: &Assignment| table.settings.replicas < 2 && held.isr.iter().all(is_gone);
-        let is_covered =
-            |held: &Assignment| held.epoch == Epoch(0) || held.isr.contains(&me) || is_lost(held);
-        table.members.get(&me).is_some_and(|member| member.weight > 0)
-            && table.partitions.iter().all(|held| is_covered(held))
-    }
-
     /// Whether the replicas of the members that answer are certain to be current, or those members have none.
     fn are_survivors_current(&self) -> bool {
-        let table = &self.view.table;
+        let table = &self.cx.view.table;
         let holds = table.partitions.iter().any(|assignment| {
-            assignment.isr.iter().any(|&node| self.answers(node) && !self.addresses.is_replaced(node))
+            assignment.isr.iter().any(|&node| self.cx.answers(node) && !self.addresses.is_replaced(node))
         });
         let was_in_sync = |&node: &NodeId| {
             let Some(member) = table.members.get(&node).filter(|_| table.is_live(node)) else { return true };
-            let others = self.peers.iter().filter(|(other, peer)| *other != node && peer.linked);
+            let others = self.cx.peers.iter().filter(|(other, peer)| *other != node && peer.linked);
             let next = others.filter(|(_, peer)| peer.quic == Some(member.quic));
-            let began_us = match member.quic == self.process.member().quic {
-                true => Some(self.process.started_us()),
+            let began_us = match member.quic == self.cx.process.member().quic {
+                true => Some(self.cx.process.started_us()),
                 false => next.filter_map(|(_, peer)| peer.began_by_us).max(),
             };
             // A member that died before this node joined can't have removed this node's replicas.
-            let since_us = self.peers.responded_us(node).max(self.joining.entered_us());
+            let since_us = self.cx.peers.responded_us(node).max(self.joining.entered_us());
             began_us.is_some_and(|began_us| began_us <= since_us + IN_SYNC_US)
         };
         // A write needs `replicas_needed` replicas. If fewer members than that are absent, they can't have acknowledged
@@ -289,10 +290,9 @@ impl Node {
             !table.is_live(node)
                 && table.live_members().any(|live| table.voter_of(live.node) == table.voter_of(node))
         };
-        let away = table
-            .members
-            .values()
-            .filter(|member| member.weight > 0 && !self.answers(member.node) && !has_successor(member.node));
+        let away = table.members.values().filter(|member| {
+            member.weight > 0 && !self.cx.answers(member.node) && !has_successor(member.node)
+        });
         !holds || away.count() < table.replicas_needed() || self.addresses.replaced().iter().all(was_in_sync)
     }
 }

@@ -1,11 +1,9 @@
 //! Raises the cluster's [level](ringdove_core::level) (a numbered set of protocol features) once all members support
 //! the next level, and reports what prevents that.
 
-use super::Node;
 use super::availability::linked_peers;
-use crate::context::NodeView;
+use super::{Addresses, Context, Node};
 use crate::message::Message;
-use crate::peers::Peers;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::MemberStatus;
@@ -26,40 +24,25 @@ pub enum LevelObstacle {
 }
 
 /// Tells `node` this program's version, and whether the local node prevents the level from being raised.
-pub(crate) fn send_build(view: &NodeView, peers: &mut Peers, node: NodeId) {
-    let holds_level = view.config.holds_level;
-    peers.send_control(node, &Message::Build { version: VERSION, holds_level });
+pub(crate) fn send_build(cx: &mut Context, node: NodeId) {
+    let holds_level = cx.view.config.holds_level;
+    cx.peers.send_control(node, &Message::Build { version: VERSION, holds_level });
 }
 
-impl Node {
+impl Context {
     /// Sets whether this node keeps the cluster at its level.
-    pub fn hold_level(&mut self, holds: bool) {
+    pub(crate) fn hold_level(&mut self, holds: bool) {
         self.view.edit().config.holds_level = holds;
         for node in linked_peers(&self.peers) {
-            send_build(&self.view, &mut self.peers, node);
+            send_build(self, node);
         }
-    }
-
-    /// Returns the reason why a peer's build is too old for this cluster, if it is. `level_max` is the newest level
-    /// that the peer supports, and `incarnation` identifies the peer's cluster. Returns `None` if the local node may
-    /// still abandon its own cluster for the peer's.
-    pub fn outdated(&self, level_max: Level, incarnation: Incarnation) -> Option<String> {
-        let mine = &self.view.table;
-        let may_switch = incarnation.0 != 0 && self.joining.is_provisional(&self.view);
-        let is_outdated = mine.incarnation.0 != 0 && level_max < mine.level && !may_switch;
-        is_outdated.then(|| mine.level.outdates(level_max))
-    }
-
-    /// The newest level that this node supports.
-    pub fn level_max(&self) -> Level {
-        self.view.config.peers.level_max
     }
 
     /// What prevents raising the cluster to the next level. `None` if nothing does, or if this node supports no higher
     /// level.
-    pub fn level_obstacle(&self) -> Option<LevelObstacle> {
+    pub(crate) fn level_obstacle(&self, addresses: &Addresses) -> Option<LevelObstacle> {
         let next = self.view.table.level.next();
-        if next > self.level_max() {
+        if next > self.view.config.peers.level_max {
             return None;
         }
         if self.view.config.holds_level {
@@ -71,7 +54,7 @@ impl Node {
         self.view.table.members.values().filter(|member| member.node != self.view.me).find_map(|member| {
             let node = member.node;
             // A process that has ended never comes back; another build may run in its place.
-            if self.addresses.is_replaced(node) {
+            if addresses.is_replaced(node) {
                 return None;
             }
             let Some(build) = self.peers.builds.get(node) else {
@@ -91,48 +74,60 @@ impl Node {
         if self.view.config.holds_level {
             return Level::FIRST;
         }
-        let linked = self.peers.iter().filter(|(_, peer)| peer.linked);
-        linked.map(|(node, _)| self.peers.level(node)).min().unwrap_or(self.level_max())
+        let linked = self.peers.links();
+        linked.map(|(node, _)| self.peers.level(node)).min().unwrap_or(self.view.config.peers.level_max)
+    }
+}
+
+impl Node {
+    /// Returns the reason why a peer's build is too old for this cluster, if it is. `level_max` is the newest level
+    /// that the peer supports, and `incarnation` identifies the peer's cluster. Returns `None` if the local node may
+    /// still abandon its own cluster for the peer's.
+    pub fn outdated(&self, level_max: Level, incarnation: Incarnation) -> Option<String> {
+        let mine = &self.cx.view.table;
+        let may_switch = incarnation.0 != 0 && self.joining.is_provisional(&self.cx.view);
+        let is_outdated = mine.incarnation.0 != 0 && level_max < mine.level && !may_switch;
+        is_outdated.then(|| mine.level.outdates(level_max))
     }
 
     /// Raises the level once all members have supported the next one for long enough, without a break.
     pub(crate) fn tick_level(&mut self, now: Now) {
-        let table = &self.view.table;
+        let table = &self.cx.view.table;
         let next = table.level.next();
         let is_too_old =
-            |&node: &NodeId| self.peers.builds.get(node).is_some_and(|it| it.level_max < Level::DURABLE);
+            |&node: &NodeId| self.cx.peers.builds.get(node).is_some_and(|it| it.level_max < Level::DURABLE);
         // A restarted node resumes its Raft log if that log has an earlier leader's entry for level 4. If a node has
         // done so, raise the level without delay.
         let is_overdue = self.voting.is_leader()
             && table.level < Level::DURABLE
-            && self.directories.is_durable(&self.view, &self.peers, table)
+            && self.directories.is_durable(&self.cx.view, &self.cx.peers, table)
             && !table.members.keys().any(is_too_old);
         if is_overdue {
             return self.controller.raise_level(Some((next, table.members.keys().copied().collect())));
         }
         let is_ready = self.voting.is_leader()
             && table.incarnation.0 != 0
-            && next <= self.level_max()
-            && self.level_obstacle().is_none();
+            && next <= self.cx.view.config.peers.level_max
+            && self.cx.level_obstacle(&self.addresses).is_none();
         self.level_ready_us = is_ready.then(|| self.level_ready_us.unwrap_or(now.mono_us));
         match self.level_ready_us {
             None => self.controller.raise_level(None),
-            Some(since_us) if now.mono_us < since_us + self.view.config.level_after_us => {}
+            Some(since_us) if now.mono_us < since_us + self.cx.view.config.level_after_us => {}
             Some(_) => self.controller.raise_level(Some((next, table.members.keys().copied().collect()))),
         }
     }
 
     /// Whether a node is known to run a program that can't be in this cluster.
     pub(crate) fn is_outdated(&self, node: NodeId) -> bool {
-        let level = self.view.table.level.max(self.controller.level());
-        self.peers.builds.get(node).is_some_and(|build| build.level_max < level)
+        let level = self.cx.view.table.level.max(self.controller.level());
+        self.cx.peers.builds.get(node).is_some_and(|build| build.level_max < level)
     }
 
     /// When the level rises, drops the pending join requests of nodes that aren't known to support it. A node whose
     /// build is merely unknown will ask again.
     pub(crate) fn drop_outdated_joins(&mut self, from: Level, to: Level) {
         if to > from {
-            let (me, builds) = (self.view.me, &self.peers.builds);
+            let (me, builds) = (self.cx.view.me, &self.cx.peers.builds);
             self.controller.drop_joins(|node| node != me && builds.level(node) < to);
         }
     }

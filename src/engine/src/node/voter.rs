@@ -5,9 +5,7 @@
 //! without a majority.
 
 use super::availability::linked_peers;
-use super::directories::Directories;
-use super::queues::WorkQueues;
-use super::{Node, Output};
+use super::{Context, Directories, Node, Output, WorkQueues};
 use crate::context::NodeView;
 use crate::controller;
 use crate::controller::Controller;
@@ -163,15 +161,32 @@ impl Voting {
     /// Whether a member may still believe that the cluster has two nodes, and so might continue alone when it loses
     /// contact. Until that is ruled out, no voters are added: a sole voter waits for all members after a restart, but a
     /// majority of three voters would not.
-    fn may_be_taken_over(&mut self, view: &NodeView, peers: &Peers) -> bool {
-        let table = &view.table;
+    fn may_be_taken_over(&mut self, cx: &Context) -> bool {
+        let table = &cx.view.table;
         if !table.ever_three || table.stores.of.is_empty() {
             self.three_since = None;
             return false;
         }
         let since = *self.three_since.get_or_insert(table.version);
-        let knows = |node: NodeId| peers.get(node).is_some_and(|peer| peer.table_version >= since);
-        table.live_members().any(|member| member.node != view.me && !knows(member.node))
+        let knows = |node: NodeId| cx.peers.get(node).is_some_and(|peer| peer.table_version >= since);
+        table.live_members().any(|member| member.node != cx.view.me && !knows(member.node))
+    }
+
+    /// The voters according to this node's Raft log. A node without a log takes them from the partition table, unless a
+    /// voter says that the table is outdated.
+    pub(super) fn known_voters(&self, cx: &Context) -> Voters {
+        let (logged, recorded) = (self.raft_voters(), recorded_voters(&cx.view));
+        let is_changing =
+            |voter| cx.answers(voter) && cx.peers.get(voter).is_some_and(|it| it.is_changing_voters);
+        match logged.all().is_empty() && !recorded.all().into_iter().any(is_changing) {
+            true => recorded,
+            false => logged.clone(),
+        }
+    }
+
+    /// Records a report from this node's Raft instance on the leader and the voters.
+    pub(crate) fn record(&mut self, reported: Leadership) {
+        self.reported = reported;
     }
 }
 
@@ -189,50 +204,44 @@ impl Node {
     /// 4, the node uses its node id as its voter id, because the other members know no other id for it.
     pub(super) fn join_log(&mut self, incarnation: Incarnation, level: Level) {
         if level < Level::DURABLE && incarnation.0 != 0 {
-            self.voting.set_voter(self.view.me.as_voter());
+            self.voting.set_voter(self.cx.view.me.as_voter());
         }
         let voter = self.voting.voter();
         self.update_directory(|_, store| store.voter = voter);
-        self.queues.emit(Output::JoinLog(voter, incarnation));
-    }
-
-    /// Records and acts on a report from this node's Raft instance on the leader and the voters.
-    pub(crate) fn leadership(&mut self, now: Now, reported: Leadership) {
-        self.voting.reported = reported;
-        self.follow_leader(now);
+        self.cx.queues.emit(Output::JoinLog(voter, incarnation));
     }
 
     /// Acts on the leader and the voters that Raft has reported, if they belong to the current incarnation.
     pub(crate) fn follow_leader(&mut self, now: Now) {
-        self.voting.map_voters(&self.view, &mut self.controller, now);
-        let (me, Leadership { incarnation, term, leader, .. }) = (self.view.me, self.voting.reported());
-        let (term, is_current) = (*term, *incarnation == self.view.table.incarnation);
+        self.voting.map_voters(&self.cx.view, &mut self.controller, now);
+        let (me, Leadership { incarnation, term, leader, .. }) = (self.cx.view.me, self.voting.reported());
+        let (term, is_current) = (*term, *incarnation == self.cx.view.table.incarnation);
         let leader = leader
             .filter(|_| is_current)
-            .map(|leader| self.voting.process_of(&self.view, &self.peers, &self.directories, leader));
+            .map(|leader| self.voting.process_of(&self.cx.view, &self.cx.peers, &self.directories, leader));
         let leading = leader == Some(me);
         // If this node was elected, that overrides the leader that others have reported.
-        if leading || (leader.is_some() && term >= self.peers.term) {
-            if self.peers.leader != leader && self.departure.is_requested() {
+        if leading || (leader.is_some() && term >= self.cx.peers.term) {
+            if self.cx.peers.leader != leader && self.departure.is_requested() {
                 // Tell the new leader at once that this node is leaving.
                 self.requests.repeat_soon();
             }
-            self.peers.term = term;
-            self.peers.leader = leader;
+            self.cx.peers.term = term;
+            self.cx.peers.leader = leader;
             self.takeover.cancel_wait();
         }
         if leading && !self.voting.is_leader() {
             tracing::info!(term, "elected Raft leader");
             self.voting.become_leader();
-            let table = self.view.table.clone();
+            let table = self.cx.view.table.clone();
             // The controller removes leaving members at once unless it expects successors.
-            self.track_successors(now);
+            self.departure.track_successors(&self.cx, &self.voting, &mut self.controller);
             self.note_memory();
             self.controller.lead(now, table.clone());
-            for node in linked_peers(&self.peers) {
+            for node in linked_peers(&self.cx.peers) {
                 self.controller.link(now, node, true);
             }
-            self.push_table(None, &table);
+            self.cx.push_table(None, &table);
             self.update_paces();
         } else if !leading && self.voting.is_leader() {
             tracing::info!(term, "no longer Raft leader");
@@ -242,8 +251,8 @@ impl Node {
 
     /// Orders changes of the voters, if this node is the Raft leader.
     pub(crate) fn tick_voters(&mut self, now: Now) {
-        let (now_us, me) = (now.mono_us, self.view.me);
-        let table = self.view.table.clone();
+        let (now_us, me) = (now.mono_us, self.cx.view.me);
+        let table = self.cx.view.table.clone();
         if !self.voting.is_leader()
             || self.controller.holds_back()
             || table.voter_of(me) != self.voting.voter()
@@ -257,17 +266,17 @@ impl Node {
         if current.len() == 1
             && !self.shutdown.is_requested()
             && !self.departure.is_requested()
-            && self.voting.may_be_taken_over(&self.view, &self.peers)
+            && self.voting.may_be_taken_over(&self.cx)
         {
             return;
         }
         // Require a recent answer from each voter, because a node that died a moment ago is still linked.
-        let lately_us = now_us.saturating_sub(self.view.config.peers.lease_us);
+        let lately_us = now_us.saturating_sub(self.cx.view.config.peers.lease_us);
         // A stopping leader hands its vote over if it is the only voter, because no other could lead in its place.
         // There are two voters while that change is in progress.
         let stays = !self.shutdown.is_requested() || current.len() > 2;
         let alive = |node: NodeId| {
-            let peers = &self.peers;
+            let peers = &self.cx.peers;
             let answers = peers.linked(node) && peers.answered_us(node) >= lately_us;
             // A member with a data directory may only become a voter once the table records that directory's voter id.
             let announced = self.directories.of(node).and_then(|other| other.store);
@@ -279,9 +288,9 @@ impl Node {
         self.voting.set_absent(now_us, absent.map(|&node| table.voter_of(node)));
         let expected = |node: NodeId| {
             node != me
-                && !self.view.config.mutation.is(Mutant::ContinueWithoutOne)
+                && !self.cx.view.config.mutation.is(Mutant::ContinueWithoutOne)
                 && (table.has_store(node)
-                    || table.level >= Level::DURABLE && self.directories.may_return(&self.peers, node))
+                    || table.level >= Level::DURABLE && self.directories.may_return(&self.cx.peers, node))
                 && table.members.get(&node).is_some_and(|member| member.status != MemberStatus::Leaving)
                 && self.voting.may_be_restarting(now_us, table.voter_of(node))
                 && !self.controller.is_lost(now, node)
@@ -289,7 +298,7 @@ impl Node {
         let voters = controller::voters(&table, &current, alive, expected);
         let voters: Vec<VoterId> = voters.into_iter().map(|node| table.voter_of(node)).collect();
         if !current.is_empty() && !voters.is_empty() {
-            self.voting.request_voters(&mut self.queues, now_us, voters);
+            self.voting.request_voters(&mut self.cx.queues, now_us, voters);
         }
     }
 }

@@ -9,7 +9,7 @@
 
 use super::waiters::Waiter;
 use crate::context::NodeView;
-use crate::peers::Peers;
+use crate::node::Context;
 use ringdove_core::ids::{NodeId, TableVersion};
 use ringdove_core::table::Table;
 use std::collections::BTreeMap;
@@ -46,35 +46,37 @@ fn wait_us(view: &NodeView) -> u64 {
 }
 
 /// The live members that are not known to have `version`.
-fn members_behind(view: &NodeView, peers: &Peers, version: TableVersion) -> impl Iterator<Item = NodeId> {
-    let others = view.table.live_members().map(|member| member.node).filter(|&node| node != view.me);
-    others.filter(move |&node| peers.get(node).map_or(TableVersion(0), |peer| peer.table_version) < version)
+fn members_behind(cx: &Context, version: TableVersion) -> impl Iterator<Item = NodeId> {
+    let others = cx.view.table.live_members().map(|member| member.node).filter(|&node| node != cx.view.me);
+    others
+        .filter(move |&node| cx.peers.get(node).map_or(TableVersion(0), |peer| peer.table_version) < version)
 }
 
 /// Whether a majority of the live members is known to have `version`.
-fn has_majority(view: &NodeView, peers: &Peers, version: TableVersion) -> bool {
-    version <= peers.attested.agreed
-        || 2 * members_behind(view, peers, version).count() < view.table.live_members().count()
+fn has_majority(cx: &Context, version: TableVersion) -> bool {
+    version <= cx.peers.attested.agreed
+        || 2 * members_behind(cx, version).count() < cx.view.table.live_members().count()
 }
 
 /// Like [`members_behind`], but includes the nodes that are joining or marked as down, and have been heard recently.
-fn nodes_behind(view: &NodeView, peers: &Peers, version: TableVersion) -> impl Iterator<Item = NodeId> {
-    let others = peers.iter().filter(move |(node, peer)| {
+fn nodes_behind(cx: &Context, version: TableVersion) -> impl Iterator<Item = NodeId> {
+    let others = cx.peers.iter().filter(move |(node, peer)| {
         peer.table_version < version
-            && !view.table.is_live(*node)
-            && peer.stated == Some(view.table.incarnation)
-            && !peers.is_silent(*node, view.now.mono_us, wait_us(view))
+            && !cx.view.table.is_live(*node)
+            && peer.stated == Some(cx.view.table.incarnation)
+            && !cx.peers.is_silent(*node, cx.view.now.mono_us, wait_us(&cx.view))
     });
-    members_behind(view, peers, version).chain(others.map(|(node, _)| node))
+    members_behind(cx, version).chain(others.map(|(node, _)| node))
 }
 
 impl Propagation {
     /// Whether a reply that depends on `version` may be sent at once.
-    pub fn has_reached(&self, view: &NodeView, peers: &Peers, version: TableVersion) -> bool {
-        let lacks =
-            |exclusion: &Exclusion| peers.get(exclusion.node).is_none_or(|peer| peer.table_version < version);
+    pub fn has_reached(&self, cx: &Context, version: TableVersion) -> bool {
+        let lacks = |exclusion: &Exclusion| {
+            cx.peers.get(exclusion.node).is_none_or(|peer| peer.table_version < version)
+        };
         version <= self.reached
-            || (nodes_behind(view, peers, version).next().is_none() && !self.exclusions.iter().any(lacks))
+            || (nodes_behind(cx, version).next().is_none() && !self.exclusions.iter().any(lacks))
     }
 
     /// Notes the members that were live in the table `before`, and are not live in the current one.
@@ -89,12 +91,11 @@ impl Propagation {
     }
 
     /// Forgets the excluded nodes that can no longer serve clients.
-    pub fn expire_exclusions(&mut self, view: &NodeView, peers: &Peers) {
-        let now_us = view.now.mono_us;
+    pub fn expire_exclusions(&mut self, cx: &Context) {
+        let now_us = cx.view.now.mono_us;
         self.exclusions.retain_mut(|Exclusion { version, majority_since_us, .. }| {
-            *majority_since_us =
-                majority_since_us.or_else(|| has_majority(view, peers, *version).then_some(now_us));
-            majority_since_us.is_none_or(|since_us| now_us < since_us + wait_us(view))
+            *majority_since_us = majority_since_us.or_else(|| has_majority(cx, *version).then_some(now_us));
+            majority_since_us.is_none_or(|since_us| now_us < since_us + wait_us(&cx.view))
         });
     }
 
@@ -103,15 +104,15 @@ impl Propagation {
     }
 
     /// Takes the updates whose replies may be sent.
-    pub fn take_finished(&mut self, view: &NodeView, peers: &Peers) -> Vec<Waiter> {
-        let now_us = view.now.mono_us;
+    pub fn take_finished(&mut self, cx: &Context) -> Vec<Waiter> {
+        let now_us = cx.view.now.mono_us;
         let newest = self.waiting.iter_mut().rev().take_while(|(_, group)| group.majority_since_us.is_none());
         for (&version, group) in newest {
-            group.majority_since_us = has_majority(view, peers, version).then_some(now_us);
+            group.majority_since_us = has_majority(cx, version).then_some(now_us);
         }
         let is_known = |(version, group): &(&TableVersion, &Group)| {
-            group.majority_since_us.is_some_and(|since_us| now_us >= since_us + wait_us(view))
-                || self.has_reached(view, peers, **version)
+            group.majority_since_us.is_some_and(|since_us| now_us >= since_us + wait_us(&cx.view))
+                || self.has_reached(cx, **version)
         };
         let Some((&version, _)) = self.waiting.iter().rfind(is_known) else { return Vec::new() };
         self.reached = self.reached.max(version);
@@ -129,10 +130,10 @@ impl Propagation {
     }
 
     /// Sends a heartbeat to the awaited nodes, which makes them fetch the table and report their versions.
-    pub fn probe(&self, view: &NodeView, peers: &mut Peers) {
+    pub fn probe(&self, cx: &mut Context) {
         if let Some((&version, _)) = self.waiting.last_key_value() {
-            let awaited: Vec<NodeId> = nodes_behind(view, peers, version).collect();
-            awaited.into_iter().for_each(|node| peers.send_heartbeat_now(node));
+            let awaited: Vec<NodeId> = nodes_behind(cx, version).collect();
+            awaited.into_iter().for_each(|node| cx.peers.send_heartbeat_now(node));
         }
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! Messages are never sent again. Whenever a subscriber may have missed something, its next message skips a number.
 
-use crate::context::{Activity, NodeView};
+use crate::context::Activity;
 use crate::message::{FeedHeader, Interest, Message};
-use crate::peers::Peers;
+use crate::node::Context;
 use crate::waiting::ReplyTo;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId};
@@ -62,16 +62,16 @@ impl Feed {
     }
 
     /// Sends the encoded items, or drops them if the link is full.
-    fn send(&mut self, view: &NodeView, peers: &mut Peers, node: NodeId, items: &[u8], redirects: bool) {
+    fn send(&mut self, cx: &mut Context, node: NodeId, items: &[u8], redirects: bool) {
         let Feed { number, redirected, .. } = *self;
         let header = FeedHeader { number, has_writes: self.interest.writes, redirected, redirects };
-        if peers.has_capacity(node) {
-            peers.send(node, &Message::Feed { header, items });
+        if cx.peers.has_capacity(node) {
+            cx.peers.send(node, &Message::Feed { header, items });
         }
-        let hides_loss = view.config.mutation.is(Mutant::HideDroppedWrites) && !peers.linked(node);
+        let hides_loss = cx.view.config.mutation.is(Mutant::HideDroppedWrites) && !cx.peers.linked(node);
         self.number += u64::from(!hides_loss);
         self.redirected += u64::from(redirects);
-        self.sent_us = view.now.mono_us;
+        self.sent_us = cx.view.now.mono_us;
     }
 }
 
@@ -95,22 +95,15 @@ impl Feeds {
     }
 
     /// Starts, renews or ends a subscription. A first message confirms the subscription at once.
-    pub fn subscribe(
-        &mut self,
-        view: &NodeView,
-        peers: &mut Peers,
-        node: NodeId,
-        interest: Interest,
-        for_broadcast: bool,
-    ) {
+    pub fn subscribe(&mut self, cx: &mut Context, node: NodeId, interest: Interest, for_broadcast: bool) {
         let feed = self.0.entry(node).or_default();
         feed.for_broadcast = for_broadcast;
         feed.set_interest(interest);
-        feed.until_us = view.now.mono_us + SUBSCRIPTION_US;
-        feed.send(view, peers, node, &[], false);
+        feed.until_us = cx.view.now.mono_us + SUBSCRIPTION_US;
+        feed.send(cx, node, &[], false);
     }
 
-    pub fn send_activities(&mut self, view: &NodeView, peers: &mut Peers, activities: &[Activity]) {
+    pub fn send_activities(&mut self, cx: &mut Context, activities: &[Activity]) {
         let mut items = Vec::new();
         for (&node, feed) in self.0.iter_mut().filter(|(_, feed)| !feed.interest.is_none()) {
             let Interest { writes, commands } = feed.interest;
@@ -135,7 +128,7 @@ impl Feeds {
                         epoch,
                         keys: Some(ref keys),
                         by: ReplyTo::Node(sender, forward_id),
-                    } if writes && sender == node && view.table.level >= Level::SCRIPT_READS => {
+                    } if writes && sender == node && cx.view.table.level >= Level::SCRIPT_READS => {
                         let keys = keys.iter().map(|key| &**key).collect();
                         Item::Read { partition, epoch, keys, forward_id }.append_to(&mut items);
                     }
@@ -144,7 +137,7 @@ impl Feeds {
                     _ => {}
                 }
                 if items.len() >= MESSAGE_BYTES_MAX || (index + 1 == activities.len() && !items.is_empty()) {
-                    feed.send(view, peers, node, &items, false);
+                    feed.send(cx, node, &items, false);
                     items.clear();
                 }
             }
@@ -154,25 +147,24 @@ impl Feeds {
     /// Sends an invalidation to a connection of `node`. A `key` of `None` stands for all keys.
     pub fn send_redirected(
         &mut self,
-        view: &NodeView,
-        peers: &mut Peers,
+        cx: &mut Context,
         node: NodeId,
         target: ConnectionId,
         key: Option<&[u8]>,
     ) {
         let mut items = Vec::new();
         Item::Redirected(target, key).append_to(&mut items);
-        self.0.entry(node).or_default().send(view, peers, node, &items, true);
+        self.0.entry(node).or_default().send(cx, node, &items, true);
     }
 
     /// Sends heartbeats, and ends the subscriptions that were not renewed.
-    pub fn tick(&mut self, view: &NodeView, peers: &mut Peers) {
-        self.0.retain(|&node, _| peers.get(node).is_some());
+    pub fn tick(&mut self, cx: &mut Context) {
+        self.0.retain(|&node, _| cx.peers.get(node).is_some());
         for (&node, feed) in &mut self.0 {
-            if view.now.mono_us >= feed.until_us {
+            if cx.view.now.mono_us >= feed.until_us {
                 feed.set_interest(Interest::default());
-            } else if feed.interest.writes && view.now.mono_us >= feed.sent_us + HEARTBEAT_US {
-                feed.send(view, peers, node, &[], false);
+            } else if feed.interest.writes && cx.view.now.mono_us >= feed.sent_us + HEARTBEAT_US {
+                feed.send(cx, node, &[], false);
             }
         }
     }

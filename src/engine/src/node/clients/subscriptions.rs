@@ -2,7 +2,7 @@
 
 use crate::context::NodeView;
 use crate::message::{FeedHeader, Interest, Message};
-use crate::peers::Peers;
+use crate::node::Context;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::small_map::SmallMap;
 
@@ -54,21 +54,22 @@ impl Subscriptions {
     }
 
     /// Sends `interest` to each linked node that does not know it yet, or whose subscription is due for renewal.
-    pub fn renew(&mut self, view: &NodeView, peers: &mut Peers, interest: Interest, has_broadcast: bool) {
+    pub fn renew(&mut self, cx: &mut Context, interest: Interest, has_broadcast: bool) {
         self.interest = interest;
-        self.of_nodes.retain(|&node, _| peers.get(node).is_some());
-        let linked = peers.iter().filter(|(node, peer)| peer.linked && peers.level(*node) >= Level::FEEDS);
+        self.of_nodes.retain(|&node, _| cx.peers.get(node).is_some());
+        let linked = cx.peers.links().filter(|(node, _)| cx.peers.level(*node) >= Level::FEEDS);
         for node in linked.map(|(node, _)| node).collect::<Vec<NodeId>>() {
-            let period_us = if interest.writes && !self.hears(view, node) { RETRY_US } else { RENEWAL_US };
+            let period_us =
+                if interest.writes && !self.hears(&cx.view, node) { RETRY_US } else { RENEWAL_US };
             let subscription = self.of_nodes.entry(node).or_default();
-            let is_due = !interest.is_none() && view.now.mono_us >= subscription.requested_us + period_us;
-            let for_broadcast: bool = has_broadcast && peers.level(node) >= Level::REPLICA_READS;
+            let is_due = !interest.is_none() && cx.view.now.mono_us >= subscription.requested_us + period_us;
+            let for_broadcast: bool = has_broadcast && cx.peers.level(node) >= Level::REPLICA_READS;
             if is_due || subscription.requested != (interest, for_broadcast) {
                 (subscription.requested, subscription.requested_us) =
-                    ((interest, for_broadcast), view.now.mono_us);
+                    ((interest, for_broadcast), cx.view.now.mono_us);
                 let subscribe =
                     if for_broadcast { Message::SubscribeForBroadcast } else { Message::Subscribe };
-                peers.send(node, &subscribe(interest));
+                cx.peers.send(node, &subscribe(interest));
             }
         }
     }

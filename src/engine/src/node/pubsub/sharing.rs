@@ -13,10 +13,8 @@
 //! holder. A member asks for a lease of its own if the leader has none to share.
 
 use crate::message::{MembersDigest, Message, TopicsLease, TopicsUpdate};
-use crate::node::SharedView;
-use crate::node::queues::WorkQueues;
+use crate::node::{Context, SharedView, WorkQueues};
 use crate::peers::Peers;
-use crate::stats::Stats;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{COPY_LEASE_US, Registry, TOPICS_BYTES_MAX, Topics, TopicsCopy, TopicsVersion};
@@ -35,7 +33,7 @@ const PATIENCE_US: u64 = 2_000_000;
 
 /// How a node obtains its leases.
 #[derive(Clone, Copy)]
-pub(super) enum Leasing<'a> {
+pub(crate) enum Leasing<'a> {
     /// The node asks every linked node.
     Direct,
     /// The node leads a large cluster, and shares its leases with these members.
@@ -106,22 +104,22 @@ pub(crate) struct TopicSharing {
 impl TopicSharing {
     /// Passes the changes of the registry to the lanes and to the holders.
     #[inline(never)]
-    pub(super) fn share(&mut self, registry: &mut Registry, view: &mut SharedView, peers: &mut Peers) {
+    pub(super) fn share(&mut self, registry: &mut Registry, cx: &mut Context) {
         let Some(changed) = registry.take_changes() else { return };
         let after = self.version;
         self.version.0 += 1;
-        view.edit_subscribers().local = registry.topics().clone();
+        cx.view.edit_subscribers().local = registry.topics().clone();
         if self.holders.is_empty() {
             return;
         }
         // A holder that is left out finds the gap when it asks for its next lease.
         let counts = registry.topics().encode(&changed);
-        self.holders.iter_mut().for_each(|(&node, holder)| holder.is_behind |= !peers.linked(node));
+        self.holders.iter_mut().for_each(|(&node, holder)| holder.is_behind |= !cx.peers.linked(node));
         if counts.len().max(registry.topics().bytes()) <= TOPICS_BYTES_MAX {
             let message = Message::Topics(self.update(registry, after, &counts));
             for (&node, holder) in &self.holders {
-                if view.now.mono_us < holder.leased_until_us && peers.has_capacity(node) {
-                    peers.send(node, &message);
+                if cx.view.now.mono_us < holder.leased_until_us && cx.peers.has_capacity(node) {
+                    cx.peers.send(node, &message);
                 }
             }
         }
@@ -158,19 +156,12 @@ impl TopicSharing {
     }
 
     /// Handles a holder's report of the version that it has.
-    pub(super) fn handle_noted(
-        &mut self,
-        view: &SharedView,
-        queues: &mut WorkQueues,
-        stats: &mut Stats,
-        from: NodeId,
-        version: TopicsVersion,
-    ) {
+    pub(crate) fn handle_noted(&mut self, cx: &mut Context, from: NodeId, version: TopicsVersion) {
         if version > self.version {
-            stats.refused.sequence += 1;
+            cx.stats.refused.sequence += 1;
         } else if let Some(holder) = self.holders.get_mut(&from) {
             holder.noted = holder.noted.max(version);
-            self.confirm(queues, view.now.mono_us);
+            self.confirm(&mut cx.queues, cx.view.now.mono_us);
         }
     }
 
@@ -180,13 +171,12 @@ impl TopicSharing {
     pub(super) fn grant(
         &mut self,
         registry: &Registry,
-        peers: &mut Peers,
-        now_us: u64,
+        cx: &mut Context,
         (to, asked_us): (NodeId, u64),
         before_gap: Option<TopicsVersion>,
         sharers: Option<impl Iterator<Item = NodeId>>,
     ) {
-        let topics = registry.topics();
+        let (topics, peers, now_us) = (registry.topics(), &mut cx.peers, cx.view.now.mono_us);
         if topics.bytes() > TOPICS_BYTES_MAX {
             return;
         }
@@ -214,32 +204,25 @@ impl TopicSharing {
     }
 
     /// Applies another node's update to the copy of its topics.
-    pub(super) fn apply(
-        &mut self,
-        view: &mut SharedView,
-        peers: &mut Peers,
-        stats: &mut Stats,
-        from: NodeId,
-        update: &TopicsUpdate<'_>,
-    ) {
+    pub(super) fn apply(&mut self, cx: &mut Context, from: NodeId, update: &TopicsUpdate<'_>) {
         let &TopicsUpdate { after, version, asked_us, counts, .. } = update;
-        let Some(source) = self.sources.get_mut(&from) else { return stats.refused.unasked += 1 };
+        let Some(source) = self.sources.get_mut(&from) else { return cx.stats.refused.unasked += 1 };
         if version > source.version {
             if after != source.version && after != TopicsVersion(0) {
                 if !std::mem::replace(&mut source.has_gap, true) {
-                    self.ask(peers, view.now.mono_us, from, Leasing::Direct);
+                    self.ask(&mut cx.peers, cx.view.now.mono_us, from, Leasing::Direct);
                 }
                 return;
             }
-            let present = view.subscribers.copies.get(&from).filter(|_| after == source.version);
+            let present = cx.view.subscribers.copies.get(&from).filter(|_| after == source.version);
             let base: Topics = present.map(|copy| copy.topics.clone()).unwrap_or_default();
-            let Ok(topics) = base.with_counts(counts) else { return stats.refused.malformed += 1 };
-            view.edit_subscribers().copies.entry(from).or_default().topics = topics;
+            let Ok(topics) = base.with_counts(counts) else { return cx.stats.refused.malformed += 1 };
+            cx.view.edit_subscribers().copies.entry(from).or_default().topics = topics;
             source.version = version;
-            peers.send(from, &Message::TopicsNoted(version));
+            cx.peers.send(from, &Message::TopicsNoted(version));
         }
         if asked_us.is_some_and(|asked_us| (source.first_asked_us..=source.asked_us).contains(&asked_us)) {
-            let copy: &mut TopicsCopy = view.edit_subscribers().copies.entry(from).or_default();
+            let copy: &mut TopicsCopy = cx.view.edit_subscribers().copies.entry(from).or_default();
             copy.leased_us = copy.leased_us.max(asked_us);
             source.has_gap = false;
             if update.is_shareable
@@ -312,22 +295,15 @@ impl TopicSharing {
     }
 
     /// Whether this node should ask `node` for a lease now, if its last request is at least `after_us` old.
-    fn is_due(
-        &self,
-        view: &SharedView,
-        peers: &Peers,
-        node: NodeId,
-        leasing: Leasing<'_>,
-        after_us: u64,
-    ) -> bool {
-        let (Some(source), now_us) = (self.sources.get(&node), view.now.mono_us) else { return false };
+    fn is_due(&self, cx: &Context, node: NodeId, leasing: Leasing<'_>, after_us: u64) -> bool {
+        let (Some(source), now_us) = (self.sources.get(&node), cx.view.now.mono_us) else { return false };
         let has_waited = |for_us: u64| now_us >= source.unshared_since_us + for_us;
         now_us >= source.asked_us + after_us
-            && peers.linked(node)
+            && cx.peers.linked(node)
             && match leasing {
                 Leasing::Direct | Leasing::Shares(..) => true,
-                Leasing::Shared(_) if peers.leader == Some(node) => true,
-                Leasing::Shared(_) if !view.table.is_live(node) => false,
+                Leasing::Shared(_) if cx.peers.leader == Some(node) => true,
+                Leasing::Shared(_) if !cx.view.table.is_live(node) => false,
                 Leasing::Shared(_) if source.has_gap => now_us >= source.asked_us + COPY_LEASE_US,
                 Leasing::Shared(_) => {
                     has_waited(if self.publishes(now_us) { RENEWAL_US_MAX } else { PATIENCE_US })
@@ -341,9 +317,9 @@ impl TopicSharing {
     }
 
     /// Asks `node` for a lease along with a heartbeat, which costs no further packet.
-    pub(super) fn renew(&mut self, view: &SharedView, peers: &mut Peers, node: NodeId, leasing: Leasing<'_>) {
-        if self.is_due(view, peers, node, leasing, RENEWAL_US_MIN) {
-            self.ask(peers, view.now.mono_us, node, leasing);
+    pub(crate) fn renew(&mut self, cx: &mut Context, node: NodeId, leasing: Leasing<'_>) {
+        if self.is_due(cx, node, leasing, RENEWAL_US_MIN) {
+            self.ask(&mut cx.peers, cx.view.now.mono_us, node, leasing);
         }
     }
 
@@ -353,24 +329,18 @@ impl TopicSharing {
     }
 
     /// Renews leases, forgets nodes that are gone, and confirms the changes that waited for a lease to end.
-    pub(super) fn tick(
-        &mut self,
-        view: &mut SharedView,
-        peers: &mut Peers,
-        queues: &mut WorkQueues,
-        leasing: Leasing<'_>,
-    ) {
-        let now_us = view.now.mono_us;
-        self.confirm(queues, now_us);
+    pub(crate) fn tick(&mut self, cx: &mut Context, leasing: Leasing<'_>) {
+        let now_us = cx.view.now.mono_us;
+        self.confirm(&mut cx.queues, now_us);
         self.holders.retain(|&node, holder| {
             now_us < holder.leased_until_us
-                || peers.linked(node)
-                || (holder.is_behind && view.table.is_live(node))
+                || cx.peers.linked(node)
+                || (holder.is_behind && cx.view.table.is_live(node))
         });
         self.sources.retain(|&node, _| {
-            let is_known: bool = peers.get(node).is_some();
+            let is_known: bool = cx.peers.get(node).is_some();
             if !is_known {
-                view.edit_subscribers().copies.remove(&node);
+                cx.view.edit_subscribers().copies.remove(&node);
             }
             is_known
         });
@@ -378,13 +348,9 @@ impl TopicSharing {
         if matches!(leasing, Leasing::Shared(false)) && !self.publishes(now_us) {
             self.sources.values_mut().for_each(|source| source.unshared_since_us = now_us);
         }
-        let due = self
-            .sources
-            .keys()
-            .copied()
-            .filter(|&node| self.is_due(view, peers, node, leasing, RENEWAL_US_MAX));
+        let due = self.sources.keys().copied().filter(|&node| self.is_due(cx, node, leasing, RENEWAL_US_MAX));
         for node in due.collect::<Vec<NodeId>>() {
-            self.ask(peers, now_us, node, leasing);
+            self.ask(&mut cx.peers, now_us, node, leasing);
         }
     }
 }

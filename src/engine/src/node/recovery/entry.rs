@@ -22,28 +22,28 @@ impl Node {
     pub(super) fn enter_as_leader(&mut self, now: Now, roll: &RollCall) -> Option<Phase> {
         let Restart { stored, latest: table, .. } = self.recovery.restart.as_ref()?;
         let (table, incarnation) = (table.clone(), stored.table.incarnation);
-        let running: Vec<NodeId> = self.directories.linked_in(&self.peers, incarnation);
+        let running: Vec<NodeId> = self.directories.linked_in(&self.cx.peers, incarnation);
         // Adopt the time of the members that kept running. If there are none, continue the time stored in the
         // directory.
         if running.is_empty() {
             self.clock.time.resume(now, incarnation, stored.ahead_ms, stored.latest_ms);
         } else if !self.clock.time.join(now, incarnation) {
-            running.into_iter().for_each(|node| self.clock.request_time(&self.view, &mut self.peers, node));
+            running.into_iter().for_each(|node| self.clock.request_time(&mut self.cx, node));
             return None;
         }
-        self.view.set_now(self.clock.time.read(now));
+        self.cx.view.set_now(self.clock.time.read(now));
         // Propose cluster level 4 again, because the entry that first raised the level may only have been in another
         // voter's log.
         let mut entry = vec![TableChange::RaiseLevel(Level::DURABLE)];
         // Mark all absent members down in one entry. Otherwise a dead primary could still count as live, and the
         // controller would remove its absent followers from the in-sync set.
         let live = table.live_members().map(|member| member.node);
-        let gone = live.filter(|&node| !self.directories.is_checked_by(&self.peers, node));
+        let gone = live.filter(|&node| !self.directories.is_checked_by(&self.cx.peers, node));
         let earlier =
             self.directories.processes().iter().copied().filter(|node| !table.members.contains_key(node));
-        let gone = gone.chain(earlier).filter(|&node| node != self.view.me);
+        let gone = gone.chain(earlier).filter(|&node| node != self.cx.view.me);
         entry.extend(gone.map(|node| TableChange::SetStatus(node, MemberStatus::Down)));
-        entry.push(TableChange::Enter(self.process.member().clone(), self.voting.voter()));
+        entry.push(TableChange::Enter(self.cx.process.member().clone(), self.voting.voter()));
         let is_own = |node: &NodeId| self.directories.processes().contains(node);
         if table.live_members().all(|member| is_own(&member.node)) {
             // Partitions whose only replica is in this directory can return at once, without asking other nodes.
@@ -51,7 +51,7 @@ impl Node {
                 held.epoch > Epoch(0) && held.eligible.is_empty() && held.ack_set().all(|node| is_own(&node))
             };
             let own = table.partition_ids().zip(&table.partitions).filter(|(_, held)| is_only_here(held));
-            let isr = vec![self.view.me];
+            let isr = vec![self.cx.view.me];
             entry.extend(own.map(|(partition, held)| TableChange::Return {
                 partition,
                 epoch: held.epoch,
@@ -60,7 +60,7 @@ impl Node {
             entry.extend(table.members.keys().copied().filter(is_own).map(TableChange::RemoveMember));
         }
         tracing::info!(%incarnation, present = roll.present(), "elected after a restart: continuing the cluster");
-        self.queues.emit(Output::Propose(entry));
+        self.cx.queues.emit(Output::Propose(entry));
         self.recovery.restart.as_mut()?.is_alone = roll.present() == 0;
         Some(Phase::Entering { until_us: now.mono_us + PROPOSAL_US })
     }
@@ -76,7 +76,7 @@ impl Node {
         self.join_log(table.incarnation, table.level);
         let Restart { stored, is_superseded, .. } = restart?;
         let has_ended: bool =
-            is_superseded || self.directories.linked(&self.peers).any(|(_, other)| other.is_accepted_fork);
+            is_superseded || self.directories.linked(&self.cx.peers).any(|(_, other)| other.is_accepted_fork);
         if has_ended {
             self.directories.forget_history();
         }
@@ -94,7 +94,7 @@ impl Node {
         };
         let is_agreed = table.incarnation == stored.table.incarnation
             || table.incarnation == self.directories.promised()
-            || table.carried_by == Some(self.view.me);
+            || table.carried_by == Some(self.cx.view.me);
         let cause = "other nodes have continued the cluster without this one, and may lack writes that only it had accepted";
         (!is_agreed && stored.table.partitions.iter().any(lacks_founder))
             .then_some((stored.table.incarnation, cause))
@@ -102,16 +102,16 @@ impl Node {
 
     /// After recovery, finds the members at whose address another process answers. The driver reported them before this
     /// node was in the cluster, and doesn't report them again.
-    pub(crate) fn find_replaced_members(&mut self, now: Now) {
+    pub(crate) fn find_replaced_members(&mut self) {
         if self.directories.own().is_none_or(|(own, _)| own.incarnation.0 == 0) {
             return;
         }
-        let (me, table) = (self.view.me, self.view.table.clone());
+        let (me, table) = (self.cx.view.me, self.cx.view.table.clone());
         for member in table.members.values().filter(|member| member.node != me) {
             let is_there = |peer: &Peer| peer.linked && peer.quic == Some(member.quic);
-            let is_other = self.peers.iter().any(|(node, peer)| node != member.node && is_there(peer));
-            if (is_other || member.quic == self.process.member().quic) && !table.is_live(member.node) {
-                self.mark_replaced(now, member.node);
+            let is_other = self.cx.peers.iter().any(|(node, peer)| node != member.node && is_there(peer));
+            if (is_other || member.quic == self.cx.process.member().quic) && !table.is_live(member.node) {
+                self.addresses.mark_replaced(&self.cx, &mut self.controller, member.node);
             }
         }
     }

@@ -11,10 +11,10 @@
 //! nodes for consent ([`Message::ProposeIncarnation`]), as version 0.1.1 does. Each returned node writes that consent
 //! to its journal, and only starts or accepts higher incarnations afterwards.
 
-use super::{ANSWER_WAIT_US, Context, MISSING_AFTER_US, Phase, Recovery, Restart};
+use super::{ANSWER_WAIT_US, MISSING_AFTER_US, Phase, Recovery, Restart, Surroundings};
 use crate::message::{Message, Returned};
 use crate::node::succession::{Decision, Situation};
-use crate::node::{Node, Output};
+use crate::node::{Context, Directories, Node, Output};
 use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::loss::AcceptLossError;
 use ringdove_core::small_map::SmallMap;
@@ -48,12 +48,40 @@ impl Recovery {
             self.reunion.agreed.insert(from, (asked_us, incarnation));
         }
     }
+
+    /// Returns the next incarnation if all `returned` nodes have recently consented to this node starting it. Otherwise
+    /// asks them for consent, and returns `None`.
+    pub(crate) fn collect_consents(
+        &mut self,
+        cx: &mut Context,
+        directories: &Directories,
+        returned: &BTreeSet<NodeId>,
+    ) -> Option<Incarnation> {
+        let former = self.former_incarnation(&cx.view);
+        let (latest, reunion) = (directories.latest_promised(former), &mut self.reunion);
+        if latest == former || latest > reunion.proposed {
+            reunion.proposed = latest.successor(cx.view.me);
+        }
+        let incarnation = reunion.proposed;
+        let has_agreed = |node: &NodeId| {
+            let agreed = reunion.agreed.get(node);
+            agreed.is_some_and(|&(asked_us, proposed)| {
+                proposed == incarnation && cx.view.now.mono_us < asked_us + CONSENT_VALID_US
+            })
+        };
+        if returned.iter().all(has_agreed) {
+            return Some(incarnation);
+        }
+        let ask = Message::ProposeIncarnation { asked_us: cx.view.now.mono_us, incarnation, agreed: false };
+        returned.iter().for_each(|&node| cx.peers.send_control(node, &ask));
+        None
+    }
 }
 
 impl Restart {
     /// Whether the restarted node `other` takes precedence over the local node as the founder. The newer table wins,
     /// and the lower node id breaks a tie.
-    fn comes_before(&self, cx: Context<'_>, other: NodeId, returned: &Returned) -> bool {
+    fn comes_before(&self, cx: Surroundings<'_>, other: NodeId, returned: &Returned) -> bool {
         let Some(order) = self.stored.compare(returned.incarnation) else { return false };
         let order = order.then(returned.version.cmp(&self.version())).then(cx.view.me.cmp(&other));
         order == Ordering::Greater
@@ -64,7 +92,7 @@ impl Node {
     /// Starts the next incarnation, once the other returned nodes have consented.
     pub(super) fn reunite(&mut self, now: Now, situation: &Situation) -> Option<Phase> {
         let returned = situation.candidates.iter().map(|candidate| candidate.node).collect();
-        let incarnation = self.collect_consents(now, &returned)?;
+        let incarnation = self.recovery.collect_consents(&mut self.cx, &self.directories, &returned)?;
         self.found_incarnation(now, incarnation, false)
     }
 
@@ -74,8 +102,8 @@ impl Node {
         let Restart { stored, latest, .. } = self.recovery.restart.as_ref()?;
         let former = Table { ever_three: latest.ever_three && !are_given_up, ..(**latest).clone() };
         self.clock.time.resume(now, incarnation, stored.ahead_ms, stored.latest_ms);
-        self.view.set_now(self.clock.time.read(now));
-        self.joining.record_founding(&self.view, incarnation);
+        self.cx.view.set_now(self.clock.time.read(now));
+        self.joining.record_founding(&self.cx.view, incarnation);
         self.join_log(incarnation, former.level);
         let is_own = |node: &NodeId| self.directories.processes().contains(node);
         let mut members =
@@ -83,11 +111,11 @@ impl Node {
         let is_alone = members.all(is_own)
             && former.partitions.iter().all(|held| held.epoch.0 == 0 || held.isr.iter().any(is_own));
         let table = match is_alone {
-            true => former.resumed_by(incarnation, self.process.member().clone(), self.voting.voter()),
-            false => former.reunited_by(incarnation, self.process.member().clone(), self.voting.voter()),
+            true => former.resumed_by(incarnation, self.cx.process.member().clone(), self.voting.voter()),
+            false => former.reunited_by(incarnation, self.cx.process.member().clone(), self.voting.voter()),
         };
         tracing::info!(%incarnation, members = former.members.len(), "continuing the cluster of the data directory");
-        self.queues.emit(Output::Form(Box::new(table)));
+        self.cx.queues.emit(Output::Form(Box::new(table)));
         self.takeover.record(Decision::Wait);
         Some(Phase::Founding { until_us: now.mono_us + FORMING_US })
     }
@@ -95,10 +123,10 @@ impl Node {
     /// Handles an operator's decision to give up the missing members. Returns the number of those members, or `None` if
     /// this node is not returning.
     pub(crate) fn continue_without_missing(&mut self) -> Option<Result<usize, AcceptLossError>> {
-        let (now, restart) = (self.view.now, self.recovery.restart.as_ref()?);
-        let cx = self.recovery_context();
+        let (now, restart) = (self.cx.view.now, self.recovery.restart.as_ref()?);
+        let cx = self.surroundings();
         let roll = restart.roll_call(cx, now);
-        let elects = self.directories.is_durable(&self.view, &self.peers, &restart.latest)
+        let elects = self.directories.is_durable(&self.cx.view, &self.cx.peers, &restart.latest)
             && restart.has_voters(cx)
             && (restart.phase == Phase::Voting && !restart.has_lasted(now, MISSING_AFTER_US));
         // Just after its start, this node may not have discovered the running members yet.
@@ -109,14 +137,14 @@ impl Node {
             return Some(Err(AcceptLossError::TooEarly));
         }
         let founder = restart.situation(cx, now, &roll).operators_founder();
-        if let Some(quic) = founder.and_then(|node| self.peers.get(node)?.quic) {
+        if let Some(quic) = founder.and_then(|node| self.cx.peers.get(node)?.quic) {
             return Some(Err(AcceptLossError::Another { resp: None, quic }));
         }
         let missing = roll.absent().count();
         tracing::warn!(missing, "an operator accepted the loss of the members that have not returned");
         // If a missing member returns and restarts the cluster before it finds this node, the higher incarnation wins.
         let latest = self.directories.latest_promised(restart.stored.table.incarnation);
-        let incarnation = latest.decided_by(self.view.me);
+        let incarnation = latest.decided_by(self.cx.view.me);
         let phase = self.found_incarnation(now, incarnation, missing > 0)?;
         self.recovery.set_phase(phase);
         Some(Ok(missing))
@@ -130,11 +158,11 @@ impl Node {
         asked_us: u64,
         incarnation: Incarnation,
     ) -> bool {
-        let Some(stated) = self.peers.get(from).and_then(|peer| peer.stated) else { return false };
-        let cx = self.recovery_context();
+        let Some(stated) = self.cx.peers.get(from).and_then(|peer| peer.stated) else { return false };
+        let cx = self.surroundings();
         let is_founder = match &self.recovery.restart {
             // A new node's consent doesn't matter, but version 0.1.1 asks for it anyway.
-            None => self.view.table.incarnation.0 == 0,
+            None => self.cx.view.table.incarnation.0 == 0,
             Some(Restart { phase: Phase::Entering { .. } | Phase::Founding { .. }, .. }) => false,
             Some(restart) if stated.0 != 0 => restart.stored.is_in(stated),
             Some(restart) => {
@@ -150,41 +178,20 @@ impl Node {
         if !self.directories.promise(incarnation) {
             // The local node has already consented to a higher incarnation. Announce that, so that the founder raises
             // its proposal.
-            self.directories.send_announcement(&mut self.peers, from);
+            self.directories.send_announcement(&mut self.cx.peers, from);
             return false;
         }
-        self.recovery.reunion.founder = Some((from, self.view.now.mono_us));
-        self.peers.send_control(from, &Message::ProposeIncarnation { asked_us, incarnation, agreed: true });
+        self.recovery.reunion.founder = Some((from, self.cx.view.now.mono_us));
+        self.cx
+            .peers
+            .send_control(from, &Message::ProposeIncarnation { asked_us, incarnation, agreed: true });
         true
-    }
-
-    /// Returns the next incarnation if all `returned` nodes have recently consented to this node starting it. Otherwise
-    /// asks them for consent, and returns `None`.
-    pub(crate) fn collect_consents(&mut self, now: Now, returned: &BTreeSet<NodeId>) -> Option<Incarnation> {
-        let former = self.recovery.former_incarnation(&self.view);
-        let (latest, reunion) = (self.directories.latest_promised(former), &mut self.recovery.reunion);
-        if latest == former || latest > reunion.proposed {
-            reunion.proposed = latest.successor(self.view.me);
-        }
-        let incarnation = reunion.proposed;
-        let has_agreed = |node: &NodeId| {
-            let agreed = reunion.agreed.get(node);
-            agreed.is_some_and(|&(asked_us, proposed)| {
-                proposed == incarnation && now.mono_us < asked_us + CONSENT_VALID_US
-            })
-        };
-        if returned.iter().all(has_agreed) {
-            return Some(incarnation);
-        }
-        let ask = Message::ProposeIncarnation { asked_us: now.mono_us, incarnation, agreed: false };
-        returned.iter().for_each(|&node| self.peers.send_control(node, &ask));
-        None
     }
 
     /// The founder that this node has just consented to.
     pub(super) fn accepted_founder(&self) -> Option<NodeId> {
         let (node, agreed_us) = self.recovery.reunion.founder?;
-        let has_ended = self.directories.has_ended(&self.peers, &self.addresses, node);
-        (self.view.now.mono_us < agreed_us + FOUNDER_WAIT_US && !has_ended).then_some(node)
+        let has_ended = self.directories.has_ended(&self.cx.peers, &self.addresses, node);
+        (self.cx.view.now.mono_us < agreed_us + FOUNDER_WAIT_US && !has_ended).then_some(node)
     }
 }

@@ -1,12 +1,11 @@
 //! Determines, after a restart, which members of the stored partition table are present, and describes the result as a
 //! [`Situation`]. Members are recognized by their directories, never by their addresses.
 
-use super::{Context, MISSING_AFTER_US, Restart};
+use super::{MISSING_AFTER_US, Restart, Surroundings};
 use crate::journal::ancestry::Descent;
 use crate::message::Store;
-use crate::node::directories::Directories;
-use crate::node::process::Process;
 use crate::node::succession::{Age, Candidate, Log, Other, Presence, Returning, Role, Rules, Situation};
+use crate::node::{Directories, Process};
 use ringdove_core::ids::{Incarnation, NodeId, VoterId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::quorum::Voters;
@@ -55,7 +54,7 @@ fn had_address(process: &Process, directories: &Directories, table: &Table, memb
 
 impl Restart {
     /// Determines which members of the directory's table are present.
-    pub(super) fn roll_call(&self, cx: Context<'_>, now: Now) -> RollCall {
+    pub(super) fn roll_call(&self, cx: Surroundings<'_>, now: Now) -> RollCall {
         let table = &self.latest;
         let is_own = |member: &Member| {
             cx.directories.processes().contains(&member.node)
@@ -74,7 +73,7 @@ impl Restart {
     }
 
     /// What this node knows about the cluster of its directory.
-    pub(super) fn situation(&self, cx: Context<'_>, now: Now, roll: &RollCall) -> Situation {
+    pub(super) fn situation(&self, cx: Surroundings<'_>, now: Now, roll: &RollCall) -> Situation {
         let (me, table, stored) = (cx.view.me, &self.latest, &self.stored);
         let mut candidates = Vec::new();
         for (node, stated) in cx.directories.linked_members(cx.peers).filter(|&(_, it)| stored.is_in(it)) {
@@ -128,7 +127,7 @@ impl Restart {
     }
 
     /// The voters according to the Raft log or, failing that, the partition table.
-    pub(super) fn voters(&self, cx: Context<'_>) -> Voters<VoterId> {
+    pub(super) fn voters(&self, cx: Surroundings<'_>) -> Voters<VoterId> {
         let reported = &cx.voting.reported().voters;
         match reported.all().is_empty() {
             true => Voters::joint([self.latest.stores.voters.clone()]),
@@ -137,7 +136,7 @@ impl Restart {
     }
 
     /// The state of `node`, a linked process that stands for `member`.
-    fn presence_as(&self, cx: Context<'_>, member: NodeId, node: NodeId) -> Presence {
+    fn presence_as(&self, cx: Surroundings<'_>, member: NodeId, node: NodeId) -> Presence {
         let stated = cx.peers.get(node).and_then(|peer| peer.stated).unwrap_or_default();
         if self.stored.is_in(stated) {
             return Presence::Running;
@@ -151,7 +150,7 @@ impl Restart {
         })
     }
 
-    fn presence_of(&self, cx: Context<'_>, now: Now, member: &Member) -> Presence {
+    fn presence_of(&self, cx: Surroundings<'_>, now: Now, member: &Member) -> Presence {
         let table = &self.latest;
         let voter = table.voter_of(member.node);
         let holder = cx.directories.holder_of(cx.peers, member.node).map(|(node, _)| node);

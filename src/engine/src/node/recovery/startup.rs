@@ -3,6 +3,7 @@
 use crate::journal::marks::Standing;
 use crate::message::{Entry, PROCESSES_MAX, Returned, Store};
 use crate::node::Node;
+use crate::node::directories::displace;
 use ringdove_core::ids::{Incarnation, Level, NodeId, VoterId};
 use ringdove_core::quorum::Voters;
 use ringdove_core::table::Table;
@@ -94,7 +95,7 @@ impl Node {
     /// Starts recovery from a data directory whose partition table lists this node under an earlier node id.
     /// `processes` are the node ids of the processes that used the directory before.
     pub(crate) fn start_recovery(&mut self, stored: StoredCluster, mut processes: Vec<NodeId>) {
-        let (table, quic) = (stored.table.clone(), self.process.member().quic);
+        let (table, quic) = (stored.table.clone(), self.cx.process.member().quic);
         if stored.is_copy {
             tracing::warn!(
                 "the data directory is a copy: the cluster may have later data, so its entries are only reused where \
@@ -106,7 +107,7 @@ impl Node {
         let former = processes.iter().rev().find_map(|process| table.members.get(process));
         let had_other_address = former.is_some_and(|former| former.quic != quic);
         if had_other_address {
-            self.displace(quic, &processes, &table);
+            displace(&self.cx, &mut self.controller, quic, &processes, &table);
         }
         if let Some(log) = &stored.log {
             self.voting.set_voter(log.voter);
@@ -129,9 +130,9 @@ impl Node {
             is_moved: stored.is_moved,
             entry: Entry::Waiting,
         };
-        let now = self.view.now;
+        let now = self.cx.view.now;
         self.recovery.begin(now, stored);
-        self.set_directory(returned, store);
+        self.directories.set_own(&mut self.cx, &mut self.controller, returned, store);
         self.tick_recovery(now);
     }
 
@@ -149,7 +150,7 @@ impl Node {
             is_moved: false,
             entry: Entry::Waiting,
         };
-        self.set_directory(returned, store);
+        self.directories.set_own(&mut self.cx, &mut self.controller, returned, store);
     }
 }
 

@@ -1,7 +1,7 @@
 //! The surveys that a driver asks for: how many keys the cluster has, and whether the journals are synced.
 
 use super::{is_positive, sum};
-use crate::node::Node;
+use crate::node::Context;
 use ringdove_core::clients::{Question, Tally};
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::Table;
@@ -73,40 +73,38 @@ impl Inquiry {
     }
 }
 
-impl Node {
-    pub(super) fn evaluate(&self, inquiry: Inquiry, tallies: Vec<(NodeId, Option<Tally>)>) -> Finding {
-        match inquiry {
-            Inquiry::CountKeys => {
-                let mut silent: BTreeSet<NodeId> = inquiry.nodes(&self.view.table);
-                let answered = tallies.iter().filter(|(_, tally)| tally.is_some());
-                answered.for_each(|(node, _)| _ = silent.remove(node));
-                let mut keys: KeyCounts = KeyCounts::of_tally(&sum(tallies));
-                for load in
-                    silent.iter().filter_map(|&node| self.peers.get(node)).flat_map(|peer| &peer.databases)
-                {
-                    let count: &mut u64 = &mut keys.keys[usize::from(load.number)];
-                    *count = count.saturating_add(load.keys);
-                }
-                Finding { keys, ..Finding::default() }
+pub(super) fn evaluate(cx: &Context, inquiry: Inquiry, tallies: Vec<(NodeId, Option<Tally>)>) -> Finding {
+    match inquiry {
+        Inquiry::CountKeys => {
+            let mut silent: BTreeSet<NodeId> = inquiry.nodes(&cx.view.table);
+            let answered = tallies.iter().filter(|(_, tally)| tally.is_some());
+            answered.for_each(|(node, _)| _ = silent.remove(node));
+            let mut keys: KeyCounts = KeyCounts::of_tally(&sum(tallies));
+            for load in silent.iter().filter_map(|&node| cx.peers.get(node)).flat_map(|peer| &peer.databases)
+            {
+                let count: &mut u64 = &mut keys.keys[usize::from(load.number)];
+                *count = count.saturating_add(load.keys);
             }
-            Inquiry::SyncJournals => Finding { durability: self.durability(&tallies), ..Finding::default() },
+            Finding { keys, ..Finding::default() }
         }
+        Inquiry::SyncJournals => Finding { durability: durability(cx, &tallies), ..Finding::default() },
     }
+}
 
-    fn durability(&self, tallies: &[(NodeId, Option<Tally>)]) -> Durability {
-        let table: &Table = &self.view.table;
-        // A node with a stale table may have asked members that lack recent writes.
-        let is_current: bool = self.view.sees_majority() && table.is_live(self.view.me);
-        let confirmed = tallies.iter().filter(|(_, tally)| is_current && is_positive(tally));
-        let synced: BTreeSet<NodeId> = confirmed.map(|&(node, _)| node).collect();
-        let replicas = table.partitions.iter().map(|held| {
-            held.isr.iter().filter(|node| **node != held.primary && synced.contains(node)).count()
-        });
-        let holders: BTreeSet<NodeId> = Inquiry::SyncJournals.nodes(table);
-        Durability {
-            on_primaries: is_current && table.partitions.iter().all(|held| synced.contains(&held.primary)),
-            replicas: replicas.min().unwrap_or(0),
-            unconfirmed: holders.difference(&synced).map(|&node| table.name_of(node).to_string()).collect(),
-        }
+fn durability(cx: &Context, tallies: &[(NodeId, Option<Tally>)]) -> Durability {
+    let table: &Table = &cx.view.table;
+    // A node with a stale table may have asked members that lack recent writes.
+    let is_current: bool = cx.view.sees_majority() && table.is_live(cx.view.me);
+    let confirmed = tallies.iter().filter(|(_, tally)| is_current && is_positive(tally));
+    let synced: BTreeSet<NodeId> = confirmed.map(|&(node, _)| node).collect();
+    let replicas = table
+        .partitions
+        .iter()
+        .map(|held| held.isr.iter().filter(|node| **node != held.primary && synced.contains(node)).count());
+    let holders: BTreeSet<NodeId> = Inquiry::SyncJournals.nodes(table);
+    Durability {
+        on_primaries: is_current && table.partitions.iter().all(|held| synced.contains(&held.primary)),
+        replicas: replicas.min().unwrap_or(0),
+        unconfirmed: holders.difference(&synced).map(|&node| table.name_of(node).to_string()).collect(),
     }
 }

@@ -1,0 +1,27 @@
+//! The state that nearly every part of the node needs.
+
+use super::{Process, SharedView, WorkQueues};
+use crate::message::Message;
+use crate::peers::Peers;
+use crate::stats::Stats;
+
+/// What a part knows of its node, and the means by which it acts. It gives no access to any other part.
+pub(crate) struct Context {
+    /// The time, the configuration and the partition table. Each lane has a copy.
+    pub view: SharedView,
+    /// Links, batches and leases.
+    pub peers: Peers,
+    /// This process's description, start time and random number generator.
+    pub process: Process,
+    /// Output for the driver, and work that follows the current input.
+    pub queues: WorkQueues,
+    /// Counters that belong to no lane.
+    pub stats: Stats,
+}
+
+impl Context {
+    /// Sends a control message to all live members.
+    pub fn tell_members(&mut self, message: &Message<'_>) {
+        self.view.table.live_members().for_each(|member| self.peers.send_control(member.node, message));
+    }
+}
