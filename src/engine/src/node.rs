@@ -80,7 +80,7 @@ pub(crate) use upgrade::send_build;
 pub(crate) use view::SharedView;
 
 use crate::config::EngineConfig;
-use crate::context::Outbox;
+use crate::context::{Deadline, Outbox};
 use crate::controller::{Controller, ControllerConfig};
 use crate::membership::{Membership, MembershipConfig, MembershipOutput};
 use crate::message::Message;
@@ -281,34 +281,56 @@ impl Node {
         }
     }
 
-    /// Whether no operation or command waits at this node.
+    /// The earliest deadline of the parts at which operations or commands wait.
     #[inline]
-    pub(crate) fn has_no_requests(&self) -> bool {
-        self.ops.pending() == 0
-            && self.catalog.is_idle()
-            && self.clients.is_idle()
-            && self.surveys.len() == 0
-            && self.pubsub.sharing.is_idle()
+    pub(crate) fn deadline_of_requests(&self) -> Deadline {
+        let commands: Deadline =
+            self.catalog.deadline().min(self.clients.deadline()).min(self.surveys.deadline());
+        commands.min(self.ops.deadline()).min(self.pubsub.sharing.deadline())
     }
 
-    /// Whether this node has nothing to do until its next heartbeats, which are due at `until_us`.
-    pub(crate) fn is_idle(&self, until_us: u64) -> bool {
-        let table = &self.cx.view.table;
-        let is_alone: bool = table.members.len() == 1 && self.addresses.maintains_none();
-        let is_in_touch = || {
-            table.is_live(self.cx.view.me)
-                && table.has_begun()
-                && self.hears_working_leader()
-                && self.contact.reaches_all(&self.cx)
-                && (self.contact.is_attested(&self.cx) || self.voting.is_leader() || !self.contact.is_large())
-                && self.membership.suspects().next().is_none()
-        };
-        self.has_no_requests()
-            && table.maps.is_empty()
-            && !self.departure.is_requested()
-            && !self.shutdown.is_requested()
-            && self.controller.next_wake().is_none_or(|wake_us| wake_us >= until_us)
-            && (is_alone || is_in_touch())
+    /// The deadlines of the parts. The pattern names every field, so that a new part cannot be forgotten.
+    pub(crate) fn deadlines(&self) -> impl Iterator<Item = Deadline> {
+        let Node {
+            cx,
+            contact,
+            membership,
+            addresses,
+            voting,
+            controller,
+            departure,
+            shutdown,
+            // `deadline_of_requests` covers these parts.
+            ops: _,
+            catalog: _,
+            clients: _,
+            surveys: _,
+            pubsub: _,
+            // While the node is in touch with its cluster, the ticks for heartbeats are enough for these parts.
+            clock: _,
+            reading: _,
+            cross_slot_scripts: _,
+            quorum: _,
+            requests: _,
+            level_ready_us: _,
+            joining: _,
+            directories: _,
+            recovery: _,
+            takeover: _,
+            rivals: _,
+        } = self;
+        let (table, heartbeat_us) = (&cx.view.table, cx.view.now.mono_us + cx.view.config.peers.heartbeat_us);
+        let is_alone: bool = table.members.len() == 1 && addresses.maintains_none();
+        let is_in_touch: bool = table.is_live(cx.view.me)
+            && table.has_begun()
+            && self.hears_working_leader()
+            && contact.reaches_all(cx)
+            && (contact.is_attested(cx) || voting.is_leader() || !contact.is_large())
+            && membership.suspects().next().is_none();
+        let has_decision: bool = controller.next_wake().is_some_and(|wake_us| wake_us < heartbeat_us);
+        let cluster =
+            Deadline::Soon.when(has_decision || !table.maps.is_empty() || !(is_alone || is_in_touch));
+        [self.deadline_of_requests(), departure.deadline(), shutdown.deadline(), cluster].into_iter()
     }
 
     /// Whether there is output for the driver, or queued work.

@@ -9,6 +9,7 @@
 //! - `snapshot_pace.rs`: rate limits and scheduling for outgoing snapshots.
 
 mod activity;
+mod deadline;
 mod leftovers;
 mod memory;
 mod node_view;
@@ -26,6 +27,7 @@ mod uses;
 mod waiter;
 
 pub use activity::Activity;
+pub(crate) use deadline::Deadline;
 pub use memory::Memory;
 pub use node_view::NodeView;
 pub(crate) use outbox::HELD_BACK_BYTES_MIN;

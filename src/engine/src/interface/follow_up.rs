@@ -2,6 +2,7 @@
 //! operations (those that could not run earlier).
 
 use super::Engine;
+use crate::context::Deadline;
 use crate::controller::ControllerOutput;
 use crate::message::Message;
 
@@ -11,7 +12,7 @@ impl Engine {
         self.collect();
         self.requeue();
         self.run_held();
-        if !self.node.catalog.is_idle() {
+        if self.node.catalog.deadline() == Deadline::NextTick {
             self.node.catalog.advance(&mut self.node.cx);
         }
         // Work that is left after the last round stays queued for the next call.

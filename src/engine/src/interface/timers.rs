@@ -1,10 +1,12 @@
 //! The tick, which runs the timers, and the slow tick, which does periodic work a few times per second.
 //!
+//! Each part reports its [`Deadline`], and the earliest one sets the time between ticks.
 //! An *idle* node ticks only when its heartbeats are due. Every input ends the idleness, except for the routine traffic
 //! between idle nodes. A node with many links also ticks less often while only the cluster's membership keeps it busy.
 
 use super::Engine;
-use crate::lane::Survey;
+use crate::context::Deadline;
+use crate::lane::{Lane, Survey};
 use crate::node::Node;
 use ringdove_core::time::Now;
 
@@ -60,7 +62,8 @@ impl Engine {
     #[inline]
     pub(super) fn has_unnoticed_requests(&self) -> bool {
         (self.schedule.is_idle || self.schedule.quiet_us.is_some())
-            && !(self.node.has_no_requests() && self.lanes.active_lanes().all(|lane| lane.is_idle()))
+            && (self.node.deadline_of_requests() == Deadline::NextTick
+                || self.lanes.active_lanes().any(|lane| lane.deadline() == Deadline::NextTick))
     }
 
     /// Runs the timers that are due.
@@ -187,35 +190,35 @@ impl Engine {
         node.tick_voters(now);
     }
 
+    /// Sets the time between ticks from the earliest deadline of all parts.
+    fn plan_ticks(&mut self, surveys: &[Survey]) {
+        let Engine { node, lanes, schedule, .. } = self;
+        let is_stirred: bool = node.cx.view.now.mono_us < schedule.stirred_us + STIRRED_US;
+        let own: Deadline = Deadline::NextTick.when(lanes.has_busy()).min(Deadline::Soon.when(is_stirred));
+        let of_lanes = lanes.lanes().map(Lane::deadline).chain(surveys.iter().map(|survey| survey.deadline));
+        let earliest: Deadline = of_lanes.chain(node.deadlines()).fold(own, Deadline::min);
+        let is_quiet: bool =
+            earliest > Deadline::NextTick && node.contact.is_crowd() && !node.voting.is_leader();
+        let quiet_us: u64 = SLOW_TICK_US * node.contact.slowdown();
+        schedule.is_idle = earliest == Deadline::NextHeartbeat;
+        schedule.quiet_us = is_quiet.then_some(quiet_us.min(node.cx.view.config.peers.heartbeat_us));
+    }
+
     /// Collects the totals of all partitions, in one pass.
     fn survey_partitions(&mut self) {
         let used = self.lanes.bytes_used();
         debug_assert!(self.lanes.bytes_held() >= used);
         let mut surveys: Vec<Survey> = self.lanes.absences().map(|(_, absence)| absence.survey).collect();
-        let mut all = Survey { wants_tick: self.lanes.has_busy(), ..Survey::default() };
-        for lane in self.lanes().lanes_mut() {
-            surveys.push(lane.survey());
-            all.wants_tick |= !lane.is_idle();
-        }
-        for Survey { keys, migrations, copy_left_bytes, wants_tick, .. } in &surveys {
+        surveys.extend(self.lanes().lanes_mut().map(Lane::survey));
+        let mut all = Survey::default();
+        for Survey { keys, migrations, copy_left_bytes, .. } in &surveys {
             all.keys += keys;
             all.migrations += migrations;
             all.copy_left_bytes += copy_left_bytes;
-            all.wants_tick |= wants_tick;
         }
         let sending_lanes = surveys.iter().filter(|survey| survey.is_sending).count();
         self.lanes.lanes_mut().for_each(|lane| lane.state.snapshots.sending_lanes = sending_lanes);
-        let now_us: u64 = self.node.cx.view.now.mono_us;
-        self.schedule.is_idle = !all.wants_tick
-            && now_us >= self.schedule.stirred_us + STIRRED_US
-            && self.node.is_idle(now_us + self.config().peers.heartbeat_us);
-        let is_quiet: bool = self.node.contact.is_crowd()
-            && !all.wants_tick
-            && self.node.has_no_requests()
-            && !self.node.voting.is_leader();
-        let quiet_us: u64 =
-            (SLOW_TICK_US * self.node.contact.slowdown()).min(self.config().peers.heartbeat_us);
-        self.schedule.quiet_us = is_quiet.then_some(quiet_us);
+        self.plan_ticks(&surveys);
         let stats = self.view().stats();
         let reserved: u64 = self.update_reserved_bytes();
         self.node.update_load(&all, used + reserved, &stats);

@@ -2,7 +2,7 @@
 //! The work is done in bounded steps, because requests wait while it runs.
 
 use super::{Lane, Lanes};
-use crate::context::NodeView;
+use crate::context::{Deadline, LaneState, NodeView};
 use crate::partition::backlog::Backlog;
 use crate::partition::{Partition, Role};
 use ringdove_core::ids::{NodeId, PartitionId};
@@ -29,8 +29,8 @@ pub struct Survey {
     pub copy_left_bytes: u64,
     /// Whether the lane is using a part of the limits on sending snapshots.
     pub is_sending: bool,
-    /// True if some entry has an expiry, or was cleared and is not freed yet.
-    pub wants_tick: bool,
+    /// The next tick if some entry has an expiry, or was cleared and is not freed yet.
+    pub(crate) deadline: Deadline,
 }
 
 impl Lanes {
@@ -251,7 +251,8 @@ impl Lane {
             partition.report_gap(state);
             let Some(replica) = &partition.replica else { continue };
             let expiring = replica.shard.expiring() + replica.shard.with_expiring_elements();
-            survey.wants_tick |= expiring > 0 || replica.shard.has_trash();
+            let has_work: bool = expiring > 0 || replica.shard.has_trash();
+            survey.deadline = survey.deadline.min(Deadline::NextTick.when(has_work));
             let Role::Primary(primary) = &partition.role else { continue };
             // This is only a fallback, because busy partitions schedule their own ticks.
             if partition.wants_tick() {
@@ -275,9 +276,10 @@ impl Lane {
             .try_fold(now_us, |until_us, partition| Some(partition.committed_until_us(now_us)?.min(until_us)))
     }
 
-    /// Whether no partition waits for a timer, and nothing is left to be freed.
-    pub fn is_idle(&self) -> bool {
-        self.state.needs_tick.is_empty() && self.state.memory.is_tidy() && !self.state.observed.has_backlogs
+    /// Partitions with timers, memory that is left to be freed, and backlogs need every tick.
+    pub(crate) fn deadline(&self) -> Deadline {
+        let LaneState { needs_tick, memory, observed, .. } = &self.state;
+        Deadline::NextTick.when(!needs_tick.is_empty() || !memory.is_tidy() || observed.has_backlogs)
     }
 
     /// The backlogs of the lane's replicas.

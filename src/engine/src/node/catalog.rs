@@ -17,7 +17,7 @@ mod waiters;
 
 use super::quorum::{hears_leader, learns_of_changes};
 use super::{Context, WorkQueues};
-use crate::context::NodeView;
+use crate::context::{Deadline, NodeView};
 use crate::controller::Report;
 use crate::peers::Peers;
 use propagation::Propagation;
@@ -125,10 +125,10 @@ fn obstacle_to(view: &NodeView, change: &CatalogChange) -> Option<String> {
 }
 
 impl CatalogClient {
-    /// Whether no command is in progress.
+    /// Commands in progress need every tick.
     #[inline]
-    pub(crate) fn is_idle(&self) -> bool {
-        self.waiters.is_empty() && self.queries.is_empty()
+    pub(crate) fn deadline(&self) -> Deadline {
+        Deadline::NextTick.when(!self.waiters.is_empty() || !self.queries.is_empty())
     }
 
     /// Sets the users of this node's ACL file, ordered by name.

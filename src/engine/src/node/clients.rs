@@ -31,7 +31,7 @@ mod tracking;
 
 use super::quorum::{learns_of_changes, may_be_left_behind};
 use super::{Context, Output, Surveys, Then, WorkQueues};
-use crate::context::Activity;
+use crate::context::{Activity, Deadline};
 use crate::message::{FeedHeader, Interest, Message};
 use crate::router::Router;
 use crate::waiting::ReplyTo;
@@ -61,9 +61,11 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Whether there is nothing to do at a tick.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.feeds.is_empty() && self.subscriptions.is_idle() && self.paused.is_empty()
+    /// Feeds, subscriptions and paused connections need every tick.
+    pub(crate) fn deadline(&self) -> Deadline {
+        Deadline::NextTick
+            .when(!self.feeds.is_empty() || !self.paused.is_empty())
+            .min(self.subscriptions.deadline())
     }
 
     /// What the clients of this node need from all nodes.
@@ -331,7 +333,7 @@ impl Clients {
 
     /// Renews subscriptions, notices silent feeds and new epochs, and ends overdue pauses.
     pub(crate) fn tick(&mut self, cx: &mut Context, surveys: &Surveys) {
-        if self.is_idle() {
+        if self.deadline() > Deadline::NextTick {
             return;
         }
         self.feeds.tick(cx);

@@ -18,6 +18,7 @@ use super::pubsub::Leasing;
 use super::strain::Strain;
 use super::voter::recorded_voters;
 use super::{Context, Node, PubSub, Voting};
+use crate::context::Deadline;
 use crate::message::{Attestation, MemberReport, MembersDigest, Message};
 use crate::peers::Attested;
 use ringdove_core::ids::{Level, NodeId, TableVersion};
@@ -336,8 +337,8 @@ impl Node {
         self.contact.lessors.iter().for_each(|&node| need(node, renewal_us));
 
         // Clients that wait need the majority at once. Otherwise, the other members should not be slowed down further.
-        let is_urgent: bool =
-            !self.has_no_requests() || self.cx.view.now.mono_us < self.contact.refused_until_us;
+        let is_urgent: bool = self.deadline_of_requests() == Deadline::NextTick
+            || self.cx.view.now.mono_us < self.contact.refused_until_us;
         let poll_factor: u64 = if is_urgent { 1 } else { self.contact.slowdown() };
         let (lacks_attestation, voters) =
             (is_large && !self.contact.is_attested(&self.cx), self.voting.voters(&self.cx.view).all());

@@ -2,7 +2,7 @@
 //! another node to take them over, provided that one can be expected.
 
 use super::{Context, Output, Voting};
-use crate::context::NodeView;
+use crate::context::{Deadline, NodeView};
 use crate::controller::Controller;
 use crate::lane::Lanes;
 use crate::membership::Membership;
@@ -218,6 +218,10 @@ impl Departure {
             self.stage = Stage::Left;
             cx.queues.emit(Output::Left);
         }
+    }
+
+    pub(crate) fn deadline(&self) -> Deadline {
+        Deadline::Soon.when(self.is_requested())
     }
 }
 

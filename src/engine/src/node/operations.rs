@@ -3,6 +3,7 @@
 use super::Context;
 use super::abandoned::Abandoned;
 use super::doubts::Doubts;
+use crate::context::Deadline;
 use crate::router::Router;
 use crate::waiting::{Parked, ReplyTo, WaitReason, Waiting};
 use ringdove_commands::op::EncodedOp;
@@ -47,5 +48,9 @@ impl Operations {
     /// Whether one more operation may wait.
     pub(crate) fn has_room_to_wait(&self, cx: &Context) -> bool {
         self.pending() < cx.view.config.waiting_max
+    }
+
+    pub(crate) fn deadline(&self) -> Deadline {
+        Deadline::NextTick.when(self.pending() > 0)
     }
 }

@@ -7,6 +7,7 @@
 //!    node serves no more reads, so that their writes don't wait for its leases to expire.
 
 use super::Context;
+use crate::context::Deadline;
 use crate::controller::Report;
 use ringdove_core::ids::{NodeId, TableVersion};
 
@@ -67,5 +68,9 @@ impl Shutdown {
         if self.is_requested && from != cx.view.me {
             self.confirmed = Some((cx.peers.term, version));
         }
+    }
+
+    pub(crate) fn deadline(&self) -> Deadline {
+        Deadline::Soon.when(self.is_requested)
     }
 }

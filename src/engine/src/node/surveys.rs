@@ -8,7 +8,7 @@ mod findings;
 pub use findings::{Durability, Finding, Inquiry, InquiryId};
 
 use super::{Clients, Context, Node, Output};
-use crate::context::NodeView;
+use crate::context::{Deadline, NodeView};
 use crate::message::{Interest, Message};
 
 use ringdove_commands::op::Submitted;
@@ -202,6 +202,10 @@ impl Surveys {
         });
         let ended: Vec<(u64, Survey)> = ended.collect();
         ended.into_iter().for_each(|(_, survey)| end_survey(cx, clients, survey));
+    }
+
+    pub(crate) fn deadline(&self) -> Deadline {
+        Deadline::NextTick.when(!self.0.is_empty())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Subscribes to the feeds of other nodes, and notices when a feed has a gap or falls silent.
 
-use crate::context::NodeView;
+use crate::context::{Deadline, NodeView};
 use crate::message::{FeedHeader, Interest, Message};
 use crate::node::Context;
 use ringdove_core::ids::{Level, NodeId};
@@ -44,8 +44,8 @@ pub(super) struct Subscriptions {
 }
 
 impl Subscriptions {
-    pub fn is_idle(&self) -> bool {
-        self.interest.is_none()
+    pub fn deadline(&self) -> Deadline {
+        Deadline::NextTick.when(!self.interest.is_none())
     }
 
     /// Whether the writes of `node` are arriving.

@@ -12,6 +12,7 @@
 //! node grants a *shareable* lease only if it knows the same live members as the leader, and then counts each of them as a
 //! holder. A member asks for a lease of its own if the leader has none to share.
 
+use crate::context::Deadline;
 use crate::message::{MembersDigest, Message, TopicsLease, TopicsUpdate};
 use crate::node::{Context, SharedView, WorkQueues};
 use crate::peers::Peers;
@@ -323,9 +324,9 @@ impl TopicSharing {
         }
     }
 
-    /// Whether no subscription waits for its confirmation.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.unconfirmed.is_empty()
+    /// A subscription that waits for its confirmation needs every tick.
+    pub(crate) fn deadline(&self) -> Deadline {
+        Deadline::NextTick.when(!self.unconfirmed.is_empty())
     }
 
     /// Renews leases, forgets nodes that are gone, and confirms the changes that waited for a lease to end.
