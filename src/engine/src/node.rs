@@ -3,9 +3,9 @@
 //! The partitions are not part of the node. They are held in groups called [lanes](crate::lane). The node exchanges
 //! values with the lanes through the [`Engine`](crate::interface::Engine).
 //!
-//! A [`Node`] consists of parts. Each part owns its state, and its methods receive the other parts that they need as
-//! arguments, so a signature shows what a method can read and change. The methods of `Node` itself coordinate steps
-//! that involve many parts, such as installing a partition table (`node/tables.rs`).
+//! A [`Node`] consists of parts. Each part owns its state, and its methods receive the `Context` and the other parts that
+//! they need as arguments, so a signature shows what a method can read and change. The methods of `Node` itself coordinate
+//! steps that involve many parts, such as installing a partition table (`node/tables.rs`).
 //!
 //! | purpose | parts |
 //! |---|---|
@@ -18,7 +18,6 @@
 
 mod abandoned;
 mod addresses;
-mod availability;
 pub mod bootstrap;
 mod catalog;
 mod claims;
@@ -338,6 +337,6 @@ impl Node {
         !self.cx.queues.is_empty()
             || self.ops.waiting.has_work()
             || self.cx.peers.wants_flush()
-            || self.pubsub.registry().has_changes()
+            || self.pubsub.registry.has_changes()
     }
 }

@@ -257,6 +257,11 @@ impl Peers {
         self.iter().filter(|(_, peer)| peer.linked)
     }
 
+    /// The ids of the linked peers.
+    pub fn linked_nodes(&self) -> Vec<NodeId> {
+        self.links().map(|(node, _)| node).collect()
+    }
+
     /// Whether a link to `node` is up.
     pub fn linked(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.linked)
@@ -667,6 +672,16 @@ impl Peers {
     /// reachable at that time.
     pub fn answered_us(&self, node: NodeId) -> u64 {
         self.peers.get(&node).map_or(0, |peer| peer.answered_us)
+    }
+
+    /// The latest table version that `node` has announced; 0 for an unknown node.
+    pub fn version_of(&self, node: NodeId) -> TableVersion {
+        self.peers.get(&node).map_or(TableVersion(0), |peer| peer.table_version)
+    }
+
+    /// The incarnation that `node` has stated, if that node is in a cluster.
+    pub fn cluster_of(&self, node: NodeId) -> Option<Incarnation> {
+        self.peers.get(&node)?.stated.filter(|stated| stated.0 != 0)
     }
 
     /// Replaces the memory use that `node` has reported by an estimate, until its next report.

@@ -208,6 +208,11 @@ impl NodeView {
         node == self.me || self.processes.contains(&node)
     }
 
+    /// Whether the current table lists this node.
+    pub(crate) fn is_member(&self) -> bool {
+        self.table.members.contains_key(&self.me)
+    }
+
     /// Whether the current table names this node as the partition's primary.
     pub(crate) fn is_led_here(&self, partition: PartitionId) -> bool {
         self.table.assignment(partition).is_some_and(|assignment| assignment.primary == self.me)

@@ -115,10 +115,9 @@ impl Admin<'_> {
     /// Like [`Admin::leave`], but only if another member is up. Returns the number of partitions that are still
     /// assigned to this node, or `None` if the node cannot leave.
     pub fn leave_for_good(&mut self) -> Option<usize> {
-        let me = self.engine.me();
+        let (me, peers) = (self.engine.me(), &self.engine.node.cx.peers);
         if !self.engine.node.departure.is_leaving() {
-            let is_other =
-                |member: &Member| member.node != me && self.engine.node.cx.peers.linked(member.node);
+            let is_other = |member: &Member| member.node != me && peers.linked(member.node);
             if !self.engine.table().owners().any(is_other) {
                 return None;
             }

@@ -59,9 +59,8 @@ impl Engine {
     /// The reason why a partition is unavailable, if it has been so for at least the operation timeout.
     pub(super) fn lasting_outage(&self, id: PartitionId) -> Option<WaitReason> {
         let reason = self.obstacle(id)?;
-        let NodeView { config, .. } = &*self.node.cx.view;
-        let is_long =
-            self.outages.lasted_us(id, reason.unavailable()) >= self.node.cx.view.current_timeout_us();
-        (is_long && !config.mutation.is(Mutant::WaitForEachRequest)).then_some(reason)
+        let view: &NodeView = &self.node.cx.view;
+        let is_long = self.outages.lasted_us(id, reason.unavailable()) >= view.current_timeout_us();
+        (is_long && !view.config.mutation.is(Mutant::WaitForEachRequest)).then_some(reason)
     }
 }

@@ -46,7 +46,7 @@ impl Engine {
 
     /// Mutable access to the subscriptions at this node.
     pub fn registry_mut(&mut self) -> &mut Registry {
-        self.node.pubsub.registry_mut()
+        &mut self.node.pubsub.registry
     }
 
     /// Sends the changes of the subscriptions to the other nodes. Returns true if the changes may only be confirmed

@@ -122,8 +122,7 @@ impl Engine {
                 self.node.cx.peers.note_foreign_batch(from, self.node.cx.view.now.mono_us, batch);
             }
             self.node.cx.stats.refused.incarnation += 1;
-            if incarnation > self.node.cx.view.table.incarnation
-                || self.node.joining.is_provisional(&self.node.cx.view)
+            if incarnation > self.table().incarnation || self.node.joining.is_provisional(&self.node.cx.view)
             {
                 self.node.cx.queues.pull_table(from);
             }
@@ -154,9 +153,9 @@ impl Engine {
                 }
                 if head.number == 0 {
                     // A batch of records may be much older than the heartbeats that have overtaken it.
-                    self.node.cx.correct_leader(&self.node.voting, from, &head);
+                    self.node.cx.peers.correct_leader(&self.node.voting, from, &head);
                 }
-                self.node.cx.learn_leader(head.term, head.leader);
+                self.node.cx.peers.learn_leader(head.term, head.leader);
                 *batch = Some(Received::new(head));
             }
             Message::Records(records) => {

@@ -5,7 +5,7 @@ use crate::lane::{LaneInput, Lanes};
 use crate::message::{Ack, Message};
 use crate::node::{Answer, Node};
 use crate::peers::{AckFault, Arrival, Mark};
-use crate::waiting::{Gone, ReplyTo};
+use crate::waiting::{Gone, Parked, ReplyTo, WaitReason};
 use ringdove_commands::op::EncodedOp;
 use ringdove_core::clients::Query;
 use ringdove_core::frame::Class;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 impl Engine {
     pub(super) fn message(&mut self, from: NodeId, message: Message<'_>) {
-        let Node { cx, ops, clients, contact, pubsub, surveys, .. } = &mut self.node;
+        let Node { ref mut cx, ref mut ops, ref mut clients, ref mut pubsub, .. } = self.node;
         let now = cx.view.now;
         match message {
             Message::Attach { partition, .. }
@@ -46,12 +46,13 @@ impl Engine {
                     (ReplyTo::Node(from, id), EncodedOp(op), u64::from(patience_ms) * 1_000);
                 let patience_us_max = if op.waits() { u64::MAX } else { cx.view.config.op_timeout_us };
                 let deadline_us = now.mono_us + patience_us.min(patience_us_max);
+                let reason = WaitReason::FullLink;
                 match arrival {
                     Arrival::Again => cx.stats.refused.sequence += 1,
                     Arrival::Runnable if !ops.waiting.has_held(from) => {
                         self.run_forwarded(reply_to, op, deadline_us);
                     }
-                    _ => ops.hold(cx, from, reply_to, op, deadline_us),
+                    _ => ops.hold(cx, from, Parked { reply_to, op: op.to_owned(), deadline_us, reason }),
                 }
             }
             Message::Cancel { id } => self.unblock(Gone::Forwarded(from, id)),
@@ -74,8 +75,10 @@ impl Engine {
                 self.node.handle_topics_pull(from, asked_us, version, has_gap, shared_with)
             }
             Message::AttestationPull { .. } if !self.node.voting.is_leader() => {}
-            Message::AttestationPull { asked_us } => contact.attest(cx, pubsub, from, asked_us),
-            Message::Attestation(attestation) => contact.handle_attestation(cx, pubsub, from, &attestation),
+            Message::AttestationPull { asked_us } => self.node.contact.attest(cx, pubsub, from, asked_us),
+            Message::Attestation(attestation) => {
+                self.node.contact.handle_attestation(cx, pubsub, from, &attestation)
+            }
             Message::Topics(update) => pubsub.handle_topics(cx, from, &update),
             Message::TopicsNoted(version) => pubsub.sharing.handle_noted(cx, from, version),
             Message::Events { number, missed, events } => {
@@ -87,8 +90,10 @@ impl Engine {
                     self.node.cx.peers.send(from, &Message::Published { number, receivers });
                 }
             }
-            Message::Subscribe(interest) => clients.subscribe(cx, surveys, from, interest, false),
-            Message::SubscribeForBroadcast(interest) => clients.subscribe(cx, surveys, from, interest, true),
+            Message::Subscribe(interest) | Message::SubscribeForBroadcast(interest) => {
+                clients.subscribe(cx, from, interest, matches!(message, Message::SubscribeForBroadcast(_)));
+                clients.update_interest(cx, &self.node.surveys);
+            }
             Message::Feed { header, items } => clients.handle_feed(cx, &ops.router, from, header, items),
             Message::RedirectBroken(gone) => {
                 clients.break_redirects(cx, |node, id| (node, id) == (Some(from), gone))
@@ -98,11 +103,11 @@ impl Engine {
                 _ => self.start_answering(Arc::new(Query { from, number, question: *question })),
             },
             Message::Answer { number, tally } => {
-                surveys.take_answer(cx, clients, from, number, Answer::Tally(tally))
+                self.node.surveys.take_answer(cx, clients, from, number, Answer::Tally(tally))
             }
             Message::Databases(databases) => cx.peers.set_databases(from, databases),
             Message::Published { number, receivers } => {
-                surveys.take_answer(cx, clients, from, number, Answer::Count(receivers))
+                self.node.surveys.take_answer(cx, clients, from, number, Answer::Count(receivers))
             }
             Message::Table(table) => self.table_received(from, *table),
             Message::TableStep(step) => self.table_step(from, step),
@@ -150,7 +155,7 @@ impl Engine {
                 cx.peers.builds.record_version(from, version, holds_level);
             }
             // The joining node's build is too old for this cluster, and its link is about to be closed.
-            Message::Join { ref member, .. } if self.node.is_outdated(member.node) => {}
+            Message::Join { ref member, .. } if cx.is_outdated(&self.node.controller, member.node) => {}
             Message::Join { member, relayed } => {
                 if self.node.voting.is_leader() {
                     self.node.note_memory_of(member.node);
@@ -160,7 +165,7 @@ impl Engine {
                 }
             }
             Message::Order { term, order } => {
-                cx.learn_leader(term, Some(from));
+                cx.peers.learn_leader(term, Some(from));
                 match cx.peers.leader == Some(from) && cx.peers.term == term {
                     true => self.order(from, order),
                     false => cx.stats.refused.sender += 1,

@@ -3,12 +3,12 @@
 use super::Engine;
 use crate::context::HELD_BACK_BYTES_MIN;
 use crate::message::{ForwardOutcome, Interest};
-use crate::node::MISDIRECTED;
+use crate::node::{MISDIRECTED, Node};
 use crate::partition::Partition;
 use crate::partition::primary::Executed;
 use crate::waiting::{Parked, ReplyTo, WaitReason};
 use ringdove_commands::command::Flags;
-use ringdove_commands::op::{EncodedOp, LOADING, NO_CLUSTER, Op, OpenedOp, ReplyBytes, append_error};
+use ringdove_commands::op::{EncodedOp, LOADING, NO_CLUSTER, Op, ReplyBytes, append_error};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 
@@ -113,14 +113,13 @@ impl Engine {
         let parked = |reason| Parked { reply_to, op: op.to_owned(), deadline_us, reason };
         if let Some(reason) = self.must_queue(op, reply_to)
             && (self.node.ops.has_room_to_wait(&self.node.cx) || self.leads(op.partition()))
-            && op.open(&self.node.cx.view.table.places).is_some_and(|opened| self.fits(&opened))
+            && op.open(&self.table().places).is_some_and(|it| it.fits(self.table().settings.partitions))
         {
-            match self.node.cx.view.now.mono_us < deadline_us {
-                true if self.node.ops.has_room_to_wait(&self.node.cx) => {
-                    self.node.ops.waiting.park(parked(reason))
-                }
-                true => self.node.ops.expire(&mut self.node.cx, reply_to, op, WaitReason::Overload),
-                false => self.node.ops.expire(&mut self.node.cx, reply_to, op, reason),
+            let Node { cx, ops, .. } = &mut self.node;
+            match cx.view.now.mono_us < deadline_us {
+                true if ops.has_room_to_wait(cx) => ops.waiting.park(parked(reason)),
+                true => ops.expire(cx, reply_to, op, WaitReason::Overload),
+                false => ops.expire(cx, reply_to, op, reason),
             }
         } else if let Some(reason) = self.run_encoded(op, reply_to, deadline_us) {
             self.park_or_refuse(parked(reason));
@@ -148,10 +147,6 @@ impl Engine {
                     .is_some_and(|(sent, held)| sent < held.epoch))
     }
 
-    fn fits(&self, opened: &OpenedOp<'_>) -> bool {
-        opened.fits(self.node.cx.view.table.settings.partitions)
-    }
-
     /// Runs an operation and answers it, unless the reply waits for its commit. Returns the reason if it
     /// can't run now.
     fn run_encoded(&mut self, op: EncodedOp<'_>, reply_to: ReplyTo, deadline_us: u64) -> Option<WaitReason> {
@@ -169,7 +164,7 @@ impl Engine {
             self.node.cx.answer(reply_to, ForwardOutcome::Done, b"-ERR malformed operation\r\n");
             return None;
         };
-        if matches!(reply_to, ReplyTo::Node(..)) && !self.fits(&opened) {
+        if matches!(reply_to, ReplyTo::Node(..)) && !opened.fits(self.table().settings.partitions) {
             self.node.cx.stats.refused.partition += 1;
             self.node.cx.answer(reply_to, ForwardOutcome::Done, MISDIRECTED);
             return None;

@@ -40,7 +40,7 @@ impl Engine {
     pub(super) fn start_answering(&mut self, query: Arc<Query>) {
         let tally: Option<Tally> = match query.question {
             Question::CountKeys => Some(self.view().key_counts().to_tally()),
-            _ => query.question.answer(self.node.pubsub.registry()),
+            _ => query.question.answer(&self.node.pubsub.registry),
         };
         match tally {
             Some(tally) => self.node.answer_query(&query, tally),

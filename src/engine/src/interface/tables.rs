@@ -143,8 +143,7 @@ impl Engine {
             let since =
                 if before.incarnation == table.incarnation { before.version } else { TableVersion(0) };
             self.node.ops.router.routes.follow(&table);
-            if before.places != table.places && !self.node.cx.view.config.mutation.is(Mutant::OvertakeAtSwap)
-            {
+            if before.places != table.places && !self.config().mutation.is(Mutant::OvertakeAtSwap) {
                 self.node.ops.waiting.swapped.begin(&before, &table);
             }
             self.journal().write_table(&table, since);

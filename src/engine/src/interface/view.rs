@@ -175,7 +175,7 @@ impl<'a> EngineView<'a> {
     }
     /// The subscriptions at this node.
     pub fn registry(&self) -> &'a Registry {
-        self.node.pubsub.registry()
+        &self.node.pubsub.registry
     }
     /// The cluster's settings, with the replica counts that were last requested through this node.
     pub fn settings(&self) -> ClusterSettings {

@@ -68,15 +68,6 @@ impl Clients {
             .min(self.subscriptions.deadline())
     }
 
-    /// What the clients of this node need from all nodes.
-    /// `starting` is the interest of the clients that are about to begin.
-    fn local_interest(&self, starting: Interest) -> Interest {
-        Interest {
-            writes: starting.writes || self.tracking.is_used(),
-            commands: starting.commands || !self.monitors.is_empty(),
-        }
-    }
-
     pub(crate) fn tracking_counts(&self) -> TrackingCounts {
         self.tracking.counts()
     }
@@ -180,7 +171,7 @@ impl Clients {
     /// Starts tracking or MONITOR once all nodes have answered. `found_at` has the connection to redirect to.
     pub(super) fn start_pushes(
         &mut self,
-        cx: &mut Context,
+        cx: &Context,
         connection: ConnectionId,
         then: Then,
         found_at: Option<NodeId>,
@@ -198,15 +189,8 @@ impl Clients {
     }
 
     /// Notes that a client of `node` redirects its invalidations to the local connection `target`.
-    pub(super) fn expect_redirects(
-        &mut self,
-        cx: &mut Context,
-        surveys: &Surveys,
-        target: ConnectionId,
-        node: NodeId,
-    ) {
-        self.tracking.add_target(target, node, cx.view.now.mono_us);
-        self.update_interest(cx, surveys);
+    pub(super) fn expect_redirects(&mut self, now_us: u64, target: ConnectionId, node: NodeId) {
+        self.tracking.add_target(target, node, now_us);
     }
 
     /// Forgets a connection that has been closed.
@@ -233,17 +217,16 @@ impl Clients {
         }
     }
 
-    /// Handles a node's request to start or renew its subscription to this node's feed.
+    /// Handles a node's request to start or renew its subscription to this node's feed. The interest must be updated afterwards.
     pub(crate) fn subscribe(
         &mut self,
         cx: &mut Context,
-        surveys: &Surveys,
+
         from: NodeId,
         interest: Interest,
         for_broadcast: bool,
     ) {
         self.feeds.subscribe(cx, from, interest, for_broadcast);
-        self.update_interest(cx, surveys);
     }
 
     /// Handles a message of another node's feed.
@@ -300,8 +283,10 @@ impl Clients {
     }
 
     /// Subscribes to the feeds that this node's clients need, and tells the lanes what to report.
-    pub(super) fn update_interest(&mut self, cx: &mut Context, surveys: &Surveys) {
-        let local = self.local_interest(surveys.interest());
+    pub(crate) fn update_interest(&mut self, cx: &mut Context, surveys: &Surveys) {
+        let present = Interest { writes: self.tracking.is_used(), commands: !self.monitors.is_empty() };
+        // The clients that wait for a survey are about to begin.
+        let local: Interest = present.and(surveys.interest());
         let may_report_early: bool = cx.view.table.level < Level::COMMITTED_FEEDS;
         let has_broadcast: bool =
             may_report_early && (self.tracking.has_broadcast() || surveys.starts_broadcast());

@@ -226,9 +226,8 @@ impl Contact {
         if majority_us == 0 {
             return;
         }
-        let version_of = |&node: &NodeId| match cx.peers.get(node) {
-            _ if node == cx.view.me => cx.view.table.version,
-            peer => peer.map_or(TableVersion(0), |peer| peer.table_version),
+        let version_of = |&node: &NodeId| {
+            if node == cx.view.me { cx.view.table.version } else { cx.peers.version_of(node) }
         };
         let mut versions: Vec<TableVersion> = self.members.iter().map(version_of).collect();
         let (_, &mut agreed, _) = versions.select_nth_unstable((self.members.len() - 1) / 2);
@@ -369,5 +368,15 @@ impl Node {
             let leasing = self.contact.leasing(&self.cx, &self.voting);
             self.pubsub.sharing.renew(&mut self.cx, node, leasing);
         }
+    }
+
+    /// Whether operations can be sent to `node`, either over a direct link or through a relay. Relaying counts as
+    /// possible until it has failed through every member.
+    pub(crate) fn reaches(&self, node: NodeId) -> bool {
+        let peers = &self.cx.peers;
+        peers.linked(node)
+            || (self.membership.is_alive(node)
+                && !self.ops.router.relays.fails(node)
+                && peers.links().next().is_some())
     }
 }

@@ -96,10 +96,8 @@ impl Departure {
     /// When all members are leaving, decides whether to keep waiting for a new node that could take over their data.
     /// The wait helps when a deployment stops all old nodes shortly before it starts the new ones.
     fn expects_successors(&mut self, cx: &Context, has_keys: bool) -> bool {
-        let expects = has_keys && self.may_be_replaced(cx);
-        expects
-            && cx.view.now.mono_us
-                < *self.wait_until_us.get_or_insert(cx.view.now.mono_us + SUCCESSOR_WAIT_US)
+        let (expects, now_us) = (has_keys && self.may_be_replaced(cx), cx.view.now.mono_us);
+        expects && now_us < *self.wait_until_us.get_or_insert(now_us + SUCCESSOR_WAIT_US)
     }
 
     /// Whether a new node may join soon: the cluster has recently had several members, or such a node is linked.
@@ -227,8 +225,8 @@ impl Departure {
 
 /// Whether any member is known to hold keys.
 fn cluster_has_keys(cx: &Context) -> bool {
-    let others = cx.view.table.members.keys().filter_map(|&node| cx.peers.get(node));
-    cx.peers.load.keys > 0 || others.into_iter().any(|peer| peer.linked && peer.load.keys > 0)
+    let mut others = cx.view.table.members.keys().filter_map(|&node| cx.peers.get(node));
+    cx.peers.load.keys > 0 || others.any(|peer| peer.linked && peer.load.keys > 0)
 }
 
 /// The data that would be lost with this node, because no other reachable, `Up` member has an in-sync replica.

@@ -6,7 +6,6 @@
 //! recorded for the directory, and answers whether the directory is *stale*, which means set back to an older state
 //! (see [`marks`](crate::journal::marks)).
 
-use super::availability::linked_peers;
 use super::succession::Log;
 use super::{Addresses, Contact, Context, Marks, Node, Output, Recovery, send_build};
 use crate::config::PeerConfig;
@@ -207,7 +206,7 @@ impl Directories {
         if is_needed {
             self.announced_us = cx.view.now.mono_us;
         }
-        for node in linked_peers(&cx.peers) {
+        for node in cx.peers.linked_nodes() {
             if is_needed || (cx.peers.level(node) >= Level::DURABLE && !self.is_checked_by(&cx.peers, node)) {
                 self.send_announcement(&mut cx.peers, node);
                 send_build(cx, node);
@@ -278,7 +277,7 @@ impl Directories {
     /// Tells the linked peers when this node's disk starts or stops falling behind with the journal.
     pub(crate) fn set_disk_late(&mut self, peers: &mut Peers, is_late: bool) {
         if std::mem::replace(&mut self.is_late, is_late) != is_late {
-            for node in linked_peers(peers) {
+            for node in peers.linked_nodes() {
                 peers.send_control(node, &Message::DiskLate(is_late));
             }
         }
@@ -334,8 +333,7 @@ impl Directories {
     pub(super) fn is_durable(&self, view: &NodeView, peers: &Peers, table: &Table) -> bool {
         let mutation = view.config.mutation;
         let has_seen = |&(node, other): &(NodeId, &PeerDirectory)| {
-            let stated = peers.get(node).and_then(|peer| peer.stated).filter(|stated| stated.0 != 0);
-            stated.unwrap_or(other.returned.incarnation) == table.incarnation
+            peers.cluster_of(node).unwrap_or(other.returned.incarnation) == table.incarnation
                 && other.store.is_some_and(|store| store.level >= Level::DURABLE)
         };
         !mutation.is(Mutant::ContinueWithoutOne)
@@ -346,8 +344,7 @@ impl Directories {
     /// Whether this node must exit because it uses a clone of the data directory of `other`.
     fn is_clone_of(&self, cx: &Context, other: NodeId, returned: &Returned) -> bool {
         let Some((own, _)) = &self.own else { return false };
-        let is_member =
-            cx.peers.get(other).is_some_and(|peer| peer.stated.is_some_and(|stated| stated.0 != 0));
+        let is_member = cx.peers.cluster_of(other).is_some();
         let is_same = returned.processes.iter().any(|process| own.processes.contains(process));
         // If both nodes have restarted from the same directory, the node that is in the cluster keeps running. If both
         // or neither are in the cluster, the node with the original directory keeps running.
@@ -429,7 +426,7 @@ impl Directories {
         }
     }
 
-    /// Like [`Node::earlier_leases_end_us`], for the read grants of followers.
+    /// Like [`Directories::earlier_leases_end_us`], for the read grants of followers.
     pub(crate) fn earlier_grants_end_us(&self, cx: &Context) -> u64 {
         let PeerConfig { lease_us, grant_us, .. } = cx.view.config.peers;
         (self.earlier_leases_end_us(cx) + grant_us).saturating_sub(lease_us)
@@ -437,13 +434,7 @@ impl Directories {
 
     /// Sends a returning node the ancestries of the directories that are absent, and can't announce them. When all
     /// nodes restart, many are absent, so a returning node sends only those of the voters. Only their Raft logs can fork.
-    fn pass_on_peer_ancestries(
-        &mut self,
-        cx: &mut Context,
-        contact: &Contact,
-        recovery: &Recovery,
-        to: NodeId,
-    ) {
+    fn pass_on_peer_ancestries(&self, cx: &mut Context, contact: &Contact, recovery: &Recovery, to: NodeId) {
         let (table, is_returning) = (recovery.former_table(&cx.view), recovery.is_returning());
         let is_listed = |voter: VoterId| match is_returning {
             true => table.stores.voters.contains(&voter),
@@ -474,7 +465,7 @@ impl Directories {
         controller.keeps_store(now, me, store.voter);
         controller.returned(now, me, &returned.processes, returned.is_whole);
         self.own = Some((returned, store));
-        linked_peers(&cx.peers).into_iter().for_each(|node| self.announce(&mut cx.peers, node));
+        cx.peers.linked_nodes().into_iter().for_each(|node| self.announce(&mut cx.peers, node));
     }
 
     /// Handles a peer's list of the earlier processes that have used its directory.
@@ -513,7 +504,7 @@ fn handle_address_reuse(cx: &mut Context, controller: &mut Controller, from: Nod
     if own.had_other_address {
         // Exclude `from` too, because it repeats its announcement after it has become a member.
         let processes = [&own.processes[..], &[from]].concat();
-        return displace(cx, controller, quic, &processes, &cx.view.table.clone());
+        return displace(controller, cx.view.now, quic, &processes, &cx.view.table);
     }
     let was_there = |&(node, peer): &(NodeId, &Peer)| {
         node != from && peer.quic == Some(quic) && peer.returns == Returns::Perhaps
@@ -527,15 +518,15 @@ fn handle_address_reuse(cx: &mut Context, controller: &mut Controller, from: Nod
 /// Tells the controller that the members which had the address `quic` were displaced by a node that moved there.
 /// Their directories may return at another address. `own` lists the moved node's processes, which are skipped.
 pub(super) fn displace(
-    cx: &Context,
     controller: &mut Controller,
+    now: Now,
     quic: SocketAddr,
     own: &[NodeId],
     table: &Table,
 ) {
     let was_there = |member: &&Member| member.quic == quic && !own.contains(&member.node);
     for member in table.members.values().filter(was_there) {
-        controller.displaced(cx.view.now, member.node);
+        controller.displaced(now, member.node);
     }
 }
 

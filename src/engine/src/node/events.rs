@@ -16,7 +16,7 @@ impl PubSub {
     /// identities).
     pub(crate) fn publish_cluster_events(&mut self, cx: &mut Context, before: &Table, table: &Table) {
         // Pattern subscribers don't receive these events, because they expect only messages from applications.
-        let listeners = self.registry().listeners(Kind::Channel, CHANNEL);
+        let listeners = self.registry.listeners(Kind::Channel, CHANNEL);
         if listeners == 0 || before.incarnation != table.incarnation {
             return;
         }

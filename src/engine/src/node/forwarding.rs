@@ -269,11 +269,9 @@ impl Node {
         }
         let deadline_us: u64 = self.ops.router.routes.deadline_of(parked, self.cx.view.config.op_timeout_us);
         let opened = parked.op.encoded().open(&self.cx.view.table.places);
-        let (Some(opened), ReplyTo::Local(request_id), false) = (
-            opened,
-            parked.reply_to,
-            self.cx.view.now.mono_us >= deadline_us || self.ops.is_abandoned(&self.cx, parked),
-        ) else {
+        let has_ended: bool =
+            self.cx.view.now.mono_us >= deadline_us || self.ops.is_abandoned(&self.cx, parked);
+        let (Some(opened), ReplyTo::Local(request_id), false) = (opened, parked.reply_to, has_ended) else {
             self.ops.expire_parked(&mut self.cx, parked, parked.reason);
             return Ok(());
         };

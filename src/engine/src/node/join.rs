@@ -459,11 +459,8 @@ impl Joining {
         recovery: &Recovery,
     ) -> Option<Incarnation> {
         let (now_us, last_us) = (cx.view.now.mono_us, self.last_join_us);
-        if now_us
-            < last_us
-                .saturating_add((JOIN_REPEAT_US * contact.discovery_slowdown(cx)).min(JOIN_TIMEOUT_US / 2))
-            && last_us != 0
-        {
+        let pause_us: u64 = (JOIN_REPEAT_US * contact.discovery_slowdown(cx)).min(JOIN_TIMEOUT_US / 2);
+        if now_us < last_us.saturating_add(pause_us) && last_us != 0 {
             return None;
         }
         let is_binding = |(asked, until_us): (Incarnation, u64)| {
@@ -583,11 +580,7 @@ impl Joining {
         }
         if self.has_begun {
             // The founder had formed a single-node cluster, and has since found the cluster that it belongs to.
-            let switched = |node: NodeId| {
-                let peer = cx.peers.get(node);
-                has_left_cluster(cx, node)
-                    && peer.is_some_and(|peer| peer.stated.is_some_and(|stated| stated.0 != 0))
-            };
+            let switched = |node: NodeId| has_left_cluster(cx, node) && cx.peers.cluster_of(node).is_some();
             if is_young && table.members.len() == 2 && self.lone_founder.is_some_and(switched) {
                 return Some("the founder of the cluster has joined another cluster");
             }
@@ -655,7 +648,7 @@ impl Node {
     pub fn seeds_answered(&mut self, now: Now, seeds: &Seeds, settings: ClusterSettings) -> BootstrapStep {
         self.cx.view.set_now(now);
         self.rivals.record_seeds(seeds);
-        if self.cx.view.table.members.contains_key(&self.cx.view.me) {
+        if self.cx.view.is_member() {
             return BootstrapStep::Wait(self.joining.last_wait_reason());
         }
         if self.recovery.is_returning() {

@@ -74,16 +74,14 @@ impl Node {
     /// Checks that this node is a member. If it is not, the error redirects the operator to a linked member where
     /// possible.
     fn require_member(&self) -> Result<(), AcceptLossError> {
-        if self.cx.view.table.members.contains_key(&self.cx.view.me) {
+        if self.cx.view.is_member() {
             return Ok(());
         }
         if self.recovery.is_returning() {
             return Err(AcceptLossError::TooEarly);
         }
-        let member = self
-            .directories
-            .linked_members(&self.cx.peers)
-            .find_map(|(node, _)| self.cx.peers.get(node)?.quic);
+        let mut members = self.directories.linked_members(&self.cx.peers);
+        let member = members.find_map(|(node, _)| self.cx.peers.get(node)?.quic);
         Err(member.map_or(AcceptLossError::NoMember, |quic| AcceptLossError::Another { resp: None, quic }))
     }
 
@@ -131,8 +129,7 @@ impl Node {
         {
             return Err(AcceptLossError::Another { resp: Some(member.resp), quic: member.quic });
         }
-        let is_newer =
-            |&node: &NodeId| peers.get(node).is_some_and(|peer| peer.table_version > table.version);
+        let is_newer = |&node: &NodeId| peers.version_of(node) > table.version;
         // A member that gossip still considers alive would rejoin at once.
         let is_alive = |&node: &NodeId| {
             self.membership.is_alive(node) && !self.directories.has_ended(peers, &self.addresses, node)

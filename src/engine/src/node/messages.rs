@@ -3,17 +3,16 @@
 use super::{Context, Voting};
 use crate::controller::Report;
 use crate::message::Batch;
+use crate::peers::Peers;
 use ringdove_core::ids::NodeId;
 
-impl Context {
+impl Peers {
     /// Adopts the leader that a peer names, if its term is newer or this node knows no leader of the same term.
     pub(crate) fn learn_leader(&mut self, term: u64, leader: Option<NodeId>) {
-        let peers = &mut self.peers;
-        if leader.is_some()
-            && (term > peers.term || (term > 0 && term == peers.term && peers.leader.is_none()))
+        if leader.is_some() && (term > self.term || (term > 0 && term == self.term && self.leader.is_none()))
         {
-            peers.term = term;
-            peers.leader = leader;
+            self.term = term;
+            self.leader = leader;
         }
     }
 
@@ -23,15 +22,17 @@ impl Context {
     /// Also adopts `from` if it names itself as the leader of the current term. A term has only one leader, but other
     /// nodes may have named an earlier process of the same voter.
     pub(crate) fn correct_leader(&mut self, voting: &Voting, from: NodeId, head: &Batch) {
-        let (peers, &Batch { term, leader, .. }) = (&mut self.peers, head);
-        if peers.leader == Some(from) && leader != Some(from) && term < peers.term {
-            peers.term = term;
-            peers.leader = None;
-        } else if leader == Some(from) && term > 0 && term == peers.term && !voting.is_leader() {
-            peers.leader = leader;
+        let &Batch { term, leader, .. } = head;
+        if self.leader == Some(from) && leader != Some(from) && term < self.term {
+            self.term = term;
+            self.leader = None;
+        } else if leader == Some(from) && term > 0 && term == self.term && !voting.is_leader() {
+            self.leader = leader;
         }
     }
+}
 
+impl Context {
     /// Whether `from` may send a message on behalf of `node`. A relayed message must come from a live member, and any
     /// other message must come from `node` itself.
     pub(crate) fn may_send_for(&self, from: NodeId, node: NodeId, relayed: bool) -> bool {

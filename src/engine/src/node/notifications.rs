@@ -1,6 +1,5 @@
 //! Delivers keyspace notifications and the messages of scripts from this node's partitions to the subscribers on all nodes.
 
-use super::availability::linked_peers;
 use super::{Context, Node, PubSub};
 use crate::peers::Arrival;
 use ringdove_core::ids::NodeId;
@@ -40,7 +39,7 @@ impl Node {
     /// Publishes the events of committed writes to local subscribers, and sends them to the other nodes.
     pub(super) fn notify(&mut self, notices: &[Notice]) {
         let table = self.cx.view.table.clone();
-        let others: Vec<NodeId> = linked_peers(&self.cx.peers);
+        let others: Vec<NodeId> = self.cx.peers.linked_nodes();
         let mut encoded = Vec::new();
         for notice in notices {
             let event = match notice {

@@ -5,8 +5,7 @@ use super::abandoned::Abandoned;
 use super::doubts::Doubts;
 use crate::context::Deadline;
 use crate::router::Router;
-use crate::waiting::{Parked, ReplyTo, WaitReason, Waiting};
-use ringdove_commands::op::EncodedOp;
+use crate::waiting::{Parked, WaitReason, Waiting};
 use ringdove_core::ids::NodeId;
 
 /// The places at which an operation can be while no lane has it.
@@ -24,20 +23,12 @@ pub(crate) struct Operations {
 
 impl Operations {
     /// Holds back an operation from `node` until that node has received earlier replies.
-    pub(crate) fn hold(
-        &mut self,
-        cx: &mut Context,
-        node: NodeId,
-        reply_to: ReplyTo,
-        op: EncodedOp<'_>,
-        deadline_us: u64,
-    ) {
+    pub(crate) fn hold(&mut self, cx: &mut Context, node: NodeId, parked: Parked) {
         if !self.has_room_to_wait(cx) {
-            return self.expire(cx, reply_to, op, WaitReason::Overload);
+            return self.expire_parked(cx, &parked, WaitReason::Overload);
         }
         cx.stats.parked += 1;
-        self.waiting
-            .hold(node, Parked { reply_to, op: op.to_owned(), deadline_us, reason: WaitReason::FullLink });
+        self.waiting.hold(node, parked);
     }
 
     /// The number of operations that are in flight to another node, or have not run yet.

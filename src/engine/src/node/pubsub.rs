@@ -23,22 +23,12 @@ const LINK_FULL: &str = "TRYAGAIN Too much data is queued for another node; retr
 /// The subscriptions at this node.
 #[derive(Default)]
 pub(crate) struct PubSub {
-    registry: Registry,
+    pub(crate) registry: Registry,
     /// Exchanges channels and patterns with the other nodes.
     pub(crate) sharing: TopicSharing,
 }
 
 impl PubSub {
-    /// The subscriptions at this node.
-    pub(crate) fn registry(&self) -> &Registry {
-        &self.registry
-    }
-
-    /// The subscriptions at this node, to be changed.
-    pub(crate) fn registry_mut(&mut self) -> &mut Registry {
-        &mut self.registry
-    }
-
     /// Hands a message to the subscribers here.
     fn deliver(&mut self, cx: &mut Context, publication: &Publication<'_>) -> u64 {
         let receivers = self.deliver_to(&mut cx.queues, publication, |_| true);

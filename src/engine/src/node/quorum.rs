@@ -85,7 +85,7 @@ impl Quorum {
 
     /// Logs when this node loses the majority that it needs, and when it has one again.
     pub(crate) fn log_majority_change(&mut self, cx: &Context) {
-        if !cx.view.table.members.contains_key(&cx.view.me) {
+        if !cx.view.is_member() {
             self.has_majority = None;
         } else if self.has_majority != Some(true) && cx.view.sees_majority() {
             if self.has_majority.replace(true).is_some() {

@@ -28,7 +28,6 @@ mod reunion;
 mod roll_call;
 mod startup;
 
-use super::availability::linked_peers;
 use super::bootstrap::Reason;
 use super::directories::SUPERSEDED;
 use super::succession::{Decision, Remedy, decide};
@@ -101,7 +100,7 @@ impl Restart {
     /// has checked their directories.
     fn is_checked(&self, cx: Surroundings<'_>, now: Now, roll: &RollCall) -> bool {
         let has_moved = cx.directories.own().is_some_and(|(own, _)| own.had_other_address);
-        let have_answered = linked_peers(cx.peers).into_iter().all(|node| {
+        let have_answered = cx.peers.linked_nodes().into_iter().all(|node| {
             cx.directories.is_checked_by(cx.peers, node) && cx.directories.has_checked(cx.peers, node)
         }) && (!roll.misses_live()
             || (self.is_cluster_running(cx) && self.has_lasted(now, OTHERS_US)));
@@ -216,11 +215,6 @@ impl Recovery {
         });
     }
 
-    /// Ends recovery, and returns its last state if this node was returning.
-    fn finish(&mut self) -> Option<Restart> {
-        std::mem::take(self).restart
-    }
-
     fn set_phase(&mut self, phase: Phase) {
         if let Some(restart) = &mut self.restart {
             restart.phase = phase;
@@ -282,7 +276,7 @@ impl Recovery {
 
     /// Gives up the cluster of the data directory. Returns whether this node was returning.
     pub(crate) fn abandon(&mut self) -> bool {
-        self.finish().is_some()
+        std::mem::take(self).restart.is_some()
     }
 
     /// Whether this node has a cluster to return to, and is not in it yet.

@@ -1,6 +1,5 @@
 //! Sends this node's reports to the controller on the Raft leader, directly or through other members.
 
-use super::availability::linked_peers;
 use super::{Context, Node};
 use crate::controller::NodeMemory;
 use crate::message::{Load, Message};
@@ -12,7 +11,7 @@ impl Context {
     pub(super) fn send_to_leader(&mut self, message: &Message<'_>) {
         let next_hops: Vec<NodeId> = match self.peers.leader {
             Some(leader) if self.peers.linked(leader) => vec![leader],
-            _ => self.process.choose_relays(linked_peers(&self.peers)),
+            _ => self.process.choose_relays(self.peers.linked_nodes()),
         };
         next_hops.into_iter().for_each(|node| self.peers.send_control(node, message));
     }

@@ -180,10 +180,8 @@ fn has_lost_member_to_rival(cx: &Context, directories: &Directories, table: &Tab
 
 /// Whether a member of `table`, or its data directory, is now in an unrelated cluster.
 fn is_in_rival(cx: &Context, directories: &Directories, table: &Table, member: NodeId) -> bool {
-    let holder = directories.holder_of(&cx.peers, member);
-    let peer = cx.peers.get(holder.map_or(member, |(node, _)| node));
-    let stated = peer.filter(|peer| peer.linked).and_then(|peer| peer.stated);
-    stated.is_some_and(|stated| stated.0 != 0 && !is_related(table, stated))
+    let holder: NodeId = directories.holder_of(&cx.peers, member).map_or(member, |(node, _)| node);
+    cx.peers.linked(holder) && cx.peers.cluster_of(holder).is_some_and(|stated| !is_related(table, stated))
 }
 
 impl Node {

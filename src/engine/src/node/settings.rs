@@ -130,8 +130,8 @@ impl ControllerRequests {
     /// Whether this node's notification setting has been committed, and all linked live members have this node's table.
     /// Sends a heartbeat to members that are behind.
     pub(crate) fn is_agreed_everywhere(&self, cx: &mut Context) -> bool {
-        let outdated = cx.peers.iter().filter(|(node, peer)| {
-            peer.linked && cx.view.table.is_live(*node) && peer.table_version < cx.view.table.version
+        let outdated = cx.peers.links().filter(|(node, peer)| {
+            cx.view.table.is_live(*node) && peer.table_version < cx.view.table.version
         });
         let outdated: Vec<NodeId> = outdated.map(|(node, _)| node).collect();
         outdated.iter().for_each(|&node| cx.peers.send_heartbeat_now(node));
@@ -190,8 +190,7 @@ impl ControllerRequests {
     /// Drops the requests that `table` fulfils, and those for maps that it cannot accept.
     pub(crate) fn drop_completed(&mut self, view: &NodeView, table: &Table) {
         self.pending_replicas.take_if(|wanted| *wanted == table.settings.copies());
-        let last_swap = table.swaps.get(&view.me).copied().unwrap_or_default();
-        self.pending_swap.take_if(|wanted| wanted.number <= last_swap);
+        self.pending_swap.take_if(|wanted| table.has_swapped(view.me, wanted.number));
         self.pending_notifications.take_if(|wanted| *wanted == table.notifications);
         self.pending_map_changes.retain(|change| table.is_changed_by(change));
         self.pending_maps.retain(|wanted| {

@@ -244,9 +244,10 @@ fn plan_survey(
         _ => TIMEOUT_US.min(cx.view.config.op_timeout_us),
     };
     let deadline_us: u64 = cx.view.now.mono_us + timeout_us;
-    let survey =
-        Survey { purpose, query: None, awaited, deadline_us, count: 0, tallies: Vec::new(), is_incomplete };
-    (survey, asked)
+    (
+        Survey { purpose, query: None, awaited, deadline_us, count: 0, tallies: Vec::new(), is_incomplete },
+        asked,
+    )
 }
 
 fn awaits(cx: &Context, node: NodeId, purpose: &Purpose) -> bool {
@@ -293,7 +294,8 @@ impl Node {
         if let Question::Redirect(target) = *question
             && tally.count(b"") > 0
         {
-            clients.expect_redirects(cx, surveys, target, from);
+            clients.expect_redirects(cx.view.now.mono_us, target, from);
+            clients.update_interest(cx, surveys);
         }
         let fits: bool = tally.bytes() <= BATCH_BYTES_MAX / 16
             || (tally.bytes() <= ANSWER_BYTES_MAX && cx.peers.has_capacity(from));

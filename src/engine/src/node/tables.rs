@@ -106,15 +106,13 @@ impl Node {
     /// permanently lost (see [`Engine::accept_loss`](crate::interface::Engine::accept_loss)). This node may have been away
     /// at the time.
     pub(crate) fn is_survived_by(&self, table: &Table) -> bool {
-        let (me, mine) = (self.cx.view.me, &self.cx.view.table);
+        let (view, me, mine) = (&self.cx.view, self.cx.view.me, &self.cx.view.table);
         mine.incarnation.0 != 0
             && table.version > mine.version
             && table.members.contains_key(&me)
             && table.carried_by.is_some_and(|survivor| {
                 table.incarnation.same_lineage(mine.incarnation.offshoot(survivor))
-                    && (survivor == me
-                        || !self.cx.view.sees_majority()
-                        || !self.quorum.can_decide(&self.cx.view))
+                    && (survivor == me || !view.sees_majority() || !self.quorum.can_decide(view))
             })
     }
 
@@ -123,8 +121,7 @@ impl Node {
     /// count only if it has been waiting for them instead.
     fn relies_on_local_replicas(&self, table: &Table) -> bool {
         let mine = &self.cx.view.table;
-        let is_own =
-            |process: &NodeId| *process == self.cx.view.me || self.directories.processes().contains(process);
+        let is_own = |&process: &NodeId| self.cx.view.is_own(process);
         let counts = |(theirs, mine): (&Arc<Assignment>, &Arc<Assignment>)| {
             let former = theirs.eligible.iter().map(|former| &former.node);
             theirs.isr.iter().chain(former).any(is_own)

@@ -124,7 +124,7 @@ impl Node {
         }
         self.addresses.prune_replaced(&self.cx.view.table);
         let has_leader = self.quorum.can_decide(&self.cx.view) && self.hears_working_leader();
-        if has_leader || !self.cx.view.table.members.contains_key(&self.cx.view.me) {
+        if has_leader || !self.cx.view.is_member() {
             self.takeover.cancel_wait();
             return self.takeover.record(Decision::Raft);
         }
@@ -152,30 +152,29 @@ impl Node {
 
     /// Carries out `plan`, once the leases of the absent members have expired and the returned nodes have consented.
     fn begin(&mut self, now: Now, plan: Plan, situation: &Situation) {
-        let (me, table) = (self.cx.view.me, self.cx.view.table.clone());
-        let survivors = self.cx.survivors();
+        let Node { cx, takeover, recovery, directories, .. } = self;
+        let (me, table) = (cx.view.me, cx.view.table.clone());
+        let survivors = cx.survivors();
         match plan {
             // The lost voter may still serve reads on its lease from this node: wait until that has run out.
-            Plan::TakeOver if self.takeover.wait_for_lease(now, self.cx.view.config.peers.lease_us) => {
-                self.takeover.cancel_wait();
+            Plan::TakeOver if takeover.wait_for_lease(now, cx.view.config.peers.lease_us) => {
+                takeover.cancel_wait();
                 let incarnation = table.incarnation.successor(me);
                 tracing::warn!(%incarnation, "the other members are lost; this node continues as a new single-node cluster");
                 let table = table.after_takeover(incarnation, me);
-                self.takeover.begin_incarnation(&mut self.cx, table);
+                takeover.begin_incarnation(cx, table);
             }
-            Plan::Survive if !self.cx.may_hold_leases(&survivors) => {
-                let lost = self.takeover.continue_with(&mut self.cx, &survivors);
+            Plan::Survive if !cx.may_hold_leases(&survivors) => {
+                let lost = takeover.continue_with(cx, &survivors);
                 tracing::error!(
                     lost,
                     "too many members are lost to form a quorum; the others continue without them"
                 );
             }
-            Plan::Reunite if !self.cx.may_hold_leases(&survivors) => {
+            Plan::Reunite if !cx.may_hold_leases(&survivors) => {
                 let returned = situation.candidates.iter().filter(|candidate| !candidate.is_running);
                 let returned: BTreeSet<NodeId> = returned.map(|candidate| candidate.node).collect();
-                let Some(incarnation) =
-                    self.recovery.collect_consents(&mut self.cx, &self.directories, &returned)
-                else {
+                let Some(incarnation) = recovery.collect_consents(cx, directories, &returned) else {
                     return;
                 };
                 let reachable = survivors.reachable;
@@ -185,7 +184,7 @@ impl Node {
                      these as a new incarnation of the cluster"
                 );
                 let table = (*table).clone().continued_by(incarnation, me, |node| reachable.contains(&node));
-                self.takeover.begin_incarnation(&mut self.cx, table);
+                takeover.begin_incarnation(cx, table);
             }
             Plan::TakeOver | Plan::Survive | Plan::Reunite => {}
         }
@@ -195,8 +194,7 @@ impl Node {
         let Node { cx, directories, .. } = self;
         let (me, table) = (cx.view.me, &cx.view.table);
         let own = (table.incarnation, table.version);
-        let has_newer_table =
-            |node| cx.peers.get(node).is_some_and(|peer| peer.table_version > table.version);
+        let has_newer_table = |node| cx.peers.version_of(node) > table.version;
         let returned = directories.returned_peers(&cx.peers);
         let mut returned: BTreeSet<NodeId> = returned
             .filter(|(_, it)| it.incarnation.same_lineage(table.incarnation))
@@ -286,10 +284,7 @@ impl Node {
         };
         // A write needs `replicas_needed` replicas. If fewer members than that are absent, they can't have acknowledged
         // any write on their own. The table also lists the former process of a restarted member for a while.
-        let has_successor = |node: NodeId| {
-            !table.is_live(node)
-                && table.live_members().any(|live| table.voter_of(live.node) == table.voter_of(node))
-        };
+        let has_successor = |node: NodeId| !table.is_live(node) && table.has_successor(node);
         let away = table.members.values().filter(|member| {
             member.weight > 0 && !self.cx.answers(member.node) && !has_successor(member.node)
         });

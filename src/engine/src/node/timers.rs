@@ -1,7 +1,6 @@
-//! The node's periodic work: repeating requests, expiring forwarded operations, and updating its load.
+//! The node's periodic work: repeating requests, retrying parked operations, and updating its load.
 
 use super::Node;
-use super::availability::linked_peers;
 use crate::lane::Survey;
 use crate::message::Message;
 use crate::stats::Stats;
@@ -23,7 +22,7 @@ impl Node {
     /// Repeats this node's requests to join, to leave and to change settings, until the partition table shows their
     /// result.
     pub(crate) fn repeat_requests(&mut self, now: Now) {
-        let is_listed = self.cx.view.table.members.contains_key(&self.cx.view.me);
+        let is_listed = self.cx.view.is_member();
         let is_leaving = self.departure.is_requested();
         let wants_to_join = self.cx.view.table.incarnation.0 != 0 && !is_listed && !is_leaving;
         if wants_to_join && self.joining.take_repeat_due(now.mono_us) {
@@ -41,7 +40,7 @@ impl Node {
     pub(crate) fn probe_peers(&mut self, now: Now) {
         const LATELY_US: u64 = 100_000;
         let peers = &mut self.cx.peers;
-        for node in linked_peers(peers) {
+        for node in peers.linked_nodes() {
             let answered_us = peers.answered_us(node);
             self.controller.answered(node, answered_us);
             // In a crowd, the regular heartbeats have to suffice.

@@ -1,8 +1,8 @@
 //! Raises the cluster's [level](ringdove_core::level) (a numbered set of protocol features) once all members support
 //! the next level, and reports what prevents that.
 
-use super::availability::linked_peers;
 use super::{Addresses, Context, Node};
+use crate::controller::Controller;
 use crate::message::Message;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::mutants::Mutant;
@@ -33,7 +33,7 @@ impl Context {
     /// Sets whether this node keeps the cluster at its level.
     pub(crate) fn hold_level(&mut self, holds: bool) {
         self.view.edit().config.holds_level = holds;
-        for node in linked_peers(&self.peers) {
+        for node in self.peers.linked_nodes() {
             send_build(self, node);
         }
     }
@@ -77,6 +77,12 @@ impl Context {
         let linked = self.peers.links();
         linked.map(|(node, _)| self.peers.level(node)).min().unwrap_or(self.view.config.peers.level_max)
     }
+
+    /// Whether a node is known to run a program that can't be in this cluster.
+    pub(crate) fn is_outdated(&self, controller: &Controller, node: NodeId) -> bool {
+        let level = self.view.table.level.max(controller.level());
+        self.peers.builds.get(node).is_some_and(|build| build.level_max < level)
+    }
 }
 
 impl Node {
@@ -115,12 +121,6 @@ impl Node {
             Some(since_us) if now.mono_us < since_us + self.cx.view.config.level_after_us => {}
             Some(_) => self.controller.raise_level(Some((next, table.members.keys().copied().collect()))),
         }
-    }
-
-    /// Whether a node is known to run a program that can't be in this cluster.
-    pub(crate) fn is_outdated(&self, node: NodeId) -> bool {
-        let level = self.cx.view.table.level.max(self.controller.level());
-        self.cx.peers.builds.get(node).is_some_and(|build| build.level_max < level)
     }
 
     /// When the level rises, drops the pending join requests of nodes that aren't known to support it. A node whose

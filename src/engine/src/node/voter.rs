@@ -4,7 +4,6 @@
 //! Each incarnation of a cluster has its own Raft group. A new incarnation begins when survivors continue the cluster
 //! without a majority.
 
-use super::availability::linked_peers;
 use super::{Context, Directories, Node, Output, WorkQueues};
 use crate::context::NodeView;
 use crate::controller;
@@ -238,7 +237,7 @@ impl Node {
             self.departure.track_successors(&self.cx, &self.voting, &mut self.controller);
             self.note_memory();
             self.controller.lead(now, table.clone());
-            for node in linked_peers(&self.cx.peers) {
+            for node in self.cx.peers.linked_nodes() {
                 self.controller.link(now, node, true);
             }
             self.cx.push_table(None, &table);

@@ -48,8 +48,7 @@ fn wait_us(view: &NodeView) -> u64 {
 /// The live members that are not known to have `version`.
 fn members_behind(cx: &Context, version: TableVersion) -> impl Iterator<Item = NodeId> {
     let others = cx.view.table.live_members().map(|member| member.node).filter(|&node| node != cx.view.me);
-    others
-        .filter(move |&node| cx.peers.get(node).map_or(TableVersion(0), |peer| peer.table_version) < version)
+    others.filter(move |&node| cx.peers.version_of(node) < version)
 }
 
 /// Whether a majority of the live members is known to have `version`.
@@ -72,9 +71,7 @@ fn nodes_behind(cx: &Context, version: TableVersion) -> impl Iterator<Item = Nod
 impl Propagation {
     /// Whether a reply that depends on `version` may be sent at once.
     pub fn has_reached(&self, cx: &Context, version: TableVersion) -> bool {
-        let lacks = |exclusion: &Exclusion| {
-            cx.peers.get(exclusion.node).is_none_or(|peer| peer.table_version < version)
-        };
+        let lacks = |exclusion: &Exclusion| cx.peers.version_of(exclusion.node) < version;
         version <= self.reached
             || (nodes_behind(cx, version).next().is_none() && !self.exclusions.iter().any(lacks))
     }

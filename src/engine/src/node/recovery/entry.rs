@@ -68,7 +68,7 @@ impl Node {
     /// Ends recovery, just before the cluster's first table is installed. If the cluster may lack writes that this
     /// node's directory has, returns the directory's incarnation and the reason.
     pub(crate) fn finish_recovery(&mut self, table: &Table) -> Option<(Incarnation, &'static str)> {
-        let restart = self.recovery.finish();
+        let restart = std::mem::take(&mut self.recovery).restart;
         let is_alone = restart.as_ref().is_some_and(|restart| restart.is_alone);
         self.update_directory(|_, store| {
             store.entry = if is_alone { Entry::Alone } else { Entry::Confirmed }

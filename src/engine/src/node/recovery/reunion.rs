@@ -182,9 +182,8 @@ impl Node {
             return false;
         }
         self.recovery.reunion.founder = Some((from, self.cx.view.now.mono_us));
-        self.cx
-            .peers
-            .send_control(from, &Message::ProposeIncarnation { asked_us, incarnation, agreed: true });
+        let consent = Message::ProposeIncarnation { asked_us, incarnation, agreed: true };
+        self.cx.peers.send_control(from, &consent);
         true
     }
 

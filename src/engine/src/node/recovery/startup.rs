@@ -107,7 +107,7 @@ impl Node {
         let former = processes.iter().rev().find_map(|process| table.members.get(process));
         let had_other_address = former.is_some_and(|former| former.quic != quic);
         if had_other_address {
-            displace(&self.cx, &mut self.controller, quic, &processes, &table);
+            displace(&mut self.controller, self.cx.view.now, quic, &processes, &table);
         }
         if let Some(log) = &stored.log {
             self.voting.set_voter(log.voter);
