@@ -6,7 +6,7 @@
 use crate::message::Records;
 use bytes::Bytes;
 use ringdove_core::ids::{Epoch, PartitionId, Sequence};
-use ringdove_store::record::RecordLog;
+use ringdove_store::record::{self, Effect, RecordLog};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -153,6 +153,11 @@ impl<'a> Group<&'a [u8]> {
         Group { first, count, goes_on, records }
     }
 
+    /// Each record with its sequence.
+    pub(super) fn effects(self) -> impl Iterator<Item = (Sequence, Effect<'a>)> {
+        (self.first.0..).map(Sequence).zip(record::effects(self.records))
+    }
+
     /// The message that carries the group.
     pub(super) fn message(&self, partition: PartitionId, epoch: Epoch, commit: Sequence) -> Records<'a> {
         let Group { first, count, goes_on, records } = *self;
@@ -293,7 +298,6 @@ mod tests {
     use super::*;
     use ringdove_core::dedup::DedupUpdate;
     use ringdove_core::ids::{ClientId, MapId, Version};
-    use ringdove_store::record::Effect;
 
     const LIMITS: GroupLimits =
         GroupLimits { count: usize::MAX, bytes: usize::MAX, together_bytes: usize::MAX, spans: true };

@@ -10,6 +10,7 @@
 use super::{Context, Primary};
 use crate::context::{Activity, LaneState};
 use crate::partition::Replica;
+use crate::partition::log::Group;
 use crate::waiting::ReplyTo;
 use ringdove_core::ids::{PartitionId, Sequence};
 use ringdove_core::mutants::Mutant;
@@ -93,16 +94,15 @@ impl Primary {
         if wanted.is_empty() || lane.view.config.mutation.is(Mutant::AnnounceOnlyNoted) {
             return;
         }
-        let sent =
-            replica.tail.groups().flat_map(|group| (group.first.0..).zip(record::effects(group.records)));
+        let sent = replica.tail.groups().flat_map(Group::effects);
         let unsent = self
             .unsent_records(replica)
-            .flat_map(|(sequence, bytes)| record::effects(bytes).map(move |effect| (sequence.0, effect)));
+            .flat_map(|(sequence, bytes)| record::effects(bytes).map(move |effect| (sequence, effect)));
         let (mut activities, mut found): (Vec<Activity>, u64) = (Vec::new(), 0);
         for (_, effect) in sent
             .chain(unsent)
-            .skip_while(|(sequence, _)| *sequence < wanted.start)
-            .take_while(|(sequence, _)| *sequence < wanted.end)
+            .skip_while(|(sequence, _)| sequence.0 < wanted.start)
+            .take_while(|(sequence, _)| sequence.0 < wanted.end)
         {
             Activity::add_effect(id, &effect, ReplyTo::Nobody, &mut activities);
             found += 1;

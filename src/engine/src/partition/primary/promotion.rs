@@ -122,10 +122,8 @@ impl Partition {
         if let Some(replica) = &mut self.replica {
             replica.led_until_here();
         }
-        primary.hand_over_blocked(lane);
-        primary.hand_over_attempts(lane);
+        primary.hand_over_operations(lane);
         primary.end_cuts(lane);
-        primary.end_stall(lane);
         retry_waiters(lane, (self.id, &mut primary.waiters), WaitReason::Rerouting, false);
         for follower in &primary.followers {
             follower.abandon_snapshot(lane);
@@ -139,6 +137,13 @@ impl Partition {
 }
 
 impl Primary {
+    /// Routes the blocked operations and the undecided transactions again, and gathers all held-back replies in one queue.
+    pub(super) fn hand_over_operations(&mut self, lane: &mut LaneState) {
+        self.hand_over_blocked(lane);
+        self.hand_over_attempts(lane);
+        self.end_stall(lane);
+    }
+
     /// Drops the replicas that the table no longer lists.
     fn drop_followers(&mut self, cx: &mut Context<'_>, assignment: &Assignment) {
         let Context { lane, replica, .. } = cx;

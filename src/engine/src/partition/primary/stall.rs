@@ -70,12 +70,13 @@ impl Primary {
     pub(super) fn mark_pending(&mut self, replica: &Replica) -> Sequence {
         let mut written: Sequence = replica.commit;
         for group in replica.tail.groups() {
-            for (sequence, effect) in (group.first.0..).map(Sequence).zip(record::effects(group.records)) {
+            let last: Sequence = group.last();
+            for (sequence, effect) in group.effects() {
                 let key = effect.key_ref();
                 let is_internal: bool = matches!(effect, Effect::Remember(_))
                     || key.as_ref().is_some_and(|key| key.map == MapId::TRANSACTIONS);
                 if self.stall.is_none() || !(is_internal || replica.housekeeping.contains(sequence)) {
-                    written = written.max(group.last());
+                    written = written.max(last);
                     self.pending.insert(key.map_or(WHOLE_PARTITION, |key| key.hash), written, replica.commit);
                 }
             }

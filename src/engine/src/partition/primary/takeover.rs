@@ -5,11 +5,12 @@
 
 use super::replies::{next_waiter, retry_waiters};
 use crate::context::{LaneState, Queue, ReleaseCondition, Waiter};
+use crate::partition::log::Group;
 use crate::partition::{Partition, Replica, Role};
 use crate::waiting::{ReplyTo, WaitReason};
-use ringdove_core::ids::{Incarnation, PartitionId, Sequence};
+use ringdove_core::ids::{Incarnation, PartitionId};
 use ringdove_core::outcome::RequestId;
-use ringdove_store::record::{self, Effect};
+use ringdove_store::record::Effect;
 use ringdove_store::value::Value;
 use ringdove_store::value::lock::Lock;
 
@@ -18,9 +19,7 @@ impl Partition {
     pub(crate) fn outlast_incarnation(&mut self, lane: &mut LaneState, former: Incarnation) {
         self.undo_script(lane);
         let (Role::Primary(primary), Some(replica)) = (&mut self.role, &self.replica) else { return };
-        primary.hand_over_blocked(lane);
-        primary.hand_over_attempts(lane);
-        primary.end_stall(lane);
+        primary.hand_over_operations(lane);
         let grants: Vec<RequestId> = lock_grants(lane, &primary.waiters, replica, former);
         retry_waiters(lane, (self.id, &mut primary.waiters), WaitReason::Rerouting, true);
         refuse_writes(lane, (self.id, &mut primary.waiters), &grants);
@@ -43,10 +42,7 @@ fn lock_grants(
         }
         _ => false,
     };
-    let records = replica
-        .tail
-        .groups()
-        .flat_map(|group| (group.first.0..).map(Sequence).zip(record::effects(group.records)));
+    let records = replica.tail.groups().flat_map(Group::effects);
     let mut grants =
         records.filter(|(sequence, effect)| *sequence > replica.commit && is_grant(effect)).peekable();
     let writes =
