@@ -30,6 +30,7 @@ pub use activity::Activity;
 pub(crate) use deadline::Deadline;
 pub use memory::Memory;
 pub use node_view::NodeView;
+pub(crate) use observers::Observed;
 pub(crate) use outbox::HELD_BACK_BYTES_MIN;
 pub use outbox::{ForNode, Outbox};
 pub(crate) use partition_set::PartitionSet;

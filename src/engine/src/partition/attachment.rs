@@ -196,7 +196,7 @@ impl Partition {
     /// Whether this node knows that the learners lack committed records, or would lack them after a restart.
     pub fn has_gap(&self) -> bool {
         match &self.role {
-            Role::Primary(primary) => primary.has_gap,
+            Role::Primary(primary) => primary.followers.has_gap,
             Role::Follower { .. } | Role::Unassigned => {
                 self.attachment.dropped_until.is_some()
                     || self.staging.as_ref().is_some_and(|staging| !staging.is_journaled)

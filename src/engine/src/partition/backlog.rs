@@ -6,7 +6,7 @@
 //! The followers of an observed partition keep backlogs too, so that an observer continues at the next primary.
 
 use super::{Partition, Replica};
-use crate::context::{LaneState, NodeView};
+use crate::context::{LaneState, NodeView, Observed};
 use ringdove_core::ids::{NodeId, Sequence};
 use ringdove_core::observer::Blob;
 use ringdove_store::record;
@@ -152,9 +152,15 @@ impl Replica {
 
     /// Adds the `count` records that the replica has just applied to its backlog, if it has one.
     #[inline(always)]
-    pub(super) fn extend_backlog(&mut self, lane: &mut LaneState, count: u32, records: &[u8]) {
+    pub(super) fn extend_backlog<'a>(
+        &mut self,
+        view: &NodeView,
+        observed: &mut Observed,
+        count: u64,
+        records: impl FnOnce() -> &'a [u8],
+    ) {
         if let Some(backlog) = &mut self.backlog {
-            lane.observed.appended_bytes += backlog.append(&lane.view, (self.last, count.into()), records);
+            observed.appended_bytes += backlog.append(view, (self.last, count), records());
         }
     }
 }

@@ -107,7 +107,7 @@ impl Partition {
                 replica.apply(&mut lane.memory.arena, lane.view.now, message.count, message.records);
             applied.inspect_err(|_| lane.stats.refused.malformed += 1)?;
             replica.tail.push_or_share(&Group::of(message), || kept(message.records, frame));
-            replica.extend_backlog(lane, message.count, message.records);
+            replica.extend_backlog(&lane.view, &mut lane.observed, message.count.into(), || message.records);
             lane.journal_records(message);
             lane.stats.records_applied += u64::from(message.count);
         }

@@ -75,7 +75,7 @@ impl Partition {
     pub(super) fn advance_handover(&mut self, lane: &mut LaneState) {
         let (partition, epoch) = (self.id, self.epoch);
         let (Role::Primary(primary), Some(replica)) = (&mut self.role, &self.replica) else { return };
-        let is_committed: bool = primary.unsent() == 0 && replica.commit == replica.last;
+        let is_committed: bool = primary.followers.unsent() == 0 && replica.commit == replica.last;
         let Some(handover) = &mut primary.handover else { return };
         let has_all = |it: &Follower| it.node == handover.to && it.is_in_sync() && it.acked == replica.last;
         let drained: bool = is_committed && primary.followers.iter().any(has_all);
@@ -95,7 +95,7 @@ impl Partition {
     /// Stops serving in the current epoch, because this primary has promised the next epoch.
     pub(super) fn stop_serving(&mut self, lane: &mut LaneState) {
         let Role::Primary(primary) = &mut self.role else { return };
-        primary.hand_over_blocked(lane);
+        primary.blocked.take().into_iter().for_each(|blocked| blocked.hand_over(lane));
         primary.sealed_us = Some(lane.view.now.mono_us);
         lane.mark_for_tick(self.id);
     }
@@ -103,7 +103,7 @@ impl Partition {
     /// Whether this node is the primary and an earlier primary may still be serving reads of the partition.
     pub(super) fn may_be_read_elsewhere(&mut self, lane: &LaneState) -> bool {
         let Role::Primary(primary) = &mut self.role else { return false };
-        primary.has_old_leases(lane)
+        primary.followers.has_old_leases(lane)
     }
 
     /// Asks the controller for a new epoch if the promised epoch does not arrive. That happens when the Raft leader

@@ -87,7 +87,7 @@ impl Partition {
             journal.push(&Item::Uncommitted { partition, first, count, records });
         }
         if let Role::Primary(primary) = &self.role {
-            for (first, records) in primary.unsent_records(replica) {
+            for (first, records) in primary.followers.unsent_records(replica) {
                 journal.push(&Item::Uncommitted { partition, first, count: 1, records });
             }
         }

@@ -165,8 +165,8 @@ impl Partition {
                 *sample = (replica.last, now_us);
             }
         }
-        let has_readers: bool =
-            !primary.replaceable && primary.followers.iter().any(|follower| follower.is_in_sync());
+        let has_readers: bool = !primary.followers.is_replaceable()
+            && primary.followers.iter().any(|follower| follower.is_in_sync());
         Some(if has_readers { primary.progress.committed_until_us } else { now_us })
     }
 

@@ -10,7 +10,7 @@
 //! 1. No rebuild waits for a former primary that did not hand over ([`Assignment::awaited`]).
 //! 2. A new attempt to attach the learner continues from the records that the learner has (`attachment.rs`).
 //! 3. While there are eligible replicas, the primary commits nothing without a learner that it is attaching again.
-//!    So the attempt never begins beyond the learner's last record (`Primary::commit_limit`).
+//!    So the attempt never begins beyond the learner's last record (`Followers::commit_limit`).
 //! 4. A learner that has to drop records asks for its snapshot at once. Builds before level 4 drop their records
 //!    silently, so below that level the primary defers only the first attempt.
 

@@ -169,7 +169,7 @@ fn outgoing_snapshots(engine: EngineView<'_>) -> Vec<(u16, NodeId, u64, f64)> {
     let mut found = Vec::new();
     for partition in engine.partitions().iter() {
         let (Role::Primary(primary), Some(replica)) = (&partition.role, &partition.replica) else { continue };
-        for follower in &primary.followers {
+        for follower in primary.followers.iter() {
             if let Some(sending) = follower.sending() {
                 let total = replica.shard.len().max(1) as f64;
                 let percent = if follower.is_bound() {

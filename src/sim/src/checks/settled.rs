@@ -127,7 +127,7 @@ fn followers(cluster: &Cluster, id: PartitionId, assignment: &Assignment) -> Str
     let primary = primary.and_then(|sim| sim.engine.view().partitions().get(id.index()));
     match primary.map(|primary| (&primary.role, &primary.replica)) {
         Some((Role::Primary(primary), Some(replica))) => {
-            format!("at {} of {}, followed by {:?}", replica.commit, replica.last, primary.followers)
+            format!("at {} of {}, followed by {:?}", replica.commit, replica.last, &primary.followers[..])
         }
         _ => "not led".into(),
     }

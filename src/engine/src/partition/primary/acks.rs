@@ -1,7 +1,7 @@
 //! How a primary handles its followers' acknowledgements and refusals, detects lagging followers, and advances the
 //! commit.
 
-use super::{Context, Follower, Primary};
+use super::{Context, Followers};
 use crate::context::LaneState;
 use crate::controller::Report;
 use crate::message::AppendError;
@@ -18,7 +18,7 @@ impl Partition {
             return;
         }
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        let Some(index) = primary.follower_index(node) else { return };
+        let Some(index) = primary.followers.index_of(node) else { return };
         let follower = &mut primary.followers[index];
         follower.confirmed = follower.confirmed.max(fence);
         follower.is_busy = false;
@@ -45,7 +45,7 @@ impl Partition {
     /// Handles the refusal by `node` of the records that `mark` describes.
     pub fn refused(&mut self, lane: &mut LaneState, node: NodeId, mark: Mark, refusal: AppendError) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        let Some(index) = primary.follower_index(node) else { return };
+        let Some(index) = primary.followers.index_of(node) else { return };
         let is_current = primary.followers[index].is_of(mark.attempt);
         primary.followers[index].is_busy = matches!(refusal, AppendError::Busy { .. });
         match refusal {
@@ -62,7 +62,7 @@ impl Partition {
             AppendError::Gap(_) | AppendError::Unknown if !is_current => {}
             AppendError::Gap(_) if mark.round != primary.followers[index].round => {}
             AppendError::Gap(expected) => {
-                primary.fill_gap(&mut cx, index, expected);
+                primary.followers.fill_gap(&mut cx, index, expected);
                 self.advance_commit(lane);
             }
             AppendError::Fenced(promised) => {
@@ -79,7 +79,7 @@ impl Partition {
                 // incomplete learner restarts its snapshot. For other followers, the timer resends the records.
                 let follower = &mut primary.followers[index];
                 if !follower.is_bound() {
-                    return primary.restart_snapshot(&mut cx, index);
+                    return primary.followers.restart_snapshot(&mut cx, index);
                 }
                 follower.progress_us = cx.lane.view.now.mono_us;
                 let version = cx.lane.view.table.version;
@@ -92,23 +92,22 @@ impl Partition {
     pub fn resume_follower(&mut self, lane: &mut LaneState, node: NodeId) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         if let Some(index) =
-            primary.follower_index(node).filter(|&index| primary.followers[index].is_attached())
+            primary.followers.index_of(node).filter(|&index| primary.followers[index].is_attached())
         {
-            primary.probe(&mut cx, index);
+            primary.followers.probe(&mut cx, index);
         }
     }
 
     /// Runs the primary's timers: resending, lag detection, commit notices and snapshots.
     pub fn tick_primary(&mut self, lane: &mut LaneState) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        primary.drop_expired_leases(cx.lane);
-        for old_lease in &primary.old_leases {
-            cx.lane.outbox.send_heartbeat_now(old_lease.node);
-        }
+        primary.followers.ask_old_readers(cx.lane);
         for index in 0..primary.followers.len() {
-            primary.tick_follower(&mut cx, index);
+            if primary.followers.tick(&mut cx, index) {
+                primary.pump(&mut cx, index);
+            }
         }
-        primary.poll_voters(cx.lane);
+        primary.followers.poll_voters(cx.lane, primary.replies.oldest_us(cx.lane).is_some());
         self.advance_commit(lane);
         self.tick_waiters(lane);
         self.tick_blocked(lane);
@@ -133,14 +132,14 @@ impl Partition {
     /// has a complete replica; otherwise its snapshot restarts.
     pub fn relinked(&mut self, lane: &mut LaneState, node: NodeId) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        let Some(index) = primary.follower_index(node) else { return };
+        let Some(index) = primary.followers.index_of(node) else { return };
         let follower = &mut primary.followers[index];
         follower.lagging_since_us = None;
         if follower.is_bound() {
             let acked: Sequence = follower.acked;
-            primary.resend(&mut cx, index, acked);
+            primary.followers.resend(&mut cx, index, acked);
         } else {
-            primary.restart_snapshot(&mut cx, index);
+            primary.followers.restart_snapshot(&mut cx, index);
         }
     }
 
@@ -153,24 +152,19 @@ impl Partition {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         let limit: Sequence = primary.commit_limit(cx.lane);
         if limit > Sequence(0) {
-            primary.commit(&mut cx, limit);
+            let commit: Sequence = primary.followers.acknowledged(&cx, limit);
+            primary.commit(&mut cx, commit);
         }
-        primary.release(&mut cx);
+        primary.replies.release(&mut cx, &primary.followers, primary.stall.is_some());
     }
 }
 
-impl Primary {
-    /// The index of a replica among the followers.
-    pub(in crate::partition) fn follower_index(&self, node: NodeId) -> Option<usize> {
-        self.followers.iter().position(|follower| follower.node == node)
-    }
-
+impl Followers {
     /// Handles a follower's report that it lacks the records from `expected` on.
     fn fill_gap(&mut self, cx: &mut Context<'_>, index: usize, expected: Sequence) {
         let sent_last = self.sent_last(cx.replica);
-        let Context { lane, replica, id: partition, epoch, .. } = cx;
-        let (partition, epoch) = (*partition, *epoch);
-        let follower = &mut self.followers[index];
+        let &mut Context { ref mut lane, ref replica, id: partition, epoch, .. } = cx;
+        let follower = &mut self[index];
         let node = follower.node;
         if expected.0 > 0 && expected <= follower.acked {
             // The refusal is stale, because the follower has acknowledged more records since.
@@ -196,10 +190,11 @@ impl Primary {
         self.resend(cx, index, has);
     }
 
-    /// Runs the timers of one follower.
-    fn tick_follower(&mut self, cx: &mut Context<'_>, index: usize) {
+    /// Runs the timers of one follower. Returns true if its snapshot should continue.
+    fn tick(&mut self, cx: &mut Context<'_>, index: usize) -> bool {
         let (partition, epoch, now_us) = (cx.id, cx.epoch, cx.lane.view.now.mono_us);
-        let follower = &mut self.followers[index];
+        let has_sent_all: bool = self.unsent() == 0;
+        let follower = &mut self[index];
         let node = follower.node;
         let lagging = Report::Lagging { partition, epoch, node, sound: true };
         if !cx.lane.peers.linked(node) {
@@ -213,7 +208,7 @@ impl Primary {
                 follower.lagging_since_us = Some(now_us);
                 cx.lane.outbox.report(lagging);
             }
-            return;
+            return false;
         }
         if follower.is_attached() && follower.acked < cx.replica.last {
             if follower.lags(cx.lane) {
@@ -229,30 +224,18 @@ impl Primary {
                     self.resend(cx, index, acked);
                 }
             }
-        } else if follower.is_attached() && follower.commit_sent < cx.replica.commit && self.log.count() == 0
-        {
+        } else if follower.is_attached() && follower.commit_sent < cx.replica.commit && has_sent_all {
             follower.commit_sent = cx.replica.commit;
             self.probe(cx, index);
         }
-        self.tick_snapshot(cx, index);
+        self.tick_snapshot(cx, index)
     }
 
-    /// Commits the records that all in-sync replicas and attached learners have acknowledged, up to `limit`.
-    fn commit(&mut self, cx: &mut Context<'_>, limit: Sequence) {
-        let Context { lane, replica, id, .. } = cx;
-        let ack_set = || self.followers.iter().filter(|follower| follower.is_attached());
-        let reach = if ack_set().next().is_some() { self.sent_last(replica) } else { replica.last };
-        let counts = |_: &&Follower| !lane.view.config.mutation.is(Mutant::AcknowledgeEarly);
-        let commit =
-            ack_set().filter(counts).map(|follower| follower.acked).fold(reach.min(limit), Sequence::min);
-        let commit = replica.tail.between_operations(commit);
-        debug_assert!(commit <= replica.last);
-        if lane.view.reported.writes {
-            self.announce(lane, (*id, replica), commit);
-        }
-        replica.committed(commit);
-        if replica.commit == replica.last {
-            self.pending.clear();
-        }
+    /// The last record up to `limit` that all in-sync replicas and attached learners have acknowledged.
+    fn acknowledged(&self, Context { lane, replica, .. }: &Context<'_>, limit: Sequence) -> Sequence {
+        let reach = if self.attached().next().is_some() { self.sent_last(replica) } else { replica.last };
+        let counted = self.attached().filter(|_| !lane.view.config.mutation.is(Mutant::AcknowledgeEarly));
+        let acked = counted.map(|follower| follower.acked).fold(reach.min(limit), Sequence::min);
+        replica.tail.between_operations(acked)
     }
 }

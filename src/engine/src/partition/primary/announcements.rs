@@ -7,14 +7,14 @@
 //! - The `COMMIT` of a distributed transaction. The client may have its reply already, and no replica has answered a read
 //!   of the keys since it received the prepared transaction.
 
-use super::{Context, Primary};
+use super::{Context, Followers};
 use crate::context::{Activity, LaneState};
 use crate::partition::Replica;
 use crate::partition::log::Group;
 use crate::waiting::ReplyTo;
-use ringdove_core::ids::{PartitionId, Sequence};
+use ringdove_core::ids::Sequence;
 use ringdove_core::mutants::Mutant;
-use ringdove_store::record::{self, RecordLog};
+use ringdove_store::record;
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -40,77 +40,62 @@ impl Unannounced {
             cx.lane.outbox.report_activities(activities);
         }
     }
-}
 
-impl Primary {
-    /// Keeps the reports of the last `logged` records until they are due. `by` has requested those records.
+    /// Keeps the reports of the last `logged` records until they are due.
     #[cold]
-    pub(super) fn note_writes(
+    pub(super) fn note(
         &mut self,
-        lane: &mut LaneState,
-        (id, replica): (PartitionId, &Replica),
+        cx: &mut Context<'_>,
         logged: usize,
-        by: ReplyTo,
+        mut activities: Vec<Activity>,
+        is_stalled: bool,
     ) {
-        let log: &RecordLog = if self.has_subscribers() { &self.log } else { &lane.lone_log };
-        let mut activities: Vec<Activity> =
-            Activity::of_records(id, log.records_since(log.count() - logged), logged, by);
         // A stalled primary logs only housekeeping.
-        if self.stall.is_some() || lane.view.config.mutation.is(Mutant::AnnounceBeforeCommit) {
-            lane.outbox.report_activities(&mut activities);
+        if is_stalled || cx.lane.view.config.mutation.is(Mutant::AnnounceBeforeCommit) {
+            cx.lane.outbox.report_activities(&mut activities);
         }
-        let end: u64 = replica.last.next().0;
-        self.unannounced.0.push_back((end - logged as u64..end, activities));
+        let end: u64 = cx.replica.last.next().0;
+        self.0.push_back((end - logged as u64..end, activities));
     }
 
-    /// Reports the records up to `commit`, which are about to be committed.
+    /// Reports the records that are about to be committed.
     #[cold]
-    pub(super) fn announce(
-        &mut self,
-        lane: &mut LaneState,
-        (id, replica): (PartitionId, &Replica),
-        commit: Sequence,
-    ) {
-        // After a handover, the previous primary has reported its own writes.
-        let (mut next, end): (u64, u64) = (replica.commit.max(self.handed_over).next().0, commit.next().0);
-        while let Some((records, mut activities)) = self.unannounced.0.pop_front_if(|(it, _)| it.end <= end) {
+    pub(super) fn announce(&mut self, cx: &mut Context<'_>, followers: &Followers, records: Range<u64>) {
+        let Range { start: mut next, end } = records;
+        while let Some((records, mut activities)) = self.0.pop_front_if(|(it, _)| it.end <= end) {
             // Other operations were committed while nobody subscribed.
             if records.end > next {
-                self.announce_from_log(lane, (id, replica), next..records.start);
-                lane.outbox.report_activities(&mut activities);
+                announce_from_log(cx, followers, next..records.start);
+                cx.lane.outbox.report_activities(&mut activities);
                 next = records.end;
             }
         }
-        self.announce_from_log(lane, (id, replica), next..end);
+        announce_from_log(cx, followers, next..end);
     }
+}
 
-    /// Reports records that an earlier primary has logged, or that were logged while nobody subscribed.
-    fn announce_from_log(
-        &self,
-        lane: &mut LaneState,
-        (id, replica): (PartitionId, &Replica),
-        wanted: Range<u64>,
-    ) {
-        if wanted.is_empty() || lane.view.config.mutation.is(Mutant::AnnounceOnlyNoted) {
-            return;
-        }
-        let sent = replica.tail.groups().flat_map(Group::effects);
-        let unsent = self
-            .unsent_records(replica)
-            .flat_map(|(sequence, bytes)| record::effects(bytes).map(move |effect| (sequence, effect)));
-        let (mut activities, mut found): (Vec<Activity>, u64) = (Vec::new(), 0);
-        for (_, effect) in sent
-            .chain(unsent)
-            .skip_while(|(sequence, _)| sequence.0 < wanted.start)
-            .take_while(|(sequence, _)| sequence.0 < wanted.end)
-        {
-            Activity::add_effect(id, &effect, ReplyTo::Nobody, &mut activities);
-            found += 1;
-        }
-        // A primary without followers keeps no records, and a snapshot replaces those before it.
-        if found < wanted.end - wanted.start {
-            activities = vec![Activity::Cleared];
-        }
-        lane.outbox.report_activities(&mut activities);
+/// Reports records that an earlier primary has logged, or that were logged while nobody subscribed.
+fn announce_from_log(cx: &mut Context<'_>, followers: &Followers, wanted: Range<u64>) {
+    let &mut Context { ref mut lane, ref replica, id, .. } = cx;
+    if wanted.is_empty() || lane.view.config.mutation.is(Mutant::AnnounceOnlyNoted) {
+        return;
     }
+    let sent = replica.tail.groups().flat_map(Group::effects);
+    let unsent = followers
+        .unsent_records(replica)
+        .flat_map(|(sequence, bytes)| record::effects(bytes).map(move |effect| (sequence, effect)));
+    let (mut activities, mut found): (Vec<Activity>, u64) = (Vec::new(), 0);
+    for (_, effect) in sent
+        .chain(unsent)
+        .skip_while(|(sequence, _)| sequence.0 < wanted.start)
+        .take_while(|(sequence, _)| sequence.0 < wanted.end)
+    {
+        Activity::add_effect(id, &effect, ReplyTo::Nobody, &mut activities);
+        found += 1;
+    }
+    // A primary without followers keeps no records, and a snapshot replaces those before it.
+    if found < wanted.end - wanted.start {
+        activities = vec![Activity::Cleared];
+    }
+    lane.outbox.report_activities(&mut activities);
 }

@@ -13,10 +13,10 @@ mod wakeup;
 pub(super) use queue::Blocked;
 
 use super::replies::deliver;
-use super::{Context, Executed, Primary};
+use super::{Asked, Context, Executed, Primary};
 use crate::context::{LaneState, Refusal};
 use crate::message::ForwardOutcome;
-use crate::partition::{Partition, Role};
+use crate::partition::Partition;
 use crate::waiting::{Gone, Parked, ReplyTo, WaitReason};
 use queue::{BlockedOp, Position, WaitQueue};
 use ringdove_commands::command::{self, Awaited, Sources};
@@ -48,23 +48,17 @@ impl Recheck {
     }
 }
 
-impl Primary {
-    /// Whether an operation with this deadline still has time to wait for a key.
-    #[inline]
-    pub(super) fn may_wait(lane: &LaneState, deadline_us: u64) -> bool {
-        lane.view.now.mono_us < lane.view.waits_until_us(deadline_us)
-    }
+/// Whether an operation with this deadline still has time to wait for a key.
+#[inline]
+pub(super) fn may_wait(lane: &LaneState, deadline_us: u64) -> bool {
+    lane.view.now.mono_us < lane.view.waits_until_us(deadline_us)
+}
 
+impl Primary {
     /// Runs a blocking command. If the command has to wait, queues it until one of its keys is written.
     #[cold]
-    pub(super) fn run_or_block(
-        &mut self,
-        cx: &mut Context<'_>,
-        op: &Op<'_>,
-        reply_to: ReplyTo,
-        deadline_us: u64,
-        out: &mut Vec<u8>,
-    ) -> Executed {
+    pub(super) fn run_or_block(&mut self, cx: &mut Context<'_>, asked: Asked<'_>) -> Executed {
+        let Asked { op, reply_to, deadline_us, .. } = asked;
         if cx.lane.view.config.mutation.is(Mutant::ResolveLastIdAgain)
             && let [before @ .., key, b"$"] = op.args
         {
@@ -72,17 +66,17 @@ impl Primary {
             let last_id = entry.and_then(|entry| Some(entry.value.as_stream()?.header().last_id));
             let last_id = last_id.unwrap_or_default().text();
             let args = &[before, &[key, &last_id]].concat();
-            return self.run_or_block(cx, &Op { args, ..*op }, reply_to, deadline_us, out);
+            return self.run_or_block(cx, Asked { op: &Op { args, ..*op }, ..asked });
         }
         let queues = || command::awaited(op.spec, op.map, op.args);
         let is_behind = command::is_pop(op.spec)
-            && Primary::may_wait(cx.lane, deadline_us)
+            && may_wait(cx.lane, deadline_us)
             && self
                 .blocked
                 .as_ref()
                 .is_some_and(|blocked| queues().iter().any(|queue| blocked.is_reserved(cx, queue)));
         let sources = if is_behind { Sources::None } else { Sources::All };
-        let retry = match self.run(cx, op, reply_to, deadline_us, sources, out) {
+        let retry = match self.run(cx, asked, sources) {
             Ok(executed) => return executed,
             Err(retry) => retry,
         };
@@ -126,16 +120,17 @@ impl Primary {
         }
     }
 
-    /// Whether operations wait for keys that have been written.
-    #[inline]
-    pub(super) fn has_to_serve(&self) -> bool {
-        self.blocked.as_ref().is_some_and(|blocked| !blocked.written.is_empty())
+    /// Retries the operations that wait for written keys, if there are any.
+    #[inline(always)]
+    pub(super) fn serve(&mut self, cx: &mut Context<'_>) {
+        if self.blocked.as_ref().is_some_and(|blocked| !blocked.written.is_empty()) {
+            self.serve_written(cx);
+        }
     }
 
-    /// Retries the operations that wait for written keys. In each queue, they run in order of arrival until one has to
-    /// keep waiting.
+    /// In each queue, the operations run in order of arrival until one has to keep waiting.
     #[cold]
-    pub(super) fn serve(&mut self, cx: &mut Context<'_>) {
+    fn serve_written(&mut self, cx: &mut Context<'_>) {
         // Clients may disconnect during a job, so they are served by the tick that follows the job.
         if cx.lane.is_in_job {
             return;
@@ -172,23 +167,6 @@ impl Primary {
         }
     }
 
-    /// Runs an operation without first freeing memory for it. If memory is short, the reply is an error.
-    fn run_without_eviction(
-        &mut self,
-        cx: &mut Context<'_>,
-        op: &Op<'_>,
-        reply_to: ReplyTo,
-        deadline_us: u64,
-        sources: Sources,
-        out: &mut Vec<u8>,
-    ) -> Result<Executed, Recheck> {
-        // The operation that lets this one go first may be in its last attempt.
-        let had_freed: bool = std::mem::replace(&mut cx.lane.has_freed_memory, true);
-        let executed = self.run(cx, op, reply_to, deadline_us, sources, out);
-        cx.lane.has_freed_memory = had_freed;
-        executed
-    }
-
     /// Runs an operation again, whose estimated work is `steps`. Returns false if it has to continue to wait.
     fn run_again(&mut self, cx: &mut Context<'_>, position: Position, sources: Sources, steps: u64) -> bool {
         let taken = self.blocked.as_mut().and_then(|blocked| blocked.remove(position));
@@ -214,17 +192,22 @@ impl Primary {
         let (reply_to, deadline_us) = (waiting.reply_to, waiting.deadline_us);
         let opened = waiting.op.encoded().open(&cx.lane.view.table.places)?;
         let (op, mut out) = (opened.as_op(), Vec::new());
-        match self.obstacle_to_continuing(cx, &op).or_else(|| self.lock_in_the_way(cx, &op)) {
-            None => match self.run_without_eviction(cx, &op, reply_to, deadline_us, sources, &mut out) {
-                Ok(Executed::Done) => deliver(cx.lane, reply_to, out.into()),
-                Ok(Executed::Failed(outcome)) => deliver(cx.lane, reply_to, ReplyBytes::of(outcome, out)),
-                Ok(Executed::Waiting(_) | Executed::NotNow(_) | Executed::Full | Executed::Long) => {}
-                Err(retry) => return Some(again_us(cx.lane, deadline_us, retry)),
-            },
-            Some(reason) if now_us >= deadline_us => {
-                cx.lane.refuse(reply_to, cx.id, Refusal::NotRun(reason));
+        if let Some(reason) = self.obstacle_to_continuing(cx, &op).or_else(|| self.lock_in_the_way(cx, &op)) {
+            if now_us < deadline_us {
+                return Some(now_us + RETRY_US);
             }
-            Some(_) => return Some(now_us + RETRY_US),
+            cx.lane.refuse(reply_to, cx.id, Refusal::NotRun(reason));
+            return None;
+        }
+        // Nothing is evicted for this operation. The operation that lets it go first may be in its last attempt.
+        let had_freed: bool = std::mem::replace(&mut cx.lane.has_freed_memory, true);
+        let executed = self.run(cx, Asked::new(&op, reply_to, deadline_us, &mut out), sources);
+        cx.lane.has_freed_memory = had_freed;
+        match executed {
+            Ok(Executed::Done) => deliver(cx.lane, reply_to, out.into()),
+            Ok(Executed::Failed(outcome)) => deliver(cx.lane, reply_to, ReplyBytes::of(outcome, out)),
+            Ok(Executed::Waiting(_) | Executed::NotNow(_) | Executed::Full | Executed::Long) => {}
+            Err(retry) => return Some(again_us(cx.lane, deadline_us, retry)),
         }
         None
     }
@@ -237,7 +220,7 @@ impl Primary {
         }
         let Some(blocked) = &mut self.blocked else { return };
         let Some(waiting) = blocked.ops.get(&position) else { return };
-        if !waiting.waits_for_lock() && Primary::may_wait(cx.lane, waiting.deadline_us) {
+        if !waiting.waits_for_lock() && may_wait(cx.lane, waiting.deadline_us) {
             return blocked.recheck_queues(cx.lane, position);
         }
         let sources = blocked.sources_at_timeout(cx, position);
@@ -247,6 +230,32 @@ impl Primary {
 }
 
 impl Blocked {
+    /// Sends the blocked operations back to be retried at the next primary, in the same order. Called when this node
+    /// stops serving as primary.
+    pub(in crate::partition) fn hand_over(self, lane: &mut LaneState) {
+        for BlockedOp { reply_to, op, deadline_us, .. } in self.ops.into_values() {
+            match reply_to {
+                ReplyTo::Node(node, id) => {
+                    let outcome = ForwardOutcome::Stale(lane.view.table.version);
+                    lane.outbox.reply(node, id, outcome, &[]);
+                }
+                _ => {
+                    lane.outbox.to_retry(Parked { reply_to, op, deadline_us, reason: WaitReason::Rerouting })
+                }
+            }
+        }
+    }
+
+    fn cancel(&mut self, cx: &mut Context<'_>, gone: &Gone) {
+        let gone = self.ops.iter().filter(|(_, blocked)| gone.includes(blocked.reply_to));
+        for position in gone.map(|(&position, _)| position).collect::<Vec<_>>() {
+            if let Some(ended) = self.remove(position) {
+                self.note_ended(&ended);
+                cx.lane.refuse(ended.reply_to, cx.id, Refusal::NotRun(WaitReason::Cancelled));
+            }
+        }
+    }
+
     /// The estimated work of a blocked operation, if it ran now.
     fn steps_of(&self, cx: &Context<'_>, position: Position) -> u64 {
         let opened = self.ops.get(&position).and_then(|it| it.op.encoded().open(&cx.lane.view.table.places));
@@ -275,18 +284,16 @@ impl Partition {
             return;
         }
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        if primary.has_become_read_only(cx.lane) {
+        if primary.observers.has_become_read_only(cx.lane) {
             // The commands run again, which refuses those that write.
-            primary.hand_over_blocked(cx.lane);
+            primary.blocked.take().into_iter().for_each(|blocked| blocked.hand_over(cx.lane));
         }
         let Some(blocked) = &mut primary.blocked else { return };
         for position in blocked.take_due(cx.lane.view.now.mono_us) {
             primary.recheck(&mut cx, position);
         }
         primary.serve(&mut cx);
-        if primary.blocked.as_ref().is_some_and(|blocked| blocked.ops.is_empty()) {
-            primary.blocked = None;
-        }
+        primary.blocked.take_if(|blocked| blocked.ops.is_empty());
     }
 
     /// Handles the confirmation from `node` that the client of its operation `id` is still waiting. Returns false if
@@ -303,37 +310,8 @@ impl Partition {
 
     /// Cancels the blocked operations whose requesters are gone, so that nothing is popped or locked for them.
     pub(crate) fn unblock(&mut self, lane: &mut LaneState, gone: &Gone) {
-        if let Some((primary, mut cx)) = self.as_primary(lane) {
-            primary.cancel_attempts(&mut cx, gone);
-        }
-        let Role::Primary(primary) = &mut self.role else { return };
-        let Some(blocked) = &mut primary.blocked else { return };
-        let gone = blocked.ops.iter().filter(|(_, blocked)| gone.includes(blocked.reply_to));
-        for position in gone.map(|(&position, _)| position).collect::<Vec<_>>() {
-            if let Some(ended) = blocked.remove(position) {
-                blocked.note_ended(&ended);
-                let reason = WaitReason::Cancelled;
-                lane.refuse(ended.reply_to, self.id, Refusal::NotRun(reason));
-            }
-        }
-    }
-}
-
-impl Primary {
-    /// Sends the blocked operations back to be retried at the next primary, in the same order. Called when this node
-    /// stops serving as primary.
-    pub(in crate::partition) fn hand_over_blocked(&mut self, lane: &mut LaneState) {
-        let Some(blocked) = self.blocked.take() else { return };
-        for BlockedOp { reply_to, op, deadline_us, .. } in blocked.ops.into_values() {
-            match reply_to {
-                ReplyTo::Node(node, id) => {
-                    let outcome = ForwardOutcome::Stale(lane.view.table.version);
-                    lane.outbox.reply(node, id, outcome, &[]);
-                }
-                _ => {
-                    lane.outbox.to_retry(Parked { reply_to, op, deadline_us, reason: WaitReason::Rerouting })
-                }
-            }
-        }
+        let Some((primary, mut cx)) = self.as_primary(lane) else { return };
+        primary.coordinator.cancel(&mut cx, gone);
+        primary.blocked.iter_mut().for_each(|blocked| blocked.cancel(&mut cx, gone));
     }
 }

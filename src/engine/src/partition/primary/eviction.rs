@@ -1,7 +1,7 @@
 //! Deletes entries that no client has deleted: those that have expired, the victims of eviction, and the entries of
 //! destroyed maps. Only the primary does this, and it replicates the deletes.
 
-use super::transactions::Locks;
+use super::transactions::{Locks, Participant};
 use super::{Context, Primary};
 use crate::context::LaneState;
 use crate::partition::Partition;
@@ -91,7 +91,7 @@ impl Partition {
         let destroyed: Vec<MapId> = maps
             .filter(|&map| {
                 cx.lane.view.table.is_destroyed(map)
-                    && primary.locks.as_ref().is_none_or(|locks| !locks.concern(map))
+                    && primary.participant.locks().is_none_or(|locks| !locks.concern(map))
             })
             .collect();
         for map in destroyed {
@@ -125,11 +125,11 @@ impl Primary {
         cx: &mut Context<'_>,
         run: impl FnOnce(&mut Keyspace<'_>, Option<&Locks>) -> R,
     ) -> (usize, R) {
-        let locks: Option<Box<Locks>> = self.locks.take();
+        let participant: Participant = std::mem::take(&mut self.participant);
         let respected: Option<&Locks> =
-            locks.as_deref().filter(|_| !cx.lane.view.config.mutation.is(Mutant::SweepLockedKeys));
+            participant.locks().filter(|_| !cx.lane.view.config.mutation.is(Mutant::SweepLockedKeys));
         let result: (usize, R) = self.with_keyspace(cx, |keys| run(keys, respected));
-        self.locks = locks;
+        self.participant = participant;
         result
     }
 }

@@ -1,20 +1,43 @@
-//! How a primary makes sure that its partition has not been recovered from an eligible replica.
+//! How a primary makes sure that its epoch is current, and that its partition has not been recovered from an eligible replica.
 //!
 //! Such a recovery needs a promise from every listed learner and, from level 5 on, from a majority of the voters. A node
 //! that has promised a later epoch grants no further lease. The lease of one attached learner therefore rules a recovery
 //! out, and so do the leases of a majority of the voters.
 
-use super::Primary;
-use crate::context::LaneState;
+use super::{Context, Followers};
+use crate::context::{LaneState, ReleaseCondition};
 use ringdove_core::ids::{Level, NodeId};
 
-/// The voters' confirmations of the rounds for which fenced reads wait.
+/// The fence rounds, in which the followers confirm that the epoch is still current. A fenced read relies on them instead
+/// of leases, and waits for the round that the next flush sends.
 #[derive(Debug, Default)]
-pub(super) struct Poll {
+pub(super) struct Fence {
+    /// The number of rounds sent so far.
+    round: u64,
+    /// True if fenced reads are waiting for the next round.
+    is_due: bool,
+    sent_us: u64,
     /// The round that the voters are asked to confirm, and when they were asked.
     asked: Option<(u64, u64)>,
-    /// The latest round that a majority has confirmed.
+    /// The latest round that a majority of the voters has confirmed.
     confirmed: u64,
+}
+
+impl Fence {
+    pub(super) fn round(&self) -> u64 {
+        self.round
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        self.is_due
+    }
+
+    /// The round that a read executed now waits for. All reads until the next flush share that round.
+    pub(super) fn request(&mut self, cx: &mut Context<'_>) -> ReleaseCondition {
+        self.is_due = true;
+        cx.lane.dirty(cx.id);
+        ReleaseCondition::Fence(self.round + 1)
+    }
 }
 
 /// Whether a majority of the voters has granted a lease that is valid at `at_us`. All live members must have done so
@@ -29,9 +52,51 @@ fn is_leased_by_voters(lane: &LaneState, at_us: u64) -> bool {
     }
 }
 
-impl Primary {
+impl Followers {
+    /// Whether a reply's release condition holds.
+    #[inline]
+    pub(super) fn may_release(
+        &self,
+        lane: &LaneState,
+        condition: ReleaseCondition,
+        leased: impl FnOnce() -> bool,
+    ) -> bool {
+        match condition {
+            ReleaseCondition::Commit => true,
+            ReleaseCondition::Leases => leased(),
+            // A primary without followers is always confirmed, even in a minority, so check the majority too.
+            ReleaseCondition::Fence(round) => self.is_confirmed(round) && lane.view.sees_majority(),
+        }
+    }
+
+    /// Whether every replica that acknowledges writes has confirmed the epoch in this round or a later one. That proves
+    /// that no other node was primary when the round began.
+    fn is_confirmed(&self, round: u64) -> bool {
+        self.attached().all(|follower| follower.confirmed >= round)
+            && (!self.is_replaceable() || self.has_attached_learner() || self.fence.confirmed >= round)
+    }
+
+    /// Starts a fence round, which asks the whole ack set to confirm the epoch.
+    pub(super) fn send_fence(&mut self, cx: &mut Context<'_>) {
+        self.fence.is_due = false;
+        self.fence.round += 1;
+        self.fence.sent_us = cx.lane.view.now.mono_us;
+        for index in 0..self.len() {
+            if self[index].is_attached() {
+                self.probe(cx, index);
+            }
+        }
+    }
+
+    /// Starts another round if the last one is old. Its request may have been lost, or the followers may have changed since.
+    pub(super) fn repeat_fence(&mut self, cx: &mut Context<'_>) {
+        if cx.lane.view.now.mono_us >= self.fence.sent_us + cx.lane.view.config.resend_us {
+            self.send_fence(cx);
+        }
+    }
+
     fn has_attached_learner(&self) -> bool {
-        self.followers.iter().any(|follower| follower.is_attached() && !follower.is_in_sync())
+        self.iter().any(|follower| follower.is_attached() && !follower.is_in_sync())
     }
 
     /// Whether leases rule out a recovery, given those of the attached followers.
@@ -40,30 +105,25 @@ impl Primary {
         let now_us: u64 = lane.view.now.mono_us;
         match lane.view.table.level >= Level::RETAINED_COPIES {
             true => self.has_attached_learner() || is_leased_by_voters(lane, now_us),
-            false => self.followers.iter().all(|follower| now_us < lane.peers.lease_until_us(follower.node)),
+            false => self.iter().all(|follower| now_us < lane.peers.lease_until_us(follower.node)),
         }
-    }
-
-    /// Whether no recovery had happened when `round` began, given that the attached followers have confirmed the round.
-    pub(super) fn is_confirmed_against_recovery(&self, round: u64) -> bool {
-        self.has_attached_learner() || self.poll.confirmed >= round
     }
 
     /// Asks the voters to confirm the latest round, and notes their answers. A lease that was granted for a later
     /// heartbeat is a confirmation, whatever the rates of the clocks are.
-    pub(super) fn poll_voters(&mut self, lane: &mut LaneState) {
+    pub(super) fn poll_voters(&mut self, lane: &mut LaneState, has_waiters: bool) {
         let table = &lane.view.table;
-        if !self.replaceable || self.has_attached_learner() || table.level < Level::RETAINED_COPIES {
+        if !self.is_replaceable() || self.has_attached_learner() || table.level < Level::RETAINED_COPIES {
             return;
         }
         let peers = &lane.view.config.peers;
-        if let Some((round, asked_us)) = self.poll.asked
+        if let Some((round, asked_us)) = self.fence.asked
             && is_leased_by_voters(lane, asked_us + peers.lease_us - peers.lease_margin_us)
         {
-            self.poll = Poll { asked: None, confirmed: round };
+            (self.fence.asked, self.fence.confirmed) = (None, round);
         }
-        if self.poll.confirmed < self.fence_round && !self.waiters.is_empty() {
-            self.poll.asked.get_or_insert((self.fence_round, lane.view.now.mono_us));
+        if self.fence.confirmed < self.fence.round && has_waiters {
+            self.fence.asked.get_or_insert((self.fence.round, lane.view.now.mono_us));
             let voters = table.stores.voters.iter().filter_map(|&voter| table.member_of(voter));
             for member in voters.filter(|member| member.node != lane.view.me) {
                 lane.outbox.send_heartbeat_now(member.node);

@@ -40,7 +40,7 @@ pub struct Follower {
     pub(super) probed_us: u64,
     /// The last commit position that was sent to the follower.
     pub commit_sent: Sequence,
-    /// The last round in which the follower confirmed that the epoch is still current (see `Primary::fence_round`).
+    /// The last round in which the follower confirmed that the epoch is still current (see `fencing.rs`).
     pub(super) confirmed: u64,
 }
 

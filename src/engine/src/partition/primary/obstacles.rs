@@ -1,6 +1,6 @@
 //! The reasons why a primary cannot run an operation or log a record now.
 
-use super::{Context, Primary};
+use super::{Context, Follower, Followers, Primary};
 use crate::context::LaneState;
 use crate::partition::{Partition, Replica, Role};
 use crate::waiting::WaitReason;
@@ -15,8 +15,8 @@ impl Partition {
         match &self.role {
             Role::Primary(_) if self.is_sealed() => Some(WaitReason::Failover),
             Role::Primary(primary) if primary.handover.is_some() => Some(WaitReason::Handover),
-            Role::Primary(primary) if !primary.leased(lane) => Some(WaitReason::NoPrimary),
-            Role::Primary(primary) => primary.is_short(lane).then_some(WaitReason::NoReplicas),
+            Role::Primary(primary) if !primary.followers.leased(lane) => Some(WaitReason::NoPrimary),
+            Role::Primary(primary) => primary.followers.is_short(lane).then_some(WaitReason::NoReplicas),
             Role::Follower { .. } | Role::Unassigned => Some(WaitReason::NoPrimary),
         }
     }
@@ -43,12 +43,17 @@ impl Primary {
     #[inline]
     pub(super) fn obstacle_to(&self, cx: &Context<'_>, op: &Op<'_>) -> Option<WaitReason> {
         let Context { lane, replica, .. } = cx;
-        if self.gives_up && !self.leased(lane) {
+        if self.gives_up && !self.followers.leased(lane) {
             // The outcome of an operation executed now would be unknown to its client.
             return Some(WaitReason::NoPrimary);
         }
         if !op.spec.is_write() {
-            if self.stall.is_some() && self.awaits_replicas(cx, op) {
+            if self.stall.is_some()
+                && !op.spec.flags.has(Flags::DISTRIBUTED)
+                && self.pending.sequence_for(op, replica, self.stall.as_deref())
+                    > replica.commit.max(self.followers.stalled_limit(lane))
+            {
+                // A write that cannot be committed affects the read.
                 return Some(WaitReason::NoReplicas);
             }
             return self.obstacle_to_housekeeping(cx).filter(|_| read_would_write(lane, replica, op));
@@ -76,7 +81,7 @@ impl Primary {
         lane: &LaneState,
         tolerates_few_replicas: bool,
     ) -> Option<WaitReason> {
-        if self.is_short(lane) && !tolerates_few_replicas {
+        if self.followers.is_short(lane) && !tolerates_few_replicas {
             Some(WaitReason::NoReplicas)
         } else if self.handover.is_some() {
             Some(WaitReason::Handover)
@@ -104,4 +109,34 @@ pub(super) fn read_would_write(lane: &LaneState, replica: &Replica, op: &Op<'_>)
     lane.view.table.map_defaults(op.map).idle_ms > 0
         || op.spec.keys.of(op.args).any(expired)
         || (op.spec.flags.has(Flags::TRANSACTION) && command::transaction_keys(op.args).any(expired))
+}
+
+impl Followers {
+    /// Whether a write fits in memory and on disk on all nodes that hold a replica.
+    #[inline(always)]
+    pub(super) fn has_capacity(&self, lane: &LaneState, op: &Op<'_>) -> bool {
+        let bytes = op.bytes();
+        lane.fits_in_memory(bytes)
+            && (lane.has_freed_memory || lane.fits_without_freeing(bytes))
+            && (!lane.view.is_tight || self.fits_other_limits(lane, op))
+    }
+
+    #[cold]
+    pub(super) fn fits_other_limits(&self, lane: &LaneState, op: &Op<'_>) -> bool {
+        let is_full = |follower: &Follower| lane.view.full.contains(&follower.node);
+        self.out_of_disk(lane, op.bytes()).is_none()
+            && !self.iter().any(is_full)
+            && !lane.view.outgrown.contains(&op.map)
+    }
+
+    /// The error for a write that does not fit.
+    #[cold]
+    pub(super) fn capacity_error(&self, lane: &LaneState, op: &Op<'_>) -> String {
+        self.out_of_disk(lane, op.bytes()).map_or_else(|| lane.view.out_of_memory(op.map), str::to_owned)
+    }
+
+    /// The error for a write if a disk with a replica of this partition has no space for it.
+    pub(super) fn out_of_disk(&self, lane: &LaneState, bytes: usize) -> Option<&'static str> {
+        lane.view.out_of_disk(bytes, self.iter().map(|follower| follower.node))
+    }
 }

@@ -4,11 +4,11 @@
 //! failover, a node repeats every operation whose reply it lacks, and only a write with effects is certain not to run again. While
 //! any other reply is held back, later replies on its keys therefore wait behind it.
 
+use super::pending::hashes_of;
 use super::{Pending, WHOLE_PARTITION};
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::Op;
 use ringdove_core::ids::Sequence;
-use ringdove_core::key::KeyRef;
 
 /// The keys of the forwarded operations whose replies are held back.
 ///
@@ -19,13 +19,6 @@ pub(super) struct HeldKeys {
     /// For each key, that time for its latest reply, plus one.
     keys: Pending,
     latest_us: u64,
-}
-
-/// The hashes of an operation's keys, or `None` if it may use any key.
-fn hashes_of<'a>(op: &'a Op<'_>) -> Option<impl Iterator<Item = u64> + 'a> {
-    let mut keys = op.spec.keys.of(op.args).peekable();
-    let is_named: bool = keys.peek().is_some() && !op.spec.flags.has(Flags::ANY_KEY);
-    is_named.then(|| keys.map(|key| KeyRef::new(op.map, key).hash))
 }
 
 /// Whether an operation may have other operations of its connection in progress beside it.

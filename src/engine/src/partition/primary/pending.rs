@@ -1,8 +1,14 @@
 //! Keys with uncommitted writes.
 
+use super::{Stall, WHOLE_PARTITION};
+use crate::partition::Replica;
 use arrayvec::ArrayVec;
+use ringdove_commands::command::{self, Flags, Route};
+use ringdove_commands::op::Op;
 use ringdove_core::hashed_map::HashedMap;
-use ringdove_core::ids::Sequence;
+use ringdove_core::ids::{MapId, Sequence};
+use ringdove_core::key::KeyRef;
+use ringdove_store::record::Effect;
 
 /// The number of keys stored inline. Most partitions have no more pending keys than this at a time.
 const FEW: usize = 2;
@@ -65,6 +71,77 @@ impl Pending {
             self.more.shrink_to(1_024);
         }
     }
+
+    /// Marks the keys of the uncommitted records as pending, except for the housekeeping of a stalled primary. Returns the
+    /// sequence that must be committed before a read of all keys is answered.
+    pub(super) fn mark_uncommitted(&mut self, replica: &Replica, is_stalled: bool) -> Sequence {
+        let mut written: Sequence = replica.commit;
+        for group in replica.tail.groups() {
+            let last: Sequence = group.last();
+            for (sequence, effect) in group.effects() {
+                let key = effect.key_ref();
+                let is_internal: bool = matches!(effect, Effect::Remember(_))
+                    || key.as_ref().is_some_and(|key| key.map == MapId::TRANSACTIONS);
+                if !is_stalled || !(is_internal || replica.housekeeping.contains(sequence)) {
+                    written = written.max(last);
+                    self.insert(key.map_or(WHOLE_PARTITION, |key| key.hash), written, replica.commit);
+                }
+            }
+        }
+        // A replica built from a snapshot has only the records after the snapshot, so an earlier write to any key may
+        // still be pending.
+        if replica.kept_after() > replica.commit {
+            written = replica.last;
+            self.insert(WHOLE_PARTITION, written, replica.commit);
+        }
+        written
+    }
+
+    /// The sequence that must be committed before a read of the operation's keys may be answered. If none of the keys
+    /// has uncommitted writes, this is the current commit position.
+    #[inline]
+    pub(super) fn sequence_for(&self, op: &Op<'_>, replica: &Replica, stall: Option<&Stall>) -> Sequence {
+        if self.is_empty() {
+            return replica.commit;
+        }
+        if let Some(hashes) = hashes_of(op) {
+            return self.sequence_of(Some(hashes), replica, stall);
+        }
+        // Naming the keys of a transaction only pays if the other writes may never be committed.
+        let names_keys: bool = stall.is_some()
+            && op.spec.route == Route::Slot
+            && op.spec.flags.has(Flags::TRANSACTION)
+            && !op.spec.flags.has(Flags::SCRIPT)
+            && !command::has_unnamed_keys(op.args);
+        let hash = |key: &[u8]| KeyRef::new(op.map, key).hash;
+        self.sequence_of(names_keys.then(|| command::transaction_keys(op.args).map(hash)), replica, stall)
+    }
+
+    /// Like [`Pending::sequence_for`], for the keys with these hashes, or else for all keys.
+    #[inline]
+    pub(super) fn sequence_of(
+        &self,
+        hashes: Option<impl Iterator<Item = u64>>,
+        replica: &Replica,
+        stall: Option<&Stall>,
+    ) -> Sequence {
+        match hashes {
+            _ if self.is_empty() => replica.commit,
+            Some(hashes) => hashes
+                .chain([WHOLE_PARTITION])
+                .filter_map(|hash| self.get(hash))
+                .fold(replica.commit, Sequence::max),
+            None => stall.map_or(replica.last, Stall::written),
+        }
+    }
+}
+
+/// The hashes of an operation's keys, or `None` if it may use any key.
+#[inline]
+pub(super) fn hashes_of<'a>(op: &'a Op<'_>) -> Option<impl Iterator<Item = u64> + 'a> {
+    let mut keys = op.spec.keys.of(op.args).peekable();
+    let is_named: bool = keys.peek().is_some() && !op.spec.flags.has(Flags::ANY_KEY);
+    is_named.then(|| keys.map(|key| KeyRef::new(op.map, key).hash))
 }
 
 #[cfg(test)]

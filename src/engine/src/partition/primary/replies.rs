@@ -1,7 +1,8 @@
 //! Replies that are held back. The reply to a write waits for the commit. The reply to a read also needs valid leases,
 //! or a fence round, in which the followers confirm that the epoch is still current.
 
-use super::{Context, Executed, Primary};
+use super::overtaking::HeldKeys;
+use super::{Context, Executed, Followers, Primary};
 use crate::context::{LaneState, Queue, Refusal, Release, ReleaseCondition, Waiter};
 use crate::message::ForwardOutcome;
 use crate::partition::Partition;
@@ -10,7 +11,17 @@ use ringdove_commands::command::{Flags, Route};
 use ringdove_commands::op::{LargeArgs, Op, OwnedOp, ReplyBytes, Splice};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::RequestId;
 use std::collections::BTreeMap;
+
+/// The replies that a primary holds back. Both queues are in [`LaneState::waiters`].
+#[derive(Default)]
+pub(super) struct Replies {
+    held_keys: HeldKeys,
+    queue: Queue,
+    /// The replies to local clients that wait for the end of a stall.
+    set_aside: Queue,
+}
 
 /// Hands a reply to its receiver.
 pub(super) fn deliver(lane: &mut LaneState, reply_to: ReplyTo, reply: ReplyBytes) {
@@ -22,7 +33,7 @@ pub(super) fn deliver(lane: &mut LaneState, reply_to: ReplyTo, reply: ReplyBytes
 }
 
 /// Takes the next reply that was held back.
-pub(super) fn next_waiter(lane: &mut LaneState, queue: &mut Queue) -> Option<Waiter> {
+fn next_waiter(lane: &mut LaneState, queue: &mut Queue) -> Option<Waiter> {
     let waiter = lane.waiters.pop_front(queue)?;
     if let ReplyTo::Node(node, _) = waiter.reply_to {
         lane.outbox.reply_waited(node, waiter.reply.len());
@@ -30,119 +41,26 @@ pub(super) fn next_waiter(lane: &mut LaneState, queue: &mut Queue) -> Option<Wai
     Some(waiter)
 }
 
-/// Lets the reads whose replies cannot be released run again, here or at the next primary. The outcome of a write is
-/// unknown, and a read of a local client is refused if a later write of its connection is among those writes.
-///
-/// If the node `stays_primary`, its own clients keep waiting instead of getting an error. Other nodes repeat their writes.
-pub(super) fn retry_waiters(
-    lane: &mut LaneState,
-    (partition, queue): (PartitionId, &mut Queue),
-    reason: WaitReason,
-    stays_primary: bool,
-) {
-    let waiters: Vec<Waiter> = std::iter::from_fn(|| next_waiter(lane, queue)).collect();
-    let writer_of = |waiter: &Waiter| {
-        waiter.local_client().filter(|_| waiter.release.condition == ReleaseCondition::Commit)
-    };
-    let last_writes: BTreeMap<u64, usize> =
-        waiters.iter().enumerate().filter_map(|(at, waiter)| Some((writer_of(waiter)?, at))).collect();
-    let mut reads: Vec<Parked> = Vec::new();
-    for (at, waiter) in waiters.into_iter().enumerate() {
-        let is_overtaken: bool = waiter.local_client().is_some_and(|sink| last_writes.get(&sink) > Some(&at));
-        if stays_primary && waiter.local_client().is_some() && (is_overtaken || waiter.again.is_none()) {
-            lane.waiters.push_back(queue, waiter);
-            continue;
-        }
-        let refusal: Refusal = waiter.refusal(lane, reason);
-        match (waiter.reply_to, waiter.again) {
-            (_, Some(_)) if is_overtaken => {
-                lane.refuse(waiter.reply_to, partition, Refusal::NotRun(WaitReason::Overtaken));
-            }
-            (reply_to @ ReplyTo::Local(_), Some(op)) => {
-                // A blocking read may have to wait again, because the entry that woke it was not committed.
-                let wait_us = op.encoded().open(&lane.view.table.places).map_or(0, |op| op.as_op().wait_us());
-                let deadline_us: u64 = lane.view.next_deadline_us() + wait_us;
-                reads.push(Parked { reply_to, op, deadline_us, reason: reason.passed_on() })
-            }
-            (ReplyTo::Node(node, id), _) if !refusal.is_in_doubt() => {
-                lane.outbox.reply(node, id, ForwardOutcome::Stale(lane.view.table.version), &[]);
-            }
-            (reply_to, _) => lane.refuse(reply_to, partition, refusal),
-        }
-    }
-    // These reads have run before an undone script, and before the blocked operations of their connections.
-    reads.into_iter().rev().for_each(|read| lane.outbox.retry_first(read));
-}
-
 impl Partition {
     /// Fails the replies that have waited too long for replicas, leases or fences.
     pub(super) fn tick_waiters(&mut self, lane: &mut LaneState) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         let is_fenced = |waiter: &Waiter| matches!(waiter.release.condition, ReleaseCondition::Fence(_));
-        let fenced = cx.lane.waiters.iter(&primary.waiters).any(is_fenced);
-        let now_us = cx.lane.view.now.mono_us;
-        if fenced && now_us >= primary.fence_sent_us + cx.lane.view.config.resend_us {
-            // The request to confirm the epoch may have been lost, or the followers may have changed since it was sent.
-            primary.send_fence(&mut cx);
+        if primary.replies.iter(cx.lane).any(is_fenced) {
+            primary.followers.repeat_fence(&mut cx);
         }
         let Context { lane, id, .. } = cx;
-        let reason = if primary.is_short(lane) { WaitReason::NoReplicas } else { WaitReason::NoPrimary };
-        let before_us = match primary.gives_up && !primary.leased(lane) {
+        let reason =
+            if primary.followers.is_short(lane) { WaitReason::NoReplicas } else { WaitReason::NoPrimary };
+        let before_us = match primary.gives_up && !primary.followers.leased(lane) {
             true => u64::MAX,
             false => lane.undelayed_us().saturating_sub(lane.view.current_timeout_us()),
         };
-        for queue in primary.stall.iter_mut().map(|stall| &mut stall.waiters).chain([&mut primary.waiters]) {
-            while lane.waiters.front(queue).is_some_and(|waiter| waiter.since_us < before_us) {
-                let Some(waiter) = next_waiter(lane, queue) else { break };
-                lane.refuse(waiter.reply_to, id, waiter.refusal(lane, reason));
-            }
-        }
+        primary.replies.expire(lane, id, before_us, reason);
     }
 }
 
 impl Primary {
-    /// Whether a reply's release condition holds.
-    fn may_release(
-        &self,
-        lane: &LaneState,
-        condition: ReleaseCondition,
-        leased: impl FnOnce() -> bool,
-    ) -> bool {
-        match condition {
-            ReleaseCondition::Commit => true,
-            ReleaseCondition::Leases => leased(),
-            // A primary without followers is always confirmed, even in a minority, so check the majority too.
-            ReleaseCondition::Fence(round) => self.is_confirmed(round) && lane.view.sees_majority(),
-        }
-    }
-
-    /// Whether every replica that acknowledges writes has confirmed the epoch in this round or a later one. That proves
-    /// that no other node was primary when the round began.
-    fn is_confirmed(&self, round: u64) -> bool {
-        let mut attached = self.followers.iter().filter(|follower| follower.is_attached());
-        attached.all(|follower| follower.confirmed >= round)
-            && (!self.replaceable || self.is_confirmed_against_recovery(round))
-    }
-
-    /// The fence round that a read executed now waits for. All reads until the next flush share that round.
-    pub(super) fn next_fence(&mut self, cx: &mut Context<'_>) -> ReleaseCondition {
-        self.fence_due = true;
-        cx.lane.dirty(cx.id);
-        ReleaseCondition::Fence(self.fence_round + 1)
-    }
-
-    /// Starts a fence round, which asks the whole ack set to confirm the epoch.
-    pub(super) fn send_fence(&mut self, cx: &mut Context<'_>) {
-        self.fence_due = false;
-        self.fence_round += 1;
-        self.fence_sent_us = cx.lane.view.now.mono_us;
-        for index in 0..self.followers.len() {
-            if self.followers[index].is_attached() {
-                self.probe(cx, index);
-            }
-        }
-    }
-
     /// Leaves the reply in `out[start..]` if it may be released at once, and otherwise holds it back.
     #[inline]
     pub(super) fn answer(
@@ -158,11 +76,33 @@ impl Primary {
         let committed = release.sequence <= cx.replica.commit
             || (cx.lane.view.config.mutation.is(Mutant::DeliverUncommitted)
                 && op.is_some_and(|op| op.spec.route == Route::Streams && op.spec.is_write()));
-        let may_read = || self.leased(cx.lane) && !self.would_overtake(cx.lane, reply_to, op);
-        if committed && self.may_release(cx.lane, release.condition, may_read) {
+        let may_read =
+            || self.followers.leased(cx.lane) && !self.replies.would_overtake(cx.lane, reply_to, op);
+        if committed && self.followers.may_release(cx.lane, release.condition, may_read) {
             return Executed::Done;
         }
-        self.hold_back(cx, reply_to, release, op, out, start)
+        if self.stall.is_some() {
+            // The next flush refuses the reply if it depends on a record that cannot be committed.
+            cx.lane.dirty(cx.id);
+        }
+        self.replies.hold_back(cx, reply_to, release, op, out, start)
+    }
+}
+
+impl Replies {
+    pub(super) fn is_empty(&self) -> bool {
+        self.queue.is_empty() && self.set_aside.is_empty()
+    }
+
+    /// Whether any reply may have to wait behind an earlier one.
+    #[inline(always)]
+    pub(super) fn holds_keys(&self) -> bool {
+        !self.held_keys.is_empty()
+    }
+
+    /// The replies in order, without those that are set aside.
+    pub(super) fn iter<'a>(&'a self, lane: &'a LaneState) -> impl Iterator<Item = &'a Waiter> {
+        lane.waiters.iter(&self.queue)
     }
 
     /// Whether a reply has to wait behind an earlier one (`overtaking.rs`).
@@ -170,12 +110,13 @@ impl Primary {
     fn would_overtake(&self, lane: &LaneState, reply_to: ReplyTo, op: Option<&Op<'_>>) -> bool {
         !self.held_keys.is_empty()
             && matches!(reply_to, ReplyTo::Node(..))
-            && op.zip(self.oldest_waiter_us(lane)).is_some_and(|(op, us)| self.held_keys.holds_back(op, us))
+            && op.zip(self.oldest_us(lane)).is_some_and(|(op, us)| self.held_keys.holds_back(op, us))
             && !lane.view.config.mutation.is(Mutant::OvertakeHeldReply)
     }
 
-    fn oldest_waiter_us(&self, lane: &LaneState) -> Option<u64> {
-        lane.waiters.front(&self.waiters).map(|first| first.since_us)
+    /// Since when the first reply in the queue has waited.
+    pub(super) fn oldest_us(&self, lane: &LaneState) -> Option<u64> {
+        lane.waiters.front(&self.queue).map(|first| first.since_us)
     }
 
     /// Holds a reply back until it may be released.
@@ -190,10 +131,6 @@ impl Primary {
         start: usize,
     ) -> Executed {
         let lane = &mut *cx.lane;
-        if self.stall.is_some() {
-            // The next flush refuses the reply if it depends on a record that cannot be committed.
-            lane.dirty(cx.id);
-        }
         let (mut again, mut is_tagged_by_peer) = (None, false);
         match (reply_to, op) {
             (ReplyTo::Local(_), Some(op))
@@ -207,7 +144,7 @@ impl Primary {
                 // A write with effects on its only key has marked that key as pending.
                 if release.condition != ReleaseCondition::Commit || !op.spec.has_one_key() {
                     let now_us: u64 = lane.undelayed_us();
-                    self.held_keys.note(op, now_us, self.oldest_waiter_us(lane).unwrap_or(now_us));
+                    self.held_keys.note(op, now_us, self.oldest_us(lane).unwrap_or(now_us));
                 }
             }
             _ => {}
@@ -216,7 +153,7 @@ impl Primary {
         let waiter = Waiter { release, since_us, reply_to, reply, again, is_tagged_by_peer };
         // Write the reply directly into its slot. Moving it right after writing it byte by byte would stall the CPU
         // until those stores complete.
-        let reply = &mut lane.waiters.push_back(&mut self.waiters, waiter).reply;
+        let reply = &mut lane.waiters.push_back(&mut self.queue, waiter).reply;
         match op.and_then(|op| op.large).and_then(LargeArgs::take) {
             None => reply.extend_from_slice(&out[start..]),
             // A large value is copied if its reply has to wait.
@@ -238,32 +175,106 @@ impl Primary {
 
     /// Releases, in order, the replies whose conditions hold. A stalled primary refuses the replies that depend on records
     /// which it cannot commit, except that those for its own clients wait aside until their timeout.
-    pub(super) fn release(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn release(&mut self, cx: &mut Context<'_>, followers: &Followers, is_stalled: bool) {
         let Context { lane, replica, id, .. } = cx;
         let mut leased: Option<bool> = None;
         while let Some(&Waiter { release: Release { sequence, condition }, .. }) =
-            lane.waiters.front(&self.waiters)
+            lane.waiters.front(&self.queue)
         {
             let is_committed: bool = sequence <= replica.commit;
             let is_due: bool = match is_committed {
                 true => {
                     lane.view.sees_majority()
-                        && self
-                            .may_release(lane, condition, || *leased.get_or_insert_with(|| self.leased(lane)))
+                        && followers.may_release(lane, condition, || {
+                            *leased.get_or_insert_with(|| followers.leased(lane))
+                        })
                 }
-                false => self.stall.is_some() && sequence > self.stalled_limit(lane),
+                false => is_stalled && sequence > followers.stalled_limit(lane),
             };
-            let Some(waiter) = is_due.then(|| next_waiter(lane, &mut self.waiters)).flatten() else { break };
-            match &mut self.stall {
+            let Some(waiter) = is_due.then(|| next_waiter(lane, &mut self.queue)).flatten() else { break };
+            match waiter.local_client() {
                 _ if is_committed => deliver(lane, waiter.reply_to, waiter.reply),
-                Some(stall) if waiter.local_client().is_some() => {
-                    _ = lane.waiters.push_back(&mut stall.waiters, waiter)
-                }
-                _ => lane.refuse(waiter.reply_to, *id, waiter.refusal(lane, WaitReason::NoReplicas)),
+                Some(_) => _ = lane.waiters.push_back(&mut self.set_aside, waiter),
+                None => lane.refuse(waiter.reply_to, *id, waiter.refusal(lane, WaitReason::NoReplicas)),
             }
         }
         if !self.held_keys.is_empty() {
-            self.held_keys.forget_released(self.oldest_waiter_us(lane));
+            self.held_keys.forget_released(self.oldest_us(lane));
         }
+    }
+
+    /// Returns the replies that have waited for the end of a stall to the front of the queue.
+    pub(super) fn end_stall(&mut self, lane: &mut LaneState) {
+        while let Some(waiter) = lane.waiters.pop_front(&mut self.queue) {
+            lane.waiters.push_back(&mut self.set_aside, waiter);
+        }
+        self.queue = std::mem::take(&mut self.set_aside);
+    }
+
+    /// Refuses the replies that began to wait before `before_us`.
+    fn expire(&mut self, lane: &mut LaneState, partition: PartitionId, before_us: u64, reason: WaitReason) {
+        for queue in [&mut self.set_aside, &mut self.queue] {
+            while lane.waiters.front(queue).is_some_and(|waiter| waiter.since_us < before_us) {
+                let Some(waiter) = next_waiter(lane, queue) else { break };
+                lane.refuse(waiter.reply_to, partition, waiter.refusal(lane, reason));
+            }
+        }
+    }
+
+    /// Refuses the replies to these local requests, which are sorted.
+    pub(super) fn refuse(&mut self, lane: &mut LaneState, partition: PartitionId, requests: &[RequestId]) {
+        for waiter in std::iter::from_fn(|| next_waiter(lane, &mut self.queue)).collect::<Vec<Waiter>>() {
+            match matches!(waiter.reply_to, ReplyTo::Local(id) if requests.binary_search(&id).is_ok()) {
+                true => lane.refuse(waiter.reply_to, partition, waiter.refusal(lane, WaitReason::Rerouting)),
+                false => _ = lane.waiters.push_back(&mut self.queue, waiter),
+            }
+        }
+    }
+
+    /// Lets the reads whose replies cannot be released run again, here or at the next primary. The outcome of a write is
+    /// unknown, and a read of a local client is refused if a later write of its connection is among those writes.
+    ///
+    /// If the node `stays_primary`, its own clients keep waiting instead of getting an error. Other nodes repeat their writes.
+    pub(super) fn retry(
+        &mut self,
+        lane: &mut LaneState,
+        partition: PartitionId,
+        reason: WaitReason,
+        stays_primary: bool,
+    ) {
+        let waiters: Vec<Waiter> = std::iter::from_fn(|| next_waiter(lane, &mut self.queue)).collect();
+        let writer_of = |waiter: &Waiter| {
+            waiter.local_client().filter(|_| waiter.release.condition == ReleaseCondition::Commit)
+        };
+        let last_writes: BTreeMap<u64, usize> =
+            waiters.iter().enumerate().filter_map(|(at, waiter)| Some((writer_of(waiter)?, at))).collect();
+        let mut reads: Vec<Parked> = Vec::new();
+        for (at, waiter) in waiters.into_iter().enumerate() {
+            let is_overtaken: bool =
+                waiter.local_client().is_some_and(|sink| last_writes.get(&sink) > Some(&at));
+            if stays_primary && waiter.local_client().is_some() && (is_overtaken || waiter.again.is_none()) {
+                lane.waiters.push_back(&mut self.queue, waiter);
+                continue;
+            }
+            let refusal: Refusal = waiter.refusal(lane, reason);
+            match (waiter.reply_to, waiter.again) {
+                (_, Some(_)) if is_overtaken => {
+                    lane.refuse(waiter.reply_to, partition, Refusal::NotRun(WaitReason::Overtaken));
+                }
+                (reply_to @ ReplyTo::Local(_), Some(op)) => {
+                    // A blocking read may have to wait again, because the entry that woke it was not committed.
+                    let wait_us =
+                        op.encoded().open(&lane.view.table.places).map_or(0, |op| op.as_op().wait_us());
+                    let deadline_us: u64 = lane.view.next_deadline_us() + wait_us;
+                    reads.push(Parked { reply_to, op, deadline_us, reason: reason.passed_on() })
+                }
+                (ReplyTo::Node(node, id), _) if !refusal.is_in_doubt() => {
+                    lane.outbox.reply(node, id, ForwardOutcome::Stale(lane.view.table.version), &[]);
+                }
+                (reply_to, _) => lane.refuse(reply_to, partition, refusal),
+            }
+        }
+        // These reads have run before an undone script, and before the blocked operations of their connections.
+        reads.into_iter().rev().for_each(|read| lane.outbox.retry_first(read));
     }
 }

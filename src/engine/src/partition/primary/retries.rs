@@ -6,7 +6,7 @@
 //! - **The reply to a write without effects is recorded with the next write of its node that has effects,** unless the node has
 //!   acknowledged it by then. A client that polls an empty list therefore causes no records.
 
-use super::{Context, Executed, Primary};
+use super::{Asked, Context, Executed, Primary};
 use crate::context::{LaneState, Refusal, Release, ReleaseCondition};
 use crate::partition::{Partition, Role};
 use crate::waiting::ReplyTo;
@@ -15,7 +15,7 @@ use ringdove_commands::op::{FORGOTTEN, Op, ReplyBytes};
 use ringdove_core::dedup::{DedupTable, DedupUpdate, RequestTag, Verdict};
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutant;
-use ringdove_store::record::Effect;
+use ringdove_store::record::{Effect, RecordLog};
 
 /// The most idle clients that a partition forgets in one visit.
 const FORGET_AT_A_TIME: usize = 64;
@@ -33,7 +33,7 @@ impl Partition {
         let now_ms: u64 = replica.hlc.last().wall_ms().max(lane.view.now.wall_ms);
         replica.dedup.forget_idle(now_ms, FORGET_AT_A_TIME);
         if let Role::Primary(primary) = &mut self.role {
-            primary.unrecorded.take_if(|replies| {
+            primary.unrecorded.0.take_if(|replies| {
                 replies.forget_idle(now_ms, FORGET_AT_A_TIME);
                 replies.client_count() == 0
             });
@@ -44,13 +44,8 @@ impl Partition {
 impl Primary {
     /// Answers an exactly-once write that has run before. Returns `None` if the write has to run.
     #[inline(always)]
-    pub(super) fn answer_retry(
-        &mut self,
-        cx: &mut Context<'_>,
-        op: &Op<'_>,
-        reply_to: ReplyTo,
-        out: &mut Vec<u8>,
-    ) -> Option<Executed> {
+    pub(super) fn answer_retry(&mut self, cx: &mut Context<'_>, asked: &mut Asked<'_>) -> Option<Executed> {
+        let &mut Asked { op, reply_to, ref mut out, .. } = asked;
         let tag = op.exactly_once.as_ref().filter(|_| !cx.lane.view.config.mutation.is(Mutant::NoDedup))?;
         self.answer_tagged(cx, op, tag, reply_to, out)
     }
@@ -91,29 +86,41 @@ impl Primary {
             }
         }
     }
+}
 
+/// The replies to forwarded writes without effects, which the log does not have.
+#[derive(Default)]
+pub(super) struct Unrecorded(Option<Box<DedupTable>>);
+
+impl Unrecorded {
     /// Keeps the reply to an exactly-once write without effects, in case a later write of its node follows.
     #[inline(never)]
-    pub(super) fn keep_unrecorded(&mut self, cx: &Context<'_>, op: &Op<'_>, tag: &RequestTag, reply: &[u8]) {
+    pub(super) fn keep(&mut self, cx: &Context<'_>, op: &Op<'_>, tag: &RequestTag, reply: &[u8]) {
         let may_be_followed: bool =
             tag.is_of_node() && op.wait_us() == 0 && !op.spec.flags.has(Flags::DISTRIBUTED);
         if may_be_followed && !cx.lane.view.config.mutation.is(Mutant::ForgetIdleWrites) {
-            self.unrecorded.get_or_insert_default().record(&DedupUpdate::of(tag, now_ms(cx), reply));
+            self.0.get_or_insert_default().record(&DedupUpdate::of(tag, now_ms(cx), reply));
         }
     }
 
     /// Stores the reply to an exactly-once write, and logs the reply after the write's effects. Returns the number of
-    /// logged records.
+    /// logged records. `log` is `None` if no records are kept for followers.
     #[inline(never)]
-    pub(super) fn remember(&mut self, cx: &mut Context<'_>, tag: &RequestTag, reply: &[u8]) -> usize {
+    pub(super) fn remember(
+        &mut self,
+        cx: &mut Context<'_>,
+        log: Option<&mut RecordLog>,
+        tag: &RequestTag,
+        reply: &[u8],
+    ) -> usize {
         let update = DedupUpdate::of(tag, now_ms(cx), reply);
-        let log = if self.has_subscribers() { &mut self.log } else { &mut cx.lane.lone_log };
+        let log: &mut RecordLog = log.unwrap_or(&mut cx.lane.lone_log);
         let (dedup, before): (&mut DedupTable, usize) = (&mut cx.replica.dedup, log.count());
         let mut record = |update: DedupUpdate<'_>| {
             dedup.record(&update);
             log.push_hashed(&Effect::Remember(update), None);
         };
-        if let Some(unrecorded) = &mut self.unrecorded {
+        if let Some(unrecorded) = &mut self.0 {
             unrecorded
                 .drain_before(tag, &mut |request, reply| record(DedupUpdate { request, reply, ..update }));
         }

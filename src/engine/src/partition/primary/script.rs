@@ -15,15 +15,14 @@
 //! asserts the invariant in debug builds.
 
 use super::replies::deliver;
-use super::{Context, Executed, Primary};
+use super::{Asked, Context, Executed, Primary};
 use crate::context::{Activity, LaneState, ScriptInProgress};
 use crate::partition::{Partition, Role};
 use crate::waiting::{Parked, ReplyTo, WaitReason};
 use ringdove_commands::command::{Environment, Flags, ScriptRun, Slice, required_version};
-use ringdove_commands::op::{Op, OwnedOp};
+use ringdove_commands::op::OwnedOp;
 use ringdove_core::ids::Sequence;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::resp::ReplyWriter;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use ringdove_store::UndoLog;
@@ -107,23 +106,21 @@ fn limit_at_us(lane: &LaneState, deadline_us: u64) -> u64 {
 }
 
 /// Writes the reply to a script that is undone because it was killed, or else because it has run out of time.
-fn refuse_ended(cx: &Context<'_>, op: &Op<'_>, is_killed: bool, out: &mut Vec<u8>) -> Executed {
-    let mut reply = ReplyWriter::new(out, op.proto);
+fn refuse_ended(cx: &Context<'_>, asked: Asked<'_>, is_killed: bool) -> Executed {
     if is_killed {
         tracing::warn!(partition = %cx.id, "killed a script at a client's request; its writes were undone");
-        reply.error("ERR Script killed by user with SCRIPT KILL... Its writes were undone");
+        asked.refuse("ERR Script killed by user with SCRIPT KILL... Its writes were undone")
     } else {
         let limit_ms = cx.lane.view.config.op_timeout_us / 8 * 7 / 1_000;
         tracing::warn!(
             partition = %cx.id, limit_ms,
             "a script ran for too long, and its writes were undone; shorten the script, or raise --op-timeout"
         );
-        reply.error(&format!(
+        asked.refuse(&format!(
             "ERR The script ran for more than {limit_ms} ms, including any time that it waited, so its writes were undone. \
              Do less work in each script, or raise --op-timeout"
-        ));
+        ))
     }
-    Executed::Done
 }
 
 /// Keeps a series of long scripts from starving the partition's snapshots.
@@ -149,7 +146,11 @@ impl Partition {
         let (Script { reply_to, deadline_us, started, .. }, mut out) = (&script, Vec::new());
         let (reply_to, deadline_us, started_us) = (*reply_to, *deadline_us, started.mono_us);
         let opened = op.encoded().open(&script.table.places).expect("the operation has run before");
-        let sliced: Sliced = primary.resume_script(&mut cx, &opened.as_op(), script, &mut out);
+        let sliced: Sliced = primary.resume_script(
+            &mut cx,
+            Asked::new(&opened.as_op(), reply_to, deadline_us, &mut out),
+            script,
+        );
         drop(opened);
         let mut job: Option<ScriptJob> = None;
         match sliced {
@@ -216,17 +217,12 @@ impl Primary {
 
     /// Executes an operation that runs scripts, or any operation while a script is paused.
     #[inline(never)]
-    pub(super) fn execute_script(
-        &mut self,
-        cx: &mut Context<'_>,
-        op: &Op<'_>,
-        (reply_to, deadline_us): (ReplyTo, u64),
-        out: &mut Vec<u8>,
-    ) -> Executed {
+    pub(super) fn execute_script(&mut self, cx: &mut Context<'_>, mut asked: Asked<'_>) -> Executed {
+        let Asked { op, reply_to, deadline_us, .. } = asked;
         if self.has_paused_script() {
             let reads = cx.lane.view.config.mutation.is(Mutant::ReadDuringScript)
                 && op.spec.flags.has(Flags::PLAIN_READ)
-                && self.read_at_once(cx, op, out);
+                && self.read_at_once(cx, op, asked.out);
             return if reads { Executed::Done } else { WAIT };
         }
         if let Some(reason) =
@@ -258,14 +254,14 @@ impl Primary {
         }
         let mut out_of_memory = None;
         if op.spec.is_write() {
-            if let Some(executed) = self.answer_retry(cx, op, reply_to, out) {
+            if let Some(executed) = self.answer_retry(cx, &mut asked) {
                 return executed;
             }
-            if !self.has_capacity(cx.lane, op) {
+            if !self.followers.has_capacity(cx.lane, op) {
                 if !cx.lane.has_freed_memory {
                     return Executed::Full;
                 }
-                out_of_memory = Some(self.capacity_error(cx.lane, op));
+                out_of_memory = Some(self.followers.capacity_error(cx.lane, op));
             }
         }
         self.operations += 1;
@@ -288,7 +284,7 @@ impl Primary {
             limit_at_us: limit_at_us(cx.lane, deadline_us),
             longest_slice_us: 0,
         };
-        match self.run_slice(cx, op, script, out) {
+        match self.run_slice(cx, asked, script) {
             Sliced::Ended(executed) => executed,
             Sliced::Paused(script) => {
                 let description = ScriptInProgress::new(op, reply_to, started.mono_us);
@@ -299,36 +295,24 @@ impl Primary {
         }
     }
 
-    fn resume_script(
-        &mut self,
-        cx: &mut Context<'_>,
-        op: &Op<'_>,
-        script: Script,
-        out: &mut Vec<u8>,
-    ) -> Sliced {
+    fn resume_script(&mut self, cx: &mut Context<'_>, asked: Asked<'_>, script: Script) -> Sliced {
         let executed = if script.is_killed || cx.lane.view.now.mono_us >= script.ends_at_us() {
-            refuse_ended(cx, op, script.is_killed, out)
-        } else if let Some(reason) = self.obstacle_to_continuing(cx, op) {
+            refuse_ended(cx, asked, script.is_killed)
+        } else if let Some(reason) = self.obstacle_to_continuing(cx, asked.op) {
             Executed::NotNow(reason)
         } else if script.table.places != cx.lane.view.table.places {
             // SWAPDB may have moved the operation's database.
             Executed::NotNow(WaitReason::Rerouting)
         } else {
-            return self.run_slice(cx, op, script, out);
+            return self.run_slice(cx, asked, script);
         };
         self.roll_back(cx, script.undo_log);
         Sliced::Ended(executed)
     }
 
     /// Runs one time slice, and then pauses, commits or undoes the operation.
-    fn run_slice(
-        &mut self,
-        cx: &mut Context<'_>,
-        op: &Op<'_>,
-        mut script: Script,
-        out: &mut Vec<u8>,
-    ) -> Sliced {
-        let (start, stopwatch) = (out.len(), cx.lane.view.stopwatch.clone());
+    fn run_slice(&mut self, cx: &mut Context<'_>, asked: Asked<'_>, mut script: Script) -> Sliced {
+        let (op, stopwatch) = (asked.op, cx.lane.view.stopwatch.clone());
         let is_in_job = cx.lane.is_in_job;
         let left_us = script.ends_at_us().saturating_sub(cx.lane.view.now.mono_us);
         let mut interpreter = cx.lane.scripts.take_interpreter(&cx.lane.view, is_in_job.then_some(left_us));
@@ -352,7 +336,7 @@ impl Primary {
                 None => keys.begin_transaction(),
             }
             keys.counts_uses = !op.no_touch;
-            let slice = script.run.advance(&mut env, op, keys, out);
+            let slice = script.run.advance(&mut env, op, keys, asked.out);
             let written_bytes = (keys.logged() > 0).then(|| keys.logged_bytes());
             script.undo_log = keys.pause_transaction();
             (slice, written_bytes, keys.lookups_and_hits())
@@ -389,11 +373,11 @@ impl Primary {
                 script.run.take_cross_slot().into_iter().for_each(|failed| cx.lane.note_cross_slot(failed));
                 self.roll_back(cx, script.undo_log);
                 // The error may depend on what the script has read, so it waits like the reply to a read.
-                self.conclude(cx, op, script.reply_to, 0, out, start)
+                self.conclude(cx, asked, 0)
             }
             Slice::Long if is_in_job => {
                 self.roll_back(cx, script.undo_log);
-                refuse_ended(cx, op, cx.lane.scripts.kill_switch.is_on(), out)
+                refuse_ended(cx, asked, cx.lane.scripts.kill_switch.is_on())
             }
             Slice::Long => {
                 self.roll_back(cx, script.undo_log);
@@ -402,56 +386,53 @@ impl Primary {
                 cx.lane.stats.operations = cx.lane.stats.operations.saturating_sub(1);
                 Executed::Long
             }
-            Slice::Done => self.commit_script(cx, op, script, written_bytes, out, start),
+            Slice::Done => self.commit_script(cx, asked, script, written_bytes),
         })
     }
 
-    /// Logs the effects of a finished operation, whose reply is `out[start..]`. Some conditions can only be checked now
+    /// Logs the effects of a finished operation. Some conditions can only be checked now
     /// that the effects are known. If one of them fails, the operation is undone instead.
     fn commit_script(
         &mut self,
         cx: &mut Context<'_>,
-        op: &Op<'_>,
+        asked: Asked<'_>,
         mut script: Script,
         written_bytes: Option<usize>,
-        out: &mut Vec<u8>,
-        start: usize,
     ) -> Executed {
         let publications = script.run.take_publications();
-        let is_read: bool = !op.spec.is_write() && publications.is_empty();
+        let is_read: bool = !asked.op.spec.is_write() && publications.is_empty();
         let obstacle = match written_bytes {
             // Even a script that only reads may have deleted expired entries.
             Some(_) if is_read => self.obstacle_to_housekeeping(cx),
             Some(_) => self.obstacle_to_logging(cx.lane, false),
             // No commit will prove that this node was still the primary when the script decided to publish.
-            None if !publications.is_empty() && !self.leased(cx.lane) => Some(WaitReason::NoPrimary),
+            None if !publications.is_empty() && !self.followers.leased(cx.lane) => {
+                Some(WaitReason::NoPrimary)
+            }
             _ => None,
         };
         let grown_bytes = written_bytes.filter(|_| cx.lane.view.is_tight && script.run.has_grown());
-        let out_of_disk = grown_bytes.and_then(|bytes| self.out_of_disk(cx.lane, bytes));
+        let out_of_disk = grown_bytes.and_then(|bytes| self.followers.out_of_disk(cx.lane, bytes));
         if obstacle.is_some() || out_of_disk.is_some() {
             self.roll_back(cx, script.undo_log);
-            out.truncate(start);
+            asked.out.truncate(asked.start);
             let Some(error) = out_of_disk else { return obstacle.map_or(WAIT, Executed::NotNow) };
-            ReplyWriter::new(out, op.proto).error(error);
-            return Executed::Done;
+            return asked.refuse(error);
         }
         let (logged, ()) = self.with_keyspace(cx, |keys| {
             script.undo_log.into_iter().for_each(|undo_log| keys.resume_transaction(undo_log));
             keys.commit();
         });
         let executed = if publications.is_empty() {
-            self.conclude(cx, op, script.reply_to, logged, out, start)
+            self.conclude(cx, asked, logged)
         } else {
-            let executed = self.conclude_write(cx, op, script.reply_to, logged, out, start);
+            let executed = self.conclude_write(cx, asked, logged);
             let is_early = cx.lane.view.config.mutation.is(Mutant::PublishBeforeCommit);
             let after = if is_early { Sequence(0) } else { cx.replica.last };
             cx.lane.notifications.get_or_insert_default().add_publications(cx.id, after, publications);
             executed
         };
-        if self.has_to_serve() {
-            self.serve(cx);
-        }
+        self.serve(cx);
         executed
     }
 

@@ -6,7 +6,7 @@
 //! The exception is a follower whose lane was busy, because it drops what it cannot apply. It gets one *window* of records
 //! per round trip. The window doubles with each round trip, and ends once it has reached the end of the tail.
 
-use super::{Context, Follower, Primary};
+use super::{Context, Follower, Followers};
 use crate::context::LaneState;
 use crate::message::Message;
 use crate::partition::log::{Group, GroupLimits};
@@ -18,7 +18,13 @@ use ringdove_core::ids::{Level, NodeId, Sequence};
 /// Number of records after which a group ends.
 const GROUP_RECORDS_MAX: usize = 256;
 
-impl Primary {
+impl Followers {
+    /// Number of executed effects that are not sent yet.
+    #[inline]
+    pub(in crate::partition) fn unsent(&self) -> usize {
+        self.log.count()
+    }
+
     /// The sequence of the last record that was sent, or that the replica already had when this node became primary.
     pub(in crate::partition) fn sent_last(&self, replica: &Replica) -> Sequence {
         Sequence(replica.last.0 - self.log.count() as u64)
@@ -46,14 +52,14 @@ impl Primary {
         };
         let first: Sequence = self.sent_last(replica).next();
         replica.tail.push_log(&mut self.log, first, limits);
-        for follower in self.followers.iter_mut().filter(|follower| follower.is_attached()) {
+        for follower in self.iter_mut().filter(|follower| follower.is_attached()) {
             follower.send_tail(cx);
         }
     }
 
     /// Sends a follower all records that follow `after`, if `replica.tail` has any. Otherwise calls `probe`.
     pub(in crate::partition) fn resend(&mut self, cx: &mut Context<'_>, index: usize, after: Sequence) {
-        let follower: &mut Follower = &mut self.followers[index];
+        let follower: &mut Follower = &mut self[index];
         (follower.sent, follower.progress_us) = (after, cx.lane.view.now.mono_us);
         follower.round = follower.round.wrapping_add(1);
         follower.send_tail(cx);
@@ -67,7 +73,7 @@ impl Primary {
     /// position.
     pub(in crate::partition) fn probe(&mut self, cx: &mut Context<'_>, index: usize) {
         let &mut Context { ref mut lane, ref replica, id: partition, epoch, .. } = cx;
-        let (follower, fence) = (&self.followers[index], self.fence_round);
+        let (follower, fence) = (&self[index], self.fence.round());
         let last = self.sent_last(replica);
         let empty = Group { first: last.next(), count: 0, goes_on: false, records: &[][..] };
         // Before the learner has attached, its ack confirms only the epoch.
@@ -114,7 +120,7 @@ impl Partition {
     /// Anti-entropy: sends the digest to the in-sync followers.
     pub fn send_digest(&self, lane: &mut LaneState) {
         let (Role::Primary(primary), Some(replica)) = (&self.role, &self.replica) else { return };
-        if primary.unsent() > 0 || primary.has_paused_script() {
+        if primary.followers.unsent() > 0 || primary.has_paused_script() {
             return;
         }
         // Send the digest after the records, so that followers compare it at the same sequence even in a busy
@@ -131,7 +137,7 @@ impl Partition {
     pub fn pump_to(&mut self, lane: &mut LaneState, node: NodeId) {
         self.pump_delta(lane, node);
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        if let Some(index) = primary.follower_index(node) {
+        if let Some(index) = primary.followers.index_of(node) {
             primary.pump(&mut cx, index);
         }
     }

@@ -8,12 +8,10 @@
 //! also logs the elements, as part of the same operation. Replicas apply the whole operation or none of it, and no part
 //! of it is committed before the learner has it.
 
-use super::{Context, Follower, Primary};
-use crate::context::LaneState;
+use super::{Context, Primary};
 use crate::partition::Replica;
 use ringdove_core::ids::{MapId, Sequence};
 use ringdove_core::key::KeyRef;
-use ringdove_core::mutants::Mutant;
 use ringdove_store::record::{self, Effect};
 use std::collections::BTreeSet;
 
@@ -42,35 +40,28 @@ impl Shared {
 }
 
 impl Primary {
-    /// Whether records may share collections, which requires all followers to have complete replicas.
-    #[inline]
-    pub(super) fn may_share(&self, lane: &LaneState) -> bool {
-        self.followers.iter().all(Follower::is_bound)
-            || lane.view.config.mutation.is(Mutant::ShareWithLearners)
-    }
-
     /// Logs the elements of the shared collections, so that learners receive them. All earlier records must have been
     /// sent.
     pub(super) fn log_shared_elements(&mut self, cx: &mut Context<'_>, shared: &Shared) {
-        debug_assert!(self.log.is_empty(), "the elements follow the records that share them");
+        debug_assert!(self.followers.log.is_empty(), "the elements follow the records that share them");
         for (map, key) in &shared.keys {
             let key = KeyRef::new(*map, key);
-            let mut push = |effect: &Effect<'_>| self.log.push_hashed(effect, Some(key.hash));
+            let mut push = |effect: &Effect<'_>| self.followers.log.push_hashed(effect, Some(key.hash));
             match cx.replica.shard.get(&cx.lane.memory.arena, key) {
                 Some(entry) => entry.each_effect(push),
                 // The key has been deleted since. The operation still needs a final record, so log the delete.
                 None => push(&Effect::Delete { map: *map, key: key.key, version: cx.replica.hlc.last() }),
             }
         }
-        let logged = self.log.count();
+        let logged = self.followers.unsent();
         tracing::debug!(
             partition = %cx.id, keys = shared.keys.len(), records = logged,
             "a learner is added while renamed or copied collections are not committed: logging their elements"
         );
-        self.log.join_last(logged);
+        self.followers.log.join_last(logged);
         cx.replica.tail.continue_from(shared.from);
         self.account(cx, logged);
-        self.send_log(cx);
+        self.followers.send_log(cx);
         cx.replica.tail.trim(cx.replica.commit);
     }
 }

@@ -3,12 +3,12 @@
 //! The log continues, so the writes of local clients keep waiting for their commit. Only a write that has taken a lock is
 //! refused, because the other side of a network split may have issued greater fencing tokens in the former incarnation.
 
-use super::replies::{next_waiter, retry_waiters};
-use crate::context::{LaneState, Queue, ReleaseCondition, Waiter};
+use super::replies::Replies;
+use crate::context::{LaneState, ReleaseCondition};
 use crate::partition::log::Group;
 use crate::partition::{Partition, Replica, Role};
 use crate::waiting::{ReplyTo, WaitReason};
-use ringdove_core::ids::{Incarnation, PartitionId};
+use ringdove_core::ids::Incarnation;
 use ringdove_core::outcome::RequestId;
 use ringdove_store::record::Effect;
 use ringdove_store::value::Value;
@@ -20,9 +20,9 @@ impl Partition {
         self.undo_script(lane);
         let (Role::Primary(primary), Some(replica)) = (&mut self.role, &self.replica) else { return };
         primary.hand_over_operations(lane);
-        let grants: Vec<RequestId> = lock_grants(lane, &primary.waiters, replica, former);
-        retry_waiters(lane, (self.id, &mut primary.waiters), WaitReason::Rerouting, true);
-        refuse_writes(lane, (self.id, &mut primary.waiters), &grants);
+        let grants: Vec<RequestId> = lock_grants(lane, &primary.replies, replica, former);
+        primary.replies.retry(lane, self.id, WaitReason::Rerouting, true);
+        primary.replies.refuse(lane, self.id, &grants);
     }
 }
 
@@ -32,7 +32,7 @@ impl Partition {
 /// that waits for the same position, such as a retry, has logged nothing.
 fn lock_grants(
     lane: &LaneState,
-    queue: &Queue,
+    replies: &Replies,
     replica: &Replica,
     incarnation: Incarnation,
 ) -> Vec<RequestId> {
@@ -45,8 +45,7 @@ fn lock_grants(
     let records = replica.tail.groups().flat_map(Group::effects);
     let mut grants =
         records.filter(|(sequence, effect)| *sequence > replica.commit && is_grant(effect)).peekable();
-    let writes =
-        lane.waiters.iter(queue).filter(|waiter| waiter.release.condition == ReleaseCondition::Commit);
+    let writes = replies.iter(lane).filter(|waiter| waiter.release.condition == ReleaseCondition::Commit);
     let mut requests: Vec<RequestId> = Vec::new();
     for write in writes {
         let own = std::iter::from_fn(|| grants.next_if(|(sequence, _)| *sequence <= write.release.sequence));
@@ -56,18 +55,4 @@ fn lock_grants(
     }
     requests.sort_unstable();
     requests
-}
-
-/// Refuses the replies to these requests, which are sorted.
-fn refuse_writes(
-    lane: &mut LaneState,
-    (partition, queue): (PartitionId, &mut Queue),
-    requests: &[RequestId],
-) {
-    for waiter in std::iter::from_fn(|| next_waiter(lane, queue)).collect::<Vec<Waiter>>() {
-        match matches!(waiter.reply_to, ReplyTo::Local(id) if requests.binary_search(&id).is_ok()) {
-            true => lane.refuse(waiter.reply_to, partition, waiter.refusal(lane, WaitReason::Rerouting)),
-            false => _ = lane.waiters.push_back(queue, waiter),
-        }
-    }
 }

@@ -6,7 +6,7 @@ use super::source::Source;
 use crate::context::LaneState;
 use crate::controller::Report;
 use crate::message::{Message, SnapshotVerdict};
-use crate::partition::primary::{Context, Follower, Primary, Stage};
+use crate::partition::primary::{Context, Follower, Followers, Primary, Stage};
 use crate::partition::{Partition, Replica};
 use ringdove_core::ids::{Level, NodeId, Sequence, TableVersion};
 use ringdove_core::mutants::Mutant;
@@ -65,9 +65,18 @@ impl SnapshotSender {
 }
 
 impl Primary {
+    /// Continues the snapshot for the learner at `index`, unless a script is paused.
+    pub(in crate::partition) fn pump(&mut self, cx: &mut Context<'_>, index: usize) {
+        if !self.has_paused_script() || cx.lane.view.config.mutation.is(Mutant::SnapshotDuringScript) {
+            self.followers.pump(cx, index, self.absent_since_us);
+        }
+    }
+}
+
+impl Followers {
     /// Starts the snapshot for the learner at `index` from the beginning, under a new attempt.
     pub(in crate::partition) fn restart_snapshot(&mut self, cx: &mut Context<'_>, index: usize) {
-        let follower = &self.followers[index];
+        let follower = &self[index];
         self.begin_attempt(cx, index, follower.is_attached() || follower.is_reattaching());
     }
 
@@ -81,7 +90,7 @@ impl Primary {
     ) {
         let executed = self.sent_last(cx.replica);
         let Context { lane, replica, id, .. } = cx;
-        let follower = &mut self.followers[index];
+        let follower = &mut self[index];
         debug_assert!(!follower.is_bound(), "a reported learner stays in the ack set");
         follower.abandon_snapshot(lane);
         follower.attempt = lane.next_attempt();
@@ -92,7 +101,6 @@ impl Primary {
         // used as an upper bound on the acknowledged writes.
         let kept_from = replica.tail.first().map(|first| Sequence(first.0.saturating_sub(1)));
         follower.sent = kept_from.filter(|&after| after >= replica.commit).unwrap_or(executed);
-        self.has_gap |= self.replaceable && follower.sent > replica.commit;
         let now_us = lane.view.now.mono_us;
         // Below this protocol level, the learner may run a build that drops its records without saying so.
         let may_forget = is_repeated && lane.view.table.level < Level::STAND_INS;
@@ -105,13 +113,14 @@ impl Primary {
             ..SnapshotSender::default()
         };
         follower.stage = Stage::Attaching(Box::new(sending));
+        self.has_gap |= self.is_replaceable() && self[index].sent > replica.commit;
         lane.mark_for_tick(*id);
         self.attach(cx, index);
     }
 
     /// Asks the learner to attach. Within an attempt the message is repeated unchanged.
     fn attach(&mut self, cx: &mut Context<'_>, index: usize) {
-        let Follower { node, since, attempt, sent: after, ref mut stage, .. } = self.followers[index];
+        let Follower { node, since, attempt, sent: after, ref mut stage, .. } = self[index];
         let Stage::Attaching(sending) = stage else { return };
         sending.attached_us = cx.lane.view.now.mono_us;
         if !cx.lane.peers.has_table(node, since) {
@@ -121,10 +130,10 @@ impl Primary {
         cx.lane.outbox.send(node, &Message::Attach { partition: cx.id, epoch: cx.epoch, attempt, after });
     }
 
-    /// Runs the timers of one learner's snapshot.
-    pub(in crate::partition) fn tick_snapshot(&mut self, cx: &mut Context<'_>, index: usize) {
+    /// Runs the timers of one learner's snapshot. Returns true if the snapshot should continue.
+    pub(in crate::partition) fn tick_snapshot(&mut self, cx: &mut Context<'_>, index: usize) -> bool {
         let now_us = cx.lane.view.now.mono_us;
-        let Follower { node, since, acked, ref mut stage, .. } = self.followers[index];
+        let Follower { node, since, acked, ref mut stage, .. } = self[index];
         match stage {
             Stage::InSync => {}
             Stage::Attaching(sending) => {
@@ -143,12 +152,11 @@ impl Primary {
                 let stalled_us: u64 = progress_us + cx.lane.view.config.snapshot_timeout_us;
                 if !sending.unacked.is_empty() && now_us >= stalled_us {
                     tracing::warn!(partition = %cx.id, learner = %node, "snapshot to a learner stalled; sending it again");
-                    return self.restart_snapshot(cx, index);
+                    self.restart_snapshot(cx, index);
+                    return false;
                 }
-                if sending.end_sent_us.is_some_and(|sent| now_us >= sent + END_REPEAT_US) {
-                    sending.end_sent_us = None;
-                }
-                self.pump(cx, index);
+                sending.end_sent_us.take_if(|sent_us| now_us >= *sent_us + END_REPEAT_US);
+                return true;
             }
             Stage::Complete(sending) => {
                 if now_us >= sending.last_progress_us + COMPLETE_REPEAT_US {
@@ -157,21 +165,18 @@ impl Primary {
                 }
             }
         }
+        false
     }
 
     /// Sends a chunk if `SnapshotPace` allows it now, and otherwise queues the snapshot there. After the last chunk,
     /// sends `SnapshotEnd`.
-    pub(in crate::partition) fn pump(&mut self, cx: &mut Context<'_>, index: usize) {
-        if self.has_paused_script() && !cx.lane.view.config.mutation.is(Mutant::SnapshotDuringScript) {
-            return;
-        }
+    fn pump(&mut self, cx: &mut Context<'_>, index: usize, absent_since_us: Option<u64>) {
         let has_old_leases: bool = self.has_old_leases(cx.lane);
         // No replica may complete while a learner is reattaching. A learner that has missed partition tables can
         // therefore assume that no replica was rebuilt meanwhile.
-        let awaits_learner = self.followers.iter().any(Follower::is_reattaching);
-        let absent_since_us = self.absent_since_us;
-        let Follower { node, attempt, .. } = self.followers[index];
-        let Some(sending) = self.followers[index].copying() else { return };
+        let awaits_learner = self.iter().any(Follower::is_reattaching);
+        let Follower { node, attempt, .. } = self[index];
+        let Some(sending) = self[index].copying() else { return };
         let &mut Context { ref mut lane, ref mut replica, id: partition, .. } = cx;
         sending.is_deferred = !sending.is_urgent
             && absent_since_us.is_some_and(|since_us| lane.expects_return(partition, node, since_us));
@@ -262,7 +267,7 @@ impl Partition {
         attempt: u64,
     ) -> Option<(&'a mut Primary, Context<'a>, usize)> {
         let (primary, cx) = self.as_primary(lane)?;
-        let index = primary.follower_index(node)?;
+        let index = primary.followers.index_of(node)?;
         let follower = &primary.followers[index];
         let matches = !follower.is_in_sync() && follower.attempt == attempt;
         matches.then_some((primary, cx, index))
@@ -290,11 +295,11 @@ impl Partition {
         // An attached learner must have every committed record. So the records since `Attach` are sent only if none of
         // them is committed yet. Otherwise a new attempt begins, and its snapshot covers them.
         let sent = follower.sent;
-        let is_behind = sent < primary.sent_last(cx.replica);
+        let is_behind = sent < primary.followers.sent_last(cx.replica);
         if sent < cx.replica.commit || (is_behind && cx.replica.tail.from(sent.next()).is_none()) {
             // The learner has answered in this epoch and cannot continue from its records, so the attempt does not
             // count as repeated.
-            primary.begin_attempt(&mut cx, index, false);
+            primary.followers.begin_attempt(&mut cx, index, false);
             // Hold commits until the learner has attached. Otherwise a busy partition would commit during every
             // attempt, and each attempt would fail like this one. This helps only if the learner answers quickly.
             if is_prompt && let Stage::Attaching(sending) = &mut primary.followers[index].stage {
@@ -303,7 +308,7 @@ impl Partition {
             return;
         }
         if is_behind {
-            primary.resend(&mut cx, index, sent);
+            primary.followers.resend(&mut cx, index, sent);
         }
         primary.pump(&mut cx, index);
         cx.lane.mark_for_tick(cx.id);
@@ -361,7 +366,7 @@ impl Partition {
                 );
                 cx.lane.stats.snapshot_mismatches += 1;
                 sending.is_urgent = true;
-                primary.restart_snapshot(&mut cx, index);
+                primary.followers.restart_snapshot(&mut cx, index);
             }
         }
     }

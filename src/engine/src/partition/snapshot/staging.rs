@@ -469,7 +469,7 @@ impl Staging {
             replica.apply_effect(&mut lane.memory.arena, lane.view.now, &effect);
         }
         replica.last.0 += u64::from(message.count);
-        replica.extend_backlog(lane, message.count, message.records);
+        replica.extend_backlog(&lane.view, &mut lane.observed, message.count.into(), || message.records);
         Ok(())
     }
 

@@ -51,7 +51,7 @@ pub(super) type WaitQueue = (u64, Awaited);
 
 /// The operations of a partition that wait for keys.
 #[derive(Debug, Default)]
-pub(in crate::partition::primary) struct Blocked {
+pub(in crate::partition) struct Blocked {
     pub(super) ops: BTreeMap<Position, BlockedOp>,
     next_number: u64,
     /// A key may have several queues, so that an operation never delays operations that wait for something else.

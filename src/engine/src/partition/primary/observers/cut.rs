@@ -33,11 +33,47 @@ const FREEZE_US_MAX: u64 = 1_000_000;
 
 /// The freeze of a partition.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::partition::primary) struct Frozen {
+struct Frozen {
     id: u64,
     /// The last record that may be committed.
     at: Sequence,
     until_us: u64,
+}
+
+/// Holds the freeze while commits wait for a cut.
+#[derive(Default)]
+pub(in crate::partition::primary) struct Freezer(Option<Box<Frozen>>);
+
+impl Freezer {
+    pub fn is_frozen(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Lets no record after `at` be committed. Fails during the freeze of another cut, because the two cuts would wait for
+    /// each other.
+    fn freeze(&mut self, cx: &mut Context<'_>, Freeze { id, us }: Freeze, at: Sequence) -> bool {
+        let now_us: u64 = cx.lane.view.now.mono_us;
+        let is_free: bool = self.0.as_ref().is_none_or(|other| other.id == id || now_us >= other.until_us);
+        if is_free {
+            self.0 = Some(Box::new(Frozen { id, at, until_us: now_us + us.min(FREEZE_US_MAX) }));
+            cx.lane.mark_for_tick(cx.id);
+        }
+        is_free
+    }
+
+    /// Lowers `limit` to the last record that the freeze allows to be committed. Ends a freeze whose time is over.
+    #[inline(always)]
+    pub fn limit(&mut self, lane: &LaneState, limit: Sequence) -> Sequence {
+        self.0.take_if(|frozen| lane.view.now.mono_us >= frozen.until_us);
+        let frozen = self.0.as_ref().filter(|_| !lane.view.config.mutation.is(Mutant::CommitWhileFrozen));
+        frozen.map_or(limit, |frozen| limit.min(frozen.at))
+    }
+
+    /// Ends a freeze, and returns whether it has lasted. A freeze that is still stored has limited every commit so far, even
+    /// if its time is over.
+    pub(super) fn thaw(&mut self, id: u64, at: Sequence) -> bool {
+        self.0.take_if(|frozen| frozen.id == id).is_some_and(|frozen| frozen.at == at)
+    }
 }
 
 enum Round {
@@ -161,37 +197,31 @@ impl Attempt {
     }
 }
 
-impl Primary {
+impl Observers {
     pub(super) fn begin_cut(
         &mut self,
         cx: &mut Context<'_>,
-        asked: Asked<'_, '_>,
+        asked: Asked<'_>,
         request: CutRequest,
-        deadline_us: u64,
     ) -> Executed {
-        if self.observers.cuts.len() >= ATTEMPTS_MAX {
+        if self.cuts.len() >= ATTEMPTS_MAX {
             write_reply(&None::<Cut>, asked.out);
             return Executed::Done;
         }
         let (id, reply_to, began_us) = (cx.lane.random(), asked.reply_to, cx.lane.view.now.mono_us);
         let (calls, marks) = Default::default();
         let mut attempt = Attempt { id, request, reply_to, round: Round::Look, began_us, calls, marks };
-        attempt.send_round(cx, deadline_us, |_| Request::Mark {
+        attempt.send_round(cx, asked.deadline_us, |_| Request::Mark {
             keeps_log: request.mode != CutMode::Look,
             freeze: None,
         });
-        self.observers.cuts.push(attempt);
+        self.cuts.push(attempt);
         Executed::Waiting(0)
     }
 
     /// Handles the answer to a step. Returns false if the step belongs to no cut.
-    pub(in crate::partition::primary) fn cut_step_answered(
-        &mut self,
-        cx: &mut Context<'_>,
-        call: StepId,
-        reply: &[u8],
-    ) -> bool {
-        let Observers { cuts, round_us, .. } = &mut self.observers;
+    pub fn step_answered(&mut self, cx: &mut Context<'_>, call: StepId, reply: &[u8]) -> bool {
+        let Observers { cuts, round_us, .. } = self;
         let found = cuts
             .iter_mut()
             .enumerate()
@@ -213,41 +243,30 @@ impl Primary {
         true
     }
 
-    /// Ends the freeze and fails the cuts, because this primary's epoch is over.
-    pub(in crate::partition::primary) fn end_cuts(&mut self, lane: &mut LaneState) {
-        (self.freeze, self.observers.tell_at_us) = (None, 0);
-        std::mem::take(&mut self.observers.cuts).into_iter().for_each(|attempt| attempt.end(lane, None));
+    /// Fails the cuts, because this primary's epoch is over.
+    pub fn end_cuts(&mut self, lane: &mut LaneState) {
+        self.tell_at_us = 0;
+        std::mem::take(&mut self.cuts).into_iter().for_each(|attempt| attempt.end(lane, None));
     }
+}
 
-    /// The last record that the freeze allows to be committed. Ends a freeze whose time is over.
-    #[cold]
-    pub(in crate::partition::primary) fn frozen_limit(&mut self, lane: &LaneState) -> Sequence {
-        self.freeze.take_if(|frozen| lane.view.now.mono_us >= frozen.until_us);
-        let frozen =
-            self.freeze.as_ref().filter(|_| !lane.view.config.mutation.is(Mutant::CommitWhileFrozen));
-        frozen.map_or(Sequence::MAX, |frozen| frozen.at)
-    }
-
+impl Primary {
     pub(super) fn mark(
         &mut self,
         cx: &mut Context<'_>,
-        asked: Asked<'_, '_>,
+        asked: Asked<'_>,
         keeps_log: bool,
         freeze: Option<Freeze>,
     ) -> Executed {
-        let (last, now_us) = (self.observable_end(cx.replica, false), cx.lane.view.now.mono_us);
+        let last: Sequence = self.observable_end(cx.replica, false);
         if keeps_log {
-            self.keep_log(cx);
+            self.observers.keep_log(cx, &self.followers, self.has_paused_script());
         }
-        if let Some(Freeze { id, us }) = freeze {
-            // Two cuts would wait for each other's freezes.
-            let is_taken: bool =
-                self.freeze.as_ref().is_some_and(|other| other.id != id && now_us < other.until_us);
-            if is_taken || (keeps_log && cx.replica.backlog.is_none()) || standby::is_between_cuts(cx) {
+        if let Some(freeze) = freeze {
+            let lacks_log: bool = keeps_log && cx.replica.backlog.is_none();
+            if lacks_log || standby::is_between_cuts(cx) || !self.freezer.freeze(cx, freeze, last) {
                 return self.reply(cx, asked, Sequence(0), &None::<Mark>);
             }
-            self.freeze = Some(Box::new(Frozen { id, at: last, until_us: now_us + us.min(FREEZE_US_MAX) }));
-            cx.lane.mark_for_tick(cx.id);
         }
         let (shard, arena) = (&cx.replica.shard, &cx.lane.memory.arena);
         let is_settled: bool = last == cx.replica.last
@@ -268,19 +287,5 @@ impl Primary {
         };
         let mark = Mark { position: cx.position(last), table: cx.lane.view.table.version, totals };
         self.reply(cx, asked, last, &Some(mark))
-    }
-
-    pub(super) fn thaw(
-        &mut self,
-        cx: &mut Context<'_>,
-        asked: Asked<'_, '_>,
-        id: u64,
-        at: Sequence,
-    ) -> Executed {
-        // A freeze that is still stored has limited every commit so far, even if its time is over.
-        let has_lasted: bool =
-            self.freeze.take_if(|frozen| frozen.id == id).is_some_and(|frozen| frozen.at == at);
-        cx.lane.dirty(cx.id);
-        self.reply(cx, asked, Sequence(0), &has_lasted)
     }
 }

@@ -14,18 +14,19 @@ mod cut;
 mod pull;
 mod standby;
 
-pub(super) use cut::Frozen;
+pub(super) use cut::Freezer;
 
-use super::{Context, Executed, Primary};
-use crate::context::{Release, ReleaseCondition};
+use super::{Asked, Context, Executed, Follower, Primary};
+use crate::context::{LaneState, Release, ReleaseCondition};
 use crate::message::Message;
-use crate::waiting::{ReplyTo, WaitReason};
-use ringdove_commands::op::{Op, append_error};
+use crate::waiting::WaitReason;
+use ringdove_commands::op::Op;
 use ringdove_core::ids::{Level, Sequence};
 use ringdove_core::key::KeyRef;
 use ringdove_core::observer::{self, Position, Request};
 use ringdove_core::resp::{Proto, ReplyWriter};
 use serde::Serialize;
+use standby::Update;
 
 /// How often the in-sync followers are told that the partition has an observer.
 const TELL_US: u64 = 2_000_000;
@@ -43,11 +44,27 @@ pub(super) struct Observers {
     was_read_only: bool,
 }
 
-/// An observer's operation, and where its reply goes.
-struct Asked<'a, 'o> {
-    op: &'a Op<'o>,
-    reply_to: ReplyTo,
-    out: &'a mut Vec<u8>,
+impl Observers {
+    /// Makes all replicas keep their recent records. A paused script may have counted its records without encoding them, so
+    /// the primary's backlog begins only after the script.
+    fn keep_log(&mut self, cx: &mut Context<'_>, followers: &[Follower], has_paused_script: bool) {
+        if cx.replica.backlog.is_some() || !has_paused_script {
+            cx.replica.keep_backlog(cx.lane);
+        }
+        let now_us: u64 = cx.lane.view.now.mono_us;
+        let is_due: bool = now_us >= self.tell_at_us;
+        if is_due {
+            self.tell_at_us = now_us + TELL_US;
+        }
+        for follower in followers.iter().filter(|follower| is_due || !follower.is_in_sync()) {
+            cx.lane.outbox.send(follower.node, &Message::Observed { partition: cx.id });
+        }
+    }
+
+    /// Whether the cluster has become read-only since the last call.
+    pub(super) fn has_become_read_only(&mut self, lane: &LaneState) -> bool {
+        !std::mem::replace(&mut self.was_read_only, lane.view.is_read_only) && lane.view.is_read_only
+    }
 }
 
 fn write_reply<T: Serialize>(reply: &T, out: &mut Vec<u8>) {
@@ -66,20 +83,13 @@ impl Context<'_> {
 impl Primary {
     /// Executes the request of an observer.
     #[inline(never)]
-    pub(super) fn execute_request(
-        &mut self,
-        cx: &mut Context<'_>,
-        op: &Op<'_>,
-        (reply_to, deadline_us): (ReplyTo, u64),
-        out: &mut Vec<u8>,
-    ) -> Executed {
+    pub(super) fn execute_request(&mut self, cx: &mut Context<'_>, asked: Asked<'_>) -> Executed {
+        let op: &Op<'_> = asked.op;
         let request: Option<Request> = op.args.get(2).and_then(|payload| observer::decode(payload));
         let Some(request) = request.filter(|request| op.spec.is_named(request.command().as_bytes())) else {
-            append_error(
-                out,
+            return asked.refuse(
                 "ERR malformed request of an observer; use the same version of ringdove as the nodes",
             );
-            return Executed::Done;
         };
         let needs_entries: bool =
             !matches!(request, Request::Cut(_) | Request::Mark { .. } | Request::Thaw { .. });
@@ -92,11 +102,15 @@ impl Primary {
         if let Some(reason) = obstacle {
             return Executed::NotNow(reason);
         }
-        let (asked, last) = (Asked { op, reply_to, out }, cx.replica.last);
+        let last: Sequence = cx.replica.last;
         match request {
-            Request::Cut(request) => self.begin_cut(cx, asked, request, deadline_us),
+            Request::Cut(request) => self.observers.begin_cut(cx, asked, request),
             Request::Mark { keeps_log, freeze } => self.mark(cx, asked, keeps_log, freeze),
-            Request::Thaw { id, at } => self.thaw(cx, asked, id, at),
+            Request::Thaw { id, at } => {
+                let has_lasted: bool = self.freezer.thaw(id, at);
+                cx.lane.dirty(cx.id);
+                self.reply(cx, asked, Sequence(0), &has_lasted)
+            }
             Request::Pull(pull) => self.pull(cx, asked, &pull),
             Request::Status { with_resume } => {
                 let status = standby::status(cx, with_resume);
@@ -105,7 +119,7 @@ impl Primary {
                 self.reply(cx, asked, last, &status)
             }
             // A transaction that began before the cluster became a standby may still change its keys.
-            Request::List { .. } if self.locks.is_some() => Executed::NotNow(WaitReason::Lock),
+            Request::List { .. } if self.participant.locks().is_some() => Executed::NotNow(WaitReason::Lock),
             Request::List { slots, from, count } => {
                 let listing = cx.replica.shard.list_slots(&cx.lane.memory.arena, slots, from, count as usize);
                 self.reply(cx, asked, last, &listing)
@@ -116,13 +130,10 @@ impl Primary {
                 self.reply(cx, asked, last, &elements)
             }
             Request::Apply(apply) => self.apply(cx, asked, &apply),
-            Request::Record(record) => self.record_progress(cx, asked, record),
-            Request::Wish(wish) => self.note_wish(cx, asked, wish),
+            Request::Record(record) => self.store_progress(cx, asked, Update::of_record(cx, record)),
+            Request::Wish(wish) => self.store_progress(cx, asked, Update::of_wish(cx, wish)),
             Request::Finish(import, clock) => self.finish_standby(cx, asked, import, clock),
-            Request::Change(_) => {
-                append_error(asked.out, "ERR this request is not for a partition");
-                Executed::Done
-            }
+            Request::Change(_) => asked.refuse("ERR this request is not for a partition"),
         }
     }
 
@@ -130,36 +141,12 @@ impl Primary {
     fn reply<T: Serialize>(
         &mut self,
         cx: &mut Context<'_>,
-        asked: Asked<'_, '_>,
+        asked: Asked<'_>,
         sequence: Sequence,
         reply: &T,
     ) -> Executed {
-        let Asked { op, reply_to, out } = asked;
-        let start: usize = out.len();
-        write_reply(reply, out);
-        self.answer(
-            cx,
-            reply_to,
-            Release { sequence, condition: ReleaseCondition::Leases },
-            Some(op),
-            out,
-            start,
-        )
-    }
-
-    /// Makes all replicas keep their recent records. A paused script may have counted its records without encoding them, so
-    /// the primary's backlog begins only after the script.
-    fn keep_log(&mut self, cx: &mut Context<'_>) {
-        if cx.replica.backlog.is_some() || !self.has_paused_script() {
-            cx.replica.keep_backlog(cx.lane);
-        }
-        let now_us: u64 = cx.lane.view.now.mono_us;
-        let is_due: bool = now_us >= self.observers.tell_at_us;
-        if is_due {
-            self.observers.tell_at_us = now_us + TELL_US;
-        }
-        for follower in self.followers.iter().filter(|follower| is_due || !follower.is_in_sync()) {
-            cx.lane.outbox.send(follower.node, &Message::Observed { partition: cx.id });
-        }
+        let release = Release { sequence, condition: ReleaseCondition::Leases };
+        write_reply(reply, asked.out);
+        self.answer(cx, asked.reply_to, release, Some(asked.op), asked.out, asked.start)
     }
 }

@@ -29,8 +29,8 @@ fn obstacle(after: Position, end: Position) -> Option<Pulled> {
 }
 
 impl Primary {
-    pub(super) fn pull(&mut self, cx: &mut Context<'_>, asked: Asked<'_, '_>, pull: &Pull) -> Executed {
-        self.keep_log(cx);
+    pub(super) fn pull(&mut self, cx: &mut Context<'_>, asked: Asked<'_>, pull: &Pull) -> Executed {
+        self.observers.keep_log(cx, &self.followers, self.has_paused_script());
         let reads_entries: bool = pull.wants_transactions || !matches!(pull.wanted, Wanted::Nothing);
         let (view, last) = (&cx.lane.view, self.observable_end(cx.replica, reads_entries));
         let rate: u64 = Some(view.config.observer_bytes_per_s).filter(|&rate| rate > 0).unwrap_or(u64::MAX);
@@ -62,17 +62,11 @@ impl Primary {
         let is_at_end: bool = reached == last && !is_full;
         let part: Option<Part> = is_at_end.then(|| cx.part(&pull.wanted, bytes_max as usize)).flatten();
         let transactions: Option<Blob> = (is_at_end && pull.wants_transactions).then(|| cx.transactions());
-        let start: usize = asked.out.len();
-        let (Asked { op, reply_to, out }, position) = (asked, cx.position(reached));
-        let executed = self.reply(
-            cx,
-            Asked { op, reply_to, out },
-            reached,
-            &Pulled::Log { groups, position, transactions, part },
-        );
+        let pulled = Pulled::Log { groups, position: cx.position(reached), transactions, part };
+        let executed = self.reply(cx, Asked { out: asked.out, ..asked }, reached, &pulled);
         cx.lane.observed.sent_bytes += match executed {
             Executed::Waiting(bytes) => bytes,
-            _ => out.len() - start,
+            _ => asked.out.len() - asked.start,
         } as u64;
         executed
     }

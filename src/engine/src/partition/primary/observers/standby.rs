@@ -6,7 +6,7 @@
 use super::super::transactions::{APPLIED_KEY, PROGRESS_KEY, RESUME_KEY, vote_to_start_again};
 use super::super::{Context, Executed, Primary};
 use super::{Asked, write_reply};
-use crate::context::{LaneState, Release, ReleaseCondition};
+use crate::context::{Release, ReleaseCondition};
 use crate::partition::RecordWork;
 use crate::waiting::{ReplyTo, WaitReason};
 use ringdove_commands::command::Flags;
@@ -33,7 +33,7 @@ const BYTE_STEPS: u64 = 4;
 
 /// A stored value, with the import that has written it.
 #[derive(Default, Serialize, Deserialize)]
-struct Stamped<T> {
+pub(super) struct Stamped<T> {
     since: ImportId,
     import: ImportId,
     value: T,
@@ -60,6 +60,19 @@ impl Context<'_> {
         let (first, last) = self.id.slots(self.lane.view.table.settings.partitions);
         matches!(effect, Effect::Clear { map, .. } if map.database().is_none_or(|number| number == 0))
             && (apply.slots.0 > first || apply.slots.1 < last)
+    }
+
+    /// The work of applying records, beyond what [`RecordWork`] counts.
+    fn further_steps(&self, apply: &Apply, may_share: bool) -> u64 {
+        let (shard, arena) = (&self.replica.shard, &self.lane.memory.arena);
+        let steps = |effect: Effect<'_>| match effect {
+            Effect::Share { source_map, source, .. } if !may_share => shard
+                .get(arena, KeyRef::new(source_map, source))
+                .map_or(0, |entry| entry.value.len() as u64 * BYTE_STEPS),
+            _ if self.clears_a_part(&effect, apply) => shard.len() as u64 * VISIT_STEPS,
+            _ => 0,
+        };
+        record::effects(&apply.records).map(steps).sum()
     }
 }
 
@@ -101,9 +114,76 @@ pub(super) fn is_between_cuts(cx: &Context<'_>) -> bool {
                 .is_none_or(|stored| stored.value.1.phase != Phase::AtCut))
 }
 
-fn refuse(asked: Asked<'_, '_>, error: &str) -> Executed {
-    append_error(asked.out, error);
-    Executed::Done
+/// What a request does to the stored progress.
+pub(super) enum Update {
+    /// The request is from an import that has been replaced or closed.
+    Fenced,
+    Unchanged,
+    /// The new progress with its serial number, and the positions from which the import resumes.
+    Store(Stamped<(u64, Progress)>, Option<Blob>),
+}
+
+impl Update {
+    pub(super) fn of_record(cx: &Context<'_>, record: Record) -> Update {
+        let Some((since, import)) = cx.standby().filter(|&(_, import)| import == record.import) else {
+            return Update::Fenced;
+        };
+        let stored: Option<Stamped<(u64, Progress)>> = cx.stored(PROGRESS_KEY);
+        let is_new_import: bool = stored.as_ref().is_none_or(|stored| stored.import != import);
+        let serial: u64 =
+            stored.as_ref().filter(|stored| stored.import == import).map_or(0, |stored| stored.value.0);
+        let before: Option<Progress> = stored.map(|stored| stored.value.1);
+        if before.as_ref().is_some_and(|before| before.is_closed) {
+            return Update::Fenced;
+        }
+        if record.serial <= serial {
+            return Update::Unchanged;
+        }
+        let Record { serial, phase, cut, clock, tokens, history, problem, switch_failure, resume, .. } =
+            record;
+        let now_ms: u64 = cx.lane.view.now.wall_ms;
+        let moment =
+            cut.map(|(source_ms, age_ms)| Moment { source_ms, local_ms: now_ms.saturating_sub(age_ms) });
+        let progress = Progress {
+            since,
+            phase,
+            moment: moment.or_else(|| before.as_ref()?.moment),
+            clock: before.as_ref().map_or(clock, |before| before.clock.max(clock)),
+            tokens: before.as_ref().map_or(tokens, |before| before.tokens.max(tokens)),
+            history: before.as_ref().filter(|_| cut.is_none()).map_or(history, |before| before.history),
+            recorded_ms: now_ms,
+            problem,
+            switch_until_ms: before
+                .as_ref()
+                .filter(|_| switch_failure.is_none() && !is_new_import)
+                .map_or(0, |before| before.switch_until_ms),
+            switch_failure: switch_failure.or_else(|| before?.switch_failure),
+            is_closed: false,
+        };
+        Update::Store(Stamped { since, import, value: (serial, progress) }, resume)
+    }
+
+    pub(super) fn of_wish(cx: &Context<'_>, wish: Wish) -> Update {
+        if matches!(wish, Wish::Problem(by, _) if cx.standby().is_none_or(|(_, import)| import != by)) {
+            return Update::Fenced;
+        }
+        let Some(mut stored) = cx.stored::<(u64, Progress)>(PROGRESS_KEY) else {
+            return Update::Unchanged;
+        };
+        let (progress, now_ms) = (&mut stored.value.1, cx.lane.view.now.wall_ms);
+        match wish {
+            Wish::Switch { is_new } if is_new || progress.switch_failure.is_none() => {
+                (progress.switch_until_ms, progress.switch_failure) = (now_ms + WISH_MS, None);
+            }
+            Wish::Switch { .. } => {}
+            Wish::Problem(_, problem) => progress.problem = Some(problem),
+            Wish::Close => {
+                progress.is_closed |=
+                    progress.phase != Phase::Applying || now_ms >= progress.recorded_ms + SILENCE_MS;
+            }
+        }
+        Update::Store(stored, None)
+    }
 }
 
 impl Primary {
@@ -111,10 +191,9 @@ impl Primary {
     pub(in crate::partition::primary) fn refuse_if_read_only(
         &mut self,
         cx: &mut Context<'_>,
-        op: &Op<'_>,
-        reply_to: ReplyTo,
-        out: &mut Vec<u8>,
+        asked: &mut Asked<'_>,
     ) -> Option<Executed> {
+        let op: &Op<'_> = asked.op;
         if !cx.lane.view.is_read_only || !op.spec.is_write() {
             return None;
         }
@@ -127,70 +206,48 @@ impl Primary {
         if cx.is_sealed {
             return Some(Executed::NotNow(WaitReason::Failover));
         }
-        if let Some(executed) = self.answer_retry(cx, op, reply_to, out) {
+        if let Some(executed) = self.answer_retry(cx, asked) {
             return Some(executed);
         }
         match ClusterRole::of(&cx.lane.view.table.catalog) {
             // A transaction must not keep its locks during the pause.
             ClusterRole::Switching { .. } if is_prepare => {
-                out.extend(vote_to_start_again());
+                asked.out.extend(vote_to_start_again());
                 Some(Executed::Done)
             }
             ClusterRole::Switching { .. } => Some(Executed::NotNow(WaitReason::Switch)),
             role => {
-                append_error(out, role.refusal());
+                append_error(asked.out, role.refusal());
                 Some(Executed::Done)
             }
         }
-    }
-
-    /// Whether the cluster has become read-only since the last call.
-    pub(in crate::partition::primary) fn has_become_read_only(&mut self, lane: &LaneState) -> bool {
-        !std::mem::replace(&mut self.observers.was_read_only, lane.view.is_read_only)
-            && lane.view.is_read_only
     }
 
     /// Sends a reply once the `logged` records, and all earlier ones, are committed.
     fn conclude_request<T: Serialize>(
         &mut self,
         cx: &mut Context<'_>,
-        asked: Asked<'_, '_>,
+        asked: Asked<'_>,
         logged: usize,
         reply: &T,
     ) -> Executed {
-        let Asked { op, reply_to, out } = asked;
-        let start: usize = out.len();
+        let Asked { op, reply_to, out, start, .. } = asked;
         write_reply(reply, out);
         let has_written: bool = self.account_as_one(cx, logged, ReplyTo::Nobody);
         let condition = if has_written { ReleaseCondition::Commit } else { ReleaseCondition::Leases };
         let sequence: Sequence = cx.replica.last;
         let executed: Executed =
             self.answer(cx, reply_to, Release { sequence, condition }, Some(op), out, start);
-        if self.has_to_serve() {
-            self.serve(cx);
-        }
+        self.serve(cx);
         executed
     }
 
-    /// The work of applying records, beyond what [`RecordWork`] counts.
-    fn further_steps(&self, cx: &Context<'_>, apply: &Apply) -> u64 {
-        let (shard, arena) = (&cx.replica.shard, &cx.lane.memory.arena);
-        let steps = |effect: Effect<'_>| match effect {
-            Effect::Share { source_map, source, .. } if !self.may_share(cx.lane) => shard
-                .get(arena, KeyRef::new(source_map, source))
-                .map_or(0, |entry| entry.value.len() as u64 * BYTE_STEPS),
-            _ if cx.clears_a_part(&effect, apply) => shard.len() as u64 * VISIT_STEPS,
-            _ => 0,
-        };
-        record::effects(&apply.records).map(steps).sum()
-    }
-
-    pub(super) fn apply(&mut self, cx: &mut Context<'_>, asked: Asked<'_, '_>, apply: &Apply) -> Executed {
+    pub(super) fn apply(&mut self, cx: &mut Context<'_>, asked: Asked<'_>, apply: &Apply) -> Executed {
         let Some((since, import)) = cx.standby().filter(|&(_, import)| import == apply.import) else {
-            return refuse(asked, FENCED);
+            return asked.refuse(FENCED);
         };
         if record::count(&apply.records).is_none() {
-            return refuse(asked, "ERR malformed records");
+            return asked.refuse("ERR malformed records");
         }
         let stored: Option<Stamped<Vec<Applied>>> = cx.stored(APPLIED_KEY);
         let is_new_import: bool = stored.as_ref().is_none_or(|stored| stored.import != import);
@@ -207,16 +264,16 @@ impl Primary {
         }
         let steps_max: u64 = cx.lane.short_steps_max();
         if RecordWork::new(Some(cx.replica), &cx.lane.memory.arena, steps_max).is_long(&apply.records)
-            || self.further_steps(cx, apply) > steps_max
+            || cx.further_steps(apply, self.followers.may_share(cx.lane)) > steps_max
         {
             return Executed::Long;
         }
         let adds = |effect: Effect<'_>| matches!(effect, Effect::Put { .. } | Effect::Change { .. });
-        if !self.has_capacity(cx.lane, asked.op) && record::effects(&apply.records).any(adds) {
+        if !self.followers.has_capacity(cx.lane, asked.op) && record::effects(&apply.records).any(adds) {
             return match cx.lane.has_freed_memory || steps_max == u64::MAX {
                 true => {
-                    let error: String = self.capacity_error(cx.lane, asked.op);
-                    refuse(asked, &error)
+                    let error: String = self.followers.capacity_error(cx.lane, asked.op);
+                    asked.refuse(&error)
                 }
                 false => Executed::Full,
             };
@@ -244,89 +301,24 @@ impl Primary {
     }
 
     /// Stores the progress, and replies with the resulting status.
-    fn store_progress(
+    pub(super) fn store_progress(
         &mut self,
         cx: &mut Context<'_>,
-        asked: Asked<'_, '_>,
-        progress: &Stamped<(u64, Progress)>,
-        resume: Option<Blob>,
+        asked: Asked<'_>,
+        update: Update,
     ) -> Executed {
+        let (progress, resume) = match update {
+            Update::Fenced => return asked.refuse(FENCED),
+            Update::Unchanged => return self.conclude_request(cx, asked, 0, &status(cx, false)),
+            Update::Store(progress, resume) => (progress, resume),
+        };
         let (logged, ()) = self.with_keyspace(cx, |keys| {
-            put(keys, PROGRESS_KEY, progress);
+            put(keys, PROGRESS_KEY, &progress);
             if let Some(value) = resume {
                 put(keys, RESUME_KEY, &Stamped { since: progress.since, import: progress.import, value });
             }
         });
-        let status: Status = status(cx, false);
-        self.conclude_request(cx, asked, logged, &status)
-    }
-
-    pub(super) fn record_progress(
-        &mut self,
-        cx: &mut Context<'_>,
-        asked: Asked<'_, '_>,
-        record: Record,
-    ) -> Executed {
-        let Some((since, import)) = cx.standby().filter(|&(_, import)| import == record.import) else {
-            return refuse(asked, FENCED);
-        };
-        let stored: Option<Stamped<(u64, Progress)>> = cx.stored(PROGRESS_KEY);
-        let is_new_import: bool = stored.as_ref().is_none_or(|stored| stored.import != import);
-        let serial: u64 =
-            stored.as_ref().filter(|stored| stored.import == import).map_or(0, |stored| stored.value.0);
-        let before: Option<Progress> = stored.map(|stored| stored.value.1);
-        if before.as_ref().is_some_and(|before| before.is_closed) {
-            return refuse(asked, FENCED);
-        }
-        if record.serial <= serial {
-            let status: Status = status(cx, false);
-            return self.conclude_request(cx, asked, 0, &status);
-        }
-        let Record { serial, phase, cut, clock, tokens, history, problem, switch_failure, resume, .. } =
-            record;
-        let now_ms: u64 = cx.lane.view.now.wall_ms;
-        let moment =
-            cut.map(|(source_ms, age_ms)| Moment { source_ms, local_ms: now_ms.saturating_sub(age_ms) });
-        let progress = Progress {
-            since,
-            phase,
-            moment: moment.or_else(|| before.as_ref()?.moment),
-            clock: before.as_ref().map_or(clock, |before| before.clock.max(clock)),
-            tokens: before.as_ref().map_or(tokens, |before| before.tokens.max(tokens)),
-            history: before.as_ref().filter(|_| cut.is_none()).map_or(history, |before| before.history),
-            recorded_ms: now_ms,
-            problem,
-            switch_until_ms: before
-                .as_ref()
-                .filter(|_| switch_failure.is_none() && !is_new_import)
-                .map_or(0, |before| before.switch_until_ms),
-            switch_failure: switch_failure.or_else(|| before?.switch_failure),
-            is_closed: false,
-        };
-        self.store_progress(cx, asked, &Stamped { since, import, value: (serial, progress) }, resume)
-    }
-
-    pub(super) fn note_wish(&mut self, cx: &mut Context<'_>, asked: Asked<'_, '_>, wish: Wish) -> Executed {
-        if matches!(wish, Wish::Problem(by, _) if cx.standby().is_none_or(|(_, import)| import != by)) {
-            return refuse(asked, FENCED);
-        }
-        let Some(mut stored) = cx.stored::<(u64, Progress)>(PROGRESS_KEY) else {
-            let status: Status = status(cx, false);
-            return self.conclude_request(cx, asked, 0, &status);
-        };
-        let (progress, now_ms) = (&mut stored.value.1, cx.lane.view.now.wall_ms);
-        match wish {
-            Wish::Switch { is_new } if is_new || progress.switch_failure.is_none() => {
-                (progress.switch_until_ms, progress.switch_failure) = (now_ms + WISH_MS, None);
-            }
-            Wish::Switch { .. } => {}
-            Wish::Problem(_, problem) => progress.problem = Some(problem),
-            Wish::Close => {
-                progress.is_closed |=
-                    progress.phase != Phase::Applying || now_ms >= progress.recorded_ms + SILENCE_MS;
-            }
-        }
-        self.store_progress(cx, asked, &stored, None)
+        self.conclude_request(cx, asked, logged, &status(cx, false))
     }
 
     /// Raises the clock, and removes the staged values. The other entries of the import stay until the cluster is open, because
@@ -334,12 +326,12 @@ impl Primary {
     pub(super) fn finish_standby(
         &mut self,
         cx: &mut Context<'_>,
-        asked: Asked<'_, '_>,
+        asked: Asked<'_>,
         by: ImportId,
         clock: Version,
     ) -> Executed {
         if cx.standby().is_some_and(|(_, import)| import != by) {
-            return refuse(asked, FENCED);
+            return asked.refuse(FENCED);
         }
         let has_staged: bool = cx.replica.transaction_entries(&cx.lane.memory.arena) > 0;
         let is_open: bool = !cx.lane.view.is_read_only;

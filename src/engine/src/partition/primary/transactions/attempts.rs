@@ -7,13 +7,14 @@
 //!
 //! An attempt also fails if its executor turns out to be a bad choice, or if a flush has reached only some of its partitions.
 
+use super::entries::{self, Kind, Participants};
 use super::rounds::{Round, Rounds};
 use super::step::{self, Pass, Sender, Step, Terms, TransactionId, Vote};
-use super::{AGAIN_US, Awaited, PATIENCE_US, error_reply, refuse};
+use super::{AGAIN_US, Awaited, Coordinator, PATIENCE_US, error_reply};
 use crate::context::{LaneState, Refusal};
 use crate::partition::primary::replies::deliver;
-use crate::partition::primary::{Context, Executed, Primary};
-use crate::waiting::{Gone, Parked, ReplyTo, StepId, WaitReason};
+use crate::partition::primary::{Asked, Context, Executed, Primary};
+use crate::waiting::{Gone, Parked, StepId, WaitReason};
 use ringdove_commands::command::CommandError;
 use ringdove_commands::command::distributed::{Executor, Form, Plan, Request, too_large};
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes};
@@ -90,6 +91,12 @@ impl Attempt {
         Op { exactly_once: self.exactly_once, ..Op::new(step::SPEC, partition, MapId(0), self.proto, &[]) }
     }
 
+    /// The client's reply, and the participants unless nothing changes.
+    fn tally(&mut self) -> (Vec<u8>, Option<Participants>) {
+        let tallied = self.rounds.tally(&self.plan, self.form, self.proto);
+        tallied.unwrap_or_else(|error| (error_reply(self.proto, &error), None))
+    }
+
     fn time_left_us(&self, lane: &LaneState) -> u64 {
         self.client.deadline_us.saturating_sub(lane.view.now.mono_us)
     }
@@ -100,25 +107,71 @@ impl Primary {
     pub(super) fn run_transaction(
         &mut self,
         cx: &mut Context<'_>,
-        op: &Op<'_>,
-        (form, words): (Form, &[&[u8]]),
-        (reply_to, deadline_us): (ReplyTo, u64),
-        out: &mut Vec<u8>,
+        mut asked: Asked<'_>,
+        form: Form,
+        words: &[&[u8]],
     ) -> Executed {
-        if let Some(executed) = self.answer_retry(cx, op, reply_to, out) {
+        if let Some(executed) = self.answer_retry(cx, &mut asked) {
             return executed;
         }
         let table = cx.lane.view.table.clone();
         let request: Request<'_> = match Request::parse(words, &table) {
             Ok(request) if form == Form::One && request.command_count() != 1 => {
-                return refuse(op, &CommandError::Syntax, out);
+                return asked.refuse(&CommandError::Syntax.to_string());
             }
             Ok(request) => request,
-            Err(error) => return refuse(op, &error, out),
+            Err(error) => return asked.refuse(&error.to_string()),
         };
-        if request.only_partition(cx.id) == Some(cx.id) {
-            return self.run_alone(cx, op, (form, &request), reply_to, out);
+        match request.only_partition(cx.id) == Some(cx.id) {
+            true => self.run_alone(cx, asked, form, &request),
+            false => self.coordinator.begin(cx, asked, form, &request),
         }
+    }
+
+    /// Ends an attempt that writes, once its votes are final. The client's reply waits until the decision is acknowledged.
+    pub(super) fn decide(&mut self, cx: &mut Context<'_>, id: TransactionId, mut attempt: Attempt) {
+        if cx.is_sealed || !self.may_write(cx) || cx.lane.view.is_read_only {
+            return hand_over(cx.lane, id, attempt);
+        }
+        let (mut out, participants) = attempt.tally();
+        let (op, reply_to) = (attempt.as_op(cx.id), attempt.client.reply_to);
+        let is_complete: bool = participants.is_some() || !out.starts_with(b"-");
+        cx.lane.stats.transactions += u64::from(is_complete);
+        cx.lane.stats.transactions_aborted += u64::from(!is_complete);
+        let asked = Asked { start: 0, ..Asked::new(&op, reply_to, attempt.client.deadline_us, &mut out) };
+        let executed: Executed = match participants {
+            Some(participants) => {
+                let entry: Vec<u8> = entries::encode_decided(&participants);
+                let (logged, ()) =
+                    self.with_keyspace(cx, |keys| entries::put(keys, Kind::Decided, id, &entry));
+                let executed: Executed = self.conclude_write(cx, asked, logged);
+                self.coordinator.add_decision(cx, id, participants);
+                self.await_confirmation(cx, id);
+                executed
+            }
+            // Nothing changes. The reply waits for this primary's leases, which prove that no successor has released the
+            // locks earlier.
+            None => {
+                attempt.abort(cx.lane, id);
+                self.conclude(cx, asked, 0)
+            }
+        };
+        if executed == Executed::Done {
+            deliver(cx.lane, reply_to, out.into());
+        }
+    }
+}
+
+impl Coordinator {
+    fn begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        asked: Asked<'_>,
+        form: Form,
+        request: &Request<'_>,
+    ) -> Executed {
+        let Asked { op, reply_to, deadline_us, .. } = asked;
+        let table = &cx.lane.view.table;
         let client =
             Parked { reply_to, op: OwnedOp::new(op, &table.places), deadline_us, reason: WaitReason::Lock };
         if let Some(running) = self.attempt_of(op.exactly_once) {
@@ -131,9 +184,9 @@ impl Primary {
         let has_terms: bool =
             table.level >= Level::TRANSACTION_TERMS || !op.spec.is_write() || request.writer.is_some();
         let executor: Executor = if has_terms { Executor::FIRST_CHOICE } else { Executor::HIGHEST };
-        let plan: Plan = match Plan::of(&request, &table.places, executor) {
+        let plan: Plan = match Plan::of(request, &table.places, executor) {
             Ok(plan) => plan,
-            Err(error) => return refuse(op, &error, out),
+            Err(error) => return asked.refuse(&error.to_string()),
         };
         let attempt = Attempt {
             client,
@@ -159,8 +212,7 @@ impl Primary {
     fn attempt_of(&mut self, tag: Option<RequestTag>) -> Option<&mut Attempt> {
         let number = |tag: RequestTag| (tag.client, tag.request);
         let wanted = tag.map(number)?;
-        let mut attempts = self.coordinator.as_mut()?.attempts.values_mut();
-        attempts.find(|attempt| attempt.exactly_once.map(number) == Some(wanted))
+        self.attempts.values_mut().find(|attempt| attempt.exactly_once.map(number) == Some(wanted))
     }
 
     /// Begins an attempt under a new id, so that the late steps of earlier attempts cannot affect it.
@@ -190,108 +242,88 @@ impl Primary {
             let terms: Option<Terms> = attempt.has_terms.then_some(Terms { pass, time_ms: rounds.time_ms });
             let (request, prepare) = (&plan.fragments[index].request, (attempt.places, terms, borrowed));
             let call: StepId = sender.prepare(cx, request, prepare, attempt.proto, patience_us);
-            self.coordinator().calls.insert(call, (id, Awaited::Vote(sender.to, index, sender.is_read)));
+            self.calls.insert(call, (id, Awaited::Vote(sender.to, index, sender.is_read)));
         }
         self.keep(id, attempt);
     }
 
     fn keep(&mut self, id: TransactionId, attempt: Attempt) {
-        self.coordinator().attempts.insert(id, attempt);
+        self.attempts.insert(id, attempt);
     }
 
-    /// Handles the answer to `PREPARE` of the participant with this index.
+    /// Handles the answer to `PREPARE` of the participant with this index. Returns the attempt if it can be decided now.
     pub(super) fn count_vote(
         &mut self,
         cx: &mut Context<'_>,
         from: Sender,
         index: usize,
         reply: &ReplyBytes,
-    ) {
+    ) -> Option<Attempt> {
         let id: TransactionId = from.id;
-        let Some(mut attempt) = self.coordinator().attempts.remove(&id) else {
+        let Some(mut attempt) = self.attempts.remove(&id) else {
             // The attempt has aborted. Its ABORT may have overtaken this PREPARE while the PREPARE was parked.
             if matches!(Vote::parse(reply), Some((Vote::Yes { .. } | Vote::Facts(_), _))) {
                 from.abort(cx.lane);
             }
-            return;
+            return None;
         };
-        let out: Vec<u8> = match Vote::parse(reply) {
-            _ if reply.outcome() != OpOutcome::Answered => {
-                return self.retry(cx, (id, attempt), index, reply);
-            }
-            Some((Vote::Lost, _)) => return self.retry(cx, (id, attempt), index, reply),
-            Some((Vote::Swapped, _)) => return hand_over(cx.lane, id, attempt),
-            Some((Vote::Stuck, _)) => return give_up(cx, id, attempt, WaitReason::StuckLock),
+        let proto: Proto = attempt.proto;
+        match Vote::parse(reply) {
+            _ if reply.outcome() != OpOutcome::Answered => self.retry(cx, (id, attempt), index, reply),
+            Some((Vote::Lost, _)) => self.retry(cx, (id, attempt), index, reply),
+            Some((Vote::Swapped, _)) => hand_over(cx.lane, id, attempt),
+            Some((Vote::Stuck, _)) => give_up(cx, id, attempt, WaitReason::StuckLock),
             Some((Vote::Changed, _)) => {
                 let mut out: Vec<u8> = Vec::new();
-                ReplyWriter::new(&mut out, attempt.proto).null_array();
-                out
+                ReplyWriter::new(&mut out, proto).null_array();
+                fail(cx.lane, id, attempt, out);
             }
-            None => reply.to_vec(),
+            None => fail(cx.lane, id, attempt, reply.to_vec()),
             Some((yes, rest)) => match attempt.rounds.note_yes(&attempt.plan, index, yes, rest) {
                 Ok(0) => return self.continue_attempt(cx, id, attempt),
                 Ok(refused_bytes) => {
                     attempt.abort(cx.lane, id);
                     match attempt.choose_executor(cx.lane, index, refused_bytes) {
-                        Ok(()) => return self.start_attempt(cx, attempt),
-                        Err(error) => error_reply(attempt.proto, &error),
+                        Ok(()) => self.start_attempt(cx, attempt),
+                        Err(error) => fail(cx.lane, id, attempt, error_reply(proto, &error)),
                     }
                 }
-                Err(error) => error_reply(attempt.proto, &error),
+                Err(error) => fail(cx.lane, id, attempt, error_reply(proto, &error)),
             },
-        };
-        cx.lane.stats.transactions_aborted += 1;
-        attempt.abort(cx.lane, id);
-        // A vote that ends a transaction has waited like the reply to a read, so it holds by itself.
-        deliver(cx.lane, attempt.client.reply_to, out.into());
+        }
+        None
     }
 
-    /// Takes the next step after a yes.
-    fn continue_attempt(&mut self, cx: &mut Context<'_>, id: TransactionId, mut attempt: Attempt) {
+    /// Takes the next step after a yes. Returns the attempt if it writes and all its votes are final.
+    fn continue_attempt(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: TransactionId,
+        mut attempt: Attempt,
+    ) -> Option<Attempt> {
         if attempt.rounds.unanswered > 0 {
-            return self.keep(id, attempt);
-        }
-        if attempt.rounds.straddles_flush(cx.lane.view.config.op_timeout_us / 1_000) {
+            self.keep(id, attempt);
+        } else if attempt.rounds.straddles_flush(cx.lane.view.config.op_timeout_us / 1_000) {
             attempt.abort(cx.lane, id);
             attempt.client.reason = WaitReason::Flush;
             attempt.begins_us = Some(cx.lane.view.now.mono_us + attempt.pause_us);
             attempt.pause_us = (2 * attempt.pause_us).min(AGAIN_US);
             let id: TransactionId = self.new_transaction(cx);
-            return self.keep(id, attempt);
-        }
-        if let Some(round) = attempt.rounds.next(&attempt.plan) {
-            return self.ask_participants(cx, id, attempt, round);
-        }
-        let tallied = attempt.rounds.tally(&attempt.plan, attempt.form, attempt.proto);
-        let (mut out, participants) =
-            tallied.unwrap_or_else(|error| (error_reply(attempt.proto, &error), None));
-        if attempt.is_read() {
+            self.keep(id, attempt);
+        } else if let Some(round) = attempt.rounds.next(&attempt.plan) {
+            self.ask_participants(cx, id, attempt, round);
+        } else if attempt.is_read() {
+            (attempt.reply, _) = attempt.tally();
             for (index, token) in attempt.rounds.tokens().into_iter().enumerate() {
                 let call = attempt.sender(id, index).release(cx, token);
-                self.coordinator().calls.insert(call, (id, Awaited::Release(index)));
+                self.calls.insert(call, (id, Awaited::Release(index)));
             }
-            (attempt.rounds.unanswered, attempt.reply) = (attempt.plan.fragments.len(), out);
-            return self.keep(id, attempt);
+            attempt.rounds.unanswered = attempt.plan.fragments.len();
+            self.keep(id, attempt);
+        } else {
+            return Some(attempt);
         }
-        if cx.is_sealed || !self.may_write(cx) || cx.lane.view.is_read_only {
-            return hand_over(cx.lane, id, attempt);
-        }
-        let (op, reply_to) = (attempt.as_op(cx.id), attempt.client.reply_to);
-        let is_complete: bool = participants.is_some() || !out.starts_with(b"-");
-        cx.lane.stats.transactions += u64::from(is_complete);
-        cx.lane.stats.transactions_aborted += u64::from(!is_complete);
-        let executed: Executed = match participants {
-            Some(participants) => self.decide(cx, &op, (id, participants), reply_to, &mut out),
-            // Nothing changes. The reply waits for this primary's leases, which prove that no successor has released the
-            // locks earlier.
-            None => {
-                attempt.abort(cx.lane, id);
-                self.conclude(cx, &op, reply_to, 0, &mut out, 0)
-            }
-        };
-        if executed == Executed::Done {
-            deliver(cx.lane, reply_to, out.into());
-        }
+        None
     }
 
     /// Handles the answer to `RELEASE` of the participant with this index.
@@ -302,7 +334,7 @@ impl Primary {
         index: usize,
         reply: &ReplyBytes,
     ) {
-        let Some(mut attempt) = self.coordinator().attempts.remove(&id) else { return };
+        let Some(mut attempt) = self.attempts.remove(&id) else { return };
         if **reply != *step::DONE {
             return self.retry(cx, (id, attempt), index, reply);
         }
@@ -339,13 +371,13 @@ impl Primary {
         }
         let id: TransactionId = self.new_transaction(cx);
         let call = attempt.sender(id, index).probe(cx, attempt.time_left_us(cx.lane));
-        self.coordinator().calls.insert(call, (id, Awaited::Probe));
+        self.calls.insert(call, (id, Awaited::Probe));
         self.keep(id, attempt);
     }
 
     /// Begins the next attempt, unless the partition that made the last one fail is still unavailable.
     pub(super) fn probe_answered(&mut self, cx: &mut Context<'_>, id: TransactionId, reply: &ReplyBytes) {
-        let Some(attempt) = self.coordinator().attempts.remove(&id) else { return };
+        let Some(attempt) = self.attempts.remove(&id) else { return };
         match (reply.outcome(), attempt.client.reason) {
             (OpOutcome::NotRun(kind), _) => give_up(cx, id, attempt, WaitReason::decode(kind, reply)),
             (_, reason) if attempt.time_left_us(cx.lane) == 0 => give_up(cx, id, attempt, reason),
@@ -354,8 +386,7 @@ impl Primary {
     }
 
     fn take_attempts(&mut self, is_taken: impl Fn(&Attempt) -> bool) -> Vec<(TransactionId, Attempt)> {
-        let attempts = self.coordinator.iter_mut().map(|coordinator| &mut coordinator.attempts);
-        attempts.flat_map(|attempts| attempts.extract_if(.., |_, attempt| is_taken(attempt))).collect()
+        self.attempts.extract_if(.., |_, attempt| is_taken(attempt)).collect()
     }
 
     /// Aborts the transactions whose clients have waited too long, and begins the attempts whose pause has ended.
@@ -373,7 +404,7 @@ impl Primary {
 
     /// Aborts the tries of blocking commands whose clients are gone. If a link is gone, its other transactions abort too:
     /// their clients are told that the outcome is unknown, and their later commands must not be overtaken.
-    pub(in crate::partition::primary) fn cancel_attempts(&mut self, cx: &mut Context<'_>, gone: &Gone) {
+    pub fn cancel(&mut self, cx: &mut Context<'_>, gone: &Gone) {
         let is_cancelled = |Attempt { client, .. }: &Attempt| {
             gone.includes(client.reply_to) && (client.op.encoded().waits() || matches!(gone, Gone::Node(_)))
         };
@@ -384,12 +415,16 @@ impl Primary {
 
     /// Ends this primary's work as a coordinator. The undecided transactions start again at the next primary, which also
     /// finds the decisions in its replica.
-    pub(in crate::partition) fn hand_over_attempts(&mut self, lane: &mut LaneState) {
-        for (id, attempt) in self.coordinator.take().into_iter().flat_map(|coordinator| coordinator.attempts)
-        {
-            hand_over(lane, id, attempt);
-        }
+    pub fn hand_over(&mut self, lane: &mut LaneState) {
+        self.take().attempts.into_iter().for_each(|(id, attempt)| hand_over(lane, id, attempt));
     }
+}
+
+/// Aborts an attempt because of a vote. That vote has waited like the reply to a read, so `reply` holds by itself.
+fn fail(lane: &mut LaneState, id: TransactionId, mut attempt: Attempt, reply: Vec<u8>) {
+    lane.stats.transactions_aborted += 1;
+    attempt.abort(lane, id);
+    deliver(lane, attempt.client.reply_to, reply.into());
 }
 
 /// Aborts an attempt, and routes the client's operation again.

@@ -216,7 +216,7 @@ impl Partition {
     /// Describes the locks of prepared transactions; `None` if there are none, or if this node is not the primary.
     pub fn lock_figures(&self) -> Option<LockFigures> {
         let Role::Primary(primary) = &self.role else { return None };
-        let held = &primary.locks.as_ref()?.held;
+        let held = &primary.participant.locks()?.held;
         let oldest_since_us: u64 = held.values().map(|held| held.since_us).min()?;
         Some(LockFigures { transactions: held.len() as u64, oldest_since_us })
     }

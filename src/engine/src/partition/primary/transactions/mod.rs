@@ -42,17 +42,19 @@ pub(super) use entries::{APPLIED_KEY, PROGRESS_KEY, RESUME_KEY, SINGLE_KEYS};
 pub use entries::{PendingTransactions, is_transaction_entry};
 pub use locks::LockFigures;
 pub(super) use locks::Locks;
+pub(super) use participant::Participant;
 pub use step::TransactionId;
 pub(super) use step::vote_to_start_again;
 pub(crate) use step::{NEVER_RUNS, settling_step};
 
 use super::obstacles::read_would_write;
-use super::{Context, Executed, Primary};
+use super::{Asked, Context, Executed, Primary};
 use crate::context::{LaneState, Release, ReleaseCondition};
 use crate::partition::Partition;
-use crate::waiting::{ReplyTo, StepId, WaitReason};
+use crate::waiting::{StepId, WaitReason};
 use attempts::Attempt;
 use decisions::Decision;
+use entries::Entry;
 use ringdove_commands::command::distributed::LockSet;
 use ringdove_commands::command::{CommandError, Flags};
 use ringdove_commands::op::{Op, ReplyBytes};
@@ -76,6 +78,8 @@ pub(super) struct Coordinator {
     decisions: BTreeMap<TransactionId, Decision>,
     /// The transaction of each step that awaits its answer.
     calls: BTreeMap<StepId, (TransactionId, Awaited)>,
+    /// The numbers of the transactions that this primary has begun in its current term.
+    begun: std::ops::Range<u64>,
 }
 
 /// What the answer to a step means to the coordinator.
@@ -93,10 +97,20 @@ enum Awaited {
     Commit(PartitionId),
 }
 
-/// Appends the error for a transaction that has changed nothing.
-fn refuse(op: &Op<'_>, error: &CommandError, out: &mut Vec<u8>) -> Executed {
-    out.extend(error_reply(op.proto, error));
-    Executed::Done
+impl Coordinator {
+    pub(super) fn is_idle(&self) -> bool {
+        self.attempts.is_empty() && self.decisions.is_empty() && self.calls.is_empty()
+    }
+
+    /// Takes all transactions, and their memory.
+    fn take(&mut self) -> Coordinator {
+        std::mem::replace(self, Coordinator { begun: self.begun.clone(), ..Coordinator::default() })
+    }
+}
+
+/// A lock that is stuck in a partition without enough replicas is like any other write that cannot be acknowledged.
+fn blame_replicas(reason: WaitReason, is_short: bool) -> WaitReason {
+    if reason == WaitReason::StuckLock && is_short { WaitReason::NoReplicas } else { reason }
 }
 
 fn error_reply(proto: Proto, error: &CommandError) -> Vec<u8> {
@@ -109,42 +123,48 @@ impl Partition {
     /// Handles the answer to a step that this partition has sent. An earlier primary's steps are ignored.
     pub fn step_answered(&mut self, lane: &mut LaneState, call: StepId, reply: &ReplyBytes) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        if primary.cut_step_answered(&mut cx, call, reply) {
+        if primary.observers.step_answered(&mut cx, call, reply) {
             return;
         }
-        match primary.coordinator.as_mut().and_then(|coordinator| coordinator.calls.remove(&call)) {
+        let coordinator: &mut Coordinator = &mut primary.coordinator;
+        match coordinator.calls.remove(&call) {
             Some((id, Awaited::Vote(to, index, is_read))) => {
-                primary.count_vote(&mut cx, Sender { id, is_read, to }, index, reply)
+                if let Some(attempt) =
+                    coordinator.count_vote(&mut cx, Sender { id, is_read, to }, index, reply)
+                {
+                    primary.decide(&mut cx, id, attempt);
+                }
             }
-            Some((id, Awaited::Release(index))) => primary.release_answered(&mut cx, id, index, reply),
-            Some((id, Awaited::Probe)) => primary.probe_answered(&mut cx, id, reply),
-            Some((id, awaited)) => primary.decision_step_answered(&mut cx, id, awaited, reply),
-            None => primary.outcome_answered(&mut cx, call, reply),
+            Some((id, Awaited::Release(index))) => coordinator.release_answered(&mut cx, id, index, reply),
+            Some((id, Awaited::Probe)) => coordinator.probe_answered(&mut cx, id, reply),
+            Some((id, awaited)) => coordinator.decision_step_answered(&mut cx, id, awaited, reply),
+            None => primary.participant.outcome_answered(&mut cx, call, reply),
         }
     }
 
     /// Runs the timers of the transactions that this partition coordinates or has prepared.
     pub(super) fn tick_transactions(&mut self, lane: &mut LaneState) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        primary.ask_for_outcomes(&mut cx);
-        primary.tick_attempts(&mut cx);
+        primary.participant.ask_for_outcomes(&mut cx);
+        primary.coordinator.tick_attempts(&mut cx);
         if !cx.is_sealed {
             primary.tick_decisions(&mut cx);
         }
-        primary
-            .coordinator
-            .take_if(|it| it.attempts.is_empty() && it.decisions.is_empty() && it.calls.is_empty());
+        if primary.coordinator.is_idle() {
+            drop(primary.coordinator.take());
+        }
     }
 
     /// Begins a term: rebuilds the locks and the decisions from the replica. Undecided transactions start again.
     pub(super) fn restore_transactions(&mut self, lane: &mut LaneState) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        primary.hand_over_attempts(cx.lane);
-        (primary.locks, primary.begun) = (None, 0..0);
+        primary.coordinator.hand_over(cx.lane);
+        (primary.participant, primary.coordinator) = Default::default();
         for (id, entry) in entries::read_all(&mut cx) {
             match entry {
-                entries::Entry::Prepared(locks) => primary.restore_locks(&mut cx, id, locks),
-                entries::Entry::Decided(changes) => primary.restore_decision(&mut cx, id, changes),
+                Entry::Prepared(_) if cx.lane.view.config.mutation.is(Mutant::ForgetLocks) => {}
+                Entry::Prepared(held) => primary.participant.lock(&mut cx, id, held),
+                Entry::Decided(changes) => primary.coordinator.add_decision(&mut cx, id, changes),
             }
         }
     }
@@ -153,13 +173,8 @@ impl Partition {
 impl Primary {
     /// Executes a step of a distributed transaction.
     #[inline(never)]
-    pub(super) fn execute_step(
-        &mut self,
-        cx: &mut Context<'_>,
-        op: &Op<'_>,
-        (reply_to, deadline_us): (ReplyTo, u64),
-        out: &mut Vec<u8>,
-    ) -> Executed {
+    pub(super) fn execute_step(&mut self, cx: &mut Context<'_>, mut asked: Asked<'_>) -> Executed {
+        let op: &Op<'_> = asked.op;
         let step: Option<Step<'_>> = Step::parse(op.args);
         let obstacle: Option<WaitReason> = if cx.is_sealed {
             Some(WaitReason::Failover)
@@ -185,44 +200,31 @@ impl Primary {
             return Executed::Long;
         }
         let executed: Executed = match step {
-            None => refuse(op, &CommandError::Syntax, out),
-            Some(Step::Run { form, words }) => {
-                self.run_transaction(cx, op, (form, words), (reply_to, deadline_us), out)
-            }
-            Some(Step::Prepare(prepare)) => self.prepare(cx, op, &prepare, reply_to, out),
-            Some(Step::Release { id, token }) => {
-                self.release_read_locks(cx, op, (id, Some(token)), reply_to, out)
-            }
+            None => asked.refuse(&CommandError::Syntax.to_string()),
+            Some(Step::Run { form, words }) => self.run_transaction(cx, asked, form, words),
+            Some(Step::Prepare(prepare)) => self.prepare(cx, asked, &prepare),
+            Some(Step::Release { id, token }) => self.release_read_locks(cx, asked, id, Some(token)),
             Some(Step::Abort { id } | Step::Commit { id, .. }) if !op.spec.is_write() => {
-                self.release_read_locks(cx, op, (id, None), reply_to, out)
+                self.release_read_locks(cx, asked, id, None)
             }
-            Some(Step::Commit { id, changes }) => {
-                self.commit_or_abort(cx, op, (id, Some(changes)), reply_to, out)
-            }
-            Some(Step::Abort { id }) => self.commit_or_abort(cx, op, (id, None), reply_to, out),
-            Some(Step::Outcome { id }) => self.report_outcome(cx, op, id, reply_to, out),
-            Some(Step::Probe) => self.conclude_read(cx, (op, reply_to), &LockSet::default(), step::DONE, out),
-            Some(Step::Settle) => self.answer_retry(cx, op, reply_to, out).unwrap_or_else(|| {
-                let start: usize = out.len();
-                out.extend_from_slice(NEVER_RUNS);
-                self.conclude_write(cx, op, reply_to, 0, out, start)
+            Some(Step::Commit { id, changes }) => self.commit_or_abort(cx, asked, id, Some(changes)),
+            Some(Step::Abort { id }) => self.commit_or_abort(cx, asked, id, None),
+            Some(Step::Outcome { id }) => self.report_outcome(cx, asked, id),
+            Some(Step::Probe) => self.conclude_read(cx, asked, &LockSet::default(), step::DONE),
+            Some(Step::Settle) => self.answer_retry(cx, &mut asked).unwrap_or_else(|| {
+                asked.out.extend_from_slice(NEVER_RUNS);
+                self.conclude_write(cx, asked, 0)
             }),
         };
-        if self.has_to_serve() {
-            self.serve(cx);
-        }
+        self.serve(cx);
         executed
-    }
-
-    fn coordinator(&mut self) -> &mut Coordinator {
-        self.coordinator.get_or_insert_default()
     }
 
     /// The reason why an operation has to wait for the locks of a distributed transaction, if it has to.
     pub(super) fn lock_in_the_way(&self, cx: &mut Context<'_>, op: &Op<'_>) -> Option<WaitReason> {
         let locks: &Locks = self
-            .locks
-            .as_deref()
+            .participant
+            .locks()
             .filter(|_| op.spec.is_write() || !cx.lane.view.config.mutation.is(Mutant::ReadLockedKeys))?;
         // A script reads the keys that it does not name at a time of its own, and may delete them as expired.
         let is_read: bool = !op.spec.is_write()
@@ -231,16 +233,7 @@ impl Primary {
             && !read_would_write(cx.lane, cx.replica, op);
         let reason: WaitReason = locks.hold_up(op, is_read)?;
         cx.lane.stats.lock_waits += 1;
-        Some(self.blame_replicas(cx, reason))
-    }
-
-    /// A lock that is stuck in a partition without enough replicas is like any other write that cannot be acknowledged.
-    fn blame_replicas(&self, cx: &Context<'_>, reason: WaitReason) -> WaitReason {
-        if reason == WaitReason::StuckLock && self.is_short(cx.lane) {
-            WaitReason::NoReplicas
-        } else {
-            reason
-        }
+        Some(blame_replicas(reason, self.followers.is_short(cx.lane)))
     }
 
     /// Whether a write may run now, apart from locks.
@@ -253,17 +246,15 @@ impl Primary {
     fn conclude_read(
         &mut self,
         cx: &mut Context<'_>,
-        (op, reply_to): (&Op<'_>, ReplyTo),
+        asked: Asked<'_>,
         keys: &LockSet<'_>,
         reply: &[u8],
-        out: &mut Vec<u8>,
     ) -> Executed {
         let hashes = (!keys.is_whole).then(|| keys.keys.iter().map(|&(map, key)| KeyRef::new(map, key).hash));
-        let release =
-            Release { sequence: self.pending_of(hashes, cx.replica), condition: ReleaseCondition::Leases };
-        let start: usize = out.len();
-        out.extend_from_slice(reply);
-        self.answer(cx, reply_to, release, Some(op), out, start)
+        let sequence = self.pending.sequence_of(hashes, cx.replica, self.stall.as_deref());
+        let release = Release { sequence, condition: ReleaseCondition::Leases };
+        asked.out.extend_from_slice(reply);
+        self.answer(cx, asked.reply_to, release, Some(asked.op), asked.out, asked.start)
     }
 
     /// Ends a step that has logged `logged` records. If it has logged any, `reply` is only released once they are
@@ -271,14 +262,11 @@ impl Primary {
     fn conclude_step(
         &mut self,
         cx: &mut Context<'_>,
-        op: &Op<'_>,
-        reply_to: ReplyTo,
+        asked: Asked<'_>,
         logged: usize,
         reply: &[u8],
-        out: &mut Vec<u8>,
     ) -> Executed {
-        let start: usize = out.len();
-        out.extend_from_slice(reply);
-        self.conclude(cx, op, reply_to, logged, out, start)
+        asked.out.extend_from_slice(reply);
+        self.conclude(cx, asked, logged)
     }
 }

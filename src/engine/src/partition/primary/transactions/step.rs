@@ -1,8 +1,9 @@
 //! The steps of the commit protocol, which are encoded as the arguments of `RD.TX`, and their answers.
 
+use super::Coordinator;
 use super::entries::encode_changes;
 use crate::context::LaneState;
-use crate::partition::primary::{Context, Primary};
+use crate::partition::primary::Context;
 use crate::waiting::{Parked, StepId, WaitReason};
 use ringdove_commands::command::distributed::{Changes, Form, RequestWriter};
 pub(super) use ringdove_commands::command::distributed::{READ_SPEC, SPEC};
@@ -34,7 +35,7 @@ pub struct TransactionId {
     number: u64,
 }
 
-impl Primary {
+impl Coordinator {
     /// Returns the id of a new attempt. The numbers of one term are consecutive, and begin at a random number.
     pub(super) fn new_transaction(&mut self, cx: &mut Context<'_>) -> TransactionId {
         if self.begun.is_empty() {

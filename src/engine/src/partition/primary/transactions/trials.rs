@@ -4,7 +4,7 @@ use super::participant::{apply, publish};
 use super::step::{Pass, Terms};
 use crate::context::Activity;
 use crate::partition::RecordWork;
-use crate::partition::primary::{Context, Executed, Primary};
+use crate::partition::primary::{Asked, Context, Executed, Primary};
 use crate::waiting::{ReplyTo, WaitReason};
 use ringdove_commands::command::distributed::{Changes, LockSet, Request, Trial, TrialError, TrialLimits};
 use ringdove_commands::command::{CommandError, Environment};
@@ -62,32 +62,14 @@ pub(super) fn time_of_trial(cx: &Context<'_>, terms: Option<Terms>) -> u64 {
 }
 
 impl Primary {
-    /// Fails if another transaction has locks that conflict with `locks`.
-    pub(super) fn check_locks(
-        &self,
-        cx: &mut Context<'_>,
-        locks: &LockSet<'_>,
-        is_read: bool,
-    ) -> Result<(), NoTrial> {
-        let Some(reason) = self.locks.as_ref().and_then(|held| held.conflict_with(locks, is_read)) else {
-            return Ok(());
-        };
-        cx.lane.stats.lock_waits += 1;
-        Err(match self.blame_replicas(cx, reason) {
-            WaitReason::StuckLock => NoTrial::Stuck,
-            reason => NoTrial::NotRun(Executed::NotNow(reason)),
-        })
-    }
-
     /// Runs commands on trial, unless they have to wait. The caller has checked the locks.
     /// Also returns the error for writes if memory is full.
     pub(super) fn try_commands(
         &mut self,
         cx: &mut Context<'_>,
-        op: &Op<'_>,
+        &Asked { op, reply_to, .. }: &Asked<'_>,
         (request, locks): (&Request<'_>, &LockSet<'_>),
         (borrowed, time_ms): (&[u8], u64),
-        reply_to: ReplyTo,
     ) -> Result<(Trial, Option<String>), NoTrial> {
         // A read in a map with an idle timeout logs the access.
         let may_log: bool =
@@ -105,15 +87,16 @@ impl Primary {
             return Err(NoTrial::NotRun(Executed::Long));
         }
         let fits = |&(map, _): &(_, &[u8])| {
-            !cx.lane.view.is_tight || self.fits_other_limits(cx.lane, &Op { map, ..*op })
+            !cx.lane.view.is_tight || self.followers.fits_other_limits(cx.lane, &Op { map, ..*op })
         };
         let limited: Op<'_> =
             Op { map: locks.keys.iter().find(|key| !fits(key)).map_or(op.map, |key| key.0), ..*op };
-        let has_capacity: bool = !op.spec.is_write() || self.has_capacity(cx.lane, &limited);
+        let has_capacity: bool = !op.spec.is_write() || self.followers.has_capacity(cx.lane, &limited);
         if !has_capacity && !cx.lane.has_freed_memory {
             return Err(NoTrial::NotRun(Executed::Full));
         }
-        let out_of_memory: Option<String> = (!has_capacity).then(|| self.capacity_error(cx.lane, &limited));
+        let out_of_memory: Option<String> =
+            (!has_capacity).then(|| self.followers.capacity_error(cx.lane, &limited));
         let limits = TrialLimits {
             out_of_memory: out_of_memory.clone(),
             is_monitored: cx.lane.view.reported.commands,
@@ -156,8 +139,8 @@ impl Primary {
         trial: &mut Trial,
     ) -> Result<(), NoTrial> {
         if !trial.own.records.is_empty() {
-            self.drop_read_locks(cx, locks);
-            self.check_locks(cx, locks, false)?;
+            self.participant.drop_read_locks(cx, locks, self.blocked.as_deref_mut());
+            self.participant.check(cx, &self.followers, locks, false)?;
             if let Some(reason) = self.obstacle_to_housekeeping(cx) {
                 return Err(NoTrial::NotRun(Executed::NotNow(reason)));
             }
