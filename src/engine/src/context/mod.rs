@@ -36,6 +36,7 @@ pub use outbox::{ForNode, Outbox};
 pub(crate) use partition_set::PartitionSet;
 pub(crate) use queues::{Queue, Queues};
 pub(crate) use refusal::{Notice, Refusal};
+pub(crate) use rest::Rest;
 pub(crate) use scripts::ScriptInProgress;
 pub use scripts::Scripts;
 pub use snapshot_pace::SnapshotPace;

@@ -1,7 +1,10 @@
-//! The time that a lane keeps free of jobs for its background work; see `interface/rests.rs`.
+//! The time that a lane keeps free of jobs for its background work; see `interface/rests.rs`. A primary has a `Rest` of its
+//! own, in which scripts count as jobs and the background work is its snapshots.
 
 /// The longest rest. The operations that wait for a rest must not time out.
 const REST_US_MAX: u64 = 250_000;
+/// After paused scripts have delayed a snapshot for this long, no script starts for a quarter of that time.
+const SNAPSHOT_DELAY_US_MAX: u64 = 100_000;
 
 /// Whether a lane rests, and for how long it may.
 #[derive(Debug, Default)]
@@ -22,6 +25,14 @@ impl Rest {
         !self.is_resting && now_us >= self.jobs_from_us
     }
 
+    /// Counts the time for which a script has delayed a snapshot, and begins a break once that has added up.
+    pub fn earn_break(&mut self, now_us: u64, delayed_us: u64, break_us_max: u64) {
+        self.earned_us += delayed_us;
+        if self.earned_us >= SNAPSHOT_DELAY_US_MAX {
+            self.jobs_from_us = now_us + (std::mem::take(&mut self.earned_us) / 4).min(break_us_max);
+        }
+    }
+
     /// Counts a step of background work. Ends the rest, and returns true, if no work or no time is left.
     pub fn end_if_over(&mut self, now_us: u64, has_work: bool) -> bool {
         let until_us: u64 = *self.began_us.get_or_insert(now_us) + self.earned_us.min(REST_US_MAX);
@@ -36,6 +47,17 @@ impl Rest {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn delayed_snapshots_earn_a_quarter_of_the_delay_up_to_a_limit() {
+        let mut rest = Rest::default();
+        for (now_us, delayed_us, from_us) in
+            [(1, 60_000, 0), (2, 60_000, 30_002), (3, 60_000, 30_002), (4, 900_000, 50_004)]
+        {
+            rest.earn_break(now_us, delayed_us, 50_000);
+            assert_eq!(rest.jobs_from_us, from_us);
+        }
+    }
 
     #[test]
     fn endless_work_gets_as_much_time_as_the_jobs_had_up_to_a_limit() {

@@ -50,7 +50,7 @@ use super::handover::Handover;
 use super::persistence::note_shared;
 use super::reads::read_string;
 use super::{Partition, Replica, Role};
-use crate::context::{Activity, LaneState, NodeView, Release, ReleaseCondition};
+use crate::context::{Activity, LaneState, NodeView, Release, ReleaseCondition, Rest};
 use crate::waiting::{ReplyTo, WaitReason};
 use blocked::{Blocked, Recheck};
 pub(super) use pending::Pending;
@@ -63,8 +63,8 @@ use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::token::FencingToken;
 use ringdove_store::{Keyspace, KeyspaceContext};
+use script::PausedScript;
 pub(crate) use script::ScriptJob;
-use script::{PausedScript, SnapshotShare};
 use stall::Stall;
 
 /// The state that a primary keeps in addition to its replica. Each part changes its own state, and the methods of
@@ -98,7 +98,8 @@ pub struct Primary {
     /// When the first absent replica left the in-sync set; `None` if snapshots must not wait for absent replicas to
     /// return.
     pub(super) absent_since_us: Option<u64>,
-    snapshot_share: SnapshotShare,
+    /// Keeps a series of long scripts from starving the partition's snapshots.
+    rest: Rest,
     coordinator: transactions::Coordinator,
     /// The last record at the handover to this primary. The previous primary had committed it, but may not have said so.
     handed_over: Sequence,

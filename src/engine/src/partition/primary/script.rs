@@ -34,8 +34,6 @@ const SLICE_US: u64 = 1_000;
 const JOB_SLICE_US: u64 = 10_000;
 /// After its slices have taken this long in total, a script moves to jobs.
 const BEGINNING_US: u64 = 20_000;
-/// After paused scripts have delayed a snapshot for this long, no script starts for a quarter of that time.
-const SNAPSHOT_DELAY_US_MAX: u64 = 100_000;
 /// The maximum number of expired entries that are deleted after a long script.
 const SWEPT_MAX: usize = 256;
 const WAIT: Executed = Executed::NotNow(WaitReason::Script);
@@ -121,15 +119,6 @@ fn refuse_ended(cx: &Context<'_>, asked: Asked<'_>, is_killed: bool) -> Executed
              Do less work in each script, or raise --op-timeout"
         ))
     }
-}
-
-/// Keeps a series of long scripts from starving the partition's snapshots.
-#[derive(Default)]
-pub(super) struct SnapshotShare {
-    /// How long paused scripts have delayed snapshots since the last break.
-    delayed_us: u64,
-    /// No script starts before this time.
-    break_until_us: u64,
 }
 
 impl Partition {
@@ -242,7 +231,7 @@ impl Primary {
             }
             return Executed::NotNow(WaitReason::Catalog);
         }
-        if view.now.mono_us < self.snapshot_share.break_until_us {
+        if !self.rest.allows_job(view.now.mono_us) {
             return Executed::NotNow(WaitReason::Snapshot);
         }
         if cx.lane.rest.is_resting {
@@ -449,13 +438,9 @@ impl Primary {
     fn resume_snapshots(&mut self, cx: &mut Context<'_>, since_us: u64) {
         (0..self.followers.len()).for_each(|index| self.pump(cx, index));
         if self.followers.iter_mut().any(|follower| follower.copying().is_some()) {
-            let (share, now_us) = (&mut self.snapshot_share, cx.lane.view.now.mono_us);
-            share.delayed_us += now_us.saturating_sub(since_us);
-            if share.delayed_us >= SNAPSHOT_DELAY_US_MAX {
-                // The break must not let the waiting operations time out.
-                let break_us = (share.delayed_us / 4).min(cx.lane.view.config.op_timeout_us / 16);
-                *share = SnapshotShare { delayed_us: 0, break_until_us: now_us + break_us };
-            }
+            let (now_us, timeout_us) = (cx.lane.view.now.mono_us, cx.lane.view.config.op_timeout_us);
+            // The break must not let the waiting operations time out.
+            self.rest.earn_break(now_us, now_us.saturating_sub(since_us), timeout_us / 16);
         }
     }
 }
