@@ -2,6 +2,7 @@
 
 use super::Partition;
 use super::recovery::DeltaPart;
+use super::snapshot::staging::Received;
 use super::snapshot::{Content, Fingerprint};
 use crate::context::LaneState;
 use crate::controller::Report;
@@ -15,7 +16,19 @@ impl Partition {
             Message::Attach { epoch, attempt, after, .. } => self.attach(lane, from, epoch, attempt, after),
             Message::Attached { attempt, .. } => self.attached(lane, from, attempt),
             Message::SnapshotChunk { attempt, number, as_of, crc, entries, dedup, .. } => {
-                self.snapshot_chunk(lane, from, attempt, number, as_of, crc, entries, dedup);
+                let chunk = Received { number, as_of, content: Content::Entries, entries, dedup };
+                self.snapshot_chunk(lane, from, attempt, chunk, Some(crc));
+            }
+            Message::Manifest { attempt, number, as_of, entries, .. }
+            | Message::DigestManifest { attempt, number, as_of, entries, .. }
+            | Message::Outline { attempt, number, as_of, outline: entries, .. } => {
+                let content: Content = match message {
+                    Message::Manifest { .. } => Content::Manifest(Fingerprint::Version),
+                    Message::DigestManifest { .. } => Content::Manifest(Fingerprint::Digest),
+                    _ => Content::Outline,
+                };
+                let chunk = Received { number, as_of, content, entries, dedup: &[][..] };
+                self.snapshot_chunk(lane, from, attempt, chunk, None);
             }
             Message::SnapshotAck { attempt, number, .. } => self.snapshot_acked(lane, from, attempt, number),
             Message::SnapshotEnd { attempt, sequence, count, digest, clock, .. } => {
@@ -27,29 +40,6 @@ impl Partition {
             Message::Resume { .. } => self.resume_follower(lane, from),
             Message::Observed { .. } => self.note_observed(lane, from),
             Message::Base { attempt, .. } => self.handle_base(lane, from, attempt),
-            Message::Manifest { attempt, number, as_of, entries, .. } => {
-                self.digests(
-                    lane,
-                    from,
-                    attempt,
-                    number,
-                    as_of,
-                    (Content::Manifest(Fingerprint::Version), entries),
-                );
-            }
-            Message::DigestManifest { attempt, number, as_of, entries, .. } => {
-                self.digests(
-                    lane,
-                    from,
-                    attempt,
-                    number,
-                    as_of,
-                    (Content::Manifest(Fingerprint::Digest), entries),
-                );
-            }
-            Message::Outline { attempt, number, as_of, outline, .. } => {
-                self.digests(lane, from, attempt, number, as_of, (Content::Outline, outline));
-            }
             Message::Reserved { attempt, has_room, .. } => self.reserved(lane, from, attempt, has_room),
             Message::MissingKeys { attempt, number, hashes, .. } => {
                 self.handle_missing_keys(lane, from, attempt, number, hashes)

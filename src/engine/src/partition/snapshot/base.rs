@@ -10,18 +10,18 @@
 //!
 //! **Invariant:** data is reused only if its digest matches.
 
-use super::source::{Content, Reader};
+use super::source::Reader;
 use super::staging::Staging;
 use crate::context::{LaneState, Memory};
 use crate::message::Message;
 use crate::partition::{Partition, Replica};
-use ringdove_core::ids::{Level, NodeId, PartitionId, Sequence, Version};
+use ringdove_core::ids::{Level, NodeId, PartitionId, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_store::{Arena, EntryView, ScanLimit, Shard};
 use std::collections::VecDeque;
 
 /// The size of one entry in a manifest: a key hash and a fingerprint, 8 bytes each.
-const MANIFEST_ENTRY_BYTES: usize = 16;
+pub(super) const MANIFEST_ENTRY_BYTES: usize = 16;
 /// The maximum number of entries in one manifest.
 const ENTRIES_MAX: usize = 1_024;
 /// The maximum number of keys that a learner has requested and that are not sent yet.
@@ -195,35 +195,6 @@ impl Partition {
         match self.sending_to(lane, from, attempt) {
             Some((primary, _, index)) => primary.followers[index].mark_urgent(),
             None => lane.stats.refused.unasked += 1,
-        }
-    }
-
-    /// Handles a manifest or an outline, which is buffered until the records up to `as_of` have arrived.
-    pub fn digests(
-        &mut self,
-        lane: &mut LaneState,
-        from: NodeId,
-        attempt: u64,
-        number: u32,
-        as_of: Sequence,
-        (content, entries): (Content, &[u8]),
-    ) {
-        let Some(staging) = &mut self.staging else {
-            let answer = Message::MissingKeys { partition: self.id, attempt, number, hashes: &[] };
-            return self.skip_chunk(lane, from, attempt, &answer);
-        };
-        if !staging.is_sent_by(lane, from, attempt, self.promised) {
-            return;
-        }
-        if entries.is_empty()
-            || (content != Content::Outline && !entries.len().is_multiple_of(MANIFEST_ENTRY_BYTES))
-        {
-            lane.stats.refused.malformed += 1;
-            return;
-        }
-        match as_of <= staging.replica.last {
-            true => staging.take(lane, self.replica.as_mut(), self.id, number, (content, entries), &[]),
-            false => staging.keep_early(lane, number, as_of, entries, &[], content),
         }
     }
 

@@ -1,6 +1,7 @@
 //! The learner's side of a snapshot: builds a new (*staging*) replica from the primary's chunks and from the records
 //! that arrive meanwhile.
 
+use super::base::MANIFEST_ENTRY_BYTES;
 use super::overridden::Overridden;
 use super::source::{Content, Reader};
 use crate::context::LaneState;
@@ -31,7 +32,7 @@ pub struct Staging {
     cleared: Vec<(MapId, Version)>,
     /// Chunks that wait for records, in order of arrival. The primary's send window bounds this queue, because a chunk
     /// is acknowledged only when it is applied.
-    early: VecDeque<EarlyChunk>,
+    early: VecDeque<Received<Vec<u8>>>,
     early_bytes: usize,
     /// The sequence at which the learner attached. Later writes arrive as records.
     after: Sequence,
@@ -53,13 +54,14 @@ pub struct Staging {
     pub(crate) is_journaled: bool,
 }
 
-/// A chunk that arrived before the records of the writes that it contains.
-struct EarlyChunk {
-    number: u32,
-    as_of: Sequence,
-    entries: Vec<u8>,
-    dedup: Vec<u8>,
-    content: Content,
+/// A chunk as a learner receives it.
+pub(in crate::partition) struct Received<B> {
+    pub number: u32,
+    /// The chunk contains the writes up to this record, and waits for their records.
+    pub as_of: Sequence,
+    pub content: Content,
+    pub entries: B,
+    pub dedup: B,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -155,50 +157,46 @@ impl Partition {
         replica.filter(|replica| replica.is_current(self.epoch) && replica.attempt == attempt)
     }
 
-    /// Handles snapshot data that arrives when no replica is being built. If the learner already has a complete replica
-    /// for this attempt, the data is not needed and `answer` is sent. Otherwise the message is counted as refused.
-    pub(super) fn skip_chunk(&self, lane: &mut LaneState, from: NodeId, attempt: u64, answer: &Message<'_>) {
-        match self.has_completed() && self.completed_in(from, attempt).is_some() {
-            true => lane.outbox.send(from, answer),
-            false => lane.stats.refused.unasked += 1,
-        }
-    }
-
-    /// Applies a snapshot chunk, or buffers it until the records that it depends on have arrived.
-    #[allow(clippy::too_many_arguments)]
-    pub fn snapshot_chunk(
+    /// Applies a chunk, or buffers it until the records that it depends on have arrived. Only entries have a `crc`.
+    pub(in crate::partition) fn snapshot_chunk(
         &mut self,
         lane: &mut LaneState,
         from: NodeId,
         attempt: u64,
-        number: u32,
-        as_of: Sequence,
-        crc: u32,
-        entries: &[u8],
-        dedup: &[u8],
+        chunk: Received<&[u8]>,
+        crc: Option<u32>,
     ) {
+        let (partition, &Received { number, content, entries, .. }) = (self.id, &chunk);
         let Some(staging) = &mut self.staging else {
-            let answer = Message::SnapshotAck { partition: self.id, attempt, number };
-            return self.skip_chunk(lane, from, attempt, &answer);
+            // A learner that has a complete replica for this attempt needs no data.
+            let answer = match content {
+                Content::Entries => Message::SnapshotAck { partition, attempt, number },
+                _ => Message::MissingKeys { partition, attempt, number, hashes: &[] },
+            };
+            return match self.has_completed() && self.completed_in(from, attempt).is_some() {
+                true => lane.outbox.send(from, &answer),
+                false => lane.stats.refused.unasked += 1,
+            };
         };
         if !staging.is_sent_by(lane, from, attempt, self.promised) {
             return;
         }
+        let is_intact: bool = match content {
+            Content::Entries => crc == Some(crc32fast::hash(entries)),
+            Content::Manifest(_) => entries.len().is_multiple_of(MANIFEST_ENTRY_BYTES),
+            Content::Outline => true,
+        };
         // Refuse empty chunks: they are useless, and the byte limits would not bound their number.
-        let bytes = entries.len() + dedup.len();
-        if crc32fast::hash(entries) != crc || bytes == 0 {
+        let bytes = entries.len() + chunk.dedup.len();
+        if !is_intact || bytes == 0 {
             lane.stats.refused.malformed += 1;
-            return;
-        }
-        if bytes as u64 > lane.memory.arena.bytes_left() {
+        } else if content == Content::Entries && bytes as u64 > lane.memory.arena.bytes_left() {
             lane.stats.refused.oversize += 1;
-            return;
+        } else if chunk.as_of <= staging.replica.last {
+            staging.take(lane, self.replica.as_mut(), partition, chunk);
+        } else {
+            staging.keep_early(lane, chunk);
         }
-        if as_of <= staging.replica.last {
-            staging.take_chunk(lane, self.id, number, entries, dedup);
-            return;
-        }
-        staging.keep_early(lane, number, as_of, entries, dedup, Content::Entries);
     }
 
     /// Handles the end of the snapshot: compares the entry count and digest with the primary's, and replies with a
@@ -312,15 +310,8 @@ impl Staging {
     }
 
     /// Buffers a chunk until the records up to `as_of` have arrived.
-    pub(super) fn keep_early(
-        &mut self,
-        lane: &mut LaneState,
-        number: u32,
-        as_of: Sequence,
-        entries: &[u8],
-        dedup: &[u8],
-        content: Content,
-    ) {
+    fn keep_early(&mut self, lane: &mut LaneState, chunk: Received<&[u8]>) {
+        let Received { number, as_of, content, entries, dedup } = chunk;
         let bytes = entries.len() + dedup.len();
         let bytes_max = lane.view.config.snapshot_window_bytes + lane.view.config.records_bytes_max();
         if self.early_bytes + bytes > bytes_max {
@@ -329,18 +320,12 @@ impl Staging {
         }
         self.early_bytes += bytes;
         let (entries, dedup) = (entries.to_vec(), dedup.to_vec());
-        self.early.push_back(EarlyChunk { number, as_of, entries, dedup, content });
+        self.early.push_back(Received { number, as_of, entries, dedup, content });
     }
 
     /// Applies a chunk whose records have all arrived, and acknowledges it.
-    fn take_chunk(
-        &mut self,
-        lane: &mut LaneState,
-        partition: PartitionId,
-        number: u32,
-        entries: &[u8],
-        dedup: &[u8],
-    ) {
+    fn take_chunk(&mut self, lane: &mut LaneState, partition: PartitionId, chunk: Received<&[u8]>) {
+        let Received { number, entries, dedup, .. } = chunk;
         let is_lost = number == 0 && lane.view.config.mutation.is(Mutant::CompleteTooEarly);
         if !is_lost && self.chunk(lane, entries).is_err() {
             lane.stats.refused.malformed += 1;
@@ -360,18 +345,17 @@ impl Staging {
     }
 
     /// Handles a chunk of any content whose records have all arrived. `base` is the learner's old replica.
-    pub(super) fn take(
+    fn take(
         &mut self,
         lane: &mut LaneState,
         base: Option<&mut Replica>,
         partition: PartitionId,
-        number: u32,
-        (content, bytes): (Content, &[u8]),
-        dedup: &[u8],
+        chunk: Received<&[u8]>,
     ) {
+        let Received { number, content, entries: bytes, .. } = chunk;
         let base: Option<&mut Replica> = base.filter(|base| base.is_base(lane.view.table.level));
         match content {
-            Content::Entries => self.take_chunk(lane, partition, number, bytes, dedup),
+            Content::Entries => self.take_chunk(lane, partition, chunk),
             Content::Manifest(fingerprint) => {
                 self.take_manifest(lane, base, partition, number, fingerprint, bytes)
             }
@@ -388,8 +372,13 @@ impl Staging {
     ) {
         while let Some(early) = self.early.pop_front_if(|early| early.as_of <= self.replica.last) {
             self.early_bytes -= early.entries.len() + early.dedup.len();
-            let EarlyChunk { number, entries, dedup, content, .. } = early;
-            self.take(lane, base.as_deref_mut(), partition, number, (content, &entries), &dedup);
+            let Received { number, as_of, content, ref entries, ref dedup } = early;
+            self.take(
+                lane,
+                base.as_deref_mut(),
+                partition,
+                Received { number, as_of, content, entries, dedup },
+            );
         }
     }
 
@@ -731,7 +720,16 @@ mod tests {
         let chunk =
             |partition: &mut Partition, lane: &mut LaneState, number, entries: &[u8], dedup: &[u8]| {
                 let crc = crc32fast::hash(entries);
-                partition.snapshot_chunk(lane, primary, attempt, number, Sequence(2), crc, entries, dedup);
+                let message = Message::SnapshotChunk {
+                    partition: partition.id,
+                    attempt,
+                    number,
+                    as_of: Sequence(2),
+                    crc,
+                    entries,
+                    dedup,
+                };
+                partition.message(lane, primary, message);
             };
         chunk(&mut partition, &mut lane, 0, &entries, &[]);
         chunk(&mut partition, &mut lane, 1, &[], &dedup_bytes);
@@ -797,7 +795,16 @@ mod tests {
         packed::push(&Change::Put(packed::Element::new(b"field", b"old")), &mut elements);
         let chunk = encoded(&put(&elements, EntryKind::Hash, 5));
         let crc = crc32fast::hash(&chunk);
-        partition.snapshot_chunk(&mut lane, primary, attempt, 0, Sequence(0), crc, &chunk, &[]);
+        let message = Message::SnapshotChunk {
+            partition: partition.id,
+            attempt,
+            number: 0,
+            as_of: Sequence(0),
+            crc,
+            entries: &chunk,
+            dedup: &[],
+        };
+        partition.message(&mut lane, primary, message);
         let staging = partition.staging.as_ref().expect("it learns");
         let held = staging.replica.shard.get(&lane.memory.arena, KeyRef::new(MapId(0), b"k"));
         assert_eq!(held.expect("an entry").value.kind(), EntryKind::String);
@@ -823,7 +830,16 @@ mod tests {
 
         let chunk = put(b"chunk");
         let crc = crc32fast::hash(&chunk);
-        partition.snapshot_chunk(&mut lane, primary, attempt, 0, Sequence(0), crc, &chunk, &[]);
+        let message = Message::SnapshotChunk {
+            partition: partition.id,
+            attempt,
+            number: 0,
+            as_of: Sequence(0),
+            crc,
+            entries: &chunk,
+            dedup: &[],
+        };
+        partition.message(&mut lane, primary, message);
         let mut take = |partition: &mut Partition, first, key| {
             let records = Bytes::from(put(key));
             let (count, commit) = (1, Sequence(0));
