@@ -262,11 +262,18 @@ impl Replica {
     /// Applies one or more records that follow `last`. All records are validated first, so either all or none are
     /// applied.
     fn apply(&mut self, arena: &mut Arena, now: Now, count: u32, records: &[u8]) -> Result<(), AppendError> {
-        // Usually there is only one record, which is checked by decoding it.
+        // Usually there is only one effect, and perhaps its stored reply. Those are checked by decoding them.
         let mut rest = records;
         let first = record::decode(&mut rest).map_err(|_| AppendError::Unknown)?;
-        check_records(count - 1, rest)?;
+        let second = (count > 1).then(|| record::decode(&mut rest));
+        if let Some(Err(_)) = second {
+            return Err(AppendError::Unknown);
+        }
+        check_records(count.saturating_sub(2), rest)?;
         self.apply_effect(arena, now, &first);
+        if let Some(Ok(second)) = &second {
+            self.apply_effect(arena, now, second);
+        }
         record::effects(rest).for_each(|effect| self.apply_effect(arena, now, &effect));
         self.last = Sequence(self.last.0 + u64::from(count));
         Ok(())

@@ -54,7 +54,7 @@ fn is_leased_by_voters(lane: &LaneState, at_us: u64) -> bool {
 
 impl Followers {
     /// Whether a reply's release condition holds.
-    #[inline]
+    #[inline(always)]
     pub(super) fn may_release(
         &self,
         lane: &LaneState,

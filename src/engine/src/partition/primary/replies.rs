@@ -61,8 +61,9 @@ impl Partition {
 }
 
 impl Primary {
-    /// Leaves the reply in `out[start..]` if it may be released at once, and otherwise holds it back.
-    #[inline]
+    /// Leaves the reply in `out[start..]` if it may be released at once, and otherwise holds it back. Inlining
+    /// spares a write the checks that only reads need.
+    #[inline(always)]
     pub(super) fn answer(
         &mut self,
         cx: &mut Context<'_>,
