@@ -14,7 +14,7 @@ use ringdove_core::observer::{
     Blob, Elements, Held, KeyRange, KeysPart, Listing, RangeDigest, ValuePart, ValueRange, Wanted, staged_key,
 };
 use ringdove_store::Shard;
-use ringdove_store::differences::{RANGE_BYTES, home_slot};
+use ringdove_store::differences::{RANGE_BYTES, encode_listed, home_slot};
 use ringdove_store::elements::{Change, SortKey, packed};
 use ringdove_store::record::{self, Effect};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -288,12 +288,9 @@ impl Copy {
         }
         let until: u64 =
             self.listed.get(self.manifest_len).map_or(self.listed_until, |first| first.hash >> 32);
-        let pairs = self.listed.iter().take(self.manifest_len).flat_map(|held| [held.hash, held.digest]);
-        Ok(Wanted::Keys(KeyRange {
-            from: self.cursor,
-            until,
-            manifest: Blob(pairs.flat_map(u64::to_le_bytes).collect()),
-        }))
+        let listed = self.listed.iter().take(self.manifest_len);
+        let manifest = Blob(listed.flat_map(|held| encode_listed(held.hash, held.digest)).collect());
+        Ok(Wanted::Keys(KeyRange { from: self.cursor, until, manifest }))
     }
 
     /// Returns the pieces for the next keys.

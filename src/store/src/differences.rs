@@ -1,9 +1,9 @@
 //! Finds the entries and elements in which an observer's copy of a partition differs, and applies them to a standby.
 //!
 //! The functions keep no state between calls. Their cursors are hash prefixes and sort keys, which mean the same on every
-//! replica, so a copy continues after a failover.
+//! replica, so a copy continues after a failover. Learners use the same manifests, and the same digests of ranges.
 
-use crate::elements::{Change, SortKey, packed};
+use crate::elements::{Change, Element, SortKey, packed};
 use crate::record::{self, Effect};
 use crate::{Arena, EntryView, Keyspace, ScanLimit, Shard};
 use ringdove_core::database::Spread;
@@ -23,6 +23,25 @@ pub const RANGE_BYTES: usize = 32 << 10;
 const READ_BYTES: usize = 1 << 20;
 /// The most entries that one call lists.
 const LISTED_MAX: usize = 16 << 10;
+/// The size of one entry in a *manifest*, which lists a key hash and a digest or a version for each key.
+pub const LISTED_BYTES: usize = 16;
+
+/// Encodes an entry of a manifest.
+#[inline]
+pub fn encode_listed(hash: u64, fingerprint: u64) -> [u8; LISTED_BYTES] {
+    (u128::from(fingerprint) << 64 | u128::from(hash)).to_le_bytes()
+}
+
+/// Returns the key hash and the fingerprint in an entry of a manifest.
+#[inline]
+pub fn decode_listed(listed: &[u8; LISTED_BYTES]) -> (u64, u64) {
+    (u128::from_le_bytes(*listed) as u64, (u128::from_le_bytes(*listed) >> 64) as u64)
+}
+
+/// Appends those of the packed `elements` that are wanted.
+pub fn copy_elements(elements: &[u8], out: &mut Vec<u8>, is_wanted: impl Fn(&Element<'_>) -> bool) {
+    packed::elements(elements).filter(is_wanted).for_each(|it| packed::push(&Change::Put(it), out));
+}
 
 /// The slot of a key in a cluster with more than one partition. It determines the key's partition in any cluster.
 pub fn home_slot(map: MapId, key: &[u8]) -> Slot {
@@ -41,13 +60,9 @@ impl EntryView<'_> {
     ) -> Option<SortKey> {
         let (order, end) = (self.value.kind().order(), out.len() + bytes_max);
         let is_before_end = |key: &[u8]| until.is_none_or(|until| key < until);
+        let is_inside = |element: &Element<'_>| is_before_end(&order.read_key(element));
         let Some(elements) = self.value.large_collection() else {
-            for element in packed::elements(self.value.bytes) {
-                let key: SortKey = order.read_key(&element);
-                if *key >= *from && is_before_end(&key) {
-                    packed::push(&Change::Put(element), out);
-                }
-            }
+            copy_elements(self.value.bytes, out, |it| *order.read_key(it) >= *from && is_inside(it));
             return None;
         };
         let (mut next, mut part): (SortKey, Vec<u8>) = (SortKey::from_slice(from), Vec::new());
@@ -58,9 +73,7 @@ impl EntryView<'_> {
             match after.filter(|after| is_before_end(after)) {
                 Some(after) => next = after,
                 None => {
-                    let inside =
-                        packed::elements(&part).filter(|element| is_before_end(&order.read_key(element)));
-                    inside.for_each(|element| packed::push(&Change::Put(element), out));
+                    copy_elements(&part, out, is_inside);
                     return None;
                 }
             }
@@ -87,10 +100,8 @@ fn encoded(effect: &Effect<'_>) -> Blob {
 impl Shard {
     /// Compares the entries in a range with an observer's, until about `bytes_max` bytes differ.
     pub fn differing_keys(&self, arena: &Arena, range: &KeyRange, bytes_max: usize) -> KeysPart {
-        let pair = |bytes: &[u8; 16]| {
-            (u128::from_le_bytes(*bytes) as u64, (u128::from_le_bytes(*bytes) >> 64) as u64)
-        };
-        let held: Vec<(u64, u64)> = range.manifest.as_chunks().0.iter().take(LISTED_MAX).map(pair).collect();
+        let held: Vec<(u64, u64)> =
+            range.manifest.as_chunks().0.iter().take(LISTED_MAX).map(decode_listed).collect();
         let (mut is_present, until) = (vec![false; held.len()], range.until.min(Shard::CURSOR_END));
         let (mut part, mut group) = (KeysPart { next: range.from, ..KeysPart::default() }, Vec::new());
         let (mut bytes, mut visited): (usize, usize) = (0, 0);

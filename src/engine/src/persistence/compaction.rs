@@ -7,10 +7,8 @@ use crate::partition::snapshot::source::Reader;
 use crate::partition::{Partition, Replica};
 use ringdove_core::ids::{PartitionId, Sequence};
 use ringdove_core::key::KeyRef;
+use ringdove_store::differences::{LISTED_BYTES, encode_listed};
 use ringdove_store::{Arena, EntryView};
-
-/// The size of one entry in an `Item::Kept`: a key hash and a version.
-pub const KEPT_BYTES: usize = 16;
 
 /// The planned rewrite of one partition. A round of compaction rewrites each partition once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,12 +155,11 @@ impl Compaction {
             let hash = KeyRef::new(entry.map, entry.key).hash;
             let is_known = known.has(hash, entry.version);
             if is_known {
-                kept.extend_from_slice(&hash.to_le_bytes());
-                kept.extend_from_slice(&entry.version.0.to_le_bytes());
+                kept.extend(encode_listed(hash, entry.version.0));
             }
             !is_known
         };
-        let kept_max = bytes_max / KEPT_BYTES;
+        let kept_max = bytes_max / LISTED_BYTES;
         reader.read_some(&replica.shard, arena, bytes_max, kept_max, is_to_write, &mut records);
         self.done_bytes += records.len() as u64;
         if !kept.is_empty() {

@@ -1,6 +1,6 @@
 //! Rebuilds the partitions at startup by applying the journal's items in order.
 
-use super::compaction::{KEPT_BYTES, end_rewrite};
+use super::compaction::end_rewrite;
 use super::interrupted::OpenRewrite;
 use super::learner::LearnerReplay;
 use super::tail::TailReplay;
@@ -23,6 +23,7 @@ use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use ringdove_store::Shard;
+use ringdove_store::differences::decode_listed;
 use ringdove_store::record::{self, RecordError};
 
 /// The state that has been rebuilt from the journal so far.
@@ -455,14 +456,13 @@ impl ReplayState {
         };
         let Replaced { replica: replaced, kept, .. } = &mut **replaced;
         let arena = &mut lanes.lane_of(id).state.memory.arena;
-        let (entries, _) = entries.as_chunks::<KEPT_BYTES>();
+        let (entries, _) = entries.as_chunks();
         for (at, entry) in entries.iter().enumerate() {
             replaced.shard.prefetch_listed(arena, entries, at);
-            let &[hash, version] = entry.as_chunks::<8>().0 else { continue };
-            let (hash, version) = (u64::from_le_bytes(hash), Version(u64::from_le_bytes(version)));
-            if let Some((map, key, _)) = replaced.shard.key_of(arena, hash, |held| held.version == version) {
+            let (hash, listed) = decode_listed(entry);
+            if let Some((map, key, _)) = replaced.shard.key_of(arena, hash, |held| held.version.0 == listed) {
                 replica.shard.adopt(arena, &mut replaced.shard, &KeyRef::new(map, &key));
-                replica.hlc.observe(version);
+                replica.hlc.observe(Version(listed));
                 kept.push(hash);
             }
         }

@@ -17,11 +17,10 @@ use crate::message::Message;
 use crate::partition::{Partition, Replica};
 use ringdove_core::ids::{Level, NodeId, PartitionId, Version};
 use ringdove_core::key::KeyRef;
+use ringdove_store::differences::{decode_listed, encode_listed};
 use ringdove_store::{Arena, EntryView, ScanLimit, Shard};
 use std::collections::VecDeque;
 
-/// The size of one entry in a manifest: a key hash and a fingerprint, 8 bytes each.
-pub(super) const MANIFEST_ENTRY_BYTES: usize = 16;
 /// The maximum number of entries in one manifest.
 const ENTRIES_MAX: usize = 1_024;
 /// The maximum number of keys that a learner has requested and that are not sent yet.
@@ -63,11 +62,6 @@ pub struct ManifestSender {
     missing_keys: VecDeque<u64>,
 }
 
-/// Decodes the little-endian `u64` at the start of `bytes`.
-fn number(bytes: &[u8]) -> u64 {
-    bytes.first_chunk().map_or(0, |number| u64::from_le_bytes(*number))
-}
-
 impl ManifestSender {
     /// Whether the manifests have listed all entries, and all entries that the learner requested have been read.
     pub fn is_at_end(&self) -> bool {
@@ -93,8 +87,7 @@ impl ManifestSender {
             let limit = ScanLimit { count: ENTRIES_MAX, bytes: bytes_max };
             self.cursor = shard.scan_ahead(arena, self.cursor..Shard::CURSOR_END, limit, true, |entry| {
                 let hash: u64 = KeyRef::new(entry.map, entry.key).hash;
-                manifest.extend_from_slice(&hash.to_le_bytes());
-                manifest.extend_from_slice(&fingerprint.of(shard, arena, hash, entry).to_le_bytes());
+                manifest.extend(encode_listed(hash, fingerprint.of(shard, arena, hash, entry)));
                 bytes += entry.key.len() + entry.value.len();
             });
         }
@@ -104,7 +97,7 @@ impl ManifestSender {
     /// Queues the key hashes that the learner lacks, up to `MISSING_KEYS_MAX`.
     pub fn handle_missing_keys(&mut self, hashes: &[u8]) {
         let room = MISSING_KEYS_MAX.saturating_sub(self.missing_keys.len());
-        self.missing_keys.extend(hashes.chunks_exact(8).map(number).take(room));
+        self.missing_keys.extend(hashes.as_chunks().0.iter().copied().map(u64::from_le_bytes).take(room));
     }
 }
 
@@ -255,16 +248,16 @@ impl Staging {
         lane: &mut LaneState,
         mut base: Option<&mut Replica>,
         partition: PartitionId,
-        chunk: u32,
+        number: u32,
         fingerprint: Fingerprint,
         manifest: &[u8],
     ) {
         let Memory { arena, leftovers, .. } = &mut lane.memory;
         let (leftovers, mut lacking): (&mut [Shard], Vec<u8>) = (leftovers.of_mut(partition), Vec::new());
-        let (entries, _) = manifest.as_chunks::<MANIFEST_ENTRY_BYTES>();
+        let (entries, _) = manifest.as_chunks();
         for (at, listed) in entries.iter().enumerate() {
             base.iter().for_each(|base| base.shard.prefetch_listed(arena, entries, at));
-            let (hash, listed) = (number(listed), number(&listed[8..]));
+            let (hash, listed) = decode_listed(listed);
             let find = |shard: &Shard| {
                 shard.key_of(arena, hash, |held| {
                     fingerprint.of(shard, arena, hash, held) == listed
@@ -294,8 +287,7 @@ impl Staging {
             }
         }
         lane.stats.snapshot_bytes_received += manifest.len() as u64;
-        let answer =
-            Message::MissingKeys { partition, attempt: self.attempt(), number: chunk, hashes: &lacking };
+        let answer = Message::MissingKeys { partition, attempt: self.attempt(), number, hashes: &lacking };
         lane.outbox.send(self.primary(), &answer);
     }
 }

@@ -16,7 +16,8 @@ use ringdove_core::ids::{MapId, PartitionId, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::limits::NUMBER_MAX;
 use ringdove_core::mutants::Mutant;
-use ringdove_store::elements::{Change, Element, SortKey, packed};
+use ringdove_store::differences::copy_elements;
+use ringdove_store::elements::{SortKey, packed};
 use ringdove_store::record::{self, Effect};
 use ringdove_store::value::paged_string::packed_pages_from;
 use ringdove_store::{EntryKind, EntryView, ScanLimit, Value};
@@ -103,10 +104,7 @@ impl Outline<'_> {
             }
         }
         let mut changes: Vec<u8> = Vec::with_capacity(read.len());
-        let is_inside = |element: &Element<'_>| *kind.order().read_key(element) <= *self.last;
-        packed::elements(&read)
-            .filter(is_inside)
-            .for_each(|element| packed::push(&Change::Put(element), &mut changes));
+        copy_elements(&read, &mut changes, |element| *kind.order().read_key(element) <= *self.last);
         let is_equal: bool = changes.len() == self.bytes && packed::digest(&changes) == self.digest;
         (is_equal || trusts).then(|| {
             record::encode(

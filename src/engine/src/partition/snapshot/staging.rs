@@ -1,7 +1,6 @@
 //! The learner's side of a snapshot: builds a new (*staging*) replica from the primary's chunks and from the records
 //! that arrive meanwhile.
 
-use super::base::MANIFEST_ENTRY_BYTES;
 use super::overridden::Overridden;
 use super::source::{Content, Reader};
 use crate::context::LaneState;
@@ -12,7 +11,8 @@ use ringdove_core::dedup::{DedupLimits, DedupTable};
 use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
-use ringdove_store::elements::{Change, Element, packed};
+use ringdove_store::differences::{LISTED_BYTES, copy_elements};
+use ringdove_store::elements::Element;
 use ringdove_store::record::{self, Effect};
 use ringdove_store::value::paged_string::packed_pages;
 use ringdove_store::{Arena, EntryKind};
@@ -183,7 +183,7 @@ impl Partition {
         }
         let is_intact: bool = match content {
             Content::Entries => crc == Some(crc32fast::hash(entries)),
-            Content::Manifest(_) => entries.len().is_multiple_of(MANIFEST_ENTRY_BYTES),
+            Content::Manifest(_) => entries.len().is_multiple_of(LISTED_BYTES),
             Content::Outline => true,
         };
         // Refuse empty chunks: they are useless, and the byte limits would not bound their number.
@@ -594,9 +594,7 @@ impl Staging {
                 || removed.is_some_and(|removed| removed.has(element))
         };
         let mut changes = Vec::new();
-        for element in packed::elements(chunk).filter(|element| !is_known(element)) {
-            packed::push(&Change::Put(element), &mut changes);
-        }
+        copy_elements(chunk, &mut changes, |element| !is_known(element));
         changes
     }
 }
@@ -610,6 +608,7 @@ mod tests {
     use ringdove_core::dedup::{DedupUpdate, RequestTag, Verdict};
     use ringdove_core::ids::ClientId;
     use ringdove_core::limits::VALUE_BYTES_MAX;
+    use ringdove_store::elements::{Change, packed};
     use ringdove_store::record::{Limits, RecordLog};
 
     /// Creates a partition that `primary` has attached as a learner, and the shared state that its methods need.
