@@ -74,6 +74,7 @@ pub trait Sink {
 type Name = (MapId, Vec<u8>);
 
 /// The large value that is being copied.
+#[derive(Default)]
 struct Staged {
     name: Name,
     key: [u8; 5],
@@ -137,6 +138,7 @@ impl Awaited {
 }
 
 /// The progress of a partition's copy.
+#[derive(Default)]
 pub(crate) struct Copy {
     partition: PartitionId,
     cursor: u64,
@@ -157,17 +159,7 @@ fn delete(map: MapId, key: &[u8]) -> Effect<'_> {
 impl Copy {
     /// A copy of which the sink has the keys before `cursor`.
     pub fn new(partition: PartitionId, cursor: u64) -> Copy {
-        let (listed, awaited) = Default::default();
-        Copy {
-            partition,
-            cursor,
-            listed,
-            listed_until: cursor,
-            manifest_len: MANIFEST_LEN.1 / 4,
-            awaited,
-            staged: None,
-            copied_to: None,
-        }
+        Copy { partition, cursor, listed_until: cursor, manifest_len: MANIFEST_LEN.1 / 4, ..Copy::default() }
     }
 
     pub fn is_complete(&self) -> bool {
@@ -265,18 +257,7 @@ impl Copy {
                 None => delete(map, &key),
             });
             sink.write(self.partition, vec![piece]).await?;
-            let (from, last, ranges, renewed) = Default::default();
-            self.staged = Some(Staged {
-                name,
-                key,
-                kind,
-                is_outdated: kind.is_some(),
-                from,
-                last,
-                ranges,
-                renewed,
-                is_asked: false,
-            });
+            self.staged = Some(Staged { name, key, kind, is_outdated: kind.is_some(), ..Staged::default() });
         }
         if let Some(staged) = &mut self.staged {
             return Ok(Wanted::Value(staged.request(sink).await?));

@@ -20,6 +20,7 @@ pub(crate) struct Bookmark {
 }
 
 /// The records of one partition on their way to the sink.
+#[derive(Default)]
 pub(crate) struct Feed {
     pub partition: PartitionId,
     /// The end of the records that have been received.
@@ -44,18 +45,7 @@ pub(crate) struct Feed {
 impl Feed {
     pub fn new(partition: PartitionId, Bookmark { position, is_complete }: Bookmark) -> Feed {
         let copy: Option<Copy> = is_complete.then(|| Copy::new(partition, Shard::CURSOR_END));
-        Feed {
-            partition,
-            position,
-            applied: position,
-            pieces: Vec::new(),
-            copy,
-            transactions: None,
-            is_lagging: false,
-            copies: 0,
-            parts: 0,
-            part_bytes: 0,
-        }
+        Feed { partition, position, applied: position, copy, ..Feed::default() }
     }
 
     pub fn bookmark(&self) -> Bookmark {

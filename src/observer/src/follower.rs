@@ -81,7 +81,6 @@ pub struct Follower<'a, L, H> {
     target: &'a L,
     host: &'a H,
     options: Options,
-    import: ImportId,
     since: ImportId,
     phase: Phase,
     /// The standby's answer to the last report.
@@ -205,19 +204,7 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         let phase: Phase =
             status.progress.as_ref().map_or(Phase::Copying { percent: 0 }, |progress| progress.phase);
         let stored = (resume, None, None);
-        Ok(Follower {
-            observer,
-            standby,
-            target,
-            host,
-            options,
-            import,
-            since,
-            phase,
-            status,
-            history,
-            stored,
-        })
+        Ok(Follower { observer, standby, target, host, options, since, phase, status, history, stored })
     }
 
     /// Runs the import. The future may be dropped at any time, and a later import continues.
@@ -326,14 +313,15 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         }
         let (schema, new, old) =
             (self.observer.schema(), self.observer.definitions(), self.stored.2.as_ref());
+        let import: ImportId = self.standby.import;
         let changes: [Option<Change>; 4] = [
-            (self.stored.1.as_ref() != Some(schema)).then(|| Change::Schema(self.import, schema.clone())),
+            (self.stored.1.as_ref() != Some(schema)).then(|| Change::Schema(import, schema.clone())),
             old.map_or(!new.encodings.is_empty(), |old| old.encodings != new.encodings)
-                .then(|| Change::Encodings(self.import, new.encodings.clone())),
+                .then(|| Change::Encodings(import, new.encodings.clone())),
             old.is_none_or(|old| old.libraries != new.libraries)
-                .then(|| Change::Libraries(self.import, new.libraries.clone())),
+                .then(|| Change::Libraries(import, new.libraries.clone())),
             (self.options.copies_users && old.is_none_or(|old| old.users != new.users))
-                .then(|| Change::Users(self.import, new.users.clone())),
+                .then(|| Change::Users(import, new.users.clone())),
         ];
         for change in changes.into_iter().flatten() {
             self.standby.insist::<()>(HOME, &Request::Change(change)).await?;
@@ -352,7 +340,7 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         let (latest, age_us) = self.observer.latest();
         let resume: Resume = (self.history, self.observer.bookmarks());
         let record = Record {
-            import: self.import,
+            import: self.standby.import,
             serial: self.standby.next_serial(),
             phase: self.phase,
             cut,

@@ -38,7 +38,7 @@ type Batches = BTreeMap<PartitionId, (Vec<u8>, Option<Reached>)>;
 pub(crate) struct Standby<'a, L, H> {
     link: &'a L,
     host: &'a H,
-    import: ImportId,
+    pub import: ImportId,
     serial: Cell<u64>,
     next_problem_us: Cell<u64>,
     partitions: u16,

@@ -11,13 +11,12 @@ use crate::message::Records;
 use ringdove_core::ids::{Level, PartitionId, Sequence};
 use ringdove_store::record::{self, Effect};
 
-/// Appends the destination key of each `Effect::Share` in `records` to `keys`.
-pub(super) fn note_shared(keys: &mut Vec<SharedKey>, records: &[u8]) {
-    for effect in record::effects(records) {
-        if let Effect::Share { map, key, .. } = effect {
-            keys.push((map, key.into()));
-        }
-    }
+/// The destination key of each `Effect::Share` in `records`.
+pub(crate) fn shared_keys(records: &[u8]) -> impl Iterator<Item = SharedKey> {
+    record::effects(records).filter_map(|effect| match effect {
+        Effect::Share { map, key, .. } => Some((map, key.into())),
+        _ => None,
+    })
 }
 
 impl LaneState {
@@ -30,7 +29,7 @@ impl LaneState {
             if self.compacting == Some(partition) {
                 // The journal may lack the source key of a renamed or copied collection, so the collection is written
                 // later.
-                note_shared(&mut self.shared, records);
+                self.shared.extend(shared_keys(records));
             }
         }
     }

@@ -47,7 +47,7 @@ pub use transactions::{LockFigures, PendingTransactions, TransactionId, is_trans
 pub(crate) use transactions::{NEVER_RUNS, settling_step};
 
 use super::handover::Handover;
-use super::persistence::note_shared;
+use super::persistence::shared_keys;
 use super::reads::read_string;
 use super::{Partition, Replica, Role};
 use crate::context::{Activity, LaneState, NodeView, Release, ReleaseCondition, Rest};
@@ -121,13 +121,13 @@ pub(super) struct Context<'a> {
     pub is_sealed: bool,
 }
 
-impl Context<'_> {
+impl Replica {
     /// The estimated work of an operation, for comparison with [`LaneState::short_steps_max`].
     /// `may_share` says whether its records may share collections.
     #[inline(never)]
-    fn steps_of(&self, op: &Op<'_>, may_share: bool) -> u64 {
-        let (shard, arena) = (&self.replica.shard, &self.lane.memory.arena);
-        op.spec.steps(op.args, op.map, Stored { shard, arena, now_ms: self.lane.view.now.wall_ms, may_share })
+    pub(super) fn steps_of(&self, lane: &LaneState, op: &Op<'_>, may_share: bool) -> u64 {
+        let (shard, arena) = (&self.shard, &lane.memory.arena);
+        op.spec.steps(op.args, op.map, Stored { shard, arena, now_ms: lane.view.now.wall_ms, may_share })
     }
 }
 
@@ -238,7 +238,8 @@ impl Partition {
             return Executed::NotNow(reason);
         }
         if op.spec.may_be_long(op.args)
-            && cx.steps_of(op, primary.followers.may_share(cx.lane)) > cx.lane.short_steps_max()
+            && cx.replica.steps_of(cx.lane, op, primary.followers.may_share(cx.lane))
+                > cx.lane.short_steps_max()
         {
             return Executed::Long;
         }
@@ -593,7 +594,7 @@ impl Primary {
             let (first, from) = (Sequence(replica.last.0 - logged as u64 + 1), log.count() - logged);
             journal.operation(id, epoch, first, log, from);
             if lane.compacting == Some(id) {
-                note_shared(&mut lane.shared, log.records_since(from));
+                lane.shared.extend(shared_keys(log.records_since(from)));
             }
         }
         if let Some(blocked) = &mut self.blocked {

@@ -17,7 +17,7 @@ use super::primary::{OldLease, Pending, WHOLE_PARTITION, first_key, keyspace_con
 use super::{Partition, Replica, Role};
 use crate::context::{LaneState, NodeView};
 use crate::message::Use;
-use ringdove_commands::command::{self, Flags, Request, Sources, Stored};
+use ringdove_commands::command::{self, Flags, Request, Sources};
 use ringdove_commands::op::Op;
 use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Sequence};
 use ringdove_core::key::KeyRef;
@@ -315,13 +315,7 @@ fn run_read(
     out: &mut Vec<u8>,
 ) -> bool {
     let Op { spec, args, map, proto, key_hash, large, .. } = *op;
-    let stored = Stored {
-        shard: &replica.shard,
-        arena: &lane.memory.arena,
-        now_ms: lane.view.now.wall_ms,
-        may_share: false,
-    };
-    if spec.may_be_long(args) && spec.steps(args, map, stored) > lane.short_steps_max() {
+    if spec.may_be_long(args) && replica.steps_of(lane, op, false) > lane.short_steps_max() {
         return false;
     }
     let (entropy, mut log): (u64, RecordLog) = (lane.random(), RecordLog::counting());

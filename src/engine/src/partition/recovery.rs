@@ -48,6 +48,7 @@ pub struct EarlyPart {
 }
 
 /// A delta being sent.
+#[derive(Default)]
 pub struct DeltaSender {
     epoch: Epoch,
     to: NodeId,
@@ -140,16 +141,8 @@ impl Partition {
         }
         let changes = staging.delta_changes(&lane.memory.arena, lane.view.config.chunk_bytes);
         self.drop_delta_sender(lane);
-        self.delta_sender = Some(Box::new(DeltaSender {
-            epoch,
-            to,
-            changes,
-            reader: Reader::default(),
-            next: 0,
-            ended: false,
-            unacked: BTreeMap::new(),
-            progress_us: now_us,
-        }));
+        let sender = DeltaSender { epoch, to, changes, progress_us: now_us, ..DeltaSender::default() };
+        self.delta_sender = Some(Box::new(sender));
         self.pump_delta(lane, to);
     }
 

@@ -10,6 +10,7 @@
 
 use crate::context::SharedKey;
 use crate::journal::Item;
+use crate::partition::persistence::shared_keys;
 use crate::partition::snapshot::source::{ENTRIES_PER_SCAN, Reader};
 use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::key::KeyRef;
@@ -113,12 +114,10 @@ impl OpenRewrite {
 
     /// Notes the destinations of renamed and copied collections. They must be written from their start, because the
     /// rewrite may lack their sources.
-    fn note_shares(&mut self, mut records: &[u8]) {
-        while let Ok(effect) = record::decode(&mut records) {
-            if let Effect::Share { map, key, .. } = effect {
-                self.scanned.remove(&(cursor_of(map, key), (map, key.into())));
-                self.shared.insert((map, key.into()), Progress::Before(SortKey::new()));
-            }
+    fn note_shares(&mut self, records: &[u8]) {
+        for (map, key) in shared_keys(records) {
+            self.scanned.remove(&(cursor_of(map, &key), (map, key.clone())));
+            self.shared.insert((map, key), Progress::Before(SortKey::new()));
         }
     }
 

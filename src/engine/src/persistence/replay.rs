@@ -91,6 +91,7 @@ struct Replaced {
     is_changed: bool,
 }
 
+#[derive(Default)]
 struct Restored {
     replica: Replica,
     /// The previous replica, kept while the new one may still reuse its entries.
@@ -114,19 +115,7 @@ struct Restored {
 
 impl Restored {
     fn empty(epoch: Epoch) -> Restored {
-        Restored {
-            replica: Replica::empty(epoch),
-            replaced: None,
-            tail: TailReplay::default(),
-            learning: LearnerReplay::default(),
-            is_known: false,
-            lacks_kept: false,
-            is_whole: false,
-            begun_at: None,
-            origin: Epoch(0),
-            known_loss: Epoch(0),
-            needed_from: Position(0),
-        }
+        Restored { replica: Replica::empty(epoch), ..Restored::default() }
     }
 
     /// Frees the learner's records, the replica, and the replica that it replaces.
@@ -492,8 +481,7 @@ impl ReplayState {
             let Restored { replica, replaced, tail, is_whole, .. } = &mut self.partitions[id.index()];
             let is_in_sync = assignment.isr.iter().any(|holder| self.processes.contains(holder));
             let is_void = replica.epoch != Epoch(0) && replica.epoch < assignment.origin;
-            let is_unknown =
-                replica.epoch == Epoch(0) && replica.last == Sequence(0) && replica.shard.is_empty();
+            let is_unknown = replica.epoch == Epoch(0) && replica.is_blank();
             if is_void || is_unknown {
                 // The partition started or restarted empty. An earlier process may still be listed as in sync although
                 // its replica is gone.

@@ -260,7 +260,7 @@ impl Blocked {
     fn steps_of(&self, cx: &Context<'_>, position: Position) -> u64 {
         let opened = self.ops.get(&position).and_then(|it| it.op.encoded().open(&cx.lane.view.table.places));
         let op = opened.as_ref().map(|opened| opened.as_op());
-        op.filter(|op| op.spec.may_be_long(op.args)).map_or(0, |op| cx.steps_of(&op, false))
+        op.filter(|op| op.spec.may_be_long(op.args)).map_or(0, |op| cx.replica.steps_of(cx.lane, &op, false))
     }
 }
 

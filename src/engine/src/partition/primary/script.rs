@@ -82,12 +82,6 @@ pub(crate) enum ScriptJob {
     Restart(Parked),
 }
 
-impl PausedScript {
-    fn into_parked(self, reason: WaitReason) -> Parked {
-        Parked { reply_to: self.script.reply_to, op: self.op, deadline_us: self.script.deadline_us, reason }
-    }
-}
-
 impl Script {
     fn ends_at_us(&self) -> u64 {
         self.limit_at_us + self.longest_slice_us
@@ -189,10 +183,11 @@ impl Partition {
     /// Undoes the paused script, if there is one. The node then routes its operation again.
     pub(crate) fn undo_script(&mut self, lane: &mut LaneState) {
         if let Some((primary, mut cx)) = self.as_primary(lane)
-            && let Some(mut paused) = primary.script.take()
+            && let Some(paused) = primary.script.take()
         {
-            primary.roll_back(&mut cx, paused.script.undo_log.take());
-            cx.lane.outbox.to_retry(paused.into_parked(WaitReason::Script));
+            let PausedScript { script: Script { undo_log, reply_to, deadline_us, .. }, op, .. } = *paused;
+            primary.roll_back(&mut cx, undo_log);
+            cx.lane.outbox.to_retry(Parked { reply_to, op, deadline_us, reason: WaitReason::Script });
         }
     }
 }

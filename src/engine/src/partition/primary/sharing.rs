@@ -10,9 +10,10 @@
 
 use super::{Context, Primary};
 use crate::partition::Replica;
+use crate::partition::persistence::shared_keys;
 use ringdove_core::ids::{MapId, Sequence};
 use ringdove_core::key::KeyRef;
-use ringdove_store::record::{self, Effect};
+use ringdove_store::record::Effect;
 use std::collections::BTreeSet;
 
 /// The collections that uncommitted records have renamed or copied by referring to the source key.
@@ -28,11 +29,8 @@ impl Shared {
     pub(super) fn uncommitted(replica: &Replica) -> Option<Shared> {
         let mut shared: Option<Shared> = None;
         for group in replica.tail.groups().filter(|group| group.last() > replica.commit) {
-            for effect in record::effects(group.records) {
-                if let Effect::Share { map, key, .. } = effect {
-                    let shared = shared.get_or_insert(Shared { from: group.first, keys: BTreeSet::new() });
-                    shared.keys.insert((map, key.into()));
-                }
+            for key in shared_keys(group.records) {
+                shared.get_or_insert(Shared { from: group.first, keys: BTreeSet::new() }).keys.insert(key);
             }
         }
         shared

@@ -196,7 +196,8 @@ impl Primary {
         if let Some(reason) = obstacle {
             return Executed::NotNow(reason);
         }
-        if op.spec.may_be_long(op.args) && cx.steps_of(op, false) > cx.lane.short_steps_max() {
+        if op.spec.may_be_long(op.args) && cx.replica.steps_of(cx.lane, op, false) > cx.lane.short_steps_max()
+        {
             return Executed::Long;
         }
         let executed: Executed = match step {
