@@ -57,6 +57,7 @@ impl Summary {
     }
 
     /// Limits and timeouts.
+    #[inline(always)]
     pub fn config(&self) -> &EngineConfig {
         &self.config
     }
@@ -68,19 +69,13 @@ impl Summary {
         let held = self.table.assignment(partition)?;
         let serves: bool = held.primary == self.me
             || (may_use_replica && self.config.reads_replicas && held.isr.contains(&self.me));
-        serves.then(|| self.lane_of(partition))
+        serves.then(|| LaneId::of(partition, self.config.lanes))
     }
 
     /// The lane that may run an operation of a front end, if any.
     #[inline(always)]
     pub fn lane_for(&self, op: &Op<'_>) -> Option<LaneId> {
         self.serving_lane(op.resolved_partition(&self.table), op.may_use_replica)
-    }
-
-    /// The lane of a partition, whichever node leads it.
-    #[inline(always)]
-    pub fn lane_of(&self, partition: PartitionId) -> LaneId {
-        LaneId::of(partition, self.config.lanes)
     }
 
     /// See [`EngineView::users_state`](super::EngineView::users_state).

@@ -24,6 +24,7 @@ use ringdove_core::pubsub::Delivery;
 use ringdove_core::resp::Proto;
 use ringdove_core::time::Now;
 use ringdove_engine::interface::Summary;
+use ringdove_engine::lane::LaneId;
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::fmt;
@@ -236,7 +237,7 @@ impl Seat {
     fn submit(&self, mut op: Op<'_>, spread: Spread, reading: Now, out: &mut Vec<u8>) -> Option<Submitted> {
         op.may_use_replica = op.spec.suits_replicas();
         // The lane declines if it cannot serve the partition. Asking the table first would cost a cache miss.
-        let id = self.summary.get().lane_of(op.partition);
+        let id = LaneId::of(op.partition, self.summary.get().config().lanes);
         let mut lane = self.core.0.lanes.as_ref()?.slots.enter_within(id.index(), LANE_WAIT_MAX)?;
         // The number of partitions changes if the node has just joined another cluster.
         if lane.state.view.table.settings.partitions != spread.partitions {
