@@ -329,6 +329,12 @@ impl<'a> EngineView<'a> {
         self.node.requests.notifications(&self.node.cx.view)
     }
 
+    /// The numbers of this node's pending requests for keyspace notifications. All earlier numbers are fulfilled. A request that
+    /// replaces another takes over its number.
+    pub fn notification_requests(&self) -> std::ops::Range<u64> {
+        self.node.requests.notification_requests()
+    }
+
     /// The number of subscriptions in the cluster that match a message, without asking other nodes. A member whose
     /// subscriptions are unknown counts as one subscriber, unless it is down.
     pub fn count_subscribers(&self, now: Now, publication: &Publication<'_>) -> u64 {

@@ -9,6 +9,7 @@ use ringdove_core::notifications::Classes;
 use ringdove_core::table::{
     ClusterSettings, CopyCounts, MAP_COUNT_MAX, MapChange, MapDefaults, MapDefinition, Swap, Table,
 };
+use std::ops::Range;
 
 /// How often a request is repeated until the partition table shows its result.
 const REPEAT_US: u64 = 500_000;
@@ -40,6 +41,8 @@ pub(crate) struct ControllerRequests {
     swaps: u64,
     /// The requested classes of keyspace notifications. Kept until the partition table shows them.
     pending_notifications: Option<Classes>,
+    /// How often such a request has ended because the partition table showed it.
+    fulfilled_notifications: u64,
     /// When the requests were last repeated.
     last_report_us: u64,
 }
@@ -52,7 +55,8 @@ impl ControllerRequests {
 
     /// Stops repeating all requests.
     pub(crate) fn drop_all(&mut self) {
-        *self = ControllerRequests { swaps: self.swaps, ..ControllerRequests::default() };
+        let ControllerRequests { swaps, fulfilled_notifications, .. } = *self;
+        *self = ControllerRequests { swaps, fulfilled_notifications, ..ControllerRequests::default() };
     }
 
     /// Requests the definition of a named map, if its name is valid and the partition table has room for it.
@@ -143,6 +147,18 @@ impl ControllerRequests {
         self.pending_notifications.unwrap_or(view.table.notifications)
     }
 
+    /// See [`EngineView::notification_requests`](crate::interface::EngineView::notification_requests).
+    pub(crate) fn notification_requests(&self) -> Range<u64> {
+        self.fulfilled_notifications
+            ..self.fulfilled_notifications + u64::from(self.pending_notifications.is_some())
+    }
+
+    fn fulfil_notifications(&mut self, table: &Table) {
+        let fulfilled: Option<Classes> =
+            self.pending_notifications.take_if(|wanted| *wanted == table.notifications);
+        self.fulfilled_notifications += u64::from(fulfilled.is_some());
+    }
+
     /// Requests new classes of keyspace notifications. Returns false if the level is too low, or unless `can_commit`.
     pub(crate) fn set_notifications(&mut self, cx: &mut Context, classes: Classes, can_commit: bool) -> bool {
         let can = cx.view.table.level >= Level::SETTINGS && can_commit;
@@ -174,7 +190,7 @@ impl ControllerRequests {
         self.pending_notifications = self.pending_notifications.filter(|_| cx.view.sees_majority());
         if let Some(classes) = self.pending_notifications {
             cx.queues.report(Report::Notify(classes));
-            self.pending_notifications = Some(classes).filter(|wanted| *wanted != table.notifications);
+            self.fulfil_notifications(table);
         }
         if let Some(swap) = self.pending_swap {
             cx.queues.report(Report::Swap(swap));
@@ -191,7 +207,7 @@ impl ControllerRequests {
     pub(crate) fn drop_completed(&mut self, view: &NodeView, table: &Table) {
         self.pending_replicas.take_if(|wanted| *wanted == table.settings.copies());
         self.pending_swap.take_if(|wanted| table.has_swapped(view.me, wanted.number));
-        self.pending_notifications.take_if(|wanted| *wanted == table.notifications);
+        self.fulfil_notifications(table);
         self.pending_map_changes.retain(|change| table.is_changed_by(change));
         self.pending_maps.retain(|wanted| {
             table.permanent_map_id(&wanted.name).is_none() && table.accepts_map(&wanted.name)

@@ -4,9 +4,10 @@
 use super::{LogOrder, NodeCore};
 use crate::quic::{Mesh, RequestError};
 use crate::raft::{FILE_NAME, OutgoingRpc, ProposeError, RaftLog, RpcFailure, Space, Synced};
-use ringdove_engine::interface::EngineView;
+use ringdove_core::table::Table;
 use ringdove_engine::node::SwapError;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
@@ -18,45 +19,45 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits up to `TIMEOUT` until all connected members have the partition table changes that the local node requested.
 pub async fn wait_for_all_members(core: &NodeCore) {
+    poll(TIMEOUT, || core.with(|engine, now| engine.admin(now).is_agreed_everywhere())).await;
+}
+
+/// Returns whether `is_done` becomes true within `timeout`.
+async fn poll(timeout: Duration, is_done: impl Fn() -> bool) -> bool {
     let waiting = async {
-        while !core.with(|engine, now| engine.admin(now).is_agreed_everywhere()) {
+        while !is_done() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    let _in_time = tokio::time::timeout(TIMEOUT, waiting).await;
+    tokio::time::timeout(timeout, waiting).await.is_ok()
+}
+
+/// Waits until any swap follows those of the table `seen`. Returns false if none is committed in time.
+async fn next_swap(tables: &mut watch::Receiver<Arc<Table>>, seen: &Table) -> bool {
+    let swapped = tables.wait_for(|table| table.swaps != seen.swaps);
+    tokio::time::timeout(COMMIT_TIMEOUT, swapped).await.is_ok_and(|table| table.is_ok())
 }
 
 /// Waits until the members have the classes of keyspace notifications that the local node has requested, and returns the
 /// RESP reply.
 pub async fn confirm_notifications(core: &NodeCore) -> &'static str {
-    let (mut tables, (wanted, before)) =
-        (core.tables(), core.inspect(|engine, _| (engine.notifications(), engine.table().notifications)));
-    // A later request may replace this one before it is committed. A change by another node leaves this request pending.
-    let is_decided = |engine: EngineView<'_>| {
-        let committed = engine.table().notifications;
-        committed == wanted
-            || (committed != before && committed == engine.notifications() && engine.sees_majority())
-    };
-    let deadline = tokio::time::Instant::now() + COMMIT_TIMEOUT;
-    while !core.inspect(|engine, _| is_decided(engine)) {
-        if !matches!(tokio::time::timeout_at(deadline, tables.changed()).await, Ok(Ok(()))) {
-            return "-INDOUBT The cluster has not confirmed the setting, which may still take effect\r\n";
-        }
+    let pending = || core.inspect(|engine, _| engine.notification_requests());
+    let end: u64 = pending().end;
+    if !poll(COMMIT_TIMEOUT, || pending().start >= end).await {
+        return "-INDOUBT The cluster has not confirmed the setting, which may still take effect\r\n";
     }
     wait_for_all_members(core).await;
     "+OK\r\n"
 }
 
-/// Swaps two databases for `SWAPDB`, and returns the RESP reply. Waits for earlier swaps requested on this node.
+/// Swaps two databases for `SWAPDB`, and returns the RESP reply. Waits for as long as earlier swaps keep being committed.
 pub async fn swap(core: &NodeCore, databases: [u8; 2]) -> &'static str {
     let mut tables = core.tables();
-    let deadline = tokio::time::Instant::now() + COMMIT_TIMEOUT;
     let number = loop {
+        let seen: Arc<Table> = tables.borrow().clone();
         match core.with(|engine, now| engine.admin(now).swap(databases)) {
             Ok(number) => break number,
-            Err(SwapError::Busy) if tokio::time::Instant::now() < deadline => {
-                let _changed = tokio::time::timeout_at(deadline, tables.changed()).await;
-            }
+            Err(SwapError::Busy) if next_swap(&mut tables, &seen).await => {}
             Err(SwapError::Busy) => {
                 return "-TRYAGAIN Other databases are being swapped; retry in 100 ms\r\n";
             }
@@ -67,12 +68,14 @@ pub async fn swap(core: &NodeCore, databases: [u8; 2]) -> &'static str {
         }
     };
     let me = core.inspect(|engine, _| engine.me());
-    let swapped = tables.wait_for(|table| table.has_swapped(me, number));
-    match tokio::time::timeout_at(deadline, swapped).await {
-        Ok(Ok(_)) => "+OK\r\n",
-        _ => {
+    loop {
+        let seen: Arc<Table> = tables.borrow().clone();
+        if seen.has_swapped(me, number) {
+            return "+OK\r\n";
+        }
+        if !next_swap(&mut tables, &seen).await {
             core.with(|engine, now| engine.admin(now).drop_swap(number));
-            "-INDOUBT The databases may have been swapped, or may be soon\r\n"
+            return "-INDOUBT The databases may have been swapped, or may be soon\r\n";
         }
     }
 }
