@@ -194,15 +194,9 @@ impl Router {
         self.relayed.get(&partition).map(|&(over, _)| over)
     }
 
-    /// Drains the routes on which other connections could pass a write of the connection `sink`, whose client has gone. Such a
-    /// write is deferred, or a relay may return it.
-    pub(crate) fn drain_writes_of(&mut self, sink: u64) {
-        self.routes.drain_deferring(sink);
-        for &partition in self.relayed.keys() {
-            if self.routes.route(partition).window.has_write_of(sink) {
-                self.routes.drain(partition);
-            }
-        }
+    /// Drains the routes with a relay, which may return an abandoned write and pass a later read on.
+    pub(crate) fn drain_relayed(&mut self) {
+        self.relayed.keys().for_each(|&partition| self.routes.drain(partition));
     }
 
     /// Updates the counts for an operation that is no longer in flight.

@@ -50,6 +50,7 @@ impl Operations {
     pub(crate) fn abandon_writes(&mut self, cx: &mut Context) {
         if !cx.view.config.mutation.is(Mutant::OvertakeAbandoned) {
             cx.renew_connections();
+            self.router.drain_relayed();
             self.abandoned.ids.end = self.router.next_id();
             // The next tick lists the keys, because thousands of clients may give up at once.
             if self.pending() > 0 {

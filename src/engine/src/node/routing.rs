@@ -69,13 +69,14 @@ impl Operations {
         partition: PartitionId,
     ) -> Option<NodeId> {
         let is_usable = |node| cx.peers.takes_operations(node);
-        let current_relay = self.router.relayed_over(partition).filter(|&over| is_usable(over));
-        if current_relay.is_some() || is_usable(primary) {
-            return current_relay.or(Some(primary));
+        let hop: NodeId =
+            self.router.relayed_over(partition).filter(|&over| cx.peers.linked(over)).unwrap_or(primary);
+        if is_usable(hop) {
+            return Some(hop);
         }
-        if cx.peers.linked(primary) {
-            // The answer shows when the primary has entered this incarnation.
-            cx.peers.send_heartbeat_now(primary);
+        if cx.peers.linked(hop) {
+            // The answer shows when that node has entered this incarnation.
+            cx.peers.send_heartbeat_now(hop);
             return None;
         }
         if cx.view.config.mutation.is(Mutant::NoRelays) {

@@ -203,7 +203,7 @@ impl Routes {
     }
 
     /// Drains the routes on which the connection `sink` has deferred operations, which are then routed again.
-    pub fn drain_deferring(&mut self, sink: u64) {
+    pub(crate) fn drain_deferring(&mut self, sink: u64) {
         let deferring: Vec<PartitionId> =
             self.deferring().filter(|id| self.all[id.index()].lines.has_deferred_of(sink)).collect();
         deferring.into_iter().for_each(|partition| self.drain(partition));
