@@ -525,7 +525,14 @@ impl Client {
                 let too_many = |_| {
                     Error::Command(format!("ERR a client can have at most {BLOCKED_MAX} calls that wait"))
                 };
-                return Ok((number, Some(inner.blocked.try_acquire().map_err(too_many)?), None));
+                // A watch or a request for a lock that waited for room would miss its event without a sign.
+                let permit = match call {
+                    Call::Command { args: [b"RD.GETWAIT" | b"RD.LOCKWAIT", ..], .. } => {
+                        Some(inner.blocked.try_acquire().map_err(too_many)?)
+                    }
+                    _ => inner.blocked.acquire().await.ok(),
+                };
+                return Ok((number, permit, None));
             }
             // The semaphores are never closed, so acquiring can't fail.
             Ok((

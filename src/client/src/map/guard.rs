@@ -114,7 +114,8 @@ impl<K: Key + ?Sized, V, C: Caller + 'static, E> Map<K, V, C, E> {
     /// Panics if called outside a Tokio runtime.
     ///
     /// # Cancel safety
-    /// If the future is dropped, the caller leaves the queue. A lock that it was granted meanwhile is released.
+    /// If the future is dropped, the caller leaves the queue. A lock that it was granted meanwhile is released. As with Tokio's
+    /// mutex, a future that is kept without being polled gets the lock in its turn, and holds the lock until the future is dropped.
     pub async fn acquire<Q: Key + ?Sized>(&self, key: &Q, lease: Duration) -> Result<LockGuard, Error>
     where
         K: BorrowKey<Q>,
@@ -131,7 +132,8 @@ impl<K: Key + ?Sized, V, C: Caller + 'static, E> Map<K, V, C, E> {
     /// Panics if called outside a Tokio runtime.
     ///
     /// # Cancel safety
-    /// If the future is dropped, the caller leaves the queue. A lock that it was granted meanwhile is released.
+    /// If the future is dropped, the caller leaves the queue. A lock that it was granted meanwhile is released. As with Tokio's
+    /// mutex, a future that is kept without being polled gets the lock in its turn, and holds the lock until the future is dropped.
     pub async fn acquire_within<Q: Key + ?Sized>(
         &self,
         key: &Q,
