@@ -1,9 +1,9 @@
 //! Sets of counters, in which each counter is declared once.
 
-/// Declares a struct of `u64` counters, with the methods `plus` and `named`.
+/// Declares a struct of `u64` counters, which can be added up, listed with `named`, and printed.
 ///
 /// The name of a counter in metrics is that of its field, or else the text after `as`. Sets that the struct contains follow
-/// a semicolon; `plus` adds them, and `named` leaves them out.
+/// a semicolon; they are only added up.
 #[macro_export]
 macro_rules! counters {
     (
@@ -20,12 +20,21 @@ macro_rules! counters {
             $($(#[$inner_meaning])* pub $inner: $inner_set,)*
         }
 
-        impl $set {
-            /// Adds two sets, counter by counter.
-            pub fn plus(self, other: &$set) -> $set {
-                $set { $($counter: self.$counter + other.$counter,)+ $($inner: self.$inner.plus(&other.$inner),)* }
+        impl std::ops::AddAssign for $set {
+            fn add_assign(&mut self, other: $set) {
+                $(self.$counter += other.$counter;)+
+                $(self.$inner += other.$inner;)*
             }
+        }
 
+        impl std::fmt::Display for $set {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                let texts = self.named().map(|(name, count)| format!("{} {count}", name.replace('_', " ")));
+                f.write_str(&texts.join(", "))
+            }
+        }
+
+        impl $set {
             /// The counters with their names in metrics.
             pub fn named(&self) -> [(&'static str, u64); [$(stringify!($counter)),+].len()] {
                 [$(([$($name,)? stringify!($counter)][0], self.$counter)),+]

@@ -26,7 +26,6 @@ pub mod campaign;
 pub mod checks;
 pub mod clock;
 pub mod cluster;
-mod counts;
 pub mod disk;
 pub mod faults;
 pub mod fleet;

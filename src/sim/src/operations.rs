@@ -15,7 +15,6 @@ pub mod resizing;
 use crate::checks::{Violation, unsettled};
 use crate::clock::Clock;
 use crate::cluster::{Cluster, NodeSpec, SimSeeds};
-use crate::counts::counts;
 use crate::network::NetworkConfig;
 use ringdove_commands::command;
 use ringdove_commands::op::{Op, Submitted};
@@ -39,29 +38,29 @@ pub(crate) const OPERATOR_US: u64 = 20 * SECOND_US;
 /// The number of a machine on which no node ever runs.
 const NO_MACHINE: u16 = 99;
 
-counts! {
+ringdove_core::counters! {
     /// Counts of the supervisors' and operators' actions, and of their results.
     pub struct OperationCounts {
         /// Clusters formed.
-        pub formed: u64,
+        formed,
         /// Processes killed.
-        pub kills: u64,
+        kills,
         /// Times that an operator had to accept a loss.
-        pub accepted: u64,
+        accepted,
         /// Keys that still existed in the end.
-        pub kept: u64,
+        kept,
         /// Keys that were lost because the last process with a complete replica died.
-        pub lost: u64,
+        lost,
         /// Empty clusters that gave way to the cluster of a seed.
-        pub gave_way: u64,
+        gave_way,
         /// Times that two clusters both held data, and stayed separate.
-        pub rivalries: u64,
+        rivalries,
         /// Members that an operator removed with `forget`.
-        pub forgotten: u64,
+        forgotten,
         /// Restored directories with which a cluster continued while the only nodes that knew better were away.
-        pub forks: u64,
+        forks,
         /// Nodes that were asked to leave while the only other node with data was down.
-        pub lone_leavers: u64,
+        lone_leavers,
     }
 }
 

@@ -14,7 +14,6 @@
 //! entries, as in real Raft. The set of voters changes through a joint configuration.
 
 use crate::cluster::{Cluster, Event};
-use crate::counts::counts;
 use crate::raft_voter::{Logged, VoterState};
 use ringdove_core::ids::{Incarnation, NodeId, VoterId};
 use ringdove_core::quorum::{Leadership, Voters};
@@ -37,25 +36,25 @@ pub struct LogConfig {
     pub stays_joint: bool,
 }
 
-counts! {
+ringdove_core::counters! {
     /// Counts of committed changes, for the summary of a run.
     pub struct Committed {
         /// Primaries appointed in place of dead ones.
-        pub failovers: u64,
+        failovers,
         /// Primaries handed over.
-        pub handovers: u64,
+        handovers,
         /// Handovers that were cancelled.
-        pub withdrawn: u64,
+        withdrawn,
         /// Learners that completed their replica.
-        pub completed: u64,
+        completed,
         /// Replicas removed from the in-sync set because they were too slow.
-        pub lagging: u64,
+        lagging,
         /// Partitions recovered from a replica that was not certain to be complete.
-        pub guessed: u64,
+        guessed,
         /// Times that a surviving node continued without a majority, and so began a new incarnation.
-        pub takeovers: u64,
+        takeovers,
         /// Leaders elected.
-        pub elections: u64,
+        elections,
     }
 }
 

@@ -4,7 +4,6 @@ use crate::checks::{
     Checks, Pauses, Violation, crowded_zone, locked_partitions, lost, unfinished_transaction, unsettled,
 };
 use crate::cluster::{Cluster, Step};
-use crate::counts::counts;
 use crate::faults::{FaultCounts, Faults};
 use crate::import::{self, Import, RandomImport};
 use crate::network::NetworkConfig;
@@ -65,39 +64,39 @@ pub struct Summary {
     pub undecided: u64,
 }
 
-counts! {
+ringdove_core::counters! {
     /// Counters of the engines of a run, all nodes together.
     pub struct Work {
         /// Operations executed.
-        pub operations: u64,
+        operations,
         /// Records applied by followers, including learners.
-        pub records: u64,
+        records,
         /// Times that a node became primary of a partition.
-        pub promotions: u64,
+        promotions,
         /// Snapshots completed.
-        pub snapshots: u64,
+        snapshots,
         /// Digests compared.
-        pub digests: u64,
+        digests,
         /// Writes refused because they were of an older epoch.
-        pub fenced: u64,
+        fenced,
         /// Operations that had to wait for a route, a replica or a handover.
-        pub parked: u64,
+        parked,
         /// Entries expired.
-        pub expired: u64,
+        expired,
         /// Entries evicted.
-        pub evicted: u64,
+        evicted,
         /// Partitions recovered from an eligible (formerly in-sync) replica.
-        pub recovered: u64,
+        recovered,
         /// Writes that a node accepted while separated from the cluster, and later dropped.
-        pub divergent: u64,
+        divergent,
         /// Partitions that stayed offline until their loss was accepted.
-        pub dead: u64,
+        dead,
         /// Times that the loss of a data directory was checked on copies of the other directories.
-        pub losses_checked: u64,
+        losses_checked,
         /// Cuts that a standby has reached, and that were checked.
-        pub cuts: u64,
+        cuts,
         /// Outages of more than a second during which no client was allowed to get an error.
-        pub pauses: u64,
+        pauses,
     }
 }
 

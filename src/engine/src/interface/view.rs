@@ -67,8 +67,13 @@ impl<'a> EngineView<'a> {
     /// Counters of the node and its lanes.
     pub fn stats(&self) -> Stats {
         let busy = self.lanes.absences().map(|(_, absence)| &absence.stats);
-        busy.chain(self.lanes.lanes().map(|lane| &lane.state.stats))
-            .fold(self.node.cx.stats, |sum, stats| sum.plus(stats))
+        busy.chain(self.lanes.lanes().map(|lane| &lane.state.stats)).fold(
+            self.node.cx.stats,
+            |mut sum, stats| {
+                sum += *stats;
+                sum
+            },
+        )
     }
     /// Counters of gossip.
     pub fn membership_counters(&self) -> MembershipCounters {

@@ -7,7 +7,6 @@ mod pair;
 mod succession;
 
 use crate::cluster::{Cluster, NodeSpec};
-use crate::counts::counts;
 use crate::terms::{Clocks, FaultMode, JUMP_MS_MAX, Terms};
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::{MemberStatus, Table, TableChange};
@@ -18,63 +17,63 @@ const NODES_MAX: usize = 7;
 /// After this time, all members have noticed a fault or its end.
 const NOTICED_US: u64 = 8_000_000;
 
-counts! {
+ringdove_core::counters! {
     /// The number of faults of each kind.
     pub struct FaultCounts {
         /// Processes killed.
-        pub crashes: u64,
+        crashes,
         /// Kills in which the machine also lost power, and with it the unsynced bytes.
-        pub power_cuts: u64,
+        power_cuts,
         /// Times that two processes were killed at once.
-        pub double_crashes: u64,
+        double_crashes,
         /// Primaries killed while only an eligible (formerly in-sync) replica could take over from them.
-        pub ambushes: u64,
+        ambushes,
         /// Processes started again on the machine of a killed one.
-        pub restarts: u64,
+        restarts,
         /// Nodes that joined.
-        pub joins: u64,
+        joins,
         /// Nodes that left gracefully.
-        pub leaves: u64,
+        leaves,
         /// Processes suspended for a while.
-        pub pauses: u64,
+        pauses,
         /// Connections cut in both directions.
-        pub cuts: u64,
+        cuts,
         /// Connections cut in one direction: a node could only send or only receive.
-        pub one_way_cuts: u64,
+        one_way_cuts,
         /// Splits of the cluster into two halves, with a single node that could still reach both.
-        pub bridges: u64,
+        bridges,
         /// Nodes with a long delay in both directions.
-        pub slow_nodes: u64,
+        slow_nodes,
         /// Phases in which all nodes were slow.
-pub overloads: u64,
+overloads,
 /// Wall clocks stepped.
-        pub clock_steps: u64,
+        clock_steps,
         /// Outages of the Raft log.
-        pub log_outages: u64,
+        log_outages,
         /// Processes stopped gracefully, to return with their data directories.
-        pub stops: u64,
+        stops,
         /// Times that two data directories returned at each other's addresses.
-        pub swaps: u64,
+        swaps,
         /// Data directories emptied.
-        pub emptied: u64,
+        emptied,
         /// Data directories restored from a backup.
-        pub restored: u64,
+        restored,
         /// Directories that were emptied or restored while another node was away.
-        pub second_losses: u64,
+        second_losses,
         /// Paused nodes that resumed after all other nodes had been killed.
-        pub stale_minorities: u64,
+        stale_minorities,
         /// Nodes that returned long after the others, which had taken their addresses.
-        pub late_returns: u64,
+        late_returns,
         /// Periods in which each sync of the Raft log took up to 2 s.
-        pub slow_disks: u64,
+        slow_disks,
         /// Periods in which each round trip took up to 300 ms.
-        pub long_links: u64,
+        long_links,
         /// Raft logs that were deleted from a data directory.
-        pub lost_logs: u64,
+        lost_logs,
         /// Disks that were full for a while.
-        pub full_disks: u64,
+        full_disks,
         /// Raft leaders deposed.
-        pub depositions: u64,
+        depositions,
     }
 }
 

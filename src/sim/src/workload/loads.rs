@@ -52,8 +52,8 @@ struct Round {
 #[derive(Debug)]
 pub(crate) struct Loads {
     random: Random,
-    is_active: bool,
-    connections: Connections,
+    pub(super) is_active: bool,
+    pub(super) connections: Connections,
     round: Option<Round>,
     rounds: u64,
 }
@@ -63,21 +63,6 @@ impl Loads {
     pub(super) fn new(seed: u64, loses_writes: bool) -> Loads {
         let (random, connections) = (Random::new(seed ^ 0x10AD), Connections::of_set(6));
         Loads { random, is_active: !loses_writes, connections, round: None, rounds: 0 }
-    }
-
-    /// Begins no more rounds.
-    pub(super) fn stop(&mut self) {
-        self.is_active = false;
-    }
-
-    /// Whether a reply is for one of these clients.
-    pub(super) fn owns(&self, sink: u64) -> bool {
-        self.connections.owns(sink)
-    }
-
-    /// Passes the engines' replies to the connections.
-    pub(super) fn take_replies(&mut self, cluster: &mut Cluster) {
-        self.connections.serve_replies(cluster);
     }
 
     /// Checks the replies that have arrived, and sends further commands. Call this ten times a second.

@@ -58,7 +58,6 @@ pub use connections::Connections;
 use crate::branches::{Branches, Mark};
 use crate::checks::Violation;
 use crate::cluster::Cluster;
-use crate::counts::counts;
 use crate::import::Import;
 use crate::linearizability as lin;
 use crate::linearizability::History;
@@ -202,17 +201,17 @@ pub struct WorkloadConfig {
     pub swaps: bool,
 }
 
-counts! {
+ringdove_core::counters! {
     /// The results of a run for its clients.
     pub struct Outcomes {
         /// Operations answered.
-        pub answered: u64,
+        answered,
         /// Operations refused and known not to have happened.
-        pub refused: u64,
+        refused,
         /// Operations refused because memory was full.
-        pub full: u64,
+        full,
         /// Operations whose outcome is unknown.
-        pub in_doubt: u64,
+        in_doubt,
     }
 }
 
@@ -317,12 +316,19 @@ impl Workload {
         self.stopping = true;
         self.catalog.stop();
         self.caches.stop();
-        self.users.stop();
-        self.visits.stop();
-        self.pipelines.stop();
-        self.swaps.stop();
-        self.loads.stop();
-        self.monotonic_reads.stop();
+        self.groups().into_iter().for_each(|(is_active, _)| *is_active = false);
+    }
+
+    /// For each group of clients that checks its replies at its own steps: whether it begins new work, and its connections.
+    fn groups(&mut self) -> [(&mut bool, &mut Connections); 6] {
+        [
+            (&mut self.users.is_active, &mut self.users.connections),
+            (&mut self.visits.is_active, &mut self.visits.connections),
+            (&mut self.pipelines.is_active, &mut self.pipelines.connections),
+            (&mut self.swaps.is_active, &mut self.swaps.connections),
+            (&mut self.loads.is_active, &mut self.loads.connections),
+            (&mut self.monotonic_reads.is_active, &mut self.monotonic_reads.connections),
+        ]
     }
 
     /// Records which side of a split each node is on, and which replicas are in sync.
@@ -334,7 +340,8 @@ impl Workload {
 
     /// Whether the client of an operation may have cancelled it, which can leave the operation in doubt.
     pub(crate) fn cancels(&self, node: NodeId, request_id: RequestId, blocks: bool) -> bool {
-        self.users.owns(request_id.sink) || (blocks && self.streams.operations.is_cancelled(node, request_id))
+        self.users.connections.owns(request_id.sink)
+            || (blocks && self.streams.operations.is_cancelled(node, request_id))
     }
 
     /// Stops the retries at these partitions, where they would never succeed.
@@ -429,24 +436,14 @@ impl Workload {
         while cluster.replies.iter().any(|(_, id, _)| !Import::owns(id.sink)) || !cluster.woken.is_empty() {
             self.catalog.take_replies(cluster)?;
             self.transactions.take_replies(cluster)?;
-            self.users.take_replies(cluster);
-            self.visits.take_replies(cluster);
-            self.pipelines.take_replies(cluster);
-            self.swaps.take_replies(cluster);
-            self.loads.take_replies(cluster);
-            self.monotonic_reads.take_replies(cluster);
+            self.groups().into_iter().for_each(|(_, connections)| connections.serve_replies(cluster));
             self.caches.take_replies(cluster);
             // The clients above may have caused further replies for each other, which the next round takes.
             let others = cluster.replies.extract_if(.., |(_, request_id, _)| {
                 !CatalogWorkload::owns(request_id.sink)
                     && !Import::owns(request_id.sink)
                     && !self.transactions.owns(request_id.sink)
-                    && !self.users.owns(request_id.sink)
-                    && !self.visits.owns(request_id.sink)
-                    && !self.pipelines.owns(request_id.sink)
-                    && !self.swaps.owns(request_id.sink)
-                    && !self.loads.owns(request_id.sink)
-                    && !self.monotonic_reads.owns(request_id.sink)
+                    && !self.groups().iter().any(|(_, connections)| connections.owns(request_id.sink))
             });
             for (node, request_id, reply) in others.collect::<Vec<_>>() {
                 if request_id.sink == subscribers::SINK {

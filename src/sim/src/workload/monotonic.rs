@@ -32,8 +32,8 @@ struct Client {
 #[derive(Debug)]
 pub(crate) struct MonotonicReads {
     random: Random,
-    is_active: bool,
-    connections: Connections,
+    pub(super) is_active: bool,
+    pub(super) connections: Connections,
     clients: BTreeMap<(NodeId, Role), Client>,
     /// The highest value in any reply.
     highest: i64,
@@ -50,21 +50,6 @@ impl MonotonicReads {
             clients: BTreeMap::new(),
             highest: 0,
         }
-    }
-
-    /// Sends no more commands.
-    pub(super) fn stop(&mut self) {
-        self.is_active = false;
-    }
-
-    /// Whether a reply is for one of these clients.
-    pub(super) fn owns(&self, sink: u64) -> bool {
-        self.connections.owns(sink)
-    }
-
-    /// Passes the engines' replies to the connections.
-    pub(super) fn take_replies(&mut self, cluster: &mut Cluster) {
-        self.connections.serve_replies(cluster);
     }
 
     /// Reads the counter at each node that has a replica, and then increments it. Call this ten times a second.

@@ -111,8 +111,8 @@ impl Round {
 #[derive(Debug)]
 pub(crate) struct Pipelines {
     random: Random,
-    is_active: bool,
-    connections: Connections,
+    pub(super) is_active: bool,
+    pub(super) connections: Connections,
     rounds: Vec<Round>,
     /// The number of the latest round, which is part of the name of its key.
     number: u64,
@@ -129,21 +129,6 @@ impl Pipelines {
             rounds: Vec::new(),
             number: 0,
         }
-    }
-
-    /// Sends no more commands.
-    pub(super) fn stop(&mut self) {
-        self.is_active = false;
-    }
-
-    /// Whether a reply is for one of these clients.
-    pub(super) fn owns(&self, sink: u64) -> bool {
-        self.connections.owns(sink)
-    }
-
-    /// Passes the engines' replies to the connections.
-    pub(super) fn take_replies(&mut self, cluster: &mut Cluster) {
-        self.connections.serve_replies(cluster);
     }
 
     /// Checks the replies that have arrived, and sends further commands. Call this ten times a second.

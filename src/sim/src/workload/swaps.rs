@@ -98,8 +98,8 @@ impl Round {
 #[derive(Debug)]
 pub(crate) struct Swaps {
     random: Random,
-    is_active: bool,
-    connections: Connections,
+    pub(super) is_active: bool,
+    pub(super) connections: Connections,
     round: Option<Round>,
     rounds: u64,
     /// The number of swaps that have been committed.
@@ -123,21 +123,6 @@ impl Swaps {
             counted: SmallMap::new(),
             requested: None,
         }
-    }
-
-    /// Sends no more commands.
-    pub(super) fn stop(&mut self) {
-        self.is_active = false;
-    }
-
-    /// Whether a reply is for this client.
-    pub(super) fn owns(&self, sink: u64) -> bool {
-        self.connections.owns(sink)
-    }
-
-    /// Passes the engines' replies to the connection.
-    pub(super) fn take_replies(&mut self, cluster: &mut Cluster) {
-        self.connections.serve_replies(cluster);
     }
 
     /// Checks the replies that have arrived, and sends further commands. Call this ten times a second.

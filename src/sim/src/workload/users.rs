@@ -50,8 +50,8 @@ struct Round {
 #[derive(Debug)]
 pub(crate) struct Users {
     random: Random,
-    is_active: bool,
-    connections: Connections,
+    pub(super) is_active: bool,
+    pub(super) connections: Connections,
     round: Option<Round>,
     /// The number of the latest round, which is part of the names of its user and its keys.
     number: u64,
@@ -63,21 +63,6 @@ impl Users {
         let mut random = Random::new(seed ^ 0xAC1);
         let is_active: bool = !splits && random.below(RUNS_PER_USE) == 0;
         Users { random, is_active, connections: Connections::of_set(2), round: None, number: 0 }
-    }
-
-    /// Begins no more rounds.
-    pub(super) fn stop(&mut self) {
-        self.is_active = false;
-    }
-
-    /// Whether a reply is for one of these clients.
-    pub(super) fn owns(&self, sink: u64) -> bool {
-        self.connections.owns(sink)
-    }
-
-    /// Passes the engines' replies to the connections.
-    pub(super) fn take_replies(&mut self, cluster: &mut Cluster) {
-        self.connections.serve_replies(cluster);
     }
 
     /// Takes the next step of the round, or begins one. Call this ten times a second.

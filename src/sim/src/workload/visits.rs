@@ -34,8 +34,8 @@ struct Visit {
 #[derive(Debug)]
 pub(crate) struct Visits {
     random: Random,
-    is_active: bool,
-    connections: Connections,
+    pub(super) is_active: bool,
+    pub(super) connections: Connections,
     visit: Option<Visit>,
     number: u64,
 }
@@ -45,21 +45,6 @@ impl Visits {
         let mut random = Random::new(seed ^ 0x5E1EC7);
         let is_active: bool = random.below(RUNS_PER_USE) == 0;
         Visits { random, is_active, connections: Connections::of_set(9), visit: None, number: 0 }
-    }
-
-    /// Begins no more visits.
-    pub(super) fn stop(&mut self) {
-        self.is_active = false;
-    }
-
-    /// Whether a reply is for one of these clients.
-    pub(super) fn owns(&self, sink: u64) -> bool {
-        self.connections.owns(sink)
-    }
-
-    /// Passes the engines' replies to the connections.
-    pub(super) fn take_replies(&mut self, cluster: &mut Cluster) {
-        self.connections.serve_replies(cluster);
     }
 
     /// Takes the next step of the visit, or begins one. Call this ten times a second.
