@@ -226,6 +226,16 @@ fn a_takeover_delivers_popped_elements_but_no_token_of_the_former_incarnation() 
 }
 
 #[test]
+fn a_takeover_refuses_the_renewal_of_a_lock_that_it_refuses() {
+    let mut stage = Stage::pair(0);
+    let (voter, survivor) = stage.leader_and_other();
+    let select = format!("SELECT {}", stage.database_of(survivor));
+    stage.cluster.crash(voter);
+    let replies = stage.ask(survivor, &format!("{select}; RD.LOCK lock ann 60000; RD.LOCK lock ann 70000"));
+    assert!(replies[1].starts_with("-INDOUBT") && replies[2].starts_with("-INDOUBT"), "{replies:?}");
+}
+
+#[test]
 fn a_takeover_answers_a_retry_that_waits_behind_a_lock() {
     let mut stage = Stage::pair(0);
     let ((voter, survivor), cluster) = (stage.leader_and_other(), &mut stage.cluster);

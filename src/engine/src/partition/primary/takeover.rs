@@ -26,7 +26,7 @@ impl Partition {
     }
 }
 
-/// The unanswered local requests that have taken a lock in `incarnation`, sorted.
+/// The unanswered local requests that have taken a lock in `incarnation`, or may repeat the token of such a lock, sorted.
 ///
 /// **Invariant:** writes wait in the order of the log, so a record belongs to the first write that waits for it. A later write
 /// that waits for the same position, such as a retry, has logged nothing.
@@ -46,10 +46,16 @@ fn lock_grants(
     let mut grants =
         records.filter(|(sequence, effect)| *sequence > replica.commit && is_grant(effect)).peekable();
     let writes = replies.iter(lane).filter(|waiter| waiter.release.condition == ReleaseCondition::Commit);
-    let mut requests: Vec<RequestId> = Vec::new();
+    let (mut requests, mut follows_grant): (Vec<RequestId>, bool) = (Vec::new(), false);
+    let token_start: Vec<u8> = format!("*3\r\n:{}\r\n", incarnation.0).into_bytes();
     for write in writes {
         let own = std::iter::from_fn(|| grants.next_if(|(sequence, _)| *sequence <= write.release.sequence));
-        if let (1.., ReplyTo::Local(request_id)) = (own.count(), write.reply_to) {
+        let has_grant: bool = own.count() > 0;
+        follows_grant |= has_grant;
+        if let ReplyTo::Local(request_id) = write.reply_to
+            && (has_grant
+                || (follows_grant && write.reply.windows(token_start.len()).any(|it| it == token_start)))
+        {
             requests.push(request_id);
         }
     }
