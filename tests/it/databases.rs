@@ -58,6 +58,26 @@ fn databases_are_swapped_under_load() {
     assert!(swaps > 5 && written > 1_000);
 }
 
+/// The queue of swaps takes longer than one commit may, and the classes of notifications return to earlier values.
+#[test]
+fn concurrent_swaps_and_settings_all_succeed() {
+    let cluster = Cluster::start(3);
+    let mut swappers: Vec<Resp> = (0..120).map(|number| cluster.connect(number % 3)).collect();
+    swappers.iter_mut().for_each(|client| client.send(b"SWAPDB 1 2\r\n").unwrap());
+    std::thread::scope(|scope| {
+        for classes in ["Ex", "KEA", "Kg"] {
+            let mut client = cluster.connect(0);
+            scope.spawn(move || {
+                for _ in 0..50 {
+                    let reply = client.words(&format!("CONFIG SET notify-keyspace-events {classes}"));
+                    assert_eq!(reply.unwrap(), Reply::Simple("OK".into()));
+                }
+            });
+        }
+    });
+    swappers.iter_mut().for_each(|client| assert_eq!(client.reply().unwrap(), Reply::Simple("OK".into())));
+}
+
 #[test]
 fn a_blocked_client_sees_the_database_that_was_swapped_in() {
     let cluster = Cluster::start(2);
