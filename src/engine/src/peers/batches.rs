@@ -31,7 +31,7 @@ pub struct Mark {
     pub sequence: Sequence,
     /// The follower's snapshot attempt when the records were sent (see `Follower::attempt`).
     pub attempt: u64,
-    /// The round of epoch confirmations that the ack answers (see `Primary::fence_round`); 0 for none.
+    /// The round of epoch confirmations that the ack answers (see `partition/primary/fencing.rs`); 0 for none.
     pub fence: u64,
     /// How often the primary had started to send records again when it sent these (see `Follower::round`).
     pub round: u32,

@@ -10,7 +10,7 @@
 //! removal. Each later commit needed `replicas_needed_by` replicas, more than were left in sync, so a learner has that
 //! record too. The table still lists that node as a learner or a former learner. Recovery makes all of those nodes
 //! promise the next epoch, so P can commit nothing more. They also let their leases to P expire, so P can serve no more
-//! reads (`Primary::leased`). A primary without attached learners holds leases from most voters, so most voters must
+//! reads (`Followers::leased`). A primary without attached learners holds leases from most voters, so most voters must
 //! promise too.
 //!
 //! A learner that attached at `after` and whose last record is `last` has all records in between. Every
