@@ -69,7 +69,7 @@ struct Inner {
     offline: Error,
     in_flight: Semaphore,
     in_flight_units: Semaphore,
-    /// Limits the blocking commands, which need no other permits.
+    /// The blocking commands that need no other permits. No call waits for these permits, so no queue displaces a running watch.
     blocked: Semaphore,
     has_login: bool,
     units_max: u32,
@@ -522,17 +522,15 @@ impl Client {
                 _ => None,
             };
             if !routing.wait.is_zero() {
-                let too_many = |_| {
-                    Error::Command(format!("ERR a client can have at most {BLOCKED_MAX} calls that wait"))
-                };
-                // A watch or a request for a lock that waited for room would miss its event without a sign.
-                let permit = match call {
-                    Call::Command { args: [b"RD.GETWAIT" | b"RD.LOCKWAIT", ..], .. } => {
-                        Some(inner.blocked.try_acquire().map_err(too_many)?)
-                    }
-                    _ => inner.blocked.acquire().await.ok(),
-                };
-                return Ok((number, permit, None));
+                if let Ok(permit) = inner.blocked.try_acquire() {
+                    return Ok((number, Some(permit), None));
+                }
+                // These requests are repeated without end, and would take the permits of all other calls.
+                if let Call::Command { args: [b"RD.GETWAIT" | b"RD.LOCKWAIT", ..], .. } = call {
+                    return Err(Error::Command(format!(
+                        "ERR a client can have at most {BLOCKED_MAX} calls that wait"
+                    )));
+                }
             }
             // The semaphores are never closed, so acquiring can't fail.
             Ok((
