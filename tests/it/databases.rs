@@ -63,7 +63,10 @@ fn databases_are_swapped_under_load() {
 fn concurrent_swaps_and_settings_all_succeed() {
     let cluster = Cluster::start(3);
     let mut swappers: Vec<Resp> = (0..120).map(|number| cluster.connect(number % 3)).collect();
-    swappers.iter_mut().for_each(|client| client.send(b"SWAPDB 1 2\r\n").unwrap());
+    for client in &mut swappers {
+        client.set_timeout(Duration::from_secs(120)).unwrap();
+        client.send(b"SWAPDB 1 2\r\n").unwrap();
+    }
     std::thread::scope(|scope| {
         for classes in ["Ex", "KEA", "Kg"] {
             let mut client = cluster.connect(0);

@@ -334,8 +334,8 @@ impl<'a> EngineView<'a> {
         self.node.requests.notifications(&self.node.cx.view)
     }
 
-    /// The numbers of this node's pending requests for keyspace notifications. All earlier numbers are fulfilled. A request that
-    /// replaces another takes over its number.
+    /// The numbers of this node's unfulfilled requests for keyspace notifications. A request is fulfilled once the partition
+    /// table shows its classes, or those of a later request.
     pub fn notification_requests(&self) -> std::ops::Range<u64> {
         self.node.requests.notification_requests()
     }

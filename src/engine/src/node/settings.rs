@@ -41,8 +41,8 @@ pub(crate) struct ControllerRequests {
     swaps: u64,
     /// The requested classes of keyspace notifications. Kept until the partition table shows them.
     pending_notifications: Option<Classes>,
-    /// How often such a request has ended because the partition table showed it.
-    fulfilled_notifications: u64,
+    /// The numbers of such requests since the last one that was fulfilled.
+    notification_requests: Range<u64>,
     /// When the requests were last repeated.
     last_report_us: u64,
 }
@@ -55,8 +55,8 @@ impl ControllerRequests {
 
     /// Stops repeating all requests.
     pub(crate) fn drop_all(&mut self) {
-        let ControllerRequests { swaps, fulfilled_notifications, .. } = *self;
-        *self = ControllerRequests { swaps, fulfilled_notifications, ..ControllerRequests::default() };
+        let ControllerRequests { swaps, notification_requests, .. } = std::mem::take(self);
+        *self = ControllerRequests { swaps, notification_requests, ..ControllerRequests::default() };
     }
 
     /// Requests the definition of a named map, if its name is valid and the partition table has room for it.
@@ -149,21 +149,21 @@ impl ControllerRequests {
 
     /// See [`EngineView::notification_requests`](crate::interface::EngineView::notification_requests).
     pub(crate) fn notification_requests(&self) -> Range<u64> {
-        self.fulfilled_notifications
-            ..self.fulfilled_notifications + u64::from(self.pending_notifications.is_some())
+        self.notification_requests.clone()
     }
 
     fn fulfil_notifications(&mut self, table: &Table) {
-        let fulfilled: Option<Classes> =
-            self.pending_notifications.take_if(|wanted| *wanted == table.notifications);
-        self.fulfilled_notifications += u64::from(fulfilled.is_some());
+        if self.pending_notifications.take_if(|wanted| *wanted == table.notifications).is_some() {
+            self.notification_requests.start = self.notification_requests.end;
+        }
     }
 
     /// Requests new classes of keyspace notifications. Returns false if the level is too low, or unless `can_commit`.
     pub(crate) fn set_notifications(&mut self, cx: &mut Context, classes: Classes, can_commit: bool) -> bool {
         let can = cx.view.table.level >= Level::SETTINGS && can_commit;
-        if can && classes != self.notifications(&cx.view) {
+        if can && (classes != self.notifications(&cx.view) || !self.notification_requests.is_empty()) {
             self.pending_notifications = Some(classes);
+            self.notification_requests.end += 1;
             cx.queues.report(Report::Notify(classes));
         }
         can
