@@ -9,7 +9,7 @@ const SNAPSHOT_DELAY_US_MAX: u64 = 100_000;
 /// Whether a lane rests, and for how long it may.
 #[derive(Debug, Default)]
 pub(crate) struct Rest {
-    /// The duration of the jobs since the last rest.
+    /// For how long jobs have delayed the background work since the last rest.
     pub earned_us: u64,
     /// While this is true, no operation starts a job or a script.
     pub is_resting: bool,

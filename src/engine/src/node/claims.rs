@@ -66,7 +66,7 @@ impl Claims {
     /// The addresses and clusters of the linked members that count as seeds of this node.
     pub(super) fn claimants(&self, peers: &Peers) -> impl Iterator<Item = (SocketAddr, Incarnation)> {
         peers.links().filter_map(move |(node, peer)| {
-            let (address, cluster) = (peer.quic?, peer.stated.filter(|stated| stated.0 != 0)?);
+            let (address, cluster) = (peer.quic?, peers.cluster_of(node)?);
             let is_rival: bool = self.rival.is_some_and(|(rival, _)| rival == address);
             (is_rival || self.has_claimed(node)).then_some((address, cluster))
         })

@@ -309,7 +309,7 @@ impl Directories {
     /// The linked nodes that are in a cluster, each with its incarnation.
     pub(crate) fn linked_members(&self, peers: &Peers) -> impl Iterator<Item = (NodeId, Incarnation)> {
         let linked = peers.links().filter(|&(node, _)| !self.refuses(node));
-        linked.filter_map(|(node, peer)| Some((node, peer.stated.filter(|stated| stated.0 != 0)?)))
+        linked.filter_map(|(node, _)| Some((node, peers.cluster_of(node)?)))
     }
 
     /// The linked nodes that are in the same cluster as `incarnation`, including its earlier and later incarnations.

@@ -95,7 +95,7 @@ impl Partition {
     /// Stops serving in the current epoch, because this primary has promised the next epoch.
     pub(super) fn stop_serving(&mut self, lane: &mut LaneState) {
         let Role::Primary(primary) = &mut self.role else { return };
-        primary.blocked.take().into_iter().for_each(|blocked| blocked.hand_over(lane));
+        primary.hand_over_blocked(lane);
         primary.sealed_us = Some(lane.view.now.mono_us);
         lane.mark_for_tick(self.id);
     }

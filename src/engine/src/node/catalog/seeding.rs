@@ -73,8 +73,7 @@ impl Seeding {
     /// Returns the change that applies the file, if an attempt is due.
     pub(super) fn take_due(&mut self, view: &NodeView) -> Option<CatalogChange> {
         let table = &view.table;
-        let may_change =
-            table.has_begun() && table.level >= Level::USERS && table.members.contains_key(&view.me);
+        let may_change = table.has_begun() && table.level >= Level::USERS && view.is_member();
         if self.is_applied(table) || !may_change || view.now.mono_us < self.repeat_at_us {
             return None;
         }

@@ -286,7 +286,7 @@ impl Partition {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         if primary.observers.has_become_read_only(cx.lane) {
             // The commands run again, which refuses those that write.
-            primary.blocked.take().into_iter().for_each(|blocked| blocked.hand_over(cx.lane));
+            primary.hand_over_blocked(cx.lane);
         }
         let Some(blocked) = &mut primary.blocked else { return };
         for position in blocked.take_due(cx.lane.view.now.mono_us) {

@@ -122,9 +122,14 @@ impl Partition {
 }
 
 impl Primary {
+    /// Routes the blocked operations again.
+    pub(in crate::partition) fn hand_over_blocked(&mut self, lane: &mut LaneState) {
+        self.blocked.take().into_iter().for_each(|blocked| blocked.hand_over(lane));
+    }
+
     /// Routes the blocked operations and the undecided transactions again, and gathers all held-back replies in one queue.
     pub(super) fn hand_over_operations(&mut self, lane: &mut LaneState) {
-        self.blocked.take().into_iter().for_each(|blocked| blocked.hand_over(lane));
+        self.hand_over_blocked(lane);
         self.coordinator.hand_over(lane);
         self.stall = None;
         self.replies.end_stall(lane);
