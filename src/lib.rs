@@ -59,8 +59,9 @@ pub mod engine {
         table, time,
     };
     pub use ringdove_engine::*;
+    pub use ringdove_families::rdb;
     pub use ringdove_session as session;
-    pub use ringdove_store::{self as store, rdb, record};
+    pub use ringdove_store::{self as store, record};
 }
 
 /// Like [`engine`], for the types of the client and the server.

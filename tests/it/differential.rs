@@ -145,6 +145,7 @@ fn replies_equal_those_of_a_redis_server() {
 /// Runs the random commands without their hash tag, alone and in transactions, so that their keys are on several nodes.
 #[test]
 fn commands_on_several_slots_reply_as_on_one_redis_server() {
+    ringdove_families::install();
     let Some(redis) = redis_server() else { return };
     let cluster = Cluster::start(3);
     for (proto, seed) in [("2", 400), ("3", 401)] {
@@ -383,6 +384,7 @@ fn transactions_are_those_of_a_redis_server() {
 /// Compares reads that span several slots. Writes use one key each, because they must stay within a slot.
 #[test]
 fn reads_of_several_slots_are_those_of_a_redis_server() {
+    ringdove_families::install();
     let Some(program) = tools::find(&["redis-server"]) else { return };
     let cluster = Cluster::start(3);
     let redis = RedisServer::start(&program);

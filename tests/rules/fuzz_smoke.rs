@@ -24,6 +24,8 @@ use ringdove_engine::controller::{Held, Order, Report, Sealed, SealedPartition, 
 use ringdove_engine::message::{
     self, Ack, AppendError, Batch, DeltaEnd, ForwardOutcome, Message, Records, SnapshotVerdict, TableStep,
 };
+use ringdove_families::hash::HASH;
+use ringdove_families::list::LIST;
 use ringdove_store::EntryKind;
 use ringdove_store::record::{self, Effect};
 use ringdove_testkit::fuzz::samples::{json_samples, msgpack_samples, mutate, texts};
@@ -127,21 +129,13 @@ fn table() -> Table {
 fn effects() -> Vec<Effect<'static>> {
     let (map, key, version) = (MapId(3), &b"key"[..], Version(77));
     vec![
-        Effect::Put { map, key, value: b"value", kind: EntryKind::String, expire_at_ms: 12_345, version },
+        Effect::Put { map, key, value: b"value", kind: EntryKind::STRING, expire_at_ms: 12_345, version },
         Effect::Delete { map, key, version },
         Effect::Clear { map, version },
         Effect::Expire { map, key, expire_at_ms: 99, version },
-        Effect::Change { map, key, changes: b"\x04\x01nv", kind: EntryKind::Hash, expire_at_ms: 0, version },
+        Effect::Change { map, key, changes: b"\x04\x01nv", kind: HASH, expire_at_ms: 0, version },
         Effect::Share { map, key, source_map: MapId(0), source: b"other", expire_at_ms: 0, version },
-        Effect::RangeDelete {
-            map,
-            key,
-            from: b"a",
-            until: b"z",
-            kind: EntryKind::List,
-            expire_at_ms: 0,
-            version,
-        },
+        Effect::RangeDelete { map, key, from: b"a", until: b"z", kind: LIST, expire_at_ms: 0, version },
     ]
 }
 
@@ -299,6 +293,7 @@ fn messages(records: &[u8], op: &[u8], dedup: &[u8]) -> Vec<Vec<u8>> {
 
 /// An encoded operation.
 fn operation() -> Vec<u8> {
+    ringdove_families::install();
     let args: [&[u8]; 3] = [b"SET", b"key", b"value"];
     let op = Op {
         exactly_once: Some(RequestTag { client: ClientId(5), request: 2, acknowledged_below: 1, age_ms: 3 }),

@@ -13,11 +13,16 @@ use ringdove_core::observer;
 use ringdove_core::table::{Table, TableChange};
 use ringdove_engine::journal::Item;
 use ringdove_engine::{membership, message};
+use ringdove_families::hash::HASH;
+use ringdove_families::list::LIST;
+use ringdove_families::set::SET;
+use ringdove_families::sorted_set::SORTED_SET;
+use ringdove_families::sorted_set::Score;
+use ringdove_families::stream::STREAM;
 use ringdove_server::raft;
 use ringdove_store::elements::{Change, Element, packed};
 use ringdove_store::record::Effect;
 use ringdove_store::value::paged_string::packed_pages;
-use ringdove_store::value::sorted_set::Score;
 use ringdove_store::{EntryKind, record};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -207,18 +212,18 @@ fn new_records() -> Vec<Vec<u8>> {
         key,
         from: b"first",
         until: b"last\0",
-        kind: EntryKind::List,
+        kind: LIST,
         expire_at_ms,
         version,
     });
     let (ordinal, score) = ((1u64 << 63).to_be_bytes(), Score::of(-2.5));
     let elements = [
-        (EntryKind::Hash, Element::new(b"field", b"value")),
-        (EntryKind::Hash, Element { expire_at_ms: 4_000, ..Element::new(b"field", b"value") }),
-        (EntryKind::List, Element::new(&ordinal, b"item")),
-        (EntryKind::Set, Element::new(b"member", b"")),
-        (EntryKind::SortedSet, Element::new(b"member", score.as_bytes())),
-        (EntryKind::Stream, Element::new(b"\x02group", b"state")),
+        (HASH, Element::new(b"field", b"value")),
+        (HASH, Element { expire_at_ms: 4_000, ..Element::new(b"field", b"value") }),
+        (LIST, Element::new(&ordinal, b"item")),
+        (SET, Element::new(b"member", b"")),
+        (SORTED_SET, Element::new(b"member", score.as_bytes())),
+        (STREAM, Element::new(b"\x02group", b"state")),
     ];
     let values = elements.map(|(kind, element)| {
         let mut value = Vec::new();
@@ -231,7 +236,7 @@ fn new_records() -> Vec<Vec<u8>> {
         effects.push(Effect::Put { map, key, value, kind, expire_at_ms, version });
         effects.push(Effect::Change { map, key, changes, kind, expire_at_ms, version });
     }
-    let (changes, kind) = (&packed_pages(b"page")[..], EntryKind::PagedString);
+    let (changes, kind) = (&packed_pages(b"page")[..], EntryKind::PAGED_STRING);
     effects.push(Effect::Change { map, key, changes, kind, expire_at_ms, version });
     let encoded = |effect| {
         let mut bytes = Vec::new();

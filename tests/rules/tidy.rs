@@ -67,10 +67,18 @@ fn impurities(text: &str) -> Vec<(usize, &'static str)> {
 #[test]
 fn the_engine_is_pure() {
     let mut found = Vec::new();
-    for file in
-        ["src/core", "src/store", "src/script", "src/commands", "src/session", "src/engine", "src/observer"]
-            .into_iter()
-            .flat_map(rust_files)
+    for file in [
+        "src/core",
+        "src/store",
+        "src/script",
+        "src/commands",
+        "src/families",
+        "src/session",
+        "src/engine",
+        "src/observer",
+    ]
+    .into_iter()
+    .flat_map(rust_files)
     {
         found.extend(
             impurities(&read(&file)).iter().map(|(line, word)| format!("{}:{line}: {word}", file.display())),
@@ -88,18 +96,25 @@ fn impurities_are_found() {
 }
 
 /// Each crate, with the crates that it may depend on. ARCHITECTURE.md shows the same layers.
-const LAYERS: [(&str, &[&str]); 11] = [
+const LAYERS: [(&str, &[&str]); 12] = [
     ("core", &[]),
     ("store", &["core"]),
     ("script", &["core"]),
     ("commands", &["core", "store", "script"]),
+    ("families", &["core", "store", "commands"]),
     ("session", &["core", "store", "script", "commands"]),
     ("engine", &["core", "store", "script", "commands", "session"]),
     ("observer", &["core", "store", "engine"]),
-    ("sim", &["core", "store", "script", "commands", "session", "engine", "observer"]),
+    ("sim", &["core", "store", "script", "commands", "families", "session", "engine", "observer"]),
     ("client", &["core"]),
-    ("server", &["core", "store", "script", "commands", "session", "engine", "client"]),
-    ("cli", &["core", "store", "script", "commands", "session", "engine", "observer", "client", "server"]),
+    ("server", &["core", "store", "script", "commands", "families", "session", "engine", "client"]),
+    (
+        "cli",
+        &[
+            "core", "store", "script", "commands", "families", "session", "engine", "observer", "client",
+            "server",
+        ],
+    ),
 ];
 
 #[test]
@@ -110,6 +125,15 @@ fn crates_depend_only_on_lower_layers() {
         for used in names.filter_map(|name| name.strip_prefix("ringdove-")) {
             assert!(allowed.contains(&used), "{layer} depends on {used}");
         }
+    }
+}
+
+/// Otherwise an edit of a command would rebuild the engine for its unit tests.
+#[test]
+fn the_tests_of_the_engine_do_not_depend_on_the_families() {
+    for layer in ["store", "commands", "engine"] {
+        let manifest = read(Path::new(&format!("src/{layer}/Cargo.toml")));
+        assert!(!manifest.contains("ringdove-families") && !manifest.contains("ringdove-sim"), "{layer}");
     }
 }
 

@@ -158,6 +158,7 @@ type Outcome = Result<ExitCode, Failure>;
 ///
 /// `before_serving` is called first if the subcommand runs nodes. The program uses it to set up its allocator.
 pub fn run(before_serving: fn()) -> ExitCode {
+    ringdove_families::install();
     let matches = usage::with_groups(Cli::command(), GROUPS).try_get_matches();
     let Cli { command } =
         matches.and_then(|it| Cli::from_arg_matches(&it)).unwrap_or_else(|error| usage::refuse(error));

@@ -1,7 +1,7 @@
-//! The commands of ringdove.
+//! The interface between the commands of ringdove and the code that routes and runs them.
 //!
-//! Start with [`command`]. It contains the command table, which has one row for each command, and the functions that
-//! run the commands on a partition's keyspace.
+//! Start with [`command`]. It defines the command table, which has one row for each command, and runs commands, scripts and
+//! transactions on a partition's keyspace. The commands on keys and on each data type are in `ringdove-families`.
 //!
 //! An [operation](op) is a command that is addressed to one partition. This crate knows nothing about connections or
 //! replication.

@@ -162,6 +162,12 @@ impl<'a> Op<'a> {
         if self.spec.flags.has(Flags::BLOCKING) { command::wait_ms(self.spec, self.args) * 1_000 } else { 0 }
     }
 
+    /// Whether the operation may block, or is part of a command that may. It is then cancelled when its client has gone.
+    #[inline]
+    pub fn waits(&self) -> bool {
+        self.is_cancellable || self.wait_us() > 0
+    }
+
     /// The total length of the arguments. Eviction frees this much memory before a write. The resulting value
     /// may be much larger, but most of that value may be in memory already.
     #[inline]
@@ -382,17 +388,16 @@ impl OwnedOp {
     pub fn with_tag(op: &Op<'_>, tag: Option<RequestTag>, places: &DatabaseMaps) -> OwnedOp {
         let body: usize = op.args.iter().map(|arg| arg.len() + 4).sum();
         let mut encoded = Vec::with_capacity(HEAD + TAG + 4 + body);
-        encoded.extend_from_slice(&op.partition.0.to_le_bytes());
-        encoded.extend_from_slice(&places.name_of(op.map).0.to_le_bytes());
         let mut flags = 0;
         flags |= if op.proto == Proto::Resp3 { FLAG_RESP3 } else { 0 };
         flags |= if tag.is_some() { FLAG_EXACTLY_ONCE } else { 0 };
         flags |= if op.spec.is_write() { FLAG_WRITES } else { 0 };
         flags |= if op.may_have_run { FLAG_MAY_HAVE_RUN } else { 0 };
-        flags |= if op.is_cancellable || op.wait_us() > 0 { FLAG_WAITS } else { 0 };
+        flags |= if op.waits() { FLAG_WAITS } else { 0 };
         flags |= if op.spec.flags.has(Flags::REPEATABLE) { FLAG_REPEATABLE } else { 0 };
         flags |= if op.no_touch { FLAG_NO_TOUCH } else { 0 };
-        encoded.push(flags);
+        let (partition, map) = (op.partition.0.to_le_bytes(), places.name_of(op.map).0.to_le_bytes());
+        encoded.extend_from_slice(&[partition[0], partition[1], map[0], map[1], flags]);
         if let Some(id) = tag {
             let mut tag = [0; TAG];
             tag[..8].copy_from_slice(&id.client.0.to_le_bytes());

@@ -44,8 +44,8 @@ impl Classes {
     pub const EVICTED: Classes = Classes(1 << 9);
     /// Commands on streams.
     pub const STREAM: Classes = Classes(1 << 10);
-    /// Events of modules. Ringdove has no modules.
-    const MODULE: Classes = Classes(1 << 11);
+    /// Events of the data types that Redis implements as modules.
+    pub const MODULE: Classes = Classes(1 << 11);
     /// New keys.
     pub const NEW: Classes = Classes(1 << 12);
     /// Reads of keys that don't exist.

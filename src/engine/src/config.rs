@@ -109,7 +109,7 @@ impl Default for EngineConfig {
         EngineConfig {
             peers: PeerConfig::default(),
             limits: Limits::default(),
-            stream_block_len_max: ringdove_store::value::stream::BLOCK_LEN_DEFAULT,
+            stream_block_len_max: ringdove_store::STREAM_BLOCK_LEN_DEFAULT,
             bytes_max: 0,
             eviction: EvictionPolicy::NoEviction,
             mode: ServerMode::Cluster,

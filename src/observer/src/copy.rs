@@ -305,7 +305,7 @@ impl Copy {
             piece.push(&effect);
             return Ok(piece);
         };
-        if staged.kind.replace(kind as u8) != Some(kind as u8) {
+        if staged.kind.replace(kind.number()) != Some(kind.number()) {
             piece.push(&delete(MapId::TRANSACTIONS, &staged.key));
             (staged.is_outdated, staged.last) = (false, None);
             staged.ranges.clear();

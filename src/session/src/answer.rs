@@ -3,7 +3,6 @@
 
 use super::backend::ClusterRequest;
 use super::host::{Host, NodeTask};
-use super::reply::ReplyExt;
 use super::state::Session;
 use super::telemetry::Telemetry;
 use super::{acl, administration, calls, client, cluster, config, hello, info, monitoring, olric};

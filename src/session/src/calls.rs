@@ -95,15 +95,15 @@ pub(crate) fn begin(
     {
         return Ok(Scatter::per_key(gathering, command, first, backend, out));
     }
-    if spec.route == Route::Streams
+    if matches!(spec.route, Route::Streams)
         && let Some(read) = StreamRead::plan(command, first, backend)?
     {
         return Ok(FanOut::StreamRead(Box::new(read)).resume(backend, out));
     }
-    if spec.route == Route::PerPartition(Gathering::AllOk) && args.len() > 2 {
+    if matches!(spec.route, Route::PerPartition(Gathering::AllOk)) && args.len() > 2 {
         return Err(CommandError::Syntax);
     }
-    let flushes_several: bool = spec.route == Route::PerPartition(Gathering::AllOk)
+    let flushes_several: bool = matches!(spec.route, Route::PerPartition(Gathering::AllOk))
         && spread.partitions > 1
         && (spread.together().is_none() || spec.flags.has(Flags::ALL_DATABASES));
     if flushes_several && backend.level() >= Level::TRANSACTION_TERMS {
@@ -154,7 +154,7 @@ fn begin_planned(
         Plan::One { partition, slot } => Dispatch::One { partition, slot },
         Plan::Script(slot) => Dispatch::Script(slot),
         // Nodes of the first release don't support copying a value from one partition to another.
-        Plan::Gather(_) if spec.route == Route::Copies && backend.level() < Level::COLLECTIONS => {
+        Plan::Gather(_) if matches!(spec.route, Route::Copies) && backend.level() < Level::COLLECTIONS => {
             return Err(for_level(CommandError::CrossSlot, backend));
         }
         Plan::Gather(gather) => FanOut::Scatter(Scatter::new(gather, command, first)).resume(backend, out),

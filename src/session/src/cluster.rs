@@ -5,7 +5,6 @@
 
 use super::host::{LinkInfo, NodeInfo};
 use super::replicas;
-use super::reply::ReplyExt;
 use ringdove_commands::command::CommandError;
 use ringdove_core::ids::{NodeId, PartitionId, SLOT_COUNT, Slot};
 use ringdove_core::resp::ReplyWriter;

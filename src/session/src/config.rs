@@ -8,7 +8,6 @@ pub(crate) use stored::{list as list_stored, rewrite, unset};
 
 use super::answer::{Answer, Context};
 use super::host::{ConfigSetError, Host, NodeInfo};
-use super::reply::ReplyExt;
 use super::telemetry::Telemetry;
 use ringdove_commands::command::CommandError;
 use ringdove_core::glob::glob_matches_any_case;

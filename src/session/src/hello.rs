@@ -4,7 +4,6 @@ use super::answer::Context;
 use super::client::check_name;
 use super::host::Host;
 use super::info::REDIS_VERSION;
-use super::reply::ReplyExt;
 use ringdove_commands::command::CommandError;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::Proto;

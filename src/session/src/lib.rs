@@ -49,7 +49,6 @@ mod pubsub;
 #[cfg(test)]
 mod pubsub_tests;
 mod replicas;
-mod reply;
 mod script_cache;
 pub mod sentinel;
 mod state;

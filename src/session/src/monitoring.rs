@@ -3,7 +3,6 @@
 
 use super::answer::Context;
 use super::host::{Host, NodeInfo};
-use super::reply::ReplyExt;
 use super::telemetry::{Logs, SlowCommand, Telemetry};
 use ringdove_commands::command::CommandError;
 use ringdove_core::number::parse_integer;

@@ -3,7 +3,6 @@
 use super::answer::{Answer, Context};
 use super::backend::ClusterRequest;
 use super::host::Host;
-use super::reply::ReplyExt;
 use super::state::{Access, Session};
 use ringdove_commands::command::{CommandError, Route, SessionOp};
 use ringdove_core::clients::Question;

@@ -8,7 +8,6 @@ use super::answer::Answer;
 use super::cluster::redis_id;
 use super::host::{Host, NodeInfo, NodeTask};
 use super::replicas;
-use super::reply::ReplyExt;
 use super::state::Session;
 use ringdove_commands::command::{CommandError, CommandSpec, Route, SentinelOp, SessionOp};
 use ringdove_core::ids::NodeId;

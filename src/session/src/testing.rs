@@ -75,6 +75,7 @@ pub struct TestNode {
 
 impl TestNode {
     pub fn new(partitions: u16) -> TestNode {
+        ringdove_families::install();
         let settings = ClusterSettings { partitions, replicas: 2, min_copies: 1, survival: Survival::Auto };
         let mut table = Table::new(Incarnation(1), settings);
         for number in [1, 2] {

@@ -6,7 +6,6 @@ use super::backend::{Backend, ClientRequest, ClusterRequest};
 use super::client::on_or_off;
 use super::hooks::Hooks;
 use super::host::Host;
-use super::reply::ReplyExt;
 use super::state::Session;
 use ringdove_commands::command::CommandError;
 use ringdove_core::clients::{ConnectionId, TrackingMode, TrackingOptions};

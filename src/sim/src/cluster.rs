@@ -175,6 +175,7 @@ impl Cluster {
         config: EngineConfig,
         settings: ClusterSettings,
     ) -> Cluster {
+        ringdove_families::install();
         crate::testing::log_if_asked();
         let mut cluster = Cluster {
             random: Random::new(seed),

@@ -108,6 +108,7 @@ impl Node {
     }
 
     fn start(me: NodeId, table: Arc<Table>) -> Node {
+        ringdove_families::install();
         let mut engine = Engine::new(member(me), EngineConfig::default(), MembershipConfig::default(), 1);
         // Each node uses its own clock, like a node that forms a cluster.
         engine.form(now(), table.incarnation, table.settings, 1);

@@ -150,7 +150,7 @@ fn invalid_frame(to: EngineView<'_>, rogue: NodeId, random: &mut Random) -> (Vec
         map: MapId(0),
         key: b"rogue",
         value: b"value",
-        kind: EntryKind::String,
+        kind: EntryKind::STRING,
         expire_at_ms: 0,
         version,
     };

@@ -13,7 +13,7 @@
 
 use crate::block::{BLOCK_BYTES, Memory, Pages, PreparedBlock};
 use crate::elements::{Changed, Elements};
-use crate::entry::{self, EntryView, SMALL_BYTES_MAX, Shape};
+use crate::entry::{self, EntryView, Footprint, SMALL_BYTES_MAX};
 use crate::usage::Usage;
 use crate::value::Value;
 use arrayvec::ArrayVec;
@@ -585,9 +585,9 @@ impl Arena {
 
     /// Stores a new entry.
     pub(crate) fn insert(&mut self, view: &EntryView<'_>, value_hash: u64) -> EntryId {
-        let shape = view.shape();
-        let id = self.allocate(shape);
-        if shape.large {
+        let footprint = view.footprint();
+        let id = self.allocate(footprint);
+        if footprint.large {
             self.fill_large(id, Large::new(view, value_hash));
         } else {
             view.write_small(value_hash, self.bytes_mut(id));
@@ -599,20 +599,22 @@ impl Arena {
     /// as in most updates. Returns false, and changes nothing, if they differ.
     #[inline]
     pub(crate) fn overwrite(&mut self, id: EntryId, view: &EntryView<'_>, value_hash: u64) -> bool {
-        let shape = view.shape();
+        let footprint = view.footprint();
         let page = &self.pages[id.page()];
-        let is_small = page.slot_bytes > 0 && !shape.large;
-        let fits = is_small && !page.draining && class_of(shape.bytes) == usize::from(page.class);
+        let is_small = page.slot_bytes > 0 && !footprint.large;
+        let fits = is_small && !page.draining && class_of(footprint.bytes) == usize::from(page.class);
         fits && entry::overwrite(self.bytes_mut(id), view, value_hash)
     }
 
     /// Replaces an entry with another. Returns the id of the new one.
     pub(crate) fn replace(&mut self, id: EntryId, view: &EntryView<'_>, value_hash: u64) -> EntryId {
-        let shape = view.shape();
+        let footprint = view.footprint();
         let page = &self.pages[id.page()];
         let stays = match &page.body {
-            Body::Slots => !shape.large && !page.draining && class_of(shape.bytes) == usize::from(page.class),
-            Body::Large(_) => shape.large,
+            Body::Slots => {
+                !footprint.large && !page.draining && class_of(footprint.bytes) == usize::from(page.class)
+            }
+            Body::Large(_) => footprint.large,
             Body::Vacant => false,
         };
         if !stays {
@@ -620,7 +622,7 @@ impl Arena {
             self.remove(id);
             return self.insert(view, value_hash);
         }
-        if shape.large {
+        if footprint.large {
             self.empty_large(id);
             self.fill_large(id, Large::new(view, value_hash));
         } else {
@@ -677,8 +679,8 @@ impl Arena {
         self.replace(id, &view, entry::value_hash(&copy))
     }
 
-    fn allocate(&mut self, shape: Shape) -> EntryId {
-        let class = if shape.large { CLASS_COUNT } else { class_of(shape.bytes) };
+    fn allocate(&mut self, footprint: Footprint) -> EntryId {
+        let class = if footprint.large { CLASS_COUNT } else { class_of(footprint.bytes) };
         let page_index = match self.partial_pages[class].last() {
             Some(&page) => page as usize,
             None => self.open_page(class),
@@ -706,7 +708,7 @@ impl Arena {
         } else {
             let slot = page.fresh;
             page.fresh += 1;
-            if !shape.large {
+            if !footprint.large {
                 let end = EntryId::of(page_index, slot).start(page.slot_bytes) + usize::from(page.slot_bytes);
                 self.block_bytes += self.blocks[page_index / BLOCK_PAGES].memory.use_until(end);
             }

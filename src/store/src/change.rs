@@ -11,7 +11,7 @@ use crate::record::{Effect, RECORD_BYTES_MAX};
 use crate::shard::{KnownValue, ScanLimit, Shard};
 use crate::usage::Usage;
 use crate::value::paged_string::paginate;
-use crate::value::{EntryKind, Value};
+use crate::{EntryKind, Value};
 use ringdove_core::key::KeyRef;
 use smallvec::SmallVec;
 use std::ops::Range;
@@ -40,7 +40,7 @@ impl Rewritten {
     ) -> Rewritten {
         let old: Option<EntryId> = match old.map(|id| (id, entry::kind(arena.bytes(id)))) {
             Some((id, held)) if held == kind => Some(id),
-            Some((id, EntryKind::String)) if kind == EntryKind::PagedString => {
+            Some((id, EntryKind::STRING)) if kind == EntryKind::PAGED_STRING => {
                 return Rewritten::of_string(arena.view(id).value.bytes, changes);
             }
             _ => None,

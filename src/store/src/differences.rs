@@ -126,7 +126,7 @@ impl Shard {
                     return large.push(LargeValue {
                         map: entry.map,
                         key: entry.key.into(),
-                        kind: entry.value.kind() as u8,
+                        kind: entry.value.kind().number(),
                     });
                 }
                 let before: usize = group.len();
@@ -161,7 +161,7 @@ impl Shard {
                 return ValuePart { record: encoded(&effect), ..ValuePart::default() };
             }
         };
-        let is_same_kind: bool = range.kind == Some(entry.value.kind() as u8);
+        let is_same_kind: bool = range.kind == Some(entry.value.kind().number());
         let nothing: &[RangeDigest] = &[RangeDigest { until: None, digest: 0 }];
         let digests: &[RangeDigest] =
             if is_same_kind && !range.digests.is_empty() { &range.digests } else { nothing };
@@ -217,7 +217,7 @@ impl Shard {
                 {
                     let key = KeyRef::new(entry.map, entry.key);
                     let (digest, kind) =
-                        (self.digest_of(arena, key).unwrap_or_default(), entry.value.kind() as u8);
+                        (self.digest_of(arena, key).unwrap_or_default(), entry.value.kind().number());
                     key_bytes += key.key.len();
                     entries.push(Held { hash: key.hash, digest, map: key.map, key: key.key.into(), kind });
                 }

@@ -3,9 +3,9 @@
 //! An entry is one contiguous sequence of bytes, with numbers in little-endian order:
 //!
 //! 1. `version u64, last_use u32, frequency u8, flags u8`.
-//! 2. The lengths: `key_len u8, value_len u8`. Both are `u16` if the entry is flagged as wide. A large entry has only
+//! 2. The lengths: `key_len u8, value_len u8`. Both are `u16` if the entry is wide. A large entry has only
 //!    `key_len u32`.
-//! 3. Optional fields, each present if its flag is set: `expire_at_ms u64`, `value_hash u64`, `map u16`.
+//! 3. Optional fields, as the flags say: `expire_at_ms u64`, `value_hash u64`, `map u16`.
 //! 4. The key and the value. The value of a large entry is stored separately.
 //!
 //! A small entry of the unnamed map that never expires takes 16 bytes besides key and value.
@@ -13,7 +13,7 @@
 use crate::digest::entry_hash;
 use crate::record::Effect;
 use crate::usage::Usage;
-use crate::value::{EntryKind, Value};
+use crate::{EntryKind, Value};
 use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
 use std::ops::Range;
@@ -27,19 +27,26 @@ const LENGTHS_BYTES: usize = 2;
 const WIDE_LENGTHS_BYTES: usize = 4;
 const HEADER_BYTES_MAX: usize = FIXED_BYTES + WIDE_LENGTHS_BYTES + 8 + 8 + 2;
 
-const FLAG_KIND: u8 = 0b0000_0111;
-const FLAG_EXPIRES: u8 = 0b0000_1000;
-const FLAG_LARGE: u8 = 0b0001_0000;
-const FLAG_HASHED: u8 = 0b0010_0000;
-/// The key length and the value length take two bytes each. The flag is also set for large entries, which use all four
-/// bytes for the key length.
-const FLAG_WIDE: u8 = 0b0100_0000;
+const FLAG_KIND: u8 = 0b0000_1111;
+const _: () = assert!(EntryKind::COUNT_MAX == FLAG_KIND as usize + 1);
+const FLAG_EXPIRES: u8 = 0b0001_0000;
 /// The entry belongs to a named map.
-const FLAG_NAMED: u8 = 0b1000_0000;
+const FLAG_NAMED: u8 = 0b0010_0000;
+
+// The two highest bits of the flags are the size class. Each class has the properties of those before it, so one
+// comparison of the flags tests for a property.
+
+/// The key length and the value length take two bytes each.
+const WIDE: u8 = 0b0100_0000;
+/// The header has the hash of the value.
+const HASHED: u8 = 0b1000_0000;
+/// The value is stored separately, and all four bytes of the lengths hold the key length.
+const LARGE: u8 = 0b1100_0000;
 
 /// The hash of a value is stored if the value has at least this many bytes, which costs at most 3 % more memory.
 /// Shorter values are cheap to hash again.
 const HASHED_VALUE_BYTES_MIN: usize = 256;
+const _: () = assert!(HASHED_VALUE_BYTES_MIN <= 1 << 8, "the length of a shorter value takes one byte");
 
 /// A decoded entry, borrowed from the arena.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +67,7 @@ pub struct EntryView<'a> {
 
 /// The size of an entry that isn't stored yet.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shape {
+pub(crate) struct Footprint {
     /// All bytes, header included.
     pub bytes: usize,
     /// Whether the entry needs its own allocation.
@@ -93,34 +100,35 @@ impl<'a> EntryView<'a> {
 
 impl EntryView<'_> {
     #[inline]
-    pub(crate) fn shape(&self) -> Shape {
+    pub(crate) fn footprint(&self) -> Footprint {
         if self.value.elements.is_none() {
             let bytes = header_bytes(self.small_flags()) + self.key.len() + self.value.bytes.len();
             if bytes <= SMALL_BYTES_MAX {
-                return Shape { bytes, large: false };
+                return Footprint { bytes, large: false };
             }
         }
         let content = self.key.len() + self.value.len();
-        Shape { bytes: header_bytes(self.large_flags()) + content, large: true }
+        Footprint { bytes: header_bytes(self.large_flags()) + content, large: true }
     }
 
     /// The flags for storing this as a small entry, whose value is entirely in `bytes`.
     fn small_flags(&self) -> u8 {
-        let when = |holds: bool, flag: u8| if holds { flag } else { 0 };
-        when(self.expire_at_ms != 0, FLAG_EXPIRES)
-            | when(self.value.bytes.len() >= HASHED_VALUE_BYTES_MIN, FLAG_HASHED)
-            | when(self.key.len().max(self.value.bytes.len()) > usize::from(u8::MAX), FLAG_WIDE)
-            | self.flags()
+        let class = match () {
+            () if self.value.bytes.len() >= HASHED_VALUE_BYTES_MIN => HASHED,
+            () if self.key.len() > usize::from(u8::MAX) => WIDE,
+            () => 0,
+        };
+        class | self.flags() | if self.expire_at_ms == 0 { 0 } else { FLAG_EXPIRES }
     }
 
     /// A large entry always has room for an expiry, so that setting one never moves it.
     fn large_flags(&self) -> u8 {
-        FLAG_LARGE | FLAG_WIDE | FLAG_EXPIRES | FLAG_HASHED | self.flags()
+        LARGE | FLAG_EXPIRES | self.flags()
     }
 
     /// The flags that entries of all sizes share.
     fn flags(&self) -> u8 {
-        self.value.kind as u8 | if self.map == MapId(0) { 0 } else { FLAG_NAMED }
+        self.value.kind.number() | if self.map == MapId(0) { 0 } else { FLAG_NAMED }
     }
 
     #[inline]
@@ -130,9 +138,9 @@ impl EntryView<'_> {
         header[8..12].copy_from_slice(&self.usage.tick.to_le_bytes());
         header[12] = self.usage.frequency;
         header[13] = flags;
-        if flags & FLAG_LARGE != 0 {
+        if flags >= LARGE {
             header[14..18].copy_from_slice(&(self.key.len() as u32).to_le_bytes());
-        } else if flags & FLAG_WIDE != 0 {
+        } else if flags >= WIDE {
             header[14..16].copy_from_slice(&(self.key.len() as u16).to_le_bytes());
             header[16..18].copy_from_slice(&(self.value.bytes.len() as u16).to_le_bytes());
         } else {
@@ -144,7 +152,7 @@ impl EntryView<'_> {
             header[len..len + 8].copy_from_slice(&self.expire_at_ms.to_le_bytes());
             len += 8;
         }
-        if flags & FLAG_HASHED != 0 {
+        if flags >= HASHED {
             header[len..len + 8].copy_from_slice(&value_hash.to_le_bytes());
             len += 8;
         }
@@ -169,7 +177,7 @@ impl EntryView<'_> {
     /// The result that [`digest`] will return once this entry is stored.
     #[inline]
     pub(crate) fn digest(&self, key_hash: u64, value_hash: u64) -> u64 {
-        entry_hash(key_hash, self.value.kind as u8, self.version, self.expire_at_ms, value_hash)
+        entry_hash(key_hash, self.value.kind.number(), self.version, self.expire_at_ms, value_hash)
     }
 
     /// Header and key of a large entry, in an allocation of exactly their size.
@@ -207,7 +215,7 @@ fn u16_at(bytes: &[u8], at: usize) -> u16 {
 /// Offset of the expiry, if there is one.
 #[inline]
 const fn expiry_at(flags: u8) -> usize {
-    if flags & FLAG_WIDE != 0 { FIXED_BYTES + WIDE_LENGTHS_BYTES } else { FIXED_BYTES + LENGTHS_BYTES }
+    if flags >= WIDE { FIXED_BYTES + WIDE_LENGTHS_BYTES } else { FIXED_BYTES + LENGTHS_BYTES }
 }
 
 /// Offset of the key, by flags: one table lookup instead of four branches.
@@ -215,7 +223,7 @@ static HEADER_BYTES: [u8; 256] = {
     let mut table = [0; 256];
     let mut flags = 0;
     while flags < 256 {
-        let optional = [(FLAG_EXPIRES, 8), (FLAG_HASHED, 8), (FLAG_NAMED, 2)];
+        let optional = [(FLAG_EXPIRES, 8), (HASHED, 8), (FLAG_NAMED, 2)];
         let mut bytes = expiry_at(flags as u8) as u8;
         let mut at = 0;
         while at < optional.len() {
@@ -239,17 +247,24 @@ fn header_bytes(flags: u8) -> usize {
 /// Offsets of the key, of the value and of the value's end.
 #[inline(always)]
 fn spans(bytes: &[u8]) -> (usize, usize, usize) {
+    if let Some(spans) = small_spans(bytes) {
+        return spans;
+    }
+    let key_at = header_bytes(flags(bytes));
+    (key_at, key_at + u32_at(bytes, 14) as usize, bytes.len())
+}
+
+/// Like [`spans`]; `None` for a large entry.
+#[inline(always)]
+fn small_spans(bytes: &[u8]) -> Option<(usize, usize, usize)> {
     let &[.., flags, short_key, short_value] = fixed(bytes);
+    let (key_len, value_len): (usize, usize) = match flags {
+        ..WIDE => (short_key.into(), short_value.into()),
+        WIDE..LARGE => (u16_at(bytes, 14).into(), u16_at(bytes, 16).into()),
+        LARGE.. => return None,
+    };
     let key_at = header_bytes(flags);
-    if flags & FLAG_WIDE == 0 {
-        let value_at = key_at + usize::from(short_key);
-        return (key_at, value_at, value_at + usize::from(short_value));
-    }
-    if flags & FLAG_LARGE != 0 {
-        return (key_at, key_at + u32_at(bytes, 14) as usize, bytes.len());
-    }
-    let value_at = key_at + usize::from(u16_at(bytes, 14));
-    (key_at, value_at, value_at + usize::from(u16_at(bytes, 16)))
+    Some((key_at, key_at + key_len, key_at + key_len + value_len))
 }
 
 /// Reads a byte of each cache line of a short entry, to bring them into the cache; see
@@ -291,13 +306,13 @@ pub(crate) fn read(bytes: &[u8]) -> EntryView<'_> {
 /// the fast path for nearly all reads.
 #[inline(always)]
 pub(crate) fn plain_value(bytes: &[u8], now_ms: u64) -> Option<Range<usize>> {
-    const OTHERS: u8 = FLAG_KIND | FLAG_LARGE | FLAG_NAMED;
+    const OTHERS: u8 = FLAG_KIND | FLAG_NAMED;
     let flags = flags(bytes);
     let has_expired = || u64_at(bytes, expiry_at(flags)) <= now_ms;
     if flags & OTHERS != 0 || (flags & FLAG_EXPIRES != 0 && has_expired()) {
         return None;
     }
-    let (_, value_at, end) = spans(bytes);
+    let (_, value_at, end) = small_spans(bytes)?;
     Some(value_at..end)
 }
 
@@ -321,7 +336,7 @@ pub(crate) fn map(bytes: &[u8]) -> MapId {
 
 #[inline]
 pub(crate) fn kind(bytes: &[u8]) -> EntryKind {
-    EntryKind::from_u8(flags(bytes) & FLAG_KIND).unwrap_or(EntryKind::String)
+    EntryKind(flags(bytes) & FLAG_KIND)
 }
 
 #[inline]
@@ -345,7 +360,7 @@ pub(crate) fn expire_at_ms(bytes: &[u8]) -> u64 {
 #[inline]
 pub(crate) fn value_hash(bytes: &[u8]) -> u64 {
     let flags = flags(bytes);
-    if flags & FLAG_HASHED == 0 {
+    if flags < HASHED {
         let (_, value_at, end) = spans(bytes);
         return kind(bytes).hash_of(&bytes[value_at..end]);
     }
@@ -401,7 +416,7 @@ pub(crate) fn overwrite(slot: &mut [u8], view: &EntryView<'_>, value_hash: u64) 
 pub(crate) fn set_expiry(bytes: &mut [u8], expire_at_ms: u64, version: Version) -> bool {
     let has_room = bytes[13] & FLAG_EXPIRES != 0;
     // A small entry that stops expiring frees its eight bytes.
-    if (has_room && (expire_at_ms != 0 || bytes[13] & FLAG_LARGE != 0)) || (!has_room && expire_at_ms == 0) {
+    if (has_room && (expire_at_ms != 0 || bytes[13] >= LARGE)) || (!has_room && expire_at_ms == 0) {
         bytes[0..8].copy_from_slice(&version.0.to_le_bytes());
         if has_room {
             let at = expiry_at(bytes[13]);
@@ -432,35 +447,54 @@ mod tests {
             let view = EntryView {
                 map,
                 key: &key,
-                value: Value::new(EntryKind::Lock, &value),
+                value: Value::new(EntryKind::LOCK, &value),
                 expire_at_ms,
                 version: Version(5),
                 usage: Usage { tick: 3, frequency: 2 },
             };
-            let shape = view.shape();
+            let footprint = view.footprint();
             let hash = xxh3_64(&value);
-            let mut bytes = if shape.large {
+            let mut bytes = if footprint.large {
                 view.large_head(hash).into_vec()
             } else {
-                let mut slot = vec![0; shape.bytes + 5];
+                let mut slot = vec![0; footprint.bytes + 5];
                 view.write_small(hash, &mut slot);
                 slot
             };
-            let view = if shape.large {
-                EntryView { value: Value::new(EntryKind::Lock, b""), ..view }
+            let view = if footprint.large {
+                EntryView { value: Value::new(EntryKind::LOCK, b""), ..view }
             } else {
                 view
             };
-            assert_eq!(bytes.len(), if shape.large { shape.bytes - value.len() } else { shape.bytes + 5 });
+            assert_eq!(
+                bytes.len(),
+                if footprint.large { footprint.bytes - value.len() } else { footprint.bytes + 5 }
+            );
             assert_eq!(read(&bytes), view);
             assert_eq!(value_hash(&bytes), hash);
             assert!(is_of(&bytes, &KeyRef::new(map, &key)));
             assert!(!is_of(&bytes, &KeyRef::new(MapId(2), &key)));
             let stays = set_expiry(&mut bytes, 5_000, Version(6));
-            assert_eq!(stays, shape.large || expire_at_ms != 0);
+            assert_eq!(stays, footprint.large || expire_at_ms != 0);
             if stays {
                 assert_eq!(read(&bytes), EntryView { expire_at_ms: 5_000, version: Version(6), ..view });
             }
+        }
+    }
+
+    #[test]
+    fn no_kind_disturbs_another_field() {
+        for kind in (0..EntryKind::COUNT_MAX as u8).map(EntryKind::new) {
+            let (value, usage) = (Value::new(kind, b"value"), Usage { tick: 3, frequency: 2 });
+            let view =
+                EntryView { map: MapId(0), key: b"key", value, expire_at_ms: 0, version: Version(5), usage };
+            let mut slot = vec![0; view.footprint().bytes];
+            view.write_small(1, &mut slot);
+            assert_eq!((read(&slot), digest_with(&slot, 2, 1)), (view, view.digest(2, 1)));
+            assert_eq!(plain_value(&slot, 0).is_some(), kind == EntryKind::STRING);
+            let head = view.large_head(1);
+            assert_eq!(read(&head), EntryView { value: Value::new(kind, b""), ..view });
+            assert_eq!(plain_value(&head, 0), None);
         }
     }
 
@@ -476,7 +510,7 @@ mod tests {
             version: Version(5),
             usage: Usage { tick: 3, frequency: 2 },
         };
-        assert_eq!(view.shape().bytes, 96);
-        assert_eq!(EntryView { expire_at_ms: 1, ..view }.shape().bytes, 104);
+        assert_eq!(view.footprint().bytes, 96);
+        assert_eq!(EntryView { expire_at_ms: 1, ..view }.footprint().bytes, 104);
     }
 }

@@ -77,7 +77,7 @@ impl Shard {
         };
         let (prefix, id) = (0..DRAWS_MAX)
             .map_while(draw)
-            .find(|&(_, id)| entry::kind(arena.bytes(id)) != EntryKind::Lock)?;
+            .find(|&(_, id)| entry::kind(arena.bytes(id)) != EntryKind::LOCK)?;
         // The entries of transactions are never used, so they would crowd the keys out of every sample.
         if self.len_of(MapId::TRANSACTIONS) > 0 && arena.view(id).map == MapId::TRANSACTIONS {
             return None;
@@ -105,7 +105,7 @@ impl Keyspace<'_> {
         let position = self.shard.index().position_of(prefix, EntryId(candidate.id));
         let position = position.filter(|&position| {
             let view = self.arena.view(self.shard.id(position));
-            view.map != MapId::TRANSACTIONS && view.value.kind() != EntryKind::Lock && !is_locked(view.key)
+            view.map != MapId::TRANSACTIONS && view.value.kind() != EntryKind::LOCK && !is_locked(view.key)
         });
         position.map(|position| self.remove_victim(position)).is_some()
     }
@@ -152,7 +152,7 @@ impl Keyspace<'_> {
         let positions = (0..DRAWS_MAX).map_while(|draw| self.shard.index().random(mix(entropy, draw)));
         let entries = positions.map(|position| (position, self.arena.view(self.shard.id(position))));
         let sample =
-            entries.filter(|(_, view)| view.map == map && view.value.kind() != EntryKind::Lock).take(SAMPLES);
+            entries.filter(|(_, view)| view.map == map && view.value.kind() != EntryKind::LOCK).take(SAMPLES);
         let coldest = sample.max_by_key(|(_, view)| {
             let is_dead = self.is_expired_or_idle(map, view.value.kind(), view.expire_at_ms, view.usage);
             (is_dead, view.usage.idle_ms(self.now_ms()), Reverse(view.usage.frequency))

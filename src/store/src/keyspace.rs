@@ -9,8 +9,7 @@ use crate::record::{Effect, Limits, RecordLog};
 use crate::shard::{ScanLimit, Shard, now_s};
 use crate::undo_log::UndoLog;
 use crate::usage::Usage;
-use crate::value::stream::BLOCK_LEN_DEFAULT;
-use crate::value::{EntryKind, Value, ValueBuf};
+use crate::{EntryKind, Value, ValueBuf};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, MapId, PartitionId, Version};
@@ -20,6 +19,9 @@ use ringdove_core::notifications::{Classes, Notifications};
 use ringdove_core::table::{MapDefaults, MapDefinition};
 use ringdove_core::time::Now;
 use ringdove_core::token::FencingToken;
+
+/// The default of [`Keyspace::stream_block_len_max`].
+pub const STREAM_BLOCK_LEN_DEFAULT: u32 = 100;
 
 /// The context of a command: everything it needs besides the entries.
 #[derive(Clone, Copy, Debug)]
@@ -128,7 +130,7 @@ impl<'a> Keyspace<'a> {
             retry_at_ms: 0,
             notifications: None,
             mutation: Mutation::default(),
-            stream_block_len_max: BLOCK_LEN_DEFAULT,
+            stream_block_len_max: STREAM_BLOCK_LEN_DEFAULT,
             arena_bytes_max: u64::MAX,
             spans_slots: false,
             may_expire: true,
@@ -553,7 +555,9 @@ impl<'a> Keyspace<'a> {
             }
             return None;
         }
-        if matches!(kind, EntryKind::Hash | EntryKind::Lock) && self.is_hidden((position, id, kind), key) {
+        if (kind.lets_elements_expire() || kind == EntryKind::LOCK)
+            && self.is_hidden((position, id, kind), key)
+        {
             return None;
         }
         self.hits += 1;
@@ -567,7 +571,7 @@ impl<'a> Keyspace<'a> {
         (position, id, kind): (IndexPosition, EntryId, EntryKind),
         key: &KeyRef<'_>,
     ) -> bool {
-        if kind == EntryKind::Lock {
+        if kind == EntryKind::LOCK {
             return self.meets_reservation(id, key);
         }
         let has_expired: bool = self.all_elements_expired(id);
@@ -600,7 +604,7 @@ impl<'a> Keyspace<'a> {
         if expire_at_ms != 0 && expire_at_ms <= self.now_ms() {
             return true;
         }
-        if map == MapId(0) || kind == EntryKind::Lock {
+        if map == MapId(0) || kind == EntryKind::LOCK {
             return false;
         }
         let idle_ms = self.context.map_defaults(map).idle_ms;

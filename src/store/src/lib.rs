@@ -9,10 +9,10 @@
 //! - Collections are changed element by element (`change.rs`). The [`elements`] module stores their elements.
 //! - A long string that commands change in place (`patch.rs`) becomes a collection of pages.
 //! - A missing key can have a [`Reservation`], which commands do not see (`reservation.rs`).
-//! - Every [`Value`] has an [`EntryKind`], and each kind has its own file in `value/`.
+//! - Every [`Value`] has an [`EntryKind`], which is the number of its data type. Of that type, the store knows only the [`Shape`].
 //! - The [`Keyspace`] runs on the primary. It decides which entries expire or are evicted, and logs every change as a
 //!   record. The other replicas apply those records with [`Shard::apply`].
-//! - [`record`] defines the format of those records, and [`rdb`] converts values to and from the format of Redis.
+//! - [`record`] defines the format of those records, and [`rdb`] has the primitives of Redis's serialization format.
 //!
 //! Start with [`Keyspace`], because every command uses it.
 //!
@@ -44,6 +44,7 @@ mod eviction;
 mod expiry;
 mod index;
 mod keyspace;
+mod kind;
 mod patch;
 mod range_delete;
 pub mod rdb;
@@ -51,6 +52,7 @@ pub mod record;
 mod reservation;
 mod segment;
 mod shard;
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod trial;
@@ -63,7 +65,8 @@ pub use block::PreparedBlock;
 pub use entry::{EntryView, prefetch as prefetch_entry};
 pub use eviction::{Candidate, Coldness, EvictionPolicy};
 pub use expiry::{Swept, TimelySweep};
-pub use keyspace::{Keyspace, KeyspaceContext};
+pub use keyspace::{Keyspace, KeyspaceContext, STREAM_BLOCK_LEN_DEFAULT};
+pub use kind::{EntryKind, Shape, install_shapes};
 pub use patch::Patch;
 pub use reservation::Reservation;
 pub use ringdove_core::key::KeyRef;
@@ -72,4 +75,4 @@ pub use ringdove_core::token::FencingToken;
 pub use shard::{ScanLimit, Shard};
 pub use undo_log::UndoLog;
 pub use usage::Usage;
-pub use value::{EntryKind, Value, ValueBuf};
+pub use value::{Value, ValueBuf};

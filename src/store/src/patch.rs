@@ -5,7 +5,7 @@ use crate::keyspace::Keyspace;
 use crate::usage::Usage;
 use crate::value::paged_string::{PAGE_BYTES, PageNumber, push_page};
 use crate::value::string::StringValue;
-use crate::value::{EntryKind, Value};
+use crate::{EntryKind, Value};
 use ringdove_core::ids::Level;
 use ringdove_core::key::KeyRef;
 use std::ops::Range;
@@ -107,9 +107,9 @@ impl Keyspace<'_> {
         let used: Usage =
             self.usage_after_write(found.map(|(_, id)| entry::usage(self.arena.bytes(id))), key.hash);
         if self.undo_log.is_none() {
-            self.change_at(found, key, EntryKind::PagedString, &changes, expire_at_ms, used);
+            self.change_at(found, key, EntryKind::PAGED_STRING, &changes, expire_at_ms, used);
         } else {
-            let head = self.changed_head(key, EntryKind::PagedString, expire_at_ms, used);
+            let head = self.changed_head(key, EntryKind::PAGED_STRING, expire_at_ms, used);
             if !was_paged {
                 self.note_conversion(&key, old_len);
             }

@@ -283,7 +283,7 @@ pub fn encode(effect: &Effect<'_>, out: &mut Vec<u8>) {
         Effect::Put { map, key, value, kind, expire_at_ms, version }
         | Effect::Change { map, key, changes: value, kind, expire_at_ms, version } => {
             let operation = if matches!(effect, Effect::Put { .. }) { PUT } else { CHANGE };
-            let mut head = head::<28>(operation, kind as u8, map, version);
+            let mut head = head::<28>(operation, kind.number(), map, version);
             head[12..20].copy_from_slice(&expire_at_ms.to_le_bytes());
             head[20..24].copy_from_slice(&length(key));
             head[24..28].copy_from_slice(&length(value));
@@ -315,7 +315,7 @@ pub fn encode(effect: &Effect<'_>, out: &mut Vec<u8>) {
             out.extend_from_slice(source);
         }
         Effect::RangeDelete { map, key, from, until, kind, expire_at_ms, version } => {
-            out.extend_from_slice(&head::<12>(RANGE_DELETE, kind as u8, map, version));
+            out.extend_from_slice(&head::<12>(RANGE_DELETE, kind.number(), map, version));
             out.extend_from_slice(&expire_at_ms.to_le_bytes());
             [key, from, until].iter().for_each(|part| out.extend_from_slice(&length(part)));
             [key, from, until].iter().for_each(|part| out.extend_from_slice(part));
@@ -376,7 +376,7 @@ pub fn decode<'a>(input: &mut &'a [u8]) -> Result<Effect<'a>, RecordError> {
             let key = take_slice(&mut rest, key_len)?;
             let value = take_slice(&mut rest, value_len)?;
             let is_valid = match kind.is_collection() {
-                true => packed::is_valid(value) && (kind != EntryKind::PagedString || are_pages(value)),
+                true => packed::is_valid(value) && (kind != EntryKind::PAGED_STRING || are_pages(value)),
                 false => operation == PUT,
             };
             if !is_valid {
@@ -402,7 +402,7 @@ pub fn decode<'a>(input: &mut &'a [u8]) -> Result<Effect<'a>, RecordError> {
         }
         RANGE_DELETE => {
             let known =
-                EntryKind::from_u8(kind).filter(|kind| kind.order() != Order::Hash && !kind.is_string());
+                EntryKind::from_u8(kind).filter(|kind| kind.order() != Order::Hash && kind.is_aggregate());
             let kind = known.ok_or(RecordError::UnknownKind(kind))?;
             let expire_at_ms = u64::from_le_bytes(take(&mut rest)?);
             let key_len = key_len(&mut rest)?;
@@ -477,6 +477,7 @@ pub fn count(mut records: &[u8]) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{HASH, LIST};
     use proptest::prelude::*;
 
     fn samples() -> Vec<Effect<'static>> {
@@ -485,7 +486,7 @@ mod tests {
                 map: MapId(3),
                 key: b"key",
                 value: b"value",
-                kind: EntryKind::String,
+                kind: EntryKind::STRING,
                 expire_at_ms: 77,
                 version: Version(9),
             },
@@ -493,7 +494,7 @@ mod tests {
                 map: MapId(0),
                 key: b"",
                 value: b"",
-                kind: EntryKind::Lock,
+                kind: EntryKind::LOCK,
                 expire_at_ms: 0,
                 version: Version::MAX,
             },
@@ -505,7 +506,7 @@ mod tests {
                 key: b"hash",
                 // Sets the field "n" to "v", and removes the field "x".
                 changes: b"\x04\x01nv\x06x",
-                kind: EntryKind::Hash,
+                kind: HASH,
                 expire_at_ms: 0,
                 version: Version(13),
             },
@@ -522,7 +523,7 @@ mod tests {
                 key: b"list",
                 from: b"a",
                 until: b"z\0",
-                kind: EntryKind::List,
+                kind: LIST,
                 expire_at_ms: 3,
                 version: Version(15),
             },

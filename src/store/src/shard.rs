@@ -1,6 +1,7 @@
 //! A shard: the index and digest (checksum) of one partition's entries, whose bytes are in the shared arena. The
 //! primary changes its shard through a `Keyspace`; the other replicas apply records to theirs.
 
+use crate::EntryKind;
 use crate::arena::{Arena, EntryId, PREFETCHED_MAX};
 use crate::digest::Digest;
 use crate::due::{Expiring, NEVER_S, due_s};
@@ -11,7 +12,6 @@ use crate::range_delete::LazyFreeKeys;
 use crate::record::Effect;
 use crate::segment::Segment;
 use crate::usage::Usage;
-use crate::value::EntryKind;
 use crate::value::ValueBuf;
 use crate::value::collection::Collection;
 use ringdove_core::ids::{MapId, Version};
@@ -199,7 +199,7 @@ impl Shard {
         let (_, id, bytes) = self.index.find(arena, key)?;
         let has_expired = (1..=now.wall_ms).contains(&entry::expire_at_ms(bytes));
         // If all fields of a hash have expired, the hash must be deleted, which only the keyspace can do.
-        let may_have_expired_fields = kind == EntryKind::Hash && self.with_expiring_elements() > 0;
+        let may_have_expired_fields = kind.lets_elements_expire() && self.with_expiring_elements() > 0;
         if entry::kind(bytes) != kind || has_expired || may_have_expired_fields {
             return None;
         }

@@ -231,7 +231,7 @@ fn model_run(seed: u64) {
             map: *map,
             key,
             value,
-            kind: EntryKind::String,
+            kind: EntryKind::STRING,
             expire_at_ms: *expire_at_ms,
             version: *version,
         };
@@ -259,7 +259,7 @@ fn digests_cover_every_part_of_an_entry() {
         map: UNNAMED,
         key: b"key",
         value: b"value",
-        kind: EntryKind::String,
+        kind: EntryKind::STRING,
         expire_at_ms: 5,
         version: Version(7),
     };
@@ -274,12 +274,12 @@ fn digests_cover_every_part_of_an_entry() {
     let mut roots = BTreeSet::new();
     for effect in [
         base,
-        put(MapId(1), b"key", b"value", EntryKind::String, 5, 7),
-        put(UNNAMED, b"kez", b"value", EntryKind::String, 5, 7),
-        put(UNNAMED, b"key", b"valuf", EntryKind::String, 5, 7),
-        put(UNNAMED, b"key", b"value", EntryKind::Lock, 5, 7),
-        put(UNNAMED, b"key", b"value", EntryKind::String, 0, 7),
-        put(UNNAMED, b"key", b"value", EntryKind::String, 5, 8),
+        put(MapId(1), b"key", b"value", EntryKind::STRING, 5, 7),
+        put(UNNAMED, b"kez", b"value", EntryKind::STRING, 5, 7),
+        put(UNNAMED, b"key", b"valuf", EntryKind::STRING, 5, 7),
+        put(UNNAMED, b"key", b"value", EntryKind::LOCK, 5, 7),
+        put(UNNAMED, b"key", b"value", EntryKind::STRING, 0, 7),
+        put(UNNAMED, b"key", b"value", EntryKind::STRING, 5, 8),
     ] {
         let (mut shard, mut arena) = (Shard::new(), Arena::new());
         assert_eq!(shard.digest(), 0);
@@ -555,7 +555,7 @@ fn small_entries_cost_little() {
             map: UNNAMED,
             key: key.as_bytes(),
             value: &[1; 64],
-            kind: EntryKind::String,
+            kind: EntryKind::STRING,
             expire_at_ms: 0,
             version: Version(i + 1),
         };
@@ -666,7 +666,7 @@ fn evicting_a_long_value_gives_its_bytes() {
 #[test]
 fn entries_are_adopted_in_hash_order_and_returned() {
     let (mut arena, mut old, mut new) = (Arena::new(), Shard::new(), Shard::new());
-    let (map, kind, version) = (MapId(0), EntryKind::String, Version(1));
+    let (map, kind, version) = (MapId(0), EntryKind::STRING, Version(1));
     for number in 0..20_000u64 {
         let (key, expire_at_ms) = (&number.to_le_bytes(), number % 3 * 5_000);
         let put = Effect::Put { map, key, value: b"v", kind, expire_at_ms, version };

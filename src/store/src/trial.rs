@@ -36,7 +36,7 @@ impl Keyspace<'_> {
                     let key = KeyRef::new(map, key);
                     let found = self.shard.find(self.arena, &key);
                     if found.is_some_and(|(_, id)| self.arena.view(id).value.kind() != kind) {
-                        return Err(RecordError::UnknownKind(kind as u8));
+                        return Err(RecordError::UnknownKind(kind.number()));
                     }
                     self.change_at(found, key, kind, changes, expire_at_ms, Usage::new(self.now_ms()));
                 }

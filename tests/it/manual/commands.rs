@@ -35,6 +35,7 @@ struct Description {
 
 /// The descriptions, by the name that the command table uses.
 fn descriptions() -> BTreeMap<String, Description> {
+    ringdove_families::install();
     let mut found = BTreeMap::new();
     let lines = include_str!("commands.txt").lines();
     let mut lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
@@ -54,6 +55,7 @@ fn descriptions() -> BTreeMap<String, Description> {
 
 /// All commands and subcommands that can be run, except for `HELP`, each with its group.
 fn runnable() -> impl Iterator<Item = (&'static str, &'static CommandSpec)> {
+    ringdove_families::install();
     command::all().flat_map(|spec| {
         let itself = (spec.subcommands.is_empty() || spec.accepts(1)).then_some(spec);
         let subcommands = spec.subcommands.iter().filter(|spec| !spec.name.ends_with("|help"));

@@ -15,8 +15,8 @@ use crate::transfer::snapshot::HIGH_DATABASES;
 use crate::transfer::target::Capabilities;
 use crate::transfer::value::Decoded;
 use crate::transfer::{Command, borrowed, shown};
-use ringdove_store::rdb::file::{Entry, FileReader, FileWriter, Part};
-use ringdove_store::rdb::{self, functions};
+use ringdove_families::rdb::file::{Entry, FileReader, FileWriter, Part};
+use ringdove_families::rdb::{self, functions};
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufWriter};
 

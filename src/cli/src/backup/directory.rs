@@ -8,9 +8,11 @@ use ringdove_core::text::visible;
 use ringdove_engine::journal::ItemError;
 use ringdove_engine::persistence::ReplayError;
 use ringdove_engine::persistence::export::{Coverage, Export, ExportBuilder};
+use ringdove_families::rdb::ShardWriter;
 use ringdove_server::config::ByteSize;
 use ringdove_server::journal::DirectoryError;
 use ringdove_server::journal::inspection::ReadOnlyJournal;
+use ringdove_store::Shard;
 use std::io::Write;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
@@ -96,21 +98,23 @@ fn explain(error: DirectoryError) -> Failure {
 }
 
 /// Writes the data as a backup file.
-pub async fn write<W: Write>(export: &mut Export, out: W) -> Result<(Saved, W), Failure> {
-    let (mut writer, mut progress, held) = (begin_file(out)?, Progress::new(), export.coverage().held);
-    writer.encodings(&export.encodings())?;
-    export.libraries().try_for_each(|code| writer.library(code))?;
-    while export.partitions_left() > 0 {
-        export.step(&mut writer)?;
-        progress.state(|| {
-            let percent = (held - export.partitions_left()) * 100 / held;
-            format!("{} keys, {}, {percent} %", export.keys(), ByteSize(writer.bytes))
-        });
-        // Yield after each step, so that a signal can interrupt the backup.
-        tokio::task::yield_now().await;
+pub async fn write<W: Write>(export: &Export, out: W) -> Result<(Saved, W), Failure> {
+    let (mut file, mut progress) = (begin_file(out)?, Progress::new());
+    let mut writer = ShardWriter::new(export.table.clone(), export.now_ms);
+    file.encodings(&export.table.catalog.encodings())?;
+    export.table.catalog.libraries().try_for_each(|library| file.library(&library.code))?;
+    for (written, (shard, arena)) in export.shards().enumerate() {
+        let mut cursor: u64 = 0;
+        while cursor < Shard::CURSOR_END {
+            cursor = writer.write(shard, arena, cursor, &mut file)?;
+            let percent = (written + usize::from(cursor == Shard::CURSOR_END)) * 100 / export.coverage.held;
+            progress.state(|| format!("{} keys, {}, {percent} %", writer.keys(), ByteSize(file.bytes)));
+            // Yield after each step, so that a signal can interrupt the backup.
+            tokio::task::yield_now().await;
+        }
     }
     progress.clear();
-    end_file(writer, export.keys())
+    end_file(file, writer.keys())
 }
 
 /// Describes how much of the cluster's data the directory contained.

@@ -5,7 +5,7 @@ use crate::retries::with_retries;
 use ringdove_client::{Client, Error};
 use ringdove_core::resp::Reply;
 use ringdove_core::text::visible;
-use ringdove_store::rdb::functions;
+use ringdove_families::rdb::functions;
 
 /// The source code of each library in the cluster.
 pub async fn libraries(client: &Client) -> Result<Vec<Vec<u8>>, Error> {

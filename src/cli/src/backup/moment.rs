@@ -11,7 +11,7 @@ use ringdove_core::observer::{Definitions, Totals};
 use ringdove_core::table::Table;
 use ringdove_core::text::visible_path;
 use ringdove_core::time::Now;
-use ringdove_engine::persistence::export::ShardWriter;
+use ringdove_families::rdb::ShardWriter;
 use ringdove_observer::{Error, Host, Observer};
 use ringdove_server::config::ByteSize;
 use ringdove_server::journal::disk;

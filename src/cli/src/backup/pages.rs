@@ -12,8 +12,8 @@ use ringdove_client::{Caller, Client, Error};
 use ringdove_core::catalog::Encodings;
 use ringdove_core::resp::Reply;
 use ringdove_core::text::visible;
+use ringdove_families::rdb::file::{LARGE, is_map, map_of};
 use ringdove_server::config::ByteSize;
-use ringdove_store::rdb::file::{LARGE, is_map, map_of};
 use std::collections::HashSet;
 use std::io::Write;
 

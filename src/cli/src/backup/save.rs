@@ -10,8 +10,8 @@ use clap::Args;
 use ringdove_client::Client;
 use ringdove_core::text::visible;
 use ringdove_engine::persistence::export::Export;
+use ringdove_families::rdb::file::FileWriter;
 use ringdove_server::config::{ByteSize, path};
-use ringdove_store::rdb::file::FileWriter;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -97,7 +97,7 @@ pub fn save(connection: &Connection, args: &SaveArgs) -> Outcome {
     };
     eprintln!("ringdove: {} keys, {} in {shown}", saved.keys, ByteSize(saved.bytes));
     if let Origin::Directory(export) = &origin {
-        eprintln!("ringdove: {}", directory::describe(export.coverage()));
+        eprintln!("ringdove: {}", directory::describe(export.coverage));
     }
     Ok(ExitCode::SUCCESS)
 }

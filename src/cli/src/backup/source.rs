@@ -2,7 +2,7 @@
 //! A file that is compressed with gzip is decompressed while it is read.
 
 use flate2::bufread::MultiGzDecoder;
-use ringdove_store::rdb::file::FileError;
+use ringdove_families::rdb::file::FileError;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Seek};
 use std::os::fd::AsFd;

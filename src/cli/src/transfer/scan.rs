@@ -4,7 +4,7 @@ use crate::Failure;
 use crate::retries::with_retries;
 use ringdove_client::{Client, Error};
 use ringdove_core::resp::Reply;
-use ringdove_store::rdb::file::NamedMap;
+use ringdove_families::rdb::file::NamedMap;
 use std::collections::BTreeSet;
 
 /// Keys per page; long values make pages shorter.

@@ -10,7 +10,7 @@ use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::resp::{Proto, Reply, ReplyLimits};
 use ringdove_core::table::MapDefinition;
 use ringdove_core::time::Now;
-use ringdove_store::rdb::file::{FileWriter, push_entry};
+use ringdove_families::rdb::file::{FileWriter, push_entry};
 use ringdove_store::record::{Limits, RecordLog};
 use ringdove_store::{Arena, FencingToken, KeyRef, Keyspace, KeyspaceContext, Shard};
 use std::io::{self, Write};
@@ -122,6 +122,7 @@ mod tests {
 
     #[test]
     fn nothing_expires_but_deliveries_keep_their_times() {
+        ringdove_families::install();
         let mut scratch = Scratch::new(Limits::default());
         let mut run = |command: &str| scratch.run(0, &words(command)).unwrap();
         let claim = format!("XCLAIM s g c 0 1-0 TIME {} FORCE JUSTID", now_ms() - 60_000);

@@ -12,8 +12,8 @@ use ringdove_client::Client;
 use ringdove_client::map::{WantedEncoding, open_encoded};
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::MapId;
-use ringdove_store::rdb;
-use ringdove_store::rdb::file::{FileError, FileReader, NamedMap, Part};
+use ringdove_families::rdb;
+use ringdove_families::rdb::file::{FileError, FileReader, NamedMap, Part};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 

@@ -4,8 +4,9 @@ use super::scratch::Scratch;
 use super::skipped::Reason;
 use super::target::Capabilities;
 use super::{Command, command};
-use ringdove_store::EntryKind;
-use ringdove_store::rdb::{self, Dumped};
+use ringdove_core::ids::Level;
+use ringdove_families::DataType;
+use ringdove_families::rdb::{self, Dumped};
 
 /// A value of more bytes than this is not stored with a single `RESTORE`.
 const RESTORE_BYTES_MAX: usize = 64 << 10;
@@ -30,16 +31,16 @@ impl<'a> Decoded<'a> {
 
     /// Checks that the cluster will accept the value.
     pub fn check(&self, capabilities: Capabilities) -> Result<(), Reason> {
-        let is_stream = self.dumped.kind == EntryKind::Stream;
-        if is_stream && !capabilities.is_upgraded {
-            return Err("streams".into());
+        let (level, values) = DataType::of(self.dumped.kind).level;
+        if level >= Level::STREAMS && !capabilities.is_upgraded {
+            return Err(values.into());
         }
         if self.key.len() > capabilities.limits.key_bytes_max as usize {
             return Err(OVERSIZED.into());
         }
         // A value that might be refused is first stored locally, by the same code that a node runs.
         let has_long_items = self.dumped.items.iter().any(|item| item.len() > capabilities.safe_bytes());
-        if is_stream || has_long_items {
+        if !self.dumped.is_checked() || has_long_items {
             let mut scratch = Scratch::new(capabilities.limits);
             if self.commands().any(|command| scratch.run(0, &command).is_err()) {
                 return Err(if has_long_items { OVERSIZED } else { UNDECODABLE }.into());
@@ -62,13 +63,10 @@ impl<'a> Decoded<'a> {
             let restore = command!["RESTORE", self.key, expiry, self.dump, "REPLACE", "ABSTTL"];
             return Box::new(std::iter::once(restore));
         }
-        let first = match self.dumped.kind.is_collection() {
-            true => command!["DEL", self.key],
-            false => command!["SET", self.key, items.iter().next().unwrap_or_default()],
-        };
+        let first = self.dumped.kind.is_collection().then(|| command!["DEL", self.key]);
         let elements = self.dumped.commands(self.key);
         let elements = elements.map(|command| command.into_iter().map(Into::into).collect());
         let last = (self.expire_at_ms != 0).then(|| command!["PEXPIREAT", self.key, expiry]);
-        Box::new(std::iter::once(first).chain(elements).chain(last))
+        Box::new(first.into_iter().chain(elements).chain(last))
     }
 }

@@ -144,6 +144,7 @@ pub(super) const COMMANDS: &[Command] = &[
 
     #[test]
     fn the_extract_matches_the_command_table() {
+        ringdove_families::install();
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/client/commands/generated.rs");
         let expected = format!("{HEAD}{}];\n", rows(table::all(), "    "));
         if std::env::var_os("RINGDOVE_RECORD").is_some() {
@@ -157,6 +158,7 @@ pub(super) const COMMANDS: &[Command] = &[
 
     #[test]
     fn the_client_and_the_server_resolve_the_same_commands() {
+        ringdove_families::install();
         for spec in table::all().flat_map(|spec| spec.subcommands.iter().chain([spec])) {
             let name = spec.name.to_uppercase();
             let mut args: Vec<&[u8]> = name.split('|').map(str::as_bytes).collect();

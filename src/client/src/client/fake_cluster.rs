@@ -406,6 +406,7 @@ impl State {
     fn run(&mut self, node: NodeId, request: &Request<'_>) -> (Outcome, Vec<u8>) {
         let head = &request.head;
         let ok = |reply: Vec<u8>| (Outcome::Ok, reply);
+        ringdove_families::install();
         let planned = command::resolve(&request.args).and_then(|spec| {
             let plan = command::plan(
                 spec,

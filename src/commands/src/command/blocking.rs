@@ -1,42 +1,16 @@
 //! Describes blocking commands such as BLPOP, XREAD and RD.LOCKWAIT: what they wait for, and for how long. The engine
 //! implements the waiting itself, in `partition/primary/blocked.rs`.
 
-use super::collections::collection_at;
 use super::error::CommandError;
-use super::events::Misses;
-use super::execution::Execution;
-use super::spec::{CommandSpec, Flags, Group};
-use super::stream::waiting::{self, AwaitedGroup};
+use super::spec::CommandSpec;
+use super::table::stream_reads;
 use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::number::parse_integer;
 use ringdove_core::timeout::{Timeout, parse_seconds};
-use ringdove_store::value::stream::StreamId;
 use ringdove_store::{EntryKind, Value};
 use smallvec::SmallVec;
-
-#[rustfmt::skip] // One row per line.
-pub(super) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(Group::RINGDOVE, "rd.lwait", 3, Flags::READONLY, |e| await_element(e, EntryKind::List), "0.2.0", "Block until a list has an element, without removing it: for pops of keys in several slots")
-        .with_misses(Misses::Never)
-        .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(EntryKind::List)),
-    CommandSpec::key(Group::RINGDOVE, "rd.zwait", 3, Flags::READONLY, |e| await_element(e, EntryKind::SortedSet), "0.2.0", "As RD.LWAIT, for a sorted set")
-        .with_misses(Misses::Never)
-        .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(EntryKind::SortedSet)),
-];
-
-/// `RD.LWAIT key timeout` and `RD.ZWAIT key timeout` reply with OK once the key has an element, or with null.
-fn await_element(e: &mut Execution<'_, '_>, kind: EntryKind) -> Result<(), CommandError> {
-    timeout_ms(e.args[2])?;
-    let key: KeyRef<'_> = e.key(1);
-    if e.sources.has(&key) && collection_at(e.keys, key, kind)?.is_some() {
-        e.reply.ok();
-    } else {
-        e.keys.wait(0);
-        e.reply.null_array();
-    }
-    Ok(())
-}
+use std::sync::Arc;
 
 /// How a pop whose keys are in several slots waits for them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,8 +24,7 @@ pub struct PopWait {
 impl PopWait {
     /// Returns `None` if the command is not a blocking pop.
     pub fn of(spec: &CommandSpec) -> Option<PopWait> {
-        let Blocking { keys, until: Until::Elements(kind), .. } = spec.blocking? else { return None };
-        let command: &[u8] = if kind == EntryKind::List { b"RD.LWAIT" } else { b"RD.ZWAIT" };
+        let Blocking { keys, until: Until::Elements(_, command), .. } = spec.blocking? else { return None };
         Some(PopWait { command, moves: matches!(keys, AwaitedKeys::First) })
     }
 }
@@ -59,15 +32,18 @@ impl PopWait {
 /// How a command blocks. Its function calls [`Keyspace::wait`](ringdove_store::Keyspace::wait) when it has to wait, and
 /// the primary runs the function again after a write to an awaited key.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Blocking {
+pub struct Blocking {
+    /// The argument that limits the wait.
     pub timeout: Timeout,
+    /// The keys that the command waits for.
     pub keys: AwaitedKeys,
+    /// What ends the wait.
     pub until: Until,
 }
 
 /// Which of its keys a blocking command waits for.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum AwaitedKeys {
+pub enum AwaitedKeys {
     /// A write to any of the keys may wake the command.
     All,
     /// Only the first key, because the other key is a destination.
@@ -76,9 +52,9 @@ pub(super) enum AwaitedKeys {
 
 /// The condition that ends the wait of a blocking command.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Until {
-    /// A key holds a collection of this kind, from which the command pops elements.
-    Elements(EntryKind),
+pub enum Until {
+    /// A key holds a collection of this kind, from which the command pops elements. The name is [`PopWait::command`].
+    Elements(EntryKind, &'static [u8]),
     /// The lock at the key is released, or its lease ends.
     Released,
     /// The key's version differs from the one that follows the key in the arguments.
@@ -103,7 +79,30 @@ pub enum Awaited {
     Delivery(AwaitedGroup),
     /// A stream entry with a higher ID than this one. This variant sorts last, so if a stream has no entry for one
     /// queue, it has none for the following queues either.
-    EntryAfter(StreamId),
+    EntryAfter((u64, u64)),
+}
+
+/// A consumer group for whose entries a command waits.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AwaitedGroup {
+    /// The group's name.
+    pub name: Arc<[u8]>,
+    /// The command also takes pending entries that have been idle for this long.
+    pub claim_idle_ms: Option<u64>,
+    /// True for XREADGROUP, and false for RD.XWAIT.
+    pub consumes: bool,
+}
+
+/// What the front end and the engine need to know of streams in order to let their readers wait.
+pub struct StreamReads {
+    /// Checks the options of XREAD or XREADGROUP, and that each stream has an ID.
+    pub check: fn(&CommandSpec, &[&[u8]]) -> Result<(), CommandError>,
+    /// What a blocked read awaits at each of its streams.
+    pub awaited: fn(&CommandSpec, &[&[u8]]) -> Vec<Awaited>,
+    /// What a key offers to the readers of a group at a wall time.
+    pub deliverable: fn(Option<&Value<'_>>, &AwaitedGroup, now_ms: u64) -> Supply,
+    /// The two numbers of the ID of a stream's last entry.
+    pub last_entry_id: fn(&Value<'_>) -> Option<(u64, u64)>,
 }
 
 /// What a key offers to a queue of blocked commands.
@@ -127,17 +126,14 @@ impl Awaited {
 
     /// What a key with this value offers at the wall time `now_ms`. `value` is `None` if the key does not exist.
     pub fn supply(&self, value: Option<&Value<'_>>, now_ms: u64) -> Supply {
-        let stream = || value?.as_stream();
         let count = match self {
             // Only the command itself can tell whether the lock is available to its owner, or the key has changed.
             Awaited::Release | Awaited::Change(_) => 1,
             Awaited::Element(kind) => {
                 value.and_then(|value| value.collection(*kind)).map_or(0, |all| all.len())
             }
-            Awaited::Delivery(group) => return group.supply(stream(), now_ms),
-            Awaited::EntryAfter(id) if stream().and_then(|stream| stream.last_entry_id()) > Some(*id) => {
-                usize::MAX
-            }
+            Awaited::Delivery(group) => return (stream_reads().deliverable)(value, group, now_ms),
+            Awaited::EntryAfter(id) if value.and_then(stream_reads().last_entry_id) > Some(*id) => usize::MAX,
             Awaited::EntryAfter(_) => 0,
         };
         Supply { count, grows_at_ms: None }
@@ -159,7 +155,8 @@ pub enum Sources {
 }
 
 impl Sources {
-    pub(super) fn has(self, key: &KeyRef<'_>) -> bool {
+    /// Whether the command may take from this key.
+    pub fn has(self, key: &KeyRef<'_>) -> bool {
         match self {
             Sources::All | Sources::NonBlocking => true,
             Sources::Only(hash) => hash == key.hash,
@@ -182,7 +179,7 @@ pub fn timeout_of(spec: &CommandSpec) -> Option<Timeout> {
 
 /// Whether a command pops elements, and must therefore let blocked pops of the same keys go first.
 pub fn is_pop(spec: &CommandSpec) -> bool {
-    matches!(spec.blocking, Some(Blocking { until: Until::Elements(_), .. }))
+    matches!(spec.blocking, Some(Blocking { until: Until::Elements(..), .. }))
 }
 
 /// The [hashes](KeyRef::hash) of the keys that a blocking command waits for, each with what the command awaits there.
@@ -194,18 +191,18 @@ pub fn awaited(spec: &CommandSpec, map: MapId, args: &[&[u8]]) -> SmallVec<[(u64
     };
     let keys = spec.keys.of(args).take(count).map(|key| KeyRef::new(map, key).hash);
     match until {
-        Until::Elements(kind) => keys.map(|key| (key, Awaited::Element(kind))).collect(),
+        Until::Elements(kind, _) => keys.map(|key| (key, Awaited::Element(kind))).collect(),
         Until::Released => keys.map(|key| (key, Awaited::Release)).collect(),
         Until::Changed => {
             let version = Version(parse_integer(args[2]).unwrap_or(0).cast_unsigned());
             keys.map(|key| (key, Awaited::Change(version))).collect()
         }
-        Until::Entries | Until::Deliverable => keys.zip(waiting::awaited(spec, args)).collect(),
+        Until::Entries | Until::Deliverable => keys.zip((stream_reads().awaited)(spec, args)).collect(),
     }
 }
 
 /// Parses a timeout in seconds, which may have a fraction, and returns it in milliseconds. A timeout of 0 means
 /// forever, and is returned as `u64::MAX`.
-pub(super) fn timeout_ms(text: &[u8]) -> Result<u64, CommandError> {
+pub fn timeout_ms(text: &[u8]) -> Result<u64, CommandError> {
     parse_seconds(text).map_err(CommandError::err)
 }

@@ -23,11 +23,11 @@ use std::cell::Cell;
 use std::collections::HashSet;
 
 /// The steps for visiting the next element of a collection. Reading or writing a byte takes one step.
-pub(super) const VISIT_STEPS: u64 = 8;
+pub const VISIT_STEPS: u64 = 8;
 /// The steps for finding, inserting or sorting one element, or for finding a key.
-pub(super) const LOOKUP_STEPS: u64 = 128;
+pub const LOOKUP_STEPS: u64 = 128;
 /// The steps that a command may take for each key that exists, however small its value is.
-pub(super) const KEY_STEPS: u64 = 1 << 14;
+pub const KEY_STEPS: u64 = 1 << 14;
 /// The number of passes over its data that an operation may make in addition to `Limits::steps_max`.
 const PASSES: u64 = 8;
 
@@ -45,7 +45,7 @@ pub(super) fn pass_steps(value: &Value<'_>) -> u64 {
 
 /// The steps for sharing the elements of a large collection with a copy. They include the few elements that the next
 /// change of either collection has to copy.
-pub(super) fn share_steps(value: &Value<'_>) -> u64 {
+pub fn share_steps(value: &Value<'_>) -> u64 {
     const BYTES_PER_STEP: u64 = 1_024;
     let bytes = value.len() as u64;
     bytes.min(KEY_STEPS) + bytes / BYTES_PER_STEP
@@ -61,7 +61,7 @@ pub(super) enum Limit {
 
 /// The work of one command, or of all commands of a transaction.
 #[derive(Debug, Default)]
-pub(super) struct Budget<'a> {
+pub struct Budget<'a> {
     /// The arguments of `RD.EXEC`, if the budget belongs to a transaction.
     transaction: &'a [&'a [u8]],
     spent: Cell<u64>,
@@ -72,7 +72,7 @@ pub(super) struct Budget<'a> {
 
 impl<'a> Budget<'a> {
     /// Creates the budget of the transaction with these arguments.
-    pub fn of_transaction(args: &'a [&'a [u8]]) -> Budget<'a> {
+    pub(super) fn of_transaction(args: &'a [&'a [u8]]) -> Budget<'a> {
         Budget { transaction: args, ..Budget::default() }
     }
 
@@ -96,7 +96,7 @@ impl<'a> Budget<'a> {
     }
 
     /// Records the error of a command, if that error reports a limit.
-    pub fn note(&self, error: &CommandError) {
+    pub(super) fn note(&self, error: &CommandError) {
         self.exceeded.set(match error {
             CommandError::TooMuchWork => Some(Limit::Work),
             CommandError::ResultExceedsMemory => Some(Limit::Memory),
@@ -106,14 +106,14 @@ impl<'a> Budget<'a> {
     }
 
     /// The limit that a command has exceeded last.
-    pub fn exceeded(&self) -> Option<Limit> {
+    pub(super) fn exceeded(&self) -> Option<Limit> {
         self.exceeded.get()
     }
 }
 
 impl Execution<'_, '_> {
     /// Counts steps that the command is about to take, and refuses if they exceed the budget.
-    pub(super) fn spend(&self, steps: u64) -> Result<(), CommandError> {
+    pub fn spend(&self, steps: u64) -> Result<(), CommandError> {
         debug_assert!(self.spec.flags.has(Flags::METERED), "{} lacks a flag", self.spec.name);
         self.budget.add(steps);
         self.check_work(self.budget)
@@ -142,7 +142,7 @@ impl Execution<'_, '_> {
     }
 
     /// Counts a whole pass for each key that the command has named before. Refuses like [`Execution::spend`].
-    pub(super) fn spend_on_repeated_keys(&self) -> Result<(), CommandError> {
+    pub fn spend_on_repeated_keys(&self) -> Result<(), CommandError> {
         let mut seen = HashSet::new();
         let repeated = self.spec.keys.of(self.args).filter(|key| !seen.insert(*key));
         let entries = repeated.filter_map(|key| self.keys.look(KeyRef::new(self.map, key)));
@@ -150,7 +150,7 @@ impl Execution<'_, '_> {
     }
 
     /// Refuses to replace the value at `key` by a value of `bytes` bytes if the node's memory has no room for that.
-    pub(super) fn reserve(&self, key: KeyRef<'_>, bytes: usize) -> Result<(), CommandError> {
+    pub fn reserve(&self, key: KeyRef<'_>, bytes: usize) -> Result<(), CommandError> {
         if bytes < RESERVED_BYTES_MIN {
             return Ok(());
         }
@@ -164,7 +164,7 @@ impl Execution<'_, '_> {
 
 /// Measures how much of a result consists of values that it already contains.
 #[derive(Debug, Default)]
-pub(super) struct Repeats {
+pub struct Repeats {
     total_bytes: usize,
     repeated_bytes: usize,
     /// The identities of the values that have been examined. Short results don't need this set.

@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn malformed_record_replies_are_refused() {
         let args = [&b"SUNION"[..], b"a", b"b"];
-        let spec = crate::command::resolve(&args).expect("a command");
+        let spec = &CommandSpec { keys: ringdove_core::key_spec::KeySpec::ALL, ..SPECS[0] };
         let copies = || Copies::new(spec, &args, MapId(0));
         assert_eq!(copies().take(0, b"$-1\r\n"), Ok(()));
         assert_eq!(copies().take(0, b"_\r\n"), Ok(()));

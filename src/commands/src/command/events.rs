@@ -21,7 +21,7 @@ use std::collections::HashSet;
 /// The events that a write command sends when it succeeds. The command's group determines their class in
 /// `notify-keyspace-events`.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Events {
+pub enum Events {
     /// The command sends no events of its own.
     Silent,
     /// Each changed key gets this event. `new` precedes it if the key was created, and `del` follows it if the key was
@@ -40,7 +40,7 @@ pub(super) enum Events {
 
 /// Selects the keys for which a command sends `keymiss` if they don't exist.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Misses {
+pub enum Misses {
     /// The keys that the command reads and cannot change. This is the default.
     ReadKeys,
     /// All keys, because the command reads them before it writes.
@@ -53,7 +53,7 @@ pub(super) enum Misses {
 
 /// The properties of a key's entry that events depend on.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Entry {
+pub struct Entry {
     kind: EntryKind,
     version: Version,
     /// Whether the key has an expiry.
@@ -72,9 +72,12 @@ impl Entry {
 }
 
 /// One of a command's keys, with its entry before and after the command.
-pub(super) struct ObservedKey<'a> {
+pub struct ObservedKey<'a> {
+    /// The key.
     pub key: KeyRef<'a>,
+    /// `None` if the key did not exist.
     pub before: Option<Entry>,
+    /// `None` if the key does not exist now.
     pub after: Option<Entry>,
     /// False if an earlier argument of the command names the same key.
     is_first: bool,
@@ -94,7 +97,7 @@ impl ObservedKey<'_> {
 }
 
 /// Describes a command that has just run, and sends its events.
-pub(super) struct Notifier<'a, 'k> {
+pub struct Notifier<'a, 'k> {
     /// The command's name and arguments.
     pub args: &'a [&'a [u8]],
     /// The command's encoded reply.

@@ -5,17 +5,12 @@ use super::budget::{Budget, Repeats};
 use super::error::CommandError;
 use super::events::run_observed;
 use super::spec::{CommandSpec, Flags};
-use super::string::long_double::TEXT_BYTES_MAX as NUMBER_TEXT_BYTES_MAX;
-use crate::op::{LargeArgs, Splice};
-use bytes::Bytes;
-use ringdove_core::ids::{MapId, Version};
+use crate::op::LargeArgs;
+use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Access, Changes};
-use ringdove_core::resp::{LARGE_BYTES_MIN, Proto, ReplyWriter};
-use ringdove_store::value::string::StringValue;
-use ringdove_store::{EntryView, Keyspace, Patch, Value};
-use std::borrow::Cow;
-use std::ops::Range;
+use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_store::{Keyspace, Patch, Value};
 
 /// The input of [`execute`].
 #[derive(Clone, Copy, Debug)]
@@ -51,9 +46,9 @@ pub struct Execution<'a, 'k> {
     /// of copied.
     pub large: Option<&'a LargeArgs>,
     /// The keys that a blocking pop may take from.
-    pub(super) sources: Sources,
+    pub sources: Sources,
     /// The work that the command, or its transaction, has done.
-    pub(super) budget: &'a Budget<'a>,
+    pub budget: &'a Budget<'a>,
     /// The hash of the first key, if it is already known.
     key_hash: Option<u64>,
 }
@@ -126,7 +121,7 @@ pub(super) fn run(
 impl<'a> Execution<'a, '_> {
     /// The key that is argument `index`.
     #[inline]
-    pub(super) fn key(&self, index: usize) -> KeyRef<'a> {
+    pub fn key(&self, index: usize) -> KeyRef<'a> {
         match self.key_hash {
             Some(hash) if index == usize::from(self.spec.keys.first) => {
                 KeyRef { map: self.map, key: self.args[index], hash }
@@ -149,14 +144,14 @@ impl<'a> Execution<'a, '_> {
 
     /// The string that is argument `index`.
     #[inline]
-    pub(super) fn value(&self, index: usize) -> Value<'a> {
+    pub fn value(&self, index: usize) -> Value<'a> {
         let bytes = self.args[index];
         Value::shared_string(bytes, self.large.and_then(|large| large.value(bytes)))
     }
 
     /// The absolute expiry that the map's default TTL gives to a new entry, or 0 if the map has no default TTL.
     #[inline]
-    pub(super) fn default_expiry(&self) -> u64 {
+    pub fn default_expiry(&self) -> u64 {
         if self.map == MapId(0) {
             return 0;
         }
@@ -168,7 +163,7 @@ impl<'a> Execution<'a, '_> {
 
     /// Refuses a value above the maximum length.
     #[inline]
-    pub(super) fn check_value_len(&self, bytes: usize) -> Result<(), CommandError> {
+    pub fn check_value_len(&self, bytes: usize) -> Result<(), CommandError> {
         if bytes > self.keys.context().limits.value_bytes_max as usize {
             Err(CommandError::ValueTooLong)
         } else {
@@ -178,7 +173,7 @@ impl<'a> Execution<'a, '_> {
 
     /// Stores a string. If its expiry is in the past, deletes the key instead.
     #[inline]
-    pub(super) fn put_string(&mut self, key: KeyRef<'_>, value: Value<'_>, expire_at_ms: u64) {
+    pub fn put_string(&mut self, key: KeyRef<'_>, value: Value<'_>, expire_at_ms: u64) {
         if expire_at_ms != 0 && expire_at_ms <= self.keys.now_ms() {
             self.keys.delete(key);
         } else {
@@ -188,7 +183,7 @@ impl<'a> Execution<'a, '_> {
     }
 
     /// Changes parts of a string, as [`Keyspace::patch`] describes.
-    pub(super) fn patch(
+    pub fn patch(
         &mut self,
         key: KeyRef<'_>,
         len_min: usize,
@@ -201,60 +196,9 @@ impl<'a> Execution<'a, '_> {
     }
 }
 
-/// A string, with the expiry and version of its entry.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct StringEntry<'a> {
-    pub value: StringValue<'a>,
-    pub expire_at_ms: u64,
-    pub version: Version,
-}
-
-impl<'a> StringEntry<'a> {
-    /// Refuses an entry that is not a string.
-    #[inline]
-    pub(super) fn of(view: &EntryView<'a>) -> Result<StringEntry<'a>, CommandError> {
-        let value: StringValue<'a> = view.value.as_string().ok_or(CommandError::WrongType)?;
-        Ok(StringEntry { value, expire_at_ms: view.expire_at_ms, version: view.version })
-    }
-
-    /// The text to parse as a number. A long string is cut off at a length that no number has.
-    #[inline]
-    pub(super) fn number_text(&self) -> Cow<'a, [u8]> {
-        self.value.read(0..NUMBER_TEXT_BYTES_MAX)
-    }
-}
-
-/// Replies with a string. A large value is shared with the reply if possible; otherwise the value is copied.
-#[inline]
-pub(super) fn reply_value(reply: &mut ReplyWriter<'_>, large: Option<&LargeArgs>, entry: &StringEntry<'_>) {
-    match entry.value {
-        StringValue::Whole { bytes, large: None } => reply.bulk(bytes),
-        StringValue::Whole { large: Some(value), .. } => reply_large(reply, large, value.bytes()),
-        StringValue::Paged(_) => reply_range(reply, &entry.value, 0..entry.value.len()),
-    }
-}
-
-/// Replies with a copy of the bytes of `range`, which must lie within the string.
-#[inline]
-pub(super) fn reply_range(reply: &mut ReplyWriter<'_>, string: &StringValue<'_>, range: Range<usize>) {
-    match string {
-        StringValue::Whole { bytes, .. } => reply.bulk(&bytes[range]),
-        StringValue::Paged(_) => reply.bulk_of(range.len(), string.pieces(range)),
-    }
-}
-
-#[inline(never)]
-fn reply_large(reply: &mut ReplyWriter<'_>, large: Option<&LargeArgs>, bytes: &Bytes) {
-    let splice = || Splice { at: reply.bulk_framing(bytes.len()), bytes: bytes.clone() };
-    let is_shared = bytes.len() >= LARGE_BYTES_MIN && large.is_some_and(|large| large.store_reply(splice));
-    if !is_shared {
-        reply.bulk(bytes);
-    }
-}
-
 /// Adds a stored value to the reply that begins at `start`. Removes that reply if it repeats too many values.
 #[inline]
-pub(super) fn check_repeats(
+pub fn check_repeats(
     repeats: &mut Repeats,
     value: &[u8],
     reply: &mut ReplyWriter<'_>,
@@ -263,30 +207,10 @@ pub(super) fn check_repeats(
     repeats.add(value).inspect_err(|_| reply.out.truncate(start))
 }
 
-/// The string at `key`, if there is one.
-#[inline]
-pub(super) fn string_at<'k>(
-    keys: &'k mut Keyspace<'_>,
-    key: KeyRef<'_>,
-) -> Result<Option<StringEntry<'k>>, CommandError> {
-    keys.get(key).map(|view| StringEntry::of(&view)).transpose()
-}
-
-/// The string at `key` and its expiry. A missing key counts as an empty string with the expiry `default_ms`.
-#[inline]
-pub(super) fn string_or_empty<'k>(
-    keys: &'k mut Keyspace<'_>,
-    key: KeyRef<'_>,
-    default_ms: u64,
-) -> Result<(StringValue<'k>, u64), CommandError> {
-    Ok(string_at(keys, key)?
-        .map_or((StringValue::EMPTY, default_ms), |entry| (entry.value, entry.expire_at_ms)))
-}
-
 /// Returns whether `key` exists. Fails if its value is *guarded*, which means that only the commands for that type of
 /// value may change it. A lock is such a value.
 #[inline]
-pub(super) fn check_unguarded(keys: &mut Keyspace<'_>, key: KeyRef<'_>) -> Result<bool, CommandError> {
+pub fn check_unguarded(keys: &mut Keyspace<'_>, key: KeyRef<'_>) -> Result<bool, CommandError> {
     match keys.peek(key) {
         Some(view) if view.value.is_guarded() => Err(CommandError::WrongType),
         view => Ok(view.is_some()),

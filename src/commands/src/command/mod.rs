@@ -9,9 +9,9 @@
 //!
 //! # Adding a command
 //!
-//! Each family of commands has a directory, such as `string/` or `list/`, with its rows of the command table, its
-//! functions and its tests. `table.rs` lists the files that contain rows. A row is the only description of its command:
-//! shared code reads the row, and never compares command names.
+//! Each family of commands has a directory in `ringdove-families`, such as `string/` or `list/`, with its rows of the
+//! command table and its functions. A row is the only description of its command: shared code reads the row, and never
+//! compares command names.
 //!
 //! | Property | Method on the row | Explained in |
 //! |---|---|---|
@@ -27,39 +27,28 @@
 //! A command's ACL categories, and the access that it needs to each key, follow from its row. `permissions/` lists the
 //! exceptions.
 //!
-//! Add every write command to `src/commands/tests/undo.rs`, which checks that the command can be undone.
+//! Add every write command to `src/families/tests/undo.rs`, which checks that the command can be undone.
 
 mod blocking;
 mod budget;
-mod collections;
 mod cross_slot;
 pub mod distributed;
 mod error;
 mod events;
 mod execution;
 mod gather;
-mod geo;
-mod hash;
-mod keys;
-mod list;
-mod lock;
 mod number;
 pub mod permissions;
 mod plan;
-mod random;
+mod scan;
 mod script;
 mod server;
-mod set;
-mod sorted_set;
 mod spec;
-mod stream;
-mod string;
 mod table;
 mod transaction;
 mod work;
 
-pub use blocking::PopWait;
-pub use blocking::{Awaited, Sources, Supply, awaited, is_pop, timeout_of, wait_ms};
+pub use blocking::{Awaited, PopWait, Sources, Supply, awaited, is_pop, timeout_of, wait_ms};
 pub use error::CommandError;
 pub use error::REPLY_BYTES_MAX;
 pub use execution::{Execution, Request, execute};
@@ -84,11 +73,20 @@ pub use server::olric::has_dmap_prefix;
 pub use server::{administration::AdminOp, sentinel::SentinelOp};
 pub use server::{info, mode::ServerMode};
 pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};
-pub use stream::waiting::check_stream_read;
-pub use table::is_secret;
-pub use table::{all, lookup, resolve};
+pub use table::{all, is_secret, lookup, resolve, stream_reads};
 pub use transaction::{
     CommandList, Locality, NO_VERSION, has_unnamed_keys, keys_of as transaction_keys, locality_of,
     needs_script_run,
 };
 pub use work::Stored;
+
+// What only the families of commands use.
+pub use blocking::{AwaitedGroup, AwaitedKeys, Blocking, StreamReads, Until, timeout_ms};
+pub use budget::{Budget, KEY_STEPS, LOOKUP_STEPS, Repeats, VISIT_STEPS, share_steps};
+pub use events::{Events, Misses, Notifier};
+pub use execution::{check_repeats, check_unguarded};
+pub use number::pop_count;
+pub use permissions::KeyUse;
+pub use scan::{ScanArgs, per_partition, reply_page};
+pub use table::{CROSS_SLOT_ROWS, Rows, SCAN_ROWS, SERVER_ROWS, TRANSACTION_ROWS, check_rows, install};
+pub use work::{Estimation, Extent, READ_STEPS, SKIP_STEPS, WRITE_STEPS, Work, estimates, sum};

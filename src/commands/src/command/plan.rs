@@ -2,7 +2,7 @@
 
 use super::error::CommandError;
 use super::gather::Gather;
-use super::keys::scan::slot_argument;
+use super::scan::slot_argument;
 use super::script::ScriptCall;
 use super::spec::{CommandSpec, Route, SessionOp};
 use ringdove_core::database::Spread;
@@ -50,7 +50,7 @@ pub fn plan(
             let has_none = || spec.keys.of(args).next().is_none().then_some(Slot(0));
             match common_slot(spec, args, spread).or_else(has_none) {
                 Some(slot) => Ok(one(slot, partitions)),
-                None if spec.route == Route::Copies => {
+                None if matches!(spec.route, Route::Copies) => {
                     Ok(Plan::Gather(Box::new(Gather::of_copies(spec, args, proto, spread))))
                 }
                 None => Err(CommandError::CrossSlot),

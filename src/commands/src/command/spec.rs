@@ -68,7 +68,7 @@ pub struct CommandSpec {
     /// The keys for which the command sends `keymiss`.
     pub(super) misses: Misses,
     /// How the command blocks, or `None` if it never does.
-    pub(super) blocking: Option<Blocking>,
+    pub blocking: Option<Blocking>,
     /// Selects the arguments that the slow log must redact.
     pub(super) secrets: Option<Secrets>,
     /// Which parts of its values the command needs if its keys are in several partitions.
@@ -369,8 +369,7 @@ pub enum SessionOp {
     Watch,
 }
 
-/// The properties that a group of related commands shares. A family of commands, such as the geospatial ones, may
-/// define its group in its own directory.
+/// The properties that a group of related commands shares. A data type defines its group in its own directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Group {
     /// The name that COMMAND DOCS shows.
@@ -383,6 +382,8 @@ pub struct Group {
     pub class: Classes,
     /// The kinds of values that the group's commands read. Empty if the group is not tied to a data type.
     pub kinds: &'static [EntryKind],
+    /// Whether any of the commands may read the clock, and any write may add data, as a delivery from a stream does.
+    pub records_deliveries: bool,
 }
 
 /// The argument that names an element of a collection.
@@ -397,25 +398,6 @@ pub enum ElementArg {
 }
 
 impl Group {
-    /// Commands on hashes.
-    pub const HASH: Group =
-        Group::of_type("hash", "@hash", Classes::HASH, &[EntryKind::Hash]).with_element(ElementArg::AfterKey);
-    /// Commands on lists.
-    pub const LIST: Group =
-        Group::of_type("list", "@list", Classes::LIST, &[EntryKind::List]).with_element(ElementArg::Absent);
-    /// Commands on sets.
-    pub const SET: Group =
-        Group::of_type("set", "@set", Classes::SET, &[EntryKind::Set]).with_element(ElementArg::AfterKey);
-    /// Commands on sorted sets. Commands such as ZUNION also read plain sets.
-    pub const SORTED_SET: Group = Group::of_type(
-        "sorted-set",
-        "@sortedset",
-        Classes::SORTED_SET,
-        &[EntryKind::SortedSet, EntryKind::Set],
-    )
-    .with_element(ElementArg::Last);
-    /// Commands on strings.
-    pub const STRING: Group = Group::of_strings("string", "@string");
     /// Commands on keys of any type.
     pub const GENERIC: Group = Group::untyped("generic", Some("@keyspace"));
     /// Ringdove's own commands, such as those for locks and versions.
@@ -430,18 +412,18 @@ impl Group {
     pub const CLUSTER: Group = Group::untyped("cluster", None);
 
     /// Creates the group of a data type.
-    pub(super) const fn of_type(
+    pub const fn of_type(
         name: &'static str,
         category: &'static str,
         class: Classes,
         kinds: &'static [EntryKind],
     ) -> Group {
-        Group { name, category: Some(Categories::named(category)), element: None, class, kinds }
+        Group { class, kinds, ..Group::untyped(name, Some(category)) }
     }
 
     /// Creates a group whose values are stored as strings.
-    pub(super) const fn of_strings(name: &'static str, category: &'static str) -> Group {
-        Group::of_type(name, category, Classes::STRING, &[EntryKind::String, EntryKind::PagedString])
+    pub const fn of_strings(name: &'static str, category: &'static str) -> Group {
+        Group::of_type(name, category, Classes::STRING, &[EntryKind::STRING, EntryKind::PAGED_STRING])
     }
 
     /// Creates a group that is not tied to a data type.
@@ -450,10 +432,18 @@ impl Group {
             Some(category) => Some(Categories::named(category)),
             None => None,
         };
-        Group { name, category, element: None, class: Classes::GENERIC, kinds: &[] }
+        Group {
+            name,
+            category,
+            element: None,
+            class: Classes::GENERIC,
+            kinds: &[],
+            records_deliveries: false,
+        }
     }
 
-    pub(super) const fn with_element(mut self, element: ElementArg) -> Group {
+    /// Marks the commands as commands on collections.
+    pub const fn with_element(mut self, element: ElementArg) -> Group {
         self.element = Some(element);
         self
     }
@@ -461,7 +451,7 @@ impl Group {
 
 impl CommandSpec {
     /// Creates the row of a command whose first argument is its only key.
-    pub(super) const fn key(
+    pub const fn key(
         group: Group,
         name: &'static str,
         arity: i16,
@@ -501,7 +491,7 @@ impl CommandSpec {
     }
 
     /// Creates the row of a command that the connection answers itself.
-    pub(super) const fn session(
+    pub const fn session(
         group: Group,
         name: &'static str,
         arity: i16,
@@ -516,32 +506,38 @@ impl CommandSpec {
             .with_route(Route::Session(op))
     }
 
-    pub(super) const fn with_keys(mut self, keys: KeySpec) -> CommandSpec {
+    /// Says which arguments are keys.
+    pub const fn with_keys(mut self, keys: KeySpec) -> CommandSpec {
         self.keys = keys;
         self
     }
 
-    pub(super) const fn with_changes(mut self, changes: Changes) -> CommandSpec {
+    /// Says which keys a write may change, if not all.
+    pub const fn with_changes(mut self, changes: Changes) -> CommandSpec {
         self.changes = changes;
         self
     }
 
-    pub(super) const fn with_bounded(mut self, bounded: Bounded) -> CommandSpec {
+    /// Overrides whether a short transaction with this command can do without an undo log.
+    pub const fn with_bounded(mut self, bounded: Bounded) -> CommandSpec {
         self.bounded = Some(bounded);
         self
     }
 
-    pub(super) const fn with_work(mut self, work: Work) -> CommandSpec {
+    /// Says how the running time depends on stored data.
+    pub const fn with_work(mut self, work: Work) -> CommandSpec {
         self.work = work;
         self
     }
 
-    pub(super) const fn with_events(mut self, events: Events) -> CommandSpec {
+    /// States the keyspace events of a write.
+    pub const fn with_events(mut self, events: Events) -> CommandSpec {
         self.events = Some(events);
         self
     }
 
-    pub(super) const fn with_misses(mut self, misses: Misses) -> CommandSpec {
+    /// Says which keys get the event `keymiss`.
+    pub const fn with_misses(mut self, misses: Misses) -> CommandSpec {
         self.misses = misses;
         self
     }
@@ -551,44 +547,51 @@ impl CommandSpec {
         self
     }
 
-    pub(super) const fn with_excerpts(mut self, excerpts: Excerpts) -> CommandSpec {
+    /// Says which parts of its values the command needs from other partitions.
+    pub const fn with_excerpts(mut self, excerpts: Excerpts) -> CommandSpec {
         self.excerpts = excerpts;
         self
     }
 
-    pub(super) const fn with_target_database(mut self, target: TargetDatabase) -> CommandSpec {
+    /// Finds the argument that names the database of the last key.
+    pub const fn with_target_database(mut self, target: TargetDatabase) -> CommandSpec {
         self.target_database = Some(target);
         self
     }
 
     /// Makes the command a blocking command, and sets [`Flags::BLOCKING`].
-    pub(super) const fn blocking(mut self, timeout: Timeout, keys: AwaitedKeys, until: Until) -> CommandSpec {
+    pub const fn blocking(mut self, timeout: Timeout, keys: AwaitedKeys, until: Until) -> CommandSpec {
         self.flags = self.flags.and(Flags::BLOCKING);
         self.blocking = Some(Blocking { timeout, keys, until });
         self
     }
 
-    pub(super) const fn with_read(mut self, read: &'static CollectionRead) -> CommandSpec {
+    /// Adds a fast path.
+    pub const fn with_read(mut self, read: &'static CollectionRead) -> CommandSpec {
         self.collection_read = Some(read);
         self
     }
 
-    pub(super) const fn with_key_use(mut self, key_use: &'static KeyUse) -> CommandSpec {
+    /// Says which permissions the keys need.
+    pub const fn with_key_use(mut self, key_use: &'static KeyUse) -> CommandSpec {
         self.key_use = key_use;
         self
     }
 
-    pub(super) const fn with_categories(mut self, names: &[&str]) -> CommandSpec {
+    /// Replaces the ACL category of the group.
+    pub const fn with_categories(mut self, names: &[&str]) -> CommandSpec {
         self.categories = Some(Categories::all_named(names));
         self
     }
 
-    pub(super) const fn with_flags(mut self, flags: Flags) -> CommandSpec {
+    /// Adds flags.
+    pub const fn with_flags(mut self, flags: Flags) -> CommandSpec {
         self.flags = self.flags.and(flags);
         self
     }
 
-    pub(super) const fn with_level(mut self, level: Level, feature: &'static str) -> CommandSpec {
+    /// Refuses the command below a level, with an error that names the feature.
+    pub const fn with_level(mut self, level: Level, feature: &'static str) -> CommandSpec {
         self.level = (level, feature);
         self
     }
@@ -608,7 +611,8 @@ impl CommandSpec {
         !matches!(self.work, Work::Arguments)
     }
 
-    pub(super) const fn with_route(mut self, route: Route) -> CommandSpec {
+    /// Says where the command runs.
+    pub const fn with_route(mut self, route: Route) -> CommandSpec {
         self.route = route;
         self
     }
@@ -618,7 +622,8 @@ impl CommandSpec {
         self
     }
 
-    pub(super) const fn with_subcommands(mut self, subcommands: &'static [CommandSpec]) -> CommandSpec {
+    /// Makes the command a container.
+    pub const fn with_subcommands(mut self, subcommands: &'static [CommandSpec]) -> CommandSpec {
         self.subcommands = subcommands;
         self
     }
@@ -644,7 +649,7 @@ impl CommandSpec {
     /// Whether the command always runs in the partition of its first argument, which is its only key.
     #[inline(always)]
     pub fn has_one_key(&self) -> bool {
-        self.keys == KeySpec::FIRST && self.route == Route::Key && self.target_database.is_none()
+        self.keys == KeySpec::FIRST && matches!(self.route, Route::Key) && self.target_database.is_none()
     }
 
     /// Whether the command only reads its named keys, and any in-sync replica of those keys gives the same reply.

@@ -1,52 +1,30 @@
 //! The command table and its index by name.
+//!
+//! Most rows are in `ringdove-families`, which depends on this crate. That crate [installs](install) the table, which
+//! never changes afterwards.
 
+use super::blocking::StreamReads;
 use super::error::CommandError;
 use super::spec::{CommandSpec, Flags, Route};
+use ringdove_store::EntryKind;
+use std::sync::OnceLock;
 
-/// The rows of all families of commands.
-const FAMILIES: &[&[CommandSpec]] = &[
-    super::string::basic::SPECS,
-    super::string::ranges::SPECS,
-    super::string::bits::SPECS,
-    super::string::bit_fields::SPECS,
-    super::string::hyperloglog::SPECS,
-    super::string::counters::SPECS,
-    super::string::comparison::SPECS,
-    super::string::increx::SPECS,
-    super::string::lcs::SPECS,
-    super::hash::basic::SPECS,
-    super::hash::expiry::SPECS,
-    super::keys::basic::SPECS,
-    super::keys::dump::SPECS,
-    super::list::basic::SPECS,
-    super::keys::sort::SPECS,
-    super::set::basic::SPECS,
-    super::sorted_set::basic::SPECS,
-    super::sorted_set::ranges::SPECS,
-    super::sorted_set::combinations::SPECS,
-    super::geo::basic::SPECS,
-    super::geo::search::SPECS,
-    super::stream::add::SPECS,
-    super::stream::ranges::SPECS,
-    super::stream::delete::SPECS,
-    super::stream::read::SPECS,
-    super::stream::waiting::SPECS,
-    super::stream::groups::SPECS,
-    super::stream::pending::SPECS,
-    super::stream::claim::SPECS,
-    super::stream::info::SPECS,
-    super::keys::expiry::SPECS,
-    super::keys::scan::SPECS,
-    super::keys::backup::SPECS,
-    super::string::cas::SPECS,
-    super::cross_slot::SPECS,
-    super::lock::basic::SPECS,
-    super::lock::loads::SPECS,
+/// The rows of one or more files.
+pub type Rows = &'static [&'static [CommandSpec]];
+
+/// The rows of SCAN and the other commands on all keys of a database.
+pub const SCAN_ROWS: Rows = &[super::scan::SPECS];
+/// The rows that serve reads of keys in several slots.
+pub const CROSS_SLOT_ROWS: Rows = &[super::cross_slot::SPECS];
+/// The rows for named maps and transactions.
+pub const TRANSACTION_ROWS: Rows = &[
     super::server::maps::SPECS,
     super::transaction::SPECS,
     super::distributed::SPECS,
     super::distributed::excerpt::SPECS,
-    super::blocking::SPECS,
+];
+/// The rows for scripts, and of the commands that a connection answers itself.
+pub const SERVER_ROWS: Rows = &[
     super::script::SPECS,
     super::script::management::SPECS,
     super::server::pubsub::SPECS,
@@ -63,39 +41,72 @@ const BUCKETS: usize = 1_024;
 /// The maximum length of a command's name.
 const NAME_BYTES_MAX: usize = 20;
 
-/// The index of the command table: open addressing, built at compile time.
-static INDEX: [Option<&CommandSpec>; BUCKETS] = {
-    let mut index: [Option<&CommandSpec>; BUCKETS] = [None; BUCKETS];
-    let mut family = 0;
-    while family < FAMILIES.len() {
-        let specs = FAMILIES[family];
-        check_rows(specs);
-        let mut at = 0;
-        while at < specs.len() {
-            let spec = &specs[at];
-            assert!(spec.name.len() <= NAME_BYTES_MAX);
+struct CommandTable {
+    rows: Vec<&'static CommandSpec>,
+    /// The rows by name, with open addressing.
+    index: [Option<&'static CommandSpec>; BUCKETS],
+    type_name: fn(EntryKind) -> &'static str,
+    stream_reads: StreamReads,
+}
+
+static TABLE: OnceLock<CommandTable> = OnceLock::new();
+
+/// Defines the commands of this program, in the order in which COMMAND lists them, and the names of its data types. Only
+/// the first call has an effect. Any use of the table before that call panics.
+pub fn install(
+    families: impl Iterator<Item = Rows>,
+    type_name: fn(EntryKind) -> &'static str,
+    stream_reads: StreamReads,
+) {
+    TABLE.get_or_init(|| {
+        let rows: Vec<&CommandSpec> = families.flatten().copied().flatten().collect();
+        assert!(rows.len() < BUCKETS, "a search of the index ends at an empty bucket");
+        let mut index: [Option<&CommandSpec>; BUCKETS] = [None; BUCKETS];
+        for spec in &rows {
             let mut bucket = bucket_of(spec.name.as_bytes());
             while index[bucket].is_some() {
                 bucket = (bucket + 1) % BUCKETS;
             }
             index[bucket] = Some(spec);
-            at += 1;
         }
-        family += 1;
-    }
-    index
-};
+        CommandTable { rows, index, type_name, stream_reads }
+    });
+}
+
+#[inline(always)]
+fn table() -> &'static CommandTable {
+    TABLE.get().expect("`ringdove_families::install` has been called")
+}
+
+/// The name of a data type in replies to TYPE.
+pub(super) fn type_name(kind: EntryKind) -> &'static str {
+    (table().type_name)(kind)
+}
+
+/// The functions for blocking reads of streams.
+pub fn stream_reads() -> &'static StreamReads {
+    &table().stream_reads
+}
 
 /// Fails the build if a row is incomplete or contradicts itself. The compiler's error shows the name of the command and
 /// the rule that its row breaks.
-const fn check_rows(mut specs: &[CommandSpec]) {
+pub const fn check_rows(mut rows: &[&[CommandSpec]]) {
+    while let [specs, rest @ ..] = rows {
+        check_specs(specs, false);
+        rows = rest;
+    }
+}
+
+const fn check_specs(mut specs: &[CommandSpec], are_subcommands: bool) {
     while let [spec, rest @ ..] = specs {
         let writes_at_partition = spec.is_write() && !matches!(spec.route, Route::Session(_));
         let write_states_its_events = !writes_at_partition || spec.events.is_some();
         assert!(write_states_its_events, "{}", spec.name);
         let blocking_flag_matches_row = spec.flags.has(Flags::BLOCKING) == spec.blocking.is_some();
         assert!(blocking_flag_matches_row, "{}", spec.name);
-        check_rows(spec.subcommands);
+        let name_is_short = spec.name.len() <= NAME_BYTES_MAX;
+        assert!(name_is_short || are_subcommands, "{}", spec.name);
+        check_specs(spec.subcommands, true);
         specs = rest;
     }
 }
@@ -118,8 +129,8 @@ pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
     if name.len() > NAME_BYTES_MAX {
         return None;
     }
-    let mut bucket = bucket_of(name);
-    while let Some(spec) = INDEX[bucket] {
+    let (index, mut bucket) = (&table().index, bucket_of(name));
+    while let Some(spec) = index[bucket] {
         if spec.is_named(name) {
             return Some(spec);
         }
@@ -130,7 +141,7 @@ pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
 
 /// All commands, in the order of the command table.
 pub fn all() -> impl Iterator<Item = &'static CommandSpec> {
-    FAMILIES.iter().copied().flatten()
+    table().rows.iter().copied()
 }
 
 /// Finds the command or subcommand that `args` name, and checks its arity.
@@ -190,48 +201,17 @@ fn unknown(args: &[&[u8]]) -> CommandError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::BTreeSet;
-
-    #[test]
-    fn every_command_is_found_in_any_case() {
-        let mut names = BTreeSet::new();
-        for spec in all() {
-            assert!(names.insert(spec.name), "{} is there twice", spec.name);
-            assert_eq!(spec.name, spec.name.to_ascii_lowercase());
-            assert!(std::ptr::eq(lookup(spec.name.as_bytes()).unwrap(), spec));
-            assert!(std::ptr::eq(lookup(spec.name.to_ascii_uppercase().as_bytes()).unwrap(), spec));
-            for sub in spec.subcommands {
-                assert_eq!(sub.name.split_once('|').unwrap().0, spec.name);
-            }
-        }
-        assert!(lookup(b"nosuch").is_none());
-        assert!(lookup(b"").is_none());
-        assert!(lookup(&[b'x'; 1000]).is_none());
-    }
+    use crate::command::distributed::SPEC;
 
     #[test]
     #[should_panic(expected = "forgetful")]
     fn a_write_must_state_its_events() {
-        check_rows(&[CommandSpec { name: "forgetful", events: None, ..*lookup(b"set").unwrap() }]);
+        check_rows(&[&[CommandSpec { name: "forgetful", route: Route::Key, events: None, ..*SPEC }]]);
     }
 
     #[test]
     #[should_panic(expected = "forgetful")]
     fn a_blocking_command_must_state_how_it_blocks() {
-        check_rows(&[CommandSpec { name: "forgetful", blocking: None, ..*lookup(b"blpop").unwrap() }]);
-    }
-
-    #[test]
-    fn errors_have_the_texts_of_redis() {
-        let check = |args: &[&str], expected: &str| {
-            let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
-            assert_eq!(resolve(&args).unwrap_err().to_string(), expected);
-        };
-        check(&["foo"], "ERR unknown command 'foo', with args beginning with: ");
-        check(&["foo", "a", "b"], "ERR unknown command 'foo', with args beginning with: 'a' 'b' ");
-        check(&["get"], "ERR wrong number of arguments for 'get' command");
-        check(&["client", "foo"], "ERR unknown subcommand 'foo'. Try CLIENT HELP.");
-        check(&["client"], "ERR wrong number of arguments for 'client' command");
-        check(&["client", "id", "x"], "ERR wrong number of arguments for 'client|id' command");
+        check_rows(&[&[CommandSpec { name: "forgetful", flags: Flags::BLOCKING, ..*SPEC }]]);
     }
 }

@@ -37,8 +37,6 @@ const NAMES: [&str; 30] = [
     "topk",
     "tdigest",
 ];
-/// The number of categories that have commands.
-const USED: u8 = 21;
 
 /// A category of commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,9 +55,9 @@ impl Category {
         None
     }
 
-    /// The categories that have commands, in the order of ACL CAT.
+    /// All categories, including those without commands.
     pub fn all() -> impl Iterator<Item = Category> {
-        (0..USED).map(Category)
+        (0..NAMES.len() as u8).map(Category)
     }
 
     /// The name without the `@`.

@@ -112,6 +112,27 @@ impl<'a> ReplyWriter<'a> {
         at
     }
 
+    /// A key of a map. The caller writes the value to the returned writer.
+    pub fn field(&mut self, name: &str) -> &mut Self {
+        self.bulk(name.as_bytes());
+        self
+    }
+
+    /// An array of bulk strings.
+    pub fn bulk_array(&mut self, strings: impl ExactSizeIterator<Item: AsRef<[u8]>>) {
+        self.array(strings.len());
+        strings.for_each(|string| self.bulk(string.as_ref()));
+    }
+
+    /// A bulk string, or null if there is none.
+    #[inline(always)]
+    pub fn bulk_or_null(&mut self, string: Option<impl AsRef<[u8]>>) {
+        match string {
+            Some(string) => self.bulk(string.as_ref()),
+            None => self.null(),
+        }
+    }
+
     /// Writes the null reply for a missing value.
     #[inline]
     pub fn null(&mut self) {

@@ -83,13 +83,13 @@ impl<'a> RecordWork<'a> {
                     shared_bytes_max = self.whole_bytes(source_map, source).max(shared_bytes_max);
                     0
                 }
-                Effect::Change { map, key, changes: pages, kind: EntryKind::PagedString, .. }
-                | Effect::Put { map, key, value: pages, kind: EntryKind::PagedString, .. } => {
+                Effect::Change { map, key, changes: pages, kind: EntryKind::PAGED_STRING, .. }
+                | Effect::Put { map, key, value: pages, kind: EntryKind::PAGED_STRING, .. } => {
                     (pages.len() + self.whole_bytes(map, key).max(shared_bytes_max)) as u64 * PAGE_BYTE_STEPS
                 }
                 Effect::Change { changes: elements, kind, .. }
                 | Effect::Put { value: elements, kind, .. }
-                    if kind != EntryKind::String =>
+                    if kind != EntryKind::STRING =>
                 {
                     elements.len() as u64 * ELEMENT_BYTE_STEPS
                 }
@@ -122,12 +122,12 @@ mod tests {
             map,
             key: b"k",
             value: &vec![0; 100_000],
-            kind: EntryKind::String,
+            kind: EntryKind::STRING,
             expire_at_ms,
             version,
         };
         let change =
-            |key| Effect::Change { map, key, changes, kind: EntryKind::PagedString, expire_at_ms, version };
+            |key| Effect::Change { map, key, changes, kind: EntryKind::PAGED_STRING, expire_at_ms, version };
         let share = Effect::Share { map, key: b"copy", source_map: map, source: b"k", expire_at_ms, version };
         let is_long = |replica: &Replica, arena: &Arena, effects: &[Effect<'_>]| {
             let mut records = Vec::new();

@@ -57,7 +57,7 @@ impl Returned {
 mod tests {
     use super::*;
     use crate::waiting::WaitReason;
-    use ringdove_commands::command::resolve;
+    use ringdove_commands::command::distributed::SPEC;
     use ringdove_commands::op::{Op, OwnedOp};
     use ringdove_core::dedup::RequestTag;
     use ringdove_core::ids::{ClientId, MapId, PartitionId};
@@ -70,9 +70,9 @@ mod tests {
         for (first_may_have_run, repeated_count) in [(false, 1), (true, 2)] {
             let mut returned = Returned::default();
             for (request, may_have_run) in [(0, first_may_have_run), (1, true)] {
-                let args: &[&[u8]] = &[b"INCR", b"k"];
+                let args: &[&[u8]] = &[b"RD.TX", b"RUN"];
                 let tag = RequestTag { client: ClientId(1), request, acknowledged_below: 0, age_ms: 0 };
-                let op = Op::new(resolve(args).unwrap(), PartitionId(0), MapId(0), Proto::Resp3, args);
+                let op = Op::new(SPEC, PartitionId(0), MapId(0), Proto::Resp3, args);
                 let mut op = OwnedOp::new(&Op { exactly_once: Some(tag), ..op }, &Default::default());
                 if may_have_run {
                     op.set_may_have_run();

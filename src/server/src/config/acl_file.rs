@@ -39,6 +39,8 @@ impl AclFile {
                 BYTES_MAX >> 20
             ));
         }
+        // The rules name commands, and a program may read its settings before it starts a node.
+        ringdove_families::install();
         let users = parse_acl_file(&content).map_err(|error| format!("{shown}, {error}"))?;
         // Leave room for the digests that the catalog keeps of the file's lines.
         if UserChange::Seed(users.clone()).bytes() > CatalogRequest::BYTES_MAX / 16 * 15 {

@@ -142,6 +142,7 @@ pub(crate) async fn start_embedded(config: NodeConfig) -> Result<RunningNode, St
 }
 
 async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode, StartError> {
+    ringdove_families::install();
     // Open the directory before binding any port, because two nodes must not use the same directory.
     let directory = config.data.as_deref().map(Directory::open).transpose()?;
     let thread_count = config.threads.resolve();

@@ -30,7 +30,8 @@ impl Session {
             true => check_outer(user, spec, args),
             false => check_permission(user, spec, args),
         };
-        let ends_transaction = self.is_in_transaction() && spec.route == Route::Session(SessionOp::Exec);
+        let ends_transaction =
+            self.is_in_transaction() && matches!(spec.route, Route::Session(SessionOp::Exec));
         if ends_transaction {
             checked = checked.and_then(|()| self.check_queued(user));
         }

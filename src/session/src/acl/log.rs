@@ -1,7 +1,6 @@
 //! The commands and logins that a node has denied, as ACL LOG shows them.
 
 use crate::client::write_line;
-use crate::reply::ReplyExt;
 use crate::state::Session;
 use crate::telemetry::Telemetry;
 use ringdove_commands::command::permissions::Lack;

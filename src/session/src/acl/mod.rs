@@ -19,7 +19,6 @@ pub(super) use login::{Login, Revoked, RunAs, may_keep_subscriptions};
 
 use super::answer::{Answer, Context};
 use super::host::{Host, NodeInfo};
-use super::reply::ReplyExt;
 use ringdove_commands::command::permissions::{
     check_permission, hash_password, parse_rules, parse_user_name,
 };

@@ -12,7 +12,7 @@ use super::Command;
 use crate::backend::Backend;
 use crate::host::OpId;
 use ringdove_commands::command::{
-    CommandError, REPLY_BYTES_MAX, check_stream_read, has_many_slots, resolve, wait_ms,
+    CommandError, REPLY_BYTES_MAX, has_many_slots, resolve, stream_reads, wait_ms,
 };
 use ringdove_commands::op::{Op, ReplyBytes};
 use ringdove_core::database::Spread;
@@ -102,7 +102,7 @@ impl StreamRead {
         if !(is_split || must_resolve) || backend.level() < Level::STREAMS {
             return Ok(None);
         }
-        if let Err(error) = check_stream_read(spec, args) {
+        if let Err(error) = (stream_reads().check)(spec, args) {
             // The partition may report another error first, such as a key of the wrong type.
             return if is_split { Err(error) } else { Ok(None) };
         }

@@ -1,6 +1,5 @@
 //! The replies to the commands that read the catalog.
 
-use crate::reply::ReplyExt;
 use ringdove_core::catalog::Catalog;
 use ringdove_core::glob::glob_matches_any_case;
 use ringdove_core::resp::{Proto, ReplyWriter};

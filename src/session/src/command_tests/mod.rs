@@ -18,4 +18,5 @@ mod sort;
 mod sorted_set;
 mod stream;
 mod string;
+mod table;
 mod work;

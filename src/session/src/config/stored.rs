@@ -5,7 +5,6 @@
 
 use super::{EVENTS, apply, visit_all};
 use crate::answer::{Answer, Context};
-use crate::reply::ReplyExt;
 use crate::{Host, NodeInfo, Telemetry};
 use ringdove_commands::command::CommandError;
 use ringdove_core::acl::DEFAULT_USER;

@@ -118,10 +118,10 @@ impl Pipeline {
             self.put_pushes(host);
         }
         let mut has_read: bool = false;
-        if spec.route == Route::Session(SessionOp::Exec) {
+        if matches!(spec.route, Route::Session(SessionOp::Exec)) {
             // A CLIENT CACHING in the transaction only runs after the reads, so all reads are tracked.
             let chooses = |args: &[&[u8]]| {
-                resolve(args).is_ok_and(|spec| spec.route == Route::Session(SessionOp::ClientCaching))
+                resolve(args).is_ok_and(|spec| matches!(spec.route, Route::Session(SessionOp::ClientCaching)))
             };
             if self.session.queued_commands().any(|args| chooses(&args)) {
                 let mode = self.session.info.tracking.as_ref().map(|options| options.mode);
@@ -137,7 +137,7 @@ impl Pipeline {
         }
         self.has_tracked_reads |= self.observe_one(spec, args, self.session.info.database, host) || has_read;
         // As in Redis, CLIENT CACHING outlasts MULTI and the other subcommands of CLIENT.
-        if spec.route != Route::Session(SessionOp::Multi) && !spec.name.starts_with("client|") {
+        if !matches!(spec.route, Route::Session(SessionOp::Multi)) && !spec.name.starts_with("client|") {
             self.session.hooks.set(Hooks::CACHING, false);
         }
     }

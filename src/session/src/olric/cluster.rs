@@ -7,7 +7,6 @@
 //! During an upgrade, nodes of earlier builds are not listed, because they don't know Olric's commands.
 
 use crate::host::NodeInfo;
-use crate::reply::ReplyExt;
 use ringdove_commands::command::CommandError;
 use ringdove_core::ids::NodeId;
 use ringdove_core::resp::ReplyWriter;

@@ -3,7 +3,6 @@
 use super::arguments::invalid;
 use super::words::Words;
 use super::work::{Next, Step};
-use crate::reply::ReplyExt;
 use regex::bytes::{Regex, RegexBuilder};
 use ringdove_commands::command::CommandError;
 use ringdove_core::ids::PartitionId;

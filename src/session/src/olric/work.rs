@@ -5,7 +5,6 @@ use super::entry::Entry;
 use super::errors::{KEY_FOUND, KEY_NOT_FOUND, KEY_TOO_LARGE, LOCK_NOT_ACQUIRED, NO_SUCH_LOCK};
 use super::scan::{self, Scan};
 use super::words::Words;
-use crate::reply::ReplyExt;
 use ringdove_commands::command::{CommandError, DMapOp};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::resp::{Reply, ReplyWriter};

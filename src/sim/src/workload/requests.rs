@@ -36,7 +36,7 @@ impl PendingRequests {
     pub(super) fn note_kind(&mut self, request_id: RequestId, op: &Op<'_>) {
         let kind = OpKind {
             wait_us: op.wait_us(),
-            is_cancellable: op.is_cancellable || op.wait_us() > 0,
+            is_cancellable: op.waits(),
             takes_lock: matches!(op.spec.name, "rd.lock" | "rd.lockwait"),
             needs_log: false,
         };

@@ -14,8 +14,8 @@ use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot};
 use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::resp::{Reply, ReplyLimits};
 use ringdove_core::small_map::SmallMap;
+use ringdove_families::stream::StreamId;
 use ringdove_session::{Call, Calls};
-use ringdove_store::value::stream::StreamId;
 use std::collections::BTreeMap;
 use std::ops::Range;
 

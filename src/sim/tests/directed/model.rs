@@ -7,10 +7,14 @@ use ringdove_core::mutants::Mutation;
 use ringdove_core::resp::{Reply, ReplyLimits};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
+use ringdove_families::hash::HASH;
+use ringdove_families::list::LIST;
+use ringdove_families::set::SET;
+use ringdove_families::sorted_set::SORTED_SET;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::random::Random;
 use ringdove_sim::testing::{SECOND_US, arrived, formed_with, runs_all, seeds_at_least, submit, whole};
-use ringdove_store::EntryKind::{self, Hash, List, Set, SortedSet};
+use ringdove_store::EntryKind;
 use std::collections::BTreeSet;
 
 const SETTINGS: ClusterSettings =
@@ -48,9 +52,9 @@ impl Model {
     fn fill(&mut self) -> String {
         self.elements = (0..self.size).map(|number| (0, name_of(number))).collect();
         let (command, before, after) = match self.kind {
-            Hash => ("HSET", "", ",0"),
-            List => ("RPUSH", "", ""),
-            Set => ("SADD", "", ""),
+            HASH => ("HSET", "", ",0"),
+            LIST => ("RPUSH", "", ""),
+            SET => ("SADD", "", ""),
             _ => ("ZADD", "0,", ""),
         };
         let elements: String =
@@ -67,7 +71,7 @@ impl Model {
         self.remove(at);
         self.elements.push((number, name.to_owned()));
         match self.kind {
-            SortedSet => self.elements.sort(),
+            SORTED_SET => self.elements.sort(),
             _ => self.elements.sort_by(|one, other| one.1.cmp(&other.1)),
         }
         count(usize::from(at.is_none()))
@@ -75,7 +79,7 @@ impl Model {
 
     /// Encodes the elements as a reply.
     fn listed(&self, elements: &[(i64, String)]) -> Reply {
-        let has_numbers = matches!(self.kind, Hash | SortedSet);
+        let has_numbers = matches!(self.kind, HASH | SORTED_SET);
         let both = |(number, name): &(i64, String)| [Some(bulk(name)), has_numbers.then(|| bulk(number))];
         Reply::Array(elements.iter().flat_map(both).flatten().collect())
     }
@@ -85,12 +89,12 @@ impl Model {
         let (key, len) = (self.key.clone(), self.elements.len());
         let first = random.below((len - RANGE_DELETE_LEN) as u64) as usize;
         match (self.kind, random.below(2)) {
-            (List, 0) => {
+            (LIST, 0) => {
                 let kept = first..len - RANGE_DELETE_LEN;
                 self.elements = self.elements[kept.clone()].to_vec();
                 (format!("LTRIM,{key},{},{}", kept.start, kept.end - 1), Reply::Simple("OK".into()))
             }
-            (SortedSet, 0) => {
+            (SORTED_SET, 0) => {
                 self.elements.drain(first..first + RANGE_DELETE_LEN);
                 (
                     format!("ZREMRANGEBYRANK,{key},{first},{}", first + RANGE_DELETE_LEN - 1),
@@ -100,7 +104,7 @@ impl Model {
             (kind, _) => {
                 let popped: Vec<_> = self.elements.drain(..RANGE_DELETE_LEN).collect();
                 (
-                    format!("{},{key},{RANGE_DELETE_LEN}", if kind == List { "LPOP" } else { "ZPOPMIN" }),
+                    format!("{},{key},{RANGE_DELETE_LEN}", if kind == LIST { "LPOP" } else { "ZPOPMIN" }),
                     self.listed(&popped),
                 )
             }
@@ -112,7 +116,7 @@ impl Model {
     fn refill(&mut self) -> (String, Reply) {
         let mut before = self.elements.clone();
         let (command, len) = (self.fill(), before.len());
-        if self.kind == List {
+        if self.kind == LIST {
             self.elements.splice(..0, before);
             return (command, count(self.elements.len()));
         }
@@ -139,46 +143,46 @@ impl Model {
                 self.elements.clear();
                 (format!("DEL,{key}"), count(1))
             }
-            (List | SortedSet, _) if len > 2 * RANGE_DELETE_LEN && random.below(8) == 0 => self.cut(random),
-            (List | SortedSet, _) if len < self.size as usize && len > 10 && random.below(8) == 0 => {
+            (LIST | SORTED_SET, _) if len > 2 * RANGE_DELETE_LEN && random.below(8) == 0 => self.cut(random),
+            (LIST | SORTED_SET, _) if len < self.size as usize && len > 10 && random.below(8) == 0 => {
                 self.refill()
             }
-            (Hash, 0..=2) => (format!("HSET,{key},{name},{number}"), self.put(at, number, &name)),
-            (Hash, 3..=4) => {
+            (HASH, 0..=2) => (format!("HSET,{key},{name},{number}"), self.put(at, number, &name)),
+            (HASH, 3..=4) => {
                 self.put(at, sum, &name);
                 (format!("HINCRBY,{key},{name},{number}"), Reply::Integer(sum))
             }
-            (Hash, 5..=7) => (format!("HDEL,{key},{name}"), self.remove(at)),
-            (Hash, 8) => (format!("HGET,{key},{name}"), old.map_or(Reply::Null, bulk)),
-            (Hash, _) => (format!("HLEN,{key}"), count(len)),
-            (Set, 0..=2) => (format!("SADD,{key},{name}"), self.put(at, 0, &name)),
-            (Set, 3..=4) => (format!("SREM,{key},{name}"), self.remove(at)),
-            (Set, 5..=7) => (format!("SISMEMBER,{key},{name}"), count(at.iter().count())),
-            (Set, _) => (format!("SCARD,{key}"), count(len)),
-            (List, choice @ 0..=2) => {
+            (HASH, 5..=7) => (format!("HDEL,{key},{name}"), self.remove(at)),
+            (HASH, 8) => (format!("HGET,{key},{name}"), old.map_or(Reply::Null, bulk)),
+            (HASH, _) => (format!("HLEN,{key}"), count(len)),
+            (SET, 0..=2) => (format!("SADD,{key},{name}"), self.put(at, 0, &name)),
+            (SET, 3..=4) => (format!("SREM,{key},{name}"), self.remove(at)),
+            (SET, 5..=7) => (format!("SISMEMBER,{key},{name}"), count(at.iter().count())),
+            (SET, _) => (format!("SCARD,{key}"), count(len)),
+            (LIST, choice @ 0..=2) => {
                 let (command, at) = if choice == 0 { ("LPUSH", 0) } else { ("RPUSH", len) };
                 self.elements.insert(at, (0, name.clone()));
                 (format!("{command},{key},{name}"), count(len + 1))
             }
-            (List, 3) => (format!("LPOP,{key}"), bulk(self.elements.remove(0).1)),
-            (List, 4) => (format!("RPOP,{key}"), bulk(self.elements.remove(len - 1).1)),
-            (List, 5) => {
+            (LIST, 3) => (format!("LPOP,{key}"), bulk(self.elements.remove(0).1)),
+            (LIST, 4) => (format!("RPOP,{key}"), bulk(self.elements.remove(len - 1).1)),
+            (LIST, 5) => {
                 self.elements[from].1 = name.clone();
                 (format!("LSET,{key},{from},{name}"), ok)
             }
-            (List, 6) => {
+            (LIST, 6) => {
                 at.inspect(|&at| self.elements.insert(at, (0, name_of(0))));
                 let reply = at.map_or(Reply::Integer(-1), |_| count(len + 1));
                 (format!("LINSERT,{key},BEFORE,{name},{}", name_of(0)), reply)
             }
-            (List, 7) => (format!("LREM,{key},1,{name}"), self.remove(at)),
-            (List, 8) => {
+            (LIST, 7) => (format!("LREM,{key},1,{name}"), self.remove(at)),
+            (LIST, 8) => {
                 self.elements.remove(0);
                 (format!("LTRIM,{key},1,-1"), ok)
             }
-            (List, _) => (format!("LRANGE,{key},{from},{last}"), self.listed(&self.elements[few])),
-            (SortedSet, 0..=2) => (format!("ZADD,{key},{number},{name}"), self.put(at, number, &name)),
-            (SortedSet, 3..=4) => {
+            (LIST, _) => (format!("LRANGE,{key},{from},{last}"), self.listed(&self.elements[few])),
+            (SORTED_SET, 0..=2) => (format!("ZADD,{key},{number},{name}"), self.put(at, number, &name)),
+            (SORTED_SET, 3..=4) => {
                 self.put(at, sum, &name);
                 (format!("ZINCRBY,{key},{number},{name}"), bulk(sum))
             }
@@ -198,9 +202,9 @@ impl Model {
     /// The command that reads all elements.
     fn read(&self) -> String {
         match self.kind {
-            Hash => format!("HGETALL,{}", self.key),
-            List => format!("LRANGE,{},0,-1", self.key),
-            Set => format!("SMEMBERS,{}", self.key),
+            HASH => format!("HGETALL,{}", self.key),
+            LIST => format!("LRANGE,{},0,-1", self.key),
+            SET => format!("SMEMBERS,{}", self.key),
             _ => format!("ZRANGE,{},0,-1,WITHSCORES", self.key),
         }
     }
@@ -208,8 +212,8 @@ impl Model {
     /// Whether `reply` is the expected reply to [`Model::read`].
     fn is(&self, reply: &Reply) -> bool {
         let Reply::Array(found) = reply else { return false };
-        let mut elements: Vec<&[Reply]> = found.chunks(if self.kind == Hash { 2 } else { 1 }).collect();
-        if matches!(self.kind, Hash | Set) {
+        let mut elements: Vec<&[Reply]> = found.chunks(if self.kind == HASH { 2 } else { 1 }).collect();
+        if matches!(self.kind, HASH | SET) {
             elements
                 .sort_by_key(|element| if let Reply::Bulk(name) = &element[0] { Some(name) } else { None });
         }
@@ -300,7 +304,8 @@ fn collections_behave_as_their_model_while_nodes_come_and_go() {
             ..EngineConfig::default()
         };
         let (cluster, nodes) = formed_with(seed, config, SETTINGS, 3);
-        let shapes = [Hash, List, Set, SortedSet].into_iter().flat_map(|kind| SIZES.map(|size| (kind, size)));
+        let shapes =
+            [HASH, LIST, SET, SORTED_SET].into_iter().flat_map(|kind| SIZES.map(|size| (kind, size)));
         let model =
             |(kind, size)| Model { key: format!("{kind:?} {size} {seed}"), kind, size, elements: Vec::new() };
         let (models, random) = (shapes.map(model).collect(), Random::new(seed));
@@ -331,7 +336,7 @@ fn lists_and_sorted_sets_return_from_the_disks_as_their_model() {
         let (mut cluster, count) = (empty_cluster(seed, 2, Mutation::default()), 1 + seed as u16 % 2 * 2);
         (0..count).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
         let model = |kind| Model { key: format!("{kind:?}"), kind, size: SIZES[1], elements: Vec::new() };
-        let (models, random) = ([List, SortedSet].map(model).into(), Random::new(seed));
+        let (models, random) = ([LIST, SORTED_SET].map(model).into(), Random::new(seed));
         let mut run = Run { cluster, random, models, victim: NodeId(0), number: 0, seed };
         for _ in 0..5 {
             assert!(run.cluster.run_until(60 * SECOND_US, whole), "seed {seed}");

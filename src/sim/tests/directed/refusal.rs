@@ -88,7 +88,7 @@ fn well_formed_but_wrong_messages_are_refused_and_counted() {
             map: Default::default(),
             key: b"forged",
             value: b"v",
-            kind: EntryKind::String,
+            kind: EntryKind::STRING,
             expire_at_ms: 0,
             version: Version::MAX,
         },
@@ -280,7 +280,7 @@ fn digests_find_a_corrupted_replica_and_it_is_rebuilt() {
             map: Default::default(),
             key: b"rotten",
             value: b"bits",
-            kind: EntryKind::String,
+            kind: EntryKind::STRING,
             expire_at_ms: 0,
             version: Version(1),
         };

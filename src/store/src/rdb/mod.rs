@@ -1,50 +1,26 @@
-//! Redis's RDB serialization format. This module encodes and decodes single values for DUMP and RESTORE; the `file`
-//! submodule reads and writes whole files.
+//! The primitives of Redis's RDB serialization format: lengths, strings, and the footer of a dump. The data types build
+//! their encodings on them.
 //!
-//! A dump consists of a type byte, the value, the format version (2 bytes) and a CRC64 of all preceding bytes (8
-//! bytes). The version and the checksum are little-endian. There are many type bytes, because Redis dumps small
-//! collections in their in-memory encodings, which have changed between releases. [`decode`] reads the types of Redis
-//! 2.8 to 8.8 and of Valkey. [`encode`] writes only plain types, which Redis 4.0 and later can read. The exceptions are
-//! streams (Redis 7.0), hashes with expiring fields (7.4), and streams with entries that XNACK has released (8.8).
-//!
-//! This module holds only the framing and the primitives that all kinds of values share. Each kind defines its own type
-//! bytes and layouts in its file under `value/`, as a `Codec` (see `codec.rs`).
+//! A dump consists of a body, the format version (2 bytes) and a CRC64 of all preceding bytes (8 bytes). The version and
+//! the checksum are little-endian.
 
-pub(crate) mod batches;
-mod codec;
-pub mod file;
-#[cfg(test)]
-mod file_tests;
-mod forks;
 pub mod functions;
-mod listpack;
-mod packs;
 mod reader;
-mod scanner;
-#[cfg(test)]
-pub(crate) mod tests;
 
-pub(crate) use codec::{Chunk, Codec, Encoded, RdbType};
-pub(crate) use listpack::ListpackWriter;
-pub(crate) use packs::Pack;
-pub(crate) use reader::Reader;
-pub(crate) use scanner::{Scan, Scanner};
+pub use reader::{Length, Reader};
 
 use crate::elements::packed::EXPIRY_MS_MAX;
-use crate::{EntryKind, Value};
 use crc::{CRC_64_REDIS, Crc, Table};
 use thiserror::Error;
 
 /// The format version that is written by default. Redis 4.0, the first release with all plain types, introduced it.
-pub(crate) const VERSION: u16 = 8;
+pub const VERSION: u16 = 8;
 /// The newest format version that can be read (Redis 8.8).
-const VERSION_MAX: u16 = 14;
+pub const VERSION_MAX: u16 = 14;
 /// The format version of Valkey 9. Earlier releases of Valkey write the format of Redis 7.2.
-const VALKEY_VERSION: u16 = 80;
-/// The size of the footer, which holds the version and the checksum.
-#[cfg(test)]
-const FOOTER_BYTES: usize = 2 + 8;
-static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+pub const VALKEY_VERSION: u16 = 80;
+/// The checksum of dumps and files.
+pub static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 /// An error from decoding a dump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -55,16 +31,6 @@ pub enum DumpError {
     /// The payload is malformed, has an unsupported type, or exceeds the size limit.
     #[error("Bad data format")]
     Format,
-}
-
-/// A decoded value.
-#[derive(Debug)]
-pub struct Dumped {
-    /// The kind of the value: a string or a collection.
-    pub kind: EntryKind,
-    /// The contents, as a flat sequence. The file of each kind under `value/` says what its items mean. A hash, for
-    /// example, alternates fields and values.
-    pub items: Items,
 }
 
 /// A sequence of byte strings, stored in one buffer.
@@ -79,7 +45,8 @@ pub struct Items {
 }
 
 impl Items {
-    fn new(bytes_max: usize) -> Items {
+    /// An empty sequence that may allocate `bytes_max` bytes.
+    pub fn new(bytes_max: usize) -> Items {
         Items { text: Vec::new(), ends: Vec::new(), expiries: Vec::new(), bytes_left: bytes_max }
     }
 
@@ -100,7 +67,7 @@ impl Items {
     }
 
     /// Iterates over the items two at a time.
-    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+    pub fn pairs(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let mut items = self.iter();
         std::iter::from_fn(move || Some((items.next()?, items.next()?)))
     }
@@ -112,17 +79,17 @@ impl Items {
 
     /// Moves all items into the returned value, so that a decoder can convert them. Their memory still counts against
     /// the allocation limit of `self`.
-    pub(crate) fn take(&mut self) -> Items {
+    pub fn take(&mut self) -> Items {
         std::mem::replace(self, Items::new(self.bytes_left))
     }
 
     /// An empty sequence for temporary use, which may allocate as much as `self` still may.
-    pub(crate) fn scratch(&self) -> Items {
+    pub fn scratch(&self) -> Items {
         Items::new(self.bytes_left)
     }
 
     /// Appends the expiry of the next element. Fails if the store cannot represent so late a time.
-    pub(crate) fn push_expiry(&mut self, expire_at_ms: u64) -> Result<(), DumpError> {
+    pub fn push_expiry(&mut self, expire_at_ms: u64) -> Result<(), DumpError> {
         self.spend(size_of::<u64>())?;
         self.expiries.push(expire_at_ms);
         if expire_at_ms > EXPIRY_MS_MAX { Err(DumpError::Format) } else { Ok(()) }
@@ -134,20 +101,22 @@ impl Items {
         Ok(())
     }
 
-    pub(crate) fn push(&mut self, item: &[u8]) -> Result<(), DumpError> {
+    /// Appends an item. Fails at the allocation limit.
+    pub fn push(&mut self, item: &[u8]) -> Result<(), DumpError> {
         self.spend(item.len() + size_of::<usize>())?;
         self.text.extend_from_slice(item);
         self.ends.push(self.text.len());
         Ok(())
     }
 
-    fn push_integer(&mut self, number: i64) -> Result<(), DumpError> {
+    /// Appends a number as decimal text.
+    pub fn push_integer(&mut self, number: i64) -> Result<(), DumpError> {
         self.push(itoa::Buffer::new().format(number).as_bytes())
     }
 
     /// Whether the items form a valid collection with `step` items per element. There must be at least one element, no
     /// item may be left over, and all names must differ. The name of an element is its first item.
-    pub(crate) fn are_unique_elements(&self, step: usize) -> bool {
+    pub fn are_unique_elements(&self, step: usize) -> bool {
         !self.is_empty() && self.len().is_multiple_of(step) && !self.has_duplicates(step)
     }
 
@@ -158,21 +127,8 @@ impl Items {
     }
 }
 
-/// Decodes a dump. Allocates at most a small multiple of `bytes_max`.
-///
-/// # Errors
-/// See [`DumpError`].
-pub fn decode(dump: &[u8], bytes_max: usize) -> Result<Dumped, DumpError> {
-    let body = open(dump)?;
-    let (mut reader, mut items) = (Reader::new(body), Items::new(bytes_max));
-    let (kind, codec, rdb_type) = codec::find(reader.byte()?).ok_or(DumpError::Format)?;
-    (rdb_type.decode)(&mut reader, &mut items)?;
-    let is_valid = reader.is_empty() && (codec.is_valid)(&items);
-    if is_valid { Ok(Dumped { kind, items }) } else { Err(DumpError::Format) }
-}
-
 /// Checks the footer of a dump, and returns the bytes before it.
-fn open(dump: &[u8]) -> Result<&[u8], DumpError> {
+pub fn open(dump: &[u8]) -> Result<&[u8], DumpError> {
     let (rest, checksum) = dump.split_last_chunk::<8>().ok_or(DumpError::Footer)?;
     let (body, version) = rest.split_last_chunk::<2>().ok_or(DumpError::Footer)?;
     let is_intact = CHECKSUM.checksum(rest) == u64::from_le_bytes(*checksum);
@@ -180,20 +136,6 @@ fn open(dump: &[u8]) -> Result<&[u8], DumpError> {
         return Err(DumpError::Footer);
     }
     Ok(body)
-}
-
-/// Appends the dump of a value, without the elements that have expired at the wall time `now_ms`. Returns false if
-/// Redis has no such type.
-pub fn encode(value: &Value<'_>, now_ms: u64, out: &mut Vec<u8>) -> bool {
-    let start = out.len();
-    let version = encode_value(value, now_ms, out);
-    version.map(|version| push_footer(start, version, out)).is_some()
-}
-
-/// Appends the type byte and the value, and returns the format version needed to read them.
-fn encode_value(value: &Value<'_>, now_ms: u64, out: &mut Vec<u8>) -> Option<u16> {
-    let whole = Chunk { from: 0, bytes_max: None, now_ms };
-    Some((value.kind().rdb()?.encode)(value, whole, out).version)
 }
 
 /// Turns a type byte and a value into a dump, by appending the version and the checksum.
@@ -204,17 +146,19 @@ pub fn seal(value: &[u8]) -> Vec<u8> {
 }
 
 /// Appends the footer of the dump that begins at `start`.
-fn push_footer(start: usize, version: u16, out: &mut Vec<u8>) {
+pub fn push_footer(start: usize, version: u16, out: &mut Vec<u8>) {
     out.extend_from_slice(&version.to_le_bytes());
     let checksum = CHECKSUM.checksum(&out[start..]);
     out.extend_from_slice(&checksum.to_le_bytes());
 }
 
-pub(crate) fn push_len(len: usize, out: &mut Vec<u8>) {
+/// Appends a length.
+pub fn push_len(len: usize, out: &mut Vec<u8>) {
     push_number(len as u64, out);
 }
 
-pub(crate) fn push_number(number: u64, out: &mut Vec<u8>) {
+/// Appends a number that is encoded like a length.
+pub fn push_number(number: u64, out: &mut Vec<u8>) {
     match number {
         0..64 => out.push(number as u8),
         64..16_384 => out.extend([0x40 | (number >> 8) as u8, number as u8]),
@@ -231,7 +175,8 @@ pub(crate) fn push_number(number: u64, out: &mut Vec<u8>) {
     }
 }
 
-pub(crate) fn push_string(text: &[u8], out: &mut Vec<u8>) {
+/// Appends a string without compression.
+pub fn push_string(text: &[u8], out: &mut Vec<u8>) {
     push_len(text.len(), out);
     out.extend_from_slice(text);
 }

@@ -1,20 +1,22 @@
-//! Decodes the primitives of RDB from a byte slice: lengths, strings and sequences of strings. The compact encodings of
-//! small collections are in `packs.rs`.
+//! Decodes the primitives of RDB from a byte slice: lengths, strings and sequences of strings.
 
-use super::{DumpError, Items, Pack};
+use super::{DumpError, Items};
 use std::borrow::Cow;
 
 /// A length, or how a string is encoded.
-pub(super) enum Length {
+pub enum Length {
+    /// A length.
     Plain(u64),
+    /// The string is an integer of 1, 2 or 4 bytes (0 to 2), or compressed (3).
     Special(u8),
 }
 
 /// A cursor over the bytes that are not yet decoded.
 #[derive(Clone)]
-pub(crate) struct Reader<'a>(&'a [u8]);
+pub struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
+    /// Starts at the first of these bytes.
     pub fn new(bytes: &'a [u8]) -> Reader<'a> {
         Reader(bytes)
     }
@@ -24,18 +26,21 @@ impl<'a> Reader<'a> {
         self.0.is_empty()
     }
 
+    /// Reads `len` bytes.
     pub fn take(&mut self, len: usize) -> Result<&'a [u8], DumpError> {
         let (taken, rest) = self.0.split_at_checked(len).ok_or(DumpError::Format)?;
         self.0 = rest;
         Ok(taken)
     }
 
+    /// Reads `N` bytes.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], DumpError> {
         let (taken, rest) = self.0.split_first_chunk().ok_or(DumpError::Format)?;
         self.0 = rest;
         Ok(*taken)
     }
 
+    /// Reads one byte.
     pub fn byte(&mut self) -> Result<u8, DumpError> {
         self.array().map(|[byte]| byte)
     }
@@ -45,7 +50,8 @@ impl<'a> Reader<'a> {
         self.0.first().copied().ok_or(DumpError::Format)
     }
 
-    pub(super) fn length(&mut self) -> Result<Length, DumpError> {
+    /// Reads a length, or the encoding of a string.
+    pub fn length(&mut self) -> Result<Length, DumpError> {
         let first = self.byte()?;
         let length = match first >> 6 {
             0 => u64::from(first),
@@ -112,12 +118,6 @@ impl<'a> Reader<'a> {
             items.push(&string)?;
         }
         Ok(())
-    }
-
-    /// Reads a string that contains a compact encoding, and appends the items in it.
-    pub fn pack(&mut self, pack: Pack, items: &mut Items) -> Result<(), DumpError> {
-        let bytes = self.string(items)?;
-        pack.read(&bytes, items)
     }
 }
 

@@ -80,7 +80,7 @@ impl RecordLog {
     }
 
     /// Appends one effect on a key whose hash is known (`None` if it concerns all keys of a map).
-    #[inline]
+    #[inline(always)]
     pub fn push_hashed(&mut self, effect: &Effect<'_>, hash: Option<u64>) {
         if !self.counts_only {
             encode(effect, &mut self.bytes);

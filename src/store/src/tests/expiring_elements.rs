@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::elements::{Change, Element, packed};
+use crate::testing::HASH;
 
 /// Value and expiry by name.
 type Fields = BTreeMap<Vec<u8>, (Vec<u8>, u64)>;
@@ -17,8 +18,7 @@ fn is_live(expire_at_ms: u64, now_ms: u64) -> bool {
 fn change(primary: &mut Primary, key: &[u8], changes: &[Change<'_>]) -> (usize, usize) {
     let mut bytes = Vec::new();
     changes.iter().for_each(|change| packed::push(change, &mut bytes));
-    let changed =
-        primary.keyspace().change(KeyRef::new(UNNAMED, key), EntryKind::Hash, &bytes, 0).expect("a hash");
+    let changed = primary.keyspace().change(KeyRef::new(UNNAMED, key), HASH, &bytes, 0).expect("a hash");
     (changed.added, changed.removed)
 }
 
@@ -31,7 +31,7 @@ fn check(primary: &mut Primary, key: &[u8], model: &Fields) {
         .collect();
     let mut keys = primary.keyspace();
     let Some(entry) = keys.peek(KeyRef::new(UNNAMED, key)) else { return assert!(live.is_empty()) };
-    let hash = entry.value.collection(EntryKind::Hash).expect("a hash").at_time(now_ms);
+    let hash = entry.value.collection(HASH).expect("a hash").at_time(now_ms);
     assert_eq!((hash.len(), hash.is_empty()), (live.len(), false));
     let found = hash.iter().map(|field| (field.name.to_vec(), (field.value.to_vec(), field.expire_at_ms)));
     assert_eq!(found.collect::<Fields>(), live);
@@ -101,7 +101,7 @@ fn expired_fields_are_hidden_at_once_and_removed_in_steps() {
             fields.retain(|_, (_, expire_at_ms)| *expire_at_ms == 0);
             check(&mut primary, &[*hash as u8], fields);
             let held = primary.shard.get(&primary.arena, KeyRef::new(UNNAMED, &[*hash as u8]));
-            let stored = held.and_then(|entry| entry.value.collection(EntryKind::Hash));
+            let stored = held.and_then(|entry| entry.value.collection(HASH));
             assert_eq!(stored.map_or(0, |stored| stored.len()), fields.len(), "nothing is hidden");
         }
         primary.shard.release(&mut primary.arena);

@@ -114,7 +114,7 @@ fn pages_take_little_more_memory_than_their_string() {
     }
     primary.shard.scan(&primary.arena, 0, usize::MAX, |entry| {
         assert!((1_000_000..1_100_000).contains(&entry.value.len()), "{}", entry.value.len());
-        assert_eq!(entry.value.kind(), EntryKind::PagedString);
+        assert_eq!(entry.value.kind(), EntryKind::PAGED_STRING);
     });
 }
 
@@ -124,7 +124,7 @@ fn a_record_with_an_impossible_page_is_refused() {
     let is_accepted = |change: Change<'_>| {
         let (mut changes, mut record) = (Vec::new(), Vec::new());
         packed::push(&change, &mut changes);
-        let (kind, version) = (EntryKind::PagedString, Version(1));
+        let (kind, version) = (EntryKind::PAGED_STRING, Version(1));
         encode(
             &Effect::Change { map: UNNAMED, key: b"k", changes: &changes, kind, expire_at_ms: 0, version },
             &mut record,

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::elements::{Change, Element, packed};
+use crate::testing::{HASH, LIST, SORTED_SET};
 
 /// Value and name of each element, in their order.
 type Model = Vec<([u8; 8], [u8; 8])>;
@@ -28,7 +29,7 @@ fn elements_of(shard: &Shard, arena: &Arena, key: KeyRef<'_>) -> Model {
 
 #[test]
 fn a_range_delete_is_one_short_record_and_is_freed_for_each_key() {
-    for kind in [EntryKind::List, EntryKind::SortedSet] {
+    for kind in [LIST, SORTED_SET] {
         let mut primary = Primary::new();
         let (mut backup, mut backup_arena) = (Shard::new(), Arena::new());
         let [key, copy] = [b"key", b"two"].map(|key| KeyRef::new(SESSIONS, key));
@@ -69,7 +70,7 @@ fn a_range_delete_is_one_short_record_and_is_freed_for_each_key() {
 /// some elements of a collection when it applies a range delete.
 #[test]
 fn a_partial_replica_applies_a_range_delete() {
-    for kind in [EntryKind::List, EntryKind::SortedSet] {
+    for kind in [LIST, SORTED_SET] {
         // The replica has no elements, one leaf of elements, or many leaves.
         for every in [5_000, 250, 2] {
             let (mut primary, mut partial) = (Primary::new(), Primary::new());
@@ -92,8 +93,8 @@ fn a_range_delete_that_fits_no_collection_removes_nothing() {
     let mut primary = Primary::new();
     primary.put(b"text", b"value");
     let [hash, list] = [b"hash", b"list"].map(|key| KeyRef::new(UNNAMED, key));
-    put(&mut primary, hash, EntryKind::Hash, &numbered(0..1_000));
-    put(&mut primary, list, EntryKind::List, &numbered(0..1_000));
+    put(&mut primary, hash, HASH, &numbered(0..1_000));
+    put(&mut primary, list, LIST, &numbered(0..1_000));
     let middle = 500u64.to_be_bytes();
     for (key, from, until) in [(b"text", &b""[..], &b"z"[..]), (b"hash", b"", b"z"), (b"list", &middle, b"")]
     {
@@ -102,7 +103,7 @@ fn a_range_delete_that_fits_no_collection_removes_nothing() {
             key,
             from,
             until,
-            kind: EntryKind::List,
+            kind: LIST,
             expire_at_ms: 0,
             version: Version(9),
         };
@@ -116,7 +117,7 @@ fn a_range_delete_that_fits_no_collection_removes_nothing() {
 #[test]
 fn a_deleted_range_does_not_count_against_the_budget_of_its_map() {
     let (mut primary, key) = (Primary::new(), KeyRef::new(BOUNDED, b"key"));
-    put(&mut primary, key, EntryKind::SortedSet, &numbered(0..20_000));
+    put(&mut primary, key, SORTED_SET, &numbered(0..20_000));
     assert!(primary.keyspace().delete_range(key, 100..20_000));
     primary.keyspace().trim_maps(|_| false);
     assert_eq!(elements_of(&primary.shard, &primary.arena, key).len(), 100);

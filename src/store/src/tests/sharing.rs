@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::elements::{Change, Element, packed};
+use crate::testing::HASH;
 
 /// Value and expiry by name.
 type Fields = BTreeMap<Vec<u8>, (Vec<u8>, u64)>;
@@ -16,7 +17,7 @@ fn key_of(number: u64) -> [u8; 8] {
 fn change(primary: &mut Primary, map: MapId, key: &[u8], changes: &[Change<'_>]) {
     let mut bytes = Vec::new();
     changes.iter().for_each(|change| packed::push(change, &mut bytes));
-    primary.keyspace().change(KeyRef::new(map, key), EntryKind::Hash, &bytes, 0);
+    primary.keyspace().change(KeyRef::new(map, key), HASH, &bytes, 0);
 }
 
 /// A hash of this many fields, which have values of 40 bytes.
@@ -34,7 +35,7 @@ fn copy(keys: &mut Keyspace<'_>, from: KeyRef<'_>, to: KeyRef<'_>) {
 }
 
 fn fields_of(shard: &Shard, arena: &Arena, key: KeyRef<'_>) -> Fields {
-    let stored = shard.get(arena, key).and_then(|entry| entry.value.collection(EntryKind::Hash));
+    let stored = shard.get(arena, key).and_then(|entry| entry.value.collection(HASH));
     let fields = stored.into_iter().flat_map(|hash| hash.iter());
     fields.map(|field| (field.name.to_vec(), (field.value.to_vec(), field.expire_at_ms))).collect()
 }

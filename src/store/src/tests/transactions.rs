@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::elements::{Change, Element, packed};
+use crate::testing::{HASH, LIST, SORTED_SET};
 
-const KINDS: [EntryKind; 3] = [EntryKind::List, EntryKind::SortedSet, EntryKind::Hash];
+const KINDS: [EntryKind; 3] = [LIST, SORTED_SET, HASH];
 
 fn key(name: &[u8]) -> KeyRef<'_> {
     KeyRef::new(UNNAMED, name)
@@ -11,7 +12,7 @@ fn key(name: &[u8]) -> KeyRef<'_> {
 
 /// Sets the elements with these numbers as names. A `value` of 0 removes them. Odd values of a hash expire.
 fn change(keys: &mut Keyspace<'_>, name: &[u8], kind: EntryKind, numbers: std::ops::Range<u64>, value: u64) {
-    let expire_at_ms = if kind == EntryKind::Hash && value % 2 == 1 { START_MS + 9_000 } else { 0 };
+    let expire_at_ms = if kind == HASH && value % 2 == 1 { START_MS + 9_000 } else { 0 };
     let mut bytes = Vec::new();
     for name in numbers.map(u64::to_be_bytes) {
         let put = Change::Put(Element { name: &name, value: &value.to_be_bytes(), expire_at_ms });
@@ -84,7 +85,7 @@ fn the_memory_of_a_transaction_does_not_depend_on_the_size_of_a_collection() {
         let mut keys = primary.keyspace();
         keys.begin_transaction();
         change(&mut keys, b"k", kind, 5..7, 4);
-        assert_eq!(keys.delete_range(key(b"k"), 0..10), kind != EntryKind::Hash);
+        assert_eq!(keys.delete_range(key(b"k"), 0..10), kind != HASH);
         keys.set_expiry(key(b"k"), START_MS + 5_000);
         assert!(keys.undo_bytes() + keys.logged_bytes() < 1_000);
         keys.delete_range(key(b"k"), 10..30_000);
@@ -102,13 +103,13 @@ fn repeated_changes_keep_one_earlier_version_of_an_entry() {
     let mut primary = Primary::new();
     let (mut backup, mut backup_arena) = (Shard::new(), Arena::new());
     primary.put(b"text", &[0; 5_000]);
-    (0..40).for_each(|name| change(&mut primary.keyspace(), &[name], EntryKind::Hash, 0..20, 2));
+    (0..40).for_each(|name| change(&mut primary.keyspace(), &[name], HASH, 0..20, 2));
     let used = primary.shard.entry_bytes();
     let mut keys = primary.keyspace();
     keys.begin_transaction();
     (0..=255).for_each(|byte| _ = keys.put(key(b"text"), Value::string(&[byte; 5_000]), 0));
     assert!(keys.logged() == 256 && keys.logged_bytes() < 12_000);
-    (0..2_000).for_each(|step| change(&mut keys, &[(step % 40) as u8], EntryKind::Hash, 0..1, 2 + 2 * step));
+    (0..2_000).for_each(|step| change(&mut keys, &[(step % 40) as u8], HASH, 0..1, 2 + 2 * step));
     assert!(keys.undo_bytes() < 15_000);
     assert_eq!(keys.shard.entry_bytes(), 2 * used);
     keys.commit();
@@ -136,12 +137,12 @@ fn a_paused_shard_is_left_alone_while_another_shard_defragments_the_arena() {
     let (mut primary, mut other) = (Primary::new(), Shard::new());
     let value = [7; 4_000];
     for number in 0..3_000u32 {
-        let (map, key, kind, version) = (UNNAMED, &number.to_be_bytes(), EntryKind::String, Version(1));
+        let (map, key, kind, version) = (UNNAMED, &number.to_be_bytes(), EntryKind::STRING, Version(1));
         let put = Effect::Put { map, key, value: &value, kind, expire_at_ms: 0, version };
         let shard = if number % 50 == 0 { &mut primary.shard } else { &mut other };
         shard.apply(&mut primary.arena, &put, primary.now);
     }
-    change(&mut primary.keyspace(), b"set", EntryKind::SortedSet, 0..2_000, 2);
+    change(&mut primary.keyspace(), b"set", SORTED_SET, 0..2_000, 2);
     primary.keyspace().delete_range(key(b"set"), 0..1_000);
     let before = contents(&primary.shard, &primary.arena);
     let mut keys = primary.keyspace();

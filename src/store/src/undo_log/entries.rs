@@ -13,7 +13,7 @@ use crate::entry::{self, EntryView};
 use crate::index::IndexPosition;
 use crate::keyspace::Keyspace;
 use crate::usage::Usage;
-use crate::value::{EntryKind, Value};
+use crate::{EntryKind, Value};
 use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::{Mutant, Mutation};
@@ -172,7 +172,7 @@ impl Keyspace<'_> {
                 Action::Remove => _ = self.shard.remove(self.arena, self.changed_entry(&key).0, key.hash),
                 Action::InsertEmpty => {
                     let head = Head { expire_at_ms: 0, version: Version(0), usage: Usage::default() };
-                    self.shard.put_at(self.arena, None, &head.view(&key, EntryKind::String), key.hash);
+                    self.shard.put_at(self.arena, None, &head.view(&key, EntryKind::STRING), key.hash);
                 }
                 Action::PutBack(id) => self.shard.put_back(self.arena, id, key.hash),
                 Action::Revert(head, saved) => self.revert(&key, head, saved),

@@ -1,10 +1,10 @@
 //! The pages of strings that a transaction has changed. They are logged at the end of the transaction, so that a loop
 //! of `SETBIT` or `APPEND` logs each page only once.
 
+use crate::EntryKind;
 use crate::entry::EntryView;
 use crate::keyspace::Keyspace;
 use crate::record::Effect;
-use crate::value::EntryKind;
 use crate::value::paged_string::{PAGE_BYTES, PageNumber, push_page};
 use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
@@ -71,7 +71,7 @@ impl Keyspace<'_> {
         for ((map, key), numbers) in std::mem::take(&mut undo_log.pages.by_key) {
             let key: KeyRef<'_> = KeyRef::new(map, &key);
             let Some(entry) = self.shard.get(self.arena, key) else { continue };
-            let Some(pages) = entry.value.collection(EntryKind::PagedString) else { continue };
+            let Some(pages) = entry.value.collection(EntryKind::PAGED_STRING) else { continue };
             let mut changes: Vec<u8> = Vec::new();
             for number in numbers {
                 pages

@@ -3,20 +3,17 @@
 use super::{EntryKind, Value};
 use crate::elements::{Element, Elements, Iter, Order, packed};
 
-/// The longest element that Redis stores in a list pack.
-const LISTPACK_BYTES_MAX: usize = 64;
-
 /// A read-only view of a collection's elements. The view can hide elements that have expired.
 #[derive(Clone, Copy, Debug)]
 pub struct Collection<'a> {
-    pub(super) stored: Stored<'a>,
+    stored: Stored<'a>,
     /// Elements that expire up to this time are skipped, in wall milliseconds. 0 skips none.
     now_ms: u64,
 }
 
 /// The elements of a collection, as they are stored.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Stored<'a> {
+enum Stored<'a> {
     /// Packed into the bytes of the entry.
     Small(&'a [u8]),
     /// Stored outside the entry.
@@ -114,8 +111,18 @@ impl<'a> Collection<'a> {
         }
     }
 
+    /// How many elements come before this value and name. The collection must be ordered by value.
+    pub fn rank_of(&self, value: &[u8], name: &[u8]) -> usize {
+        match self.stored {
+            Stored::Small(bytes) => {
+                packed::elements(bytes).take_while(|it| (it.value, it.name) < (value, name)).count()
+            }
+            Stored::Large(elements) => elements.rank_of(value, name),
+        }
+    }
+
     /// The number of elements whose names are below `name`. The collection must be ordered by name.
-    pub(super) fn count_before(&self, name: &[u8]) -> usize {
+    pub fn count_before(&self, name: &[u8]) -> usize {
         match self.stored {
             Stored::Small(bytes) => packed::elements(bytes).take_while(|element| element.name < name).count(),
             Stored::Large(elements) => elements.count_before(name),
@@ -123,7 +130,7 @@ impl<'a> Collection<'a> {
     }
 
     /// The elements whose names are at least `name`. The collection must be ordered by name.
-    pub(super) fn iter_from_name(&self, name: &[u8]) -> Iter<'a> {
+    pub fn iter_from_name(&self, name: &[u8]) -> Iter<'a> {
         match self.stored {
             Stored::Small(bytes) => Iter::packed(&bytes[packed::seek(Order::Name, bytes, name).0.start..]),
             Stored::Large(elements) => elements.iter_from_name(name),
@@ -131,7 +138,7 @@ impl<'a> Collection<'a> {
     }
 
     /// The elements whose names are below `name`, in descending order. The collection must be ordered by name.
-    pub(super) fn iter_before_name(&self, name: &[u8]) -> impl Iterator<Item = Element<'a>> + use<'a> {
+    pub fn iter_before_name(&self, name: &[u8]) -> impl Iterator<Item = Element<'a>> + use<'a> {
         let (small, large) = match self.stored {
             Stored::Small(bytes) => (Some(&bytes[..packed::seek(Order::Name, bytes, name).0.start]), None),
             Stored::Large(elements) => (None, Some(elements.leaves_before(name))),
@@ -167,14 +174,4 @@ impl<'a> Collection<'a> {
             }
         }
     }
-}
-
-/// The reply to OBJECT ENCODING for a collection that Redis keeps as a list pack up to `count_max` elements.
-pub(super) fn encoding(value: &Value<'_>, count_max: usize) -> &'static str {
-    let is_listpack = value.collection(value.kind).is_some_and(|collection| {
-        let is_short =
-            |element: Element<'_>| element.name.len().max(element.value.len()) <= LISTPACK_BYTES_MAX;
-        collection.len() <= count_max && collection.iter().all(is_short)
-    });
-    if is_listpack { "listpack" } else { "hashtable" }
 }

@@ -1,16 +1,11 @@
 //! Locks. The value is the fencing token that the lock was granted with (incarnation, epoch, sequence: 8 bytes each,
 //! little-endian), then the owner. The lock's lease ends when the entry expires.
 
-use super::{EntryKind, Traits, Value, ValueBuf};
+use super::{EntryKind, Value, ValueBuf};
 use ringdove_core::ids::{Epoch, Incarnation, Sequence};
 use ringdove_core::token::FencingToken;
 
 const TOKEN_BYTES: usize = 24;
-
-/// Locks are guarded, which means that only the lock commands may change them. Fencing tokens are only ordered per key,
-/// so a lock must not be moved to another key, and overwriting a lock would release it without its holder noticing.
-pub(super) const TRAITS: Traits =
-    Traits { name: "lock", is_guarded: true, order: None, encoding: |_| "lock", rdb: None };
 
 /// A lock that is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +22,7 @@ impl<'a> Lock<'a> {
 
     /// Decodes a lock; `None` if the value is of another kind.
     pub fn of(value: &Value<'a>) -> Option<Lock<'a>> {
-        let (token, owner) = value.bytes_of(EntryKind::Lock)?.split_first_chunk::<TOKEN_BYTES>()?;
+        let (token, owner) = value.bytes_of(EntryKind::LOCK)?.split_first_chunk::<TOKEN_BYTES>()?;
         let word =
             |at: usize| token[at..at + 8].iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte));
         let token = FencingToken {
@@ -46,6 +41,6 @@ impl<'a> Lock<'a> {
             bytes.extend_from_slice(&word.to_le_bytes());
         }
         bytes.extend_from_slice(self.owner);
-        ValueBuf::new(EntryKind::Lock, bytes)
+        ValueBuf::new(EntryKind::LOCK, bytes)
     }
 }

@@ -5,23 +5,12 @@
 //! string, which each replica converts by itself. No record describes that conversion.
 
 use super::collection::Collection;
-use super::{Traits, string};
-use crate::elements::{Change, Element, Elements, Order, packed};
-use crate::rdb::Codec;
+use crate::elements::{Change, Element, Elements, packed};
 use ringdove_core::limits::VALUE_BYTES_MAX;
 use std::ops::Range;
 
 /// The length of a page. With its name and the overhead of a leaf, a page fills an allocation of 1 KiB.
 pub const PAGE_BYTES: usize = 992;
-
-pub(super) const TRAITS: Traits = Traits {
-    name: "string",
-    is_guarded: false,
-    order: Some(Order::Name),
-    encoding: |_| "raw",
-    // A decoded string is always whole.
-    rdb: Some(Codec { types: &[], ..string::RDB }),
-};
 
 /// The position of a page in its string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

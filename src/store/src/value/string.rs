@@ -2,48 +2,10 @@
 //! has changed a part of a long string, the string is stored in [pages](super::paged_string).
 
 use super::paged_string::Pages;
-use super::{EntryKind, Traits, Value};
-use crate::rdb::{Codec, Encoded, RdbType, VERSION, push_len};
+use super::{EntryKind, Value};
 use ringdove_core::large::LargeValue;
-use ringdove_core::number::parse_integer;
 use std::borrow::Cow;
 use std::ops::Range;
-
-/// The longest string that Redis stores with the encoding `embstr`.
-const EMBEDDED_BYTES_MAX: usize = 44;
-
-pub(super) const TRAITS: Traits = Traits {
-    name: "string",
-    is_guarded: false,
-    order: None,
-    encoding: |value| match value.bytes.len() {
-        _ if parse_integer(value.bytes).is_some() => "int",
-        0..=EMBEDDED_BYTES_MAX => "embstr",
-        _ => "raw",
-    },
-    rdb: Some(RDB),
-};
-
-pub(crate) const RDB_STRING: u8 = 0;
-
-/// A decoded string is a single item.
-pub(super) const RDB: Codec = Codec {
-    types: &[RdbType {
-        number: RDB_STRING,
-        decode: |dump, items| dump.string(items).and_then(|string| items.push(&string)),
-        scan: |file| file.string(),
-    }],
-    is_valid: |_| true,
-    encode: |value, _, out| {
-        let string: StringValue<'_> = value.as_string().unwrap_or(StringValue::EMPTY);
-        out.push(RDB_STRING);
-        push_len(string.len(), out);
-        out.reserve(string.len());
-        string.pieces(0..string.len()).for_each(|piece| out.extend_from_slice(piece));
-        Encoded { version: VERSION, next: 0 }
-    },
-    commands: None,
-};
 
 /// A string as it is stored.
 #[derive(Clone, Copy, Debug)]
@@ -135,26 +97,26 @@ impl<'a> Value<'a> {
     /// A string.
     #[inline]
     pub fn string(bytes: &'a (impl AsRef<[u8]> + ?Sized)) -> Value<'a> {
-        Value::new(EntryKind::String, bytes.as_ref())
+        Value::new(EntryKind::STRING, bytes.as_ref())
     }
 
     /// A string that is stored without copying if `large` is its reference-counted allocation.
     #[inline]
     pub fn shared_string(bytes: &'a [u8], large: Option<&'a LargeValue>) -> Value<'a> {
-        Value { kind: EntryKind::String, bytes, large, elements: None }
+        Value { kind: EntryKind::STRING, bytes, large, elements: None }
     }
 
     /// The bytes of a string that is stored whole; `None` for any other value.
     pub fn whole_string(&self) -> Option<&'a [u8]> {
-        self.bytes_of(EntryKind::String)
+        self.bytes_of(EntryKind::STRING)
     }
 
     /// The string; `None` if the value is of another kind.
     #[inline]
     pub fn as_string(&self) -> Option<StringValue<'a>> {
         match self.kind {
-            EntryKind::String => Some(StringValue::Whole { bytes: self.bytes, large: self.large }),
-            _ => Some(StringValue::Paged(Pages(self.collection(EntryKind::PagedString)?))),
+            EntryKind::STRING => Some(StringValue::Whole { bytes: self.bytes, large: self.large }),
+            _ => Some(StringValue::Paged(Pages(self.collection(EntryKind::PAGED_STRING)?))),
         }
     }
 }

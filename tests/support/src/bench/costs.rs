@@ -70,6 +70,7 @@ impl<'a> Case<'a> {
 
 /// The commands of the command table that take a key and are measured by no case.
 pub fn commands_without_case(cases: &[Case<'_>]) -> Vec<&'static str> {
+    ringdove_families::install();
     let name_of = |case: &Case<'_>| {
         let args: Vec<&[u8]> = case.command().split(' ').map(str::as_bytes).collect();
         command::resolve(&args).ok().map(|spec| spec.name)

@@ -23,9 +23,9 @@ use ringdove_engine::interface::Engine;
 use ringdove_engine::membership::{GossipId, Membership, MembershipConfig, MembershipOutput};
 use ringdove_engine::message::{self, TableStep};
 use ringdove_engine::node::Output;
+use ringdove_families::rdb;
 use ringdove_server::config::{NodeConfig, Settings};
 use ringdove_server::raft;
-use ringdove_store::rdb;
 use ringdove_store::record::{self, Limits};
 use std::collections::VecDeque;
 use std::io::Write;
@@ -135,6 +135,7 @@ pub fn dump(input: &[u8]) {
 
 /// Decodes frames between nodes, and the messages in those frames.
 pub fn peer(input: &[u8]) {
+    ringdove_families::install();
     let Some((&tag, stream)) = input.split_first() else { return };
     let class = Class::from_tag(tag % 4).unwrap_or(Class::Hot);
     let mut frames = Vec::new();
@@ -163,6 +164,7 @@ pub fn peer(input: &[u8]) {
 
 /// Checks that every decoded record survives a round trip through the encoder and the decoder.
 pub fn record(input: &[u8]) {
+    ringdove_families::install();
     let mut rest = input;
     while !rest.is_empty() {
         let before = rest.len();
@@ -198,6 +200,7 @@ pub fn client_wire(input: &[u8]) {
 /// Decodes the payloads of requests and messages: hellos, forwarded operations, deduplication state and Raft
 /// requests.
 pub fn control(input: &[u8]) {
+    ringdove_families::install();
     if let Ok(hello) = Hello::decode(input) {
         assert_eq!(Hello::decode(&hello.encode()[2..]), Ok(hello));
     }
@@ -409,6 +412,7 @@ pub fn gossip(input: &[u8]) {
 /// Sends arbitrary messages to one member of a three-node cluster. The member must not panic or send much
 /// more than it received, and its state must stay consistent.
 pub fn member(input: &[u8]) {
+    ringdove_families::install();
     let me = NodeId(1);
     let config = EngineConfig {
         limits: Limits { key_bytes_max: 256, value_bytes_max: 4_096, ..Limits::default() },

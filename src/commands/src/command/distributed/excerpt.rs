@@ -7,10 +7,10 @@
 //!
 //! A row of the command table chooses one of this file's functions with `with_excerpts`. The default is [`whole`].
 
-use crate::command::collections::pop_count;
 use crate::command::error::CommandError;
 use crate::command::events::Misses;
 use crate::command::execution::Execution;
+use crate::command::number::pop_count;
 use crate::command::spec::{CommandSpec, Flags, Group};
 use crate::command::work::{READ_STEPS, Work};
 use ringdove_store::elements::{Change, Element, packed};
@@ -20,7 +20,7 @@ use ringdove_store::{EntryKind, EntryView};
 
 /// The elements of a collection that a command needs. The contents of a string are never part of an excerpt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::command) struct Excerpt<'a> {
+pub struct Excerpt<'a> {
     /// The number of elements from each end; at least 1.
     pub ends: usize,
     /// The name of one more element.
@@ -28,7 +28,7 @@ pub(in crate::command) struct Excerpt<'a> {
 }
 
 /// Returns the excerpt that a command needs of its key number `index`, or `None` if it needs the whole value.
-pub(in crate::command) type Excerpts = for<'a> fn(args: &[&'a [u8]], index: usize) -> Option<Excerpt<'a>>;
+pub type Excerpts = for<'a> fn(args: &[&'a [u8]], index: usize) -> Option<Excerpt<'a>>;
 
 /// Shows whether a key exists, and its kind and expiry.
 const PRESENCE: Excerpt<'static> = Excerpt { ends: 1, member: None };
@@ -47,22 +47,22 @@ pub(in crate::command) fn whole<'a>(_: &[&'a [u8]], _: usize) -> Option<Excerpt<
 }
 
 /// The command replaces the value of its first key.
-pub(in crate::command) fn replaces_first<'a>(_: &[&'a [u8]], index: usize) -> Option<Excerpt<'a>> {
+pub fn replaces_first<'a>(_: &[&'a [u8]], index: usize) -> Option<Excerpt<'a>> {
     (index == 0).then_some(PRESENCE)
 }
 
 /// The command replaces the values of all keys but the first.
-pub(in crate::command) fn replaces_others<'a>(_: &[&'a [u8]], index: usize) -> Option<Excerpt<'a>> {
+pub fn replaces_others<'a>(_: &[&'a [u8]], index: usize) -> Option<Excerpt<'a>> {
     (index > 0).then_some(PRESENCE)
 }
 
 /// The command replaces the values of all its keys.
-pub(in crate::command) fn replaces_all<'a>(_: &[&'a [u8]], _: usize) -> Option<Excerpt<'a>> {
+pub fn replaces_all<'a>(_: &[&'a [u8]], _: usize) -> Option<Excerpt<'a>> {
     Some(PRESENCE)
 }
 
 /// The command pushes or pops at the ends of its collections. It pops one element, unless it ends with a COUNT option.
-pub(in crate::command) fn ends<'a>(args: &[&'a [u8]], _: usize) -> Option<Excerpt<'a>> {
+pub fn ends<'a>(args: &[&'a [u8]], _: usize) -> Option<Excerpt<'a>> {
     let count: usize = match args {
         [.., option, count] if option.eq_ignore_ascii_case(b"COUNT") => pop_count(count).unwrap_or(1),
         _ => 1,
@@ -71,7 +71,7 @@ pub(in crate::command) fn ends<'a>(args: &[&'a [u8]], _: usize) -> Option<Excerp
 }
 
 /// The command only adds or removes the member that is its last argument.
-pub(in crate::command) fn last_member<'a>(args: &[&'a [u8]], _: usize) -> Option<Excerpt<'a>> {
+pub fn last_member<'a>(args: &[&'a [u8]], _: usize) -> Option<Excerpt<'a>> {
     Some(Excerpt { member: args.last().copied(), ..PRESENCE })
 }
 
@@ -93,7 +93,7 @@ fn excerpt(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         }
     }
     let mut records: Vec<u8> = Vec::new();
-    match kind.is_collection() || kind == EntryKind::String {
+    match kind.is_collection() || kind == EntryKind::STRING {
         true => record::encode(
             &Effect::Put { map, key, value: &elements, kind, expire_at_ms, version },
             &mut records,

@@ -87,7 +87,7 @@ impl FlushMark {
             map,
             key,
             value,
-            kind: EntryKind::String,
+            kind: EntryKind::STRING,
             expire_at_ms: 0,
             version: Version(0),
         });

@@ -14,7 +14,7 @@
 //! *executor*. The other partitions *lend* their values to the executor, and later receive the effects on those keys.
 //! Every command on a lent key runs at the executor, so the commands on each key keep their order.
 
-pub(super) mod excerpt;
+pub mod excerpt;
 mod flush_mark;
 mod plan;
 mod replies;

@@ -240,7 +240,7 @@ impl Command<'_> {
         self.open_slot.is_some()
             || matches!(self.spec.route, Route::Script(_))
             || self.spec.flags.has(Flags::READS_CLOCK)
-            || self.spec.group.kinds.contains(&EntryKind::Stream)
+            || self.spec.group.records_deliveries
     }
 }
 
@@ -248,7 +248,7 @@ impl Command<'_> {
 fn sets_expiry(effect: &Effect<'_>, known: &BTreeSet<u64>) -> bool {
     let is_new = |at_ms: u64| at_ms != 0 && !known.contains(&at_ms);
     let has_new = |kind: EntryKind, changes: &[u8]| {
-        kind == EntryKind::Hash
+        kind.lets_elements_expire()
             && packed::changes(changes)
                 .any(|change| matches!(change, Change::Put(element) if is_new(element.expire_at_ms)))
     };

@@ -7,7 +7,7 @@ mod waves;
 use super::budget::{REPEATED_BYTES_MAX, Repeats};
 use super::cross_slot::Copies;
 use super::error::{CommandError, REPLY_BYTES_MAX};
-use super::keys::scan::ScanArgs;
+use super::scan::ScanArgs;
 use super::spec::{CommandSpec, Flags, Gathering, Route};
 use ringdove_core::database::Spread;
 use ringdove_core::hashed_map::HashedMap;

@@ -57,7 +57,7 @@ type Unnamed = fn(args: &[&[u8]]) -> Option<(Lack, KeyAccess)>;
 
 /// The column of the command table that says what a command does with its keys.
 #[derive(Debug)]
-pub(in crate::command) struct KeyUse {
+pub struct KeyUse {
     /// The flags of a key that the command does not change.
     read: KeyFlags,
     /// The flags of any other key.
@@ -68,33 +68,54 @@ pub(in crate::command) struct KeyUse {
 
 #[rustfmt::skip] // One row per line.
 impl KeyUse {
+    /// Returns and updates values.
     pub const DEFAULT: &KeyUse = &KeyUse::of(|_, _| READ_AND_UPDATE);
+    /// Reveals only metadata, such as a length.
     pub const LOOK: &KeyUse = &KeyUse { read: LOOK, ..KeyUse::of(|_, _| LOOK) };
+    /// Reads, and may update a cached result.
     pub const CACHE: &KeyUse = &KeyUse { read: READ_AND_CACHE, ..KeyUse::of(|_, _| READ_AND_CACHE) };
+    /// Needs only the permission to read, although it writes.
     pub const READ: &KeyUse = &KeyUse::of(|_, _| READ);
+    /// Updates values without revealing them.
     pub const UPDATE: &KeyUse = &KeyUse { read: UPDATE, ..KeyUse::of(|_, _| UPDATE) };
+    /// Only adds to values.
     pub const INSERT: &KeyUse = &KeyUse::of(|_, _| INSERT);
+    /// Removes and returns data.
     pub const TAKE: &KeyUse = &KeyUse::of(|_, _| TAKE);
+    /// Writes only keys that are missing.
     pub const CREATE: &KeyUse = &KeyUse::of(|_, _| CREATE);
+    /// Replaces values without revealing them.
     pub const OVERWRITE: &KeyUse = &KeyUse::of(|_, _| OVERWRITE);
+    /// Deletes keys.
     pub const DELETE: &KeyUse = &KeyUse::of(|_, _| DELETE);
+    /// Deletes elements.
     pub const DELETE_PART: &KeyUse = &KeyUse::of(|_, _| DELETE_PART);
+    /// Updates some elements, and deletes others.
     pub const UPDATE_AND_DELETE: &KeyUse = &KeyUse::of(|_, _| UPDATE_AND_DELETE);
+    /// Takes from the first key, and adds to the second.
     pub const MOVE: &KeyUse = &KeyUse::of(|_, index| if index == 0 { TAKE } else { INSERT });
+    /// Takes the first key, and replaces the second.
     pub const RENAME: &KeyUse = &KeyUse::of(|_, index| if index == 0 { TAKE } else { OVERWRITE });
+    /// Takes the first key, and creates the second.
     pub const RENAME_IF_ABSENT: &KeyUse = &KeyUse::of(|_, index| if index == 0 { TAKE } else { CREATE });
+    /// Adds the other keys to the first.
     pub const MERGE: &KeyUse = &KeyUse::of(|_, index| if index == 0 { READ_AND_INSERT } else { READ });
+    /// Writes only with SET or INCRBY.
     pub const BITFIELD: &KeyUse = &KeyUse::of(|args, _| if has_option(args, 2, &["SET", "INCRBY"]) { READ_AND_UPDATE } else { READ });
-    // A condition on the value reveals the value.
+    /// Replaces a value, which GET or a condition reveals.
     pub const SET: &KeyUse = &KeyUse::of(|args, _| if has_option(args, 3, &["GET", "IFEQ", "IFNE", "IFDEQ", "IFDNE"]) { READ_AND_UPDATE } else { OVERWRITE });
+    /// Deletes a key, whose value a condition reveals.
     pub const DELETE_IF: &KeyUse = &KeyUse::of(|args, _| if has_option(args, 2, &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]) { TAKE } else { DELETE });
+    /// May read any key through a pattern.
     pub const SORT: &KeyUse = &KeyUse { unnamed: Some(keys_of_sort), ..*KeyUse::OVERWRITE };
+    /// Reads all keys.
     pub const READ_ALL: &KeyUse = &KeyUse { unnamed: Some(|_| Some((Lack::Key, KeyAccess::READ))), ..*KeyUse::DEFAULT };
     /// `RD.OPENMAP … ADOPT` decides for good how the existing values of a map are read.
     pub const OPEN_MAP: &KeyUse = &KeyUse {
         unnamed: Some(|args| args.get(3)?.eq_ignore_ascii_case(b"adopt").then_some((Lack::Key, KeyAccess::WRITE))),
         ..*KeyUse::DEFAULT
     };
+    /// Writes all keys.
     pub const WRITE_ALL: &KeyUse = &KeyUse { unnamed: Some(|_| Some((Lack::Key, KeyAccess::WRITE))), ..*KeyUse::DEFAULT };
 
     const fn of(written: Written) -> KeyUse {

@@ -13,7 +13,8 @@ mod foreign;
 mod key_flags;
 mod rules;
 
-pub(super) use key_flags::{KeyUse, unnamed_keys};
+pub use key_flags::KeyUse;
+pub(super) use key_flags::unnamed_keys;
 
 pub use categories::categories_of;
 pub use file::{AclFileError, format_acl_file, parse_acl_file};

@@ -11,7 +11,7 @@
 
 use super::{READ, ScriptSource, WRITE};
 use crate::command::error::CommandError;
-use crate::command::keys::scan::slot_argument;
+use crate::command::scan::slot_argument;
 use crate::command::spec::CommandSpec;
 use ringdove_core::acl::User;
 use ringdove_core::catalog::Catalog;

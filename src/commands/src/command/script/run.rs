@@ -223,7 +223,7 @@ impl ScriptRun {
             && let Some(args) = next_command(&mut rest)?
         {
             let spec = resolve(args)?;
-            if spec.route == Route::Session(SessionOp::Select)
+            if matches!(spec.route, Route::Session(SessionOp::Select))
                 && let Ok(number) = database(args[1])
             {
                 self.selected = Some(keys.context().places.map_of(number));
@@ -275,7 +275,7 @@ impl ScriptRun {
         self.operation.mode = env.mode;
         let command = wrapped_command(op.args);
         let spec = lookup(command[0]).ok_or(CommandError::Syntax)?;
-        if spec.route != Route::Session(SessionOp::Exec) {
+        if !matches!(spec.route, Route::Session(SessionOp::Exec)) {
             self.start_script(env, op, spec, command, keys, reply)?;
             return Ok(0);
         }

@@ -3,9 +3,9 @@
 
 use super::secrets;
 use crate::command::error::CommandError;
-use crate::command::keys::scan::{count_keys_in_slot, get_keys_in_slot};
 use crate::command::number::database;
 use crate::command::permissions::KeyUse;
+use crate::command::scan::{count_keys_in_slot, get_keys_in_slot};
 use crate::command::spec::{CommandSpec, Flags, Group, Route, SessionOp as Op};
 use crate::command::work::estimates;
 use ringdove_core::ids::Level;

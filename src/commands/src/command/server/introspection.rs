@@ -4,7 +4,7 @@ use crate::command::error::CommandError;
 use crate::command::permissions::{KeyFlags, categories_of, flags_of_key, keys_with_flags};
 use crate::command::spec::{CommandSpec, Flags, Route};
 use crate::command::table::{all, lookup, resolve, subcommand};
-use ringdove_core::acl::Category;
+use ringdove_core::acl::{Categories, Category};
 use ringdove_core::glob::glob_matches_any_case;
 use ringdove_core::key_spec::Movable;
 use ringdove_core::resp::ReplyWriter;
@@ -66,14 +66,15 @@ pub fn write_list(reply: &mut ReplyWriter<'_>, filter: &[&[u8]]) -> Result<(), C
 fn write_names(reply: &mut ReplyWriter<'_>, is_listed: impl Fn(&CommandSpec) -> bool) {
     let everything = all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
     let names: Vec<_> = everything.filter(|spec| is_listed(spec)).map(|spec| spec.name).collect();
-    reply.array(names.len());
-    names.iter().for_each(|name| reply.bulk(name.as_bytes()));
+    reply.bulk_array(names.iter());
 }
 
 /// ACL CAT: the categories of commands.
 pub fn write_categories(reply: &mut ReplyWriter<'_>) {
-    reply.array(Category::all().count());
-    Category::all().for_each(|category| reply.bulk(category.name().as_bytes()));
+    let everything = all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
+    let used: Categories = everything.fold(Categories::NONE, |used, spec| used | categories_of(spec));
+    reply.array(used.iter().count());
+    used.iter().for_each(|category| reply.bulk(category.name().as_bytes()));
 }
 
 /// ACL CAT with a category: its commands. Subcommands have their full names.
@@ -98,8 +99,7 @@ pub fn write_category(reply: &mut ReplyWriter<'_>, name: &[u8]) -> Result<(), Co
 /// If `args` is not a valid command, or the command has no keys.
 pub fn write_keys(reply: &mut ReplyWriter<'_>, args: &[&[u8]]) -> Result<(), CommandError> {
     let keys: Vec<_> = command_with_keys(args)?.keys.of(args).collect();
-    reply.array(keys.len());
-    keys.iter().for_each(|key| reply.bulk(key));
+    reply.bulk_array(keys.iter());
     Ok(())
 }
 
@@ -228,8 +228,7 @@ fn write_search(reply: &mut ReplyWriter<'_>, search: Search) {
         ["type", kind, "spec"].iter().for_each(|word| reply.bulk(word.as_bytes()));
         reply.map(usize::from(keyword.is_some()) + numbers.len());
         if let Some(keyword) = keyword {
-            reply.bulk(b"keyword");
-            reply.bulk(keyword.as_bytes());
+            reply.field("keyword").bulk(keyword.as_bytes());
         }
         for (name, number) in numbers {
             reply.bulk(name.as_bytes());
@@ -260,17 +259,12 @@ fn write_doc(reply: &mut ReplyWriter<'_>, spec: &CommandSpec) {
     let has_subcommands = !spec.subcommands.is_empty();
     reply.bulk(spec.name.as_bytes());
     reply.map(4 + usize::from(has_subcommands));
-    reply.bulk(b"summary");
-    reply.bulk(spec.summary.as_bytes());
-    reply.bulk(b"since");
-    reply.bulk(spec.since.as_bytes());
-    reply.bulk(b"group");
-    reply.bulk(spec.group.name.as_bytes());
-    reply.bulk(b"complexity");
-    reply.bulk(complexity(spec).as_bytes());
+    reply.field("summary").bulk(spec.summary.as_bytes());
+    reply.field("since").bulk(spec.since.as_bytes());
+    reply.field("group").bulk(spec.group.name.as_bytes());
+    reply.field("complexity").bulk(complexity(spec).as_bytes());
     if has_subcommands {
-        reply.bulk(b"subcommands");
-        reply.map(spec.subcommands.len());
+        reply.field("subcommands").map(spec.subcommands.len());
         spec.subcommands.iter().for_each(|sub| write_doc(reply, sub));
     }
 }

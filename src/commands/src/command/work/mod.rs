@@ -10,7 +10,7 @@
 //! have similar sizes. The bytes of single values and arguments are not counted unless the command processes them,
 //! because the size limits of operations and replies already bound the time for copying them.
 
-pub(super) mod estimates;
+pub mod estimates;
 
 use super::spec::{CommandSpec, Flags};
 use super::table::resolve;
@@ -20,16 +20,16 @@ use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::Access;
 use ringdove_store::value::collection::Collection;
 use ringdove_store::value::string::StringValue;
-use ringdove_store::{Arena, EntryKind, Shard, Value};
+use ringdove_store::{Arena, Shard, Value};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
 /// The steps for adding an element to a reply.
-pub(super) const READ_STEPS: u64 = 64;
+pub const READ_STEPS: u64 = 64;
 /// The steps for comparing an element in a search, or for removing it as part of a range.
-pub(super) const SKIP_STEPS: u64 = 16;
+pub const SKIP_STEPS: u64 = 16;
 /// The steps for looking up, adding or removing one element or key, including cache misses.
-pub(super) const WRITE_STEPS: u64 = 512;
+pub const WRITE_STEPS: u64 = 512;
 /// The work of a command with at most this many arguments is not estimated, unless it depends on stored data.
 const FEW_ARGS_MAX: usize = 128;
 /// The assumed size of an element of a small collection, whose elements can only be counted by visiting them.
@@ -44,7 +44,7 @@ const EXAMINED_TRANSACTION_STEPS_MAX: u64 = 10 * PROBE_STEPS_MAX;
 
 /// How the work of a command depends on stored data. Every command also takes [`WRITE_STEPS`] for each argument.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Work {
+pub enum Work {
     /// The command takes constant or logarithmic time for each argument. This is the default.
     Arguments,
     /// The command takes the given steps for each element of the collection at its first key that the function selects.
@@ -68,13 +68,16 @@ pub struct Stored<'a> {
 
 /// The size of a value. A whole string has no elements.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Extent {
+pub struct Extent {
+    /// The number of elements.
     pub len: u64,
+    /// The total size.
     pub bytes: u64,
 }
 
 impl Extent {
-    fn of(value: &Value<'_>) -> Extent {
+    /// The size of a value.
+    pub fn of(value: &Value<'_>) -> Extent {
         let bytes = value.len() as u64;
         match value.large_collection() {
             Some(elements) => Extent { len: elements.len() as u64, bytes },
@@ -102,10 +105,14 @@ impl Extent {
 }
 
 /// The input of an estimate. The arguments fit the command's arity, but have not been validated otherwise.
-pub(super) struct Estimation<'a> {
+pub struct Estimation<'a> {
+    /// The command.
     pub spec: &'static CommandSpec,
+    /// The command's name and arguments.
     pub args: &'a [&'a [u8]],
+    /// The map that contains the command's keys.
     pub map: MapId,
+    /// The partition's entries.
     pub stored: Stored<'a>,
     /// For each key, the steps that earlier commands of the transaction spend on adding data to it. Visiting that data
     /// takes no longer than adding it.
@@ -204,7 +211,7 @@ impl<'a> Estimation<'a> {
 }
 
 /// Adds steps without overflowing.
-pub(super) fn sum(steps: impl IntoIterator<Item = u64>) -> u64 {
+pub fn sum(steps: impl IntoIterator<Item = u64>) -> u64 {
     steps.into_iter().fold(0, u64::saturating_add)
 }
 
@@ -268,7 +275,7 @@ pub(super) fn transaction(e: &Estimation<'_>) -> u64 {
             // A command without DENYOOM may still move data between its keys, or add pending entries to a stream.
             let adds = spec.flags.has(Flags::DENYOOM)
                 || spec.keys.of(args).nth(1).is_some()
-                || spec.group.kinds == [EntryKind::Stream];
+                || spec.group.records_deliveries;
             let steps = if adds { steps.saturating_add(estimates::bytes_of(args)) } else { 0 };
             for (key, _) in spec.accesses(args).filter(|(_, access)| *access != Access::Read) {
                 let sum = added.entry(key).or_default();

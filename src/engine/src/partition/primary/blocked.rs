@@ -63,8 +63,8 @@ impl Primary {
             && let [before @ .., key, b"$"] = op.args
         {
             let entry = cx.replica.shard.get(&cx.lane.memory.arena, KeyRef::new(op.map, key));
-            let last_id = entry.and_then(|entry| Some(entry.value.as_stream()?.header().last_id));
-            let last_id = last_id.unwrap_or_default().text();
+            let last_id = entry.and_then(|entry| (command::stream_reads().last_entry_id)(&entry.value));
+            let last_id = last_id.map_or("0-0".to_owned(), |(ms, seq)| format!("{ms}-{seq}")).into_bytes();
             let args = &[before, &[key, &last_id]].concat();
             return self.run_or_block(cx, Asked { op: &Op { args, ..*op }, ..asked });
         }

@@ -72,7 +72,7 @@ pub(super) fn describe(entry: &EntryView<'_>, from: &SortKey, bytes_max: usize) 
     let outline = Outline {
         map,
         key,
-        kind: value.kind() as u8,
+        kind: value.kind().number(),
         expire_at_ms,
         version,
         first,
@@ -88,14 +88,14 @@ impl Outline<'_> {
     /// Appends the record for which this outline stands, if `old` has the same data. With `trusts`, any data will do.
     fn recover(&self, kind: EntryKind, old: &Value<'_>, trusts: bool, chunk: &mut Vec<u8>) -> Option<()> {
         let Outline { map, key, expire_at_ms, version, .. } = *self;
-        if kind == EntryKind::String {
+        if kind == EntryKind::STRING {
             let value: &[u8] = old.whole_string().filter(|_| old.hash() == self.digest)?;
             record::encode(&Effect::Put { map, key, value, kind, expire_at_ms, version }, chunk);
             return Some(());
         }
         let (mut read, count): (Vec<u8>, usize) = (Vec::new(), self.count.min(CLAIMED_ELEMENTS_MAX));
         match old.whole_string() {
-            Some(string) if kind == EntryKind::PagedString => {
+            Some(string) if kind == EntryKind::PAGED_STRING => {
                 read = packed_pages_from(string, self.first, count)
             }
             _ => {

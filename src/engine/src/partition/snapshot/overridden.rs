@@ -4,7 +4,7 @@
 
 use ringdove_core::ids::{MapId, Version};
 use ringdove_store::EntryKind;
-use ringdove_store::elements::{Change, Element, SortKey, packed};
+use ringdove_store::elements::{Change, Element, Order, SortKey, packed};
 use ringdove_store::record::Effect;
 use ringdove_store::value::collection::Collection;
 use std::collections::{BTreeMap, HashSet};
@@ -42,7 +42,7 @@ impl Overridden {
 
     fn note_changes(&mut self, changes: &[u8]) {
         for change in packed::changes(changes) {
-            if matches!(change, Change::Put(_)) && self.kind != EntryKind::SortedSet {
+            if matches!(change, Change::Put(_)) && self.kind.order() != Order::Value {
                 self.names.remove(change.name());
             } else {
                 self.names.insert(change.name().into());
@@ -145,13 +145,14 @@ mod tests {
     use ringdove_core::key::KeyRef;
     use ringdove_core::random::next_random;
     use ringdove_core::time::Now;
+    use ringdove_store::testing::{LIST, SORTED_SET};
     use ringdove_store::{Arena, Shard, record};
     use std::collections::VecDeque;
 
     proptest! {
         #[test]
         fn ranges_are_merged_without_gaining_or_losing_a_sort_key(ranges in vec((0..30u8, 0..30u8), 0..8)) {
-            let mut overridden = Overridden::new(EntryKind::List);
+            let mut overridden = Overridden::new(LIST);
             ranges.iter().for_each(|&(from, until)| overridden.note_range_delete(&[from][..]..&[until][..]));
             for sort_key in 0..31 {
                 let is_in_deleted_range = ranges.iter().any(|&(from, until)| (from..until).contains(&sort_key));
@@ -174,7 +175,7 @@ mod tests {
         const NAMES: u64 = 300;
         let (map, key, expire_at_ms, mut record) = (MapId(0), &b"k"[..], 0, Vec::new());
         let held = shard.get(arena, KeyRef::new(map, key)).map(|entry| entry.value.kind());
-        let kind = held.unwrap_or([EntryKind::List, EntryKind::SortedSet][random.below(2) as usize]);
+        let kind = held.unwrap_or([LIST, SORTED_SET][random.below(2) as usize]);
         if held.is_some() && random.below(4) == 0 {
             let from = random.below(NAMES);
             let ends = if random.below(5) == 0 { [0, NAMES] } else { [from, from + random.below(60)] };
@@ -250,8 +251,7 @@ mod tests {
     fn no_part_of_a_delta_removes_items_that_the_learner_has() {
         let (now, mut lane) =
             (Now { mono_us: 0, wall_ms: 0 }, LaneState::new(NodeId(2), EngineConfig::default(), 1));
-        let (map, key, kind, expire_at_ms, mut arena) =
-            (MapId(0), &b"k"[..], EntryKind::List, 0, Arena::new());
+        let (map, key, kind, expire_at_ms, mut arena) = (MapId(0), &b"k"[..], LIST, 0, Arena::new());
         for pushed in [2, 500] {
             let (mut changes, mut records) = (Vec::new(), Vec::new());
             (10..10 + pushed).for_each(|at: u64| {

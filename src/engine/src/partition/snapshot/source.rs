@@ -363,8 +363,8 @@ mod tests {
     use super::*;
     use ringdove_core::ids::{Epoch, Version};
     use ringdove_core::time::Now;
-    use ringdove_store::EntryKind;
     use ringdove_store::elements::{Change, Element, packed};
+    use ringdove_store::testing::{LIST, SET, SORTED_SET};
 
     #[test]
     fn chunks_of_a_large_collection_have_few_elements() {
@@ -372,7 +372,7 @@ mod tests {
         (0..5_000u128).for_each(|name| {
             packed::push(&Change::Put(Element::new(&name.to_be_bytes(), b"")), &mut changes)
         });
-        let (map, kind, version) = (MapId(0), EntryKind::Set, Version(1));
+        let (map, kind, version) = (MapId(0), SET, Version(1));
         let effect = Effect::Change { map, key: b"k", changes: &changes, kind, expire_at_ms: 0, version };
         replica.shard.apply(&mut arena, &effect, Now { mono_us: 0, wall_ms: 0 });
         let (mut source, mut counts) = (Source::default(), Vec::new());
@@ -387,7 +387,7 @@ mod tests {
 
     #[test]
     fn reading_ends_though_a_collection_grows_faster() {
-        for kind in [EntryKind::List, EntryKind::SortedSet] {
+        for kind in [LIST, SORTED_SET] {
             let (mut replica, mut arena, mut source) =
                 (Replica::empty(Epoch(1)), Arena::new(), Source::default());
             let ends = (0..50u64).any(|round| {

@@ -420,9 +420,9 @@ impl Staging {
                 Effect::Change { map, key, kind, expire_at_ms, version, .. }
                 | Effect::RangeDelete { map, key, kind, expire_at_ms, version, .. } => {
                     // If the record converts a whole string to pages, the learner has all of those pages.
-                    let converts: bool = kind == EntryKind::PagedString
+                    let converts: bool = kind == EntryKind::PAGED_STRING
                         && (replica.shard.get(&lane.memory.arena, KeyRef::new(map, key)))
-                            .is_some_and(|held| held.value.kind() == EntryKind::String);
+                            .is_some_and(|held| held.value.kind() == EntryKind::STRING);
                     let key = (map, Box::from(key));
                     // If the kind has changed, earlier records removed all elements of the key's previous collection.
                     if converts || self.removed.get(&key).is_some_and(|removed| removed.kind != kind) {
@@ -555,10 +555,11 @@ impl Staging {
             let (arena, now) = (&mut lane.memory.arena, lane.view.now);
             // If records have changed pages of a string that the chunk has whole, the chunk supplies the other pages.
             let has_pages =
-                || self.removed.get(&(map, key.into())).is_some_and(|it| it.kind == EntryKind::PagedString);
+                || self.removed.get(&(map, key.into())).is_some_and(|it| it.kind == EntryKind::PAGED_STRING);
             let pages: Option<Vec<u8>> =
-                (is_touched && kind == EntryKind::String && has_pages()).then(|| packed_pages(value));
-            let (kind, value) = pages.as_ref().map_or((kind, value), |pages| (EntryKind::PagedString, pages));
+                (is_touched && kind == EntryKind::STRING && has_pages()).then(|| packed_pages(value));
+            let (kind, value) =
+                pages.as_ref().map_or((kind, value), |pages| (EntryKind::PAGED_STRING, pages));
             if kind.is_collection() {
                 let key_ref = KeyRef::new(map, key);
                 let held = self.replica.shard.get(arena, key_ref);
@@ -610,6 +611,7 @@ mod tests {
     use ringdove_core::limits::VALUE_BYTES_MAX;
     use ringdove_store::elements::{Change, packed};
     use ringdove_store::record::{Limits, RecordLog};
+    use ringdove_store::testing::HASH;
 
     /// Creates a partition that `primary` has attached as a learner, and the shared state that its methods need.
     fn learner(primary: NodeId, epoch: Epoch, attempt: u64, config: EngineConfig) -> (LaneState, Partition) {
@@ -664,7 +666,7 @@ mod tests {
     #[test]
     fn a_delta_includes_entries_whose_versions_are_in_no_order() {
         let (mut lane, mut partition) = learner(NodeId(1), Epoch(1), 7, EngineConfig::default());
-        let (map, kind, mut records) = (MapId(0), EntryKind::String, Vec::new());
+        let (map, kind, mut records) = (MapId(0), EntryKind::STRING, Vec::new());
         for (key, version) in [(b"a", Version(9)), (b"b", Version(3))] {
             record::encode(
                 &Effect::Put { map, key, value: b"v", kind, expire_at_ms: 0, version },
@@ -705,7 +707,7 @@ mod tests {
             map: MapId(0),
             key: b"k",
             value: b"54",
-            kind: EntryKind::String,
+            kind: EntryKind::STRING,
             expire_at_ms: 0,
             version: Version(9),
         };
@@ -773,7 +775,7 @@ mod tests {
             record::encode(effect, &mut record);
             record
         };
-        let records = Bytes::from(encoded(&put(b"new", EntryKind::String, 9)));
+        let records = Bytes::from(encoded(&put(b"new", EntryKind::STRING, 9)));
         let (first, commit) = (Sequence(1), Sequence(0));
         let message = Records {
             partition: partition.id,
@@ -792,7 +794,7 @@ mod tests {
         assert!(!staging.has_received(&lane.memory.arena, hash + 1, Fingerprint::Version, 5));
         let mut elements = Vec::new();
         packed::push(&Change::Put(packed::Element::new(b"field", b"old")), &mut elements);
-        let chunk = encoded(&put(&elements, EntryKind::Hash, 5));
+        let chunk = encoded(&put(&elements, HASH, 5));
         let crc = crc32fast::hash(&chunk);
         let message = Message::SnapshotChunk {
             partition: partition.id,
@@ -806,7 +808,7 @@ mod tests {
         partition.message(&mut lane, primary, message);
         let staging = partition.staging.as_ref().expect("it learns");
         let held = staging.replica.shard.get(&lane.memory.arena, KeyRef::new(MapId(0), b"k"));
-        assert_eq!(held.expect("an entry").value.kind(), EntryKind::String);
+        assert_eq!(held.expect("an entry").value.kind(), EntryKind::STRING);
     }
 
     /// Regression: a follower that was started with lower limits than its primary could never rebuild its replica.
@@ -819,7 +821,7 @@ mod tests {
         let value = vec![7; VALUE_BYTES_MAX as usize];
         let put = |key| {
             let mut record = Vec::new();
-            let (map, kind, expire_at_ms, version) = (MapId(0), EntryKind::String, 0, Version(9));
+            let (map, kind, expire_at_ms, version) = (MapId(0), EntryKind::STRING, 0, Version(9));
             record::encode(
                 &Effect::Put { map, key, value: &value, kind, expire_at_ms, version },
                 &mut record,

@@ -35,12 +35,12 @@ fn random_record(len: usize, version: Version, mut below: impl FnMut(usize) -> u
     let effect = match below(8) {
         0 if len > 0 => Effect::Delete { map, key, version },
         1 if len > 0 => Effect::Expire { map, key, expire_at_ms: version.0, version },
-        2..4 => Effect::Put { map, key, value: &text, kind: EntryKind::String, expire_at_ms, version },
+        2..4 => Effect::Put { map, key, value: &text, kind: EntryKind::STRING, expire_at_ms, version },
         _ => Effect::Change {
             map,
             key,
             changes: &changes,
-            kind: EntryKind::PagedString,
+            kind: EntryKind::PAGED_STRING,
             expire_at_ms,
             version,
         },

@@ -1,6 +1,6 @@
 //! What clients have learned about one stream, and the guarantees that later replies must keep.
 
-use ringdove_store::value::stream::StreamId;
+use ringdove_families::stream::StreamId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::Excluded;
 

@@ -2,7 +2,7 @@
 
 use super::model::Entry;
 use ringdove_core::resp::Reply;
-use ringdove_store::value::stream::StreamId;
+use ringdove_families::stream::StreamId;
 
 pub(super) fn array(reply: &Reply) -> Option<&[Reply]> {
     if let Reply::Array(items) = reply { Some(items) } else { None }

@@ -77,7 +77,7 @@ impl Context<'_> {
 }
 
 fn put<T: Serialize>(keys: &mut Keyspace<'_>, key: &[u8], value: &Stamped<T>) {
-    let (map, value, kind) = (MapId::TRANSACTIONS, &observer::encode(value), EntryKind::String);
+    let (map, value, kind) = (MapId::TRANSACTIONS, &observer::encode(value), EntryKind::STRING);
     keys.apply_stored(Effect::Put { map, key, value, kind, expire_at_ms: 0, version: Version(0) });
 }
 

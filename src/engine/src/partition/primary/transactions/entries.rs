@@ -57,7 +57,7 @@ pub(super) fn get<'a>(cx: &'a Context<'_>, kind: Kind, id: TransactionId) -> Opt
 
 /// Stores an entry.
 pub(super) fn put(keys: &mut Keyspace<'_>, kind: Kind, id: TransactionId, value: &[u8]) {
-    let (map, key, kind) = (MapId::TRANSACTIONS, &key_of(kind, id), EntryKind::String);
+    let (map, key, kind) = (MapId::TRANSACTIONS, &key_of(kind, id), EntryKind::STRING);
     keys.apply_stored(Effect::Put { map, key, value, kind, expire_at_ms: 0, version: Version(0) });
 }
 

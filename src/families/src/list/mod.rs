@@ -1,0 +1,32 @@
+//! Lists. Each item is an element whose name is an ordinal (8 bytes, big-endian). `basic.rs` has the commands, and explains
+//! how gaps between the ordinals leave room for insertions.
+
+pub(super) mod basic;
+mod events;
+mod rdb;
+mod work;
+
+use crate::DataType;
+use ringdove_commands::command::{ElementArg, Group, Until};
+use ringdove_core::ids::Level;
+use ringdove_core::notifications::Classes;
+use ringdove_store::elements::Order;
+use ringdove_store::{EntryKind, Shape};
+
+/// The kind of lists.
+pub const LIST: EntryKind = EntryKind::new(4);
+const G: Group = Group::of_type("list", "@list", Classes::LIST, &[LIST]).with_element(ElementArg::Absent);
+pub(crate) const NOT_EMPTY: Until = Until::Elements(LIST, b"RD.LWAIT");
+
+pub(crate) const TYPE: DataType = DataType {
+    name: "list",
+    kind: LIST,
+    shape: Shape::Elements(Order::Name),
+    level: (Level::COLLECTIONS, "this type of value"),
+    group: G,
+    encoding: |_| "quicklist",
+    rdb: Some(&rdb::RDB),
+    commands: &[basic::SPECS],
+    example_writes: "RPUSH $key $n $text; LPUSH $key a b c; LTRIM $key 2 -1",
+    example_read: "LRANGE $key 0 -1",
+};

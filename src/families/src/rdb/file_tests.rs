@@ -1,0 +1,79 @@
+//! Tests with files that are truncated or corrupted at any offset, or consist of random bytes.
+
+use super::file::{Entry, FileError, FileReader, FileWriter, NamedMap, Part};
+use super::push_string;
+use crate::string::rdb::RDB_STRING;
+use proptest::prelude::*;
+use ringdove_core::ids::MapId;
+use ringdove_core::table::{MapDefaults, MapDefinition};
+
+fn read(file: &[u8]) -> Result<Vec<Part>, FileError> {
+    let (mut reader, mut parts) = (FileReader::new(file)?, Vec::new());
+    while let Some(part) = reader.next_part()? {
+        parts.push(part);
+    }
+    Ok(parts)
+}
+
+fn map() -> NamedMap {
+    let defaults = MapDefaults { ttl_ms: 1, idle_ms: 2, bytes_max: 3 };
+    NamedMap::new(MapId(1), &[MapDefinition { name: "a map\n".to_owned(), defaults }])
+}
+
+fn file() -> Vec<u8> {
+    let mut writer = FileWriter::new(Vec::new(), &[("ctime", "0")]).expect("memory");
+    for (database, key) in [(0, "a"), (0, "b"), (3, "c")] {
+        let mut entry = vec![252, 1, 2, 0, 0, 0, 0, 0, 0, RDB_STRING];
+        push_string(key.as_bytes(), &mut entry);
+        push_string(&[b'x'; 70], &mut entry);
+        writer.entry(database, &entry).expect("memory");
+    }
+    writer.entry(16, &map().record()[2..]).expect("memory");
+    writer.end().expect("memory")
+}
+
+#[test]
+fn what_was_written_is_read() {
+    let parts = read(&file()).expect("a sound file");
+    let value = [&[RDB_STRING, 0x40, 70][..], &[b'x'; 70]].concat();
+    let entry = |database, key: &str| {
+        Part::Entry(Entry { database, key: key.into(), expire_at_ms: 513, value: value.clone() })
+    };
+    assert_eq!(parts, [entry(0, "a"), entry(0, "b"), entry(3, "c"), Part::Map(map())]);
+}
+
+#[test]
+fn no_change_goes_unnoticed() {
+    let file = file();
+    for at in 0..file.len() {
+        assert!(read(&file[..at]).is_err(), "{at} bytes");
+        let mut changed = file.clone();
+        changed[at] ^= 1 << (at % 8);
+        assert!(read(&changed).is_err(), "byte {at}");
+    }
+    assert!(matches!(read(&[&file[..], b"\n"].concat()), Err(FileError::Trailing)));
+}
+
+#[test]
+fn arrays_and_extensions_are_skipped() {
+    // An array with an insertion index, and with a short string, a floating-point number and an integer.
+    let array = b"\x1c\x01r\x03\x01\x00\x00\x03\x01q\x05\x02\0\0\0\0\0\0\xf8?\x06\x01\x07\0\0\0\0\0\0\0";
+    let expiry = b"\xfc\x09\0\0\0\0\0\0\0";
+    let skipped_array = Part::Unsupported { database: 0, key: b"r".into(), what: "arrays" };
+    for (head, unsupported, skipped, expire_at_ms) in [
+        (b"REDIS0014", &array[..], skipped_array, 0),
+        (b"REDIS0014", b"\xf3\x01spec\x02\x07\0", Part::Other("data of modules"), 9),
+        (b"VALKEY080", b"\xf3\x03job\x01\x05\x06", Part::Other("unfinished migrations of slots"), 9),
+    ] {
+        let file = [head, &expiry[..], unsupported, b"\0\x01k\x01v\xff", &[0; 8]].concat();
+        let entry = Entry { database: 0, key: b"k".into(), expire_at_ms, value: b"\0\x01v".into() };
+        assert_eq!(read(&file).expect("a sound file"), [skipped, Part::Entry(entry)]);
+    }
+}
+
+proptest! {
+    #[test]
+    fn random_bytes_do_no_harm(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        let _read = read(&[b"REDIS0011", &bytes[..]].concat());
+    }
+}
