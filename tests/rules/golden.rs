@@ -52,7 +52,10 @@ fn a_record(bytes: &[u8]) -> Recoded {
     let effect = record::decode(&mut &bytes[..]).ok()?;
     let mut out = Vec::new();
     record::encode(&effect, &mut out);
-    Some((out, format!("{effect:?}")))
+    // The samples call the first kinds by name.
+    let names = ["String", "Lock", "Hash", "Set", "List", "SortedSet", "Stream", "PagedString"];
+    let rename = |text: String, (number, name)| text.replace(&format!("EntryKind({number})"), name);
+    Some((out, names.into_iter().enumerate().fold(format!("{effect:?}"), rename)))
 }
 
 fn an_item(bytes: &[u8]) -> Recoded {

@@ -255,6 +255,7 @@ fn parsed(command: &str) -> Reply {
 
 #[test]
 fn long_replies_are_whole() {
+    ringdove_families::install();
     let count = ringdove_commands::command::all().count();
     assert!(matches!(parsed("COMMAND"), Reply::Array(rows) if rows.len() == count));
     assert!(matches!(parsed("COMMAND INFO"), Reply::Array(rows) if rows.len() == count));

@@ -177,6 +177,7 @@ mod tests {
 
     #[test]
     fn a_key_stays_skipped_until_the_source_replaces_it() {
+        ringdove_families::install();
         let limits = Limits { key_bytes_max: 10, value_bytes_max: 20, ..Limits::default() };
         let capabilities = Capabilities { limits, is_upgraded: true };
         let mut replay = Replay { database: 0, skipped: Skipped::default(), capabilities };

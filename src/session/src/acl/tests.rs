@@ -412,6 +412,7 @@ fn seeding_applies_each_line_once() {
 
 #[test]
 fn acl_files_are_read_as_editors_save_them() {
+    ringdove_families::install();
     let expected = parse_acl_file(b"user a on >pw ~k (+get ~x)\nuser b").unwrap();
     let text = "\u{feff}# Users\r\n\r\n  user b  # no rights yet\r\n\tuser\ta on >pw  ~k (+get  ~x) \r";
     assert_eq!(parse_acl_file(text.as_bytes()).unwrap(), expected);

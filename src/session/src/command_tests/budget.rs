@@ -162,6 +162,7 @@ fn node_with_data() -> TestNode {
 
 #[test]
 fn every_command_is_metered_or_needs_no_limit() {
+    ringdove_families::install();
     let unmetered: BTreeSet<&str> =
         UNMETERED.iter().flat_map(|(_, names)| names.split_whitespace()).collect();
     let name_of =

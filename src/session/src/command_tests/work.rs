@@ -122,6 +122,7 @@ fn commands() -> impl Iterator<Item = &'static CommandSpec> {
 
 #[test]
 fn every_command_has_an_estimate_or_needs_none() {
+    ringdove_families::install();
     let proportional: BTreeSet<&str> = PROPORTIONAL_TO_ARGUMENTS.split_whitespace().collect();
     let tried: BTreeSet<&str> =
         LONG.split(';').map(|form| with_args(form, |args| resolve(args).unwrap().name)).collect();

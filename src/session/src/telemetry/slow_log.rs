@@ -126,6 +126,7 @@ mod tests {
 
     #[test]
     fn long_commands_are_shortened_as_redis_does() {
+        ringdove_families::install();
         assert_eq!(words("SET k v"), ["SET", "k", "v"]);
         let long = format!("SET {}", "v".repeat(130));
         assert_eq!(words(&long)[1], format!("{}... (2 more bytes)", "v".repeat(128)));
@@ -141,6 +142,7 @@ mod tests {
 
     #[test]
     fn passwords_are_not_shown() {
+        ringdove_families::install();
         for command in [
             "AUTH hush",
             "auth user hush",
