@@ -21,6 +21,12 @@ pub(crate) fn optional<'a>(rest: &[&'a [u8]]) -> Result<Option<&'a [u8]>, Comman
     if rest.len() > 1 { Err(CommandError::Syntax) } else { Ok(rest.first().copied()) }
 }
 
+/// Whether the optional last argument is given. Refuses any other argument than `word`.
+pub(crate) fn has_flag(rest: &[&[u8]], word: &str) -> Result<bool, CommandError> {
+    let is_valid: bool = optional(rest)?.is_none_or(|given| given.eq_ignore_ascii_case(word.as_bytes()));
+    if is_valid { Ok(!rest.is_empty()) } else { Err(CommandError::Syntax) }
+}
+
 /// The LIMIT option of SINTERCARD and ZINTERCARD, or 0.
 pub(crate) fn limit(options: &[&[u8]]) -> Result<usize, CommandError> {
     options.chunks(2).try_fold(0, |_, option| match option {

@@ -49,12 +49,13 @@ pub(super) struct Changes {
 
 impl Changes {
     /// The changes that [put](Changes::put) these elements.
+    #[inline(always)]
     pub fn of<'v>(
         e: &Execution<'_, '_>,
-        mut elements: impl Iterator<Item = Element<'v>>,
+        elements: impl IntoIterator<Item = Element<'v>>,
     ) -> Result<Changes, CommandError> {
         let mut changes = Changes::default();
-        elements.try_for_each(|element| changes.put(e, element)).map(|()| changes)
+        elements.into_iter().try_for_each(|element| changes.put(e, element)).map(|()| changes)
     }
 
     #[inline(always)]

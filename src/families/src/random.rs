@@ -1,5 +1,6 @@
 //! Picks random elements of collections, for SRANDMEMBER, SPOP, HRANDFIELD and ZRANDMEMBER.
 
+use crate::arguments::has_flag;
 use crate::collections::{check_reply_len, collection_at};
 use crate::set::SET;
 use crate::set::order::ascending;
@@ -83,12 +84,7 @@ pub(super) fn random_with_values(
     word: &str,
 ) -> Result<(), CommandError> {
     let count = e.args.get(2).map(|count| parse_count(count)).transpose()?;
-    let with_values = match e.args.get(3..).unwrap_or_default() {
-        [] => false,
-        [given] if given.eq_ignore_ascii_case(word.as_bytes()) => true,
-        _ => return Err(CommandError::Syntax),
-    };
-    random(e, kind, count, with_values)
+    random(e, kind, count, has_flag(e.args.get(3..).unwrap_or_default(), word)?)
 }
 
 /// Parses the count of [`random`].

@@ -82,7 +82,7 @@ impl EntryKind {
     /// or leave the value unchanged, but it may be deleted. Fencing tokens are only ordered per key, so a lock must not be
     /// moved to another key, and overwriting a lock would release it without its holder noticing.
     #[inline]
-    pub(crate) fn is_guarded(self) -> bool {
+    pub fn is_guarded(self) -> bool {
         self == EntryKind::LOCK
     }
 

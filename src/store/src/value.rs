@@ -32,21 +32,10 @@ impl<'a> Value<'a> {
         Value { kind, bytes, large: None, elements: None }
     }
 
-    /// A large collection.
-    pub fn of_elements(kind: EntryKind, elements: &'a Elements) -> Value<'a> {
-        Value { elements: Some(elements), ..Value::new(kind, &[]) }
-    }
-
     /// The kind of the value.
     #[inline]
     pub fn kind(&self) -> EntryKind {
         self.kind
-    }
-
-    /// Whether only the commands of this value's kind may change or replace it, as for a lock.
-    #[inline]
-    pub fn is_guarded(&self) -> bool {
-        self.kind.is_guarded()
     }
 
     /// The size in bytes. For a collection or a paged string, this includes the overhead of the elements.

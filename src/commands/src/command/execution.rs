@@ -212,7 +212,7 @@ pub fn check_repeats(
 #[inline]
 pub fn check_unguarded(keys: &mut Keyspace<'_>, key: KeyRef<'_>) -> Result<bool, CommandError> {
     match keys.peek(key) {
-        Some(view) if view.value.is_guarded() => Err(CommandError::WrongType),
+        Some(view) if view.value.kind().is_guarded() => Err(CommandError::WrongType),
         view => Ok(view.is_some()),
     }
 }

@@ -49,8 +49,7 @@ mod transaction;
 mod work;
 
 pub use blocking::{Awaited, PopWait, Sources, Supply, awaited, is_pop, timeout_of, wait_ms};
-pub use error::CommandError;
-pub use error::REPLY_BYTES_MAX;
+pub use error::{CommandError, REPLY_BYTES_MAX};
 pub use execution::{Execution, Request, execute};
 pub use gather::{Gather, InlineGather, LongWork, PartRequest, Step};
 pub use number::database;
@@ -68,8 +67,7 @@ pub use server::introspection::{
     write_keys_and_flags, write_list,
 };
 pub use server::monitor::monitor_line;
-pub use server::olric::DMapOp;
-pub use server::olric::has_dmap_prefix;
+pub use server::olric::{DMapOp, has_dmap_prefix};
 pub use server::{administration::AdminOp, sentinel::SentinelOp};
 pub use server::{info, mode::ServerMode};
 pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};

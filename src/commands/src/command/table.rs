@@ -75,7 +75,7 @@ pub fn install(
 
 #[inline(always)]
 fn table() -> &'static CommandTable {
-    TABLE.get().expect("`ringdove_families::install` has been called")
+    TABLE.get().expect("call `ringdove_families::install` before any use of the command table")
 }
 
 /// The name of a data type in replies to TYPE.

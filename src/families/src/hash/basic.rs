@@ -92,9 +92,7 @@ fn hsetnx(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, field) = (e.key(1), e.args[2]);
     let exists = collection_at(e.keys, key, HASH)?.is_some_and(|hash| hash.get(field).is_some());
     if !exists {
-        let mut changes = Changes::default();
-        changes.put(e, Element::new(field, e.args[3]))?;
-        changes.apply(e, key, HASH)?;
+        Changes::of(e, [Element::new(field, e.args[3])])?.apply(e, key, HASH)?;
     }
     e.reply.integer(i64::from(!exists));
     Ok(())
@@ -111,13 +109,9 @@ fn hmget(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let mut repeats = Repeats::default();
     e.reply.array(e.args.len() - 2);
     for field in &e.args[2..] {
-        match hash.and_then(|hash| hash.get(field)) {
-            Some(field) => {
-                check_repeats(&mut repeats, field.value, &mut e.reply, start)?;
-                e.reply.bulk(field.value);
-            }
-            None => e.reply.null(),
-        }
+        let value: Option<&[u8]> = hash.and_then(|hash| hash.get(field)).map(|field| field.value);
+        check_repeats(&mut repeats, value.unwrap_or_default(), &mut e.reply, start)?;
+        e.reply.bulk_or_null(value);
         check_reply_len(&mut e.reply, start)?;
     }
     Ok(())
@@ -174,9 +168,7 @@ fn update(
     let field = collection_at(e.keys, key, HASH)?.and_then(|hash| hash.get(name));
     let value = compute(field.map(|field| field.value))?;
     let expire_at_ms = field.map_or(0, |field| field.expire_at_ms);
-    let mut changes = Changes::default();
-    changes.put(e, Element { name, value: value.as_bytes(), expire_at_ms })?;
-    changes.apply(e, key, HASH)?;
+    Changes::of(e, [Element { name, value: value.as_bytes(), expire_at_ms }])?.apply(e, key, HASH)?;
     Ok(value)
 }
 

@@ -307,13 +307,9 @@ fn hgetex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     e.reply.array(options.fields.len());
     for name in options.fields {
         let field = fields.get(name);
-        match field {
-            None => e.reply.null(),
-            Some(field) => {
-                check_repeats(&mut repeats, field.value, &mut e.reply, start)?;
-                e.reply.bulk(field.value);
-            }
-        }
+        let value: Option<&[u8]> = field.map(|field| field.value);
+        check_repeats(&mut repeats, value.unwrap_or_default(), &mut e.reply, start)?;
+        e.reply.bulk_or_null(value);
         check_reply_len(&mut e.reply, start)?;
         let expire_at_ms = options.expire_at_ms.or(options.keeps.then_some(0));
         if let (Some(field), Some(expire_at_ms)) = (field, expire_at_ms)

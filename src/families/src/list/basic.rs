@@ -418,9 +418,7 @@ fn lset(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let index = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
     let item = position(index, list.len()).and_then(|position| list.at(position));
     let name = item.ok_or_else(|| CommandError::err("index out of range"))?.name.to_vec();
-    let mut changes = Changes::default();
-    changes.put(e, Element::new(&name, e.args[3]))?;
-    changes.apply(e, key, LIST)?;
+    Changes::of(e, [Element::new(&name, e.args[3])])?.apply(e, key, LIST)?;
     e.reply.ok();
     Ok(())
 }

@@ -106,10 +106,7 @@ fn sadd(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             new.push(member);
         }
     }
-    let mut changes = Changes::default();
-    for member in &new {
-        changes.put(e, Element::new(member, b""))?;
-    }
+    let changes = Changes::of(e, new.iter().map(|member| Element::new(member, b"")))?;
     let added = changes.apply(e, key, SET)?.added;
     e.reply.count(added as u64);
     Ok(())

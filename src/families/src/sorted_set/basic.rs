@@ -2,7 +2,7 @@
 //! `combinations.rs`.
 
 use super::{G, NOT_EMPTY, SORTED_SET, Score, events};
-use crate::arguments::{is_second, optional};
+use crate::arguments::{has_flag, is_second, optional};
 use crate::collections::{Changes, collection_at, len, read, remove, remove_range, scan};
 use crate::estimates;
 use crate::list::basic::pop_arguments;
@@ -96,13 +96,19 @@ pub(crate) fn parse_score(text: &[u8]) -> Option<f64> {
 /// Writes a member, and its score if `with_score` is true. RESP3 wraps the two in an array.
 #[inline(always)]
 pub(super) fn write_member(reply: &mut ReplyWriter<'_>, member: &Element<'_>, with_score: bool) {
-    if with_score && reply.proto == Proto::Resp3 {
+    match with_score {
+        true => write_scored(reply, member, reply.proto == Proto::Resp3),
+        false => reply.bulk(member.name),
+    }
+}
+
+#[inline(always)]
+fn write_scored(reply: &mut ReplyWriter<'_>, member: &Element<'_>, as_pair: bool) {
+    if as_pair {
         reply.array(2);
     }
     reply.bulk(member.name);
-    if with_score {
-        reply.double(Score::of_member(member).number());
-    }
+    reply.double(Score::of_member(member).number());
 }
 
 /// The length of the reply array for this many members. In RESP2, each score is a separate array element.
@@ -251,11 +257,7 @@ fn zmscore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 }
 
 fn rank(e: &mut Execution<'_, '_>, is_reverse: bool) -> Result<(), CommandError> {
-    let with_score = match &e.args[3..] {
-        [] => false,
-        [word] if word.eq_ignore_ascii_case(b"WITHSCORE") => true,
-        _ => return Err(CommandError::Syntax),
-    };
+    let with_score = has_flag(&e.args[3..], "WITHSCORE")?;
     let key = e.key(1);
     let set = collection_at(e.keys, key, SORTED_SET)?;
     let Some((set, member)) = set.and_then(|set| Some((set, set.get(e.args[2])?))) else {
@@ -310,13 +312,7 @@ fn pop(e: &mut Execution<'_, '_>, from_end: bool) -> Result<(), CommandError> {
         // RESP3 groups members and scores in pairs only if a count was given.
         let in_pairs = count.is_some() && reply.proto == Proto::Resp3;
         reply.array(if in_pairs { members.len() } else { members.len() * 2 });
-        for member in members {
-            if in_pairs {
-                reply.array(2);
-            }
-            reply.bulk(member.name);
-            reply.double(Score::of_member(member).number());
-        }
+        members.iter().for_each(|member| write_scored(reply, member, in_pairs));
     })?;
     if !exists {
         e.reply.array(0);
@@ -332,10 +328,7 @@ fn bpop(e: &mut Execution<'_, '_>, from_end: bool) -> Result<(), CommandError> {
         let exists = take(e, key, from_end, 1, |reply, members| {
             reply.array(3);
             reply.bulk(key.key);
-            for member in members {
-                reply.bulk(member.name);
-                reply.double(Score::of_member(member).number());
-            }
+            members.iter().for_each(|member| write_scored(reply, member, false));
         })?;
         if exists {
             return Ok(());
@@ -356,11 +349,7 @@ fn zmpop(e: &mut Execution<'_, '_>, at: usize, timeout: Option<&[u8]>) -> Result
             reply.array(2);
             reply.bulk(key.key);
             reply.array(members.len());
-            for member in members {
-                reply.array(2);
-                reply.bulk(member.name);
-                reply.double(Score::of_member(member).number());
-            }
+            members.iter().for_each(|member| write_scored(reply, member, true));
         })?;
         if exists {
             return Ok(());

@@ -3,6 +3,7 @@
 use super::operation::redirection;
 use super::read_keys::ReadKeys;
 use crate::command::ServerMode;
+use crate::command::budget::Budget;
 use crate::command::error::CommandError;
 use crate::command::info::write_static_info;
 use crate::command::number::database;
@@ -191,7 +192,7 @@ impl ScriptHost<'_, '_> {
             Route::Session(SessionOp::Info) => write_static_info(&args[1..], self.operation.mode, reply),
             Route::Session(SessionOp::ClusterKeySlot) => reply.integer(Slot::of(args[2]).0.into()),
             Route::Session(op) if is_answered_anywhere(op) => {
-                run_part(self.keys, self.script.map, spec, args, reply)
+                run_part(&Budget::default(), self.keys, self.script.map, spec, args, reply)
             }
             Route::Session(_) | Route::Slot | Route::Script(_) => return Err(not_allowed()),
         }
@@ -218,7 +219,7 @@ impl ScriptHost<'_, '_> {
         }
         self.script.ignores_memory |= spec.is_write();
         self.keys.spans_slots = self.operation.declared.is_some() && spec.flags.has(Flags::ANY_KEY);
-        run_part(self.keys, self.script.map, spec, args, reply);
+        run_part(&Budget::default(), self.keys, self.script.map, spec, args, reply);
         self.keys.spans_slots = false;
         Ok(())
     }

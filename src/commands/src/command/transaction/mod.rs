@@ -193,7 +193,7 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let mut guard = Guard::begin(e, &parts);
     e.reply.array(parts.len());
     for Part { spec, args } in parts {
-        run_part_within(&guard.budget, e.keys, e.map, spec, args, &mut e.reply);
+        run_part(&guard.budget, e.keys, e.map, spec, args, &mut e.reply);
         guard.check(e, spec)?;
     }
     guard.end(e);
@@ -269,17 +269,6 @@ pub(super) fn has_changed(
 
 /// Runs one command of a transaction or a script. The command never blocks.
 pub(super) fn run_part(
-    keys: &mut Keyspace<'_>,
-    map: MapId,
-    spec: &'static CommandSpec,
-    args: &[&[u8]],
-    reply: &mut ReplyWriter<'_>,
-) {
-    run_part_within(&Budget::default(), keys, map, spec, args, reply);
-}
-
-/// Like [`run_part`], with a budget that other commands may share.
-fn run_part_within(
     budget: &Budget<'_>,
     keys: &mut Keyspace<'_>,
     map: MapId,
