@@ -231,7 +231,8 @@ fn a_takeover_refuses_the_renewal_of_a_lock_that_it_refuses() {
     let (voter, survivor) = stage.leader_and_other();
     let select = format!("SELECT {}", stage.database_of(survivor));
     stage.cluster.crash(voter);
-    let replies = stage.ask(survivor, &format!("{select}; RD.LOCK lock ann 60000; RD.LOCK lock ann 70000"));
+    let renewal = "EVAL return(redis.call('RD.LOCK','lock','ann',70000)[3]) 0";
+    let replies = stage.ask(survivor, &format!("{select}; RD.LOCK lock ann 60000; {renewal}"));
     assert!(replies[1].starts_with("-INDOUBT") && replies[2].starts_with("-INDOUBT"), "{replies:?}");
 }
 
