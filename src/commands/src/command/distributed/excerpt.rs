@@ -5,7 +5,7 @@
 //! name single elements or replace the whole value, so they are the same as on the complete value. An excerpt always
 //! keeps at least one element that the command does not remove, unless the command empties the complete value too.
 //!
-//! A row of the command table chooses one of this file's functions with `with_excerpts`. The default is [`whole`].
+//! A row of the command table chooses one of this file's functions with `with_excerpts`. The default is `whole`.
 
 use crate::command::error::CommandError;
 use crate::command::events::Misses;
