@@ -27,8 +27,8 @@ const NOTED: [(&str, f64); 6] = [
     ("SET", 4_344.0),
     ("replicated SET", 6_880.0),
     ("apply", 3_820.0),
-    ("forwarded SET", 25_983.0),
-    ("forwarded SET without a tag", 22_807.0),
+    ("forwarded SET", 24_821.0),
+    ("forwarded SET without a tag", 21_866.0),
 ];
 
 /// Only instructions inside this function are counted.

@@ -134,7 +134,9 @@ impl Ledger {
         if update.at_ms > self.latest_ms {
             self.forget_idle(update.at_ms, FORGET_BATCH);
         }
-        self.enforce_limits(update.client);
+        if self.is_over_limits() {
+            self.enforce_limits(update.client);
+        }
     }
 
     /// Records a request of a known client.
@@ -317,11 +319,16 @@ impl Ledger {
         window
     }
 
+    #[inline(always)]
+    fn is_over_limits(&self) -> bool {
+        self.clients.len() > self.limits.clients_max || self.bytes > self.limits.bytes_max
+    }
+
     /// Forgets the least recently used clients until the limits hold. `spared` is never forgotten:
     /// once it is the only client left, it loses its oldest replies.
-    #[inline]
+    #[cold]
     fn enforce_limits(&mut self, spared: ClientId) {
-        while self.clients.len() > self.limits.clients_max || self.bytes > self.limits.bytes_max {
+        while self.is_over_limits() {
             let oldest = self.by_use.iter().map(|&(_, client)| client).find(|&client| client != spared);
             if let Some(client) = oldest {
                 self.forget(client);
@@ -398,7 +405,7 @@ impl Window {
     }
 
     /// Drops the replies below `floor`; returns how many bytes that frees.
-    #[inline]
+    #[inline(always)]
     fn raise_floor(&mut self, floor: u64) -> usize {
         let mut freed: usize = 0;
         if floor > self.floor {
