@@ -23,7 +23,8 @@ pub(crate) struct Codec {
     pub encode: fn(&Value<'_>, Chunk, &mut Vec<u8>) -> Encoded,
     /// Replaces the value at the key of RESTORE. A collection ignores the expiry, because RESTORE sets it afterwards.
     pub restore: fn(&mut Execution<'_, '_>, &Items, expire_at_ms: u64) -> Result<(), CommandError>,
-    /// Converts decoded items into commands that rebuild a large value at a key, for `ringdove restore` and imports.
+    /// Converts decoded items into commands that rebuild a large value at a key, for `ringdove restore` and imports. The type
+    /// therefore needs a command that creates any element in one step.
     pub commands: for<'a> fn(&'a Items, &'a [u8]) -> Commands<'a>,
 }
 
@@ -38,7 +39,7 @@ pub(crate) struct RdbType {
     /// The id that follows the type byte [`RDB_MODULE`]. It encodes the name and the version of the module's type.
     pub module: Option<u64>,
     pub decode: Decode,
-    /// Reads the same bytes from a file, without decoding them.
+    /// Reads the same bytes from a file, without decoding them. A backup keeps those bytes, so none may be discarded.
     pub scan: Scan,
 }
 

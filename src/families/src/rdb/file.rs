@@ -423,7 +423,7 @@ impl<R: Read> FileReader<R> {
                 codes::EXTENSION => {
                     for _ in 0..self.input.count()? {
                         self.input.take(4)?;
-                        self.input.module_values()?;
+                        self.input.discard_module_values()?;
                     }
                     return Ok(Some(Part::Other("data of modules")));
                 }
@@ -431,7 +431,7 @@ impl<R: Read> FileReader<R> {
                 codes::MODULE => {
                     // The id of the module precedes its values.
                     self.input.counts(1)?;
-                    self.input.module_values()?;
+                    self.input.discard_module_values()?;
                     return Ok(Some(Part::Other("data of modules")));
                 }
                 forks::DRAGONFLY_FLAGS if self.is_of_dragonfly => {

@@ -115,7 +115,7 @@ impl<R: Read + ?Sized> Scanner<R> {
     }
 
     /// Skips the values that a module has written, each of which begins with a type tag, and the tag that ends them.
-    pub fn module_values(&mut self) -> Result<(), FileError> {
+    pub fn discard_module_values(&mut self) -> Result<(), FileError> {
         loop {
             match self.count()? {
                 0 => return Ok(()),

@@ -10,7 +10,7 @@ const RDB_ARRAY: u8 = 28;
 /// Looks up an RDB type byte. Returns a description for the user, and the function that skips such a value.
 pub(crate) fn find(number: u8) -> Option<(&'static str, Scan)> {
     match number {
-        RDB_MODULE => Some(("values of modules", |file| file.module_values())),
+        RDB_MODULE => Some(("values of modules", |file| file.discard_module_values())),
         RDB_ARRAY => Some(("arrays", scan_array)),
         _ => None,
     }
