@@ -88,13 +88,15 @@ pub trait NodeInfo {
     /// The partition table as this node knows it.
     fn table(&self) -> &Table;
     /// The current statistics for INFO.
-    fn stats(&self) -> Stats;
+    fn stats(&self) -> Stats {
+        Stats::default()
+    }
     /// The node's `requirepass`, which is the password of the default user until ACL gives that user another one.
     fn password(&self) -> Option<&[u8]>;
     /// Calls `visit` with the CONFIG name and the value of every parameter.
-    fn config(&self, visit: &mut dyn FnMut(&str, &str));
+    fn config(&self, _visit: &mut dyn FnMut(&str, &str)) {}
     /// Calls `visit` for every *other* connection.
-    fn clients(&self, visit: &mut dyn FnMut(&ClientInfo));
+    fn clients(&self, _visit: &mut dyn FnMut(&ClientInfo)) {}
     /// Calls `visit` for every link to another node.
     fn links(&self, _visit: &mut dyn FnMut(&LinkInfo)) {}
     /// The approximate wall-clock time at which a member's process started; `None` if the local node has not heard from
@@ -161,9 +163,13 @@ pub trait NodeInfo {
         StoredParameters::default()
     }
     /// Whether DEBUG is allowed.
-    fn debug_allowed(&self) -> bool;
+    fn debug_allowed(&self) -> bool {
+        false
+    }
     /// Whether a transaction on keys of several slots may run, one command after the other.
-    fn splits_transactions(&self) -> bool;
+    fn splits_transactions(&self) -> bool {
+        false
+    }
 }
 
 /// The actions that a connection can request from its node.

@@ -16,8 +16,8 @@ use ringdove_engine::interface::{Engine, EngineSink};
 use ringdove_engine::membership::MembershipConfig;
 use ringdove_engine::node::Output;
 use ringdove_session::{
-    Backend, CatalogCommand, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host,
-    NodeInfo, Op, OpId, ScriptLocation, Stats, Submitted,
+    Backend, CatalogCommand, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, NodeInfo, Op,
+    OpId, ScriptLocation, Submitted,
 };
 use std::hint::black_box;
 use std::net::SocketAddr;
@@ -181,19 +181,8 @@ impl NodeInfo for Node {
     fn table(&self) -> &Table {
         &self.table
     }
-    fn stats(&self) -> Stats {
-        Stats::default()
-    }
     fn password(&self) -> Option<&[u8]> {
         None
-    }
-    fn config(&self, _: &mut dyn FnMut(&str, &str)) {}
-    fn clients(&self, _: &mut dyn FnMut(&ClientInfo)) {}
-    fn debug_allowed(&self) -> bool {
-        false
-    }
-    fn splits_transactions(&self) -> bool {
-        false
     }
 }
 

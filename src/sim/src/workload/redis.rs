@@ -9,8 +9,7 @@ use ringdove_core::resp::{self, ReplyLimits};
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use ringdove_session::{
-    Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, NodeInfo, OpId,
-    Stats,
+    Backend, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, NodeInfo, OpId,
 };
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -108,19 +107,8 @@ impl NodeInfo for Node<'_> {
     fn table(&self) -> &Table {
         self.1.as_ref().unwrap_or(self.0.sink.engine.table())
     }
-    fn stats(&self) -> Stats {
-        Stats::default()
-    }
     fn password(&self) -> Option<&[u8]> {
         None
-    }
-    fn config(&self, _: &mut dyn FnMut(&str, &str)) {}
-    fn clients(&self, _: &mut dyn FnMut(&ClientInfo)) {}
-    fn debug_allowed(&self) -> bool {
-        false
-    }
-    fn splits_transactions(&self) -> bool {
-        false
     }
 }
 
