@@ -232,7 +232,9 @@ fn a_takeover_refuses_the_renewal_of_a_lock_that_it_refuses() {
     let select = format!("SELECT {}", stage.database_of(survivor));
     stage.cluster.crash(voter);
     let renewal = "EVAL return(redis.call('RD.LOCK','lock','ann',70000)[3]) 0";
-    let replies = stage.ask(survivor, &format!("{select}; RD.LOCK lock ann 60000; {renewal}"));
+    let reuse = "RD.UNLOCK lock ann; SET lock v; EXPIRE lock 100";
+    let replies = stage.ask(survivor, &format!("{select}; RD.LOCK lock ann 60000; {renewal}; {reuse}"));
+    assert_eq!(replies[3..], [":1", "+OK", ":1"]);
     assert!(replies[1].starts_with("-INDOUBT") && replies[2].starts_with("-INDOUBT"), "{replies:?}");
 }
 

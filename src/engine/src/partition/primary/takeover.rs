@@ -45,8 +45,12 @@ fn lock_grants(
         Effect::Put { map, key, kind, value, .. } => {
             let is_grant: bool =
                 Lock::of(&Value::new(kind, value)).is_some_and(|lock| lock.token.incarnation == incarnation);
-            granted.extend(is_grant.then_some((map, key)));
+            _ = if is_grant { granted.insert((map, key)) } else { granted.remove(&(map, key)) };
             is_grant
+        }
+        Effect::Delete { map, key, .. } => {
+            granted.remove(&(map, key));
+            false
         }
         Effect::Expire { map, key, .. } => granted.contains(&(map, key)),
         _ => false,
