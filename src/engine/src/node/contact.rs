@@ -347,7 +347,7 @@ impl Node {
         }
         let polled: BTreeSet<NodeId> = if is_crowd && !table.has_begun() {
             return;
-        } else if table.members.contains_key(&me) && !self.quorum.can_decide(&self.cx.view) {
+        } else if self.cx.view.is_member() && !self.quorum.can_decide(&self.cx.view) {
             table.members.keys().copied().collect()
         } else if lacks_attestation {
             self.contact.members_to_ask(&self.cx)

@@ -207,7 +207,7 @@ impl Departure {
         // that it was leaving too.
         let alone = !reached().any(|member| member.status == MemberStatus::Up && member.weight > 0);
         // This node was never admitted, or has missed its removal: no other node waits for it.
-        let is_unlisted = !table.members.contains_key(&me);
+        let is_unlisted = !cx.view.is_member();
         if !is_unlisted && !alone {
             return;
         }

@@ -36,7 +36,7 @@ impl Node {
         if table.retired.iter().any(|&node| has_id(node, name)) {
             return Ok(Forgetting::Done);
         }
-        if !table.members.contains_key(&me) || !self.quorum.can_decide(&self.cx.view) {
+        if !self.cx.view.is_member() || !self.quorum.can_decide(&self.cx.view) {
             return Err(ForgetError::NoMajority);
         }
         let member = resolve(&table, name)?;

@@ -262,7 +262,7 @@ impl Replica {
     /// Applies one or more records that follow `last`. All records are validated first, so either all or none are
     /// applied.
     fn apply(&mut self, arena: &mut Arena, now: Now, count: u32, records: &[u8]) -> Result<(), AppendError> {
-        // Usually there is only one effect, and perhaps its stored reply. Those are checked by decoding them.
+        // Most writes have one effect and at most one stored reply, so the first two records are decoded only once.
         let mut rest = records;
         let first = record::decode(&mut rest).map_err(|_| AppendError::Unknown)?;
         let second = (count > 1).then(|| record::decode(&mut rest));

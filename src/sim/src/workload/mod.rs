@@ -319,7 +319,8 @@ impl Workload {
         self.groups().into_iter().for_each(|(is_active, _)| *is_active = false);
     }
 
-    /// For each group of clients that checks its replies at its own steps: whether it begins new work, and its connections.
+    /// The groups of clients that check replies in `step`. Each pair has the flag that lets a group begin new work, and the
+    /// group's connections.
     fn groups(&mut self) -> [(&mut bool, &mut Connections); 6] {
         [
             (&mut self.users.is_active, &mut self.users.connections),
