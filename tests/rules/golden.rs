@@ -143,7 +143,7 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     const STORE: u8 = 37;
     let level = Level::NEWEST.0 as u8;
     let messages: [Vec<_>; 4] = [
-        variants(&[], 23..68),
+        variants(&[], 23..69),
         variants(&[STORE], 4..8),
         variants(&[REPORT, 1], 0..26),
         vec![vec![TABLE, 0, level]],
@@ -166,7 +166,7 @@ fn lasting_beginnings() -> [(&'static str, Vec<Vec<u8>>); 9] {
     const CHANGE: u8 = 11;
     const LOG: u8 = 3;
     let requests: [Vec<_>; 4] = [
-        variants(&[], 0..12),
+        variants(&[], 0..13),
         // Each kind of `Wanted`.
         variants(&[PULL, 0, 1, 2, 3], 0..3),
         variants(&[WISH], 0..3),
@@ -190,12 +190,13 @@ fn lasting_beginnings() -> [(&'static str, Vec<Vec<u8>>); 9] {
 }
 
 /// The bytes that precede the number of a variant, for the enums within messages and changes.
-const INNER: [(&str, &[u8]); 9] = [
-    // `AppendError` in an `Ack`, `DirectoryMessage`, `Question`, and `GrantMessage`.
+const INNER: [(&str, &[u8]); 10] = [
+    // `AppendError` in an `Ack`, `DirectoryMessage`, `Question`, `GrantMessage` and `CutStep`.
     ("message", &[1, 1, 1, 1, 1, 1, 1]),
     ("message", &[37]),
     ("message", &[45, 1]),
     ("message", &[64]),
+    ("message", &[68, 1]),
     // `CatalogChange`, and the `OnConflict` of no libraries.
     ("change", &[26, 1, 1, 1]),
     ("change", &[26, 1, 1, 1, 3, 0]),
@@ -315,8 +316,19 @@ const NO_PAST: &str =
 
 /// Removes the fields that levels 5 and 6 have added, if they have the value of the earlier levels.
 fn without_empty_fields(said: &str) -> String {
-    said.replace(NO_PAST, "").replace(", encodings: {}", "")
+    let said = ADDED_AT_LEVEL_6.iter().fold(said.replace(NO_PAST, ""), |said, added| said.replace(added, ""));
+    // Level 5 names a history by an epoch.
+    said.replace("history: h", "lossless_since: e").replace("(h", "(e")
 }
+
+const ADDED_AT_LEVEL_6: [&str; 6] = [
+    ", encodings: {}, parameters: {}",
+    ", histories: Histories({})",
+    ", subscriber: None",
+    ", details: None",
+    ", terms: None",
+    ", findings: Findings { equal_ms: None, warnings: [] }",
+];
 
 /// Types, variants and fields that were renamed after their samples were recorded, as (current, recorded). Names are not
 /// part of any encoding.

@@ -26,6 +26,7 @@ impl Link for ClientLink {
                     .to_owned(),
             )),
             Err(ClientError::Command(text)) => Err(Error::of_reply(&visible(&text))),
+            Err(ClientError::OutOfMemory(why)) => Err(Error::Full(visible(&why))),
             Err(error @ (ClientError::TooLarge(_) | ClientError::NotAuthorised(_))) => {
                 Err(Error::Failed(error.to_string()))
             }
@@ -94,6 +95,7 @@ impl Host for Terminal {
                 self.progress.borrow_mut().state(|| format!("waiting for {}", visible(why)))
             }
             Event::SwitchFailed(why) => self.say(&format!("the switch has failed: {why}")),
+            Event::Warning(what) => self.say(&format!("warning: {}", visible(what))),
         }
     }
 }

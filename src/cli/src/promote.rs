@@ -7,42 +7,52 @@ use clap::Args;
 use ringdove_core::role::ClusterRole;
 use ringdove_core::text::visible;
 use ringdove_observer::{Error, Opened, promote, request_switch};
+use ringdove_server::config::Millis;
 use std::process::ExitCode;
+use std::time::Duration;
 
 #[derive(Args)]
 pub struct PromoteArgs {
-    /// Open the cluster at once, without the source. The source's latest writes may be missing, and a source that still runs
-    /// keeps accepting writes. This also opens a former source again
+    /// Open the cluster without the source, which must be lost or stopped: a source that still runs keeps accepting writes. The
+    /// source's latest writes may be missing. This also opens a former source again
     #[arg(long)]
     force: bool,
+    /// How long to wait for the import and for the cluster before the command fails
+    #[arg(long, value_name = "TIME", default_value = "60s")]
+    wait: Millis,
 }
 
 pub fn run(connection: &Connection, args: &PromoteArgs) -> Outcome {
     with_client(connection, async |client| {
         let (link, terminal) = (ClientLink(client), Terminal::new());
-        let result: String = match args.force {
-            true => describe(&promote(&link, &terminal).await?),
-            false => {
-                request_switch(&link, &terminal).await.map_err(explain)?;
+        let wait_us: u64 = Duration::from(args.wait).as_micros().try_into().unwrap_or(u64::MAX);
+        let result: Result<String, Error> = match args.force {
+            true => promote(&link, &terminal, wait_us).await.map(|opened| describe(&opened)),
+            false => request_switch(&link, &terminal, wait_us).await.map(|()| {
                 "the cluster is open, and has every write of its source. The source refuses writes from now on".to_owned()
-            }
+            }),
         };
         terminal.progress.borrow().clear();
-        println!("{result}");
+        println!("{}", result.map_err(|error| explain(error, args))?);
         Ok(ExitCode::SUCCESS)
     })
 }
 
-/// Says why a planned switch has failed.
-fn explain(error: Error) -> Failure {
+/// Says why the cluster has not been opened.
+fn explain(error: Error, args: &PromoteArgs) -> Failure {
     Failure(match error {
+        Error::Unavailable(what) => format!(
+            "gave up after {:?} of waiting for {}. A step that had begun may still open the cluster, so look at `ringdove status`. \
+             To wait longer, repeat the command with --wait",
+            Duration::from(args.wait),
+            visible(&what)
+        ),
+        error if args.force => error.to_string(),
         Error::Fenced => {
-            "the cluster has been opened without a switch, so it may lack writes, and its source may \
-                          still accept some"
-                .to_owned()
+            "the cluster has been opened without a switch, so it may lack writes, and its source may still accept some".to_owned()
         }
         why => format!(
-            "cannot switch: {}. To open the cluster without its source, add --force",
+            "cannot switch: {}. Only if the other cluster is lost or stopped, open this one with --force",
             visible(&why.to_string())
         ),
     })
@@ -57,6 +67,10 @@ fn describe(Opened { role, moment, is_at_cut, has_lost }: &Opened) -> String {
             "It lacks the writes of its successor, which may be open too".to_owned()
         }
         (_, None) => "Its first copy was not complete, so keys are missing".to_owned(),
+        (_, Some((moment, _))) if *has_lost => format!(
+            "It may itself have lost data, so writes from before {} may be missing too",
+            utc(moment.source_ms)
+        ),
         (_, Some((moment, age_ms))) => format!(
             "It has every write that the source acknowledged before {} ({:.1} s ago){}",
             utc(moment.source_ms),
@@ -68,7 +82,5 @@ fn describe(Opened { role, moment, is_at_cut, has_lost }: &Opened) -> String {
             }
         ),
     };
-    let loss: &str =
-        if *has_lost { ". However, this cluster may itself have lost data since then" } else { "" };
-    format!("the cluster is open. {data}{loss}")
+    format!("the cluster is open. {data}")
 }

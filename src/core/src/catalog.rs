@@ -171,6 +171,15 @@ impl Catalog {
         })
     }
 
+    /// Distinguishes the parameters that `CONFIG REWRITE` has stored from the other settings.
+    pub const PARAMETER_PREFIX: &str = "config:";
+
+    /// The names and the values of the parameters that `CONFIG REWRITE` has stored.
+    pub fn parameters(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.settings()
+            .filter_map(|(name, value)| Some((name.strip_prefix(Catalog::PARAMETER_PREFIX)?, value)))
+    }
+
     /// The number of scripts.
     pub fn script_count(&self) -> usize {
         self.0.eviction_order.len()

@@ -57,6 +57,11 @@ id! {
     Epoch(u64), "e{}"
 }
 id! {
+    /// Names a stretch of a partition's log, and thereby all records before that stretch. See
+    /// [`Histories`](crate::table::Histories).
+    HistoryId(u64), "h{}"
+}
+id! {
     /// The position of a record in its partition's log. The first record is 1.
     Sequence(u64), "s{}"
 }

@@ -110,6 +110,10 @@ impl Level {
     pub const MAP_ENCODINGS: Level = Level(6);
     /// From this level on, a client can reserve a missing key while it loads the value, and can wait for a key to change.
     pub const LOADS: Level = Level(6);
+    /// From this level on, the partition table records where each log has continued after a restart or a takeover.
+    pub const HISTORIES: Level = Level(6);
+    /// From this level on, a node takes part in a cut, and sends records to an observer, for all its partitions at once.
+    pub const NODE_CUTS: Level = Level(6);
 
     /// The next level.
     pub fn next(self) -> Level {

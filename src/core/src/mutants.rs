@@ -13,6 +13,12 @@ pub enum Mutant {
     CommitWhileFrozen,
     /// An observer ignores the transactions that are decided at a cut, but not applied yet.
     IgnoreDecisions,
+    /// A source accepts an observer's position by its number, whichever history the position belongs to.
+    IgnoreBranches,
+    /// A standby applies a batch although it has lost the preceding batch.
+    IgnorePredecessor,
+    /// An import does not compare the digests of its standby with those of the source.
+    SkipComparison,
     /// A learner drops the records that it has received whenever its primary attaches it again (restarts replication to
     /// it), and does not ask for a snapshot.
     StandInForgets,

@@ -3,19 +3,22 @@
 //! A request is the command `NAME partition payload`, where [`Request::command`] gives the name. The payload and the reply, a
 //! bulk string, are encoded with postcard. Every request may be repeated.
 //!
-//! - `source.rs`: the log, the copy and the cut.
+//! - `source.rs`: the log and the copy.
+//! - `cut.rs`: cuts.
 //! - `standby.rs`: writing to a standby, and its progress.
 
+mod cut;
 mod source;
 mod standby;
 
+pub use cut::{Cut, CutDetails, CutMode, CutRequest, Definitions, Freeze, Mark, Subscriber, Totals};
 pub use source::{
-    Cut, CutMode, CutRequest, Definitions, Freeze, KeyRange, KeysPart, LargeValue, Mark, Part, Position,
-    Pull, Pulled, RangeDigest, Totals, ValuePart, ValueRange, Wanted,
+    KeyRange, KeysPart, LargeValue, LogRange, NodePull, NodePulled, Part, Position, Pull, Pulled,
+    RangeDigest, ValuePart, ValueRange, Wanted,
 };
 pub use standby::{
-    Applied, Apply, Elements, Held, Listing, Moment, Phase, Progress, Record, Status, Wish, staged_key,
-    staged_slot,
+    Applied, Apply, ApplyTerms, Elements, Findings, Held, Listing, Moment, Phase, Progress, Record,
+    SourceSize, Status, Wish, staged_key, staged_slot,
 };
 
 use crate::acl::User;
@@ -27,24 +30,26 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::sync::Arc;
 
-/// The partition that coordinates cuts, and stores the progress of a standby.
+/// The partition whose primary is asked for cuts, and stores the progress of a standby.
 pub const HOME: PartitionId = PartitionId(0);
 /// The error reply to an import that may no longer write.
 pub const FENCED: &str = "FENCED The cluster has been opened, or another import has taken over";
+/// The error reply to a batch whose predecessor the standby lacks.
+pub const GAP: &str = "GAP The standby has lost records that it had applied";
 
 /// A request to the primary of a partition. The description of each variant names the type of the reply.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
     /// Collects a position from every partition: an `Option<`[`Cut`]`>`, which is `None` if the attempt has failed.
     Cut(CutRequest),
-    /// A step of a cut: an `Option<`[`Mark`]`>`, which is `None` if the partition cannot take part now.
+    /// A step of a cut at level 5: an `Option<`[`Mark`]`>`, which is `None` if the partition cannot take part now.
     Mark {
         /// Whether the partition keeps its recent records from now on.
         keeps_log: bool,
         /// Set if the partition must commit no later record.
         freeze: Option<Freeze>,
     },
-    /// The last step of a cut, which ends a freeze: a `bool` that says whether the freeze has lasted until now.
+    /// The last step of such a cut, which ends a freeze: a `bool` that says whether the freeze has lasted until now.
     Thaw {
         /// See [`Freeze::id`].
         id: u64,
@@ -87,6 +92,9 @@ pub enum Request {
     Finish(ImportId, Version),
     /// Changes the catalog. The reply is `OK`.
     Change(Change),
+    /// Reads the records of several partitions at the node that receives the request: a [`NodePulled`] for each of the first
+    /// ranges, as far as the limit of bytes allows. Requires level 6.
+    NodePull(NodePull),
 }
 
 /// A change of the catalog by an import or an operator.
@@ -134,6 +142,33 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 /// Decodes a request or a reply; `None` if the bytes are malformed.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     postcard::from_bytes(bytes).ok()
+}
+
+/// The encoding of a field that was added to the end of a released message. The field is left out while it has its default value.
+/// Earlier builds ignore the additional bytes, and never send any.
+pub mod appended {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    /// Writes the field, unless it has its default value.
+    ///
+    /// # Errors
+    /// If the serializer fails.
+    pub fn serialize<T: Serialize + Default + PartialEq, S: Serializer>(
+        value: &T,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        if *value == T::default() { to.serialize_unit() } else { value.serialize(to) }
+    }
+
+    /// Reads the field, or returns its default value if the message ends early.
+    ///
+    /// # Errors
+    /// Never.
+    pub fn deserialize<'de, T: Deserialize<'de> + Default, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<T, D::Error> {
+        Ok(T::deserialize(from).unwrap_or_default())
+    }
 }
 
 /// The payload of a reply in RESP; `None` for an error.

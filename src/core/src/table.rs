@@ -10,6 +10,7 @@ mod apply;
 mod checks;
 mod codec;
 mod copies;
+mod histories;
 mod incarnations;
 mod maps;
 mod stores;
@@ -18,6 +19,7 @@ mod tests;
 
 pub use apply::Applied;
 pub use copies::{Basis, Fork, Past};
+pub use histories::Histories;
 pub use maps::{MapChange, MapSlot, Schema};
 pub use stores::Stores;
 
@@ -84,6 +86,8 @@ pub struct Table {
     pub catalog: Catalog,
     /// The states of the slots in `maps`. Missing slots at the end hold permanent maps. Exists since level 4.
     pub map_slots: Vec<MapSlot>,
+    /// Where the logs have continued after restarts and takeovers. Exists since level 6.
+    pub histories: Histories,
 }
 
 /// Settings that are fixed when a cluster forms. Only the replica counts may change later.
@@ -494,6 +498,7 @@ impl Table {
             swaps: SmallMap::new(),
             stores: Stores::default(),
             map_slots: Vec::new(),
+            histories: Histories::default(),
             catalog: Catalog::default(),
         }
     }

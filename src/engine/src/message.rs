@@ -10,6 +10,7 @@
 
 mod attestation;
 mod bounds;
+mod cut;
 mod directories;
 mod feeds;
 mod grants;
@@ -19,6 +20,7 @@ mod table_step;
 mod uses;
 
 pub use attestation::{Attestation, MemberReport, MembersDigest, TopicsLease};
+pub use cut::{CutId, CutStep, Share};
 pub use directories::{DirectoryMessage, Entry, PROCESSES_MAX, Returned, Store};
 pub use feeds::{FeedHeader, Interest};
 pub use grants::GrantMessage;
@@ -496,6 +498,8 @@ pub enum Message<'a> {
     },
     /// The addresses that a member's seeds resolve to, for a node without a cluster. See `node/claims.rs`.
     ClaimSeeds(Vec<SocketAddr>),
+    /// A step of a cut.
+    Cut(CutId, Box<CutStep>),
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -534,6 +538,7 @@ impl Message<'_> {
             Message::Reserve { .. } | Message::Reserved { .. } => Level::PLACEMENT_BY_BYTES,
             Message::Uses(_) | Message::Grants(_) | Message::SubscribeForBroadcast(_) => Level::REPLICA_READS,
             Message::Observed { .. } => Level::OBSERVERS,
+            Message::Cut(..) => Level::NODE_CUTS,
             Message::ClaimSeeds(_) => Level::SEED_CLAIMS,
             Message::KillScripts { .. } => Level::SCRIPTS,
             Message::Resume { .. } | Message::Delayed { .. } => Level::JOBS,

@@ -26,6 +26,7 @@ mod clocks;
 mod contact;
 mod context;
 mod cross_slot;
+mod cuts;
 mod departure;
 pub mod directories;
 mod doubts;
@@ -124,6 +125,8 @@ pub struct Node {
     pub(crate) clock: ClockSync,
     /// The questions and publications that wait for the answers of other nodes.
     pub(crate) surveys: Surveys,
+    /// The cuts that observers have asked for.
+    pub(crate) cuts: cuts::Cuts,
     /// The demand for reads at followers.
     pub(crate) reading: reading::Reading,
     /// Subscriptions.
@@ -184,6 +187,7 @@ impl Node {
             addresses: Addresses::default(),
             clock: ClockSync::new(me),
             surveys: Surveys::default(),
+            cuts: cuts::Cuts::default(),
             reading: reading::Reading::default(),
             pubsub: PubSub::default(),
             catalog: CatalogClient::default(),
@@ -285,7 +289,7 @@ impl Node {
     pub(crate) fn deadline_of_requests(&self) -> Deadline {
         let commands: Deadline =
             self.catalog.deadline().min(self.clients.deadline()).min(self.surveys.deadline());
-        commands.min(self.ops.deadline()).min(self.pubsub.sharing.deadline())
+        commands.min(self.cuts.deadline()).min(self.ops.deadline()).min(self.pubsub.sharing.deadline())
     }
 
     /// The deadlines of the parts. The pattern names every field, so that a new part cannot be forgotten.
@@ -304,6 +308,7 @@ impl Node {
             catalog: _,
             clients: _,
             surveys: _,
+            cuts: _,
             pubsub: _,
             // While the node is in touch with its cluster, the ticks for heartbeats are enough for these parts.
             clock: _,
@@ -320,16 +325,23 @@ impl Node {
         } = self;
         let (table, heartbeat_us) = (&cx.view.table, cx.view.now.mono_us + cx.view.config.peers.heartbeat_us);
         let is_alone: bool = table.members.len() == 1 && addresses.maintains_none();
-        let is_in_touch: bool = table.is_live(cx.view.me)
-            && table.has_begun()
-            && self.hears_working_leader()
-            && contact.reaches_all(cx)
-            && (contact.is_attested(cx) || voting.is_leader() || !contact.is_large())
-            && membership.suspects().next().is_none();
+        let requests: Deadline = self.deadline_of_requests();
+        let is_in_touch = || {
+            table.is_live(cx.view.me)
+                && table.has_begun()
+                && self.hears_working_leader()
+                && contact.reaches_all(cx)
+                && (contact.is_attested(cx) || voting.is_leader() || !contact.is_large())
+                && membership.suspects().next().is_none()
+        };
         let has_decision: bool = controller.next_wake().is_some_and(|wake_us| wake_us < heartbeat_us);
-        let cluster =
-            Deadline::Soon.when(has_decision || !table.maps.is_empty() || !(is_alone || is_in_touch));
-        [self.deadline_of_requests(), departure.deadline(), shutdown.deadline(), cluster].into_iter()
+        let cluster = Deadline::Soon.when(
+            requests <= Deadline::Soon
+                || has_decision
+                || !table.maps.is_empty()
+                || !(is_alone || is_in_touch()),
+        );
+        [requests, departure.deadline(), shutdown.deadline(), cluster].into_iter()
     }
 
     /// Whether there is output for the driver, or queued work.

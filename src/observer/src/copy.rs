@@ -18,6 +18,7 @@ use ringdove_store::differences::{RANGE_BYTES, encode_listed, home_slot};
 use ringdove_store::elements::{Change, SortKey, packed};
 use ringdove_store::record::{self, Effect};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 
 /// The bounds of the number of entries in a manifest.
 const MANIFEST_LEN: (usize, usize) = (256, 16 << 10);
@@ -27,8 +28,8 @@ const MANIFEST_LEN: (usize, usize) = (256, 16 << 10);
 pub struct Piece {
     /// The records.
     pub records: Vec<u8>,
-    /// The sequence of each record; empty unless the records are from the log.
-    pub sequences: Vec<Sequence>,
+    /// The sequences of the records, in runs; empty unless the records are from the log.
+    pub(crate) runs: Vec<Range<u64>>,
     /// The incarnation of the source that the sequences belong to.
     pub incarnation: Incarnation,
 }
@@ -36,6 +37,24 @@ pub struct Piece {
 impl Piece {
     pub(crate) fn of(records: Vec<u8>) -> Piece {
         Piece { records, ..Piece::default() }
+    }
+
+    /// The sequence of each record, if the records are from the log.
+    pub fn sequences(&self) -> impl Iterator<Item = Sequence> {
+        self.runs.iter().cloned().flatten().map(Sequence)
+    }
+
+    /// Notes the sequence of the next record.
+    pub(crate) fn push_sequence(&mut self, Sequence(next): Sequence) {
+        match self.runs.last_mut() {
+            Some(run) if run.end == next => run.end += 1,
+            _ => self.runs.push(next..next + 1),
+        }
+    }
+
+    /// The memory that the piece takes.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of::<Piece>() + self.records.len() + size_of_val(&self.runs[..])
     }
 
     pub(crate) fn push(&mut self, effect: &Effect<'_>) {
@@ -67,7 +86,7 @@ pub trait Sink {
     /// Applies records.
     ///
     /// # Errors
-    /// If the sink has failed for good.
+    /// If the sink has not applied all of them. The partition's copy then begins again.
     async fn write(&self, partition: PartitionId, pieces: Vec<Piece>) -> Result<(), Error>;
 }
 

@@ -3,7 +3,7 @@
 use crate::copy::{Copy, Piece, Sink};
 use crate::host::{Error, Host, Link};
 use crate::source::Source;
-use ringdove_core::ids::{Incarnation, PartitionId, Sequence};
+use ringdove_core::ids::{Incarnation, NodeId, PartitionId, Sequence};
 use ringdove_core::observer::{Blob, Part, Position, Pull, Pulled, Wanted};
 use ringdove_engine::partition::primary::PendingTransactions;
 use ringdove_store::Shard;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Bookmark {
     /// The sink has applied the log up to here.
-    position: Option<Position>,
+    pub position: Option<Position>,
     /// Whether the sink has all keys.
     is_complete: bool,
 }
@@ -25,6 +25,12 @@ pub(crate) struct Feed {
     pub partition: PartitionId,
     /// The end of the records that have been received.
     pub position: Option<Position>,
+    /// An earlier observer may have given the sink the records up to here.
+    pub inherited: Option<Position>,
+    /// Whether the source's log has broken off, so that other partitions may have lost records too.
+    pub is_interrupted: bool,
+    /// The node that was the primary when it was last named.
+    pub node: NodeId,
     /// The end of the records that the sink has applied.
     applied: Option<Position>,
     /// What has been received but not applied.
@@ -42,10 +48,22 @@ pub(crate) struct Feed {
     pub part_bytes: u64,
 }
 
+/// A request for records alone.
+fn records_after(after: Option<Position>, until: Sequence, bytes_max: u32) -> Pull {
+    Pull { after, begins: false, until, bytes_max, wanted: Wanted::Nothing, wants_transactions: false }
+}
+
 impl Feed {
     pub fn new(partition: PartitionId, Bookmark { position, is_complete }: Bookmark) -> Feed {
         let copy: Option<Copy> = is_complete.then(|| Copy::new(partition, Shard::CURSOR_END));
-        Feed { partition, position, applied: position, copy, ..Feed::default() }
+        Feed {
+            partition,
+            position,
+            applied: position,
+            is_interrupted: position.is_some(),
+            copy,
+            ..Feed::default()
+        }
     }
 
     pub fn bookmark(&self) -> Bookmark {
@@ -74,21 +92,41 @@ impl Feed {
     }
 
     /// Makes the copy begin again, because the log cannot be continued.
-    pub fn start_over(&mut self) {
+    fn start_over(&mut self) {
         let mut piece = Piece::default();
         self.copy.take().into_iter().for_each(|mut copy| copy.drop_staged(&mut piece));
         self.add(piece);
-        self.transactions = None;
+        (self.transactions, self.is_interrupted) = (None, true);
     }
 
-    pub fn add(&mut self, piece: Piece) {
+    /// Like [`Feed::start_over`], for a sink that lacks earlier records. The received records would not fit its values.
+    pub fn discard(&mut self) {
+        self.pieces.clear();
+        self.start_over();
+    }
+
+    /// The end of the records that this observer or an earlier one has received.
+    pub fn furthest(&self) -> Option<Position> {
+        self.inherited.into_iter().chain(self.position).max_by_key(|position| position.sequence)
+    }
+
+    /// The memory of the records that the sink has yet to get.
+    pub fn held_bytes(&self) -> usize {
+        self.pieces.iter().map(Piece::bytes).sum()
+    }
+
+    pub fn add(&mut self, mut piece: Piece) {
+        piece.records.shrink_to_fit();
+        piece.runs.shrink_to_fit();
         self.pieces.extend((!piece.records.is_empty()).then_some(piece));
     }
 
     /// Writes all that has been received to the sink.
     pub async fn flush(&mut self, sink: &impl Sink) -> Result<(), Error> {
         if self.has_pieces() {
-            sink.write(self.partition, std::mem::take(&mut self.pieces)).await?;
+            sink.write(self.partition, std::mem::take(&mut self.pieces))
+                .await
+                .inspect_err(|_| self.discard())?;
         }
         self.applied = self.position;
         Ok(())
@@ -107,7 +145,13 @@ impl Feed {
         }
         let wanted: Wanted = match self.is_complete() {
             true => Wanted::Nothing,
-            false => self.copy.as_mut().unwrap_or(&mut new).next_part(sink).await?,
+            false => self
+                .copy
+                .as_mut()
+                .unwrap_or(&mut new)
+                .next_part(sink)
+                .await
+                .inspect_err(|_| self.discard())?,
         };
         let pull = Pull {
             after: self.position,
@@ -125,19 +169,52 @@ impl Feed {
         self.flush(sink).await
     }
 
-    /// Receives the log up to `goal`, or until the copy has to begin again.
+    /// Whether the log has been received up to `goal`, or the copy has to begin again.
+    pub fn has_reached(&self, goal: Sequence) -> bool {
+        !self.has_begun() || self.position.is_some_and(|position| position.sequence >= goal)
+    }
+
+    /// Receives the log up to `goal` or to its end, in replies of about four times `part_bytes`. `has_room` may end that early.
     pub async fn receive(
         &mut self,
         source: &Source<'_, impl Link, impl Host>,
-        goal: Position,
+        (goal, part_bytes): (Sequence, u32),
+        has_room: impl Fn() -> bool,
     ) -> Result<(), Error> {
-        let has_reached =
-            |feed: &Feed| feed.position.is_some_and(|position| position.sequence >= goal.sequence);
-        let mut is_due: bool = self.position != Some(goal);
-        while is_due && self.has_begun() {
-            is_due = !self.pull(source, goal.sequence, false).await? || !has_reached(self);
+        while has_room() {
+            let before: Option<Position> = self.position;
+            if self.pull(source, (goal, part_bytes), false).await?
+                && (self.has_reached(goal) || self.position == before)
+            {
+                break;
+            }
         }
         Ok(())
+    }
+
+    /// Fails with [`Error::Lost`] unless the source still has all records that the sink may have. `end` is a recent position of
+    /// the log.
+    pub async fn check_history(
+        &self,
+        source: &Source<'_, impl Link, impl Host>,
+        end: Option<Position>,
+    ) -> Result<(), Error> {
+        let leads_to_end = |seen: Position| {
+            end.is_some_and(|end| seen == Position { sequence: seen.sequence.min(end.sequence), ..end })
+        };
+        if self.furthest().is_none_or(leads_to_end) {
+            return Ok(());
+        }
+        loop {
+            match source
+                .pull(self.partition, records_after(self.furthest(), Sequence(0), source.part_bytes()))
+                .await?
+            {
+                Pulled::Busy { .. } => {}
+                Pulled::Lost => return Err(Error::Lost),
+                Pulled::Behind | Pulled::Log { .. } => return Ok(()),
+            }
+        }
     }
 
     /// Receives the log up to its end, with the transactions at that point. The end moves, so the feed gives up when the source has
@@ -148,7 +225,7 @@ impl Feed {
         received_max: u64,
     ) -> Result<(), Error> {
         while self.transactions.is_none() && !self.is_copying() {
-            self.pull(source, Sequence::MAX, true).await?;
+            self.pull(source, (Sequence::MAX, source.part_bytes()), true).await?;
             self.is_lagging = self.transactions.is_none() && source.received_bytes() > received_max;
         }
         Ok(())
@@ -158,23 +235,17 @@ impl Feed {
     async fn pull(
         &mut self,
         source: &Source<'_, impl Link, impl Host>,
-        until: Sequence,
+        (until, part_bytes): (Sequence, u32),
         wants_transactions: bool,
     ) -> Result<bool, Error> {
-        let pull = Pull {
-            after: self.position,
-            begins: false,
-            until,
-            bytes_max: source.part_bytes(),
-            wanted: Wanted::Nothing,
-            wants_transactions,
-        };
+        let pull = Pull { wants_transactions, ..records_after(self.position, until, part_bytes) };
         let pulled: Pulled = source.pull(self.partition, pull).await?;
         let is_answered: bool = !matches!(pulled, Pulled::Busy { .. });
         self.take(pulled).map(|()| is_answered)
     }
 
-    fn take(&mut self, pulled: Pulled) -> Result<(), Error> {
+    /// Handles a reply of the source.
+    pub fn take(&mut self, pulled: Pulled) -> Result<(), Error> {
         match pulled {
             Pulled::Busy { .. } => {}
             Pulled::Lost => return Err(Error::Lost),
@@ -201,7 +272,8 @@ impl Feed {
     /// Handles the records after `sequence`.
     fn take_records(&mut self, group: &Blob, sequence: &mut Sequence) -> Result<(), Error> {
         let incarnation: Incarnation = self.position.map(|position| position.incarnation).unwrap_or_default();
-        let (mut piece, mut rest): (Piece, &[u8]) = (Piece { incarnation, ..Piece::default() }, group);
+        let (mut piece, mut rest): (Piece, &[u8]) =
+            (Piece { incarnation, ..Piece::of(Vec::with_capacity(group.len())) }, group);
         let copy: &mut Copy = self.copy.as_mut().ok_or_else(Error::malformed)?;
         while !rest.is_empty() {
             let (before, len) = (rest, piece.records.len());
@@ -212,7 +284,7 @@ impl Feed {
             copy.pass(&effect, encoded, &mut piece);
             let added: &[u8] = &piece.records[len..];
             let count: usize = if added == encoded { 1 } else { record::effects(added).count() };
-            piece.sequences.extend(std::iter::repeat_n(*sequence, count));
+            (0..count).for_each(|_| piece.push_sequence(*sequence));
         }
         self.add(piece);
         Ok(())

@@ -3,45 +3,43 @@
 //! **Invariant:** the standby's progress says [`Phase::AtCut`] only while the standby holds exactly one cut. The import receives
 //! all records up to a cut before it applies any, so the loss of the source never interrupts it between two cuts.
 //!
+//! **Invariant:** the standby only ever holds one history of the source. If the standby loses records, the import compares all keys.
+//! If the source loses records, the import stops before it changes anything, because the standby may have the only copy.
+//!
 //! **Invariant:** a switch opens the standby only after the source has retired, and the source retires only after both have had
 //! the same digest during its pause. The source's role is the only record of that decision: the standby stores nothing about a
 //! switch until it opens. After an interruption, the next import opens the standby if the source is retired, and else follows.
 
-use crate::feed::Bookmark;
-use crate::host::{Error, Event, Host, Link, RETRY_US, ask, insist};
+use crate::admission::{self, Options, REPLACED};
+use crate::comparison::{Comparison, Verdict, early_expiry, missing_definitions};
+use crate::cuts::Cuts;
+use crate::host::{Error, Event, Host, Link, RETRY_US, ask};
 use crate::observer::Observer;
+use crate::pause::Pause;
 use crate::promotion;
+use crate::reports::{News, Reports, Resume};
 use crate::standby::Standby;
-use ringdove_core::ids::Version;
-use ringdove_core::observer::{
-    self, Blob, Change, Cut, CutMode, CutRequest, Definitions, HOME, Phase, Record, Request, Status, Totals,
-};
-use ringdove_core::role::{ClusterRole, ImportId, RoleChange, SOURCE_BYTES_MAX};
-use ringdove_core::table::Schema;
+use futures_util::future::maybe_done;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::observer::{Cut, CutMode, HOME, Phase, Request, Status, Totals};
+use ringdove_core::role::{ClusterRole, ImportId};
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::Poll;
 
 /// The shortest time between two cuts.
 const CUT_US_MIN: u64 = 250_000;
 /// The time between two cuts is at least this multiple of the time for which the last cut has frozen the source.
 const THAWED_FACTOR: u64 = 20;
-/// The source opens again if a switch has not been decided after this time, or after six round trips.
-const PAUSE_US: u64 = 1_600_000;
+/// A switch waits for a cut that was quick enough, but only for this many cuts.
+const SLOW_CUTS_MAX: u32 = 4;
 const TOO_SLOW: &str = "the standby has not caught up in time";
-const REPLACED: &str = "another cluster has taken the source's place, so follow that cluster";
+const STANDBY_LOST: &str = "the standby may have lost data, so the import compares all keys";
+const DIFFERS: &str = "the contents differ, so the import compares all keys";
 
-/// What an import is asked to do.
-#[derive(Clone, Debug, Default)]
-pub struct Options {
-    /// The addresses of the source, for operators.
-    pub source: String,
-    /// Whether to continue after the first cut. Otherwise the import opens the target then.
-    pub follows: bool,
-    /// Whether to replace the contents of a target that is no standby of this source yet.
-    pub replaces: bool,
-    /// Whether the target gets the source's users.
-    pub copies_users: bool,
-}
-
-/// How an import has ended. In all cases, the target is open.
+/// How an import has ended. The target is open, unless the import was stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
     /// The target has this number of keys, which the source had at one moment.
@@ -55,103 +53,25 @@ pub enum Ending {
     },
     /// The import has completed a switch or a promotion that had been interrupted.
     Completed,
+    /// The import was asked to stop. The target is still a standby.
+    Stopped,
 }
-
-/// Why a switch ends before the source has retired.
-enum Aborted {
-    /// The switch fails for this reason, and the import continues.
-    Switch(String),
-    /// The import itself has failed.
-    Import(Error),
-}
-
-impl From<Error> for Aborted {
-    fn from(error: Error) -> Aborted {
-        Aborted::Import(error)
-    }
-}
-
-/// What an import stores in the standby for its successor: the standby's history, and the positions in the source.
-type Resume = (u64, Vec<Bookmark>);
 
 /// An import from one cluster to another.
 pub struct Follower<'a, L, H> {
     observer: Observer<'a, L, H>,
     standby: Standby<'a, L, H>,
-    target: &'a L,
     host: &'a H,
     options: Options,
     since: ImportId,
-    phase: Phase,
-    /// The standby's answer to the last report.
-    status: Status,
-    /// The history of the standby in which it has received the keys.
-    history: u64,
-    /// What the standby has been given.
-    stored: (Option<Resume>, Option<Schema>, Option<Definitions>),
-}
-
-/// Asks all partitions of a cluster for their figures. The definitions can be large, so they only come `with_definitions`.
-async fn look(link: &impl Link, host: &impl Host, with_definitions: bool) -> Result<Cut, Error> {
-    let request = CutRequest {
-        mode: CutMode::Look,
-        schema_of: Default::default(),
-        definitions_of: with_definitions.then(Default::default),
-    };
-    loop {
-        match insist((link, "the target"), host, HOME, &Request::Cut(request)).await? {
-            Some(cut) => return Ok(cut),
-            None => host.report(Event::Waiting("the target: some partitions are offline")),
-        }
-        host.sleep(RETRY_US).await;
-    }
-}
-
-/// Decides from the roles of both clusters whether an import may start. Returns the id of the standby that it continues, if any.
-fn continued_standby(source: &Cut, target: &Status, options: &Options) -> Result<Option<ImportId>, Error> {
-    let refuse = |why: &str| Err(Error::Failed(why.to_owned()));
-    match (&source.role, &target.role) {
-        _ if source.incarnation.same_lineage(target.incarnation) => {
-            refuse("the source and the target are the same cluster")
-        }
-        (ClusterRole::Standby { of, .. }, _) if of.same_lineage(target.incarnation) => {
-            refuse("the source is a standby of this cluster. Open the source with `ringdove promote` first")
-        }
-        (_, ClusterRole::Standby { follows: true, .. }) if !options.follows => refuse(
-            "the cluster is a standby. Add --follow to keep it current, or open it with `ringdove promote`",
-        ),
-        (_, &ClusterRole::Standby { since, of, .. }) if of.same_lineage(source.incarnation) => {
-            Ok(Some(since))
-        }
-        (ClusterRole::Retired { .. }, _) if options.follows => refuse(REPLACED),
-        (_, ClusterRole::Standby { .. }) if !options.replaces => refuse(
-            "the cluster is a standby of another cluster than this source. To replace all its contents, add --over",
-        ),
-        _ => Ok(None),
-    }
-}
-
-/// Refuses a target whose contents the import would replace without having been asked to.
-async fn check_target(
-    target: &impl Link,
-    host: &impl Host,
-    (schema, definitions): (&Schema, &Definitions),
-) -> Result<(), Error> {
-    let cut: Cut = look(target, host, true).await?;
-    let mut libraries = cut.definitions.iter().flat_map(|own| &own.libraries);
-    if cut.totals.keys > 0 || !libraries.all(|code| definitions.libraries.contains(code)) {
-        return Err(Error::Failed(
-            "the cluster has keys or functions already. To replace all its contents by the source's, add --over"
-                .to_owned(),
-        ));
-    }
-    match cut.schema.as_ref().and_then(|own| own.conflict_with(schema)) {
-        None => Ok(()),
-        Some(name) => Err(Error::Failed(format!(
-            "a program has opened the map {name:?} in this cluster, and would use another map after the import. Stop such programs, \
-             and add --over"
-        ))),
-    }
+    reports: Reports,
+    /// The requests for the standby's own figures.
+    looks: Cuts,
+    comparison: Comparison,
+    /// How many cuts a wanted switch has waited for.
+    slow_cuts: u32,
+    /// True while the import applies a cut or switches.
+    is_committed: Rc<Cell<bool>>,
 }
 
 impl<'a, L: Link, H: Host> Follower<'a, L, H> {
@@ -163,119 +83,139 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         source: &'a L,
         target: &'a L,
         host: &'a H,
-        mut options: Options,
+        options: Options,
     ) -> Result<Follower<'a, L, H>, Error> {
         let mut observer: Observer<'a, L, H> = Observer::new(source, host).await?;
-        let get_status = async || {
-            insist::<Status>((target, "the target"), host, HOME, &Request::Status { with_resume: true }).await
-        };
-        let (before, import): (Status, ImportId) = (get_status().await?, ImportId(host.random()));
-        let (latest, _) = observer.latest();
-        let since: ImportId = match continued_standby(latest, &before, &options)? {
-            Some(since) => since,
-            None if options.replaces => import,
-            None => check_target(target, host, (observer.schema(), observer.definitions()))
-                .await
-                .map(|()| import)?,
-        };
-        options.source.truncate(options.source.floor_char_boundary(SOURCE_BYTES_MAX));
-        let new = ClusterRole::Standby {
-            import,
-            since,
-            of: latest.incarnation,
-            follows: options.follows,
-            source: options.source.clone(),
-        };
-        let change = RoleChange {
-            tokens_above: promotion::beyond(latest.tokens),
-            ..RoleChange::new(before.role, new)
-        };
-        insist::<()>((target, "the target"), host, HOME, &Request::Change(Change::Role(change))).await?;
-
-        let status: Status = get_status().await?;
-        let standby = Standby::begin((target, host), (import, &status), observer.partitions()).await?;
-        let resume: Option<Resume> = status.resume.as_ref().and_then(|resume| observer::decode(resume));
-        match &resume {
-            Some((_, bookmarks)) => observer.resume(bookmarks)?,
-            None if look(target, host, false).await?.totals.digest == Some(0) => standby.set_empty(),
+        let (since, import) = admission::claim(&observer, target, &options).await?;
+        let reports = Reports::new(admission::status_of(target, host).await?, host.now_us());
+        let standby =
+            Standby::begin((target, host), (import, &reports.status), observer.partitions()).await?;
+        let (mut looks, comparison, is_committed): (Cuts, _, _) = Default::default();
+        match Resume::of(&reports.status) {
+            Some(resume) => {
+                observer.resume(&resume.bookmarks)?;
+                observer.inherit(&resume.checks.unconfirmed);
+            }
+            None if looks.look(target, host).await?.totals.digest == Some(0) => standby.set_empty(),
             None => {}
         }
-        let history: u64 = resume.as_ref().map_or(status.history, |(history, _)| *history);
-        let phase: Phase =
-            status.progress.as_ref().map_or(Phase::Copying { percent: 0 }, |progress| progress.phase);
-        let stored = (resume, None, None);
-        Ok(Follower { observer, standby, target, host, options, since, phase, status, history, stored })
+        Ok(Follower {
+            observer,
+            standby,
+            host,
+            options,
+            since,
+            reports,
+            looks,
+            comparison,
+            slow_cuts: 0,
+            is_committed,
+        })
+    }
+
+    /// Like [`Follower::run`], but ends after `stop`, as soon as the import is neither applying a cut nor switching.
+    ///
+    /// # Errors
+    /// As for [`Follower::run`].
+    pub async fn run_until(&mut self, stop: impl Future<Output = ()>) -> Result<Ending, Error> {
+        let is_committed: Rc<Cell<bool>> = self.is_committed.clone();
+        let (mut work, mut stop) = (pin!(self.run()), pin!(maybe_done(stop)));
+        poll_fn(|cx| match work.as_mut().poll(cx) {
+            Poll::Pending if stop.as_mut().poll(cx).is_ready() && !is_committed.get() => {
+                Poll::Ready(Ok(Ending::Stopped))
+            }
+            result => result,
+        })
+        .await
     }
 
     /// Runs the import. The future may be dropped at any time, and a later import continues.
     ///
     /// # Errors
-    /// Never [`Error::Unavailable`], because the import waits for both clusters.
+    /// Never [`Error::Unavailable`], [`Error::Full`] or [`Error::Gap`], because the import waits for both clusters, and repairs the
+    /// standby.
     pub async fn run(&mut self) -> Result<Ending, Error> {
-        if self.status.progress.as_ref().is_some_and(|progress| progress.is_closed) {
-            promotion::finish_partitions(self.target, self.host, &self.status).await?;
-            return promotion::open(self.target, self.host, &self.status, false)
-                .await
-                .map(|()| Ending::Completed);
+        let (target, status) = (self.standby.link, &self.reports.status);
+        if status.progress.as_ref().is_some_and(|progress| progress.is_closed) {
+            promotion::finish_partitions(target, self.host, status).await?;
+            return promotion::open(target, self.host, status, false).await.map(|()| Ending::Completed);
         }
         let mut failures: u32 = 0;
         loop {
-            match self.step().await {
+            let result: Result<Option<Ending>, Error> = self.step().await;
+            self.is_committed.set(false);
+            match result {
                 Ok(Some(ending)) => return Ok(ending),
-                Ok(None) => failures = 0,
+                Ok(None) => (failures, self.reports.problem) = (0, None),
                 // A single cut fails whenever a partition moves.
-                Err(Error::Unavailable(_)) if failures < 2 => failures += 1,
-                Err(Error::Unavailable(why)) => {
-                    let problem: String = format!("the source: {why}");
-                    self.host.report(Event::Waiting(&problem));
-                    self.record(None, Some(problem), None).await?;
-                    self.host.sleep(RETRY_US / 2 + self.host.random() % RETRY_US).await;
+                Err(Error::Unavailable(_)) if failures < 2 => {
+                    failures += 1;
+                    self.host.sleep(self.host.random() % (RETRY_US / 4)).await;
                 }
+                Err(Error::Unavailable(why)) => self.wait(format!("the source: {why}"), RETRY_US).await?,
+                Err(error @ Error::Full(_)) => {
+                    self.wait(format!("the target: {error}"), 5 * RETRY_US).await?
+                }
+                Err(Error::Gap) => self.repair(STANDBY_LOST).await?,
                 Err(Error::Fenced) => return Err(Error::Fenced),
                 Err(error) => {
-                    self.record(None, Some(format!("the import has stopped: {error}")), None).await?;
-                    return Err(error);
+                    self.reports.resume.checks.has_source_lost |= error == Error::Lost;
+                    self.reports.problem = Some(format!("the import has stopped: {error}"));
+                    return self.report(News::Nothing).await.and(Err(error));
                 }
             }
         }
     }
 
+    /// Reports a problem, and waits for about `us`.
+    async fn wait(&mut self, problem: String, us: u64) -> Result<(), Error> {
+        self.host.report(Event::Waiting(&problem));
+        self.reports.problem = Some(problem);
+        self.report(News::Nothing).await?;
+        self.host.sleep(us / 2 + self.host.random() % us).await;
+        Ok(())
+    }
+
+    async fn report(&mut self, news: News<'_>) -> Result<(), Error> {
+        self.reports.send(&self.observer, &self.standby, news).await?;
+        self.observer.introduce(self.since, &self.options.target, self.reports.status.lag_ms());
+        Ok(())
+    }
+
     async fn step(&mut self) -> Result<Option<Ending>, Error> {
-        if self.status.history != self.history {
-            self.observer.start_over();
-            self.history = self.status.history;
-        }
+        self.check_standby().await?;
         if self.observer.is_copying() {
-            let (percent, bytes) = (self.observer.percent(), self.observer.received_bytes());
-            self.phase = Phase::Copying { percent };
-            self.host.report(Event::Copying { percent, bytes });
-            self.record(None, None, None).await?;
-            self.copy_catalog().await?;
-            return self.observer.copy(&self.standby).await.map(|()| None);
+            return self.copy().await.map(|()| None);
         }
         let began_us: u64 = self.host.now_us();
-        if !self.observer.advance().await? || !self.apply_cut().await? {
+        if !self.observer.advance().await? {
             return Ok(None);
         }
-        let (cut, _) = self.observer.latest();
+        self.apply_cut().await?;
+        self.is_committed.set(false);
+        let is_quick: bool = self.host.now_us() - began_us < self.pause().us * 2 / 3;
+        let has_news: bool = self.compare().await?;
+        if self.observer.is_copying() {
+            return Ok(None);
+        }
+        let (cut, is_wanted) = (self.observer.latest().0, self.reports.wants_switch());
+        self.host.report(Event::AtCut(cut));
         let (keys, next_us) = (cut.totals.keys, began_us + CUT_US_MIN.max(THAWED_FACTOR * cut.frozen_us));
-        let is_wanted: bool = self
-            .status
-            .progress
-            .as_ref()
-            .is_some_and(|progress| self.status.now_ms < progress.switch_until_ms);
+        self.slow_cuts = if is_wanted { self.slow_cuts + 1 } else { 0 };
         match cut.role.clone() {
             _ if !self.options.follows => return Ok(self.open(false).await?.then_some(Ending::Copied(keys))),
             ClusterRole::Retired { to } if to != self.since => {
                 return Err(Error::Failed(REPLACED.to_owned()));
             }
-            ClusterRole::Retired { .. } if matches!(self.compare().await?, Some(Ok(_))) => {
+            ClusterRole::Retired { .. } if self.has_everything().await? => {
                 return Ok(self.open(true).await?.then_some(Ending::Completed));
             }
             ClusterRole::Standby { .. } if is_wanted => {
-                return self.fail_switch("the source is itself a standby").await;
+                self.fail_switch("the source is itself a standby").await?
             }
-            ClusterRole::Open if is_wanted && self.host.now_us() - began_us < self.pause_us() * 2 / 3 => {
+            // `ringdove promote` must read new warnings before the switch removes them.
+            ClusterRole::Open if is_wanted && has_news => self.host.sleep(CUT_US_MIN).await,
+            ClusterRole::Open if is_wanted && (is_quick || self.slow_cuts > SLOW_CUTS_MAX) => {
                 return self.switch().await;
             }
             _ => {}
@@ -284,180 +224,196 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         Ok(None)
     }
 
-    /// Applies the records up to the cut that the observer has reached. Returns false if the standby may have lost keys.
-    async fn apply_cut(&mut self) -> Result<bool, Error> {
-        if self.phase == Phase::AtCut && (self.observer.has_records() || !self.has_catalog()) {
-            self.phase = Phase::Applying;
-            self.record(None, None, None).await?;
+    /// Copies or compares keys for a moment.
+    async fn copy(&mut self) -> Result<(), Error> {
+        self.observer.check_source().await?;
+        let (percent, bytes) = (self.observer.percent(), self.observer.received_bytes());
+        (self.reports.phase, self.reports.resume.checks.digest) = (Phase::Copying { percent }, None);
+        self.comparison = Comparison::default();
+        self.host.report(Event::Copying { percent, bytes });
+        self.report(News::Nothing).await?;
+        self.standby.prepare_for(&self.observer, self.options.copies_users).await?;
+        self.observer.copy(&self.standby).await
+    }
+
+    /// Applies the records up to the cut that the observer has reached.
+    async fn apply_cut(&mut self) -> Result<(), Error> {
+        self.is_committed.set(true);
+        self.reports.problem = None;
+        if self.observer.has_records() || !self.standby.has_catalog_of(&self.observer) {
+            if self.reports.phase == Phase::AtCut {
+                self.reports.phase = Phase::Applying;
+            }
+            self.report(News::Nothing).await?;
+            self.check_standby().await?;
         }
-        self.copy_catalog().await?;
+        self.reports.resume.checks.digest = None;
+        self.standby.prepare_for(&self.observer, self.options.copies_users).await?;
         self.observer.deliver(&self.standby).await?;
-        self.phase = Phase::AtCut;
-        let (cut, age_us) = self.observer.latest();
-        self.record(Some((cut.time_ms, age_us / 1_000)), None, None).await?;
-        if self.status.history == self.history {
-            self.host.report(Event::AtCut(self.observer.latest().0));
+        if self.standby.end_shortage() {
+            // This removes the staged values whose deletes were given up.
+            promotion::finish_partitions(self.standby.link, self.host, &self.reports.status).await?;
         }
-        Ok(self.status.history == self.history)
+        let checks = &mut self.reports.resume.checks;
+        (checks.digest, checks.has_standby_lost) = (self.observer.latest().0.totals.digest, false);
+        self.reports.phase = Phase::AtCut;
+        self.report(News::Cut).await?;
+        self.check_standby().await
     }
 
-    fn has_catalog(&self) -> bool {
-        self.stored.1.as_ref() == Some(self.observer.schema())
-            && self.stored.2.as_ref() == Some(self.observer.definitions())
-    }
-
-    /// Gives the standby the source's schema, encodings and function libraries, and its users if that was asked for.
-    async fn copy_catalog(&mut self) -> Result<(), Error> {
-        if self.has_catalog() {
-            return Ok(());
+    /// Fails with [`Error::Gap`] if the standby has restarted, unless its digest shows that it has lost nothing.
+    async fn check_standby(&mut self) -> Result<(), Error> {
+        if self.reports.is_in_doubt() {
+            let own: Option<u64> = self.looks.look(self.standby.link, self.host).await?.totals.digest;
+            let is_whole: bool = own.is_some() && own == self.reports.resume.checks.digest;
+            if !is_whole && !self.host.mutation().is(Mutant::SkipComparison) {
+                return Err(Error::Gap);
+            }
+            self.reports.resume.history = self.reports.status.history;
+            self.standby.forget_catalog();
         }
-        let (schema, new, old) =
-            (self.observer.schema(), self.observer.definitions(), self.stored.2.as_ref());
-        let import: ImportId = self.standby.import;
-        let changes: [Option<Change>; 4] = [
-            (self.stored.1.as_ref() != Some(schema)).then(|| Change::Schema(import, schema.clone())),
-            old.map_or(!new.encodings.is_empty(), |old| old.encodings != new.encodings)
-                .then(|| Change::Encodings(import, new.encodings.clone())),
-            old.is_none_or(|old| old.libraries != new.libraries)
-                .then(|| Change::Libraries(import, new.libraries.clone())),
-            (self.options.copies_users && old.is_none_or(|old| old.users != new.users))
-                .then(|| Change::Users(import, new.users.clone())),
-        ];
-        for change in changes.into_iter().flatten() {
-            self.standby.insist::<()>(HOME, &Request::Change(change)).await?;
-        }
-        (self.stored.1, self.stored.2) = (Some(schema.clone()), Some(new.clone()));
         Ok(())
     }
 
-    /// Stores the progress in the standby.
-    async fn record(
-        &mut self,
-        cut: Option<(u64, u64)>,
-        problem: Option<String>,
-        switch_failure: Option<String>,
-    ) -> Result<(), Error> {
-        let (latest, age_us) = self.observer.latest();
-        let resume: Resume = (self.history, self.observer.bookmarks());
-        let record = Record {
-            import: self.standby.import,
-            serial: self.standby.next_serial(),
-            phase: self.phase,
-            cut,
-            clock: latest.totals.clock.max(Version((latest.time_ms + age_us / 1_000 + 1) << 16)),
-            tokens: latest.tokens,
-            history: self.history,
-            problem,
-            switch_failure,
-            resume: (self.stored.0.as_ref() != Some(&resume)).then(|| Blob(observer::encode(&resume))),
+    /// Begins to compare all keys, because the standby lacks records or differs from the source.
+    async fn repair(&mut self, why: &str) -> Result<(), Error> {
+        self.host.report(Event::Warning(why));
+        self.observer.start_over();
+        let checks = &mut self.reports.resume.checks;
+        (checks.digest, checks.has_standby_lost, self.reports.phase) =
+            (None, true, Phase::Copying { percent: 0 });
+        self.report(News::Nothing).await?;
+        let (target, status) = (self.standby.link, &self.reports.status);
+        let import: ImportId = admission::renew(target, self.host, &status.role).await?;
+        self.standby =
+            Standby::begin((target, self.host), (import, status), self.observer.partitions()).await?;
+        self.report(News::Nothing).await?;
+        self.reports.resume.history = self.reports.status.history;
+        Ok(())
+    }
+
+    /// Compares the standby with the cut that it holds, if that is due or a switch is wanted. Returns whether there are new warnings.
+    async fn compare(&mut self) -> Result<bool, Error> {
+        let (cut, now_ms) = (self.observer.latest().0, self.reports.status.now_ms);
+        let is_due: bool = self.comparison.is_due(cut, now_ms) || self.reports.wants_switch();
+        if !is_due || self.host.mutation().is(Mutant::SkipComparison) {
+            return Ok(false);
+        }
+        let own: Cut = match self.looks.take(self.standby.link, CutMode::Look).await {
+            Err(Error::Unavailable(_)) => return Ok(false),
+            result => result?,
         };
-        self.status = self.standby.insist(HOME, &Request::Record(record)).await?;
-        self.stored.0 = Some(resume);
-        Ok(())
+        match self.comparison.compare(cut, &own, now_ms) {
+            Verdict::Differs => return self.repair(DIFFERS).await.map(|()| false),
+            Verdict::EqualSince(ms) => self.reports.findings.equal_ms = Some(ms),
+            Verdict::Open => {}
+        }
+        let mut warnings =
+            missing_definitions(self.observer.definitions(), &self.looks.definitions, own.details.is_some());
+        warnings.extend(self.early_expiry());
+        let known: Vec<String> = std::mem::replace(&mut self.reports.findings.warnings, warnings.clone());
+        warnings.retain(|warning| !known.contains(warning));
+        warnings.iter().for_each(|warning| self.host.report(Event::Warning(warning)));
+        self.report(News::Nothing).await.map(|()| !warnings.is_empty())
     }
 
-    fn pause_us(&self) -> u64 {
-        PAUSE_US.max(6 * self.observer.source.round_trip_us())
+    /// Says so if the standby's time is certainly too far ahead. No delay can cause that verdict, because the source has read its
+    /// time after the request for the cut.
+    fn early_expiry(&self) -> Option<String> {
+        let (cut, age_us) = self.observer.latest();
+        early_expiry(self.reports.standby_ms(self.host.now_us() - age_us).saturating_sub(cut.time_ms))
+    }
+
+    fn pause(&self) -> Pause<'a, L, H> {
+        Pause::new(&self.observer, self.since)
     }
 
     /// Opens the standby, which holds the latest cut. `is_switch` says that the source has retired. Returns false if the import has
     /// to continue instead.
     async fn open(&mut self, is_switch: bool) -> Result<bool, Error> {
-        promotion::finish_partitions(self.target, self.host, &self.status).await?;
+        self.is_committed.set(true);
+        promotion::finish_partitions(self.standby.link, self.host, &self.reports.status).await?;
         // The standby may have been away for long. It may have lost data, or an operator may have opened the source again.
         let request: Request = Request::Status { with_resume: false };
-        self.status.history = self.standby.insist::<Status>(HOME, &request).await?.history;
-        if self.status.history != self.history {
+        self.reports.status.history = self.standby.insist::<Status>(HOME, &request).await?.history;
+        if self.reports.is_in_doubt() {
             return Ok(false);
         }
         if is_switch
-            && self.observer.latest().1 > self.pause_us()
+            && self.observer.latest().1 > self.pause().us
             && ask::<Status>(self.observer.source.link, HOME, &request)
                 .await
                 .is_ok_and(|source| source.role != ClusterRole::Retired { to: self.since })
         {
-            return self.fail_switch("the source has been opened again").await.map(|_| false);
+            return self.fail_switch("the source has been opened again").await.map(|()| false);
         }
-        promotion::open(self.target, self.host, &self.status, is_switch).await.map(|()| true)
+        promotion::open(self.standby.link, self.host, &self.reports.status, is_switch).await.map(|()| true)
     }
 
     /// Pauses the source, retires it once the standby has everything, and opens the standby. Returns `None` if the switch has failed.
     async fn switch(&mut self) -> Result<Option<Ending>, Error> {
-        let (host, source, to) = (self.host, self.observer.source.link, self.since);
-        let ((cut, _), began_us) = (self.observer.latest(), host.now_us());
-        let paused =
-            ClusterRole::Switching { to, attempt: cut.versions.0, pause_ms: self.pause_us() / 1_000 };
-        let set_role = |expected: &ClusterRole, new: &ClusterRole| {
-            Request::Change(Change::Role(RoleChange::new(expected.clone(), new.clone())))
-        };
-        let compared: Result<u64, Aborted> =
-            match ask(source, HOME, &set_role(&ClusterRole::Open, &paused)).await {
-                Ok(()) => self.catch_up(began_us + self.pause_us(), &paused).await,
-                Err(Error::Fenced) => Err(Aborted::Switch("the role of the source has changed".to_owned())),
-                Err(error) => Err(Aborted::Switch(format!("the source: {error}"))),
-            };
-        if compared.is_err() {
-            // This only ends the pause early.
-            let _may_fail: Result<(), Error> =
-                ask(source, HOME, &set_role(&paused, &ClusterRole::Open)).await;
+        if let Some(why) = self.early_expiry() {
+            return self.fail_switch(&why).await.map(|()| None);
         }
-        let keys: u64 = match compared {
-            Ok(keys) => keys,
-            Err(Aborted::Switch(why)) => return self.fail_switch(&why).await,
-            Err(Aborted::Import(error)) => return Err(error),
+        self.is_committed.set(true);
+        let pause: Pause<'a, L, H> = self.pause();
+        let (why, result): (String, Result<(), Error>) = match pause.begin().await {
+            Err(Error::Fenced) => ("the role of the source has changed".to_owned(), Ok(())),
+            Err(error) => (format!("the source: {error}"), Ok(())),
+            Ok(()) => match self.catch_up(&pause).await {
+                Ok(true) if pause.retire().await? => {
+                    let keys: u64 = self.observer.latest().0.totals.keys;
+                    return Ok(self
+                        .open(true)
+                        .await?
+                        .then(|| Ending::Switched { keys, paused_us: pause.elapsed_us() }));
+                }
+                Ok(_) => (TOO_SLOW.to_owned(), Ok(())),
+                Err(Error::Gap) => (DIFFERS.to_owned(), Err(Error::Gap)),
+                Err(error) => (error.to_string(), Err(error)),
+            },
         };
-        match insist::<()>(
-            (source, "the source"),
-            host,
-            HOME,
-            &set_role(&paused, &ClusterRole::Retired { to }),
-        )
-        .await
-        {
-            Err(Error::Fenced) => return self.fail_switch(TOO_SLOW).await,
-            result => result?,
-        }
-        Ok(self.open(true).await?.then(|| Ending::Switched { keys, paused_us: host.now_us() - began_us }))
+        pause.cancel().await;
+        self.fail_switch(&why).await.and(result).map(|()| None)
     }
 
-    /// Brings the standby to the last cut of a source that has the role `paused`. Returns the number of keys.
-    async fn catch_up(&mut self, deadline_us: u64, paused: &ClusterRole) -> Result<u64, Aborted> {
-        while self.host.now_us() < deadline_us {
+    /// Brings the standby to the last cut of a paused source. Returns false if the pause ends first.
+    async fn catch_up(&mut self, pause: &Pause<'a, L, H>) -> Result<bool, Error> {
+        while !pause.is_over() {
             match self.observer.advance().await {
-                Err(Error::Unavailable(_)) => continue,
-                result => {
-                    if !result? || !self.apply_cut().await? || self.observer.latest().0.role != *paused {
+                Err(Error::Unavailable(_)) => self.host.sleep(RETRY_US / 10).await,
+                Err(error) => return Err(error),
+                Ok(false) => break,
+                Ok(true) => {
+                    self.apply_cut().await?;
+                    if !pause.is_in(self.observer.latest().0) {
                         break;
+                    }
+                    if self.has_everything().await? {
+                        return Ok(true);
                     }
                 }
             }
-            if let Some(result) = self.compare().await? {
-                return result.map_err(Aborted::Switch);
-            }
         }
-        Err(Aborted::Switch(TOO_SLOW.to_owned()))
+        Ok(false)
     }
 
-    /// Compares the standby with the latest cut of a read-only source. Returns the number of keys, or the difference; `None` if the
-    /// source was still completing writes at that cut.
-    async fn compare(&mut self) -> Result<Option<Result<u64, String>>, Error> {
+    /// Whether the standby equals the latest cut of a read-only source. False if either cluster was still completing an operation.
+    /// Fails with [`Error::Gap`] if the clusters differ.
+    async fn has_everything(&mut self) -> Result<bool, Error> {
         let source: Totals = self.observer.latest().0.totals;
         if !source.is_read_only || source.digest.is_none() {
-            return Ok(None);
+            return Ok(false);
         }
-        let own: Totals = look(self.target, self.host, false).await?.totals;
-        if (own.keys, own.digest) == (source.keys, source.digest) {
-            return Ok(Some(Ok(own.keys)));
+        match self.looks.look(self.standby.link, self.host).await?.totals {
+            Totals { digest: None, .. } => Ok(false),
+            own => ((own.keys, own.digest) == (source.keys, source.digest)).then_some(true).ok_or(Error::Gap),
         }
-        self.observer.start_over();
-        Ok(Some(Err(format!(
-            "the contents differ: the source has {} keys, and the standby {}. The import compares all keys now",
-            source.keys, own.keys
-        ))))
     }
 
-    async fn fail_switch(&mut self, why: &str) -> Result<Option<Ending>, Error> {
+    async fn fail_switch(&mut self, why: &str) -> Result<(), Error> {
         self.host.report(Event::SwitchFailed(why));
-        self.record(None, None, Some(why.to_owned())).await.map(|()| None)
+        self.slow_cuts = 0;
+        self.report(News::SwitchFailed(why)).await
     }
 }

@@ -1,9 +1,11 @@
 //! What the driver provides: the links to the clusters, a clock, and a place for reports.
 
+use futures_util::future::{Either, select};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutation;
-use ringdove_core::observer::{self, Cut, FENCED, Request};
+use ringdove_core::observer::{self, Cut, FENCED, GAP, Request};
 use serde::de::DeserializeOwned;
+use std::pin::pin;
 
 /// Why an observer cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -17,6 +19,12 @@ pub enum Error {
     /// The cluster no longer has the role that a request expects.
     #[error("the cluster has been opened, or another import has taken over")]
     Fenced,
+    /// The standby has lost records that it had applied.
+    #[error("the standby has lost data")]
+    Gap,
+    /// The standby has no memory for further records.
+    #[error("out of memory: {0}")]
+    Full(String),
     /// Any other error, which repeating does not cure.
     #[error("{0}")]
     Failed(String),
@@ -27,6 +35,8 @@ impl Error {
     pub fn of_reply(text: &str) -> Error {
         match text.split(' ').next().unwrap_or_default() {
             _ if text == FENCED => Error::Fenced,
+            _ if text == GAP => Error::Gap,
+            "OOM" => Error::Full(text.trim_start_matches("OOM ").to_owned()),
             "ERR" | "NOPERM" | "READONLY" => Error::Failed(text.to_owned()),
             _ => Error::Unavailable(text.to_owned()),
         }
@@ -76,6 +86,8 @@ pub enum Event<'a> {
     Waiting(&'a str),
     /// A planned switch has failed for this reason, and the source accepts writes again.
     SwitchFailed(&'a str),
+    /// The clusters differ in this way, which an operator should know.
+    Warning(&'a str),
 }
 
 /// The process in which an observer runs.
@@ -113,6 +125,14 @@ pub(crate) async fn insist<T: DeserializeOwned>(
     }
 }
 
+/// Returns the result of `work`, or drops it after `us`.
+pub(crate) async fn within<T>(host: &impl Host, us: u64, work: impl Future<Output = T>) -> Option<T> {
+    match select(pin!(work), pin!(host.sleep(us))).await {
+        Either::Left((result, _)) => Some(result),
+        Either::Right(_) => None,
+    }
+}
+
 /// Runs up to `limit` of the futures at a time. All of them run to their ends, because a future that is dropped in the middle of
 /// a write would lose records. A permanent error takes precedence over a temporary one.
 pub(crate) async fn run_all<F: Future<Output = Result<(), Error>>>(
@@ -127,7 +147,8 @@ pub(crate) async fn run_all<F: Future<Output = Result<(), Error>>>(
 /// The more serious of two results.
 pub(crate) fn worse(one: Result<(), Error>, other: Result<(), Error>) -> Result<(), Error> {
     match one {
-        Ok(()) | Err(Error::Unavailable(_)) if other.is_err() => other,
+        Ok(()) | Err(Error::Unavailable(_) | Error::Full(_)) if other.is_err() => other,
+        _ if other == Err(Error::Lost) => other,
         _ => one,
     }
 }

@@ -10,8 +10,14 @@
 //! | `source.rs` | The requests to the source, and their size |
 //! | `copy.rs` | Which keys of a partition the sink has, and what a record means for the others |
 //! | `feed.rs` | The position in one partition's log |
+//! | `pulls.rs` | The records of many partitions, with one request for each node |
+//! | `cuts.rs` | The requests for cuts, and the catalog that comes with them |
 //! | `observer.rs` | The copy of all partitions, and the cuts |
 //! | `standby.rs` | The sink that writes to a cluster with any number of partitions |
+//! | `admission.rs` | Whether an import may make a cluster its standby |
+//! | `reports.rs` | What an import stores in the standby for operators and for its successor |
+//! | `comparison.rs` | The differences between a standby and its source |
+//! | `pause.rs` | Pausing and retiring a source |
 //! | `follower.rs` | The loop of an import, and the planned switch |
 //! | `promotion.rs` | Opening a standby |
 //!
@@ -21,17 +27,25 @@
 #![deny(missing_docs)]
 #![allow(async_fn_in_trait, reason = "all futures run on one thread")]
 
+mod admission;
+mod comparison;
 mod copy;
+mod cuts;
 mod feed;
 mod follower;
 mod host;
 mod observer;
+mod pause;
 mod promotion;
+mod pulls;
+mod reports;
 mod source;
 mod standby;
 
+pub use admission::Options;
 pub use copy::{Piece, Sink};
-pub use follower::{Ending, Follower, Options};
+pub use follower::{Ending, Follower};
 pub use host::{Error, Event, Host, Link, ask};
 pub use observer::Observer;
+pub use pause::Pause;
 pub use promotion::{Opened, promote, request_switch};

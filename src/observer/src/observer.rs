@@ -1,52 +1,32 @@
 //! Copies all partitions of a source, and then advances from cut to cut.
 
 use crate::copy::{Piece, Sink};
+use crate::cuts::{Cuts, no_cut};
 use crate::feed::{Bookmark, Feed};
-use crate::host::{Error, Host, Link, ask, run_all, worse};
+use crate::host::{Error, Host, Link, RETRY_US, run_all, within, worse};
+use crate::pulls::{FEEDS_AT_A_TIME, Goal, Pulls};
 use crate::source::Source;
 use futures_util::future::join;
-use ringdove_core::ids::{Incarnation, PartitionId, TableVersion};
+use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::observer::{Cut, CutMode, CutRequest, Definitions, HOME, Request, Status};
+use ringdove_core::observer::{Cut, CutMode, Definitions, Position, Status, Subscriber};
+use ringdove_core::role::ImportId;
 use ringdove_core::table::Schema;
 use std::cell::Cell;
 
 /// The bounds of a round of a copy. Between two rounds, the partitions that are already copied catch up with their logs.
 const ROUND_US_MIN: u64 = 200_000;
 const ROUND_US_MAX: u64 = 3_000_000;
-/// The most bytes of records that a resumed observer holds before its first cut.
+/// The most bytes of records that an observer pulls without a cut.
 const HELD_BYTES_MAX: u64 = 256 << 20;
 /// See [`Observer::is_repeating`].
 const COPIES_MAX: u32 = 5;
-/// How many partitions receive or write their records at a time.
-const FEEDS_AT_A_TIME: usize = 256;
-
-/// The schema and the definitions of the source at the latest request for a cut.
-#[derive(Default)]
-struct Known {
-    schema: Schema,
-    definitions: Definitions,
-    schema_of: (Incarnation, TableVersion),
-    definitions_of: (Incarnation, TableVersion),
-}
-
-impl Known {
-    /// Asks for a cut. Returns `None` if the attempt has failed.
-    async fn cut(&mut self, link: &impl Link, mode: CutMode) -> Result<Option<Cut>, Error> {
-        let request =
-            CutRequest { mode, schema_of: self.schema_of, definitions_of: Some(self.definitions_of) };
-        let Some(mut cut) = ask::<Option<Cut>>(link, HOME, &Request::Cut(request)).await? else {
-            return Ok(None);
-        };
-        if let Some(schema) = cut.schema.take() {
-            self.schema = schema.is_valid().then_some(schema).ok_or_else(Error::malformed)?;
-        }
-        cut.definitions.take().into_iter().for_each(|definitions| self.definitions = definitions);
-        (self.schema_of, self.definitions_of) =
-            ((cut.incarnation, cut.versions.0), (cut.incarnation, cut.versions.1));
-        Ok(Some(cut))
-    }
-}
+/// For how long records are pulled after a cut has failed, at most.
+const PULL_AHEAD_US: u64 = 500_000;
+/// How long the first contact waits for partitions that are moving.
+const CONTACT_US: u64 = 5_000_000;
+/// The bytes of records that are on their way to the sink at a time, and the most that one partition counts with.
+const WRITTEN_BYTES: (usize, usize) = (4 << 20, 512 << 10);
 
 /// Reads a source cluster.
 ///
@@ -56,7 +36,7 @@ impl Known {
 pub struct Observer<'a, L, H> {
     pub(crate) source: Source<'a, L, H>,
     feeds: Vec<Feed>,
-    known: Known,
+    known: Cuts,
     /// The source's answer to the latest request for a cut, consistent or not.
     latest: Cut,
     /// When that request was sent.
@@ -66,14 +46,6 @@ pub struct Observer<'a, L, H> {
     value_bytes_max: u32,
 }
 
-/// The error for a cut that some partition has not taken part in.
-fn no_cut() -> Error {
-    Error::Unavailable(
-        "not all partitions have taken part in a cut; `ringdove status` shows whether some are offline"
-            .to_owned(),
-    )
-}
-
 impl<'a, L: Link, H: Host> Observer<'a, L, H> {
     /// Contacts the source, of which the sink has nothing.
     ///
@@ -81,8 +53,15 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
     /// If the source does not answer for all its partitions.
     pub async fn new(link: &'a L, host: &'a H) -> Result<Observer<'a, L, H>, Error> {
         let (source, Status { partitions, value_bytes_max, .. }) = Source::connect(link, host).await?;
-        let (mut known, latest_us) = (Known::default(), host.now_us());
-        let latest: Cut = known.cut(link, CutMode::Look).await?.ok_or_else(no_cut)?;
+        let (mut known, latest_us) = (Cuts::default(), host.now_us());
+        let latest: Cut = loop {
+            match known.take(link, CutMode::Look).await {
+                Err(Error::Unavailable(_)) if host.now_us() < latest_us + CONTACT_US => {
+                    host.sleep(RETRY_US).await
+                }
+                result => break result?,
+            }
+        };
         let feeds = (0..partitions).map(|id| Feed::new(PartitionId(id), Bookmark::default())).collect();
         Ok(Observer { source, feeds, known, largest_total: 0, latest, latest_us, value_bytes_max })
     }
@@ -105,7 +84,44 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
 
     /// Compares all keys again, because the sink may have lost some.
     pub(crate) fn start_over(&mut self) {
-        self.feeds.iter_mut().for_each(Feed::start_over);
+        self.feeds.iter_mut().for_each(Feed::discard);
+    }
+
+    /// The positions beyond the bookmarks up to which the sink may have records.
+    pub(crate) fn unconfirmed(&self) -> Vec<(PartitionId, Position)> {
+        let ahead = self.feeds.iter().filter(|feed| feed.furthest() != feed.bookmark().position);
+        ahead.filter_map(|feed| Some((feed.partition, feed.furthest()?))).collect()
+    }
+
+    /// Continues with the [unconfirmed](Observer::unconfirmed) positions of an earlier observer.
+    pub(crate) fn inherit(&mut self, unconfirmed: &[(PartitionId, Position)]) {
+        for &(partition, position) in unconfirmed {
+            self.feeds
+                .get_mut(partition.index())
+                .into_iter()
+                .for_each(|feed| feed.inherited = Some(position));
+        }
+    }
+
+    /// If some log has broken off, makes sure that no partition has lost records. Otherwise the sink would get a part of the
+    /// source's new history before the loss is noticed.
+    pub(crate) async fn check_source(&mut self) -> Result<(), Error> {
+        let Observer { source, feeds, known, .. } = self;
+        if feeds.iter().any(|feed| feed.is_interrupted) {
+            let asked_us: u64 = source.host.now_us();
+            let cut: Cut = known.take(source.link, CutMode::Keep).await?;
+            let checks =
+                feeds.iter().map(|feed| feed.check_history(source, cut.position(feed.partition.index())));
+            run_all(FEEDS_AT_A_TIME, checks).await?;
+            feeds.iter_mut().for_each(|feed| feed.is_interrupted = false);
+            (self.latest, self.latest_us) = (cut, asked_us);
+        }
+        Ok(())
+    }
+
+    /// Lets the source's status show this observer's copy, under this address and with this lag.
+    pub fn introduce(&mut self, id: ImportId, name: &str, lag_ms: Option<u64>) {
+        self.known.subscriber = Some(Subscriber { id, name: name.to_owned(), lag_ms });
     }
 
     /// The source's answer to the latest request for a cut, and how long ago that request was sent.
@@ -171,6 +187,7 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
     /// # Errors
     /// If a request to the source has failed, or the sink has.
     pub async fn copy(&mut self, sink: &impl Sink) -> Result<(), Error> {
+        self.check_source().await?;
         self.deliver(sink).await?;
         self.largest_total = self.largest_total.max(self.latest.totals.bytes);
         let Observer { source, feeds, known, latest, latest_us, .. } = self;
@@ -180,22 +197,22 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
         let at_a_time: usize = source.copies_at_a_time(latest.totals.largest_bytes);
         let (mut copying, complete): (Vec<&mut Feed>, Vec<&mut Feed>) =
             feeds.iter_mut().partition(|feed| feed.is_copying());
-        copying.sort_by_key(|feed| !feed.has_begun());
+        copying.sort_by_key(|feed| (!feed.has_begun(), feed.copies));
         let copy = run_all(
             at_a_time,
             copying.into_iter().map(async |feed| {
-                while feed.is_copying() && source.host.now_us() < end_us.get() {
+                while feed.is_copying() && !feed.is_interrupted && source.host.now_us() < end_us.get() {
                     feed.copy_part(source, sink).await?;
                 }
                 Ok(())
             }),
         );
         let keep_up = async {
-            let cut: Result<Option<Cut>, Error> = known.cut(source.link, CutMode::Keep).await;
+            let cut: Result<Cut, Error> = known.take(source.link, CutMode::Keep).await;
             let round_us: u64 = 10 * (source.host.now_us() - began_us);
             end_us.set(began_us + round_us.clamp(ROUND_US_MIN, ROUND_US_MAX));
-            (*latest, *latest_us) = (cut?.ok_or_else(no_cut)?, began_us);
-            receive(source, complete, latest).await
+            (*latest, *latest_us) = (cut?, began_us);
+            Pulls { source, cut: latest, goal: Goal::Cut }.run(complete).await
         };
         let (copied, kept_up) = join(copy, keep_up).await;
         worse(copied, kept_up)
@@ -204,20 +221,32 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
     /// Takes a consistent cut, and receives the records up to it. Returns false if the observer has to copy keys first.
     ///
     /// # Errors
-    /// If a request to the source has failed, or some partition has not taken part in the cut.
+    /// If a request to the source has failed, or some partition has not taken part in the cut. In the second case, the observer
+    /// has received further records, so that it does not fall out of the source's backlogs.
     pub async fn advance(&mut self) -> Result<bool, Error> {
+        self.check_source().await?;
+        let held_bytes: u64 = self.feeds.iter().map(|feed| feed.held_bytes() as u64).sum();
         let Observer { source, feeds, known, .. } = self;
         let source: &Source<'_, L, H> = source;
-        let received_max: u64 = source.received_bytes() + HELD_BYTES_MAX;
-        run_all(FEEDS_AT_A_TIME, feeds.iter_mut().map(|feed| feed.fetch_transactions(source, received_max)))
-            .await?;
+        let received_max: u64 = source.received_bytes() + HELD_BYTES_MAX.saturating_sub(held_bytes);
+        let resumed = feeds.iter_mut().filter(|feed| feed.transactions.is_none());
+        run_all(FEEDS_AT_A_TIME, resumed.map(|feed| feed.fetch_transactions(source, received_max))).await?;
         if feeds.iter().any(Feed::is_copying) {
             return Ok(false);
         }
         let asked_us: u64 = source.host.now_us();
-        (self.latest, self.latest_us) =
-            (known.cut(source.link, CutMode::Freeze).await?.ok_or_else(no_cut)?, asked_us);
-        receive(source, feeds.iter_mut().collect(), &self.latest).await?;
+        let cut: Result<Cut, Error> = known.take(source.link, CutMode::Freeze).await;
+        // A single cut fails whenever a partition moves.
+        if cut.as_ref().is_err_and(|error| *error == no_cut())
+            && asked_us > self.latest_us + 2 * PULL_AHEAD_US
+        {
+            let ahead = Pulls { source, cut: &self.latest, goal: Goal::Bytes(received_max) };
+            let us_max: u64 = PULL_AHEAD_US + 4 * source.round_trip_us();
+            let pulled = within(source.host, us_max, ahead.run(feeds.iter_mut().collect())).await;
+            return worse(pulled.unwrap_or(Ok(())), Err(no_cut())).map(|()| false);
+        }
+        (self.latest, self.latest_us) = (cut?, asked_us);
+        Pulls { source, cut: &self.latest, goal: Goal::Cut }.run(feeds.iter_mut().collect()).await?;
         if feeds.iter().any(Feed::is_copying) {
             return Ok(false);
         }
@@ -240,18 +269,10 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
     /// # Errors
     /// If the sink has failed.
     pub async fn deliver(&mut self, sink: &impl Sink) -> Result<(), Error> {
-        run_all(FEEDS_AT_A_TIME, self.feeds.iter_mut().map(|feed| feed.flush(sink))).await
+        // The sink makes copies of the records that it is writing.
+        let bytes: usize = self.feeds.iter().map(|feed| feed.held_bytes().min(WRITTEN_BYTES.1)).sum();
+        let writing: usize = self.feeds.iter().filter(|feed| feed.has_pieces()).count();
+        let at_a_time: usize = (WRITTEN_BYTES.0 * writing / bytes.max(1)).clamp(1, FEEDS_AT_A_TIME);
+        run_all(at_a_time, self.feeds.iter_mut().map(|feed| feed.flush(sink))).await
     }
-}
-
-/// Receives the records of these partitions up to a cut.
-async fn receive(
-    source: &Source<'_, impl Link, impl Host>,
-    feeds: Vec<&mut Feed>,
-    cut: &Cut,
-) -> Result<(), Error> {
-    let receive = async |feed: &mut Feed| {
-        feed.receive(source, cut.position(feed.partition.index()).ok_or(Error::Lost)?).await
-    };
-    run_all(FEEDS_AT_A_TIME, feeds.into_iter().map(receive)).await
 }

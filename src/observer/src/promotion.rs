@@ -1,6 +1,9 @@
 //! Opens a standby for the writes of clients.
 
-use crate::host::{Error, Event, Host, Link, insist, run_all};
+use crate::admission::status_of;
+use crate::cuts::Cuts;
+use crate::host::{Error, Event, Host, Link, insist, run_all, within};
+use crate::reports::Resume;
 use crate::standby::PARTITIONS_AT_A_TIME;
 use ringdove_core::ids::{Incarnation, PartitionId, Version};
 use ringdove_core::observer::{Change, HOME, Moment, Phase, Progress, Request, Status, Wish};
@@ -11,6 +14,8 @@ use serde::de::DeserializeOwned;
 const POLL_US: u64 = 20_000;
 /// An import that has not reported for this long cannot carry out a switch.
 const SILENCE_MS: u64 = 20_000;
+/// A switch normally ends within this time after the last wish for it.
+const SWITCH_US: u64 = 5_000_000;
 /// The fencing tokens of an opened standby also exceed those of this many further generations of the source.
 const GENERATIONS: u64 = 4_096;
 
@@ -44,8 +49,28 @@ async fn call<T: DeserializeOwned>(
 /// Opens a cluster without asking its source. An import that is running first completes the cut that it is applying.
 ///
 /// # Errors
-/// If another operator changes the cluster's role meanwhile.
-pub async fn promote(link: &impl Link, host: &impl Host) -> Result<Opened, Error> {
+/// If another operator changes the cluster's role meanwhile. [`Error::Unavailable`] if the cluster has not confirmed that it is open
+/// within `wait_us`.
+pub async fn promote(link: &impl Link, host: &impl Host, wait_us: u64) -> Result<Opened, Error> {
+    let late = || Err(Error::Unavailable("the import, or partitions that are offline".to_owned()));
+    within(host, wait_us, close_and_open(link, host)).await.unwrap_or_else(late)
+}
+
+/// Whether a standby whose import has been closed may lack records that it was given.
+async fn has_lost(link: &impl Link, host: &impl Host) -> Result<bool, Error> {
+    let own: Option<u64> = Cuts::default().look(link, host).await?.totals.digest;
+    let status: Status = status_of(link, host).await?;
+    let Some((progress, Resume { checks, .. })) = status.progress.as_ref().zip(Resume::of(&status)) else {
+        return Ok(false);
+    };
+    Ok(match own.zip(checks.digest) {
+        _ if checks.has_standby_lost => true,
+        Some((own, expected)) if own == expected || progress.phase == Phase::AtCut => own != expected,
+        _ => progress.history != status.history,
+    })
+}
+
+async fn close_and_open(link: &impl Link, host: &impl Host) -> Result<Opened, Error> {
     let status: Status = loop {
         let status: Status = call(link, host, HOME, &Request::Wish(Wish::Close)).await?;
         if status.progress.as_ref().is_none_or(|progress| progress.is_closed) {
@@ -56,11 +81,13 @@ pub async fn promote(link: &impl Link, host: &impl Host) -> Result<Opened, Error
     };
     let (progress, lag_ms): (Option<&Progress>, Option<u64>) = (status.progress.as_ref(), status.lag_ms());
     finish_partitions(link, host, &status).await?;
+    let has_lost: bool = progress.is_some() && has_lost(link, host).await?;
+    status.findings.warnings.iter().for_each(|warning| host.report(Event::Warning(warning)));
     open(link, host, &status, false).await?;
     Ok(Opened {
         moment: progress.and_then(|progress| progress.moment).zip(lag_ms),
         is_at_cut: progress.is_some_and(|progress| progress.phase == Phase::AtCut),
-        has_lost: progress.is_some_and(|progress| progress.history != status.history),
+        has_lost,
         role: status.role,
     })
 }
@@ -91,6 +118,10 @@ pub(crate) async fn open(
         ClusterRole::Retired { .. } => beyond(beyond(status.tokens)),
         _ => status.progress.as_ref().map_or(Incarnation(0), |progress| beyond(progress.tokens)),
     };
+    // Tokens above the cluster's own incarnation also tell a later import that the cluster has been opened.
+    let was_standby: bool = matches!(status.role, ClusterRole::Standby { .. });
+    let tokens_above: Incarnation =
+        if was_standby { tokens_above.max(status.incarnation) } else { tokens_above };
     let change =
         RoleChange { expected: status.role.clone(), new: ClusterRole::Open, tokens_above, is_switch };
     call::<()>(link, host, HOME, &Request::Change(Change::Role(change))).await?;
@@ -102,40 +133,60 @@ pub(crate) async fn open(
     }
 }
 
-/// Asks the import of a standby for a planned switch, and waits until the cluster is open. Dropping the future withdraws the
-/// request after a second.
+/// Asks the import of a standby for a planned switch, and waits for at most `wait_us` until the cluster is open. Dropping the future
+/// withdraws the request after a second.
 ///
 /// # Errors
-/// If the cluster is no standby, no import is running, or the switch has failed. [`Error::Fenced`] if the cluster was opened
-/// without a switch meanwhile.
-pub async fn request_switch(link: &impl Link, host: &impl Host) -> Result<(), Error> {
-    let mut standby: Option<ImportId> = None;
+/// [`Error::Failed`] if the cluster is no standby, no import is running, or the switch has failed. [`Error::Unavailable`], with the
+/// obstacle, if the time is up; a switch that has begun may still succeed then. [`Error::Fenced`] if the cluster was opened without a
+/// switch meanwhile.
+pub async fn request_switch(link: &impl Link, host: &impl Host, wait_us: u64) -> Result<(), Error> {
+    let mut obstacle: String = "the cluster, which does not answer".to_owned();
+    // The wish ends early, so that a switch which begins at its last moment normally ends in time.
+    let wished_until_us: u64 = host.now_us().saturating_add(wait_us - SWITCH_US.min(wait_us / 2));
+    let result = within(host, wait_us, await_switch(link, host, wished_until_us, &mut obstacle)).await;
+    result.unwrap_or(Err(Error::Unavailable(obstacle)))
+}
+
+async fn await_switch(
+    link: &impl Link,
+    host: &impl Host,
+    wished_until_us: u64,
+    obstacle: &mut String,
+) -> Result<(), Error> {
+    let (mut standby, mut warned): (Option<ImportId>, Vec<String>) = Default::default();
     loop {
         let is_new: bool = standby.is_none();
-        let status: Status = call(link, host, HOME, &Request::Wish(Wish::Switch { is_new })).await?;
+        let request: Request = match is_new || host.now_us() < wished_until_us {
+            true => Request::Wish(Wish::Switch { is_new }),
+            false => Request::Status { with_resume: false },
+        };
+        let status: Status = call(link, host, HOME, &request).await?;
+        let news = status.findings.warnings.iter().filter(|warning| !warned.contains(warning));
+        news.for_each(|warning| host.report(Event::Warning(warning)));
+        warned = status.findings.warnings;
         let failed = |why: &str| Err(Error::Failed(why.to_owned()));
-        match (&status.role, &status.progress) {
+        let (since, progress): (ImportId, Progress) = match (status.role, status.progress) {
             (ClusterRole::Open, _) if !is_new => {
                 return (status.switched_as == standby).then_some(()).ok_or(Error::Fenced);
             }
             (ClusterRole::Standby { .. }, None) => return failed("no import is running"),
-            (ClusterRole::Standby { since, .. }, Some(progress)) => {
-                standby.get_or_insert(*since);
-                match (&progress.switch_failure, &progress.problem) {
-                    (Some(why), _) => return failed(why),
-                    (_, problem) if status.now_ms >= progress.recorded_ms + SILENCE_MS => {
-                        return failed(problem.as_deref().unwrap_or("no import is running"));
-                    }
-                    (_, Some(problem)) => host.report(Event::Waiting(problem)),
-                    _ if matches!(progress.phase, Phase::Copying { .. }) => {
-                        host.report(Event::Waiting("the import, which is copying keys"))
-                    }
-                    _ => host.report(Event::Waiting("the import, which is catching up")),
-                }
-            }
+            (ClusterRole::Standby { since, .. }, Some(progress)) => (since, progress),
             _ => return failed("the cluster is not a standby"),
-        }
-
+        };
+        standby.get_or_insert(since);
+        *obstacle = match (progress.switch_failure, progress.problem) {
+            (Some(why), _) => return failed(&why),
+            (_, problem) if status.now_ms >= progress.recorded_ms + SILENCE_MS => {
+                return failed(problem.as_deref().unwrap_or("no import is running"));
+            }
+            (_, Some(problem)) => problem,
+            _ if matches!(progress.phase, Phase::Copying { .. }) => {
+                "the import, which is copying keys".to_owned()
+            }
+            _ => "the import, which is catching up".to_owned(),
+        };
+        host.report(Event::Waiting(obstacle));
         host.sleep(5 * POLL_US).await;
     }
 }

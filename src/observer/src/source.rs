@@ -5,11 +5,14 @@
 
 use crate::host::{Error, Host, Link, ask};
 use ringdove_core::ids::PartitionId;
-use ringdove_core::observer::{self, HOME, Pull, Pulled, Request, Status};
+use ringdove_core::observer::{self, HOME, LogRange, NodePull, NodePulled, Pull, Pulled, Request, Status};
+use serde::de::DeserializeOwned;
 use std::cell::Cell;
 
 /// The bounds of the size of a part.
-const PART_BYTES: (u32, u32) = (64 << 10, 4 << 20);
+pub(crate) const PART_BYTES: (u32, u32) = (64 << 10, 4 << 20);
+/// A node may send at least this many bytes of records at a time, and four times as many over a long link.
+const NODE_BYTES_MIN: u32 = 1 << 20;
 /// A link with a longer round trip is long.
 const SHORT_US_MAX: u64 = 5_000;
 /// How much longer a reply may take while the observer is behind the log.
@@ -70,8 +73,34 @@ impl<'a, L: Link, H: Host> Source<'a, L, H> {
 
     /// Sends a pull, and waits out the source's rate limit.
     pub async fn pull(&self, partition: PartitionId, pull: Pull) -> Result<Pulled, Error> {
-        let (asked_bytes, began_us) = (pull.bytes_max, self.host.now_us());
-        let result: Result<Vec<u8>, Error> = self.link.call(partition, &Request::Pull(pull)).await;
+        let pulled: Pulled = self.call(partition, &Request::Pull(pull)).await?;
+        self.wait_if_busy(&pulled).await;
+        Ok(pulled)
+    }
+
+    /// Like [`Source::pull`], for several partitions at the primary of the first. Returns the answers to one or more of the ranges.
+    pub async fn pull_from_node(&self, ranges: Vec<LogRange>) -> Result<Vec<NodePulled>, Error> {
+        let bytes_min: u32 =
+            if self.round_trip_us() <= SHORT_US_MAX { NODE_BYTES_MIN } else { 4 * NODE_BYTES_MIN };
+        let (first, count) = (ranges.first().map_or(HOME, |range| range.partition), ranges.len());
+        let pull = NodePull { ranges, bytes_max: bytes_min.max(4 * self.part_bytes()) };
+        let answers: Vec<NodePulled> = self.call(first, &Request::NodePull(pull)).await?;
+        if let Some(NodePulled::Pulled(last)) = answers.last() {
+            self.wait_if_busy(last).await;
+        }
+        (1..=count).contains(&answers.len()).then_some(answers).ok_or_else(Error::malformed)
+    }
+
+    async fn wait_if_busy(&self, pulled: &Pulled) {
+        if let Pulled::Busy { wait_us } = *pulled {
+            self.host.sleep(wait_us.min(1_000_000)).await;
+        }
+    }
+
+    /// Sends a request, and learns from its duration.
+    async fn call<T: DeserializeOwned>(&self, partition: PartitionId, request: &Request) -> Result<T, Error> {
+        let (asked_bytes, began_us) = (self.part_bytes(), self.host.now_us());
+        let result: Result<Vec<u8>, Error> = self.link.call(partition, request).await;
         let (elapsed_us, bytes) = (self.host.now_us() - began_us, result.as_ref().map_or(0, Vec::len));
         let elapsed_us: u64 = if result.is_ok() { elapsed_us } else { u64::MAX };
         self.round_trip_us.set(self.round_trip_us().min(elapsed_us));
@@ -79,11 +108,7 @@ impl<'a, L: Link, H: Host> Source<'a, L, H> {
             self.part_bytes.set(part_bytes);
         }
         self.received_bytes.set(self.received_bytes() + bytes as u64);
-        let pulled: Pulled = observer::decode(&result?).ok_or_else(Error::malformed)?;
-        if let Pulled::Busy { wait_us } = pulled {
-            self.host.sleep(wait_us.min(1_000_000)).await;
-        }
-        Ok(pulled)
+        observer::decode(&result?).ok_or_else(Error::malformed)
     }
 }
 

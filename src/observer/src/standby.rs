@@ -4,13 +4,16 @@
 //! of one.
 
 use crate::copy::{Piece, Sink};
-use crate::host::{Error, Host, Link, ask, insist, run_all};
+use crate::host::{Error, Event, Host, Link, RETRY_US, insist, run_all};
+use crate::observer::Observer;
 use futures_util::future::try_join_all;
 use ringdove_core::ids::{Incarnation, MapId, PartitionId, SLOT_COUNT, Sequence, Slot, Version};
 use ringdove_core::observer::{
-    Applied, Apply, Blob, Elements, HOME, Listing, Request, Status, Wish, staged_key, staged_slot,
+    Applied, Apply, ApplyTerms, Blob, Change, Definitions, Elements, HOME, Listing, Request, SourceSize,
+    Status, Totals, Wish, staged_key, staged_slot,
 };
 use ringdove_core::role::ImportId;
+use ringdove_core::table::Schema;
 use ringdove_store::Shard;
 use ringdove_store::differences::home_slot;
 use ringdove_store::record::{self, Effect};
@@ -20,6 +23,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A request ends after the piece that brings it to this size.
 const BATCH_BYTES: usize = 128 << 10;
+/// The requests for one partition of the source also end when they have this size together.
+const BATCHES_BYTES: usize = 1 << 20;
+/// After the first of these times, a full standby may exceed its memory limit. After the second, the import gives up its records.
+const FULL_US: (u64, u64) = (500_000, 3_000_000);
 /// The most bytes of one piece that are applied at once.
 const BATCH_BYTES_MAX: usize = 32 << 20;
 /// How many entries the partitions list at a time for one partition of the source.
@@ -36,8 +43,8 @@ type Batches = BTreeMap<PartitionId, (Vec<u8>, Option<Reached>)>;
 
 /// A standby cluster as the sink of an import.
 pub(crate) struct Standby<'a, L, H> {
-    link: &'a L,
-    host: &'a H,
+    pub link: &'a L,
+    pub host: &'a H,
     pub import: ImportId,
     serial: Cell<u64>,
     next_problem_us: Cell<u64>,
@@ -46,6 +53,13 @@ pub(crate) struct Standby<'a, L, H> {
     batch_bytes_max: usize,
     /// The records that earlier imports have applied, by the partitions of the source and of the standby.
     reached: BTreeMap<(PartitionId, PartitionId), Reached>,
+    /// The serial number of this import's last batch, likewise.
+    applied: RefCell<BTreeMap<(PartitionId, PartitionId), u64>>,
+    /// When the standby first lacked memory since its last cut.
+    full_since_us: Cell<Option<u64>>,
+    source_size: SourceSize,
+    /// What the standby has been given.
+    catalog: Option<(Schema, Definitions)>,
     /// The partitions of the source of which the standby has no keys.
     empty: RefCell<BTreeSet<PartitionId>>,
 }
@@ -57,7 +71,8 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
         (import, status): (ImportId, &Status),
         source_partitions: u16,
     ) -> Result<Standby<'a, L, H>, Error> {
-        let (serial, next_problem_us, reached, empty) = Default::default();
+        let (serial, next_problem_us, reached, applied, full_since_us, source_size, empty) =
+            Default::default();
         let (partitions, batch_bytes_max) =
             (status.partitions, BATCH_BYTES_MAX.min(status.value_bytes_max as usize + (512 << 10)));
         let mut standby = Standby {
@@ -70,12 +85,20 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
             source_partitions,
             batch_bytes_max,
             reached,
+            applied,
+            full_since_us,
+            source_size,
+            catalog: None,
             empty,
         };
         let reached: RefCell<BTreeMap<_, _>> = RefCell::default();
         let announce = async |to: PartitionId| {
             let from: PartitionId = to.slots(partitions).0.partition(source_partitions);
-            let all: Vec<Applied> = standby.apply(from, to, Vec::new(), None).await?;
+            let (serial, slots, records) =
+                (standby.next_serial(), from.slots(source_partitions), Blob::default());
+            let first = Apply { import, serial, from, slots, reached: None, records, terms: None };
+            let all: Vec<Applied> = standby.insist(to, &Request::Apply(first)).await?;
+            standby.applied.borrow_mut().insert((from, to), serial);
             reached
                 .borrow_mut()
                 .extend(all.iter().filter_map(|applied| Some(((applied.from, to), applied.reached?))));
@@ -89,6 +112,54 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
     /// Notes that the standby has no keys, which saves listing them.
     pub fn set_empty(&self) {
         self.empty.replace((0..self.source_partitions).map(PartitionId).collect());
+    }
+
+    /// Whether the standby has been given the observer's schema and definitions.
+    pub fn has_catalog_of(&self, observer: &Observer<'a, L, H>) -> bool {
+        self.catalog
+            .as_ref()
+            .is_some_and(|(schema, own)| schema == observer.schema() && own == observer.definitions())
+    }
+
+    /// Notes that the standby may have lost changes of its catalog.
+    pub fn forget_catalog(&mut self) {
+        self.catalog = None;
+    }
+
+    /// Gives the standby the source's schema, encodings and function libraries, and its users if `copies_users`. Notes the source's
+    /// size, by which a full standby decides whether it will have room again.
+    pub async fn prepare_for(
+        &mut self,
+        observer: &Observer<'a, L, H>,
+        copies_users: bool,
+    ) -> Result<(), Error> {
+        let Totals { bytes, largest_bytes, .. } = observer.latest().0.totals;
+        self.source_size =
+            SourceSize { bytes, partition_bytes: largest_bytes / self.partitions_of(HOME).len() as u64 };
+        if self.has_catalog_of(observer) {
+            return Ok(());
+        }
+        let (import, schema, new) = (self.import, observer.schema(), observer.definitions());
+        let (old_schema, old) = self.catalog.as_ref().map(|(schema, old)| (schema, old)).unzip();
+        let changes: [Option<Change>; 4] = [
+            (old_schema != Some(schema)).then(|| Change::Schema(import, schema.clone())),
+            old.map_or(!new.encodings.is_empty(), |old| old.encodings != new.encodings)
+                .then(|| Change::Encodings(import, new.encodings.clone())),
+            old.is_none_or(|old| old.libraries != new.libraries)
+                .then(|| Change::Libraries(import, new.libraries.clone())),
+            (copies_users && old.is_none_or(|old| old.users != new.users))
+                .then(|| Change::Users(import, new.users.clone())),
+        ];
+        for change in changes.into_iter().flatten() {
+            self.insist::<()>(HOME, &Request::Change(change)).await?;
+        }
+        self.catalog = Some((schema.clone(), new.clone()));
+        Ok(())
+    }
+
+    /// Notes that the standby has applied all records. Returns whether it has been full for so long that some were given up.
+    pub fn end_shortage(&self) -> bool {
+        self.full_since_us.take().is_some_and(|since_us| self.host.now_us() >= since_us + FULL_US.1)
     }
 
     /// The number of the import's next request.
@@ -113,33 +184,61 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
         slot.partition(self.partitions)
     }
 
+    /// Applies a batch after the previous one. A full standby first gets time for the deletes of other partitions, and then learns
+    /// the size of the source.
     async fn apply(
         &self,
         from: PartitionId,
         to: PartitionId,
         records: Vec<u8>,
         reached: Option<Reached>,
-    ) -> Result<Vec<Applied>, Error> {
+    ) -> Result<(), Error> {
         let (import, serial, slots) = (self.import, self.next_serial(), from.slots(self.source_partitions));
-        let request = Request::Apply(Apply { import, serial, from, slots, reached, records: Blob(records) });
-        let why: String = match ask(self.link, to, &request).await {
-            Err(Error::Unavailable(why)) => why,
-            result => return result,
-        };
-        // The import reports nothing else until the request has succeeded.
+        let predecessor: u64 = self.applied.borrow().get(&(from, to)).copied().unwrap_or(0);
+        let mut request = Request::Apply(Apply {
+            import,
+            serial,
+            from,
+            slots,
+            reached,
+            records: Blob(records),
+            terms: None,
+        });
+        loop {
+            let full_us: u64 = self.full_since_us.get().map_or(0, |since_us| self.host.now_us() - since_us);
+            if let Request::Apply(apply) = &mut request {
+                let source: Option<SourceSize> = (full_us >= FULL_US.0).then_some(self.source_size);
+                apply.terms = Some(ApplyTerms { predecessor, source });
+            }
+            match self.link.call(to, &request).await {
+                Ok(_) => break,
+                Err(Error::Full(_)) if full_us < FULL_US.1 => {
+                    self.full_since_us.update(|since_us| since_us.or(Some(self.host.now_us())));
+                }
+                Err(Error::Unavailable(why)) => self.report_problem(format!("the target: {why}")).await,
+                Err(error) => return Err(error),
+            }
+            self.host.sleep(RETRY_US).await;
+        }
+        self.applied.borrow_mut().insert((from, to), serial);
+        Ok(())
+    }
+
+    /// Says why a batch waits, because the import reports nothing else until the batch has been applied.
+    async fn report_problem(&self, problem: String) {
+        self.host.report(Event::Waiting(&problem));
         if self.host.now_us() >= self.next_problem_us.get() {
             self.next_problem_us.set(self.host.now_us() + PROBLEM_US);
-            let problem = Request::Wish(Wish::Problem(import, format!("the target: {why}")));
-            let _may_fail: Result<Vec<u8>, Error> = self.link.call(HOME, &problem).await;
+            let request = Request::Wish(Wish::Problem(self.import, problem));
+            let _may_fail: Result<Vec<u8>, Error> = self.link.call(HOME, &request).await;
         }
-        self.insist(to, &request).await
     }
 
     async fn flush(&self, from: PartitionId, batches: &mut Batches) -> Result<(), Error> {
         let batches = std::mem::take(batches).into_iter().filter(|(_, (records, _))| !records.is_empty());
         run_all(
             PARTITIONS_AT_A_TIME,
-            batches.map(async |(to, (records, last))| self.apply(from, to, records, last).await.map(drop)),
+            batches.map(|(to, (records, last))| self.apply(from, to, records, last)),
         )
         .await
     }
@@ -182,7 +281,7 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
             version,
         };
         [rename, delete].iter().for_each(|effect| record::encode(effect, &mut records));
-        self.apply(from, to, records, sequence).await.map(drop)
+        self.apply(from, to, records, sequence).await
     }
 
     /// Whether an earlier import has applied a record.
@@ -221,7 +320,7 @@ impl<L: Link, H: Host> Sink for Standby<'_, L, H> {
         let mut batches = Batches::new();
         for piece in pieces {
             let (mut rest, mut sequences) =
-                (&piece.records[..], piece.sequences.iter().map(|&sequence| (piece.incarnation, sequence)));
+                (&piece.records[..], piece.sequences().map(|sequence| (piece.incarnation, sequence)));
             while !rest.is_empty() {
                 let before: &[u8] = rest;
                 let effect: Effect<'_> = record::decode(&mut rest).map_err(|_| Error::malformed())?;
@@ -252,7 +351,13 @@ impl<L: Link, H: Host> Sink for Standby<'_, L, H> {
                     *last = sequence.or(*last);
                 }
             }
-            if batches.values().any(|(records, _)| records.len() >= BATCH_BYTES) {
+            let sizes = || batches.values().map(|(records, _)| records.len());
+            // The deletes of a comparison must not wait for the memory that its other records need.
+            let frees_memory: bool = self.full_since_us.get().is_some() && piece.runs.is_empty();
+            if frees_memory
+                || sizes().any(|bytes| bytes >= BATCH_BYTES)
+                || sizes().sum::<usize>() >= BATCHES_BYTES
+            {
                 self.flush(from, &mut batches).await?;
             }
         }

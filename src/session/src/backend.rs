@@ -10,6 +10,7 @@ use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Level, MapId, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
+use ringdove_core::observer::{CutRequest, NodePull};
 use ringdove_core::pubsub::Publication;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::script::ScriptHash;
@@ -25,6 +26,15 @@ pub enum ClusterRequest {
     Track(TrackingOptions),
     /// Starts MONITOR.
     Monitor,
+}
+
+/// A request of an observer that the node answers, rather than one partition.
+#[derive(Debug)]
+pub enum NodeRequest {
+    /// Takes a cut.
+    Cut(CutRequest),
+    /// Reads the records of several partitions.
+    Pull(NodePull),
 }
 
 /// A request of a connection to its own node. It has no reply.
@@ -109,6 +119,11 @@ pub trait Backend {
     }
     /// Reads or changes the cluster's scripts and functions. The reply arrives as for [`Backend::submit`].
     fn use_catalog(&mut self, op_id: OpId, command: CatalogCommand, out: &mut Vec<u8>) -> Submitted;
+    /// Answers a request of an observer that concerns the whole node. The reply arrives as for [`Backend::submit`].
+    fn observe(&mut self, _op_id: OpId, _request: NodeRequest, out: &mut Vec<u8>) -> Submitted {
+        ReplyWriter::new(out, Proto::Resp3).error("ERR this node cannot be observed");
+        Submitted::Done
+    }
     /// Checks the script of an EVAL, and puts it into the node's own cache. Returns the script's hash.
     ///
     /// # Errors

@@ -65,7 +65,7 @@ mod transaction_tests;
 mod turn_tests;
 
 pub use acl::{NO_ACL_FILE, UsersState};
-pub use backend::{Backend, ClientRequest, ClusterRequest, Oversight};
+pub use backend::{Backend, ClientRequest, ClusterRequest, NodeRequest, Oversight};
 pub use calls::{Call, CallUser, Calls, LoginChange, LoginError};
 pub use catalog::{CatalogCommand, CatalogQuery, CatalogUpdate};
 pub use config::{EVENTS, STREAM_BLOCK_LEN, StoredParameters};

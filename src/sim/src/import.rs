@@ -13,7 +13,7 @@ use crate::checks::Violation;
 use crate::cluster::{Cluster, Step};
 use crate::random::Random;
 use crate::testing::SECOND_US;
-use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId};
+use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::observer::{self, Change, Cut, CutMode, CutRequest, HOME, Request};
 use ringdove_core::outcome::RequestId;
@@ -192,7 +192,10 @@ impl Import {
     /// Starts `ringdove promote`.
     pub fn request_switch(&mut self) {
         let target: Port = self.port(false);
-        self.switch = Task::new(async move { ringdove_observer::request_switch(&target, &target).await });
+        self.switch =
+            Task::new(
+                async move { ringdove_observer::request_switch(&target, &target, 60 * SECOND_US).await },
+            );
     }
 
     /// Pauses the source, as an import does that then dies.
@@ -227,7 +230,8 @@ impl Import {
     /// Starts `ringdove promote --force`.
     pub fn promote(&mut self) {
         let target: Port = self.port(false);
-        self.promotion = Task::new(async move { ringdove_observer::promote(&target, &target).await });
+        self.promotion =
+            Task::new(async move { ringdove_observer::promote(&target, &target, 60 * SECOND_US).await });
     }
 
     /// Takes the result of `ringdove promote --force`, if it has ended.
@@ -408,11 +412,7 @@ impl Import {
     /// Checks the standby, which claims to hold this cut.
     fn check(&mut self, cut: &Cut) -> Result<(), String> {
         self.cuts += 1;
-        let look = Request::Cut(CutRequest {
-            mode: CutMode::Look,
-            schema_of: Default::default(),
-            definitions_of: None,
-        });
+        let look = Request::Cut(CutRequest::look());
         let own: Option<Cut> = self
             .call_one(look.to_args(HOME).into())
             .and_then(|reply| observer::decode(observer::payload(&reply)?)?);
@@ -421,7 +421,7 @@ impl Import {
         {
             return Err(format!("the standby has {:?}, and the source {:?}", own.totals, cut.totals));
         }
-        if self.may_lose || cut.positions.iter().any(|&(lossless_since, _)| lossless_since > Epoch(1)) {
+        if self.may_lose || cut.positions.iter().any(|&(history, _)| history.0 > 1) {
             return Ok(());
         }
         let witnesses: Witnesses = std::mem::take(&mut self.witnesses);

@@ -9,9 +9,12 @@ use ringdove_client::Client;
 use ringdove_observer::{Ending, Error, Follower, Options};
 use ringdove_server::config::HostPort;
 use std::process::ExitCode;
+use std::time::Duration;
 
 const SCHEME: &str = "ringdove://";
 const DEFAULT_PORT: u16 = 7379;
+/// After a signal, the import has this long to complete the cut that it is applying. A second signal ends it at once.
+const STOP_PATIENCE: Duration = Duration::from_secs(20);
 
 /// The part of a URL that follows `ringdove://`; `None` for another scheme.
 pub fn seeds_of(url: &str) -> Option<&str> {
@@ -51,6 +54,7 @@ pub fn import(connection: &Connection, args: &ImportArgs, seeds: &str) -> Outcom
         connection.to_cluster(parse(seeds)?, (args.source_secret_file.clone(), args.source_certs.clone()));
     let options = Options {
         source: source.seeds(),
+        target: connection.seeds(),
         follows: args.follow,
         replaces: args.over,
         copies_users: args.users,
@@ -62,19 +66,25 @@ pub fn import(connection: &Connection, args: &ImportArgs, seeds: &str) -> Outcom
         };
         let config = source.config()?.deadline(args.source_timeout.into());
         let link = ClientLink(Client::connect(config).await.map_err(|error| failed(&error))?);
-        let (terminal, mut signals) = (Terminal::new(), Signals::catch()?);
+        let (terminal, mut signals, mut urgent) = (Terminal::new(), Signals::catch()?, Signals::catch()?);
         let work = async {
-            let mut follower = Follower::start(&link, &target, &terminal, options).await?;
+            let mut follower = tokio::select! {
+                follower = Follower::start(&link, &target, &terminal, options) => follower?,
+                () = signals.next() => return Ok(Ending::Stopped),
+            };
             terminal
                 .say(&format!("the cluster is a standby of {}, and refuses other writes", source.seeds()));
-            follower.run().await
+            follower.run_until(signals.next()).await
+        };
+        let impatience = async {
+            urgent.next().await;
+            let _either_ends_the_wait = tokio::time::timeout(STOP_PATIENCE, urgent.next()).await;
         };
         let ending: Result<Ending, Error> = tokio::select! {
             ending = work => ending,
-            () = signals.next() => {
-                terminal.say("interrupted. Start the import again to continue, or open a standby with `ringdove promote --force`");
-                return Ok(if args.follow { ExitCode::SUCCESS } else { ExitCode::FAILURE });
-            }
+            () = impatience => return Err(Failure(
+                "interrupted while applying writes or switching. Start the import again to complete that".to_owned()
+            )),
         };
         terminal.say(&match ending {
             Ok(Ending::Copied(keys)) => format!("imported {keys} keys from {}. The cluster is ready for clients", source.seeds()),
@@ -83,10 +93,15 @@ pub fn import(connection: &Connection, args: &ImportArgs, seeds: &str) -> Outcom
                 paused_us / 1_000
             ),
             Ok(Ending::Completed) => "completed the switch or promotion that had been interrupted. The cluster is ready for clients".to_owned(),
-Err(error @ Error::Lost) => {
+            Ok(Ending::Stopped) => {
+                terminal.say("interrupted. Start the import again to continue");
+                return Ok(if args.follow { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+            }
+            Err(error @ Error::Lost) => {
                 return Err(Failure(format!(
-                    "{}. The standby keeps what it has: open it with `ringdove promote --force`. To replace its contents by the \
-                     source's, then import again with --over",
+                    "{}. The standby keeps what it has, and `ringdove backup` can save that. To continue with the standby's data, \
+                     stop the source, and then run `ringdove promote --force`. To continue with the source's data, import once \
+                     with --over",
                     failed(&error)
                 )));
             }

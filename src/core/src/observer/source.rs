@@ -1,147 +1,18 @@
-//! What an observer asks of its source, and what it receives.
+//! How an observer reads the records and the keys of its source.
 
 use super::Blob;
-use crate::acl::User;
-use crate::catalog::Encodings;
-use crate::ids::{Epoch, Incarnation, MapId, Sequence, TableVersion, Version};
-use crate::role::ClusterRole;
-use crate::table::Schema;
+use crate::ids::{HistoryId, Incarnation, MapId, NodeId, PartitionId, Sequence};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 /// A position in the log of a partition, with what is needed to tell whether a later log still contains it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// The incarnation of the cluster.
     pub incarnation: Incarnation,
-    /// The epoch since which the partition has lost no write.
-    pub lossless_since: Epoch,
+    /// The history to which the last record belongs.
+    pub history: HistoryId,
     /// The last record.
     pub sequence: Sequence,
-}
-
-/// What a request for a cut does to the partitions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CutMode {
-    /// Nothing. The positions need not be consistent.
-    Look,
-    /// Like `Look`, and the partitions keep their recent records.
-    Keep,
-    /// Like `Keep`, and the partitions are frozen, so that their positions are consistent.
-    Freeze,
-}
-
-/// A request for a cut.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct CutRequest {
-    /// What the request does to the partitions.
-    pub mode: CutMode,
-    /// The table whose schema the observer has.
-    pub schema_of: (Incarnation, TableVersion),
-    /// The catalog whose definitions the observer has; `None` if it wants none.
-    pub definitions_of: Option<(Incarnation, TableVersion)>,
-}
-
-/// The order to commit no further record.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Freeze {
-    /// Identifies the attempt to take a cut.
-    pub id: u64,
-    /// The freeze ends by itself after this time.
-    pub us: u64,
-}
-
-/// The figures of one partition, or their combination for several.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Totals {
-    /// The number of keys.
-    pub keys: u64,
-    /// The memory of the entries.
-    pub bytes: u64,
-    /// The memory of the largest partition's entries.
-    pub largest_bytes: u64,
-    /// The highest version.
-    pub clock: Version,
-    /// The digest of the keys, which does not depend on the number of partitions. `None` while a distributed transaction or a
-    /// script is in progress, or while a primary has records that it cannot commit.
-    pub digest: Option<u64>,
-    /// Whether the primaries refuse the writes of clients.
-    pub is_read_only: bool,
-}
-
-impl Totals {
-    /// The figures of both.
-    pub fn and(self, other: Totals) -> Totals {
-        Totals {
-            keys: self.keys.saturating_add(other.keys),
-            bytes: self.bytes.saturating_add(other.bytes),
-            largest_bytes: self.largest_bytes.max(other.largest_bytes),
-            clock: self.clock.max(other.clock),
-            digest: self.digest.zip(other.digest).map(|(one, other)| one.wrapping_add(other)),
-            is_read_only: self.is_read_only && other.is_read_only,
-        }
-    }
-}
-
-/// A partition's share in a cut.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Mark {
-    /// The end of the log, which is committed.
-    pub position: Position,
-    /// The version of the primary's partition table.
-    pub table: TableVersion,
-    /// The partition's figures at that position.
-    pub totals: Totals,
-}
-
-/// The contents of the catalog that an observer copies.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Definitions {
-    /// The source code of each function library.
-    pub libraries: Vec<Blob>,
-    /// The users.
-    pub users: Vec<Arc<User>>,
-    /// The encodings of the named maps. This field ends the message, and is absent if there are no encodings.
-    #[serde(skip_serializing_if = "Encodings::is_empty", deserialize_with = "empty_if_absent")]
-    pub encodings: Encodings,
-}
-
-fn empty_if_absent<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Encodings, D::Error> {
-    Ok(Encodings::deserialize(deserializer).unwrap_or_default())
-}
-
-/// A position in the log of each partition. A cut that was taken with [`CutMode::Freeze`] is *consistent*: with each write,
-/// it contains every write that was acknowledged before that write was sent.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Cut {
-    /// The incarnation of the cluster.
-    pub incarnation: Incarnation,
-    /// The other fields of each partition's [`Position`].
-    pub positions: Vec<(Epoch, Sequence)>,
-    /// The figures of the whole cluster.
-    pub totals: Totals,
-    /// A consistent cut contains every write that was acknowledged before this time of the cluster.
-    pub time_ms: u64,
-    /// For how long partitions were frozen.
-    pub frozen_us: u64,
-    /// The role of the cluster.
-    pub role: ClusterRole,
-    /// The incarnation in the cluster's fencing tokens.
-    pub tokens: Incarnation,
-    /// The versions of the partition table and of its catalog.
-    pub versions: (TableVersion, TableVersion),
-    /// The schema, unless the observer has it.
-    pub schema: Option<Schema>,
-    /// The definitions, if the observer wants them and lacks them.
-    pub definitions: Option<Definitions>,
-}
-
-impl Cut {
-    /// The position of the partition with this index.
-    pub fn position(&self, index: usize) -> Option<Position> {
-        let &(lossless_since, sequence) = self.positions.get(index)?;
-        Some(Position { incarnation: self.incarnation, lossless_since, sequence })
-    }
 }
 
 /// A request for the records after a position.
@@ -159,6 +30,39 @@ pub struct Pull {
     pub wanted: Wanted,
     /// Whether such a reply also includes the prepared transactions and the decisions.
     pub wants_transactions: bool,
+}
+
+/// A request for the committed records of several partitions. The node answers at once, with what it has at hand.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NodePull {
+    /// The wanted records.
+    pub ranges: Vec<LogRange>,
+    /// The approximate limit of the reply's size.
+    pub bytes_max: u32,
+}
+
+/// Consecutive records of a partition.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct LogRange {
+    /// The partition.
+    pub partition: PartitionId,
+    /// The observer's position.
+    pub after: Position,
+    /// The last record that the observer wants.
+    pub until: Sequence,
+}
+
+/// The answer to a [`LogRange`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum NodePulled {
+    /// The records, or [`Pulled::Busy`].
+    Pulled(Pulled),
+    /// This other node is the primary.
+    Elsewhere(NodeId),
+    /// A long command occupies the partition. A [`Pull`] waits for the end of that command.
+    Occupied,
+    /// The node cannot continue from the position. Only a [`Pull`] finds out why, because it waits for the primary's leases.
+    Unknown,
 }
 
 /// A part of a partition's contents that an observer asks for.

@@ -1,6 +1,6 @@
 //! What an import asks of a standby, and what the standby stores for the import.
 
-use super::Blob;
+use super::{Blob, appended};
 use crate::ids::{Incarnation, MapId, PartitionId, Sequence, Slot, Version};
 use crate::role::{ClusterRole, ImportId};
 use serde::{Deserialize, Serialize};
@@ -38,6 +38,37 @@ pub struct Apply {
     pub reached: Option<(Incarnation, Sequence)>,
     /// The records, which keep their versions.
     pub records: Blob,
+    /// `None` in the first request of an import, and in all requests of an import of 0.3.0.
+    #[serde(with = "appended")]
+    pub terms: Option<ApplyTerms>,
+}
+
+/// The conditions under which a standby applies a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApplyTerms {
+    /// The serial number of the import's previous batch from the same partition to the same partition, or 0.
+    pub predecessor: u64,
+    /// Set if the standby has been full for a while. A node whose share of the source fits then exceeds its memory limit, because
+    /// later records will free the memory.
+    pub source: Option<SourceSize>,
+}
+
+/// The memory that the entries of a source take.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceSize {
+    /// The sum of all partitions, without further replicas.
+    pub bytes: u64,
+    /// The least that the largest partition of the standby has to hold.
+    pub partition_bytes: u64,
+}
+
+/// What an import has found when it compared the clusters.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Findings {
+    /// Every key has had the same digest in both clusters at this time of the standby, or later.
+    pub equal_ms: Option<u64>,
+    /// What clients would miss after a switch, such as users.
+    pub warnings: Vec<String>,
 }
 
 /// What a partition of a standby has applied from one partition of the source.
@@ -157,6 +188,9 @@ pub struct Record {
     pub switch_failure: Option<String>,
     /// What the next import needs in order to continue, if that has changed.
     pub resume: Option<Blob>,
+    /// See [`Status::findings`].
+    #[serde(with = "appended")]
+    pub findings: Findings,
 }
 
 /// A change of the progress between two reports.
@@ -196,6 +230,9 @@ pub struct Status {
     pub progress: Option<Progress>,
     /// See [`Record::resume`].
     pub resume: Option<Blob>,
+    /// What the import has last reported about the differences between the clusters.
+    #[serde(with = "appended")]
+    pub findings: Findings,
 }
 
 impl Status {

@@ -34,6 +34,7 @@ impl Table {
         check(self.members.len() <= MEMBER_COUNT_MAX, || "too many members".into())?;
         check(self.retired.len() <= RETIRED_COUNT_MAX, || "too many retired members".into())?;
         check(self.maps.len() <= MAP_COUNT_MAX, || "too many maps".into())?;
+        check(self.histories.is_valid(count), || "impossible histories".into())?;
         check(self.places.is_valid(), || "a database without a map".into())?;
         check(self.swaps.len() <= MEMBER_COUNT_MAX, || "too many swaps".into())?;
         check(self.stores.voters.len() <= VOTERS_MAX, || "too many voters".into())?;

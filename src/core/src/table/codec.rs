@@ -23,6 +23,8 @@ const LEVEL_3_COUNT: usize = 3;
 const LEVEL_4_COUNT: usize = 3;
 /// The number of trailing fields added in level 5.
 const LEVEL_5_COUNT: usize = 1;
+/// The number of trailing fields added in level 6.
+const LEVEL_6_COUNT: usize = 1;
 
 impl Serialize for Table {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -43,14 +45,17 @@ impl Serialize for Table {
             stores,
             catalog,
             map_slots,
+            histories,
         } = self;
         let is_later = *level > Level::FIRST || incarnation.0 == 0;
         let head_count = if is_later { HEAD_COUNT } else { 0 };
         let third_count = if *level >= Level(3) { LEVEL_3_COUNT } else { 0 };
         let fourth_count = if *level >= Level::DURABLE { LEVEL_4_COUNT } else { 0 };
         let fifth_count = if *level >= Level::RETAINED_COPIES { LEVEL_5_COUNT } else { 0 };
-        let mut fields = serializer
-            .serialize_tuple(head_count + FIELD_COUNT + third_count + fourth_count + fifth_count)?;
+        let sixth_count = if *level >= Level::HISTORIES { LEVEL_6_COUNT } else { 0 };
+        let mut fields = serializer.serialize_tuple(
+            head_count + FIELD_COUNT + third_count + fourth_count + fifth_count + sixth_count,
+        )?;
         if is_later {
             fields.serialize_element(&Incarnation(0))?;
             fields.serialize_element(level)?;
@@ -80,6 +85,9 @@ impl Serialize for Table {
                 all.filter(|(_, past)| **past != Past::default()).collect();
             fields.serialize_element(&pasts)?;
         }
+        if *level >= Level::HISTORIES {
+            fields.serialize_element(histories)?;
+        }
         fields.end()
     }
 }
@@ -87,7 +95,7 @@ impl Serialize for Table {
 impl<'de> Deserialize<'de> for Table {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Table, D::Error> {
         deserializer.deserialize_tuple(
-            HEAD_COUNT + FIELD_COUNT + LEVEL_3_COUNT + LEVEL_4_COUNT + LEVEL_5_COUNT,
+            HEAD_COUNT + FIELD_COUNT + LEVEL_3_COUNT + LEVEL_4_COUNT + LEVEL_5_COUNT + LEVEL_6_COUNT,
             TableVisitor,
         )
     }
@@ -142,6 +150,7 @@ impl<'de> Visitor<'de> for TableVisitor {
                 Arc::make_mut(assignment).past = past;
             }
         }
+        let histories = if level >= Level::HISTORIES { take(&mut fields)? } else { Default::default() };
         Ok(Table {
             incarnation,
             version,
@@ -159,6 +168,7 @@ impl<'de> Visitor<'de> for TableVisitor {
             stores,
             catalog,
             map_slots,
+            histories,
         })
     }
 }

@@ -114,6 +114,9 @@ impl Table {
             if let TableChange::Continue { may_lose: true, .. } = change {
                 after.past.lost_before = after.epoch;
             }
+            if let Some(last) = change.branches_after() {
+                self.branch(id, &before, last);
+            }
         }
         applies
     }

@@ -41,6 +41,8 @@ pub struct NodeView {
     pub live_since_us: u64,
     /// The other nodes whose memory is full.
     pub full: SmallVec<[NodeId; 4]>,
+    /// While the cluster is read-only, the other nodes that exceed their memory limits, each with its usage and its limit.
+    pub overfull: Vec<(NodeId, u64, u64)>,
     /// The databases on this node that would not fit on any other node.
     pub outgrown: SmallVec<[MapId; 2]>,
     /// The node ids of the processes that used this node's data directory before the current one. All of them have
@@ -101,6 +103,7 @@ impl NodeView {
             missed_version: TableVersion(0),
             live_since_us: 0,
             full: SmallVec::new(),
+            overfull: Vec::new(),
             outgrown: SmallVec::new(),
             processes: Arc::new([]),
             is_disk_full: false,

@@ -106,6 +106,14 @@ impl Engine {
         };
         let full = self.node.cx.peers.iter().filter(|(node, peer)| stays_full(*node, peer.load));
         let full: SmallVec<[NodeId; 4]> = full.map(|(node, _)| node).collect();
+        let loads =
+            self.node.cx.peers.iter().map(|(node, peer)| (node, peer.load.bytes, peer.load.bytes_max));
+        let overfull: Vec<(NodeId, u64, u64)> = loads
+            .filter(|(_, bytes, bytes_max)| view.is_read_only && (1..*bytes).contains(bytes_max))
+            .collect();
+        if overfull != view.overfull {
+            self.node.cx.view.edit().overfull = overfull;
+        }
         self.node.cx.view.set_full_peers(full);
     }
 

@@ -24,7 +24,7 @@ use crate::context::ScriptInProgress;
 use crate::lane::{Absence, BusyLane, Job, LaneId, LaneInput, Work};
 use crate::message::{self, AppendError, Message, Records};
 use crate::partition::Partition;
-use crate::partition::primary::Executed;
+use crate::partition::primary::{CutOrder, CutReport, Executed};
 use crate::waiting::{Parked, ReplyTo, WaitReason};
 use bytes::Bytes;
 use ringdove_commands::command::Flags;
@@ -220,6 +220,13 @@ impl Engine {
             LaneInput::StepAnswered(call, reply) => {
                 if let Some((partition, state)) = lane.enter(call.partition()) {
                     partition.step_answered(state, call, &reply);
+                }
+            }
+            LaneInput::Cut(cut, order) => {
+                let mut report = CutReport::default();
+                lane.each(|partition, state| partition.take_part_in_cut(state, cut, order, &mut report));
+                if let CutOrder::Collect(_) = order {
+                    self.node.cuts.take_report(&mut self.node.cx, cut, report);
                 }
             }
             LaneInput::KillScripts => drop(self.kill_scripts_of(id)),

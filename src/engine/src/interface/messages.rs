@@ -143,6 +143,7 @@ impl Engine {
             Message::ClaimSeeds(seeds) => {
                 self.node.joining.claims.record(&cx.peers, from, seeds.into_iter().collect())
             }
+            Message::Cut(id, step) => self.node.cuts.receive(cx, from, id, *step),
             Message::Rival(notice) => {
                 self.node.rivals.record_notice(&cx.view.table, now.mono_us, from, notice)
             }

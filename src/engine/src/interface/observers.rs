@@ -1,7 +1,9 @@
-//! Keeps the memory and the bandwidth that observers use within the limits of the node.
+//! Sends observers the records of several partitions, and keeps their memory and bandwidth within the limits of the node.
 
 use super::{Engine, EngineView};
 use crate::lane::LaneId;
+use crate::partition::primary::{pulled_bytes_max, write_reply};
+use ringdove_core::observer::{NodePull, NodePulled, Pulled, Subscriber};
 use ringdove_core::small_map::SmallMap;
 
 /// How often the backlogs are measured while few records are added.
@@ -26,6 +28,28 @@ impl ObserverLimits {
 }
 
 impl Engine {
+    /// Answers the ranges of a pull in their order, until the reply is full or the rate limit is reached.
+    pub(super) fn pull_records(&mut self, pull: &NodePull, out: &mut Vec<u8>) {
+        let mut bytes_left: usize = pulled_bytes_max(self.config(), pull.bytes_max);
+        let (mut answers, me): (Vec<NodePulled>, _) = (Vec::new(), self.me());
+        for range in pull.ranges.iter().take(self.lanes.len().max(1)) {
+            answers.push(match self.table().assignment(range.partition).map(|held| held.primary) {
+                None => NodePulled::Unknown,
+                Some(primary) if primary != me => NodePulled::Elsewhere(primary),
+                Some(_) => match self.enter(range.partition) {
+                    Some((partition, lane)) => partition
+                        .committed_records(lane, range, &mut bytes_left)
+                        .map_or(NodePulled::Unknown, NodePulled::Pulled),
+                    None => NodePulled::Occupied,
+                },
+            });
+            if bytes_left == 0 || matches!(answers.last(), Some(NodePulled::Pulled(Pulled::Busy { .. }))) {
+                break;
+            }
+        }
+        write_reply(&answers, out);
+    }
+
     /// Applies the rate limit to what the lanes have sent, and trims the backlogs.
     pub(super) fn tick_observers(&mut self) {
         let (mut sent, mut appended, mut is_due): (u64, usize, bool) = (0, 0, false);
@@ -82,7 +106,13 @@ impl Engine {
     }
 }
 
-impl EngineView<'_> {
+impl<'a> EngineView<'a> {
+    /// The imports and exports that have followed this cluster in the last hour, each with the milliseconds for which it has been
+    /// silent.
+    pub fn subscribers(&self) -> impl Iterator<Item = (&'a Subscriber, u64)> + use<'a> {
+        self.node.cuts.subscribers.iter(self.node.cx.view.now)
+    }
+
     /// The memory that this node uses for the records of observers, and the bytes that it has sent to observers.
     pub fn observer_bytes(&self) -> (u64, u64) {
         (self.observers.bytes() as u64, self.observers.sent_bytes)

@@ -281,6 +281,7 @@ impl Engine {
         }
         let is_copy = condition == Condition::Copied && !is_alone;
         let (ahead_ms, latest_ms, promised) = (replay.ahead_ms, replay.latest_ms(), replay.promised);
+        let ends = replay.ends();
         if is_copy {
             self.journal().push(&Item::Copied);
         }
@@ -297,6 +298,7 @@ impl Engine {
             is_copy,
             is_moved,
             met,
+            ends,
         };
         self.node.start_recovery(stored, processes);
         self.journal_state.level_at_start = Some(level);

@@ -14,7 +14,7 @@ use ringdove_core::resp::Proto;
 use ringdove_core::script::ScriptHash;
 use ringdove_core::time::Now;
 use ringdove_session::{
-    Backend, CatalogCommand, ClientRequest, ClusterRequest, OpId, Oversight, ScriptLocation,
+    Backend, CatalogCommand, ClientRequest, ClusterRequest, NodeRequest, OpId, Oversight, ScriptLocation,
 };
 
 /// Adapts an engine to [`Backend`] for one reply sink, such as a connection.
@@ -170,6 +170,20 @@ impl Backend for EngineSink<'_> {
             engine.settle();
         }
         submitted
+    }
+
+    fn observe(&mut self, op_id: OpId, request: NodeRequest, out: &mut Vec<u8>) -> Submitted {
+        let request_id: RequestId = self.request_id(op_id);
+        self.engine.input(self.now, |engine| match request {
+            NodeRequest::Cut(request) => {
+                engine.node.cuts.begin(&mut engine.node.cx, request_id, request);
+                Submitted::Pending(0)
+            }
+            NodeRequest::Pull(pull) => {
+                engine.pull_records(&pull, out);
+                Submitted::Done
+            }
+        })
     }
 
     fn is_crowded(&self) -> bool {

@@ -1,5 +1,5 @@
-//! Carries the steps of distributed transactions, and their answers, between the partitions of this node and the router.
-//! `partition/primary/transactions/` has the protocol.
+//! Carries the steps of distributed transactions and of cuts, and their answers, between the partitions and the node.
+//! `partition/primary/transactions/` and `node/cuts.rs` have the protocols.
 
 use super::Engine;
 use crate::lane::LaneInput;
@@ -9,10 +9,10 @@ use crate::waiting::Parked;
 const ROUNDS_MAX: usize = 8;
 
 impl Engine {
-    /// Whether distributed transactions have steps to send or answers to receive.
+    /// Whether distributed transactions or cuts have steps to send or answers to receive.
     #[inline]
     pub(super) fn has_steps(&self) -> bool {
-        self.node.ops.waiting.has_steps() || self.node.cx.queues.has_answers()
+        self.node.ops.waiting.has_steps() || self.node.cx.queues.has_answers() || self.node.cuts.has_steps()
     }
 
     /// Sends the queued steps, and passes the queued answers to their partitions.
@@ -25,8 +25,14 @@ impl Engine {
             for (call, reply) in answers {
                 match self.lanes.lane_id(call.partition()) {
                     Some(lane) => self.tell_lane(lane, LaneInput::StepAnswered(call, reply)),
+                    None if call.is_of_cut() => {
+                        self.node.cuts.take_held_back(&mut self.node.cx, call, &reply)
+                    }
                     None => self.write_settled(call, reply),
                 }
+            }
+            while let Some((cut, order)) = self.node.cuts.next_order(&mut self.node.cx, self.lanes.count()) {
+                self.tell_lanes(&LaneInput::Cut(cut, order));
             }
             for step in steps {
                 match self.must_queue(step.op.encoded(), step.reply_to) {

@@ -110,7 +110,7 @@ impl Engine {
             node.ops.tick_abandoned(&mut node.cx);
             node.catalog.tick(&mut node.cx);
             node.surveys.tick(&mut node.cx, &mut node.clients);
-
+            node.cuts.tick(&mut node.cx);
             node.clients.tick(&mut node.cx, &node.surveys);
             if node.voting.is_leader() {
                 if node.controller.awaits_answers() {
@@ -169,7 +169,7 @@ impl Engine {
         if !self.view().is_installing() && !self.view().has_long_job() {
             // This may start a new incarnation of the cluster from the node's current table, so no lane (group of
             // partitions) may have a later table.
-            self.node.tick_succession(now);
+            self.node.tick_succession(now, &self.lanes);
         }
         self.node.tick_level(now);
         if self.node.cx.view.config.keeps_journal {

@@ -4,12 +4,14 @@ use super::{Lane, Survey};
 use crate::context::ScriptInProgress;
 use crate::controller::Order;
 use crate::message::AppendError;
+use crate::message::CutId;
 use crate::partition::Partition;
+use crate::partition::primary::CutOrder;
 use crate::peers::Mark;
 use crate::stats::Stats;
 use crate::waiting::Gone;
 use ringdove_core::database::DATABASES;
-use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::ids::{NodeId, PartitionId, Sequence};
 use ringdove_script::KillSwitch;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -29,6 +31,8 @@ pub struct Figures {
     pub keys: u64,
     /// The memory of the entries, in bytes.
     pub bytes: u64,
+    /// The last record.
+    pub last: Sequence,
 }
 
 impl Figures {
@@ -40,6 +44,7 @@ impl Figures {
             is_unsaved: !replica.is_saved,
             keys: replica.shard.key_count() as u64,
             bytes: replica.shard.bytes(),
+            last: replica.last,
         }
     }
 }
@@ -63,6 +68,8 @@ pub(crate) enum LaneInput {
     Unblock(Gone),
     /// A client has sent SCRIPT KILL.
     KillScripts,
+    /// The coordinator of a cut has given an order.
+    Cut(CutId, CutOrder),
     /// A step of a distributed transaction has been answered.
     StepAnswered(crate::waiting::StepId, ringdove_commands::op::ReplyBytes),
 }

@@ -3,7 +3,7 @@
 //! Epochs, sequence numbers and times only grow by one or with the clock, so a real cluster never gets near their
 //! maximum. A message with a larger number is rejected, because incrementing that number could overflow.
 
-use super::{Ack, AppendError, Batch, DatabaseLoad, Load, Message, USE_BYTES, USES_MAX};
+use super::{Ack, AppendError, Batch, CutStep, DatabaseLoad, Load, Message, USE_BYTES, USES_MAX};
 use crate::controller::{Held, Order, Report, Sealed, Taken};
 use crate::message::{CLAIMED_SEEDS_MAX, DirectoryMessage, PROCESSES_MAX};
 use ringdove_core::database::DATABASES;
@@ -40,6 +40,9 @@ impl Message<'_> {
                 Report::Sizes(sizes) => sizes.iter().all(|&(_, bytes)| bytes <= LOAD_MAX),
                 _ => true,
             },
+            Message::Cut(_, step) => {
+                !matches!(&**step, CutStep::Shares(shares) if shares.len() > PARTITION_COUNT_MAX.into())
+            }
             Message::ClaimSeeds(seeds) => seeds.len() <= CLAIMED_SEEDS_MAX,
             Message::TableStepWithPasts(step, pasts) => step.partitions.len() == pasts.len(),
             Message::Sealed(Sealed { partitions, .. }) => {

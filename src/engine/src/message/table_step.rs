@@ -56,6 +56,7 @@ impl TableStep {
             stores,
             catalog,
             map_slots,
+            histories,
         } = now;
         let same = before.incarnation == *incarnation
             && before.settings == *settings
@@ -65,6 +66,7 @@ impl TableStep {
             && before.members == *members
             && before.maps == *maps
             && before.map_slots == *map_slots
+            && before.histories == *histories
             && before.stores == *stores
             && before.catalog.version() == catalog.version()
             && before.retired == *retired

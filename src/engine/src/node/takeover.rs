@@ -7,7 +7,8 @@ use super::succession::{
 };
 use super::{Context, Directories, Node, Output};
 use crate::context::NodeView;
-use ringdove_core::ids::{Epoch, Level, NodeId};
+use crate::lane::Lanes;
+use ringdove_core::ids::{Epoch, Level, NodeId, Sequence};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{Assignment, Table};
 use ringdove_core::time::Now;
@@ -118,7 +119,7 @@ fn has_all_partitions(cx: &Context, directories: &Directories) -> bool {
 
 impl Node {
     /// Begins a new incarnation if this running member has to.
-    pub(crate) fn tick_succession(&mut self, now: Now) {
+    pub(crate) fn tick_succession(&mut self, now: Now, lanes: &Lanes) {
         if self.recovery.is_returning() {
             return;
         }
@@ -138,7 +139,7 @@ impl Node {
             self.takeover.cancel_wait();
         }
         match decision {
-            Decision::Begin(plan) => self.begin(now, plan, &situation),
+            Decision::Begin(plan) => self.begin(now, plan, &situation, lanes),
             Decision::Fetch(node) => self.cx.queues.pull_table(node),
             Decision::Raft | Decision::Wait | Decision::Defer(_) | Decision::Operator(_) => {}
         }
@@ -151,7 +152,7 @@ impl Node {
     }
 
     /// Carries out `plan`, once the leases of the absent members have expired and the returned nodes have consented.
-    fn begin(&mut self, now: Now, plan: Plan, situation: &Situation) {
+    fn begin(&mut self, now: Now, plan: Plan, situation: &Situation, lanes: &Lanes) {
         let Node { cx, takeover, recovery, directories, .. } = self;
         let (me, table) = (cx.view.me, cx.view.table.clone());
         let survivors = cx.survivors();
@@ -161,7 +162,8 @@ impl Node {
                 takeover.cancel_wait();
                 let incarnation = table.incarnation.successor(me);
                 tracing::warn!(%incarnation, "the other members are lost; this node continues as a new single-node cluster");
-                let table = table.after_takeover(incarnation, me);
+                let ends: Vec<Sequence> = lanes.figures().map(|figures| figures.last).collect();
+                let table = table.after_takeover(incarnation, me).branched_from(&table, &ends);
                 takeover.begin_incarnation(cx, table);
             }
             Plan::Survive if !cx.may_hold_leases(&survivors) => {

@@ -591,6 +591,18 @@ impl ReplayState {
         self.partitions.iter().map(|restored| restored.replica.shard.key_count()).sum()
     }
 
+    /// The last record of each replica that [`ReplayState::into_replicas`] will return, or 0 if that replica is incomplete.
+    pub(crate) fn ends(&self) -> Vec<Sequence> {
+        let end = |restored: &Restored| {
+            let (replica, is_whole) = match restored.replaced.as_ref().filter(|_| self.journals_commits) {
+                Some(replaced) => (&replaced.replica, replaced.is_whole),
+                None => (&restored.replica, restored.is_whole),
+            };
+            if is_whole || self.accepts_gaps { replica.last } else { Sequence(0) }
+        };
+        self.partitions.iter().map(end).collect()
+    }
+
     /// Returns what the journal holds of each partition.
     pub(crate) fn into_replicas(self, lanes: &mut Lanes) -> Vec<Replayed> {
         let ReplayState { partitions, accepts_gaps, journals_commits, .. } = self;

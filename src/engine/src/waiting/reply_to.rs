@@ -36,6 +36,15 @@ impl StepId {
         StepId::new(PartitionId(u16::MAX), number)
     }
 
+    /// The id under which partitions send the node their shares in a cut. It names another partition that does not exist.
+    pub(crate) fn of_cut(number: u64) -> StepId {
+        StepId::new(PartitionId(u16::MAX - 1), number)
+    }
+
+    pub(crate) fn is_of_cut(self) -> bool {
+        self == StepId::of_cut(self.0)
+    }
+
     /// The step that a reply answers; `None` if the reply is for a client.
     #[inline(always)]
     pub fn of(request_id: RequestId) -> Option<StepId> {

@@ -33,7 +33,8 @@ use ringdove_engine::interface::{Engine, EngineSink, Summary};
 use ringdove_engine::lane::{self, Lane, LaneId, LaneSet};
 use ringdove_engine::node::Output;
 use ringdove_session::{
-    Backend, CatalogCommand, ClientRequest, ClusterRequest, OpId, Oversight, ScriptLocation, UsersState,
+    Backend, CatalogCommand, ClientRequest, ClusterRequest, NodeRequest, OpId, Oversight, ScriptLocation,
+    UsersState,
 };
 use smallvec::SmallVec;
 use std::cell::{Ref, RefCell};
@@ -412,6 +413,10 @@ impl Backend for Access<'_> {
 
     fn use_catalog(&mut self, op_id: OpId, command: CatalogCommand, out: &mut Vec<u8>) -> Submitted {
         self.with_sink(|sink| sink.use_catalog(op_id, command, out))
+    }
+
+    fn observe(&mut self, op_id: OpId, request: NodeRequest, out: &mut Vec<u8>) -> Submitted {
+        self.with_sink(|sink| sink.observe(op_id, request, out))
     }
 
     fn cache_script(&mut self, body: &[u8]) -> Result<ScriptHash, String> {

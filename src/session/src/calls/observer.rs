@@ -1,7 +1,7 @@
-//! Passes the requests of observers to their partitions, or to the catalog. Only QUIC clients and embedding programs can send
+//! Passes the requests of observers to their partitions, the node or the catalog. Only QUIC clients and embedding programs can send
 //! such requests, so an observer needs the cluster's secret or a certificate.
 
-use super::super::backend::Backend;
+use super::super::backend::{Backend, NodeRequest};
 use super::super::catalog::{CatalogCommand, CatalogUpdate};
 use super::super::host::OpId;
 use ringdove_commands::command::{CommandError, CommandSpec};
@@ -11,6 +11,21 @@ use ringdove_core::ids::{Level, MapId, PartitionId};
 use ringdove_core::number::parse_integer;
 use ringdove_core::observer::{Change, Request, decode};
 use ringdove_core::resp::Proto;
+
+/// A request for the node is no longer than this, even if it names every partition.
+const NODE_REQUEST_BYTES_MAX: usize = 1 << 20;
+
+/// The request, if the node answers it rather than a partition.
+fn for_node(spec: &CommandSpec, payload: &[u8], level: Level) -> Option<NodeRequest> {
+    if spec.is_write() || payload.len() > NODE_REQUEST_BYTES_MAX {
+        return None;
+    }
+    match decode(payload)? {
+        Request::Cut(request) if level >= Level::NODE_CUTS => Some(NodeRequest::Cut(request)),
+        Request::NodePull(pull) => Some(NodeRequest::Pull(pull)),
+        _ => None,
+    }
+}
 
 /// Submits `NAME partition payload`.
 ///
@@ -50,6 +65,9 @@ pub(super) fn submit(
             return Err(CommandError::Syntax);
         }
         return Ok(backend.use_catalog(op_id, CatalogCommand::Update(update), out));
+    }
+    if let Some(request) = for_node(spec, args[2], backend.level()) {
+        return Ok(backend.observe(op_id, request, out));
     }
     let number = parse_integer(args[1]).and_then(|number| u16::try_from(number).ok());
     let partition = number.filter(|&number| number < backend.partition_count()).map(PartitionId);

@@ -12,18 +12,12 @@ use ringdove_core::catalog::{Catalog, CatalogChange};
 use ringdove_core::resp::ReplyWriter;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Distinguishes stored parameters from the catalog's other settings.
-const PREFIX: &str = "config:";
 /// Parameters that are never stored, because the partition table holds them already, because they follow from another
 /// parameter, or because they only make sense for one node.
 const UNSTORED: [&str; 5] = ["replicas", "min-copies", EVENTS, "cluster-enabled", "hold-level"];
 
 /// Values by the names of their parameters.
 type Values = BTreeMap<String, String>;
-
-fn stored_in(catalog: &Catalog) -> impl Iterator<Item = (&str, &str)> {
-    catalog.settings().filter_map(|(name, value)| Some((name.strip_prefix(PREFIX)?, value)))
-}
 
 fn current(telemetry: &Telemetry, node_info: &impl NodeInfo) -> Values {
     let mut values = Values::new();
@@ -63,7 +57,7 @@ impl StoredParameters {
         telemetry: &Telemetry,
         host: &mut impl Host,
     ) -> Vec<(String, String, Result<(), String>)> {
-        let stored = stored_in(&host.table().catalog);
+        let stored = host.table().catalog.parameters();
         let stored: Values = stored.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         let before = std::mem::replace(&mut self.seen, stored);
         let changed = self.initial.iter().filter(|(name, _)| before.get(*name) != self.seen.get(*name));
@@ -107,7 +101,7 @@ pub(crate) fn unset(cx: &mut Context<'_, impl Host>, names: &[&[u8]]) -> Result<
     let (known, mut removed) = (current(cx.telemetry, cx.host), BTreeSet::new());
     for name in names {
         let name = super::canonical_name(name);
-        if stored_in(&cx.host.table().catalog).any(|(stored, _)| stored == name) {
+        if cx.host.table().catalog.parameters().any(|(stored, _)| stored == name) {
             removed.insert(name);
         } else if !known.contains_key(&name) {
             let name: String = name.chars().take(128).collect();
@@ -122,8 +116,8 @@ pub(crate) fn unset(cx: &mut Context<'_, impl Host>, names: &[&[u8]]) -> Result<
 /// CONFIG STORED: the stored parameters and their values.
 pub(crate) fn list(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
     let catalog = &node_info.table().catalog;
-    reply.map(stored_in(catalog).count());
-    for (name, value) in stored_in(catalog) {
+    reply.map(catalog.parameters().count());
+    for (name, value) in catalog.parameters() {
         reply.field(name).bulk(value.as_bytes());
     }
 }
@@ -132,7 +126,8 @@ pub(super) fn configure(
     changes: impl Iterator<Item = (String, Option<String>)>,
     reply: &mut ReplyWriter<'_>,
 ) -> Answer {
-    let changes: BTreeMap<_, _> = changes.map(|(name, value)| (format!("{PREFIX}{name}"), value)).collect();
+    let changes: BTreeMap<_, _> =
+        changes.map(|(name, value)| (format!("{}{name}", Catalog::PARAMETER_PREFIX), value)).collect();
     if changes.is_empty() {
         reply.ok();
         return Answer::Written;

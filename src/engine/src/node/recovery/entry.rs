@@ -9,7 +9,7 @@ use crate::node::directories::SUPERSEDED;
 use crate::node::{Node, Output};
 use crate::peers::Peer;
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId};
-use ringdove_core::table::{Assignment, MemberStatus, Table, TableChange};
+use ringdove_core::table::{Assignment, Basis, MemberStatus, Table, TableChange};
 use ringdove_core::time::Now;
 use std::sync::Arc;
 
@@ -51,11 +51,22 @@ impl Node {
                 held.epoch > Epoch(0) && held.eligible.is_empty() && held.ack_set().all(|node| is_own(&node))
             };
             let own = table.partition_ids().zip(&table.partitions).filter(|(_, held)| is_only_here(held));
-            let isr = vec![self.cx.view.me];
-            entry.extend(own.map(|(partition, held)| TableChange::Return {
-                partition,
-                epoch: held.epoch,
-                isr: isr.clone(),
+            entry.extend(own.map(|(partition, held)| {
+                let (epoch, isr) = (held.epoch, vec![self.cx.view.me]);
+                if table.level < Level::HISTORIES {
+                    return TableChange::Return { partition, epoch, isr };
+                }
+                let last = stored.ends.get(partition.index()).copied().unwrap_or_default();
+                let covered: Vec<NodeId> = held.copies().collect();
+                TableChange::Continue {
+                    partition,
+                    epoch,
+                    isr,
+                    last,
+                    basis: Basis::Primary,
+                    may_lose: false,
+                    covered,
+                }
             }));
             entry.extend(table.members.keys().copied().filter(is_own).map(TableChange::RemoveMember));
         }

@@ -100,6 +100,7 @@ impl Node {
     /// the missing members.
     fn found_incarnation(&mut self, now: Now, incarnation: Incarnation, are_given_up: bool) -> Option<Phase> {
         let Restart { stored, latest, .. } = self.recovery.restart.as_ref()?;
+        let ends = stored.ends.clone();
         let former = Table { ever_three: latest.ever_three && !are_given_up, ..(**latest).clone() };
         self.clock.time.resume(now, incarnation, stored.ahead_ms, stored.latest_ms);
         self.cx.view.set_now(self.clock.time.read(now));
@@ -111,7 +112,9 @@ impl Node {
         let is_alone = members.all(is_own)
             && former.partitions.iter().all(|held| held.epoch.0 == 0 || held.isr.iter().any(is_own));
         let table = match is_alone {
-            true => former.resumed_by(incarnation, self.cx.process.member().clone(), self.voting.voter()),
+            true => former
+                .resumed_by(incarnation, self.cx.process.member().clone(), self.voting.voter())
+                .branched_from(&former, &ends),
             false => former.reunited_by(incarnation, self.cx.process.member().clone(), self.voting.voter()),
         };
         tracing::info!(%incarnation, members = former.members.len(), "continuing the cluster of the data directory");

@@ -4,7 +4,7 @@ use crate::journal::marks::Standing;
 use crate::message::{Entry, PROCESSES_MAX, Returned, Store};
 use crate::node::Node;
 use crate::node::directories::displace;
-use ringdove_core::ids::{Incarnation, Level, NodeId, VoterId};
+use ringdove_core::ids::{Incarnation, Level, NodeId, Sequence, VoterId};
 use ringdove_core::quorum::Voters;
 use ringdove_core::table::Table;
 use std::cmp::Ordering;
@@ -49,6 +49,8 @@ pub struct StoredCluster {
     pub is_moved: bool,
     /// The processes that this node has heard of since its start. They may have joined after the table was written.
     pub met: BTreeSet<NodeId>,
+    /// The last record of the directory's replica of each partition.
+    pub ends: Vec<Sequence>,
 }
 
 impl StoredCluster {

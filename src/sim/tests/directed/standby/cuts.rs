@@ -9,14 +9,7 @@ fn a_freeze_ends_by_itself() {
     let mut stage = Stage::new(17, EngineConfig::default(), (1, 1));
     stage.ask(Request::Mark { keeps_log: false, freeze: Some(Freeze { id: 1, us: 300_000 }) });
     // No cut succeeds during another one.
-    assert_eq!(
-        stage.ask(Request::Cut(CutRequest {
-            mode: CutMode::Freeze,
-            schema_of: Default::default(),
-            definitions_of: None
-        })),
-        "$1 \0"
-    );
+    assert_eq!(stage.ask(Request::Cut(CutRequest { mode: CutMode::Freeze, ..CutRequest::look() })), "$1 \0");
     let began_us = stage.source.now().mono_us;
     assert_eq!(stage.at_source("SET key value"), "+OK");
     assert!((250_000..350_000).contains(&(stage.source.now().mono_us - began_us)));

@@ -3,7 +3,7 @@
 mod cuts;
 
 use ringdove_commands::command::distributed::{Form, RequestWriter};
-use ringdove_core::ids::{Epoch, MapId, NodeId, Sequence, Slot, Version};
+use ringdove_core::ids::{HistoryId, MapId, NodeId, Sequence, Slot, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::loss::Loss;
 use ringdove_core::observer::{
@@ -802,7 +802,7 @@ fn damaged_requests_stop_no_node() {
     let pull = |wanted| {
         let position = Position {
             incarnation: stage.source.agreed().unwrap().incarnation,
-            lossless_since: Epoch(9),
+            history: HistoryId(9),
             sequence: Sequence(5),
         };
         Request::Pull(Pull {
@@ -843,6 +843,7 @@ fn damaged_requests_stop_no_node() {
             slots,
             reached: None,
             records: Blob(records),
+            terms: None,
         }));
     }
     stage.import.kill();

@@ -1,80 +1,23 @@
-//! Takes a cut: a position in the log of each partition.
+//! Takes a cut at level 5, where nodes don't know the messages of `node/cuts.rs`.
 //!
-//! The coordinator sends three rounds of steps to all partitions. The first round finds out whether all of them answer, and how
-//! quickly. The second freezes each partition at the end of its log, so that it commits no later record. The third ends the
-//! freezes, and asks whether they have lasted.
-//!
-//! **Invariant:** a cut is only returned if there was a moment at which all partitions were frozen. Every write that was
-//! acknowledged before that moment is in the cut, and every write in the cut was sent before that moment. The cut is therefore
-//! closed under cause and effect. The steps of a transaction are writes too.
+//! The rounds and their invariant are the same. But the primary of one partition coordinates them, and sends each partition a
+//! step of its own, so all partitions stay frozen while one of them is busy.
 
 use super::super::replies::deliver;
-use super::super::transactions::SINGLE_KEYS;
 use super::super::{Context, Executed, Primary};
-use super::{Asked, Observers, standby, write_reply};
+use super::{Asked, FREEZE_US_MAX, Observers, freeze_us, write_reply};
 use crate::context::LaneState;
+use crate::message::{CutId, Share};
 use crate::waiting::{Parked, ReplyTo, StepId, WaitReason};
 use ringdove_commands::command;
 use ringdove_commands::op::{Op, OwnedOp};
 use ringdove_core::ids::{MapId, PartitionId, Sequence};
-use ringdove_core::key::KeyRef;
-use ringdove_core::mutants::Mutant;
-use ringdove_core::observer::{self, Cut, CutMode, CutRequest, Definitions, Freeze, Mark, Request, Totals};
+use ringdove_core::observer::{self, Cut, CutMode, CutRequest, Freeze, Mark, Request};
 use ringdove_core::resp::Proto;
-use ringdove_core::role::ClusterRole;
 use std::collections::BTreeMap;
 
 /// The most cuts that a primary coordinates at a time.
 const ATTEMPTS_MAX: usize = 8;
-/// A freeze may last this long, plus three times the duration of the first round.
-const FREEZE_US_MIN: u64 = 20_000;
-/// No freeze lasts longer. No partition is frozen if the first round takes longer.
-const FREEZE_US_MAX: u64 = 1_000_000;
-
-/// The freeze of a partition.
-#[derive(Clone, Copy, Debug)]
-struct Frozen {
-    id: u64,
-    /// The last record that may be committed.
-    at: Sequence,
-    until_us: u64,
-}
-
-/// Holds the freeze while commits wait for a cut.
-#[derive(Default)]
-pub(in crate::partition::primary) struct Freezer(Option<Box<Frozen>>);
-
-impl Freezer {
-    pub fn is_frozen(&self) -> bool {
-        self.0.is_some()
-    }
-
-    /// Lets no record after `at` be committed. Fails during the freeze of another cut, because the two cuts would wait for
-    /// each other.
-    fn freeze(&mut self, cx: &mut Context<'_>, Freeze { id, us }: Freeze, at: Sequence) -> bool {
-        let now_us: u64 = cx.lane.view.now.mono_us;
-        let is_free: bool = self.0.as_ref().is_none_or(|other| other.id == id || now_us >= other.until_us);
-        if is_free {
-            self.0 = Some(Box::new(Frozen { id, at, until_us: now_us + us.min(FREEZE_US_MAX) }));
-            cx.lane.mark_for_tick(cx.id);
-        }
-        is_free
-    }
-
-    /// Lowers `limit` to the last record that the freeze allows to be committed. Ends a freeze whose time is over.
-    #[inline(always)]
-    pub fn limit(&mut self, lane: &LaneState, limit: Sequence) -> Sequence {
-        self.0.take_if(|frozen| lane.view.now.mono_us >= frozen.until_us);
-        let frozen = self.0.as_ref().filter(|_| !lane.view.config.mutation.is(Mutant::CommitWhileFrozen));
-        frozen.map_or(limit, |frozen| limit.min(frozen.at))
-    }
-
-    /// Ends a freeze, and returns whether it has lasted. A freeze that is still stored has limited every commit so far, even
-    /// if its time is over.
-    pub(super) fn thaw(&mut self, id: u64, at: Sequence) -> bool {
-        self.0.take_if(|frozen| frozen.id == id).is_some_and(|frozen| frozen.at == at)
-    }
-}
 
 enum Round {
     Look,
@@ -135,32 +78,12 @@ impl Attempt {
 
     /// Combines the marks with this node's table; `None` if a partition has a table that this node lacks.
     fn cut(&self, lane: &LaneState) -> Option<Cut> {
-        let (table, marks) = (&lane.view.table, || self.marks.values());
-        let (incarnation, catalog) = (table.incarnation, &table.catalog);
-        let is_consistent: bool = self.request.mode == CutMode::Freeze;
-        if marks().any(|mark| {
-            mark.position.incarnation != incarnation || (is_consistent && mark.table > table.version)
-        }) {
-            return None;
-        }
-        let definitions = || Definitions {
-            libraries: catalog.libraries().map(|library| library.code[..].into()).collect(),
-            users: catalog.users().cloned().collect(),
-            encodings: catalog.encodings(),
-        };
-        let lacks_definitions =
-            self.request.definitions_of.is_some_and(|known| known != (incarnation, catalog.version()));
+        let (view, marks): (_, Vec<Mark>) = (&lane.view, self.marks.values().copied().collect());
+        let frozen_us: u64 =
+            if self.request.mode == CutMode::Freeze { view.now.mono_us - self.began_us } else { 0 };
         Some(Cut {
-            incarnation,
-            positions: marks().map(|mark| (mark.position.lossless_since, mark.position.sequence)).collect(),
-            totals: marks().map(|mark| mark.totals).reduce(Totals::and)?,
-            time_ms: lane.view.now.wall_ms,
-            frozen_us: if is_consistent { lane.view.now.mono_us - self.began_us } else { 0 },
-            role: ClusterRole::of(catalog),
-            tokens: lane.view.token_incarnation,
-            versions: (table.version, catalog.version()),
-            schema: (self.request.schema_of != (incarnation, table.version)).then(|| table.schema()),
-            definitions: lacks_definitions.then(definitions),
+            frozen_us,
+            ..Cut::of_marks(&self.request, (&view.table, view.now.wall_ms), &marks, None)?
         })
     }
 
@@ -171,9 +94,8 @@ impl Attempt {
             Round::Look if self.request.mode != CutMode::Freeze => self.cut(cx.lane),
             Round::Look if now_us - self.began_us > FREEZE_US_MAX => None,
             Round::Look => {
-                // One long command in one partition must not freeze all the others for as long.
-                *round_us = (now_us - self.began_us).min(FREEZE_US_MIN.max(4 * *round_us));
-                let us: u64 = (FREEZE_US_MIN + 3 * *round_us).min(FREEZE_US_MAX);
+                let us: u64 =
+                    freeze_us(round_us, now_us - self.began_us, cx.lane.view.table.settings.partitions);
                 (self.round, self.began_us) = (Round::Freeze, now_us);
                 self.send_round(cx, now_us + us, |_| Request::Mark {
                     keeps_log: true,
@@ -209,12 +131,9 @@ impl Observers {
             return Executed::Done;
         }
         let (id, reply_to, began_us) = (cx.lane.random(), asked.reply_to, cx.lane.view.now.mono_us);
-        let (calls, marks) = Default::default();
+        let ((calls, marks), keeps_log) = (Default::default(), request.mode != CutMode::Look);
         let mut attempt = Attempt { id, request, reply_to, round: Round::Look, began_us, calls, marks };
-        attempt.send_round(cx, asked.deadline_us, |_| Request::Mark {
-            keeps_log: request.mode != CutMode::Look,
-            freeze: None,
-        });
+        attempt.send_round(cx, asked.deadline_us, |_| Request::Mark { keeps_log, freeze: None });
         self.cuts.push(attempt);
         Executed::Waiting(0)
     }
@@ -258,34 +177,11 @@ impl Primary {
         keeps_log: bool,
         freeze: Option<Freeze>,
     ) -> Executed {
-        let last: Sequence = self.observable_end(cx.replica, false);
-        if keeps_log {
-            self.observers.keep_log(cx, &self.followers, self.has_paused_script());
-        }
-        if let Some(freeze) = freeze {
-            let lacks_log: bool = keeps_log && cx.replica.backlog.is_none();
-            if lacks_log || standby::is_between_cuts(cx) || !self.freezer.freeze(cx, freeze, last) {
-                return self.reply(cx, asked, Sequence(0), &None::<Mark>);
-            }
-        }
-        let (shard, arena) = (&cx.replica.shard, &cx.lane.memory.arena);
-        let is_settled: bool = last == cx.replica.last
-            && !self.has_paused_script()
-            && cx.replica.transaction_entries(arena) == 0;
-        let digest = is_settled.then(|| {
-            let keys = SINGLE_KEYS.iter().filter(|_| shard.len_of(MapId::TRANSACTIONS) > 0);
-            keys.filter_map(|key| shard.digest_of(arena, KeyRef::new(MapId::TRANSACTIONS, key)))
-                .fold(shard.digest(), u64::wrapping_sub)
-        });
-        let totals = Totals {
-            keys: shard.key_count() as u64,
-            bytes: shard.bytes(),
-            largest_bytes: shard.bytes(),
-            clock: cx.replica.hlc.last(),
-            digest,
-            is_read_only: cx.lane.view.is_read_only,
+        let share: Option<Share> = match freeze {
+            Some(Freeze { id, us }) => self.freeze(cx, CutId(id), us),
+            None => Some(self.share(cx, keeps_log)),
         };
-        let mark = Mark { position: cx.position(last), table: cx.lane.view.table.version, totals };
-        self.reply(cx, asked, last, &Some(mark))
+        let mark: Option<Mark> = share.map(|share| share.mark);
+        self.reply(cx, asked, mark.map_or(Sequence(0), |mark| mark.position.sequence), &mark)
     }
 }

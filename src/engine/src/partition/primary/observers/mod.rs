@@ -7,18 +7,24 @@
 //! reflects are committed and the primary's leases are valid.
 //!
 //! - `pull.rs`: the records and the parts of the copy.
-//! - `cut.rs`: the coordinator of a cut, and the freeze of a partition.
+//! - `freeze.rs`: a partition's part in a cut, which `node/cuts.rs` coordinates.
+//! - `cut.rs`: the coordinator of a cut at level 5.
+//! - `room.rs`: whether a standby has memory for the writes of its import.
 //! - `standby.rs`: the writes of an import, and the refusal of all other writes.
 
 mod cut;
+mod freeze;
 mod pull;
+mod room;
 mod standby;
 
-pub(super) use cut::Freezer;
+pub(super) use freeze::Freezer;
+pub(crate) use freeze::{CutOrder, CutReport, FREEZE_US_MAX, freeze_us};
+pub(crate) use pull::pulled_bytes_max;
 
 use super::{Asked, Context, Executed, Follower, Primary};
 use crate::context::{LaneState, Release, ReleaseCondition};
-use crate::message::Message;
+use crate::message::{CutId, Message};
 use crate::waiting::WaitReason;
 use ringdove_commands::op::Op;
 use ringdove_core::ids::{Level, Sequence};
@@ -67,7 +73,8 @@ impl Observers {
     }
 }
 
-fn write_reply<T: Serialize>(reply: &T, out: &mut Vec<u8>) {
+/// Encodes the reply to an observer.
+pub(crate) fn write_reply<T: Serialize>(reply: &T, out: &mut Vec<u8>) {
     ReplyWriter::new(out, Proto::Resp3).bulk(&observer::encode(reply));
 }
 
@@ -75,8 +82,7 @@ impl Context<'_> {
     /// The position of the record `sequence` in this partition's history.
     fn position(&self, sequence: Sequence) -> Position {
         let table = &self.lane.view.table;
-        let lossless_since = table.assignment(self.id).map(|it| it.lossless_since()).unwrap_or_default();
-        Position { incarnation: table.incarnation, lossless_since, sequence }
+        Position { incarnation: table.incarnation, history: table.history_at(self.id, sequence), sequence }
     }
 }
 
@@ -107,7 +113,8 @@ impl Primary {
             Request::Cut(request) => self.observers.begin_cut(cx, asked, request),
             Request::Mark { keeps_log, freeze } => self.mark(cx, asked, keeps_log, freeze),
             Request::Thaw { id, at } => {
-                let has_lasted: bool = self.freezer.thaw(id, at);
+                let has_lasted: bool =
+                    self.freezer.thaw(CutId(id)).is_some_and(|share| share.mark.position.sequence == at);
                 cx.lane.dirty(cx.id);
                 self.reply(cx, asked, Sequence(0), &has_lasted)
             }
@@ -133,7 +140,9 @@ impl Primary {
             Request::Record(record) => self.store_progress(cx, asked, Update::of_record(cx, record)),
             Request::Wish(wish) => self.store_progress(cx, asked, Update::of_wish(cx, wish)),
             Request::Finish(import, clock) => self.finish_standby(cx, asked, import, clock),
-            Request::Change(_) => asked.refuse("ERR this request is not for a partition"),
+            Request::Change(_) | Request::NodePull(_) => {
+                asked.refuse("ERR this request is not for a partition")
+            }
         }
     }
 

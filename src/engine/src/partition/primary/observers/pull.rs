@@ -5,8 +5,12 @@
 
 use super::super::{Context, Executed, Primary, is_transaction_entry};
 use super::Asked;
+use crate::config::EngineConfig;
+use crate::context::LaneState;
+use crate::partition::Partition;
 use ringdove_core::ids::{MapId, Sequence};
-use ringdove_core::observer::{Blob, Part, Position, Pull, Pulled, Wanted};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::observer::{Blob, LogRange, Part, Position, Pull, Pulled, Wanted};
 use ringdove_store::record;
 
 /// The bounds of the size of a part.
@@ -16,36 +20,59 @@ const BYTE_STEPS: u64 = 4;
 /// The usual time between two ticks, in which the engine adds up what the lanes have sent.
 const TICK_US: u64 = 20_000;
 
-/// Why an observer at `after` cannot continue in a log that ends at `end`, if it cannot.
-fn obstacle(after: Position, end: Position) -> Option<Pulled> {
-    if !after.incarnation.same_lineage(end.incarnation)
-        || end.lossless_since > after.lossless_since
-        || end.sequence < after.sequence
-    {
-        return Some(Pulled::Lost);
+/// The bytes that a node may send to observers in a second.
+fn rate(config: &EngineConfig) -> u64 {
+    Some(config.observer_bytes_per_s).filter(|&rate| rate > 0).unwrap_or(u64::MAX)
+}
+
+fn part_bytes_max(config: &EngineConfig, asked_bytes: u32) -> u64 {
+    u64::from(asked_bytes).min(rate(config) / 8).clamp(PART_BYTES.0, PART_BYTES.1)
+}
+
+/// The size of the records in one reply, if the observer has asked for `bytes_max` of them.
+pub(crate) fn pulled_bytes_max(config: &EngineConfig, bytes_max: u32) -> usize {
+    4 * part_bytes_max(config, bytes_max / 4) as usize
+}
+
+impl Partition {
+    /// Reads about `bytes_left` bytes of a range, and deducts them. Committed records stay committed, so this needs no lease.
+    /// Returns `None` if this node cannot continue from the observer's position.
+    pub(crate) fn committed_records(
+        &mut self,
+        lane: &mut LaneState,
+        range: &LogRange,
+        bytes_left: &mut usize,
+    ) -> Option<Pulled> {
+        let (primary, mut cx) = self.as_primary(lane).filter(|(_, cx)| cx.obstacle(range.after).is_none())?;
+        primary.observers.keep_log(&mut cx, &primary.followers, primary.has_paused_script());
+        if let Some(busy) = cx.rate_limit() {
+            return Some(busy);
+        }
+        let until: Sequence = range.until.min(cx.replica.commit);
+        let (groups, reached) =
+            cx.replica.backlog.as_ref()?.read(range.after.sequence, until, *bytes_left)?;
+        let bytes: usize = groups.iter().map(|group| group.len()).sum();
+        *bytes_left = bytes_left.saturating_sub(bytes);
+        cx.lane.observed.sent_bytes += bytes as u64;
+        Some(Pulled::Log { groups, position: cx.position(reached), transactions: None, part: None })
     }
-    // After a split, another incarnation may have logged other records under the same sequence numbers.
-    (after.incarnation != end.incarnation).then_some(Pulled::Behind)
 }
 
 impl Primary {
     pub(super) fn pull(&mut self, cx: &mut Context<'_>, asked: Asked<'_>, pull: &Pull) -> Executed {
         self.observers.keep_log(cx, &self.followers, self.has_paused_script());
         let reads_entries: bool = pull.wants_transactions || !matches!(pull.wanted, Wanted::Nothing);
-        let (view, last) = (&cx.lane.view, self.observable_end(cx.replica, reads_entries));
-        let rate: u64 = Some(view.config.observer_bytes_per_s).filter(|&rate| rate > 0).unwrap_or(u64::MAX);
-        let wait_us: u64 = view.observers_wait_until_us.saturating_sub(view.now.mono_us);
-        if wait_us > 0 || cx.lane.observed.sent_bytes > rate / (1_000_000 / TICK_US) {
-            let wait_us: u64 = if wait_us > 0 { wait_us } else { TICK_US / 4 };
-            return self.reply(cx, asked, Sequence(0), &Pulled::Busy { wait_us });
+        let last: Sequence = self.observable_end(cx.replica, reads_entries);
+        if let Some(busy) = cx.rate_limit() {
+            return self.reply(cx, asked, Sequence(0), &busy);
         }
-        let bytes_max: u64 = u64::from(pull.bytes_max).min(rate / 8).clamp(PART_BYTES.0, PART_BYTES.1);
+        let bytes_max: u64 = part_bytes_max(&cx.lane.view.config, pull.bytes_max);
         let is_copying: bool = matches!(pull.wanted, Wanted::Keys(_) | Wanted::Value(_));
         if is_copying && bytes_max.min(cx.replica.shard.bytes()) * BYTE_STEPS > cx.lane.short_steps_max() {
             return Executed::Long;
         }
         let after: Sequence = pull.after.filter(|_| !pull.begins).map_or(last, |after| after.sequence);
-        let read = match pull.after.and_then(|after| obstacle(after, cx.position(cx.replica.last))) {
+        let read = match pull.after.and_then(|after| cx.obstacle(after)) {
             Some(Pulled::Lost) => Err(Pulled::Lost),
             Some(refusal) if !pull.begins => Err(refusal),
             _ => {
@@ -73,6 +100,31 @@ impl Primary {
 }
 
 impl Context<'_> {
+    /// Why an observer at `after` cannot continue in this log, if it cannot.
+    fn obstacle(&self, after: Position) -> Option<Pulled> {
+        let view = &self.lane.view;
+        let has_history: bool = view.table.has_history(self.id, after.sequence, after.history)
+            || view.config.mutation.is(Mutant::IgnoreBranches);
+        if !after.incarnation.same_lineage(view.table.incarnation)
+            || !has_history
+            || self.replica.last < after.sequence
+        {
+            return Some(Pulled::Lost);
+        }
+        // Below level 6, a takeover begins no branch, so the other side of a split may have used the same positions.
+        (after.incarnation != view.table.incarnation).then_some(Pulled::Behind)
+    }
+
+    /// The reply that makes an observer wait, if the node has sent as much as it may.
+    fn rate_limit(&self) -> Option<Pulled> {
+        let view = &self.lane.view;
+        match view.observers_wait_until_us.saturating_sub(view.now.mono_us) {
+            0 if self.lane.observed.sent_bytes <= rate(&view.config) / (1_000_000 / TICK_US) => None,
+            0 => Some(Pulled::Busy { wait_us: TICK_US / 4 }),
+            wait_us => Some(Pulled::Busy { wait_us }),
+        }
+    }
+
     fn part(&self, wanted: &Wanted, bytes_max: usize) -> Option<Part> {
         let (shard, arena) = (&self.replica.shard, &self.lane.memory.arena);
         Some(match wanted {

@@ -1,11 +1,11 @@
 //! The primary of a cluster that is not open: applies the records of an import, stores its progress, and refuses other writes.
 //!
-//! **Invariant:** a partition applies each record of the source at most once. It stores how far it has come in the same
-//! operation as the records.
+//! **Invariant:** a partition applies each record of the source at most once, and applies a batch only directly after the
+//! predecessor that the batch names. It stores how far it has come in the same operation as the records.
 
 use super::super::transactions::{APPLIED_KEY, PROGRESS_KEY, RESUME_KEY, vote_to_start_again};
 use super::super::{Context, Executed, Primary};
-use super::{Asked, write_reply};
+use super::{Asked, room, write_reply};
 use crate::context::{Release, ReleaseCondition};
 use crate::partition::RecordWork;
 use crate::waiting::{ReplyTo, WaitReason};
@@ -13,8 +13,10 @@ use ringdove_commands::command::Flags;
 use ringdove_commands::op::{Op, append_error};
 use ringdove_core::ids::{MapId, Sequence, Version};
 use ringdove_core::key::KeyRef;
+use ringdove_core::mutants::Mutant;
 use ringdove_core::observer::{
-    self, Applied, Apply, Blob, FENCED, HOME, Moment, Phase, Progress, Record, Status, Wish, staged_slot,
+    self, Applied, Apply, Blob, FENCED, Findings, GAP, HOME, Moment, Phase, Progress, Record, Status, Wish,
+    staged_slot,
 };
 use ringdove_core::role::{ClusterRole, ImportId};
 use ringdove_store::differences::home_slot;
@@ -30,6 +32,7 @@ const SILENCE_MS: u64 = 30_000;
 /// The steps of work for visiting an entry, and for logging one byte of a shared value.
 const VISIT_STEPS: u64 = 256;
 const BYTE_STEPS: u64 = 4;
+const FULL: &str = "OOM The standby has too little memory for the data of its source; raise its maxmemory";
 
 /// A stored value, with the import that has written it.
 #[derive(Default, Serialize, Deserialize)]
@@ -37,6 +40,15 @@ pub(super) struct Stamped<T> {
     since: ImportId,
     import: ImportId,
     value: T,
+}
+
+/// The last report of an import.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Report {
+    serial: u64,
+    progress: Progress,
+    #[serde(with = "observer::appended")]
+    findings: Findings,
 }
 
 impl Context<'_> {
@@ -89,7 +101,8 @@ fn delete_staged(keys: &mut Keyspace<'_>) {
 /// The role of the cluster, and the progress that this partition stores.
 pub(super) fn status(cx: &Context<'_>, with_resume: bool) -> Status {
     let (view, table) = (&cx.lane.view, &cx.lane.view.table);
-    let losses = table.partitions.iter().map(|assignment| assignment.lossless_since().0);
+    let report: Option<Report> = cx.stored(PROGRESS_KEY).map(|stored| stored.value);
+    let (progress, findings) = report.map(|report| (report.progress, report.findings)).unzip();
     Status {
         role: ClusterRole::of(&table.catalog),
         incarnation: table.incarnation,
@@ -97,21 +110,33 @@ pub(super) fn status(cx: &Context<'_>, with_resume: bool) -> Status {
         switched_as: table.catalog.switched_as(),
         partitions: table.settings.partitions,
         value_bytes_max: view.config.limits.value_bytes_max,
-        history: losses.fold(table.incarnation.0, u64::wrapping_add),
+        history: history(cx),
         now_ms: view.now.wall_ms,
-        progress: cx.stored::<(u64, Progress)>(PROGRESS_KEY).map(|stored| stored.value.1),
+        progress,
+        findings: findings.unwrap_or_default(),
         resume: with_resume.then(|| cx.stored::<Blob>(RESUME_KEY)).flatten().map(|stored| stored.value),
     }
 }
 
+/// A number that changes whenever the cluster may have lost writes.
+fn history(cx: &Context<'_>) -> u64 {
+    let table = &cx.lane.view.table;
+    let losses = table.partitions.iter().map(|assignment| assignment.lossless_since().0);
+    losses.chain([table.histories.checksum()]).fold(table.incarnation.0, u64::wrapping_add)
+}
+
+/// The cut of its source that a standby holds, if this partition shows that it holds exactly one.
+pub(super) fn held_moment(cx: &Context<'_>) -> Option<Moment> {
+    if cx.id != HOME || cx.replica.shard.is_paused() {
+        return None;
+    }
+    let progress: Progress = cx.stored::<Report>(PROGRESS_KEY)?.value.progress;
+    progress.moment.filter(|_| progress.phase == Phase::AtCut)
+}
+
 /// Whether this partition shows that its cluster is a standby that holds no cut of its source.
 pub(super) fn is_between_cuts(cx: &Context<'_>) -> bool {
-    cx.id == HOME
-        && cx.standby().is_some()
-        && (cx.replica.shard.is_paused()
-            || cx
-                .stored::<(u64, Progress)>(PROGRESS_KEY)
-                .is_none_or(|stored| stored.value.1.phase != Phase::AtCut))
+    cx.id == HOME && cx.standby().is_some() && held_moment(cx).is_none()
 }
 
 /// What a request does to the stored progress.
@@ -119,8 +144,8 @@ pub(super) enum Update {
     /// The request is from an import that has been replaced or closed.
     Fenced,
     Unchanged,
-    /// The new progress with its serial number, and the positions from which the import resumes.
-    Store(Stamped<(u64, Progress)>, Option<Blob>),
+    /// The new report, and the positions from which the import resumes.
+    Store(Stamped<Report>, Option<Blob>),
 }
 
 impl Update {
@@ -128,19 +153,32 @@ impl Update {
         let Some((since, import)) = cx.standby().filter(|&(_, import)| import == record.import) else {
             return Update::Fenced;
         };
-        let stored: Option<Stamped<(u64, Progress)>> = cx.stored(PROGRESS_KEY);
+        let stored: Option<Stamped<Report>> = cx.stored(PROGRESS_KEY);
         let is_new_import: bool = stored.as_ref().is_none_or(|stored| stored.import != import);
         let serial: u64 =
-            stored.as_ref().filter(|stored| stored.import == import).map_or(0, |stored| stored.value.0);
-        let before: Option<Progress> = stored.map(|stored| stored.value.1);
+            stored.as_ref().filter(|stored| stored.import == import).map_or(0, |stored| stored.value.serial);
+        let before: Option<Progress> = stored.map(|stored| stored.value.progress);
         if before.as_ref().is_some_and(|before| before.is_closed) {
             return Update::Fenced;
         }
         if record.serial <= serial {
             return Update::Unchanged;
         }
-        let Record { serial, phase, cut, clock, tokens, history, problem, switch_failure, resume, .. } =
-            record;
+        let Record {
+            serial,
+            phase,
+            cut,
+            clock,
+            tokens,
+            history,
+            problem,
+            switch_failure,
+            resume,
+            findings,
+            ..
+        } = record;
+        // A standby that may have lost writes has not reached the cut.
+        let cut: Option<(u64, u64)> = cut.filter(|_| history == self::history(cx));
         let now_ms: u64 = cx.lane.view.now.wall_ms;
         let moment =
             cut.map(|(source_ms, age_ms)| Moment { source_ms, local_ms: now_ms.saturating_sub(age_ms) });
@@ -160,17 +198,17 @@ impl Update {
             switch_failure: switch_failure.or_else(|| before?.switch_failure),
             is_closed: false,
         };
-        Update::Store(Stamped { since, import, value: (serial, progress) }, resume)
+        Update::Store(Stamped { since, import, value: Report { serial, progress, findings } }, resume)
     }
 
     pub(super) fn of_wish(cx: &Context<'_>, wish: Wish) -> Update {
         if matches!(wish, Wish::Problem(by, _) if cx.standby().is_none_or(|(_, import)| import != by)) {
             return Update::Fenced;
         }
-        let Some(mut stored) = cx.stored::<(u64, Progress)>(PROGRESS_KEY) else {
+        let Some(mut stored) = cx.stored::<Report>(PROGRESS_KEY) else {
             return Update::Unchanged;
         };
-        let (progress, now_ms) = (&mut stored.value.1, cx.lane.view.now.wall_ms);
+        let (progress, now_ms) = (&mut stored.value.progress, cx.lane.view.now.wall_ms);
         match wish {
             Wish::Switch { is_new } if is_new || progress.switch_failure.is_none() => {
                 (progress.switch_until_ms, progress.switch_failure) = (now_ms + WISH_MS, None);
@@ -262,6 +300,11 @@ impl Primary {
         if apply.serial <= all[index].serial {
             return self.conclude_request(cx, asked, 0, &reply(all));
         }
+        if apply.terms.is_some_and(|terms| is_new_import || terms.predecessor != all[index].serial)
+            && !cx.lane.view.config.mutation.is(Mutant::IgnorePredecessor)
+        {
+            return asked.refuse(GAP);
+        }
         let steps_max: u64 = cx.lane.short_steps_max();
         if RecordWork::new(Some(cx.replica), &cx.lane.memory.arena, steps_max).is_long(&apply.records)
             || cx.further_steps(apply, self.followers.may_share(cx.lane)) > steps_max
@@ -270,13 +313,18 @@ impl Primary {
         }
         let adds = |effect: Effect<'_>| matches!(effect, Effect::Put { .. } | Effect::Change { .. });
         if !self.followers.has_capacity(cx.lane, asked.op) && record::effects(&apply.records).any(adds) {
-            return match cx.lane.has_freed_memory || steps_max == u64::MAX {
-                true => {
-                    let error: String = self.followers.capacity_error(cx.lane, asked.op);
-                    asked.refuse(&error)
-                }
-                false => Executed::Full,
-            };
+            if !cx.lane.has_freed_memory && steps_max != u64::MAX {
+                return Executed::Full;
+            }
+            if !room::has_room(
+                cx,
+                &self.followers,
+                asked.op.bytes(),
+                apply.terms.and_then(|terms| terms.source),
+            ) {
+                let error: &str = self.followers.out_of_disk(cx.lane, asked.op.bytes()).unwrap_or(FULL);
+                return asked.refuse(error);
+            }
         }
         all[index] =
             Applied { from: apply.from, serial: apply.serial, reached: apply.reached.or(all[index].reached) };

@@ -1,0 +1,128 @@
+//! Decides whether an import may make a cluster its standby, and changes that cluster's role.
+
+use crate::cuts::Cuts;
+use crate::host::{Error, Host, Link, insist};
+use crate::observer::Observer;
+use crate::promotion;
+use crate::reports::Resume;
+use ringdove_core::observer::{Change, Cut, Definitions, HOME, Request, Status};
+use ringdove_core::role::{ClusterRole, ImportId, RoleChange, SOURCE_BYTES_MAX};
+use ringdove_core::table::Schema;
+
+pub(crate) const REPLACED: &str = "another cluster has taken the source's place, so follow that cluster";
+
+/// What an import is asked to do.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The addresses of the source, for operators.
+    pub source: String,
+    /// The addresses of the target, for the status of the source.
+    pub target: String,
+    /// Whether to continue after the first cut. Otherwise the import opens the target then.
+    pub follows: bool,
+    /// Whether to replace the contents of a target that is no standby of this source yet, or whose source has lost data.
+    pub replaces: bool,
+    /// Whether the target gets the source's users.
+    pub copies_users: bool,
+}
+
+/// Decides from the roles of both clusters whether an import may start. Returns the id of the standby that it continues, if any.
+fn continued_standby(source: &Cut, target: &Status, options: &Options) -> Result<Option<ImportId>, Error> {
+    let refuse = |why: &str| Err(Error::Failed(why.to_owned()));
+    match (&source.role, &target.role) {
+        _ if source.incarnation.same_lineage(target.incarnation) => {
+            refuse("the source and the target are the same cluster")
+        }
+        (ClusterRole::Standby { of, .. }, _) if of.same_lineage(target.incarnation) => {
+            refuse("the source is a standby of this cluster. Open the source with `ringdove promote` first")
+        }
+        (_, ClusterRole::Standby { follows: true, .. }) if !options.follows => refuse(
+            "the cluster is a standby. Add --follow to keep it current, or open it with `ringdove promote`",
+        ),
+        (_, &ClusterRole::Standby { since, of, .. }) if of.same_lineage(source.incarnation) => {
+            match Resume::of(target).is_some_and(|resume| resume.checks.has_source_lost) {
+                false => Ok(Some(since)),
+                true => options.replaces.then_some(None).ok_or(Error::Lost),
+            }
+        }
+        (ClusterRole::Retired { .. }, _) if options.follows => refuse(REPLACED),
+        (_, ClusterRole::Standby { .. }) if !options.replaces => refuse(
+            "the cluster is a standby of another cluster than this source. To replace all its contents, add --over",
+        ),
+        // Only a cluster that has been a standby or has retired adds something to the incarnation in its tokens.
+        _ if (target.tokens != target.incarnation || target.switched_as.is_some()) && !options.replaces => {
+            refuse(
+                "the cluster has been opened after an earlier import, so clients may rely on it. If its contents are really to be \
+             replaced by the source's, add --over",
+            )
+        }
+        _ => Ok(None),
+    }
+}
+
+/// Refuses a target whose contents the import would replace without having been asked to.
+async fn check_target(
+    target: &impl Link,
+    host: &impl Host,
+    (schema, definitions): (&Schema, &Definitions),
+) -> Result<(), Error> {
+    let mut own = Cuts::default();
+    let keys: u64 = own.look(target, host).await?.totals.keys;
+    if keys > 0 || !own.definitions.libraries.iter().all(|code| definitions.libraries.contains(code)) {
+        return Err(Error::Failed(
+            "the cluster has keys or functions already. To replace all its contents by the source's, add --over".to_owned(),
+        ));
+    }
+    match own.schema.conflict_with(schema) {
+        None => Ok(()),
+        Some(name) => Err(Error::Failed(format!(
+            "a program has opened the map {name:?} in this cluster, and would use another map after the import. Stop such programs, \
+             and add --over"
+        ))),
+    }
+}
+
+/// Reads the role of the target, and all that an import has stored there.
+pub(crate) async fn status_of(target: &impl Link, host: &impl Host) -> Result<Status, Error> {
+    insist((target, "the target"), host, HOME, &Request::Status { with_resume: true }).await
+}
+
+async fn change_role(target: &impl Link, host: &impl Host, change: RoleChange) -> Result<(), Error> {
+    insist((target, "the target"), host, HOME, &Request::Change(Change::Role(change))).await
+}
+
+/// Makes the target a standby of the observer's source, or takes over from an earlier import. Returns the ids of the standby and
+/// of the import.
+pub(crate) async fn claim<L: Link>(
+    observer: &Observer<'_, L, impl Host>,
+    target: &L,
+    options: &Options,
+) -> Result<(ImportId, ImportId), Error> {
+    let (host, (latest, _)) = (observer.source.host, observer.latest());
+    let (before, import): (Status, ImportId) = (status_of(target, host).await?, ImportId(host.random()));
+    let since: ImportId = match continued_standby(latest, &before, options)? {
+        Some(since) => since,
+        None if options.replaces => import,
+        None => {
+            check_target(target, host, (observer.schema(), observer.definitions())).await.map(|()| import)?
+        }
+    };
+    let source: String = options.source[..options.source.floor_char_boundary(SOURCE_BYTES_MAX)].to_owned();
+    let new =
+        ClusterRole::Standby { import, since, of: latest.incarnation, follows: options.follows, source };
+    let tokens_above = promotion::beyond(latest.tokens);
+    change_role(target, host, RoleChange { tokens_above, ..RoleChange::new(before.role, new) }).await?;
+    Ok((since, import))
+}
+
+/// Gives the import of a standby with this role a new id, so that none of its earlier requests can still take effect.
+pub(crate) async fn renew(
+    target: &impl Link,
+    host: &impl Host,
+    role: &ClusterRole,
+) -> Result<ImportId, Error> {
+    let (mut new, id) = (role.clone(), ImportId(host.random()));
+    let ClusterRole::Standby { import, .. } = &mut new else { return Err(Error::Fenced) };
+    *import = id;
+    change_role(target, host, RoleChange::new(role.clone(), new)).await.map(|()| id)
+}
