@@ -525,8 +525,8 @@ impl Client {
                 if let Ok(permit) = inner.blocked.try_acquire() {
                     return Ok((number, Some(permit), None));
                 }
-                // These requests are repeated without end, and would take the permits of all other calls.
-                if let Call::Command { args: [b"RD.GETWAIT" | b"RD.LOCKWAIT", ..], .. } = call {
+                // Such requests would take the permits of all other calls.
+                if routing.is_endless {
                     return Err(Error::Command(format!(
                         "ERR a client can have at most {BLOCKED_MAX} calls that wait"
                     )));

@@ -24,6 +24,8 @@ pub(super) struct Routing {
     pub(super) wait: Duration,
     /// The timeout argument, if `wait` is not zero.
     pub(super) timeout: Option<Timeout>,
+    /// Whether the client itself sends the command again whenever its wait has ended.
+    pub(super) is_endless: bool,
 }
 
 impl Routing {
@@ -36,6 +38,7 @@ impl Routing {
         is_idempotent: false,
         wait: Duration::ZERO,
         timeout: None,
+        is_endless: false,
     };
 
     /// The routing of a command. A command that this build doesn't know might do anything, so it is
@@ -62,6 +65,7 @@ impl Routing {
             is_idempotent: command.is_idempotent,
             wait,
             timeout,
+            is_endless: matches!(args, [b"RD.GETWAIT" | b"RD.LOCKWAIT", ..]),
         }
     }
 
