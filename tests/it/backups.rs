@@ -1,6 +1,7 @@
 //! Tests `ringdove backup` and `ringdove restore`, including the exchange of RDB files with Redis.
 
 use crate::data_directory::serve;
+use crate::redis_source;
 use ringdove::map::SetOptions;
 use ringdove::types::Reply;
 use ringdove::{Client, ClientConfig};
@@ -196,6 +197,65 @@ fn files_are_moved_to_and_from_a_redis_server() {
     assert_eq!(replies(node.resp), replies(redis.address));
     let pending = "XREADGROUP GROUP group me STREAMS stream 0";
     assert_eq!(cluster.connect(0).words(pending).expect("a reply"), client.words(pending).expect("a reply"));
+}
+
+#[test]
+fn valkey_and_ringdove_load_every_kind_of_backup_for_valkey() {
+    let Some(program) = tools::find(&["valkey-server"]) else { return };
+    let _permit = permit();
+    let root = tempfile::tempdir().expect("a directory");
+    let (data, file) = (root.path().join("data"), root.path().join("dump.rdb"));
+    let (mut node, target) = (serve(&data, &["--partitions", "4"]), start(&["--partitions", "1"]));
+    target.serve();
+    fill(node.resp);
+    let mut client = node.connect();
+    let writes = [
+        "HPEXPIREAT large 4102444800000 FIELDS 1 f17",
+        "HPEXPIREAT hash 4102444800001 FIELDS 1 f",
+        "DM.PUT visits page 17",
+        "XADD jobs 1 a 1",
+        "XADD jobs 2 a 2",
+    ];
+    redis_source::run(&mut client, &writes);
+    for (group, consumer) in [("one", "ann"), ("two", ""), ("three", "bob")] {
+        client.call(&["XGROUP", "CREATE", "jobs", group, "0"]).expect("a reply");
+        client.call(&["XREADGROUP", "GROUP", group, consumer, "STREAMS", "jobs", ">"]).expect("a reply");
+    }
+    redis_source::run(&mut client, &["XNACK jobs one FAIL IDS 1 1", "XNACK jobs two FAIL IDS 1 1"]);
+    let expected = replies(node.resp);
+    let check = |(saved, said): (bool, String), way: &str| {
+        let parts = [way, "1 keys of the map `visits`", "Affected keys: `jobs` in database 0"];
+        assert!(saved && parts.iter().all(|part| said.contains(part)), "{said}");
+        let valkey = RedisServer::in_directory(&program, root.path(), &[]);
+        let (restored, said) = run("restore", &file, &target, &[]);
+        assert!(restored, "{said}");
+        for address in [valkey.address, target.resp] {
+            assert_eq!(replies(address), expected);
+            let mut client = Resp::connect(address).expect("it accepts");
+            let mut read = |command: &str| redis_source::run(&mut client, &[command]);
+            let expiries = Reply::Array([4_102_444_800_000, -1].map(Reply::Integer).into());
+            assert_eq!(read("HPEXPIRETIME large FIELDS 2 f17 f18"), expiries);
+            assert_eq!(
+                read("HPEXPIRETIME hash FIELDS 1 f"),
+                Reply::Array(vec![Reply::Integer(4_102_444_800_001)])
+            );
+            for (group, released) in [("one", 1), ("two", 1), ("three", 0)] {
+                let claimed = read(&format!("XCLAIM jobs {group} eve 86400000 1 2 JUSTID"));
+                assert_eq!(claimed, Reply::Array(vec![Reply::Bulk(b"1-0".into()); released]), "{group}");
+                assert_eq!(read(&format!("XACK jobs {group} 1 2")), Reply::Integer(2), "{group}");
+            }
+        }
+        assert_eq!(
+            redis_source::run(&mut target.connect(), &["DM.GET visits page"]),
+            Reply::Bulk(b"17".into())
+        );
+        redis_source::run(&mut target.connect(), &["DM.DEL visits page", "FLUSHALL", "FUNCTION FLUSH"]);
+    };
+    let (format, missing) = ("--format=valkey", root.path().join("missing").display().to_string());
+    check(run("backup", &file, &node, &[format]), "as it was at");
+    check(run("backup", &file, &node, &[format, "--temp-dir", &missing]), "at different times");
+    node.kill();
+    check(back_up_directory(&data, &file, &[format]), "the directory held");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests `ringdove restore` with the files that Redis and Valkey leave behind.
 
 use crate::redis_source::{DEADLINE, Source, assert_same, load_library, run};
+use ringdove::engine::rdb;
 use ringdove::types::Reply;
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::program::ringdove;
@@ -149,4 +150,104 @@ fn the_additions_of_keydb_and_dragonfly_are_loaded_or_named() {
     restore(&cluster, file.path(), &["--skip-unsupported"], 0, "restored 1 keys");
     write(&[version, b"\x21\x01b"]);
     restore(&cluster, file.path(), &["--skip-unsupported"], 1, "only Dragonfly has");
+}
+
+/// An RDB file without a checksum.
+fn snapshot(header: &str, parts: &[&[u8]]) -> Vec<u8> {
+    [header.as_bytes(), &parts.concat(), b"\xff", &[0; 8]].concat()
+}
+
+fn dump(body: &[u8], version: u16) -> Vec<u8> {
+    let mut dump = body.to_vec();
+    rdb::push_footer(0, version, &mut dump);
+    dump
+}
+
+const STRING: &[u8] = b"\0\x01k\x01v";
+const PREAMBLE: &[u8] = b"\xfa\x0caof-preamble\x011";
+
+#[test]
+fn a_later_version_is_refused_only_for_an_unknown_type_or_opcode() {
+    let (cluster, file) = (Cluster::start(1), tempfile::NamedTempFile::new().expect("a file"));
+    let check = |header: &str, part: &[u8], flags: &[&str], code: i32, said: &str| {
+        fs::write(&file, snapshot(header, &[part, STRING])).expect("it is written");
+        restore(&cluster, file.path(), flags, code, said);
+    };
+    let skip: &[&str] = &["--skip-unsupported"];
+    for header in ["REDIS0015", "REDIS0080", "VALKEY081"] {
+        check(header, b"", &[], 0, "restored 1 keys");
+        check(header, PREAMBLE, &[], 0, "restored 1 keys");
+        check(header, b"\xe6", skip, 1, "at byte 9 there is a part of the unknown type 230");
+    }
+    // The newer numbers of Redis mean something else in Valkey.
+    let expiring = b"\0\0\0\0\0\0\0\0\x01\0\x01f\x01v";
+    let entry = [&b"\x18\x01h"[..], expiring].concat();
+    check("REDIS0080", &entry, &[], 0, "restored 2 keys");
+    check("VALKEY081", &entry, skip, 1, "unknown type 24");
+    check("VALKEY081", b"\xf2\0\x01\x01f", skip, 1, "It has version 81");
+    check("VALKEY081", b"\xf3\x03job\x01\x05\x06", skip, 0, "migrations of slots (1)");
+    check("VALKEY081", b"\x17\x01p\x01\x01/\x01\x01f\x01v", skip, 0, "path hashes (1)");
+
+    let (mut client, hash) = (cluster.connect(0), [&b"\x18"[..], expiring].concat());
+    for (body, version, error) in
+        [(&hash[..], 16, None), (b"\0\x01v", 81, None), (&hash, 81, Some("ERR Bad data format"))]
+    {
+        let reply = client.call(&[&b"RESTORE"[..], b"k", b"0", &dump(body, version), b"REPLACE"]);
+        assert_eq!(reply.expect("a reply").error(), error, "version {version}");
+    }
+    let mut library = vec![0xf5];
+    rdb::push_string(b"#!lua name=a\nredis.register_function('f', function() return 7 end)", &mut library);
+    client.call(&[&b"FUNCTION"[..], b"RESTORE", &dump(&library, 16)]).expect("a reply");
+    assert_eq!(run(&mut client, &["FCALL f 0"]), Reply::Integer(7));
+}
+
+#[test]
+fn hashes_with_templates_become_ordinary_hashes() {
+    let (cluster, file) = (Cluster::start(1), tempfile::NamedTempFile::new().expect("a file"));
+    let (names, packed_names): (&[u8], &[u8]) =
+        (b"\x02\x01f\x01g", b"\x0d\x0d\0\0\0\x02\0\x81f\x02\x81g\x02\xff");
+    let (values, packed_values): (&[u8], &[u8]) =
+        (b"\x01v\xc0\x09", b"\x0e\x0e\0\0\0\x03\0\x07\x01\x81v\x02\x09\x01\xff");
+    let entries: [Vec<u8>; 6] = [
+        [b"\x1e\x01a", packed_values].concat(),
+        [b"\x20\x01b\x07", values].concat(),
+        [b"\x1d\x01c\0", packed_names, packed_values].concat(),
+        [b"\x1d\x01d\x01", names, packed_values].concat(),
+        [b"\x1f\x01e\0", packed_names, values].concat(),
+        [b"\x1f\x01f\x01", names, values].concat(),
+    ];
+    // Redis records HIMPORT as a RESTORE without a checksum.
+    let payload = [b"\x1f\x01", names, values, b"\x0f\0", &[0; 8]].concat();
+    let start = snapshot("REDIS0015", &[PREAMBLE, b"\xf2\x07", names, &entries.concat()]);
+    fs::write(&file, [start, encode(&[&b"RESTORE"[..], b"g", b"0", &payload])].concat())
+        .expect("it is written");
+    restore(&cluster, file.path(), &[], 0, "restored 7 keys");
+    for key in 'a'..='g' {
+        let expected = Reply::Array(vec![Reply::Bulk(b"v".into()), Reply::Bulk(b"9".into())]);
+        assert_eq!(run(&mut cluster.connect(0), &[&format!("HMGET {key} f g")]), expected, "{key}");
+    }
+    let invalid: [(&[&[u8]], &str); 5] = [
+        (&[&entries[0]], "damaged"),
+        (&[b"\xf2\x06", names, &entries[1]], "damaged"),
+        (&[b"\xf2\x07\x01\x01f", &entries[0]], "damaged"),
+        (&[b"\xf2\x07\x81", &[0xff; 8]], "damaged"),
+        (&[b"\x1d\x01d\x01\x01\x01f", packed_values], "cannot be decoded"),
+    ];
+    for (parts, said) in invalid {
+        fs::write(&file, snapshot("REDIS0015", parts)).expect("it is written");
+        restore(&cluster, file.path(), &[], 1, said);
+    }
+}
+
+#[test]
+fn the_section_of_a_module_causes_a_warning_unless_it_belongs_to_a_key() {
+    let (cluster, file) = (Cluster::start(1), tempfile::NamedTempFile::new().expect("a file"));
+    let section = b"\xf7\x81\x7e\xdf\xe2\x9d\xd7\xb1\xd0\x17\x02\x01\x05\x03idx\0";
+    for mark in [b"", PREAMBLE] {
+        fs::write(&file, snapshot("REDIS0012", &[mark, section, STRING, section])).expect("it is written");
+        restore(&cluster, file.path(), &[], 0, "belongs to no key (ft_index0)");
+        assert_eq!(run(&mut cluster.connect(0), &["GET k"]), Reply::Bulk(b"v".into()));
+    }
+    fs::write(&file, snapshot("REDIS0014", &[b"\xf3\x01spec\x02\x07\0", STRING])).expect("it is written");
+    restore(&cluster, file.path(), &[], 1, "data of modules (1)");
 }

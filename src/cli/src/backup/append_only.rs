@@ -85,6 +85,7 @@ impl AppendOnly {
                 Part::Unsupported { database, key, what } => {
                     self.replay.skipped.add_key(database, &key, what.into());
                 }
+                Part::ModuleSection(name) => self.replay.skipped.add_module_section(name),
                 Part::Other(what) => self.replay.skipped.add_other(what.into()),
                 Part::Map(_) | Part::Encoding(..) => {}
             }

@@ -1,6 +1,7 @@
 //! `ringdove backup --from`: backs up the data directory of a stopped node, or data that was *set aside* (discarded by
 //! a node, but kept on disk for the operator).
 
+use super::format::Format;
 use super::save::{Saved, begin_file, end_file};
 use crate::Failure;
 use crate::progress::Progress;
@@ -98,8 +99,8 @@ fn explain(error: DirectoryError) -> Failure {
 }
 
 /// Writes the data as a backup file.
-pub async fn write<W: Write>(export: &Export, out: W) -> Result<(Saved, W), Failure> {
-    let (mut file, mut progress) = (begin_file(out)?, Progress::new());
+pub async fn write<W: Write>(export: &Export, out: W, format: Format) -> Result<(Saved, W), Failure> {
+    let (mut file, mut progress) = (begin_file(out, format)?, Progress::new());
     let mut writer = ShardWriter::new(export.table.clone(), export.now_ms);
     file.encodings(&export.table.catalog.encodings())?;
     export.table.catalog.libraries().try_for_each(|library| file.library(&library.code))?;

@@ -3,6 +3,7 @@
 
 mod append_only;
 mod directory;
+mod format;
 pub mod functions;
 mod load;
 mod manifest;

@@ -1,6 +1,7 @@
 //! Backs up a running cluster as it was at one moment. An observer copies the cluster to a [`Spool`] up to a consistent cut,
 //! and the file is written from the spool.
 
+use super::format::Format;
 use super::save::{Saved, begin_file, end_file};
 use super::source::temporary_file_in;
 use super::spool::Spool;
@@ -152,9 +153,14 @@ impl Moment {
     }
 
     /// Writes the backup file.
-    pub async fn write<W: Write>(self, out: W, terminal: &Terminal) -> Result<(Saved, W), Failure> {
+    pub async fn write<W: Write>(
+        self,
+        out: W,
+        format: Format,
+        terminal: &Terminal,
+    ) -> Result<(Saved, W), Failure> {
         let Moment { spool, partitions, time_ms, schema, definitions } = self;
-        let (mut file, mut writer) = (begin_file(out)?, ShardWriter::new(schema, time_ms));
+        let (mut file, mut writer) = (begin_file(out, format)?, ShardWriter::new(schema, time_ms));
         file.encodings(&definitions.encodings)?;
         definitions.libraries.iter().try_for_each(|code| file.library(code))?;
         for partition in 0..partitions {

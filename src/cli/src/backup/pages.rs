@@ -1,6 +1,7 @@
 //! Backs up a running cluster page by page, where no [moment](super::moment) can be taken. Each key is consistent, but different
 //! keys are from different times.
 
+use super::format::Format;
 use super::functions;
 use super::save::{Saved, begin_file, end_file};
 use crate::Failure;
@@ -34,8 +35,8 @@ async fn encodings(client: &Client) -> Result<Encodings, Error> {
 }
 
 /// Writes the backup file.
-pub async fn copy<W: Write>(client: Client, out: W) -> Result<(Saved, W), Failure> {
-    let mut writer = begin_file(out)?;
+pub async fn copy<W: Write>(client: Client, out: W, format: Format) -> Result<(Saved, W), Failure> {
+    let mut writer = begin_file(out, format)?;
     writer.encodings(&encodings(&client).await?)?;
     functions::libraries(&client).await?.iter().try_for_each(|code| writer.library(code))?;
     let partitions = u64::from(client.view().await?.partition_count());

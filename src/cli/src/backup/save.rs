@@ -1,5 +1,6 @@
 //! `ringdove backup`: writes all keys of a running cluster, or of a data directory, to a file in Redis's dump format.
 
+use super::format::{self, Format};
 use super::moment::{Moment, SpoolPlace};
 use super::{directory, pages};
 use crate::client::Connection;
@@ -10,8 +11,9 @@ use clap::Args;
 use ringdove_client::Client;
 use ringdove_core::text::visible;
 use ringdove_engine::persistence::export::Export;
-use ringdove_families::rdb::file::FileWriter;
+use ringdove_families::rdb::file::{Affected, Difference, FileWriter};
 use ringdove_server::config::{ByteSize, path};
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -24,6 +26,9 @@ pub struct SaveArgs {
     /// The file to write, or `-` for standard output. An existing file is replaced only when the backup is complete
     #[arg(value_parser = path())]
     file: PathBuf,
+    /// The server that can load the file as its dump.rdb. `ringdove restore` reads both formats
+    #[arg(long, value_enum, default_value = "redis")]
+    format: Format,
     /// Back up this directory instead of a running cluster: the --data of a stopped node, or data that a node has set aside
     ///
     /// The directory is not modified. Its entries are loaded into memory, so this needs as much memory as the node did.
@@ -49,29 +54,30 @@ pub struct SaveArgs {
 /// Where the keys come from.
 enum Origin<'a> {
     Cluster(&'a Connection, &'a SaveArgs),
-    Directory(Box<Export>),
+    Directory(Box<Export>, Format),
 }
 
 impl Origin<'_> {
     async fn copy<W: Write>(&mut self, out: W) -> Result<(Saved, W), Failure> {
         match self {
             Origin::Cluster(connection, args) => copy(connection, args, out).await,
-            Origin::Directory(export) => directory::write(export, out).await,
+            Origin::Directory(export, format) => directory::write(export, out, *format).await,
         }
     }
 }
 
-/// The numbers of copied keys and bytes.
+/// A summary of a complete file.
 pub(super) struct Saved {
     keys: u64,
     bytes: u64,
+    differences: BTreeMap<Difference, Affected>,
 }
 
 pub fn save(connection: &Connection, args: &SaveArgs) -> Outcome {
     let shown = visible(&args.file.to_string_lossy());
     let failed = |error: io::Error| Failure(format!("{shown}: {error}"));
     let mut origin = match &args.from {
-        Some(path) => Origin::Directory(Box::new(directory::read(path, args.skip_damaged)?)),
+        Some(path) => Origin::Directory(Box::new(directory::read(path, args.skip_damaged)?), args.format),
         None => Origin::Cluster(connection, args),
     };
     let saved = if args.file == Path::new("-") {
@@ -96,7 +102,10 @@ pub fn save(connection: &Connection, args: &SaveArgs) -> Outcome {
         })?
     };
     eprintln!("ringdove: {} keys, {} in {shown}", saved.keys, ByteSize(saved.bytes));
-    if let Origin::Directory(export) = &origin {
+    for (difference, affected) in &saved.differences {
+        eprintln!("ringdove: warning: {}", format::warning(difference, affected));
+    }
+    if let Origin::Directory(export, _) = &origin {
         eprintln!("ringdove: {}", directory::describe(export.coverage));
     }
     Ok(ExitCode::SUCCESS)
@@ -144,15 +153,18 @@ impl Drop for TempFile {
 }
 
 /// Begins a backup file.
-pub(super) fn begin_file<W: Write>(out: W) -> io::Result<FileWriter<BufWriter<W>>> {
+pub(super) fn begin_file<W: Write>(out: W, format: Format) -> io::Result<FileWriter<BufWriter<W>>> {
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let fields = [("ringdove-ver", env!("CARGO_PKG_VERSION")), ("ctime", &since_1970.as_secs().to_string())];
-    FileWriter::new(BufWriter::with_capacity(1 << 20, out), &fields)
+    FileWriter::with_dialect(BufWriter::with_capacity(1 << 20, out), format.into(), &fields)
 }
 
 /// Completes a backup file with this many keys.
-pub(super) fn end_file<W: Write>(writer: FileWriter<BufWriter<W>>, keys: u64) -> Result<(Saved, W), Failure> {
-    let saved = Saved { keys, bytes: writer.bytes };
+pub(super) fn end_file<W: Write>(
+    mut writer: FileWriter<BufWriter<W>>,
+    keys: u64,
+) -> Result<(Saved, W), Failure> {
+    let saved = Saved { keys, bytes: writer.bytes, differences: std::mem::take(&mut writer.differences) };
     let out = writer.end()?.into_inner().map_err(io::IntoInnerError::into_error)?;
     Ok((saved, out))
 }
@@ -167,14 +179,14 @@ async fn copy<W: Write>(connection: &Connection, args: &SaveArgs, out: W) -> Res
     let is_shared: bool = args.temp_dir.is_none() && beside_file.is_some();
     let directory: &Path = &args.temp_dir.clone().or(beside_file).unwrap_or_else(std::env::temp_dir);
     match Moment::take(&link, &SpoolPlace { directory, is_shared }, &terminal).await {
-        Ok(moment) => moment.write(out, &terminal).await,
+        Ok(moment) => moment.write(out, args.format, &terminal).await,
         Err(why) if args.consistent => Err(Failure(format!("cannot back up one moment: {why}"))),
         Err(why) => {
             terminal.say(&format!(
                 "warning: cannot back up one moment: {why}. Different keys are copied at different times, so the backup may hold \
                  a part of a transaction"
             ));
-            pages::copy(link.0, out).await
+            pages::copy(link.0, out, args.format).await
         }
     }
 }

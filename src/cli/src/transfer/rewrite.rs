@@ -7,6 +7,7 @@
 
 use super::{Command, command, number};
 use ringdove_core::number::parse_integer;
+use ringdove_families::rdb;
 use std::mem::take;
 
 /// The position of an expiry among the arguments of a canonical command.
@@ -85,7 +86,9 @@ pub fn rewrite(command: &mut Command, now_ms: u64) -> Option<Vec<Command>> {
         (b"RESTORE" | b"RESTORE-ASKING", [key, ttl, dump, options @ ..]) => {
             let is_absolute = options.iter().any(|option| option.eq_ignore_ascii_case(b"ABSTTL"));
             let at = if is_absolute || ttl == b"0" { ttl.clone() } else { time(b"PX", ttl)? };
-            command!["RESTORE", key, at, dump, "REPLACE", "ABSTTL"]
+            let mut restore = command!["RESTORE", key, at, dump, "REPLACE", "ABSTTL"];
+            rdb::fill_in_checksum(&mut restore[3]);
+            restore
         }
         // The popped elements are not needed, and a long reply could not be repeated after a failover.
         (name @ (b"LPOP" | b"RPOP"), [key, count @ ..]) => {

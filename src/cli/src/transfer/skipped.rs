@@ -3,9 +3,9 @@
 use super::shown;
 use ringdove_core::text::visible;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The most keys that a description names.
+/// The most keys or sections that a message names.
 const EXAMPLES_MAX: usize = 10;
 
 /// A kind of unsupported data, as a noun in the plural.
@@ -23,6 +23,8 @@ pub struct Skipped {
     keys: BTreeMap<u64, BTreeMap<Vec<u8>, Reason>>,
     /// The number of items of each kind that are not keys.
     others: BTreeMap<Reason, u64>,
+    /// The first few names of the modules' sections that belong to no key. They only cause a [warning](Self::warning).
+    sections: BTreeSet<String>,
 }
 
 impl Skipped {
@@ -36,6 +38,20 @@ impl Skipped {
 
     pub fn add_other(&mut self, reason: Reason) {
         *self.others.entry(reason).or_default() += 1;
+    }
+
+    pub fn add_module_section(&mut self, name: String) {
+        if self.sections.len() < EXAMPLES_MAX {
+            self.sections.insert(name);
+        }
+    }
+
+    /// Describes the data that is left out even without `--skip-unsupported`.
+    pub fn warning(&self) -> Option<String> {
+        let names: Vec<&str> = self.sections.iter().map(String::as_str).collect();
+        (!names.is_empty()).then(|| format!(
+            "ignoring the data of modules that belongs to no key ({}). If the modules were in use, their search indexes \
+             or other state will be missing", names.join(", ")))
     }
 
     pub fn has(&self, database: u64, key: &[u8]) -> bool {

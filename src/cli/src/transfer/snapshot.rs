@@ -72,6 +72,9 @@ impl Contents {
             progress.state(|| format!("checked {} keys", contents.keys));
         }
         progress.clear();
+        if let Some(warning) = contents.skipped.warning() {
+            eprintln!("ringdove: warning: {warning}");
+        }
         contents.stream_database = reader.stream_database;
         Ok(contents)
     }
@@ -98,6 +101,7 @@ impl Contents {
             Part::Library(code) if capabilities.is_upgraded => self.libraries.push(code),
             Part::Library(_) => self.skipped.add_other("function libraries".into()),
             Part::Unsupported { database, key, what } => self.skipped.add_key(database, &key, what.into()),
+            Part::ModuleSection(name) => self.skipped.add_module_section(name),
             Part::Other(what) => self.skipped.add_other(what.into()),
         }
     }

@@ -1,11 +1,13 @@
 //! Hashes in Redis's RDB format.
 
+pub(crate) mod templates;
+
 use super::HASH;
 use crate::collections::restore_pairs;
 use crate::rdb::batches::{self, Commands};
 use crate::rdb::file::FileError;
 use crate::rdb::{
-    Chunk, Codec, DumpError, Encoded, Items, Pack, RdbType, Reader, Scanner, push_len, push_string,
+    Chunk, Codec, Converted, DumpError, Encoded, Items, Pack, RdbType, Reader, Scanner, push_len, push_string,
 };
 use ringdove_core::number::parse_integer;
 use ringdove_store::Value;
@@ -30,10 +32,15 @@ pub(super) const RDB: Codec = Codec {
         RdbType::string(RDB_HASH_ZIPLIST, |dump, items| Pack::Ziplist.decode(dump, items)),
         RdbType::string(RDB_HASH_LISTPACK, |dump, items| Pack::Listpack.decode(dump, items)),
         RdbType::new(RDB_HASH_OF_VALKEY, decode_of_valkey, scan_of_valkey),
-        RdbType::new(RDB_HASH_EXPIRING, decode_expiring, scan_expiring),
+        RdbType {
+            to_valkey: Some(expiring_to_valkey),
+            ..RdbType::new(RDB_HASH_EXPIRING, decode_expiring, scan_expiring)
+        },
         RdbType::new(RDB_HASH_EXPIRING_LISTPACK, decode_expiring_listpack, |file| {
             file.take(8).and_then(|()| file.string())
         }),
+        templates::WITH_LISTPACK,
+        templates::WITH_STRINGS,
     ],
     is_valid: Some(|items| items.are_unique_elements(2)),
     encode,
@@ -69,21 +76,36 @@ fn expiry_base_ms(value: &Value<'_>, chunk: Chunk) -> u64 {
     hash.at_time(chunk.now_ms).iter().map(|field| field.expire_at_ms).filter(|&ms| ms != 0).min().unwrap_or(0)
 }
 
-/// Decodes a base time, and then the fields, each preceded by its expiry. An expiry is stored as its offset from the
-/// base time, plus one; 0 means never.
+/// Decodes a base time, and then the fields, each preceded by its expiry.
 fn decode_expiring(dump: &mut Reader<'_>, items: &mut Items) -> Result<(), DumpError> {
     let base_ms = u64::from_le_bytes(dump.array()?);
     for _ in 0..dump.count()? {
-        let expire_at_ms = match dump.count()? as u64 {
-            0 => 0,
-            offset => base_ms.checked_add(offset - 1).ok_or(DumpError::Format)?,
-        };
+        let expire_at_ms = read_expiry(dump, base_ms)?;
         let (name, value) = (dump.string(items)?, dump.string(items)?);
         items.push(&name)?;
         items.push(&value)?;
         items.push_expiry(expire_at_ms)?;
     }
     Ok(())
+}
+
+/// Reads an expiry, which is stored as its offset from the base time, plus one. 0 means never.
+fn read_expiry(dump: &mut Reader<'_>, base_ms: u64) -> Result<u64, DumpError> {
+    match dump.number()? {
+        0 => Ok(0),
+        offset => base_ms.checked_add(offset - 1).ok_or(DumpError::Format),
+    }
+}
+
+fn expiring_to_valkey(dump: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<Converted, DumpError> {
+    let (base_ms, count) = (u64::from_le_bytes(dump.array()?), dump.count()?);
+    push_len(count, out);
+    for _ in 0..count {
+        let expire_at_ms: u64 = read_expiry(dump, base_ms)?;
+        out.extend_from_slice(dump.span(|field| field.skip_string().and_then(|()| field.skip_string()))?);
+        push_valkey_expiry((expire_at_ms != 0).then_some(expire_at_ms.cast_signed()), out);
+    }
+    Ok(Converted { number: RDB_HASH_OF_VALKEY, difference: None })
 }
 
 fn scan_expiring(file: &mut Scanner<dyn Read + '_>) -> Result<(), FileError> {
@@ -117,9 +139,13 @@ pub(crate) fn with_expiries(items: &Items, expiry_of: impl Fn(&[u8]) -> Option<i
     for (field, value) in items.pairs() {
         push_string(field, &mut out);
         push_string(value, &mut out);
-        out.extend_from_slice(&expiry_of(field).map_or(-1, |ms| ms.max(1)).to_le_bytes());
+        push_valkey_expiry(expiry_of(field), &mut out);
     }
     out
+}
+
+fn push_valkey_expiry(expire_at_ms: Option<i64>, out: &mut Vec<u8>) {
+    out.extend_from_slice(&expire_at_ms.map_or(-1, |ms| ms.max(1)).to_le_bytes());
 }
 
 fn scan_of_valkey(file: &mut Scanner<dyn Read + '_>) -> Result<(), FileError> {

@@ -31,6 +31,17 @@ pub(crate) struct Codec {
 /// Decodes the bytes that follow the type byte and a module's id. The input is untrusted.
 type Decode = fn(&mut Reader<'_>, &mut Items) -> Result<(), DumpError>;
 
+/// Reads the bytes that follow the type byte, and appends them in another layout.
+type Convert = fn(&mut Reader<'_>, &mut Vec<u8>) -> Result<Converted, DumpError>;
+
+/// The result of converting a value to another layout.
+pub(crate) struct Converted {
+    /// The new type byte.
+    pub number: u8,
+    /// A sentence that tells the user how the value differs, if it does.
+    pub difference: Option<&'static str>,
+}
+
 /// One of the layouts in which Redis serializes a data type.
 #[derive(Debug)]
 pub(crate) struct RdbType {
@@ -41,12 +52,14 @@ pub(crate) struct RdbType {
     pub decode: Decode,
     /// Reads the same bytes from a file, without decoding them. A backup keeps those bytes, so none may be discarded.
     pub scan: Scan,
+    /// Converts a layout that ringdove writes, but that Valkey lacks.
+    pub to_valkey: Option<Convert>,
 }
 
 impl RdbType {
     /// A layout of Redis itself.
     pub const fn new(number: u8, decode: Decode, scan: Scan) -> RdbType {
-        RdbType { number, module: None, decode, scan }
+        RdbType { number, module: None, decode, scan, to_valkey: None }
     }
 
     /// A layout that consists of one string.

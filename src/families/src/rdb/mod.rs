@@ -3,13 +3,14 @@
 //!
 //! The body of a [dump](ringdove_store::rdb) is a type byte and the value. There are many type bytes, because Redis dumps
 //! small collections in their in-memory encodings, which have changed between releases. [`decode`] reads the types of Redis
-//! 2.8 to 8.8 and of Valkey. [`encode`] writes only plain types, which Redis 4.0 and later can read. The exceptions are
+//! 2.8 to 8.10 and of Valkey. [`encode`] writes only plain types, which Redis 4.0 and later can read. The exceptions are
 //! streams (Redis 7.0), hashes with expiring fields (7.4), and streams with entries that XNACK has released (8.8).
 //!
 //! Each data type defines its type bytes and layouts in its own directory, as a `Codec` (see `codec.rs`).
 
 pub(crate) mod batches;
 mod codec;
+mod dialect;
 pub mod file;
 #[cfg(test)]
 mod file_tests;
@@ -22,7 +23,8 @@ mod shard_writer;
 pub(crate) mod tests;
 mod unsupported;
 
-pub(crate) use codec::{Chunk, Codec, Encoded, RDB_MODULE, RdbType};
+pub(crate) use codec::{Chunk, Codec, Converted, Encoded, RDB_MODULE, RdbType};
+pub use dialect::Dialect;
 pub(crate) use listpack::ListpackWriter;
 pub(crate) use packs::Pack;
 pub use ringdove_store::rdb::*;
@@ -60,9 +62,12 @@ impl Dumped {
 /// # Errors
 /// See [`DumpError`].
 pub fn decode(dump: &[u8], bytes_max: usize) -> Result<Dumped, DumpError> {
-    let body = open(dump)?;
+    let (body, version) = open(dump)?;
     let (mut reader, mut items) = (Reader::new(body), Items::new(bytes_max));
     let number: u8 = reader.byte()?;
+    if !Dialect::of_dump(version).shares_type(number) {
+        return Err(DumpError::Format);
+    }
     let module: Option<u64> = (number == RDB_MODULE).then(|| reader.number()).transpose()?;
     let (kind, codec, rdb_type) = codec::find(number, module).ok_or(DumpError::Format)?;
     (rdb_type.decode)(&mut reader, &mut items)?;

@@ -152,7 +152,8 @@ fn every_type_byte_has_one_owner() {
     for rdb_type in crate::DataType::all().filter_map(|it| it.rdb).flat_map(|codec| codec.types) {
         let RdbType { number, module, .. } = *rdb_type;
         assert!(
-            seen.insert((number, module)) && (module.is_some() || unsupported::find(number).is_none()),
+            seen.insert((number, module))
+                && (module.is_some() || unsupported::find(number, Dialect::Redis).is_none()),
             "type {number}"
         );
     }

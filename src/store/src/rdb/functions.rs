@@ -44,7 +44,7 @@ pub fn encode<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
 /// # Errors
 /// See [`PayloadError`].
 pub fn decode(payload: &[u8], bytes_max: usize) -> Result<Items, PayloadError> {
-    let mut reader = Reader::new(open(payload).map_err(PayloadError::Footer)?);
+    let mut reader = Reader::new(open(payload).map_err(PayloadError::Footer)?.0);
     let mut sources = Items::new(bytes_max);
     while let Ok(opcode) = reader.byte() {
         match opcode {

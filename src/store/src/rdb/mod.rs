@@ -15,8 +15,6 @@ use thiserror::Error;
 
 /// The format version that is written by default. Redis 4.0, the first release with all plain types, introduced it.
 pub const VERSION: u16 = 8;
-/// The newest format version that can be read (Redis 8.8).
-pub const VERSION_MAX: u16 = 14;
 /// The format version of Valkey 9. Earlier releases of Valkey write the format of Redis 7.2.
 pub const VALKEY_VERSION: u16 = 80;
 /// The checksum of dumps and files.
@@ -25,7 +23,7 @@ pub static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_RE
 /// An error from decoding a dump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DumpError {
-    /// The footer is missing, the checksum is wrong, or the format version is too new.
+    /// The footer is missing, or the checksum is wrong.
     #[error("DUMP payload version or checksum are wrong")]
     Footer,
     /// The payload is malformed, has an unsupported type, or exceeds the size limit.
@@ -127,15 +125,24 @@ impl Items {
     }
 }
 
-/// Checks the footer of a dump, and returns the bytes before it.
-pub fn open(dump: &[u8]) -> Result<&[u8], DumpError> {
+/// Checks the footer of a dump, and returns the bytes before it with the format version. Every version is accepted,
+/// because a new layout always gets a new type byte.
+pub fn open(dump: &[u8]) -> Result<(&[u8], u16), DumpError> {
     let (rest, checksum) = dump.split_last_chunk::<8>().ok_or(DumpError::Footer)?;
     let (body, version) = rest.split_last_chunk::<2>().ok_or(DumpError::Footer)?;
-    let is_intact = CHECKSUM.checksum(rest) == u64::from_le_bytes(*checksum);
-    if !matches!(u16::from_le_bytes(*version), 0..=VERSION_MAX | VALKEY_VERSION) || !is_intact {
+    if CHECKSUM.checksum(rest) != u64::from_le_bytes(*checksum) {
         return Err(DumpError::Footer);
     }
-    Ok(body)
+    Ok((body, u16::from_le_bytes(*version)))
+}
+
+/// Computes the checksum of a dump that has 0 in its place. Redis writes such dumps to its log, for example for HIMPORT.
+pub fn fill_in_checksum(dump: &mut [u8]) {
+    if let Some((rest, checksum)) = dump.split_last_chunk_mut::<8>()
+        && *checksum == [0; 8]
+    {
+        *checksum = CHECKSUM.checksum(rest).to_le_bytes();
+    }
 }
 
 /// Turns a type byte and a value into a dump, by appending the version and the checksum.

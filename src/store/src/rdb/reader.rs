@@ -33,6 +33,21 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
+    /// Returns the bytes that are left.
+    pub fn rest(&self) -> &'a [u8] {
+        self.0
+    }
+
+    /// Returns the bytes that `read` consumes.
+    pub fn span(
+        &mut self,
+        read: impl FnOnce(&mut Reader<'a>) -> Result<(), DumpError>,
+    ) -> Result<&'a [u8], DumpError> {
+        let before: &[u8] = self.0;
+        read(self)?;
+        Ok(&before[..before.len() - self.0.len()])
+    }
+
     /// Reads `N` bytes.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], DumpError> {
         let (taken, rest) = self.0.split_first_chunk().ok_or(DumpError::Format)?;

@@ -14,6 +14,7 @@ mod loader;
 mod part;
 #[cfg(test)]
 mod tests;
+mod valkey;
 
 pub use loader::load_parts;
 
@@ -44,7 +45,7 @@ pub(in crate::stream) const RDB: Codec = Codec {
         rdb_type::<WITH_COUNTERS>(),
         rdb_type::<WITH_ACTIVE_TIMES>(),
         rdb_type::<WITH_PRODUCERS>(),
-        rdb_type::<WITH_RELEASED>(),
+        RdbType { to_valkey: Some(valkey::without_released), ..rdb_type::<WITH_RELEASED>() },
     ],
     // The loader checks how the parts relate to each other.
     is_valid: None,

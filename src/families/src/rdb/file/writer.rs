@@ -1,0 +1,176 @@
+//! Writes RDB files. Entries arrive in the dialect of Redis, and are converted if the file is for Valkey.
+
+use super::{ENCODING_FIELD, ENTRY_FIELD, EncodedEntry, NamedMap, codes};
+use crate::rdb::{CHECKSUM, Dialect, RDB_MODULE, Reader, codec, push_len, push_string};
+use crc::{Digest, Table};
+use ringdove_core::catalog::Encodings;
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+/// The most keys that are named for one difference.
+const EXAMPLES_MAX: usize = 10;
+
+/// A way in which the data that Valkey loads from a file differs from the cluster's data.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Difference {
+    /// Only ringdove loads the map with this name.
+    HiddenMap(String),
+    /// Only ringdove loads the keys, because Valkey lacks their type.
+    HiddenType,
+    /// The file has changed values, as this sentence explains.
+    Changed(&'static str),
+}
+
+/// The keys that have a [`Difference`].
+#[derive(Debug, Default)]
+pub struct Affected {
+    /// The number of keys.
+    pub count: u64,
+    /// The first few keys, with their databases.
+    pub examples: Vec<(u16, Vec<u8>)>,
+}
+
+/// Writes an RDB file.
+pub struct FileWriter<W> {
+    out: W,
+    dialect: Dialect,
+    checksum: Digest<'static, u64, Table<16>>,
+    database: Option<u16>,
+    /// In a file for Valkey, the names of the maps that are defined so far, by database.
+    maps: BTreeMap<u16, String>,
+    /// The number of bytes written so far.
+    pub bytes: u64,
+    /// In a file for Valkey, the differences of the entries written so far.
+    pub differences: BTreeMap<Difference, Affected>,
+}
+
+impl<W: Write> FileWriter<W> {
+    /// Writes the header of a file for Redis, with `fields` as auxiliary fields.
+    ///
+    /// # Errors
+    /// If writing to `out` fails. The same applies to the other methods.
+    pub fn new(out: W, fields: &[(&str, &str)]) -> io::Result<FileWriter<W>> {
+        FileWriter::with_dialect(out, Dialect::Redis, fields)
+    }
+
+    /// Like [`FileWriter::new`], for a file in this dialect.
+    #[allow(clippy::missing_errors_doc)]
+    pub fn with_dialect(out: W, dialect: Dialect, fields: &[(&str, &str)]) -> io::Result<FileWriter<W>> {
+        let mut writer = FileWriter {
+            out,
+            dialect,
+            checksum: CHECKSUM.digest(),
+            database: None,
+            maps: BTreeMap::new(),
+            bytes: 0,
+            differences: BTreeMap::new(),
+        };
+        let mut head: Vec<u8> = dialect.header().into_bytes();
+        for (name, value) in fields {
+            head.push(codes::FIELD);
+            push_string(name.as_bytes(), &mut head);
+            push_string(value.as_bytes(), &mut head);
+        }
+        writer.write(&head)?;
+        Ok(writer)
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.checksum.update(bytes);
+        self.bytes += bytes.len() as u64;
+        self.out.write_all(bytes)
+    }
+
+    /// Writes an entry of a database, or a definition of a map.
+    #[allow(clippy::missing_errors_doc)]
+    pub fn entry(&mut self, database: u16, entry: &[u8]) -> io::Result<()> {
+        match self.dialect {
+            Dialect::Redis => self.write_in(database, entry),
+            Dialect::Valkey => self.entry_for_valkey(database, entry),
+        }
+    }
+
+    fn entry_for_valkey(&mut self, database: u16, entry: &[u8]) -> io::Result<()> {
+        if let Some(map) = NamedMap::of_record(entry) {
+            self.maps.insert(database, map.definition.name);
+            return self.write(entry);
+        }
+        let EncodedEntry { type_at, number, key, value, .. } =
+            EncodedEntry::parse(entry).map_err(io::Error::other)?;
+        if let Some(name) = self.maps.get(&database) {
+            self.note(Difference::HiddenMap(name.clone()), database, key);
+            return self.write_hidden(database, entry);
+        }
+        if number != RDB_MODULE && Dialect::Valkey.shares_type(number) {
+            return self.write_in(database, entry);
+        }
+        let Some(convert) = codec::find(number, None).and_then(|(.., rdb_type)| rdb_type.to_valkey) else {
+            self.note(Difference::HiddenType, database, key);
+            return self.write_hidden(database, entry);
+        };
+        let mut out: Vec<u8> = entry[..entry.len() - value.len()].to_vec();
+        let converted = convert(&mut Reader::new(value), &mut out).map_err(io::Error::other)?;
+        out[type_at] = converted.number;
+        if let Some(how) = converted.difference {
+            self.note(Difference::Changed(how), database, key);
+        }
+        self.write_in(database, &out)
+    }
+
+    fn note(&mut self, difference: Difference, database: u16, key: &[u8]) {
+        let affected: &mut Affected = self.differences.entry(difference).or_default();
+        affected.count += 1;
+        if affected.examples.len() < EXAMPLES_MAX {
+            affected.examples.push((database, key.to_vec()));
+        }
+    }
+
+    fn write_hidden(&mut self, database: u16, entry: &[u8]) -> io::Result<()> {
+        let mut head = vec![codes::FIELD];
+        push_string(ENTRY_FIELD, &mut head);
+        push_len(size_of::<u16>() + entry.len(), &mut head);
+        head.extend_from_slice(&database.to_le_bytes());
+        self.write(&head)?;
+        self.write(entry)
+    }
+
+    fn write_in(&mut self, database: u16, entry: &[u8]) -> io::Result<()> {
+        if self.database != Some(database) {
+            let mut select = vec![codes::DATABASE];
+            push_len(database.into(), &mut select);
+            self.write(&select)?;
+            self.database = Some(database);
+        }
+        self.write(entry)
+    }
+
+    /// Writes the encodings of named maps.
+    #[allow(clippy::missing_errors_doc)]
+    pub fn encodings(&mut self, encodings: &Encodings) -> io::Result<()> {
+        let mut part: Vec<u8> = Vec::new();
+        for (map, encoding) in encodings {
+            part.push(codes::FIELD);
+            push_string(ENCODING_FIELD, &mut part);
+            push_string(format!("{encoding} {map}").as_bytes(), &mut part);
+        }
+        self.write(&part)
+    }
+
+    /// Writes the source code of a function library.
+    #[allow(clippy::missing_errors_doc)]
+    pub fn library(&mut self, code: &[u8]) -> io::Result<()> {
+        let mut part = vec![codes::FUNCTIONS];
+        push_string(code, &mut part);
+        self.write(&part)
+    }
+
+    /// Completes the file.
+    #[allow(clippy::missing_errors_doc)]
+    pub fn end(mut self) -> io::Result<W> {
+        self.write(&[codes::END])?;
+        let checksum = self.checksum.finalize();
+        self.out.write_all(&checksum.to_le_bytes())?;
+        self.out.flush()?;
+        Ok(self.out)
+    }
+}
