@@ -31,7 +31,10 @@ const MEMORY_BYTES_MIN: u64 = 32 << 20;
 pub struct Moment {
     spool: Spool,
     partitions: u16,
+    /// The time of the copied cluster, by which its keys expire.
     time_ms: u64,
+    /// The moment that the data belongs to. For a standby, it is a time of its source.
+    source_ms: u64,
     schema: Table,
     definitions: Definitions,
 }
@@ -147,6 +150,7 @@ impl Moment {
             spool,
             partitions: observer.partitions(),
             time_ms: observer.latest().0.time_ms,
+            source_ms: observer.latest().0.source_ms(),
             schema,
             definitions,
         })
@@ -159,7 +163,7 @@ impl Moment {
         format: Format,
         terminal: &Terminal,
     ) -> Result<(Saved, W), Failure> {
-        let Moment { spool, partitions, time_ms, schema, definitions } = self;
+        let Moment { spool, partitions, time_ms, source_ms, schema, definitions } = self;
         let (mut file, mut writer) = (begin_file(out, format)?, ShardWriter::new(schema, time_ms));
         file.encodings(&definitions.encodings)?;
         definitions.libraries.iter().try_for_each(|code| file.library(code))?;
@@ -178,7 +182,7 @@ impl Moment {
                 tokio::task::yield_now().await;
             }
         }
-        terminal.say(&format!("the backup holds the cluster as it was at {}", utc(time_ms)));
+        terminal.say(&format!("the backup holds the cluster as it was at {}", utc(source_ms)));
         end_file(file, writer.keys())
     }
 }
