@@ -144,3 +144,20 @@ tests:
         eval_time: 18m
         exp_samples:
           - { labels: "{}", value: 1 }
+  - name: an alert fires for a complete standby that is not found equal
+    interval: 1m
+    input_series:
+      - { series: 'ringdove_standby_equal_age_seconds{instance="never"}', values: "-1x30" }
+      - { series: 'ringdove_standby_lag_seconds{instance="never"}', values: "1x30" }
+      - { series: 'ringdove_standby_equal_age_seconds{instance="long ago"}', values: "0+60x30" }
+      - { series: 'ringdove_standby_lag_seconds{instance="long ago"}', values: "1x30" }
+      - { series: 'ringdove_standby_equal_age_seconds{instance="copying"}', values: "-1x30" }
+      - { series: 'ringdove_standby_lag_seconds{instance="copying"}', values: "-1x30" }
+      - { series: 'ringdove_standby_equal_age_seconds{instance="open"}', values: "0x30" }
+      - { series: 'ringdove_standby_lag_seconds{instance="open"}', values: "0x30" }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingdoveStandbyUnverified",alertstate="firing"})
+        eval_time: 28m
+        exp_samples:
+          - { labels: '{instance="never"}', value: 1 }
+          - { labels: '{instance="long ago"}', value: 1 }

@@ -129,6 +129,20 @@ groups:
         annotations:
           summary: The standby of {{ $labels.instance }} has not finished its first copy
           action: "`ringdove status` shows the progress. If the copy keeps beginning again, raise `--observer-buffer` at the source."
+      - alert: RingdoveStandbyUnverified
+        expr: (ringdove_standby_equal_age_seconds > 600 or ringdove_standby_equal_age_seconds < 0) and ringdove_standby_lag_seconds >= 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: The standby of {{ $labels.instance }} has not been found equal to its source recently
+          action: "`ringdove status` shows whether the import is comparing keys. Both clusters and the import need version 0.4.0 or later."
+      - alert: RingdoveStandbyWarns
+        expr: ringdove_standby_warnings > 0
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: The import of {{ $labels.instance }} has warnings
+          action: "`ringdove status` lists them. Resolve them before you need to switch."
       - alert: RingdoveCertificateExpires
         expr: ringdove_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: { severity: ticket }

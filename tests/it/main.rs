@@ -52,6 +52,7 @@ mod notifications;
 mod observers;
 mod offline;
 mod olric;
+mod out_of_service;
 mod outages;
 mod pubsub;
 mod redis_files;

@@ -3,31 +3,33 @@
 use ringdove::types::Reply;
 use ringdove::{Client, ClientConfig};
 use ringdove_testkit::child::Child;
+use ringdove_testkit::http;
 use ringdove_testkit::permits::permit;
 use ringdove_testkit::process::{Process, START_DEADLINE, start};
 use ringdove_testkit::program::ringdove;
+use ringdove_testkit::wait::eventually;
 use std::process::Command;
 
-fn node(flags: &[&str]) -> Process {
+pub fn node(flags: &[&str]) -> Process {
     let node = start(flags);
     node.serve();
     node
 }
 
-fn command(words: &[&str], at: &Process) -> Command {
+pub fn command(words: &[&str], at: &Process) -> Command {
     let mut command = ringdove();
     command.args([words[0], "--quic", &at.quic.to_string(), "--timeout", "3s"]).args(&words[1..]);
     command
 }
 
 #[track_caller]
-fn expect(words: &[&str], at: &Process, succeeds: bool, part: &str) {
+pub fn expect(words: &[&str], at: &Process, succeeds: bool, part: &str) {
     let output = command(words, at).output().unwrap();
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success() == succeeds && printed.contains(part), "{words:?}: {printed}");
 }
 
-fn url(node: &Process) -> String {
+pub fn url(node: &Process) -> String {
     format!("ringdove://{}", node.quic)
 }
 
@@ -48,6 +50,26 @@ fn a_backup_says_when_it_is_not_of_one_moment() {
     );
     expect(&["backup", file], &new, true, "as it was at 20");
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
+}
+
+#[test]
+fn both_clusters_show_the_state_of_an_import() {
+    let _permit = permit();
+    let (source, standby) = (node(&["--partitions", "4"]), node(&["--partitions", "4"]));
+    source.connect().words("ACL SETUSER annabel on >word +@all ~*").unwrap();
+    let _import = Child::start(&mut command(&["import", &url(&source), "--follow"], &standby));
+    let followed: &str = &format!("followed by {}, with a lag of", standby.quic);
+    for (at, part) in [(&standby, "last found equal"), (&standby, "annabel"), (&source, followed)] {
+        eventually(part, START_DEADLINE, || {
+            let printed = String::from_utf8(command(&["status"], at).output().unwrap().stdout).unwrap();
+            printed.contains(part).then_some(()).ok_or(printed)
+        });
+    }
+    let metrics: String = http::get(standby.admin, "/metrics").unwrap().body;
+    let gauge =
+        |name: &str| metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok());
+    assert!(gauge("ringdove_standby_equal_age_seconds") >= Some(0.0));
+    assert_eq!(["ringdove_standby_warnings", "ringdove_out_of_service"].map(gauge), [Some(1.0), Some(0.0)]);
 }
 
 #[test]

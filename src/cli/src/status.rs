@@ -1,11 +1,12 @@
 //! `ringdove status`: fetches the cluster's status from a node, over HTTP or QUIC, and prints it as text or JSON.
 
+mod roles;
+
 use crate::client::Connection;
 use crate::one_node::OneNode;
 use crate::{Failure, Outcome, block_on, http};
 use ringdove_core::resp::Reply;
 use ringdove_core::text::visible;
-use ringdove_server::admin_http::StandbyView;
 use ringdove_server::admin_http::{ClusterStatus, DatabaseView, Health, MemberView};
 use ringdove_server::config::{ByteSize, HostPort};
 use ringdove_server::node::status_requests::STATUS;
@@ -277,19 +278,7 @@ fn safety(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
         )?;
     }
     status.second_cluster.iter().try_for_each(|second| writeln!(text, "warning: {second}"))?;
-    status.standby.iter().try_for_each(|standby| write_standby(standby, text))
-}
-
-/// Writes why the cluster refuses writes, and how far a standby is behind.
-fn write_standby(standby: &StandbyView, text: &mut String) -> std::fmt::Result {
-    let Some(source) = &standby.source else {
-        let verb: &str = if standby.role == "switching" { "is about to take" } else { "has taken" };
-        return writeln!(text, "read-only: a standby {verb} this cluster's place");
-    };
-    let lag = standby.lag_ms.map(|lag_ms| format!(", {:.1} s behind", lag_ms as f64 / 1e3));
-    let copy = standby.copied_percent.map(|percent| format!(", copying keys ({percent} %)"));
-    writeln!(text, "standby of {}{}{}", visible(source), lag.unwrap_or_default(), copy.unwrap_or_default())?;
-    standby.problem.iter().try_for_each(|problem| writeln!(text, "warning: {}", visible(problem)))
+    roles::write(status, text)
 }
 
 /// Writes how much memory new writes may fill, if the rest is reserved for the replicas of a lost node.

@@ -68,8 +68,8 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Waits for the next event. Returns `None` if no more events will arrive, because the embedded node has stopped or
-    /// the client's runtime has shut down.
+    /// Waits for the next event. Returns `None` if no more events will arrive, because the embedded node has stopped,
+    /// the client's runtime has shut down, or the cluster has retired or begun its first copy as a standby.
     ///
     /// # Cancel safety
     /// Dropping the future loses no event.

@@ -104,6 +104,8 @@ impl Level {
     pub const OBSERVERS: Level = Level(5);
     /// From this level on, a node tags every write that it forwards, and repeats it after a failover.
     pub const FORWARD_TAGS: Level = Level(6);
+    /// From this level on, the catalog marks a standby whose first copy is incomplete.
+    pub const FIRST_COPY_MARK: Level = Level(6);
     /// Between nodes that support this level, a member names its seeds to a node without a cluster.
     pub const SEED_CLAIMS: Level = Level(6);
     /// From this level on, the catalog records the encodings of named maps.

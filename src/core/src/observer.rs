@@ -110,6 +110,8 @@ pub enum Change {
     Users(ImportId, Vec<Arc<User>>),
     /// Replaces the encodings of a standby's maps. Requires level 6.
     Encodings(ImportId, crate::catalog::Encodings),
+    /// Lets the standby with this id serve reads, because its first copy is complete. Version 0.3.0 refuses this change.
+    Copied(ImportId),
 }
 
 impl Request {

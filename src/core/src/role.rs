@@ -7,6 +7,10 @@
 //! [`Retired`](ClusterRole::Retired). Until then, the source opens again by itself, and the standby stays closed. A source never
 //! has the same `Switching` twice, so that change also proves that the source has accepted no write since the pause began.
 
+mod service;
+
+pub use service::OutOfService;
+
 use crate::catalog::Catalog;
 use crate::ids::{Incarnation, TableVersion};
 use serde::{Deserialize, Serialize};
@@ -47,18 +51,18 @@ pub enum ClusterRole {
         /// The addresses of the source, for operators.
         source: String,
     },
-    /// A standby is about to take this cluster's place. Writes wait meanwhile.
+    /// A successor, which is a standby or the target of an export, is about to take this cluster's place. Writes wait meanwhile.
     Switching {
-        /// The standby.
+        /// The successor.
         to: ImportId,
         /// Numbers the attempt: the version of this cluster's table that the import has seen last.
         attempt: TableVersion,
         /// A node opens the cluster again when it has known of the attempt for this long.
         pause_ms: u64,
     },
-    /// A standby has taken this cluster's place.
+    /// A successor has taken this cluster's place.
     Retired {
-        /// The standby.
+        /// The successor.
         to: ImportId,
     },
 }
@@ -71,13 +75,7 @@ impl ClusterRole {
 
     /// Whether a cluster with this role replaces its data by unrelated data when it takes the role `new`.
     pub(crate) fn gets_other_data(&self, new: &ClusterRole) -> bool {
-        match (self, new) {
-            (ClusterRole::Open, ClusterRole::Standby { .. }) => true,
-            (ClusterRole::Standby { of: old, .. }, ClusterRole::Standby { of: new, .. }) => {
-                !old.same_lineage(*new)
-            }
-            _ => false,
-        }
+        new.standby_id().is_some() && new.standby_id() != self.standby_id()
     }
 
     fn parse(text: &str) -> Option<ClusterRole> {
@@ -116,11 +114,9 @@ impl ClusterRole {
             ClusterRole::Standby { .. } => {
                 "READONLY You can't write against a read only replica. This cluster is a standby until `ringdove promote` opens it"
             }
-            ClusterRole::Switching { .. } => {
-                "TRYAGAIN A standby cluster is about to take this cluster's place"
-            }
+            ClusterRole::Switching { .. } => "TRYAGAIN A successor is about to take this cluster's place",
             _ => {
-                "READONLY You can't write against a read only replica. A standby cluster has taken this cluster's place"
+                "READONLY You can't write against a read only replica. This cluster is retired. Connect to its successor"
             }
         }
     }

@@ -43,6 +43,7 @@ mod replica_reads;
 mod restart;
 mod rests;
 mod rivals;
+mod roles;
 mod routing;
 mod scripts;
 mod seals;

@@ -21,7 +21,7 @@ use crate::reports::{News, Reports, Resume};
 use crate::standby::Standby;
 use futures_util::future::maybe_done;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::observer::{Cut, CutMode, HOME, Phase, Request, Status, Totals};
+use ringdove_core::observer::{Change, Cut, CutMode, HOME, Phase, Request, Status, Totals};
 use ringdove_core::role::{ClusterRole, ImportId};
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -257,7 +257,13 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         let checks = &mut self.reports.resume.checks;
         (checks.digest, checks.has_standby_lost) = (self.observer.latest().0.totals.digest, false);
         self.reports.phase = Phase::AtCut;
+        let is_first: bool = self.reports.status.lag_ms().is_none();
         self.report(News::Cut).await?;
+        if is_first {
+            // The standby notices the cut by itself, but the reply proves that all its nodes serve reads.
+            let _may_fail: Result<(), Error> =
+                ask(self.standby.link, HOME, &Request::Change(Change::Copied(self.since))).await;
+        }
         self.check_standby().await
     }
 

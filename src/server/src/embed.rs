@@ -336,7 +336,7 @@ impl Node {
     /// node.
     ///
     /// # Errors
-    /// Fails if a channel name is too long, or if the node has stopped.
+    /// Fails if a channel name is too long, if the node has stopped, or if the cluster is retired or an incomplete standby.
     ///
     /// # Cancel safety
     /// Dropping the future ends the subscription.
@@ -802,7 +802,7 @@ async fn take_calls(
     core.close_sink(number);
 }
 
-/// Registers a subscription, and passes messages to it until the subscriber drops it.
+/// Registers a subscription, and passes messages to it until the subscriber drops it or the cluster goes out of service.
 async fn listen(core: NodeCore, listener: Listener, reply: oneshot::Sender<Result<(), Error>>) {
     let Listener { kind, names, feed, ended } = listener;
     let feed = Arc::new(feed);
@@ -810,6 +810,9 @@ async fn listen(core: NodeCore, listener: Listener, reply: oneshot::Sender<Resul
     let number = core.open_sink(sink.clone());
     let names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
     let waits = core.with(|engine, now| {
+        if let Some(reason) = engine.view().out_of_service() {
+            return Err(CommandError::Text(reason.refusal().to_owned()));
+        }
         let registry = engine.registry_mut();
         registry.admit(number, &names)?;
         names.iter().for_each(|name| registry.subscribe(number, kind, name));
@@ -820,7 +823,11 @@ async fn listen(core: NodeCore, listener: Listener, reply: oneshot::Sender<Resul
     }
     let _gave_up =
         reply.send(waits.map(drop).map_err(|refusal: CommandError| Error::of_reply(&refusal.to_string())));
-    let _dropped = ended.await;
+    let mut tables = core.tables();
+    tokio::select! {
+        _dropped = ended => {}
+        Ok(_) = tables.wait_for(|table| table.catalog.out_of_service().is_some()) => {}
+    }
     core.close_sink(number);
 }
 

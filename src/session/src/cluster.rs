@@ -104,7 +104,8 @@ pub(crate) fn info(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
     let assigned = assigned_partitions * usize::from(SLOT_COUNT / table.settings.partitions);
     let live = table.members.values().filter(|member| member.status != MemberStatus::Down);
     let size = live.filter(|member| member.weight > 0).count();
-    let state = if served == usize::from(SLOT_COUNT) { "ok" } else { "fail" };
+    let is_ok: bool = served == usize::from(SLOT_COUNT) && table.catalog.out_of_service().is_none();
+    let state = if is_ok { "ok" } else { "fail" };
     let my_epoch = table.partitions.iter().filter(|assignment| assignment.primary == node_info.me());
     let my_epoch = my_epoch.map(|assignment| assignment.epoch.0).max().unwrap_or(0);
     let text = format!(

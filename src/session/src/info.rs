@@ -229,12 +229,12 @@ fn stats(text: &mut Text, Sources { stats, telemetry, .. }: &Sources<'_>) {
 
 fn replication(text: &mut Text, Sources { node_info, .. }: &Sources<'_>) {
     let (table, me) = (node_info.table(), node_info.me());
-    let master: Option<[String; 2]> = super::replicas::own_master(*node_info).map(super::sentinel::address);
+    let master = super::replicas::own_master(*node_info);
     text.line("role", if master.is_some() { "slave" } else { "master" });
-    if let Some([host, port]) = &master {
-        text.line("master_host", host);
-        text.line("master_port", port);
-        text.line("master_link_status", "up");
+    if let Some(master) = &master {
+        text.line("master_host", &master.host);
+        text.line("master_port", master.port);
+        text.line("master_link_status", if master.is_connected { "up" } else { "down" });
         text.line("slave_repl_offset", 0);
         text.line("slave_read_only", 0);
     }

@@ -22,12 +22,11 @@ pub(crate) const LATENCY_DIAGNOSIS: &[u8] =
 /// ROLE. Each node is the primary of some partitions and a replica of others, which Redis's model cannot express.
 pub(crate) fn role(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
     if let Some(master) = super::replicas::own_master(node_info) {
-        let [host, _] = super::sentinel::address(master);
         reply.array(5);
         reply.bulk(b"slave");
-        reply.bulk(host.as_bytes());
-        reply.integer(i64::from(master.resp.port()));
-        reply.bulk(b"connected");
+        reply.bulk(master.host.as_bytes());
+        reply.integer(i64::from(master.port));
+        reply.bulk(if master.is_connected { b"connected" } else { b"connect" });
         return reply.integer(0);
     }
     reply.array(3);

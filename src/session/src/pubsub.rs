@@ -25,11 +25,16 @@ pub(crate) fn subscribe(
     kind: Kind,
     names: &[&[u8]],
 ) -> Result<Answer, CommandError> {
-    let (sink, registry) = (cx.session.info.id.0, cx.host.registry());
     // A client that has not authenticated only gets here as a client of Sentinel.
     let is_for_sentinel = !cx.session.is_authenticated();
+    let has_events: bool = names.iter().any(|name| super::sentinel::is_event(name));
+    if let Some(reason) = cx.host.table().catalog.out_of_service().filter(|_| !is_for_sentinel && !has_events)
+    {
+        return Err(CommandError::Text(reason.refusal().to_owned()));
+    }
+    let (sink, registry) = (cx.session.info.id.0, cx.host.registry());
     if is_for_sentinel { registry.admit_to_sentinel(sink, names) } else { registry.admit(sink, names) }?;
-    if kind == Kind::Pattern && names.iter().any(|name| super::sentinel::is_event(name)) {
+    if kind == Kind::Pattern && has_events {
         registry.note_sentinel_client();
     }
     for name in names {

@@ -34,15 +34,27 @@ pub(crate) fn of_master<'a>(node_info: &'a (impl NodeInfo + ?Sized), master: &Me
     replicas
 }
 
+/// The master of a node that describes itself as a replica.
+pub(crate) struct OwnMaster {
+    pub host: String,
+    pub port: u16,
+    pub is_connected: bool,
+}
+
 /// The master of which this node describes itself as a replica. In cluster mode there is none, because each node is the
-/// master of some slots.
-pub(crate) fn own_master(node_info: &(impl NodeInfo + ?Sized)) -> Option<&Member> {
+/// master of some slots. A node that is out of service has an unknown master, so that no health check takes it for a master.
+pub(crate) fn own_master(node_info: &(impl NodeInfo + ?Sized)) -> Option<OwnMaster> {
+    if node_info.table().catalog.out_of_service().is_some() {
+        return Some(OwnMaster { host: "?".to_owned(), port: 0, is_connected: false });
+    }
     if !node_info.announces_replicas() || node_info.mode() != ServerMode::Standalone {
         return None;
     }
     // A node that cannot serve keeps its role, or clients would find two masters.
-    sentinel::master(node_info.table(), node_info.me(), sentinel::Condition::Serving)
-        .filter(|master| master.node != node_info.me())
+    let master: &Member = sentinel::master(node_info.table(), node_info.me(), sentinel::Condition::Serving)
+        .filter(|master| master.node != node_info.me())?;
+    let [host, _] = sentinel::address(master);
+    Some(OwnMaster { host, port: master.resp.port(), is_connected: true })
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use ringdove_commands::command::{CommandError, CommandSpec, Route, SentinelOp, S
 use ringdove_core::ids::NodeId;
 use ringdove_core::pubsub::Kind;
 use ringdove_core::resp::ReplyWriter;
+use ringdove_core::role::OutOfService;
 use ringdove_core::table::{Member, MemberStatus, Table};
 use std::fmt;
 
@@ -48,6 +49,15 @@ pub enum Condition {
     Starting,
     /// The node reaches no majority of the members, or has been declared down.
     CutOff,
+    /// The whole cluster sends its clients away.
+    OutOfService(OutOfService),
+}
+
+impl Condition {
+    /// Whether the node runs the commands of clients.
+    pub fn serves(self) -> bool {
+        matches!(self, Condition::Serving | Condition::Stopping)
+    }
 }
 
 impl fmt::Display for Condition {
@@ -57,6 +67,7 @@ impl fmt::Display for Condition {
             Condition::Stopping => "stopping",
             Condition::Starting => "starting",
             Condition::CutOff => "cut off from its cluster",
+            Condition::OutOfService(reason) => return reason.fmt(f),
         })
     }
 }
@@ -75,7 +86,7 @@ pub fn master(table: &Table, me: NodeId, condition: Condition) -> Option<&Member
 /// Returns the member `named`, unless the condition of node `me` forbids naming it.
 fn vouch_for(named: NodeId, table: &Table, me: NodeId, condition: Condition) -> Option<&Member> {
     match condition {
-        Condition::Starting | Condition::CutOff => None,
+        Condition::Starting | Condition::CutOff | Condition::OutOfService(_) => None,
         Condition::Stopping if named == me => None,
         Condition::Serving | Condition::Stopping => table.members.get(&named),
     }
@@ -142,7 +153,7 @@ fn write_reply(
         }
         (SentinelOp::MasterAddress, None, _) => reply.null_array(),
         (_, None, _) => return Err(CommandError::err("No such master with that name")),
-        (SentinelOp::CheckQuorum, ..) if matches!(condition, Condition::Starting | Condition::CutOff) => {
+        (SentinelOp::CheckQuorum, ..) if !condition.serves() => {
             return Err(CommandError::Text(format!("NOQUORUM This node is {condition}")));
         }
         (SentinelOp::CheckQuorum, ..) => reply.simple(&format!(
@@ -150,7 +161,11 @@ fn write_reply(
             others().count() + 1
         )),
         (.., None) => {
-            return Err(CommandError::Text(format!("IDONTKNOW This node is {condition}: ask another node")));
+            let other: &str =
+                if matches!(condition, Condition::OutOfService(_)) { "cluster" } else { "node" };
+            return Err(CommandError::Text(format!(
+                "IDONTKNOW This node is {condition}: ask another {other}"
+            )));
         }
         (SentinelOp::MasterAddress, _, Some(master)) => reply.bulk_array(address(master).iter()),
         (SentinelOp::Master, Some(name), Some(master)) => describe_master(name, master, host, reply),

@@ -67,7 +67,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// Fails if a name is too long, or no node can be reached before the deadline.
+    /// Fails if a name is too long, no node can be reached before the deadline, or the cluster is retired or an incomplete standby.
     ///
     /// # Cancel safety
     /// Dropping the future ends the subscription.

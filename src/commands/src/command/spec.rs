@@ -173,6 +173,8 @@ impl Flags {
     pub const OBSERVER: Flags = Flags(1 << 26);
     /// The command writes, but does not end the [reservation](ringdove_store::Reservation) of its key.
     pub const KEEPS_RESERVATIONS: Flags = Flags(1 << 27);
+    /// A read of `ringdove backup`, which a cluster answers even if it is [out of service](ringdove_core::role::OutOfService).
+    pub const BACKUP: Flags = Flags(1 << 28);
 
     const NAMES: [(Flags, &'static str); 10] = [
         (Flags::WRITE, "write"),

@@ -260,7 +260,10 @@ impl Table {
                 if ClusterRole::of(&self.catalog).gets_other_data(&change.new) {
                     Arc::make_mut(&mut self.catalog.0).replace_encodings(&Encodings::new());
                 }
-                let settings = change.settings(&self.catalog, self.incarnation);
+                let mut settings = change.settings(&self.catalog, self.incarnation);
+                if self.level >= Level::FIRST_COPY_MARK {
+                    settings.extend(self.catalog.marks_for(&change.new));
+                }
                 Arc::make_mut(&mut self.catalog.0).apply(&CatalogChange::Configure(settings));
             }
             change => Arc::make_mut(&mut self.catalog.0).apply(change),

@@ -12,6 +12,7 @@ use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::pubsub::{Census, Subscribers};
+use ringdove_core::role::OutOfService;
 use ringdove_core::script::{CountingStopwatch, Stopwatch};
 use ringdove_core::table::{Assignment, ClusterSettings, MemberStatus, Survival, Table};
 use ringdove_core::time::Now;
@@ -71,6 +72,8 @@ pub struct NodeView {
     pub pause: Pause,
     /// Whether the table gives the cluster a role in which it refuses the writes of clients.
     pub is_read_only: bool,
+    /// Why the cluster refuses their reads as well, if it does.
+    pub out_of_service: Option<OutOfService>,
     /// The incarnation in fencing tokens.
     pub token_incarnation: Incarnation,
     /// Observers receive nothing before this time, because they have reached their rate limit.
@@ -117,6 +120,7 @@ impl NodeView {
             unanswered_keys: super::UnansweredKeys::None,
             pause: Pause::default(),
             is_read_only: false,
+            out_of_service: None,
             token_incarnation: Incarnation(0),
             observers_wait_until_us: 0,
             subscribers: Arc::default(),
@@ -138,6 +142,7 @@ impl NodeView {
         let before = std::mem::replace(&mut self.table, table);
         self.pause = Pause::of(&self.table.catalog);
         self.is_read_only = self.table.catalog.is_read_only();
+        self.out_of_service = self.table.catalog.out_of_service();
         self.token_incarnation = self.table.catalog.token_incarnation(self.table.incarnation);
         self.replicas_min = self.table.replicas_needed_by(self.me);
         let owners = self.table.owners().count();
@@ -158,6 +163,7 @@ impl NodeView {
             table,
             pause,
             is_read_only,
+            out_of_service: self.out_of_service,
             token_incarnation,
             replicas_min,
             reserved_part,

@@ -159,8 +159,9 @@ impl Engine {
         }
         self.node.pubsub.publish_cluster_events(&mut self.node.cx, &before, &table);
         if before.places != table.places {
-            self.node.clients.announce_swap(&mut self.node.cx);
+            self.node.clients.empty_outdated_caches(&mut self.node.cx);
         }
+        self.role_installed(&before);
         self.journal().write_entry();
         // A node that enters a cluster may have forgotten an ended history, which must not return after a kill.
         self.journal().write_notes();

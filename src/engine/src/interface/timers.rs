@@ -148,6 +148,7 @@ impl Engine {
             self.forget_cluster(reason);
         }
         self.tick_rivals();
+        self.tick_first_copy();
         if self.node.voting.is_leader() {
             self.node.report_foreign_members(now);
         }

@@ -146,6 +146,7 @@ impl Lane {
         self.release_notifications();
         self.observe(table.notifications);
         let replicas_min: usize = self.state.view.replicas_min();
+        let out_of_service = self.state.view.out_of_service;
         let before = self.state.view.set_table(table.clone());
         // Skipped tables matter only below protocol level `STAND_INS`. From that level on, a primary lets no new
         // replica complete until it has reattached the learners of earlier epochs.
@@ -161,7 +162,7 @@ impl Lane {
                 && before.partitions.get(partition.id.index()) == Some(assignment);
             // An old replica may have become unnecessary through a change elsewhere in the table.
             let is_kept = matches!(partition.role, Role::Unassigned) && partition.replica.is_some();
-            if !is_unchanged || !has_same_members {
+            if !is_unchanged || !has_same_members || out_of_service != self.state.view.out_of_service {
                 partition.note_readers(&self.state, &before);
                 partition.update_reader(&self.state);
             }

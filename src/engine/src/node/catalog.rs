@@ -363,10 +363,15 @@ impl CatalogClient {
     fn end_overdue_switch(&mut self, view: &NodeView) {
         if let Some((role, _)) = self.switch.as_ref().filter(|(_, until_us)| view.now.mono_us >= *until_us) {
             let change = CatalogChange::Role(RoleChange::new(role.clone(), ClusterRole::Open));
-            let sent = self.in_flight.iter().flat_map(|sent| &sent.waiters);
-            if !self.queued.iter().chain(sent).any(|waiter| *waiter.update.change() == change) {
-                self.queued.push_back(self.waiters.add(view, None, CatalogUpdate::of(change)));
-            }
+            self.propose(view, change);
+        }
+    }
+
+    /// Queues a change for which no client waits, unless the same change is under way.
+    pub(crate) fn propose(&mut self, view: &NodeView, change: CatalogChange) {
+        let sent = self.in_flight.iter().flat_map(|sent| &sent.waiters);
+        if !self.queued.iter().chain(sent).any(|waiter| *waiter.update.change() == change) {
+            self.queued.push_back(self.waiters.add(view, None, CatalogUpdate::of(change)));
         }
     }
 

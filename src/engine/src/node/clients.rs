@@ -301,8 +301,8 @@ impl Clients {
         }
     }
 
-    /// Empties the caches after SWAPDB, before the command's reply.
-    pub(crate) fn announce_swap(&mut self, cx: &mut Context) {
+    /// Empties the caches after SWAPDB, or when the cluster goes out of service, before that change is acknowledged.
+    pub(crate) fn empty_outdated_caches(&mut self, cx: &mut Context) {
         self.update_coverage(cx);
         self.deliver_invalidations(cx);
     }
@@ -312,7 +312,9 @@ impl Clients {
         let learns_of_failovers: bool = learns_of_changes(cx) && !may_be_left_behind(cx);
         let Clients { tracking, subscriptions, .. } = self;
         tracking.update_coverage(view, |node| {
-            learns_of_failovers && (node == view.me || subscriptions.hears(view, node))
+            learns_of_failovers
+                && view.out_of_service.is_none()
+                && (node == view.me || subscriptions.hears(view, node))
         });
     }
 

@@ -159,6 +159,10 @@ impl Node {
             append_error(out, "ERR The channel's name or the message is too long");
             return Submitted::Done;
         }
+        if let Some(reason) = self.cx.view.out_of_service {
+            append_error(out, reason.refusal());
+            return Submitted::Done;
+        }
         // Only a responsive peer with a full queue makes the publisher retry: that peer does receive messages, but too
         // slowly.
         let is_slow = |(node, peer): (NodeId, &Peer)| {

@@ -175,7 +175,7 @@ impl Partition {
         let (me, table) = (lane.view.me, &lane.view.table);
         let held: Option<&Assignment> =
             table.assignment(self.id).filter(|_| readers(table, self.id).any(|node| node == me));
-        self.reader = held.map(|held| Reader {
+        self.reader = held.filter(|_| lane.view.out_of_service.is_none()).map(|held| Reader {
             givers: held.ack_set().filter(|&node| node != me).collect(),
             uncommitted: None,
         });

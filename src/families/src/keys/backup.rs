@@ -14,7 +14,7 @@ use ringdove_core::resp::ReplyWriter;
 use ringdove_store::ScanLimit;
 use std::collections::BTreeMap;
 
-const FLAGS: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES);
+const FLAGS: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::BACKUP);
 /// A page ends after the entry that brings it to this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
 /// Collections of more bytes than this are read in pieces, with RD.PIECE.

@@ -140,6 +140,7 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
         critical_zones: Vec::new(),
         second_cluster: None,
         standby: None,
+        followed_by: Vec::new(),
         counters: [("commands".to_owned(), 1_234_567 + tick * 9_000)].into(),
     }
 }
@@ -186,7 +187,7 @@ pub async fn answer(nodes: usize, mut requests: mpsc::Receiver<AdminRequest>) {
             AdminRequest::Readiness(answer) => {
                 let reasons =
                     if is_healing(nodes) { vec!["3 replicas are not in sync".to_owned()] } else { vec![] };
-                answer.send(Readiness { ready: reasons.is_empty(), reasons, voters: None }).is_err()
+                answer.send(Readiness { ready: reasons.is_empty(), reasons, ..Readiness::default() }).is_err()
             }
             AdminRequest::PendingReplicas(answer) => answer.send(0).is_err(),
             AdminRequest::Metrics(answer) => {

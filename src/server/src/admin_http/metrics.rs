@@ -251,18 +251,30 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
     describe_standby(status, metrics);
 }
 
-/// Writes whether the cluster refuses writes, and how far a standby is behind.
+/// Writes what the cluster refuses, and the state of a standby's import.
 fn describe_standby(status: &ClusterStatus, metrics: &mut Metrics) {
     let standby = status.standby.as_ref().filter(|standby| standby.source.is_some());
     metrics
         .gauge(
             "ringdove_read_only",
-            "1 if the cluster refuses writes, because it is a standby or has been replaced by one.",
+            "1 if the cluster refuses writes, because it is a standby, is switching or is retired.",
         )
         .sample(&[], f64::from(u8::from(status.standby.is_some())));
     metrics
         .gauge("ringdove_standby_lag_seconds", "How far a standby is behind its source; -1 until its first copy is complete, and 0 in other clusters.")
         .sample(&[], standby.map_or(0.0, |standby| standby.lag_ms.map_or(-1.0, |lag_ms| lag_ms as f64 / 1e3)));
+    metrics
+        .gauge("ringdove_standby_equal_age_seconds", "How long ago a standby was last found equal to its source; -1 if it never was, and 0 in other clusters.")
+        .sample(&[], standby.map_or(0.0, |standby| standby.equal_age_ms.map_or(-1.0, |age_ms| age_ms as f64 / 1e3)));
+    metrics
+        .gauge("ringdove_standby_warnings", "Warnings of a standby's import, which `ringdove status` lists.")
+        .sample(&[], standby.map_or(0, |standby| standby.warnings.len()) as f64);
+    metrics
+        .gauge(
+            "ringdove_out_of_service",
+            "1 if the cluster sends its clients away, because it is retired or an incomplete standby.",
+        )
+        .sample(&[], f64::from(status.standby.as_ref().is_some_and(|it| it.is_out_of_service)));
 }
 
 /// Writes the metrics of the locks of distributed transactions.

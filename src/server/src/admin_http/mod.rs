@@ -15,7 +15,7 @@ pub use status::{
     AsideView, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DataDirectoryView,
     DatabaseView, Health, HotPartitionView, LocksView, LongCommandView, MemberView, MigrationStatus,
     PartitionView, PartitionsStatus, Readiness, ReplayView, SettingsStatus, StandbyView, Standing,
-    ThreadView, WaitingView,
+    SubscriberView, ThreadView, WaitingView,
 };
 
 use axum::Router;
@@ -149,6 +149,8 @@ async fn partitions(State(source): State<AdminSource>) -> Response {
 ///   cluster.
 /// - `safe-to-stop=1`: the cluster would keep its data and its majority without any one more node.
 /// - `caught-up=1`: this node has all the replicas that it is going to receive.
+///
+/// Restarts wait for these three checks, so they also pass in a cluster that sends its clients away.
 async fn readyz(State(source): State<AdminSource>, uri: Uri) -> Response {
     match unmet_conditions(&source, uri.query().unwrap_or_default()).await {
         None => unavailable(),
@@ -161,15 +163,18 @@ async fn readyz(State(source): State<AdminSource>, uri: Uri) -> Response {
 
 /// The reasons why `/readyz` fails with this query string. Returns `None` if the node doesn't answer.
 async fn unmet_conditions(source: &AdminSource, query: &str) -> Option<Vec<String>> {
-    let Readiness { mut reasons, voters, .. } = ask(source, AdminRequest::Readiness).await?;
-    if is_set(query, "cluster") {
+    let Readiness { mut reasons, voters, out_of_service, .. } = ask(source, AdminRequest::Readiness).await?;
+    let checks: [bool; 3] = ["cluster", "safe-to-stop", "caught-up"].map(|name| is_set(query, name));
+    reasons.extend(out_of_service.filter(|_| !checks.contains(&true)));
+    let [cluster, safe_to_stop, caught_up] = checks;
+    if cluster {
         let status = ask(source, AdminRequest::Cluster).await?;
         reasons.extend(status.missing_copies().into_iter().chain(voters).chain(status.second_cluster));
     }
-    if is_set(query, "safe-to-stop") {
+    if safe_to_stop {
         reasons.extend(ask(source, AdminRequest::Cluster).await?.stop_obstacles?);
     }
-    if is_set(query, "caught-up") {
+    if caught_up {
         let pending = ask(source, AdminRequest::PendingReplicas).await?;
         reasons
             .extend((pending > 0).then(|| format!("this node has yet to receive {pending} of its replicas")));

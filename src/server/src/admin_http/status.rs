@@ -99,9 +99,12 @@ pub struct ClusterStatus {
     /// Describes a second cluster that the seeds of some node connect to this one, and what to do about it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_cluster: Option<String>,
-    /// Present if the cluster refuses writes, because it is a standby or has been replaced by one.
+    /// Present if the cluster refuses writes, because it is a standby, is switching or is retired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby: Option<StandbyView>,
+    /// The standbys and exports that have followed the cluster in the last hour.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub followed_by: Vec<SubscriberView>,
     /// The answering node's counters since its start, by name.
     pub counters: BTreeMap<String, u64>,
 }
@@ -118,7 +121,7 @@ pub struct CriticalZoneView {
 /// The role of a cluster that refuses writes, and the progress of its import.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandbyView {
-    /// `standby`, `switching` while a standby is about to replace the cluster, or `retired` afterwards.
+    /// `standby`, `switching` while a successor is about to replace the cluster, or `retired` afterwards.
     pub role: String,
     /// The addresses of the cluster that a standby follows.
     pub source: Option<String>,
@@ -128,6 +131,25 @@ pub struct StandbyView {
     pub copied_percent: Option<u8>,
     /// Why the import does not advance.
     pub problem: Option<String>,
+    /// Whether the cluster sends its clients away, because it is retired or its first copy is incomplete.
+    #[serde(default)]
+    pub is_out_of_service: bool,
+    /// How long ago the import last found both clusters equal, in milliseconds. Absent if it never has.
+    pub equal_age_ms: Option<u64>,
+    /// What the import has noticed that matters for a switch, such as users that the standby lacks.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+/// A standby or an export that follows the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubscriberView {
+    /// The description that the import or the export gives of its target.
+    pub name: String,
+    /// The lag that it has reported last, in milliseconds. Absent until its first copy is complete.
+    pub lag_ms: Option<u64>,
+    /// The time since that report, in milliseconds.
+    pub silent_ms: u64,
 }
 
 /// A script that was undone because it reached beyond the keys that it may use.
@@ -540,6 +562,8 @@ pub struct Readiness {
     pub reasons: Vec<String>,
     /// Why the set of Raft voters is incomplete; `None` if it is complete.
     pub voters: Option<String>,
+    /// Why the whole cluster sends its clients away, if it does.
+    pub out_of_service: Option<String>,
 }
 
 /// Serializes a `u64` as 16 hexadecimal digits.

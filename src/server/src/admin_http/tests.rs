@@ -65,7 +65,9 @@ async fn readiness_of_the_cluster_is_asked_for() {
         while let Some(request) = requests.recv().await {
             match request {
                 AdminRequest::Readiness(answer) => {
-                    answer.send(Readiness { ready: true, reasons: Vec::new(), voters: None }).unwrap();
+                    answer
+                        .send(Readiness { ready: true, reasons: Vec::new(), ..Readiness::default() })
+                        .unwrap();
                 }
                 AdminRequest::Cluster(answer) => answer.send(fake::cluster(5, 0)).unwrap(),
                 other => panic!("{other:?}"),

@@ -10,7 +10,7 @@ use super::{NodeCore, data_directory};
 use crate::admin_http::{
     AdminRequest, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DatabaseView,
     MemberView, Metrics, MigrationStatus, PartitionView, PartitionsStatus, Readiness, SettingsStatus,
-    Standing, describe,
+    Standing, SubscriberView, describe,
 };
 use crate::process;
 use crate::quic::Mesh;
@@ -64,7 +64,7 @@ pub async fn answer(
     let mut was_ready = Incarnation(0);
     let mut was_caught_up = Incarnation(0);
     let standby = StandbyWatch::default();
-    let mut watching = std::pin::pin!(standby.run(&core));
+    let mut watching = std::pin::pin!(standby.run(&core, &front));
     let status_now = |rates: &Rates, load: &Load| {
         let status = core.inspect(|engine, now| ClusterStatus {
             long_commands: load::long_commands(engine, now),
@@ -72,7 +72,8 @@ pub async fn answer(
             locks: load::locks(engine, now),
             waiting: load::waiting(engine),
             cross_slot_script: cross_slot_script(engine, now),
-            standby: standby.view(&ClusterRole::of(&engine.table().catalog)),
+            standby: standby
+                .view(&ClusterRole::of(&engine.table().catalog), front.out_of_service(engine).is_some()),
             ..cluster(engine, started_with, rates)
         });
         ClusterStatus { data_folder: data_directory::view(&core), threads: load.threads(&core), ..status }
@@ -85,7 +86,7 @@ pub async fn answer(
                 load.sample(&core);
                 core.inspect(|engine, now| {
                     rates.sample(engine, now);
-                    readiness(engine, &mut was_ready);
+                    readiness(engine, &front, &mut was_ready);
                 });
             }
             () = &mut watching => return,
@@ -101,8 +102,8 @@ pub async fn answer(
                     }
                     AdminRequest::Readiness(reply) => {
                         let _ = reply.send(match data_directory::reading(&core) {
-                            Some(reason) => Readiness { ready: false, reasons: vec![reason], voters: None },
-                            None => core.inspect(|engine, _| readiness(engine, &mut was_ready)),
+                            Some(reason) => Readiness { reasons: vec![reason], ..Readiness::default() },
+                            None => core.inspect(|engine, _| readiness(engine, &front, &mut was_ready)),
                         });
                     }
                     AdminRequest::PendingReplicas(reply) => {
@@ -304,6 +305,10 @@ fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates)
         waiting: Vec::new(),
         cross_slot_script: None,
         standby: None,
+        followed_by: engine
+            .subscribers()
+            .map(|(it, silent_ms)| SubscriberView { name: it.name.clone(), lag_ms: it.lag_ms, silent_ms })
+            .collect(),
         migrations: migrations(engine, rates),
         copying: copying(engine, rates),
         moves_wanted: leader_load.map_or(0, |load| load.moves_wanted),
@@ -548,7 +553,7 @@ fn pending_replicas(engine: EngineView<'_>, was_caught_up: &mut Incarnation) -> 
 ///
 /// Once the node has been ready in a cluster, it stays ready while it rebuilds replicas that other nodes lost. All
 /// nodes rebuild at the same time, so otherwise no node would be ready.
-fn readiness(engine: EngineView<'_>, was_ready: &mut Incarnation) -> Readiness {
+fn readiness(engine: EngineView<'_>, front: &RespServer, was_ready: &mut Incarnation) -> Readiness {
     let table = engine.table();
     let mut reasons = Vec::new();
     match table.members.get(&engine.me()) {
@@ -581,5 +586,6 @@ fn readiness(engine: EngineView<'_>, was_ready: &mut Incarnation) -> Readiness {
     if reasons.is_empty() {
         *was_ready = table.incarnation;
     }
-    Readiness { ready: reasons.is_empty(), reasons, voters: pending_voters(table) }
+    let out_of_service = front.out_of_service(engine).map(|reason| format!("this node is {reason}"));
+    Readiness { ready: reasons.is_empty(), reasons, voters: pending_voters(table), out_of_service }
 }

@@ -128,6 +128,12 @@ async fn serve(
                     break Ok(());
                 }
                 let table = tables.borrow_and_update().clone();
+                // The client subscribes again, and is told why that fails.
+                if table.catalog.out_of_service().is_some()
+                    && core.inspect(|engine, _| !engine.registry().counts(number).is_none())
+                {
+                    break Ok(());
+                }
                 session.push_view(view_of(&table, zone.as_deref()));
                 let awaited = maps.0.len();
                 maps.open(&table, &mut session);
@@ -355,6 +361,9 @@ impl ClientHost for Host<'_> {
         let kind = if is_pattern { Kind::Pattern } else { Kind::Channel };
         let command: [&[u8]; 2] = [if is_pattern { b"PSUBSCRIBE" } else { b"SUBSCRIBE" }, name];
         self.calls.check(&command, self.access.table()).map_err(|denial| denial.to_string())?;
+        if let Some(reason) = self.access.table().catalog.out_of_service() {
+            return Poll::Ready(Err(reason.refusal().to_owned()));
+        }
         let (sink, registry) = (self.access.sink(), self.access.registry());
         registry.admit(sink, &[name]).map_err(|refusal| refusal.to_string())?;
         registry.subscribe(sink, kind, name);

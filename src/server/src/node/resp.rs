@@ -68,6 +68,8 @@ pub struct RespServer {
     /// Whether `CONFIG SET requirepass` has replaced the password with which the node would restart.
     has_temporary_password: AtomicBool,
     is_stopping: AtomicBool,
+    /// Whether the progress that this node has read last is that of a standby in its first copy.
+    lacks_first_copy: AtomicBool,
     saves: Mutex<SaveStats>,
     read_ahead: ReadAhead,
     clients_max: u32,
@@ -160,6 +162,7 @@ impl RespServer {
             stored: Mutex::default(),
             has_temporary_password: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
+            lacks_first_copy: AtomicBool::new(false),
             saves: Mutex::default(),
             clients_max,
             password: Published::new(config.require_pass.clone()),

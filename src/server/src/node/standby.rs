@@ -2,6 +2,7 @@
 
 use super::NodeCore;
 use super::reply_queue::ReplyQueue;
+use super::resp::RespServer;
 use crate::admin_http::StandbyView;
 use ringdove_core::ids::MapId;
 use ringdove_core::observer::{self, HOME, Phase, Request, Status};
@@ -22,7 +23,7 @@ pub(super) struct StandbyWatch(RefCell<Option<(Status, Instant)>>);
 
 impl StandbyWatch {
     /// Reads the progress for as long as the cluster is a standby. Ends when the node stops.
-    pub async fn run(&self, core: &NodeCore) {
+    pub async fn run(&self, core: &NodeCore, front: &RespServer) {
         let mut tables = core.tables();
         while tables
             .wait_for(|table| matches!(ClusterRole::of(&table.catalog), ClusterRole::Standby { .. }))
@@ -30,6 +31,7 @@ impl StandbyWatch {
             .is_ok()
         {
             if let Some(status) = read(core).await {
+                front.set_lacks_first_copy(status.role.standby_id().is_some() && status.lag_ms().is_none());
                 self.0.replace(Some((status, Instant::now())));
             }
             tokio::time::sleep(POLL).await;
@@ -37,8 +39,8 @@ impl StandbyWatch {
     }
 
     /// Describes a cluster with this role; `None` if it is open.
-    pub fn view(&self, role: &ClusterRole) -> Option<StandbyView> {
-        let view = StandbyView { role: role.name().to_owned(), ..StandbyView::default() };
+    pub fn view(&self, role: &ClusterRole, is_out_of_service: bool) -> Option<StandbyView> {
+        let view = StandbyView { role: role.name().to_owned(), is_out_of_service, ..StandbyView::default() };
         let ClusterRole::Standby { since, source, .. } = role else {
             return (*role != ClusterRole::Open).then_some(view);
         };
@@ -53,7 +55,10 @@ impl StandbyWatch {
         let silent_ms: u64 = status.now_ms.saturating_sub(progress.recorded_ms) + unread_ms;
         let silent_s: Option<u64> = (silent_ms >= SILENCE_MS).then_some(silent_ms / 1_000);
         Some(StandbyView {
-            lag_ms: status.lag_ms().map(|lag_ms| lag_ms + unread_ms),
+            // Scripts take a lag as the sign that the standby serves reads.
+            lag_ms: status.lag_ms().filter(|_| !is_out_of_service).map(|lag_ms| lag_ms + unread_ms),
+            equal_age_ms: status.findings.equal_ms.map(|ms| status.now_ms.saturating_sub(ms) + unread_ms),
+            warnings: status.findings.warnings.clone(),
             copied_percent: if let Phase::Copying { percent } = progress.phase {
                 Some(percent)
             } else {

@@ -54,6 +54,7 @@ pub(super) fn submit(
                 ));
             }
             Change::Encodings(import, all) => CatalogUpdate::of(CatalogChange::Encodings(import, all)),
+            Change::Copied(standby) => CatalogUpdate::of(CatalogChange::first_copy(standby, true)),
             Change::Libraries(import, sources) => {
                 CatalogUpdate::follow(import, sources.into_iter().map(|code| code.0).collect())
             }

@@ -175,7 +175,11 @@ impl Translation {
             host.refresh_maps(self.first);
             return Submitted::Pending(0);
         }
-        if !is_answered && host.table().catalog.is_read_only() {
+        if let Some(reason) = host.table().catalog.out_of_service().filter(|_| is_answered) {
+            // The map may exist in the other cluster.
+            out.truncate(start);
+            ReplyWriter::new(out, self.proto).error(reason.refusal());
+        } else if !is_answered && host.table().catalog.is_read_only() {
             reply.error(ClusterRole::of(&host.table().catalog).refusal());
         } else if !is_answered {
             let error = invalid(format!("there are {MAP_COUNT_MAX} maps already, and no more are possible"));

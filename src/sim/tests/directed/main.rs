@@ -40,6 +40,7 @@ mod model;
 mod mutants;
 mod notifications;
 mod offline;
+mod out_of_service;
 mod paged_strings;
 mod pair;
 mod partial;

@@ -284,8 +284,8 @@ impl Partition {
             return;
         }
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        if primary.observers.has_become_read_only(cx.lane) {
-            // The commands run again, which refuses those that write.
+        if primary.observers.has_become_read_only(cx.lane) || cx.lane.view.out_of_service.is_some() {
+            // The commands run again, which refuses those that the cluster's role forbids.
             primary.hand_over_blocked(cx.lane);
         }
         let Some(blocked) = &mut primary.blocked else { return };

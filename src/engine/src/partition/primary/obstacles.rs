@@ -67,10 +67,11 @@ impl Primary {
         self.obstacle_to_logging(lane, false)
     }
 
-    /// Like [`Primary::obstacle_to`], for a blocked command or a paused script. The cluster may have become read-only since the
+    /// Like [`Primary::obstacle_to`], for a blocked command or a paused script. The cluster's role may have changed since the
     /// operation began.
     pub(super) fn obstacle_to_continuing(&self, cx: &Context<'_>, op: &Op<'_>) -> Option<WaitReason> {
-        let is_refused: bool = cx.lane.view.is_read_only && op.spec.is_write();
+        let is_refused: bool =
+            cx.lane.view.is_read_only && (op.spec.is_write() || cx.lane.view.out_of_service.is_some());
         is_refused.then_some(WaitReason::Switch).or_else(|| self.obstacle_to(cx, op))
     }
 

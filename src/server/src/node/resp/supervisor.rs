@@ -5,7 +5,9 @@ use super::sink::Client;
 use super::{RespServer, RespThread};
 use crate::config::ServerMode;
 use crate::node::{ReplySink, parameters};
+use ringdove_core::ids::Level;
 use ringdove_core::pubsub::Publication;
+use ringdove_core::role::{ClusterRole, OutOfService};
 use ringdove_core::table::Member;
 use ringdove_engine::interface::EngineView;
 use ringdove_session::StoredParameters;
@@ -39,10 +41,26 @@ impl RespServer {
         self.is_stopping.store(true, Relaxed);
     }
 
+    /// Notes whether the progress of the cluster's import shows an incomplete first copy.
+    pub fn set_lacks_first_copy(&self, lacks: bool) {
+        self.lacks_first_copy.store(lacks, Relaxed);
+    }
+
+    /// Why the cluster sends its clients away. Below level 6, only the progress shows that a standby is incomplete.
+    pub fn out_of_service(&self, engine: EngineView<'_>) -> Option<OutOfService> {
+        let table = engine.table();
+        let is_incomplete: bool = table.level < Level::FIRST_COPY_MARK
+            && self.lacks_first_copy.load(Relaxed)
+            && ClusterRole::of(&table.catalog).standby_id().is_some();
+        engine.out_of_service().or(is_incomplete.then_some(OutOfService::Incomplete))
+    }
+
     /// Whether the node can serve clients.
     pub(super) fn condition(&self, engine: EngineView<'_>) -> Condition {
         let table = engine.table();
-        if engine.is_loading() || table.incarnation.0 == 0 || engine.waits_for().is_some() {
+        if let Some(reason) = self.out_of_service(engine) {
+            Condition::OutOfService(reason)
+        } else if engine.is_loading() || table.incarnation.0 == 0 || engine.waits_for().is_some() {
             Condition::Starting
         } else if !table.is_live(engine.me()) || !engine.sees_majority() {
             Condition::CutOff
@@ -148,15 +166,17 @@ impl RespThread {
     }
 
     /// Ends the connections of a node that cannot serve while another node might. Clients of Sentinel and of load
-    /// balancers look for another node only when they lose their connection. Cluster clients move by themselves.
+    /// balancers look for another node only when they lose their connection. Cluster clients move by themselves,
+    /// but only within their cluster.
     async fn dismiss_if_unable(&self, watch: &mut Watch) {
         let condition = self.server.core.inspect(|engine, _| {
             let has_alternative =
                 !self.server.config.lock().seeds.is_empty() || engine.table().members.len() > 1;
-
-            (has_alternative && do_clients_stay(engine)).then(|| self.server.condition(engine))
+            let must_move: bool =
+                engine.out_of_service().is_some() || (has_alternative && do_clients_stay(engine));
+            must_move.then(|| self.server.condition(engine))
         });
-        let Some(condition @ (Condition::Starting | Condition::CutOff)) = condition else {
+        let Some(condition) = condition.filter(|condition| !condition.serves()) else {
             (watch.dismisses_at, watch.has_logged) = (None, false);
             return;
         };

@@ -10,11 +10,13 @@
 //! - `freeze.rs`: a partition's part in a cut, which `node/cuts.rs` coordinates.
 //! - `cut.rs`: the coordinator of a cut at level 5.
 //! - `room.rs`: whether a standby has memory for the writes of its import.
-//! - `standby.rs`: the writes of an import, and the refusal of all other writes.
+//! - `standby.rs`: the writes of an import.
+//! - `refusals.rs`: what a cluster that is not open refuses.
 
 mod cut;
 mod freeze;
 mod pull;
+mod refusals;
 mod room;
 mod standby;
 

@@ -1,16 +1,14 @@
-//! The primary of a cluster that is not open: applies the records of an import, stores its progress, and refuses other writes.
+//! The primary of a standby: applies the records of an import, and stores its progress.
 //!
 //! **Invariant:** a partition applies each record of the source at most once, and applies a batch only directly after the
 //! predecessor that the batch names. It stores how far it has come in the same operation as the records.
 
-use super::super::transactions::{APPLIED_KEY, PROGRESS_KEY, RESUME_KEY, vote_to_start_again};
+use super::super::transactions::{APPLIED_KEY, PROGRESS_KEY, RESUME_KEY};
 use super::super::{Context, Executed, Primary};
 use super::{Asked, room, write_reply};
 use crate::context::{Release, ReleaseCondition};
 use crate::partition::RecordWork;
-use crate::waiting::{ReplyTo, WaitReason};
-use ringdove_commands::command::Flags;
-use ringdove_commands::op::{Op, append_error};
+use crate::waiting::ReplyTo;
 use ringdove_core::ids::{MapId, Sequence, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
@@ -225,42 +223,6 @@ impl Update {
 }
 
 impl Primary {
-    /// Refuses or parks an operation that a cluster with this role must not run. Returns `None` if the operation may run.
-    pub(in crate::partition::primary) fn refuse_if_read_only(
-        &mut self,
-        cx: &mut Context<'_>,
-        asked: &mut Asked<'_>,
-    ) -> Option<Executed> {
-        let op: &Op<'_> = asked.op;
-        if !cx.lane.view.is_read_only || !op.spec.is_write() {
-            return None;
-        }
-        // A transaction that has been decided is completed, and no further one is decided.
-        let step: Option<&[u8]> = op.args.get(1).copied().filter(|_| op.spec.flags.has(Flags::DISTRIBUTED));
-        let is_prepare: bool = step == Some(b"PREPARE");
-        if step.is_some_and(|step| step != b"RUN") && !is_prepare {
-            return None;
-        }
-        if cx.is_sealed {
-            return Some(Executed::NotNow(WaitReason::Failover));
-        }
-        if let Some(executed) = self.answer_retry(cx, asked) {
-            return Some(executed);
-        }
-        match ClusterRole::of(&cx.lane.view.table.catalog) {
-            // A transaction must not keep its locks during the pause.
-            ClusterRole::Switching { .. } if is_prepare => {
-                asked.out.extend(vote_to_start_again());
-                Some(Executed::Done)
-            }
-            ClusterRole::Switching { .. } => Some(Executed::NotNow(WaitReason::Switch)),
-            role => {
-                append_error(asked.out, role.refusal());
-                Some(Executed::Done)
-            }
-        }
-    }
-
     /// Sends a reply once the `logged` records, and all earlier ones, are committed.
     fn conclude_request<T: Serialize>(
         &mut self,
