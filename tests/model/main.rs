@@ -1,5 +1,5 @@
-//! Checks the Promela models of recovery, distributed transactions, reads at followers and repeated commands in
-//! `tests/model` with Spin.
+//! Checks the Promela models of recovery, distributed transactions, reads at followers, repeated commands and
+//! standbys in `tests/model` with Spin.
 //!
 //! Each test searches all states within some bounds and expects no violation. It then replaces single
 //! rules by broken ones, and expects a violation within the same bounds. `settings.pml` and
@@ -261,18 +261,43 @@ fn a_follower_never_reads_after_a_commit_without_it() {
     }
 }
 
-#[test]
-fn repeated_commands_take_effect_once_and_in_order() {
+/// Checks a model whose broken rules are numbered from 1. Each of them must violate its entry of `properties`.
+fn check_numbered(model: &str, properties: &[&str]) {
     let Some(toolchain) = Toolchain::find() else { return };
     let _permit = busy_permits();
-    let search = toolchain.search("retries.pml", "", "-O1");
+    let search = toolchain.search(model, "", "-O1");
     assert!(search.is_complete_and_clean(), "{}", search.report);
-    println!("retries: {} states", search.states());
-    let properties =
-        ["keeps_order", "is_answered", "keeps_order", "is_answered", "is_truthful", "keeps_order"];
+    println!("{model}: {} states", search.states());
     for (rule, property) in (1..).zip(properties) {
-        let report = toolchain.search("retries.pml", &format!("BROKEN={rule}"), "-O0").report;
+        let report = toolchain.search(model, &format!("BROKEN={rule}"), "-O0").report;
         let is_caught = report.contains(&format!("assertion violated {property} "));
         assert!(is_caught, "rule {rule} should violate {property}:\n{report}");
     }
+}
+
+#[test]
+fn repeated_commands_take_effect_once_and_in_order() {
+    check_numbered(
+        "retries.pml",
+        &["keeps_order", "is_answered", "keeps_order", "is_answered", "is_truthful", "keeps_order"],
+    );
+}
+
+#[test]
+fn a_standby_holds_one_history_and_a_switch_opens_one_cluster() {
+    check_numbered(
+        "standby.pml",
+        &[
+            "keeps_records",
+            "keeps_records",
+            "stops_for_a_loss",
+            "keeps_records",
+            "has_no_hole",
+            "equals_cut",
+            "claims_no_more",
+            "one_is_open",
+            "has_every_write",
+            "has_every_write",
+        ],
+    );
 }
