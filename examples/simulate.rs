@@ -12,6 +12,8 @@
 //! - `--seconds T` injects faults for T simulated seconds in each run (default: 60).
 //! - `--operations` simulates only operator actions such as restarts, without clients.
 //! - `--outages` runs only the seeds that include outages of nodes with data directories.
+//! - `--imports` runs only the seeds in which a standby follows the cluster.
+//! - `--drills` simulates only small pairs of a source and a standby, which lose power, directories and memory.
 //! - `--mutant NAME` injects a deliberate bug. A release build needs the feature `mutants` for that.
 //! - `--threads N` sets the number of threads (default: one per core).
 //! - `--members N` runs a different experiment: it forms an empty cluster of N nodes, kills one node, and
@@ -21,16 +23,16 @@
 //! file, and exits with status 1.
 
 use ringdove_sim::campaign::{self, Campaign};
+use ringdove_sim::fleet;
 use ringdove_sim::scenario::Scenario;
 use ringdove_sim::trace::VirtualTime;
-use ringdove_sim::{fleet, operations};
 use std::process::ExitCode;
 
 /// With the system allocator, the simulation would spend a tenth of its time on allocation.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: simulate [--seeds N] [--start S] [--seed S] [--seconds T] [--threads N] [--trace] [--operations] [--outages] [--members N]";
+const USAGE: &str = "usage: simulate [--seeds N] [--start S] [--seed S] [--seconds T] [--threads N] [--trace] [--operations] [--outages] [--imports] [--drills] [--members N]";
 
 fn main() -> ExitCode {
     let mut campaign = Campaign { progress: true, ..Campaign::default() };
@@ -49,6 +51,14 @@ fn main() -> ExitCode {
             }
             "--outages" => {
                 campaign.only_outages = true;
+                Some(())
+            }
+            "--imports" => {
+                campaign.only_imports = true;
+                Some(())
+            }
+            "--drills" => {
+                campaign.only_drills = true;
                 Some(())
             }
             #[cfg(any(debug_assertions, feature = "mutants"))]
@@ -100,8 +110,7 @@ fn one(campaign: &Campaign, trace: bool) -> ExitCode {
     }
     let scenario =
         Scenario { fault_s: campaign.fault_s, mutation: campaign.mutation, ..Scenario::new(campaign.start) };
-    match scenario.run().and_then(|summary| Ok((summary, operations::run(scenario.seed, scenario.mutation)?)))
-    {
+    match campaign.simulate(&scenario) {
         Ok((summary, operations)) => {
             println!("seed {}: {summary:#?}, {operations:#?}", scenario.seed);
             ExitCode::SUCCESS

@@ -31,6 +31,14 @@ fn random_outages_catch_their_mutants() {
     );
 }
 
+#[test]
+fn random_drills_catch_their_mutants() {
+    all_are_caught(
+        &[Mutant::IgnoreBranches, Mutant::SkipComparison],
+        &Campaign { seeds: 500, only_drills: true, ..Campaign::default() },
+    );
+}
+
 /// Checks that each mutant violates a guarantee in at least one seed of the campaign.
 fn all_are_caught(mutants: &[Mutant], campaign: &Campaign) {
     println!("{:<18} {:>5}  caught by", "mutant", "seed");

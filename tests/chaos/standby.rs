@@ -197,6 +197,8 @@ fn a_standalone_cluster_moves_to_a_sharded_one_over_a_long_link() {
             .chain(["DBSIZE".into(), "SORT_RO acknowledged".into()])
     };
     let copied = pipeline(&mut target[1].connect(), reads()).unwrap();
+    // A retired cluster answers no reads.
+    run(&["promote", "--force", "--secret-file", &other], source.quic(1));
     assert!(copied == pipeline(&mut Resp::connect(source.resp(1)).unwrap(), reads()).unwrap());
     assert!(
         acknowledged > 100

@@ -1,6 +1,7 @@
 //! Runs many seeds in parallel, reports progress and totals, and prints how to replay each failure.
 
 use crate::checks::Violation;
+use crate::import::drill;
 use crate::operations::{self, OperationCounts};
 use crate::scenario::{Scenario, Summary};
 use crate::terms::FaultMode;
@@ -41,6 +42,10 @@ pub struct Campaign {
     /// Skip the seeds whose runs have no [outages](FaultMode::Outages), which is about five in six seeds. Runs with
     /// outages find the most bugs.
     pub only_outages: bool,
+    /// Skip the seeds whose runs have no [standby](Scenario::has_import), which is three in four seeds.
+    pub only_imports: bool,
+    /// Only run the [drills](drill), in which a standby and its source lose data: many more seeds per second.
+    pub only_drills: bool,
     /// Seeds that are multiples of this number run twice, and must produce the same trace. 0 disables the check.
     pub twice_every: u64,
 }
@@ -57,6 +62,8 @@ impl Default for Campaign {
             progress: false,
             only_operations: false,
             only_outages: false,
+            only_imports: false,
+            only_drills: false,
             twice_every: 100,
         }
     }
@@ -125,6 +132,7 @@ impl fmt::Display for Report {
             totals.keys, totals.undecided, totals.unique, totals.transactions
         )?;
         writeln!(f, "  supervisors: {operations}")?;
+        writeln!(f, "  standby drills: {}", totals.drills)?;
         writeln!(f, "  run twice with the same trace: {compared}")?;
         for broken in broken {
             writeln!(f, "{broken}")?;
@@ -153,7 +161,7 @@ impl Campaign {
                         if seed >= until.load(Ordering::Relaxed) {
                             break;
                         }
-                        if self.only_outages && Scenario::new(seed).fault_mode() != FaultMode::Outages {
+                        if self.skips(&Scenario::new(seed)) {
                             continue;
                         }
                         let outcome = self.run_one(seed);
@@ -188,36 +196,54 @@ impl Campaign {
         report
     }
 
+    fn skips(&self, scenario: &Scenario) -> bool {
+        (self.only_imports && !scenario.has_import())
+            || (self.only_outages && scenario.fault_mode() != FaultMode::Outages)
+    }
+
     fn is_compared(&self, seed: u64) -> bool {
         self.twice_every > 0 && !self.only_operations && seed.is_multiple_of(self.twice_every)
     }
 
-    /// Runs both simulations of a seed: the one with clients, and the one of supervisors and
-    /// operators.
+    /// Runs a seed, and writes its trace if it fails.
     fn run_one(&self, seed: u64) -> Result<(Summary, OperationCounts), Box<FailedRun>> {
         let scenario = Scenario { seed, fault_s: self.fault_s, mutation: self.mutation, rogue: false };
-        let outcome = caught(|| self.simulate(&scenario));
+        let outcome = caught(|| self.simulate_and_compare(&scenario));
         outcome.map_err(|violation| {
             // A search for the first failing seed needs no trace.
-            let trace = if self.first_only { None } else { write_trace(&scenario) };
+            let trace = if self.first_only { None } else { write_trace(self, &scenario) };
             Box::new(FailedRun { scenario, violation, trace })
         })
     }
 
-    fn simulate(&self, scenario: &Scenario) -> Result<(Summary, OperationCounts), Violation> {
-        let seed = scenario.seed;
-        let mut outcome = if self.only_operations { Ok(Summary::default()) } else { scenario.run() };
-        if let (Ok(summary), true) = (&outcome, self.is_compared(seed)) {
-            outcome = match scenario.run() {
-                Ok(again) if again == *summary => Ok(again),
-                other => Err(Violation {
-                    invariant: "equal seeds give equal runs",
-                    detail: format!("first {summary:?}, then {other:?}"),
-                    at_us: 0,
-                }),
-            };
+    /// Runs those simulations of a seed that the campaign selects: the scenario with its clients, the drill of a standby, and
+    /// the simulation of supervisors and operators.
+    ///
+    /// # Errors
+    /// Returns the first violated invariant.
+    pub fn simulate(&self, scenario: &Scenario) -> Result<(Summary, OperationCounts), Violation> {
+        let Scenario { seed, mutation, .. } = *scenario;
+        let mut summary =
+            if self.only_operations || self.only_drills { Summary::default() } else { scenario.run()? };
+        if !self.only_operations {
+            summary.drills = drill::run(seed, mutation)?;
         }
-        outcome.and_then(|summary| Ok((summary, operations::run(seed, self.mutation)?)))
+        Ok((
+            summary,
+            if self.only_drills { OperationCounts::default() } else { operations::run(seed, mutation)? },
+        ))
+    }
+
+    fn simulate_and_compare(&self, scenario: &Scenario) -> Result<(Summary, OperationCounts), Violation> {
+        let first: (Summary, OperationCounts) = self.simulate(scenario)?;
+        match self.is_compared(scenario.seed).then(|| self.simulate(scenario)) {
+            Some(again) if again != Ok(first) => Err(Violation {
+                invariant: "equal seeds give equal runs",
+                detail: format!("first {first:?}, then {again:?}"),
+                at_us: 0,
+            }),
+            _ => Ok(first),
+        }
     }
 
     fn print_progress(&self, report: &Report, elapsed: Duration) {
@@ -240,7 +266,7 @@ fn caught<T>(run: impl FnOnce() -> Result<T, Violation>) -> Result<T, Violation>
 }
 
 /// Runs a scenario again and writes a trace of everything that happens.
-fn write_trace(scenario: &Scenario) -> Option<PathBuf> {
+fn write_trace(campaign: &Campaign, scenario: &Scenario) -> Option<PathBuf> {
     let directory = PathBuf::from("target/sim");
     fs::create_dir_all(&directory).ok()?;
     let path = directory.join(format!("seed-{}.trace", scenario.seed));
@@ -252,9 +278,7 @@ fn write_trace(scenario: &Scenario) -> Option<PathBuf> {
         .with_writer(Mutex::new(file))
         .finish();
     // Ignore the result, which is the same as that of the first run.
-    let _ = tracing::subscriber::with_default(subscriber, || {
-        caught(|| scenario.run().and_then(|_| operations::run(scenario.seed, scenario.mutation)))
-    });
+    let _ = tracing::subscriber::with_default(subscriber, || caught(|| campaign.simulate(scenario)));
     Some(path)
 }
 

@@ -12,6 +12,7 @@ use crate::network::{Network, NetworkConfig};
 use crate::raft_log::{Committed, LogConfig, RaftLog};
 use crate::random::Random;
 use crate::trace;
+pub use blackout::{Blackout, Directories};
 use bytes::Bytes;
 pub use dialling::SimSeeds;
 pub(crate) use events::Event;
@@ -505,6 +506,16 @@ impl Cluster {
         }
     }
 
+    /// Gives all present and future processes this memory limit; 0 removes the limit.
+    pub fn set_memory(&mut self, bytes_max: u64) {
+        self.config.bytes_max = bytes_max;
+        for node in self.live() {
+            self.input(node, |engine, now| {
+                engine.admin(now).configure(|config| config.bytes_max = bytes_max)
+            });
+        }
+    }
+
     /// Stops a process as SIGTERM does: it hands its partitions over, and is expected back with its data directory.
     pub fn stop(&mut self, node: NodeId) {
         let until_us: u64 = self.now_us + STOP_US_MAX;
@@ -527,6 +538,11 @@ impl Cluster {
     /// Schedules a [`Step::Wake`] with `token` in `us` microseconds.
     pub fn wake_after(&mut self, us: u64, token: u64) {
         self.after(us, Event::Wake(token));
+    }
+
+    /// When the next event is due.
+    pub(crate) fn next_event_us(&self) -> Option<u64> {
+        self.events.peek().map(|next| next.at_us)
     }
 
     /// Runs the next event if it is due by `end_us`, and advances the clock to the time of that event. If no event
@@ -850,6 +866,7 @@ impl Cluster {
     }
 }
 
+mod blackout;
 mod dialling;
 mod events;
 pub(crate) mod lanes;

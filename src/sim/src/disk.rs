@@ -153,6 +153,12 @@ impl Disk {
         (self.has_lost, self.was_cut) = (true, true);
     }
 
+    /// Simulates a power cut that loses all unsynced bytes.
+    pub fn cut_to_synced(&mut self) {
+        self.bytes.truncate(self.synced - self.base);
+        (self.has_lost, self.was_cut) = (true, true);
+    }
+
     /// Simulates a power cut that loses only the page in the middle of the unsynced bytes.
     pub fn cut_out_page(&mut self) {
         let middle = self.synced.midpoint(self.end()) - self.base;

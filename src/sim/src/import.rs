@@ -1,8 +1,13 @@
 //! Simulates `ringdove import --follow` and `ringdove promote`, with the production observer and a second cluster as the standby.
 //!
-//! The import runs in the source's virtual time. The standby has a time of its own, and runs whenever the import waits for it.
-//! At each cut, the standby is compared with the source's digest, and with the history of two clients (`witnesses.rs`).
+//! Both clusters and the import share one virtual time, which the source's events drive. At each cut, the standby's replicas
+//! ([`contents`]) are compared with the source's digest, and with the history of two clients (`witnesses.rs`).
+//!
+//! Two random simulations use this module. `random_run.rs` adds a standby to a [scenario](crate::scenario), whose source must keep
+//! its data. In a [`drill`], both clusters lose data.
 
+pub mod contents;
+pub mod drill;
 mod random_run;
 mod wire;
 mod witnesses;
@@ -13,6 +18,7 @@ use crate::checks::Violation;
 use crate::cluster::{Cluster, Step};
 use crate::random::Random;
 use crate::testing::SECOND_US;
+use contents::Contents;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::observer::{self, Change, Cut, CutMode, CutRequest, HOME, Request};
@@ -22,11 +28,11 @@ use ringdove_engine::interface::EngineSink;
 use ringdove_observer::{Ending, Error, Follower, Opened, Options};
 use ringdove_session::{Call, Calls};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
-use wire::{Answer, Port, Wire, Wish};
+use wire::{Answer, Port, Side, Wire, Wish};
 use witnesses::{WITNESS_SINK, Witnesses};
 
 /// The token of the import's timers in the source, and the sink of its requests.
@@ -34,6 +40,10 @@ pub const TOKEN: u64 = u64::MAX - 3;
 const SINK: u64 = 1 << 59;
 /// A request fails if it is not answered within this time.
 const TIMEOUT_US: u64 = 8 * SECOND_US;
+/// The time limit of `ringdove promote`.
+pub const PROMOTE_US: u64 = 60 * SECOND_US;
+/// The shortest time between two looks for the standby's replies.
+const POLL_US: u64 = 300;
 
 type Running<T> = Pin<Box<dyn Future<Output = Result<T, Error>>>>;
 
@@ -56,9 +66,9 @@ impl<T> Task<T> {
     }
 }
 
-/// What happens on the link to the source at some time.
+/// What happens on a link at some time.
 enum Due {
-    Arrival(PartitionId, Request),
+    Arrival(Side, PartitionId, Request),
     Answer(Answer),
     Timeout,
 }
@@ -73,14 +83,28 @@ pub struct Import {
     pub delay_us: u64,
     /// Whether that link drops all requests.
     pub is_cut_off: bool,
+    /// The longest delay of a request to the standby. Each request has a random delay.
+    pub target_delay_us_max: u64,
     /// The chance that the import is killed and started again after it has sent a request to the standby.
     pub kills_per_million: u32,
     /// The import is killed when it is about to send the standby a request for which this holds.
     pub dies_before: fn(&Request) -> bool,
+    /// The link to the standby drops the requests for which this holds.
+    pub withholds: fn(&Request) -> bool,
+    /// Changes each request to the standby, as a bug in the import would.
+    pub alters: fn(&mut Request),
+    /// If set, the import reaches no other node of the source.
+    pub only_node: Option<NodeId>,
     /// Whether the two clients write.
     pub has_witnesses: bool,
-    /// Whether the source may have lost acknowledged writes without noting it, so that the clients' history proves nothing.
+    /// Whether the source may have lost acknowledged writes, so that the clients' history proves nothing.
     pub may_lose: bool,
+    /// Whether the standby is checked at each cut.
+    pub checks_cuts: bool,
+    /// The number of requests that the source has received.
+    pub source_requests: u64,
+    /// The warnings that the imports and `ringdove promote` have printed.
+    pub warnings: Vec<String>,
     /// The number of cuts that the standby has reached.
     pub cuts: u64,
     /// The bytes that the import has received from the source.
@@ -91,9 +115,13 @@ pub struct Import {
     switch: Task<()>,
     promotion: Task<Opened>,
     due: BTreeMap<(u64, u64), Due>,
+    /// The requests that the standby has received and not answered.
+    unanswered: BTreeSet<u64>,
     /// The time of the earliest timer that is set in the source.
     wake_us: u64,
     witnesses: Witnesses,
+    /// The branches of the standby's logs when a cut was last checked.
+    checked_branches: u64,
 }
 
 /// Submits a command at the primary of `partition`, or at any running node. Returns the reply if it came at once.
@@ -111,6 +139,10 @@ fn submit(
         .filter(|node| running.contains(node) && random.per_million(900_000))
         .or_else(|| random.pick(&running));
     let Some(node) = node else { return Some(b"-CLUSTERDOWN no node runs\r\n".to_vec()) };
+    submit_at(cluster, node, id, args)
+}
+
+fn submit_at(cluster: &mut Cluster, node: NodeId, id: RequestId, args: &[Vec<u8>]) -> Option<Vec<u8>> {
     let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
     let call = Call { number: id.number, map: MapId(0), exactly_once: None, args: &args };
     cluster.input(node, |engine, now| {
@@ -145,16 +177,25 @@ impl Import {
             waiting,
             reached: None,
             copy_rounds: 0,
+            warnings: Vec::new(),
+            is_stopping: false,
         };
         Import {
             target,
             options: Options { source: "source".to_owned(), follows: true, ..Options::default() },
             delay_us: 200,
             is_cut_off: false,
+            target_delay_us_max: 0,
             kills_per_million: 0,
             dies_before: |_| false,
+            withholds: |_| false,
+            alters: |_| (),
+            only_node: None,
             has_witnesses: false,
             may_lose: false,
+            checks_cuts: true,
+            source_requests: 0,
+            warnings: Vec::new(),
             cuts: 0,
             received_bytes: 0,
             wire: Rc::new(RefCell::new(wire)),
@@ -163,25 +204,40 @@ impl Import {
             switch: Task::NONE,
             promotion: Task::NONE,
             due: BTreeMap::new(),
+            unanswered: BTreeSet::new(),
             wake_us: 0,
+            checked_branches: 0,
             witnesses: Witnesses::default(),
         }
     }
 
-    fn port(&self, is_source: bool) -> Port {
-        Port { wire: self.wire.clone(), is_source }
+    fn port(&self, side: Side) -> Port {
+        Port { wire: self.wire.clone(), side }
     }
 
     /// Starts the import, after killing the one that is running.
     pub fn start(&mut self) {
-        let (source, target, options) = (self.port(true), self.port(false), self.options.clone());
-        self.follower =
-            Task::new(async move { Follower::start(&source, &target, &source, options).await?.run().await });
+        let (source, target, options) =
+            (self.port(Side::Source), self.port(Side::Target), self.options.clone());
+        self.wire.borrow_mut().is_stopping = false;
+        self.follower = Task::new(async move {
+            Follower::start(&source, &target, &source, options).await?.run_until(source.signal()).await
+        });
+    }
+
+    /// Sends the import a signal to stop.
+    pub fn stop(&mut self) {
+        self.wire.borrow_mut().is_stopping = true;
     }
 
     /// Kills the import.
     pub fn kill(&mut self) {
         self.follower = Task::NONE;
+    }
+
+    /// Whether an import is running.
+    pub fn is_running(&self) -> bool {
+        self.follower.0.is_some()
     }
 
     /// How the import has ended, if it has.
@@ -191,11 +247,9 @@ impl Import {
 
     /// Starts `ringdove promote`.
     pub fn request_switch(&mut self) {
-        let target: Port = self.port(false);
+        let target: Port = self.port(Side::Target);
         self.switch =
-            Task::new(
-                async move { ringdove_observer::request_switch(&target, &target, 60 * SECOND_US).await },
-            );
+            Task::new(async move { ringdove_observer::request_switch(&target, &target, PROMOTE_US).await });
     }
 
     /// Pauses the source, as an import does that then dies.
@@ -229,9 +283,9 @@ impl Import {
 
     /// Starts `ringdove promote --force`.
     pub fn promote(&mut self) {
-        let target: Port = self.port(false);
+        let target: Port = self.port(Side::Target);
         self.promotion =
-            Task::new(async move { ringdove_observer::promote(&target, &target, 60 * SECOND_US).await });
+            Task::new(async move { ringdove_observer::promote(&target, &target, PROMOTE_US).await });
     }
 
     /// Takes the result of `ringdove promote --force`, if it has ended.
@@ -254,7 +308,7 @@ impl Import {
         source.replies.iter().any(|(_, id, _)| Import::owns(id.sink))
     }
 
-    /// Runs the source and the import until `holds`, for at most `us_max`. Returns whether it holds.
+    /// Runs both clusters and the import until `holds`, for at most `us_max`. Returns whether it holds.
     ///
     /// # Errors
     /// If a cut is inconsistent.
@@ -268,10 +322,10 @@ impl Import {
         self.step(source)?;
         while !holds(self, source) {
             match source.step(end_us) {
-                Step::Idle => return Ok(false),
+                Step::Idle => return self.step(source).map(|()| false),
                 Step::Wake(TOKEN) => self.step(source)?,
                 _ if Import::has_replies(source) => self.step(source)?,
-                _ => {}
+                _ => self.run_target(source),
             }
         }
         Ok(true)
@@ -284,157 +338,177 @@ impl Import {
     pub fn step(&mut self, source: &mut Cluster) -> Result<(), Violation> {
         let now_us: u64 = source.now().mono_us;
         self.wire.borrow_mut().now_us = now_us;
+        self.run_target(source);
         loop {
-            self.serve_link(source);
+            self.serve_links(source);
             self.follower.poll();
             self.switch.poll();
             self.promotion.poll();
-            let reached: Option<Cut> = self.wire.borrow_mut().reached.take();
-            if let Some(cut) = reached {
-                self.check(&cut).map_err(|detail| Violation {
-                    invariant: "a cut is one moment",
-                    detail,
-                    at_us: now_us,
-                })?;
-            }
+            self.check_reports().map_err(|detail| Violation {
+                invariant: "a cut is one moment",
+                detail,
+                at_us: now_us,
+            })?;
             let wishes: Vec<(u64, Wish)> = std::mem::take(&mut self.wire.borrow_mut().wishes);
             if wishes.is_empty() && !Import::has_replies(source) {
                 break;
             }
-            let mut calls: Vec<(u64, Vec<Vec<u8>>, Option<PartitionId>)> = Vec::new();
-            for (id, wish) in wishes {
-                match wish {
-                    Wish::Target(_, request) if (self.dies_before)(&request) => self.kill(),
-                    Wish::Target(partition, request) => {
-                        calls.push((id, request.to_args(partition).into(), Some(partition)))
-                    }
-                    Wish::Sleep(us) => {
-                        drop(self.due.insert((now_us + us.max(1), id), Due::Answer(Ok(Vec::new()))))
-                    }
-                    Wish::Source(partition, request) => {
-                        self.due.insert((now_us + self.delay_us, id), Due::Arrival(partition, request));
-                        self.due.insert((now_us + TIMEOUT_US, id), Due::Timeout);
-                    }
-                }
-            }
-            if !calls.is_empty() {
-                self.target.run(now_us.saturating_sub(self.target.now().mono_us));
-                let is_killed: bool =
-                    self.follower.0.is_some() && self.random.per_million(self.kills_per_million);
-                // Some of the requests of a killed import never arrive.
-                let sent: usize =
-                    if is_killed { self.random.below(calls.len() as u64 + 1) as usize } else { calls.len() };
-                for (id, _, _) in calls.split_off(sent) {
-                    self.wire.borrow_mut().answer(id, timeout());
-                }
-                for (id, reply) in self.call_target(calls) {
-                    self.wire.borrow_mut().answer(id, reply.map_or_else(timeout, |reply| answer_of(&reply)));
-                }
-                if is_killed {
-                    self.start();
-                }
-            }
+            self.schedule(now_us, wishes);
         }
-        if let Some((&(due_us, _), _)) = self
-            .due
-            .first_key_value()
-            .filter(|((due_us, _), _)| self.wake_us <= now_us || *due_us < self.wake_us)
-        {
-            self.wake_us = due_us;
-            source.wake_after(due_us.saturating_sub(now_us), TOKEN);
+        let poll_us: Option<u64> = self
+            .target
+            .next_event_us()
+            .filter(|_| !self.unanswered.is_empty())
+            .map(|us| us.max(now_us + POLL_US));
+        let next_us: Option<u64> =
+            self.due.keys().next().map(|&(due_us, _)| due_us).into_iter().chain(poll_us).min();
+        if let Some(next_us) = next_us.filter(|&next_us| self.wake_us <= now_us || next_us < self.wake_us) {
+            self.wake_us = next_us;
+            source.wake_after(next_us.saturating_sub(now_us), TOKEN);
         }
         Ok(())
     }
 
-    /// Passes the requests and the replies that are due on the link to the source.
-    fn serve_link(&mut self, source: &mut Cluster) {
-        let now_us: u64 = source.now().mono_us;
-        let mut replies: Vec<(u64, Vec<u8>)> = Vec::new();
-        while let Some(entry) = self.due.first_entry().filter(|entry| entry.key().0 <= now_us) {
-            match entry.remove_entry() {
-                ((_, id), Due::Answer(answer)) => self.wire.borrow_mut().answer(id, answer),
-                ((_, id), Due::Timeout) => self.wire.borrow_mut().answer(id, timeout()),
-                (_, Due::Arrival(..)) if self.is_cut_off => {}
-                ((_, number), Due::Arrival(partition, request)) => {
-                    if matches!(request, Request::Cut(CutRequest { mode: CutMode::Freeze, .. })) {
-                        self.witnesses.cut_begins(self.has_witnesses);
+    /// Runs the standby up to the time of the source. A standby that a test has run further waits for the source.
+    fn run_target(&mut self, source: &Cluster) {
+        while self.target.step(source.now().mono_us) != Step::Idle {}
+    }
+
+    /// Sets the timers of the futures, and puts their requests on the links.
+    fn schedule(&mut self, now_us: u64, wishes: Vec<(u64, Wish)>) {
+        let is_killed: bool = self.is_running()
+            && wishes.iter().any(|(_, wish)| matches!(wish, Wish::Call(Side::Target, ..)))
+            && self.random.per_million(self.kills_per_million);
+        for (id, wish) in wishes {
+            match wish {
+                Wish::Sleep(us) => {
+                    drop(self.due.insert((now_us + us.max(1), id), Due::Answer(Ok(Vec::new()))))
+                }
+                Wish::Call(Side::Target, _, request) if (self.dies_before)(&request) => self.kill(),
+                // Some of the requests of a killed import never arrive.
+                Wish::Call(..) if is_killed && self.random.per_million(500_000) => {
+                    self.due.insert((now_us, id), Due::Timeout);
+                }
+                Wish::Call(side, partition, mut request) => {
+                    if side == Side::Target {
+                        (self.alters)(&mut request);
                     }
-                    let id = RequestId { sink: SINK, number };
-                    let reply =
-                        submit(source, &mut self.random, Some(partition), id, &request.to_args(partition));
-                    replies.extend(reply.map(|reply| (number, reply)));
+                    let delay_us: u64 = match side {
+                        Side::Source => self.delay_us,
+                        Side::Target => self.random.below(self.target_delay_us_max + 1),
+                    };
+                    self.due.insert((now_us + delay_us, id), Due::Arrival(side, partition, request));
+                    self.due.insert((now_us + TIMEOUT_US, id), Due::Timeout);
                 }
             }
         }
-        for (_, id, reply) in source.replies.extract_if(.., |(_, id, _)| Import::owns(id.sink)) {
-            match id.sink {
-                SINK => replies.push((id.number, reply.to_vec())),
-                _ => self.witnesses.take_reply(id.number, &reply),
+        if is_killed {
+            self.start();
+        }
+    }
+
+    /// Passes the requests and the replies that are due on both links.
+    fn serve_links(&mut self, source: &mut Cluster) {
+        let now_us: u64 = source.now().mono_us;
+        let mut replies: Vec<(Side, u64, Vec<u8>)> = Vec::new();
+        while let Some(entry) = self.due.first_entry().filter(|entry| entry.key().0 <= now_us) {
+            match entry.remove_entry() {
+                ((_, id), Due::Answer(answer)) => self.answer(id, answer),
+                ((_, id), Due::Timeout) => self.answer(id, timeout()),
+                (_, Due::Arrival(Side::Source, ..)) if self.is_cut_off => {}
+                (_, Due::Arrival(Side::Target, _, request)) if (self.withholds)(&request) => {}
+                ((_, id), Due::Arrival(side, partition, request)) => {
+                    replies.extend(
+                        self.deliver(source, id, (side, partition), &request).map(|reply| (side, id, reply)),
+                    );
+                }
             }
         }
-        for (id, reply) in replies {
-            self.received_bytes += reply.len() as u64;
-            self.due.insert((now_us + self.delay_us, id), Due::Answer(answer_of(&reply)));
+        for (side, cluster) in [(Side::Source, &mut *source), (Side::Target, &mut self.target)] {
+            for (_, id, reply) in cluster.replies.extract_if(.., |(_, id, _)| Import::owns(id.sink)) {
+                match id.sink {
+                    SINK => replies.push((side, id.number, reply.to_vec())),
+                    _ => self.witnesses.take_reply(id.number, &reply),
+                }
+            }
+        }
+        for (side, id, reply) in replies {
+            match side {
+                Side::Source => {
+                    self.received_bytes += reply.len() as u64;
+                    self.due.insert((now_us + self.delay_us, id), Due::Answer(answer_of(&reply)));
+                }
+                Side::Target => self.answer(id, answer_of(&reply)),
+            }
         }
         self.witnesses.write(source, &mut self.random);
     }
 
-    /// Sends commands to the standby, and runs it until they are answered. A reply is `None` after a timeout.
-    fn call_target(
+    /// Hands a request to its cluster. Returns the reply if it came at once.
+    fn deliver(
         &mut self,
-        calls: Vec<(u64, Vec<Vec<u8>>, Option<PartitionId>)>,
-    ) -> BTreeMap<u64, Option<Vec<u8>>> {
-        let target: &mut Cluster = &mut self.target;
-        let mut replies: BTreeMap<u64, Option<Vec<u8>>> = BTreeMap::new();
-        for (number, args, partition) in calls {
-            replies.insert(
-                number,
-                submit(target, &mut self.random, partition, RequestId { sink: SINK, number }, &args),
-            );
-        }
-        let end_us: u64 = target.now().mono_us + TIMEOUT_US;
-        loop {
-            for (_, id, reply) in target.replies.extract_if(.., |(_, id, _)| id.sink == SINK) {
-                replies.entry(id.number).and_modify(|slot| *slot = Some(reply.to_vec()));
+        source: &mut Cluster,
+        number: u64,
+        (side, partition): (Side, PartitionId),
+        request: &Request,
+    ) -> Option<Vec<u8>> {
+        let cluster: &mut Cluster = match side {
+            Side::Source => {
+                self.source_requests += 1;
+                if matches!(request, Request::Cut(CutRequest { mode: CutMode::Freeze, .. })) {
+                    self.witnesses.cut_begins(self.has_witnesses);
+                }
+                source
             }
-            if replies.values().all(Option::is_some) || matches!(target.step(end_us), Step::Idle) {
-                return replies;
+            Side::Target => {
+                self.unanswered.insert(number);
+                &mut self.target
             }
+        };
+        let (id, args) = (RequestId { sink: SINK, number }, request.to_args(partition));
+        match self.only_node.filter(|_| side == Side::Source) {
+            Some(node) => submit_at(cluster, node, id, &args),
+            None => submit(cluster, &mut self.random, Some(partition), id, &args),
         }
     }
 
-    fn call_one(&mut self, args: Vec<Vec<u8>>) -> Option<Vec<u8>> {
-        self.wire.borrow_mut().last_id += 1;
-        let number: u64 = self.wire.borrow().last_id;
-        self.call_target(vec![(number, args, None)]).remove(&number)?
+    fn answer(&mut self, id: u64, answer: Answer) {
+        self.unanswered.remove(&id);
+        self.wire.borrow_mut().answer(id, answer);
+    }
+
+    /// A number that changes whenever the standby may have lost records.
+    fn branches(&self) -> u64 {
+        self.target.agreed().map_or(0, |table| table.histories.checksum())
+    }
+
+    /// Checks what the import has reported since the last call.
+    fn check_reports(&mut self) -> Result<(), String> {
+        let warnings: Vec<String> = std::mem::take(&mut self.wire.borrow_mut().warnings);
+        // The import repairs any difference, which would hide the bug that has caused it.
+        if self.checks_cuts
+            && warnings.iter().any(|it| it.contains("contents differ"))
+            && self.branches() == self.checked_branches
+        {
+            return Err("the import has found a difference, although the standby has lost nothing".to_owned());
+        }
+        self.warnings.extend(warnings);
+        let reached: Option<Cut> = self.wire.borrow_mut().reached.take();
+        reached.map_or(Ok(()), |cut| self.check(&cut))
     }
 
     /// Checks the standby, which claims to hold this cut.
     fn check(&mut self, cut: &Cut) -> Result<(), String> {
         self.cuts += 1;
-        let look = Request::Cut(CutRequest::look());
-        let own: Option<Cut> = self
-            .call_one(look.to_args(HOME).into())
-            .and_then(|reply| observer::decode(observer::payload(&reply)?)?);
-        if let Some(own) =
-            own.filter(|own| cut.totals.digest.is_some() && own.totals.digest != cut.totals.digest)
-        {
-            return Err(format!("the standby has {:?}, and the source {:?}", own.totals, cut.totals));
+        let Some(own) = Contents::of(&self.target).filter(|_| self.checks_cuts) else { return Ok(()) };
+        self.checked_branches = self.branches();
+        if cut.totals.digest.is_some_and(|digest| digest != own.digest()) {
+            return Err(format!(
+                "the standby has the digest {}, and the source {:?}",
+                own.digest(),
+                cut.totals
+            ));
         }
-        if self.may_lose || cut.positions.iter().any(|&(history, _)| history.0 > 1) {
-            return Ok(());
-        }
-        let witnesses: Witnesses = std::mem::take(&mut self.witnesses);
-        let checked: Result<(), String> = witnesses.check(|command| {
-            let reply: String =
-                String::from_utf8(self.call_one(command.split(' ').map(Vec::from).collect())?).ok()?;
-            if reply == "_\r\n" {
-                Some(0)
-            } else {
-                reply.lines().last()?.trim_start_matches(':').parse().ok()
-            }
-        });
-        self.witnesses = witnesses;
-        checked
+        if self.may_lose { Ok(()) } else { self.witnesses.check(&own) }
     }
 }

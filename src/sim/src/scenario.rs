@@ -5,6 +5,7 @@ use crate::checks::{
 };
 use crate::cluster::{Cluster, Step};
 use crate::faults::{FaultCounts, Faults};
+use crate::import::drill::DrillCounts;
 use crate::import::{self, Import, RandomImport};
 use crate::network::NetworkConfig;
 use crate::operations::OPERATOR_US;
@@ -54,6 +55,8 @@ pub struct Summary {
     pub unique: usize,
     /// Counters of the engines, all nodes together.
     pub work: Work,
+    /// What has happened in the seed's [drill](crate::import::drill), which a campaign adds.
+    pub drills: DrillCounts,
     /// The number of invalid messages that the rogue member sent, all of which were refused.
     pub rogue: u64,
     /// Transactions on several keys that were acknowledged and checked.
@@ -135,8 +138,6 @@ const LOCKED_US: u64 = 10 * SECOND_US;
 /// The most losses of a directory that a run checks, and the chance of a check after a change of the partition table.
 const LOSSES_CHECKED_MAX: u64 = 4;
 const LOSS_CHECKS_PER_MILLION: u32 = 150_000;
-/// The maximum time for a planned switch, which may have to compare all keys first.
-const SWITCHED_US: u64 = 60 * SECOND_US;
 /// The newest level of the latest release, from which some runs upgrade.
 const RELEASED_LEVEL: Level = Level(5);
 /// How long the clients keep running after the faults stop.
@@ -154,6 +155,7 @@ impl AddAssign for Summary {
         self.outcomes += other.outcomes;
         self.unique += other.unique;
         self.work += other.work;
+        self.drills += other.drills;
         self.rogue += other.rogue;
         self.transactions += other.transactions;
         self.keys += other.keys;
@@ -173,6 +175,11 @@ impl Scenario {
     /// Returns the first violated invariant.
     pub fn run(&self) -> Result<Summary, Violation> {
         Run::new(self).go(self)
+    }
+
+    /// Whether a standby follows the cluster, provided that the cluster's level allows it.
+    pub fn has_import(&self) -> bool {
+        matches!(self.seed % 8, 4 | 7)
     }
 
     /// The kind of faults that the scenario injects.
@@ -266,21 +273,11 @@ impl Run {
         }
         terms.draw_topology(&mut Random::new(scenario.seed ^ 0x20_4E));
         let mut limits = Random::new(scenario.seed ^ 0x0B_5E_12);
-        let has_import: bool =
-            matches!(scenario.seed % 8, 4 | 7) && terms.engine.peers.level_max >= Level::OBSERVERS;
+        let has_import: bool = scenario.has_import() && terms.engine.peers.level_max >= Level::OBSERVERS;
         if has_import && limits.per_million(400_000) {
             terms.engine.backlog_bytes_max = limits.between(10_000, 200_000) as usize;
             terms.engine.observer_bytes_per_s = limits.between(200_000, 2_000_000);
         }
-        let import: Option<RandomImport> = has_import.then(|| {
-            let mut run = RandomImport::new(
-                scenario.seed,
-                scenario.mutation,
-                terms.fault_mode != FaultMode::Survivable,
-            );
-            run.import.may_lose = terms.workload.splits || terms.workload.evicts_all;
-            run
-        });
         terms.draw_pauses(&mut Random::new(scenario.seed ^ 0xDE_AD), has_import);
         crate::trace::set_place(0, None);
         tracing::info!(?terms, "scenario");
@@ -299,6 +296,8 @@ impl Run {
             faults.start(&mut cluster);
         }
         cluster.level_max = level_max;
+        let import: Option<RandomImport> =
+            has_import.then(|| RandomImport::new(scenario.seed, &terms, &cluster));
         cluster.log_config = terms.log;
         cluster.wake_after(CHECK_INTERVAL_US, CHECK);
         let workload = Workload::new(&mut cluster, terms.workload);
@@ -392,6 +391,7 @@ impl Run {
             outcomes: self.workload.outcomes,
             unique: self.workload.unique_count(),
             work: self.work(),
+            drills: DrillCounts::default(),
             rogue: self.rogue.refused,
             transactions: self.workload.transactions.committed(),
             keys,
@@ -401,28 +401,10 @@ impl Run {
 
     /// Carries out a planned switch, which compares the standby with the cluster.
     fn switch_to_standby(&mut self) -> Result<(), Violation> {
-        let end_us: u64 = self.cluster.now().mono_us + SWITCHED_US;
         // Nodes of an earlier build may keep the cluster at their level.
-        let is_possible: bool = self.cluster.level() >= Level::OBSERVERS;
-        if let Some(run) = &mut self.import {
-            run.switch_began_us = Some(self.cluster.now().mono_us);
-            run.import.request_switch();
-        }
-        while let Some(RandomImport { import, .. }) = self.import.as_mut().filter(|_| is_possible) {
-            match import.switched().cloned() {
-                Some(Ok(())) if self.cluster.agreed().is_some_and(|table| !table.catalog.is_read_only()) => {
-                    return Err(self.broken("a switch leaves one cluster open", "both are open".to_owned()));
-                }
-                Some(Ok(())) => break,
-                Some(Err(error)) if error.to_string().contains("differ") => {
-                    return Err(self.broken("a standby has the contents of its source", error.to_string()));
-                }
-                last if self.cluster.now().mono_us >= end_us => {
-                    return Err(self.broken("a planned switch succeeds", format!("{last:?}")));
-                }
-                Some(Err(_)) => import.request_switch(),
-                None => {}
-            }
+        while let Some(run) = self.import.as_mut().filter(|_| self.cluster.level() >= Level::OBSERVERS)
+            && !run.switch(&self.cluster)?
+        {
             self.drive(SECOND_US / 2)?;
         }
         Ok(())
@@ -583,7 +565,6 @@ impl Run {
                     self.workload.loads.step(&mut self.cluster)?;
                     self.workload.monotonic_reads.step(&mut self.cluster)?;
                     if let Some(run) = &mut self.import {
-                        run.import.may_lose |= self.faults.counts.power_cuts > 0;
                         let has_faults: bool = self.cluster.now().mono_us < self.faults.end_us();
                         run.supervise(&mut self.cluster, has_faults)?;
                     }

@@ -1,7 +1,8 @@
 //! Helpers for tests that drive a [`Cluster`] themselves.
 
-use crate::cluster::Cluster;
+use crate::clock::Clock;
 pub use crate::cluster::lanes::submit_in_lane;
+use crate::cluster::{Cluster, NodeSpec};
 use crate::network::NetworkConfig;
 use ringdove_commands::command;
 use ringdove_commands::op::{LargeArgs, Op, Submitted};
@@ -10,6 +11,7 @@ use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
 use ringdove_core::table::ClusterSettings;
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::controller::pending_voters;
 use ringdove_engine::interface::{Engine, EngineSink};
 use ringdove_session::{Call, Calls};
 use std::ops::Range;
@@ -60,6 +62,28 @@ pub fn formed_with(
     let nodes = (0..nodes).map(|_| cluster.start()).collect();
     assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
     (cluster, nodes)
+}
+
+/// As [`formed_with`], for nodes with this clock. They have data directories if `sync_us` is set, and sync them at that interval.
+///
+/// # Panics
+/// Panics if the cluster is not whole, with all its voters, within 30 s of virtual time.
+pub fn formed_on(
+    seed: u64,
+    config: EngineConfig,
+    settings: ClusterSettings,
+    machines: u16,
+    clock: Clock,
+    sync_us: Option<u64>,
+) -> Cluster {
+    let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
+    (cluster.sync_us, cluster.proves_deaths) = (sync_us, sync_us.is_some());
+    (0..machines).for_each(|machine| _ = cluster.start_on(NodeSpec { machine, weight: 100, clock }));
+    let has_voters = |cluster: &Cluster| {
+        cluster.latest_log().is_some_and(|log| !log.is_joint && pending_voters(&log.table).is_none())
+    };
+    assert!(cluster.run_until(30 * SECOND_US, |it| whole(it) && has_voters(it)), "{:?}", cluster.agreed());
+    cluster
 }
 
 /// Whether every partition is served with all its replicas, and no node keeps a surplus replica.

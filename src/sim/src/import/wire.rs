@@ -14,11 +14,17 @@ use std::task::{Poll, Waker};
 /// The payload of a reply, or an error.
 pub(super) type Answer = Result<Vec<u8>, Error>;
 
+/// One of the two clusters of an import.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Side {
+    Source,
+    Target,
+}
+
 /// What a future waits for.
 #[derive(Debug)]
 pub(super) enum Wish {
-    Source(PartitionId, Request),
-    Target(PartitionId, Request),
+    Call(Side, PartitionId, Request),
     Sleep(u64),
 }
 
@@ -37,6 +43,10 @@ pub(super) struct Wire {
     pub reached: Option<Cut>,
     /// The rounds in which keys were copied or compared.
     pub copy_rounds: u64,
+    /// The warnings that the driver has not seen yet.
+    pub warnings: Vec<String>,
+    /// Whether the import has received a signal to stop.
+    pub is_stopping: bool,
 }
 
 impl Wire {
@@ -53,10 +63,15 @@ impl Wire {
 #[derive(Clone)]
 pub(super) struct Port {
     pub wire: Rc<RefCell<Wire>>,
-    pub is_source: bool,
+    pub side: Side,
 }
 
 impl Port {
+    /// Waits for the signal to stop. It needs no waker, because the driver polls the import in each step.
+    pub async fn signal(&self) {
+        poll_fn(|_| if self.wire.borrow().is_stopping { Poll::Ready(()) } else { Poll::Pending }).await
+    }
+
     async fn wait(&self, wish: Wish) -> Answer {
         let id: u64 = {
             let mut wire = self.wire.borrow_mut();
@@ -79,12 +94,7 @@ impl Port {
 
 impl Link for Port {
     async fn call(&self, partition: PartitionId, request: &Request) -> Answer {
-        self.wait(if self.is_source {
-            Wish::Source(partition, request.clone())
-        } else {
-            Wish::Target(partition, request.clone())
-        })
-        .await
+        self.wait(Wish::Call(self.side, partition, request.clone())).await
     }
 }
 
@@ -106,7 +116,8 @@ impl Host for Port {
         match event {
             Event::AtCut(cut) => self.wire.borrow_mut().reached = Some(cut.clone()),
             Event::Copying { .. } => self.wire.borrow_mut().copy_rounds += 1,
-            Event::Waiting(_) | Event::SwitchFailed(_) | Event::Warning(_) => {}
+            Event::Waiting(_) | Event::SwitchFailed(_) => {}
+            Event::Warning(warning) => self.wire.borrow_mut().warnings.push(warning.to_owned()),
         }
     }
 

@@ -3,6 +3,7 @@
 //! The first client sets one bit after the other, in keys of several partitions. A cut that is closed under cause and effect
 //! contains a prefix of those writes. The second client moves amounts between accounts, whose sum is zero in every cut.
 
+use super::contents::Contents;
 use super::{SINK, submit};
 use crate::cluster::Cluster;
 use crate::random::Random;
@@ -79,14 +80,18 @@ impl Witnesses {
         format!("SETBIT bits:{} {} 1", self.bits % KEYS, self.bits / KEYS).split(' ').map(Vec::from).collect()
     }
 
-    /// Checks a copy of the source at the latest cut. `read` returns the number with which the copy answers a command.
-    pub fn check(&self, mut read: impl FnMut(&str) -> Option<i64>) -> Result<(), String> {
-        let counts: Option<Vec<i64>> = (0..KEYS).map(|key| read(&format!("BITCOUNT bits:{key}"))).collect();
-        let balances: Option<Vec<i64>> =
-            (0..ACCOUNTS).map(|account| read(&format!("GET account:{account}"))).collect();
-        let (Some(counts), Some(balances)) = (counts, balances) else { return Ok(()) };
-        let total: u64 = counts.iter().sum::<i64>() as u64;
-        if (0..KEYS).zip(&counts).any(|(key, &count)| count as u64 != (total + KEYS - 1 - key) / KEYS) {
+    /// Checks a copy of the source at the latest cut.
+    pub fn check(&self, copy: &Contents<'_>) -> Result<(), String> {
+        let ones = |key: u64| {
+            copy.string(&format!("bits:{key}")).iter().map(|byte| u64::from(byte.count_ones())).sum()
+        };
+        let balance = |account: u64| {
+            String::from_utf8_lossy(copy.string(&format!("account:{account}"))).parse().unwrap_or(0)
+        };
+        let (counts, balances): (Vec<u64>, Vec<i64>) =
+            ((0..KEYS).map(ones).collect(), (0..ACCOUNTS).map(balance).collect());
+        let total: u64 = counts.iter().sum();
+        if (0..KEYS).zip(&counts).any(|(key, &count)| count != (total + KEYS - 1 - key) / KEYS) {
             return Err(format!("the cut has a write, but not an earlier one: {counts:?}"));
         }
         if total < self.bits_before_cut {

@@ -32,7 +32,7 @@ fn ask_all(cluster: &mut Cluster, clients: &[(NodeId, &[&str])]) -> Vec<String> 
     panic!("replies are missing: {received:?}");
 }
 
-fn ask(cluster: &mut Cluster, node: NodeId, commands: &[&str]) -> String {
+pub(super) fn ask(cluster: &mut Cluster, node: NodeId, commands: &[&str]) -> String {
     ask_all(cluster, &[(node, commands)]).remove(0)
 }
 

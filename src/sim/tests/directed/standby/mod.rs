@@ -1,9 +1,13 @@
 //! A cluster that follows another: the copy, the cuts, the faults of both clusters and of the import, and the promotion.
 
 mod cuts;
+mod histories;
+mod pace;
+mod stage;
+mod switches;
 
 use ringdove_commands::command::distributed::{Form, RequestWriter};
-use ringdove_core::ids::{HistoryId, MapId, NodeId, Sequence, Slot, Version};
+use ringdove_core::ids::{HistoryId, MapId, NodeId, PartitionId, Sequence, Slot, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::loss::Loss;
 use ringdove_core::observer::{
@@ -18,195 +22,15 @@ use ringdove_engine::interface::EngineSink;
 use ringdove_observer::{Ending, Error, Opened};
 use ringdove_session::{Call, Calls};
 use ringdove_sim::clock::Clock;
-use ringdove_sim::cluster::{Cluster, NodeSpec};
+use ringdove_sim::cluster::{Blackout, Cluster, NodeSpec};
 use ringdove_sim::import::Import;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, arrived, formed_with, runs_all, seeds, whole};
+use ringdove_sim::testing::{
+    SECOND_US, arrived, formed_on, formed_with, runs_all, seeds, seeds_at_least, whole,
+};
 use ringdove_store::elements::packed;
 use ringdove_store::record::{self, Effect};
-
-struct Stage {
-    source: Cluster,
-    import: Import,
-    number: u64,
-}
-
-fn cluster(seed: u64, config: EngineConfig, partitions: u16, nodes: usize) -> Cluster {
-    formed_with(
-        seed,
-        config,
-        ClusterSettings { partitions, replicas: 2, min_copies: 2, survival: Survival::Auto },
-        nodes,
-    )
-    .0
-}
-
-fn small_backlog() -> EngineConfig {
-    EngineConfig { backlog_bytes_max: 300_000, ..EngineConfig::default() }
-}
-
-/// Submits a command that is a single operation. Returns the reply if it came at once.
-fn submit(cluster: &mut Cluster, node: NodeId, number: u64, map: MapId, args: &[&[u8]]) -> Option<Vec<u8>> {
-    cluster.input(node, |engine, now| {
-        let call = Call { number, map, exactly_once: None, args };
-        let mut out = Vec::new();
-        Calls::at_primaries(None)
-            .submit(&call, &mut EngineSink { engine, now, sink: 1 }, &mut out)
-            .outcome()
-            .map(|_| out)
-    })
-}
-
-fn text(reply: &[u8]) -> String {
-    String::from_utf8_lossy(reply).trim_end().replace("\r\n", " ")
-}
-
-fn words(command: &str) -> Vec<&[u8]> {
-    command.split(' ').map(str::as_bytes).collect()
-}
-
-impl Stage {
-    /// Two clusters of three nodes, with these numbers of partitions. The import has not started.
-    fn new(seed: u64, config: EngineConfig, (from, to): (u16, u16)) -> Stage {
-        let target = cluster(seed + 1_000, EngineConfig::default(), to, 3);
-        Stage {
-            source: cluster(seed, config, from, 3),
-            import: Import::new(seed, target, config.mutation),
-            number: 0,
-        }
-    }
-
-    fn following(seed: u64, config: EngineConfig, partitions: (u16, u16)) -> Stage {
-        let mut stage = Stage::new(seed, config, partitions);
-        stage.import.start();
-        stage.catch_up();
-        stage
-    }
-
-    #[track_caller]
-    fn until(&mut self, what: &str, holds: impl FnMut(&mut Import, &Cluster) -> bool) {
-        assert!(
-            self.import.run_until(&mut self.source, 90 * SECOND_US, holds).unwrap(),
-            "{what}: {:?}",
-            self.import.ending()
-        );
-    }
-
-    fn pass(&mut self, ms: u64) {
-        self.import.run_until(&mut self.source, ms * 1_000, |_, _| false).unwrap();
-    }
-
-    /// Waits for a cut that was taken after this call.
-    #[track_caller]
-    fn catch_up(&mut self) {
-        let cuts = self.import.cuts;
-        self.until("two more cuts", |import, _| import.cuts >= cuts + 2);
-    }
-
-    /// Sends a command to the source, and returns its number.
-    fn send(&mut self, map: MapId, args: &[&[u8]]) -> u64 {
-        self.send_at(self.source.live()[0], map, args)
-    }
-
-    fn send_at(&mut self, node: NodeId, map: MapId, args: &[&[u8]]) -> u64 {
-        self.number += 1;
-        if let Some(reply) = submit(&mut self.source, node, self.number, map, args) {
-            self.source.replies.push((node, RequestId { sink: 1, number: self.number }, reply.into()));
-        }
-        self.number
-    }
-
-    fn wait(&mut self, number: u64) -> String {
-        let find = |source: &Cluster| {
-            source.replies.iter().position(|(_, id, _)| (id.sink, id.number) == (1, number))
-        };
-        self.until("a reply", |_, source| find(source).is_some());
-        let index = find(&self.source).unwrap();
-        text(&self.source.replies.remove(index).2)
-    }
-
-    fn ask(&mut self, request: Request) -> String {
-        let [name, partition, payload] = &request.to_args(HOME);
-        let number = self.send(MapId(0), &[name, partition, payload]);
-        self.wait(number)
-    }
-
-    fn at_source_in(&mut self, map: MapId, command: &str) -> String {
-        let number = self.send(map, &words(command));
-        self.wait(number)
-    }
-
-    fn at_source(&mut self, command: &str) -> String {
-        self.at_source_in(MapId(0), command)
-    }
-
-    fn at_target_in(&mut self, map: MapId, command: &str) -> String {
-        self.number += 1;
-        let (target, number) = (&mut self.import.target, u64::MAX / 4 + self.number);
-        let reply = submit(target, target.live()[0], number, map, &words(command));
-        text(&reply.or_else(|| arrived(target, number)).expect(command))
-    }
-
-    fn at_target(&mut self, command: &str) -> String {
-        self.at_target_in(MapId(0), command)
-    }
-
-    /// For each node of the source, a key of which it is the primary. The first node coordinates the cuts, and the last
-    /// has no replica of the first key.
-    fn primaries(&self) -> [(NodeId, String); 3] {
-        let (table, mut nodes) = (self.source.agreed().unwrap(), self.source.live());
-        let home = &table.partitions[HOME.index()];
-        nodes.sort_by_key(|&node| (node != home.primary, !home.holds(node)));
-        let led =
-            |node| table.partition_ids().find(|id| table.partitions[id.index()].primary == node).unwrap();
-        std::array::from_fn(|at| {
-            let is_there = |key: &String| table.partition_of(Slot::of(key.as_bytes())) == led(nodes[at]);
-            (nodes[at], (0..).map(|number| format!("k{number}")).find(is_there).unwrap())
-        })
-    }
-
-    /// Returns the number of keys and the pause.
-    #[track_caller]
-    fn switch(&mut self) -> (u64, u64) {
-        self.import.request_switch();
-        self.until("the switch", |import, _| import.switched().is_some());
-        assert_eq!(self.import.switched(), Some(&Ok(())));
-        self.until("the import ends", |import, _| import.ending().is_some());
-        let Some(&Ok(Ending::Switched { keys, paused_us })) = self.import.ending() else {
-            panic!("{:?}", self.import.ending())
-        };
-        (keys, paused_us)
-    }
-
-    fn promote(&mut self) -> Opened {
-        let mut opened = None;
-        self.import.promote();
-        self.until("the promotion", |import, _| {
-            opened = import.take_opened();
-            opened.is_some()
-        });
-        opened.unwrap().unwrap()
-    }
-
-    /// Creates a list, a hash, a sorted set, a stream and a string in pages, each of about 600 KB.
-    fn add_large_values(&mut self) {
-        let items = |make: fn(usize) -> String| (0..6_000).map(make).collect::<String>();
-        self.at_source(&format!("RPUSH list{}", items(|at| format!(" {at:0100}"))));
-        self.at_source(&format!("HSET hash{}", items(|at| format!(" f{at} {at:0100}"))));
-        self.at_source(&format!("ZADD scores{}", items(|at| format!(" {at} m{at:0100}"))));
-        (0..60).for_each(|at| _ = self.at_source(&format!("XADD stream * f {at:010000}")));
-        self.at_source(&format!("SET text {}", "x".repeat(600_000)));
-        self.at_source("SETRANGE text 300000 paged");
-    }
-
-    /// Overflows the source's backlogs with writes that leave nothing behind.
-    fn overflow(&mut self) {
-        for key in 0..40 {
-            self.at_source(&format!("SET filler{key} {}", "x".repeat(100_000)));
-            self.at_source(&format!("DEL filler{key}"));
-        }
-    }
-}
+use stage::{Stage, cluster, keys, small_backlog, submit, words};
 
 /// A write of any type, on large and small values.
 fn any_write(random: &mut Random) -> String {
@@ -275,7 +99,7 @@ fn a_standby_follows_writes_of_all_types_through_faults() {
         stage.import.start();
         stage.catch_up();
         assert!(stage.switch().0 > 40, "{partitions:?}");
-        assert_eq!(stage.at_target("LLEN list"), stage.at_source("LLEN list"));
+        assert_eq!(keys(&stage.import.target)["list"], keys(&stage.source)["list"]);
     }
 }
 
@@ -314,15 +138,19 @@ fn an_import_that_has_fallen_behind_fetches_only_what_differs() {
 
 #[test]
 fn a_reader_never_sees_a_value_that_is_being_copied() {
-    let mut stage = Stage::new(2, EngineConfig::default(), (1, 4));
+    let mut stage = Stage::following(2, small_backlog(), (1, 4));
+    stage.import.kill();
     stage.add_large_values();
+    stage.overflow();
+    let (cuts, rounds) = (stage.import.cuts, stage.import.copy_rounds());
     stage.import.delay_us = 1_000;
     stage.import.start();
     let mut lengths = std::collections::BTreeSet::new();
-    while stage.import.cuts == 0 {
+    while stage.import.cuts == cuts {
         lengths.extend(["LLEN list", "HLEN hash", "ZCARD scores"].map(|command| stage.at_target(command)));
         stage.pass(1);
     }
+    assert!(stage.import.copy_rounds() > rounds);
     assert_eq!(Vec::from_iter(lengths), [":0", ":6000"]);
 }
 
@@ -613,7 +441,7 @@ fn tokens_and_versions_grow_after_the_loss_of_the_source() {
             .live()
             .into_iter()
             .for_each(|node| stage.import.target.step_wall_clock(node, -3_600_000));
-        stage.import.target.run(90 * SECOND_US);
+        stage.pass(90_000);
         stage.import.start();
         stage.at_source("SET kept v");
         stage.catch_up();

@@ -1,0 +1,324 @@
+//! One of the clusters goes back in time, through a power cut or restored directories.
+
+use super::*;
+use crate::mutants::catches;
+use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_sim::cluster::Directories;
+use ringdove_sim::disk::Disk;
+use ringdove_sim::faults::sever;
+
+/// The ways in which a cluster returns to the moment of a copy, at which its journals were last synced.
+const REWINDS: [fn(&Directories) -> Blackout<'_>; 3] =
+    [|_| Blackout::WorstPowerCut, |copy| Blackout::Restore(copy), |copy| Blackout::Rollback(copy)];
+
+/// A standby that has the source's 20 keys, and copies of the directories of the source and of the standby. Neither cluster
+/// syncs its journals again before it restarts.
+fn synced(seed: u64, mutation: Mutation, machines: (u16, u16)) -> (Stage, Directories, Directories) {
+    let mut stage =
+        Stage::with_disks(seed, EngineConfig { mutation, ..EngineConfig::default() }, (4, 8), machines);
+    stage.write("early", 20);
+    stage.import.start();
+    stage.catch_up();
+    stage.pass(1_500);
+    (stage.source.sync_us, stage.import.target.sync_us) = (Some(1_000 * SECOND_US), Some(1_000 * SECOND_US));
+    let (of_source, of_standby) = (stage.source.copy_directories(), stage.import.target.copy_directories());
+    (stage, of_source, of_standby)
+}
+
+/// Restarts all nodes, of which only some lose their unsynced bytes.
+fn restart_with_power_cuts(cluster: &mut Cluster, loses: impl Fn(NodeId) -> bool) {
+    cluster.disks.values_mut().filter(|disk| disk.user.is_some_and(&loses)).for_each(Disk::cut_to_synced);
+    cluster.sync_us = Some(SECOND_US);
+    cluster.restart_after(Blackout::Kill);
+}
+
+impl Stage {
+    fn restart_source(&mut self, blackout: Blackout<'_>) {
+        self.source.sync_us = Some(SECOND_US);
+        self.source.restart_after(blackout);
+        self.until("the source is back", |_, source| whole(source));
+    }
+
+    fn restart_standby(&mut self, blackout: Blackout<'_>) {
+        self.import.target.sync_us = Some(SECOND_US);
+        self.import.target.restart_after(blackout);
+        self.until("the standby is back", |import, _| whole(&import.target));
+    }
+
+    /// Whether the import reports a loss before it reaches another cut.
+    fn stops(&mut self) -> bool {
+        let cuts = self.import.cuts;
+        self.until("an ending or a cut", |import, _| import.ending().is_some() || import.cuts > cuts);
+        self.import.ending() == Some(&Err(Error::Lost))
+    }
+}
+
+#[test]
+fn a_standby_repairs_what_it_has_lost() {
+    for seed in seeds_at_least(6, 0..24) {
+        let (mut stage, _, copy) =
+            synced(seed, Mutation::default(), (1, if seed / 2 % 2 == 0 { 3 } else { 1 }));
+        stage.write("late", 20);
+        stage.catch_up();
+        let is_restarted = seed % 2 == 1;
+        if is_restarted {
+            stage.import.kill();
+        }
+        stage.restart_standby(REWINDS[seed as usize % 3](&copy));
+        if is_restarted {
+            assert_eq!(keys(&stage.import.target).len(), 20, "seed {seed}");
+            stage.import.start();
+        }
+        // No further write reveals the hole.
+        stage.catch_up();
+        assert_eq!(keys(&stage.import.target), keys(&stage.source), "seed {seed}");
+        let opened = stage.promote();
+        assert!(opened.is_at_cut && !opened.has_lost, "seed {seed}: {opened:?}");
+    }
+}
+
+/// Only the machines without the import's progress lose their last writes.
+#[test]
+fn a_forced_promotion_admits_a_power_cut() {
+    for seed in seeds(0..6) {
+        let (mut stage, ..) = synced(seed, Mutation::default(), (1, 3));
+        stage.write("late", 40);
+        stage.catch_up();
+        stage.import.kill();
+        let spared = stage.import.target.agreed().unwrap().partitions[HOME.index()].primary;
+        restart_with_power_cuts(&mut stage.import.target, |node| node != spared);
+        let opened = stage.promote();
+        assert!((21..60).contains(&keys(&stage.import.target).len()), "seed {seed}");
+        assert!(opened.has_lost, "seed {seed}: {opened:?}");
+    }
+}
+
+#[test]
+fn an_import_stays_stopped_after_its_source_has_gone_back() {
+    for seed in seeds_at_least(6, 0..24) {
+        let (mut stage, copy, _) =
+            synced(seed, Mutation::default(), (if seed / 2 % 2 == 0 { 3 } else { 1 }, 1));
+        stage.write("late", 20);
+        stage.catch_up();
+        let (before, is_running) = (keys(&stage.import.target), seed % 2 == 0);
+        if !is_running {
+            stage.import.kill();
+        }
+        stage.restart_source(REWINDS[seed as usize % 3](&copy));
+        assert_eq!(keys(&stage.source).len(), 20, "seed {seed}");
+        assert!(!is_running || stage.stops(), "seed {seed}");
+        for prefix in ["new", "newer"] {
+            stage.write(prefix, 60);
+            stage.import.start();
+            assert!(stage.stops(), "seed {seed}");
+            assert_eq!(keys(&stage.import.target), before, "seed {seed}");
+            stage.restart_source(Blackout::Kill);
+        }
+
+        stage.import.options.replaces = true;
+        stage.import.start();
+        stage.catch_up();
+        stage.import.options.replaces = false;
+        stage.import.start();
+        stage.catch_up();
+        assert_eq!(stage.switch().0, 140, "seed {seed}");
+    }
+}
+
+/// The source writes the same keys again, so each of its logs has exactly the length that the import knows.
+#[test]
+fn a_position_names_a_history() {
+    catches(Mutant::IgnoreBranches, |seed, mutation| {
+        let (mut stage, ..) = synced(seed, mutation, (1, 1));
+        stage.import.checks_cuts = false;
+        stage.write("late", 20);
+        stage.catch_up();
+        stage.import.kill();
+        stage.restart_source(Blackout::WorstPowerCut);
+        stage.write("late", 20);
+        stage.import.start();
+        stage.stops()
+    });
+}
+
+/// Both times, the source continues with the same epochs and the same versions of its table.
+#[test]
+fn two_histories_from_the_same_copy_are_told_apart() {
+    let (mut stage, copy, _) = synced(1, Mutation::default(), (1, 1));
+    for is_second in [false, true] {
+        stage.import.kill();
+        stage.restart_source(Blackout::Rollback(&copy));
+        stage.write("late", 20);
+        stage.import.start();
+        assert_eq!(stage.stops(), is_second);
+    }
+}
+
+#[test]
+fn a_standby_notices_its_second_return_to_the_same_copy() {
+    let (mut stage, _, copy) = synced(2, Mutation::default(), (1, 1));
+    stage.write("late", 20);
+    for _ in 0..2 {
+        stage.restart_standby(Blackout::Rollback(&copy));
+        stage.catch_up();
+        assert_eq!(keys(&stage.import.target), keys(&stage.source));
+    }
+}
+
+/// The standby has records beyond the positions that the import has stored.
+#[test]
+fn records_that_were_applied_after_the_last_cut_count_as_received() {
+    let (mut stage, ..) = synced(3, Mutation::default(), (1, 1));
+    stage.import.target_delay_us_max = 10_000;
+    stage.write("late", 20);
+    stage.until("a write arrives", |import, _| keys(&import.target).len() > 20);
+    stage.import.kill();
+    stage.restart_source(Blackout::WorstPowerCut);
+    let before = keys(&stage.import.target);
+    stage.write("new", 60);
+    stage.import.start();
+    assert!(stage.stops());
+    assert_eq!(keys(&stage.import.target), before);
+}
+
+/// The import dies in a comparison, which has fetched keys from beyond its stored positions.
+#[test]
+fn keys_that_a_comparison_has_fetched_count_as_received() {
+    let (mut stage, ..) = synced(5, Mutation::default(), (1, 1));
+    stage.import.kill();
+    // The restart empties the backlogs, so the next import has to compare keys.
+    stage.restart_source(Blackout::Kill);
+    stage.pass(1_500);
+    (stage.source.sync_us, stage.import.target_delay_us_max) = (Some(1_000 * SECOND_US), 10_000);
+    stage.write("late", 20);
+    stage.import.start();
+    stage.until("a key arrives", |import, _| keys(&import.target).len() > 20);
+    stage.import.kill();
+    stage.restart_source(Blackout::WorstPowerCut);
+    stage.import.start();
+    assert!(stage.stops());
+}
+
+/// The standby loses the positions that the import has stored, but keeps some of the later records.
+#[test]
+fn an_import_stops_after_a_power_cut_in_both_clusters() {
+    let (mut stage, ..) = synced(6, Mutation::default(), (1, 3));
+    stage.write("late", 40);
+    stage.catch_up();
+    stage.import.kill();
+    let home = stage.import.target.agreed().unwrap().partitions[HOME.index()].clone();
+    restart_with_power_cuts(&mut stage.import.target, |node| home.holds(node));
+    stage.restart_source(Blackout::WorstPowerCut);
+    stage.until("the standby is back", |import, _| whole(&import.target));
+    let before = keys(&stage.import.target);
+    assert!((21..60).contains(&before.len()));
+    stage.import.start();
+    assert!(stage.stops());
+    assert_eq!(keys(&stage.import.target), before);
+}
+
+#[test]
+fn an_import_continues_if_the_source_has_all_that_the_standby_has() {
+    for seed in seeds_at_least(3, 0..9) {
+        let (mut stage, copy, _) = synced(seed, Mutation::default(), (1 + (seed + seed / 3) as u16 % 3, 1));
+        stage.import.kill();
+        stage.write("unsent", 20);
+        stage.restart_source(REWINDS[seed as usize % 3](&copy));
+        stage.write("new", 30);
+        stage.import.start();
+        stage.catch_up();
+        stage.restart_source(Blackout::Kill);
+        stage.write("newer", 10);
+        stage.catch_up();
+        assert_eq!(stage.switch().0, 60, "seed {seed}");
+    }
+}
+
+#[test]
+fn an_idle_partition_is_followed_through_many_restarts() {
+    let (mut stage, ..) = synced(4, Mutation::default(), (1, 1));
+    for _ in 0..12 {
+        stage.restart_source(Blackout::Kill);
+        stage.write("busy", 1);
+        stage.catch_up();
+    }
+    assert_eq!(stage.switch().0, 21);
+}
+
+#[test]
+fn the_takeover_in_a_pair_stops_no_import() {
+    for seed in seeds(0..4) {
+        let (mut stage, ..) = synced(seed, Mutation::default(), (2, 1));
+        stage.source.crash(stage.source.latest_log().unwrap().leader.unwrap());
+        stage.until("the takeover", |_, source| source.committed.takeovers > 0 && whole(source));
+        stage.write("late", 20);
+        stage.catch_up();
+        assert_eq!(stage.switch().0, 40, "seed {seed}");
+    }
+}
+
+/// Both sides of a split pair accept writes, and the import reaches only one side. The side of the leader loses in the end.
+#[test]
+fn an_import_stops_if_it_has_followed_the_losing_side_of_a_pair() {
+    for seed in seeds_at_least(2, 0..8) {
+        let (mut stage, ..) = synced(seed, Mutation::default(), (2, 1));
+        let loser = stage.source.latest_log().unwrap().leader.unwrap();
+        let winner = stage.source.live().into_iter().find(|&node| node != loser).unwrap();
+        let follows_loser = seed % 2 == 0;
+        stage.import.only_node = Some(if follows_loser { loser } else { winner });
+        sever(&mut stage.source, &[loser], &[winner]);
+        stage.pass(15_000);
+        for (node, value) in [(loser, "lost"), (winner, "kept")] {
+            let number = stage.send_at(node, MapId(0), &["SET", "key", value].map(str::as_bytes));
+            assert_eq!(stage.wait(number), "+OK");
+        }
+        stage.catch_up();
+        stage.source.sync_us = Some(SECOND_US);
+        stage.source.network.heal();
+        stage.until("the pair is united", |_, source| whole(source));
+        assert_eq!(stage.at_source("GET key"), "$4 kept");
+        assert_eq!(stage.stops(), follows_loser, "seed {seed}");
+        assert_eq!(stage.at_target("GET key"), if follows_loser { "$4 lost" } else { "$4 kept" });
+    }
+}
+
+/// The power fails after the import has last read the standby's status, and before a batch arrives.
+#[test]
+fn no_batch_is_applied_on_top_of_a_hole() {
+    catches(Mutant::IgnorePredecessor, |seed, mutation| {
+        let (mut stage, ..) = synced(seed, mutation, (1, 1));
+        stage.at_source("HSET order paid 1");
+        stage.catch_up();
+        stage.import.withholds = |request| matches!(request, Request::Apply(_));
+        stage.at_source("HSET order shipped 1");
+        stage.pass(1_000);
+        stage.restart_standby(Blackout::WorstPowerCut);
+        // Without its source, the import cannot cover up the result.
+        stage.import.withholds = |_| false;
+        (stage.import.is_cut_off, stage.import.checks_cuts) = (true, false);
+        stage.pass(10_000);
+        stage.at_target("HLEN order") == ":0"
+    });
+}
+
+/// A value changes on its way to the standby, which no position shows.
+#[test]
+fn a_difference_of_unknown_cause_is_repaired() {
+    catches(Mutant::SkipComparison, |seed, mutation| {
+        let (mut stage, ..) = synced(seed, mutation, (1, 1));
+        stage.import.checks_cuts = false;
+        stage.import.alters = |request| {
+            if let Request::Apply(apply) = request
+                && let Some(at) = apply.records.windows(5).position(|bytes| bytes == b"right")
+            {
+                apply.records.0[at..at + 5].copy_from_slice(b"wrong");
+            }
+        };
+        stage.at_source("SET key right");
+        stage.until("the write arrives", |import, _| keys(&import.target).contains_key("key"));
+        stage.import.alters = |_| ();
+        assert_eq!(stage.at_target("GET key"), "$5 wrong");
+        stage.pass(8_000);
+        keys(&stage.import.target) == keys(&stage.source)
+    });
+}

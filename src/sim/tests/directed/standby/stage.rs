@@ -1,0 +1,245 @@
+//! A source, a standby and the import between them, as the tests drive them.
+
+use super::*;
+use ringdove_core::observer::{self, Status};
+use ringdove_sim::import::contents::{Contents, Keys};
+
+pub struct Stage {
+    pub source: Cluster,
+    pub import: Import,
+    number: u64,
+}
+
+pub fn cluster(seed: u64, config: EngineConfig, partitions: u16, nodes: usize) -> Cluster {
+    formed_with(
+        seed,
+        config,
+        ClusterSettings { partitions, replicas: 2, min_copies: 2, survival: Survival::Auto },
+        nodes,
+    )
+    .0
+}
+
+pub fn small_backlog() -> EngineConfig {
+    EngineConfig { backlog_bytes_max: 300_000, ..EngineConfig::default() }
+}
+
+/// Submits a command that is a single operation. Returns the reply if it came at once.
+pub fn submit(
+    cluster: &mut Cluster,
+    node: NodeId,
+    number: u64,
+    map: MapId,
+    args: &[&[u8]],
+) -> Option<Vec<u8>> {
+    cluster.input(node, |engine, now| {
+        let call = Call { number, map, exactly_once: None, args };
+        let mut out = Vec::new();
+        Calls::at_primaries(None)
+            .submit(&call, &mut EngineSink { engine, now, sink: 1 }, &mut out)
+            .outcome()
+            .map(|_| out)
+    })
+}
+
+pub fn text(reply: &[u8]) -> String {
+    String::from_utf8_lossy(reply).trim_end().replace("\r\n", " ")
+}
+
+pub fn words(command: &str) -> Vec<&[u8]> {
+    command.split(' ').map(str::as_bytes).collect()
+}
+
+pub fn keys(cluster: &Cluster) -> Keys {
+    Contents::of(cluster).expect("all partitions are served").keys()
+}
+
+impl Stage {
+    /// Two clusters of three nodes, with these numbers of partitions. The import has not started.
+    pub fn new(seed: u64, config: EngineConfig, (from, to): (u16, u16)) -> Stage {
+        let target = cluster(seed + 1_000, EngineConfig::default(), to, 3);
+        Stage {
+            source: cluster(seed, config, from, 3),
+            import: Import::new(seed, target, config.mutation),
+            number: 0,
+        }
+    }
+
+    /// As [`Stage::new`], for clusters of these numbers of machines with data directories.
+    pub fn with_disks(
+        seed: u64,
+        config: EngineConfig,
+        (from, to): (u16, u16),
+        machines: (u16, u16),
+    ) -> Stage {
+        let formed = |seed, config, partitions, machines| {
+            let settings =
+                ClusterSettings { partitions, replicas: 2, min_copies: 2, survival: Survival::Auto };
+            formed_on(seed, config, settings, machines, Clock::TRUE, Some(SECOND_US))
+        };
+        let mutation = config.mutation;
+        let target =
+            formed(seed + 1_000, EngineConfig { mutation, ..EngineConfig::default() }, to, machines.1);
+        Stage {
+            source: formed(seed, config, from, machines.0),
+            import: Import::new(seed, target, mutation),
+            number: 0,
+        }
+    }
+
+    pub fn following(seed: u64, config: EngineConfig, partitions: (u16, u16)) -> Stage {
+        let mut stage = Stage::new(seed, config, partitions);
+        stage.import.start();
+        stage.catch_up();
+        stage
+    }
+
+    #[track_caller]
+    pub fn until(&mut self, what: &str, holds: impl FnMut(&mut Import, &Cluster) -> bool) {
+        assert!(
+            self.import.run_until(&mut self.source, 90 * SECOND_US, holds).unwrap(),
+            "{what}: {:?}",
+            self.import.ending()
+        );
+    }
+
+    pub fn pass(&mut self, ms: u64) {
+        self.import.run_until(&mut self.source, ms * 1_000, |_, _| false).unwrap();
+    }
+
+    /// Waits for a cut that was taken after this call.
+    #[track_caller]
+    pub fn catch_up(&mut self) {
+        let cuts = self.import.cuts;
+        self.until("two more cuts", |import, _| import.cuts >= cuts + 2);
+    }
+
+    /// Sends a command to the source, and returns its number.
+    pub fn send(&mut self, map: MapId, args: &[&[u8]]) -> u64 {
+        self.send_at(self.source.live()[0], map, args)
+    }
+
+    pub fn send_at(&mut self, node: NodeId, map: MapId, args: &[&[u8]]) -> u64 {
+        self.number += 1;
+        if let Some(reply) = submit(&mut self.source, node, self.number, map, args) {
+            self.source.replies.push((node, RequestId { sink: 1, number: self.number }, reply.into()));
+        }
+        self.number
+    }
+
+    pub fn wait(&mut self, number: u64) -> String {
+        let find = |source: &Cluster| {
+            source.replies.iter().position(|(_, id, _)| (id.sink, id.number) == (1, number))
+        };
+        self.until("a reply", |_, source| find(source).is_some());
+        let index = find(&self.source).unwrap();
+        text(&self.source.replies.remove(index).2)
+    }
+
+    pub fn ask(&mut self, request: Request) -> String {
+        let [name, partition, payload] = &request.to_args(HOME);
+        let number = self.send(MapId(0), &[name, partition, payload]);
+        self.wait(number)
+    }
+
+    pub fn at_source_in(&mut self, map: MapId, command: &str) -> String {
+        let number = self.send(map, &words(command));
+        self.wait(number)
+    }
+
+    pub fn at_source(&mut self, command: &str) -> String {
+        self.at_source_in(MapId(0), command)
+    }
+
+    pub fn at_target_in(&mut self, map: MapId, command: &str) -> String {
+        text(&self.call_target(map, &words(command)))
+    }
+
+    fn call_target(&mut self, map: MapId, args: &[&[u8]]) -> Vec<u8> {
+        self.number += 1;
+        let (target, number) = (&mut self.import.target, u64::MAX / 4 + self.number);
+        let reply = submit(target, target.live()[0], number, map, args);
+        reply.or_else(|| arrived(target, number)).expect("a reply")
+    }
+
+    pub fn at_target(&mut self, command: &str) -> String {
+        self.at_target_in(MapId(0), command)
+    }
+
+    /// Sets this number of keys at the source.
+    pub fn write(&mut self, prefix: &str, count: usize) {
+        (0..count).for_each(|key| assert_eq!(self.at_source(&format!("SET {prefix}{key} v")), "+OK"));
+    }
+
+    /// Sends a request to a partition of the standby, and returns the reply.
+    pub fn ask_target(&mut self, partition: PartitionId, request: Request) -> Vec<u8> {
+        let [name, partition, payload] = &request.to_args(partition);
+        self.call_target(MapId(0), &[name, partition, payload])
+    }
+
+    pub fn status(&mut self) -> Status {
+        let reply = self.ask_target(HOME, Request::Status { with_resume: false });
+        observer::payload(&reply).and_then(observer::decode).unwrap()
+    }
+
+    /// A key in this partition of the source.
+    pub fn key_in(&self, partition: u16) -> String {
+        let is_there = |key: &String| {
+            self.source.agreed().unwrap().partition_of(Slot::of(key.as_bytes())).0 == partition
+        };
+        (0..).map(|number| format!("k{number}")).find(is_there).unwrap()
+    }
+
+    /// For each node of the source, a key of which it is the primary. The first node coordinates the cuts, and the last
+    /// has no replica of the first key.
+    pub fn primaries(&self) -> [(NodeId, String); 3] {
+        let (table, mut nodes) = (self.source.agreed().unwrap(), self.source.live());
+        let home = &table.partitions[HOME.index()];
+        nodes.sort_by_key(|&node| (node != home.primary, !home.holds(node)));
+        let led =
+            |node| table.partition_ids().find(|id| table.partitions[id.index()].primary == node).unwrap();
+        std::array::from_fn(|at| (nodes[at], self.key_in(led(nodes[at]).0)))
+    }
+
+    /// Returns the number of keys and the pause.
+    #[track_caller]
+    pub fn switch(&mut self) -> (u64, u64) {
+        self.import.request_switch();
+        self.until("the switch", |import, _| import.switched().is_some());
+        assert_eq!(self.import.switched(), Some(&Ok(())));
+        self.until("the import ends", |import, _| import.ending().is_some());
+        let Some(&Ok(Ending::Switched { keys, paused_us })) = self.import.ending() else {
+            panic!("{:?}", self.import.ending())
+        };
+        (keys, paused_us)
+    }
+
+    pub fn promote(&mut self) -> Opened {
+        let mut opened = None;
+        self.import.promote();
+        self.until("the promotion", |import, _| {
+            opened = import.take_opened();
+            opened.is_some()
+        });
+        opened.unwrap().unwrap()
+    }
+
+    /// Creates a list, a hash, a sorted set, a stream and a string in pages, each of about 600 KB.
+    pub fn add_large_values(&mut self) {
+        let items = |make: fn(usize) -> String| (0..6_000).map(make).collect::<String>();
+        self.at_source(&format!("RPUSH list{}", items(|at| format!(" {at:0100}"))));
+        self.at_source(&format!("HSET hash{}", items(|at| format!(" f{at} {at:0100}"))));
+        self.at_source(&format!("ZADD scores{}", items(|at| format!(" {at} m{at:0100}"))));
+        (0..60).for_each(|at| _ = self.at_source(&format!("XADD stream * f {at:010000}")));
+        self.at_source(&format!("SET text {}", "x".repeat(600_000)));
+        self.at_source("SETRANGE text 300000 paged");
+    }
+
+    /// Overflows the source's backlogs with writes that leave nothing behind.
+    pub fn overflow(&mut self) {
+        for key in 0..40 {
+            self.at_source(&format!("SET filler{key} {}", "x".repeat(100_000)));
+            self.at_source(&format!("DEL filler{key}"));
+        }
+    }
+}
