@@ -68,6 +68,7 @@ mod set_aside;
 mod settings_for_clients;
 mod slow_disk;
 mod standalone;
+mod standby_upgrades;
 mod threads;
 mod typed_failures;
 mod typed_maps;
