@@ -54,7 +54,7 @@ fn expect_out_of_service(node: &Process, reason: &str) {
         let reply: String = ask(node, command);
         assert!(reply.contains(part), "{command}: {reply}");
     }
-    expect(&["status"], node, true, reason);
+    [reason, "out of service"].into_iter().for_each(|part| expect(&["status"], node, true, part));
 }
 
 #[test]
@@ -69,6 +69,7 @@ fn a_retired_cluster_restarts_is_backed_up_and_returns() {
     assert_eq!(subscriber.reply().unwrap_err().kind(), ErrorKind::UnexpectedEof);
     old.nodes.iter().for_each(|node| _ = node.lines.wait_for("the cluster is retired"));
     new.lines.wait_for("the cluster is open");
+    assert_eq!(old.nodes[0].status().unwrap().followed_by, []);
 
     eventually("a node may stop", HEAL_DEADLINE, || {
         http::succeeds(old.nodes[2].admin, "/readyz?safe-to-stop=1")
@@ -104,6 +105,7 @@ fn an_incomplete_standby_stays_out_of_service_through_a_restart() {
     standby.stop(HEAL_DEADLINE);
     let standby = node(&flags);
     expect_out_of_service(&standby, "first copy is incomplete");
+    expect(&["backup", "/dev/null"], &standby, true, "so keys are missing");
 
     let fast = node(&["--partitions", "1"]);
     ask(&fast, "SET k v");

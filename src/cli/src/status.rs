@@ -124,7 +124,11 @@ fn remedy(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
 }
 
 fn headline(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
+    let is_out_of_service: bool = status.standby.as_ref().is_some_and(|standby| standby.is_out_of_service);
     let verdict = match status.health {
+        Health::Healthy | Health::FewerCopies | Health::Balancing | Health::Healing if is_out_of_service => {
+            "out of service: all partitions are online, but the cluster sends its clients away"
+        }
         Health::Healthy => "healthy",
         Health::FewerCopies => "serving with fewer replicas than configured: too few members",
         Health::Balancing => "healthy: all replicas are in sync, and some are moving to other members",

@@ -5,12 +5,12 @@ mod load;
 
 use super::certificates::Certificates;
 use super::resp::RespServer;
-use super::standby::StandbyWatch;
+use super::standby::{self, StandbyWatch};
 use super::{NodeCore, data_directory};
 use crate::admin_http::{
     AdminRequest, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DatabaseView,
     MemberView, Metrics, MigrationStatus, PartitionView, PartitionsStatus, Readiness, SettingsStatus,
-    Standing, SubscriberView, describe,
+    Standing, describe,
 };
 use crate::process;
 use crate::quic::Mesh;
@@ -305,10 +305,7 @@ fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates)
         waiting: Vec::new(),
         cross_slot_script: None,
         standby: None,
-        followed_by: engine
-            .subscribers()
-            .map(|(it, silent_ms)| SubscriberView { name: it.name.clone(), lag_ms: it.lag_ms, silent_ms })
-            .collect(),
+        followed_by: standby::subscribers(engine),
         migrations: migrations(engine, rates),
         copying: copying(engine, rates),
         moves_wanted: leader_load.map_or(0, |load| load.moves_wanted),

@@ -3,10 +3,11 @@
 use super::NodeCore;
 use super::reply_queue::ReplyQueue;
 use super::resp::RespServer;
-use crate::admin_http::StandbyView;
+use crate::admin_http::{StandbyView, SubscriberView};
 use ringdove_core::ids::MapId;
 use ringdove_core::observer::{self, HOME, Phase, Request, Status};
 use ringdove_core::role::ClusterRole;
+use ringdove_engine::interface::EngineView;
 use ringdove_session::{Call, Calls};
 use std::cell::RefCell;
 use std::time::Duration;
@@ -72,6 +73,16 @@ impl StandbyWatch {
             ..view
         })
     }
+}
+
+/// The standbys and exports of the cluster, except for one that has taken its place.
+pub(super) fn subscribers(engine: EngineView<'_>) -> Vec<SubscriberView> {
+    let role: ClusterRole = ClusterRole::of(&engine.table().catalog);
+    engine
+        .subscribers()
+        .filter(|(it, _)| role != ClusterRole::Retired { to: it.id })
+        .map(|(it, silent_ms)| SubscriberView { name: it.name.clone(), lag_ms: it.lag_ms, silent_ms })
+        .collect()
 }
 
 /// Asks the partition that stores the progress.
