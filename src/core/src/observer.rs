@@ -17,8 +17,8 @@ pub use source::{
     RangeDigest, ValuePart, ValueRange, Wanted,
 };
 pub use standby::{
-    Applied, Apply, ApplyTerms, Elements, Findings, Held, Listing, Moment, Phase, Progress, Record,
-    SourceSize, Status, Wish, staged_key, staged_slot,
+    Applied, AppliedLogs, Apply, ApplyTerms, Elements, Findings, Held, Listing, Moment, Phase, Progress,
+    Record, SourceSize, Status, Wish, staged_key, staged_slot,
 };
 
 use crate::acl::User;
@@ -81,7 +81,7 @@ pub enum Request {
         /// The sort key of the first element.
         from: Blob,
     },
-    /// Applies records to a standby: the [`Applied`] of each partition of the source that has written here.
+    /// Applies records to a standby: [`AppliedLogs`], which is empty unless the request has no records.
     Apply(Apply),
     /// Stores the progress of an import: [`Status`].
     Record(Record),

@@ -8,10 +8,11 @@
 //! contains their effects. Each key of the sink therefore only ever has values that the source has committed.
 
 use crate::host::Error;
-use ringdove_core::ids::{Incarnation, MapId, PartitionId, Sequence, Version};
+use ringdove_core::ids::{MapId, PartitionId, Sequence, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::observer::{
-    Blob, Elements, Held, KeyRange, KeysPart, Listing, RangeDigest, ValuePart, ValueRange, Wanted, staged_key,
+    Blob, Elements, Held, KeyRange, KeysPart, Listing, Position, RangeDigest, ValuePart, ValueRange, Wanted,
+    staged_key,
 };
 use ringdove_store::Shard;
 use ringdove_store::differences::{RANGE_BYTES, encode_listed, home_slot};
@@ -30,8 +31,8 @@ pub struct Piece {
     pub records: Vec<u8>,
     /// The sequences of the records, in runs; empty unless the records are from the log.
     pub(crate) runs: Vec<Range<u64>>,
-    /// The incarnation of the source that the sequences belong to.
-    pub incarnation: Incarnation,
+    /// The piece and those before it reflect no record of the source after this one.
+    pub(crate) position: Option<Position>,
 }
 
 impl Piece {

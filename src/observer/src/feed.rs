@@ -3,7 +3,7 @@
 use crate::copy::{Copy, Piece, Sink};
 use crate::host::{Error, Host, Link};
 use crate::source::Source;
-use ringdove_core::ids::{Incarnation, NodeId, PartitionId, Sequence};
+use ringdove_core::ids::{NodeId, PartitionId, Sequence};
 use ringdove_core::observer::{Blob, Part, Position, Pull, Pulled, Wanted};
 use ringdove_engine::partition::primary::PendingTransactions;
 use ringdove_store::Shard;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Bookmark {
     /// The sink has applied the log up to here.
-    pub position: Option<Position>,
+    position: Option<Position>,
     /// Whether the sink has all keys.
     is_complete: bool,
 }
@@ -26,7 +26,7 @@ pub(crate) struct Feed {
     /// The end of the records that have been received.
     pub position: Option<Position>,
     /// An earlier observer may have given the sink the records up to here.
-    pub inherited: Option<Position>,
+    inherited: Option<Position>,
     /// Whether the source's log has broken off, so that other partitions may have lost records too.
     pub is_interrupted: bool,
     /// The node that was the primary when it was last named.
@@ -105,8 +105,13 @@ impl Feed {
         self.start_over();
     }
 
+    /// Notes that an earlier observer has given the sink the records up to `position`.
+    pub fn inherit(&mut self, position: Position) {
+        (self.inherited, self.is_interrupted) = (Some(position), true);
+    }
+
     /// The end of the records that this observer or an earlier one has received.
-    pub fn furthest(&self) -> Option<Position> {
+    fn furthest(&self) -> Option<Position> {
         self.inherited.into_iter().chain(self.position).max_by_key(|position| position.sequence)
     }
 
@@ -124,6 +129,7 @@ impl Feed {
     /// Writes all that has been received to the sink.
     pub async fn flush(&mut self, sink: &impl Sink) -> Result<(), Error> {
         if self.has_pieces() {
+            self.pieces.iter_mut().for_each(|piece| piece.position = self.position);
             sink.write(self.partition, std::mem::take(&mut self.pieces))
                 .await
                 .inspect_err(|_| self.discard())?;
@@ -271,9 +277,7 @@ impl Feed {
 
     /// Handles the records after `sequence`.
     fn take_records(&mut self, group: &Blob, sequence: &mut Sequence) -> Result<(), Error> {
-        let incarnation: Incarnation = self.position.map(|position| position.incarnation).unwrap_or_default();
-        let (mut piece, mut rest): (Piece, &[u8]) =
-            (Piece { incarnation, ..Piece::of(Vec::with_capacity(group.len())) }, group);
+        let (mut piece, mut rest): (Piece, &[u8]) = (Piece::of(Vec::with_capacity(group.len())), group);
         let copy: &mut Copy = self.copy.as_mut().ok_or_else(Error::malformed)?;
         while !rest.is_empty() {
             let (before, len) = (rest, piece.records.len());

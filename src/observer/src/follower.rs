@@ -92,13 +92,11 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
             Standby::begin((target, host), (import, &reports.status), observer.partitions()).await?;
         let (mut looks, comparison, is_committed): (Cuts, _, _) = Default::default();
         match Resume::of(&reports.status) {
-            Some(resume) => {
-                observer.resume(&resume.bookmarks)?;
-                observer.inherit(&resume.checks.unconfirmed);
-            }
+            Some(resume) => observer.resume(&resume.bookmarks)?,
             None if looks.look(target, host).await?.totals.digest == Some(0) => standby.set_empty(),
             None => {}
         }
+        observer.inherit(&standby.positions.borrow());
         Ok(Follower {
             observer,
             standby,
@@ -193,13 +191,13 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         }
         self.apply_cut().await?;
         self.is_committed.set(false);
+        self.host.report(Event::AtCut(self.observer.latest().0));
         let is_quick: bool = self.host.now_us() - began_us < self.pause().us * 2 / 3;
         let has_news: bool = self.compare().await?;
         if self.observer.is_copying() {
             return Ok(None);
         }
         let (cut, is_wanted) = (self.observer.latest().0, self.reports.wants_switch());
-        self.host.report(Event::AtCut(cut));
         let (keys, next_us) = (cut.totals.keys, began_us + CUT_US_MIN.max(THAWED_FACTOR * cut.frozen_us));
         self.slow_cuts = if is_wanted { self.slow_cuts + 1 } else { 0 };
         match cut.role.clone() {

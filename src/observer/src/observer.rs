@@ -13,6 +13,7 @@ use ringdove_core::observer::{Cut, CutMode, Definitions, Position, Status, Subsc
 use ringdove_core::role::ImportId;
 use ringdove_core::table::Schema;
 use std::cell::Cell;
+use std::collections::BTreeMap;
 
 /// The bounds of a round of a copy. Between two rounds, the partitions that are already copied catch up with their logs.
 const ROUND_US_MIN: u64 = 200_000;
@@ -87,19 +88,10 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
         self.feeds.iter_mut().for_each(Feed::discard);
     }
 
-    /// The positions beyond the bookmarks up to which the sink may have records.
-    pub(crate) fn unconfirmed(&self) -> Vec<(PartitionId, Position)> {
-        let ahead = self.feeds.iter().filter(|feed| feed.furthest() != feed.bookmark().position);
-        ahead.filter_map(|feed| Some((feed.partition, feed.furthest()?))).collect()
-    }
-
-    /// Continues with the [unconfirmed](Observer::unconfirmed) positions of an earlier observer.
-    pub(crate) fn inherit(&mut self, unconfirmed: &[(PartitionId, Position)]) {
-        for &(partition, position) in unconfirmed {
-            self.feeds
-                .get_mut(partition.index())
-                .into_iter()
-                .for_each(|feed| feed.inherited = Some(position));
+    /// Notes how far earlier observers have written to the sink, which may be beyond their bookmarks.
+    pub(crate) fn inherit(&mut self, positions: &BTreeMap<PartitionId, Position>) {
+        for feed in &mut self.feeds {
+            positions.get(&feed.partition).into_iter().for_each(|&position| feed.inherit(position));
         }
     }
 

@@ -4,10 +4,8 @@ use crate::feed::Bookmark;
 use crate::host::{Error, Host, Link};
 use crate::observer::Observer;
 use crate::standby::Standby;
-use ringdove_core::ids::{PartitionId, Version};
-use ringdove_core::observer::{
-    self, Blob, Findings, HOME, Phase, Position, Record, Request, Status, appended,
-};
+use ringdove_core::ids::Version;
+use ringdove_core::observer::{self, Blob, Findings, HOME, Phase, Record, Request, Status, appended};
 use serde::{Deserialize, Serialize};
 
 /// What an import leaves for its successor, and for `ringdove promote --force`.
@@ -23,8 +21,6 @@ pub(crate) struct Resume {
 /// What reveals a loss in either cluster. An import of 0.3.0 stores none of this.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Checks {
-    /// See [`Observer::unconfirmed`].
-    pub unconfirmed: Vec<(PartitionId, Position)>,
     /// The digest of the source at the bookmarks, if they are a cut that has one.
     pub digest: Option<u64>,
     /// True from a loss at the standby until its next cut.
@@ -100,8 +96,7 @@ impl Reports {
         news: News<'_>,
     ) -> Result<(), Error> {
         let (latest, age_us) = observer.latest();
-        (self.resume.bookmarks, self.resume.checks.unconfirmed) =
-            (observer.bookmarks(), observer.unconfirmed());
+        self.resume.bookmarks = observer.bookmarks();
         let record = Record {
             import: standby.import,
             serial: standby.next_serial(),

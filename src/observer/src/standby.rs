@@ -9,8 +9,8 @@ use crate::observer::Observer;
 use futures_util::future::try_join_all;
 use ringdove_core::ids::{Incarnation, MapId, PartitionId, SLOT_COUNT, Sequence, Slot, Version};
 use ringdove_core::observer::{
-    Applied, Apply, ApplyTerms, Blob, Change, Definitions, Elements, HOME, Listing, Request, SourceSize,
-    Status, Totals, Wish, staged_key, staged_slot,
+    AppliedLogs, Apply, ApplyTerms, Blob, Change, Definitions, Elements, HOME, Listing, Position, Request,
+    SourceSize, Status, Totals, Wish, staged_key, staged_slot,
 };
 use ringdove_core::role::ImportId;
 use ringdove_core::table::Schema;
@@ -55,6 +55,8 @@ pub(crate) struct Standby<'a, L, H> {
     reached: BTreeMap<(PartitionId, PartitionId), Reached>,
     /// The serial number of this import's last batch, likewise.
     applied: RefCell<BTreeMap<(PartitionId, PartitionId), u64>>,
+    /// How far the standby's data reaches in the log of each partition of the source.
+    pub positions: RefCell<BTreeMap<PartitionId, Position>>,
     /// When the standby first lacked memory since its last cut.
     full_since_us: Cell<Option<u64>>,
     source_size: SourceSize,
@@ -89,6 +91,7 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
             full_since_us,
             source_size,
             catalog: None,
+            positions: RefCell::default(),
             empty,
         };
         let reached: RefCell<BTreeMap<_, _>> = RefCell::default();
@@ -97,16 +100,24 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
             let (serial, slots, records) =
                 (standby.next_serial(), from.slots(source_partitions), Blob::default());
             let first = Apply { import, serial, from, slots, reached: None, records, terms: None };
-            let all: Vec<Applied> = standby.insist(to, &Request::Apply(first)).await?;
+            let AppliedLogs { batches, positions } = standby.insist(to, &Request::Apply(first)).await?;
+            positions.into_iter().for_each(|(from, position)| standby.note_position(from, position));
             standby.applied.borrow_mut().insert((from, to), serial);
             reached
                 .borrow_mut()
-                .extend(all.iter().filter_map(|applied| Some(((applied.from, to), applied.reached?))));
+                .extend(batches.iter().filter_map(|applied| Some(((applied.from, to), applied.reached?))));
             Ok(())
         };
         run_all(PARTITIONS_AT_A_TIME, (0..partitions).map(|to| announce(PartitionId(to)))).await?;
         standby.reached = reached.take();
         Ok(standby)
+    }
+
+    fn note_position(&self, from: PartitionId, new: Position) {
+        let mut positions = self.positions.borrow_mut();
+        if positions.get(&from).is_none_or(|known| known.sequence <= new.sequence) {
+            positions.insert(from, new);
+        }
     }
 
     /// Notes that the standby has no keys, which saves listing them.
@@ -195,6 +206,7 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
     ) -> Result<(), Error> {
         let (import, serial, slots) = (self.import, self.next_serial(), from.slots(self.source_partitions));
         let predecessor: u64 = self.applied.borrow().get(&(from, to)).copied().unwrap_or(0);
+        let position: Option<Position> = self.positions.borrow().get(&from).copied();
         let mut request = Request::Apply(Apply {
             import,
             serial,
@@ -208,7 +220,7 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
             let full_us: u64 = self.full_since_us.get().map_or(0, |since_us| self.host.now_us() - since_us);
             if let Request::Apply(apply) = &mut request {
                 let source: Option<SourceSize> = (full_us >= FULL_US.0).then_some(self.source_size);
-                apply.terms = Some(ApplyTerms { predecessor, source });
+                apply.terms = Some(ApplyTerms { predecessor, position, source });
             }
             match self.link.call(to, &request).await {
                 Ok(_) => break,
@@ -319,8 +331,11 @@ impl<L: Link, H: Host> Sink for Standby<'_, L, H> {
         self.empty.borrow_mut().remove(&from);
         let mut batches = Batches::new();
         for piece in pieces {
+            piece.position.into_iter().for_each(|position| self.note_position(from, position));
+            let incarnation: Incarnation =
+                piece.position.map(|position| position.incarnation).unwrap_or_default();
             let (mut rest, mut sequences) =
-                (&piece.records[..], piece.sequences().map(|sequence| (piece.incarnation, sequence)));
+                (&piece.records[..], piece.sequences().map(|sequence| (incarnation, sequence)));
             while !rest.is_empty() {
                 let before: &[u8] = rest;
                 let effect: Effect<'_> = record::decode(&mut rest).map_err(|_| Error::malformed())?;

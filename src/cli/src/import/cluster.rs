@@ -100,7 +100,7 @@ pub fn import(connection: &Connection, args: &ImportArgs, seeds: &str) -> Outcom
             Err(error @ Error::Lost) => {
                 return Err(Failure(format!(
                     "{}. The standby keeps what it has, and `ringdove backup` can save that. To continue with the standby's data, \
-                     stop the source, and then run `ringdove promote --force`. To continue with the source's data, import once \
+                     stop the source, and then run `ringdove promote --force`. To continue with the source's data, run the import once more, \
                      with --over",
                     failed(&error)
                 )));

@@ -1,9 +1,10 @@
 //! What an import asks of a standby, and what the standby stores for the import.
 
-use super::{Blob, appended};
+use super::{Blob, Position, appended};
 use crate::ids::{Incarnation, MapId, PartitionId, Sequence, Slot, Version};
 use crate::role::{ClusterRole, ImportId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The first byte of a [`staged_key`].
 const STAGED: u8 = b'v';
@@ -48,6 +49,8 @@ pub struct Apply {
 pub struct ApplyTerms {
     /// The serial number of the import's previous batch from the same partition to the same partition, or 0.
     pub predecessor: u64,
+    /// The batch reflects no record of the source after this one.
+    pub position: Option<Position>,
     /// Set if the standby has been full for a while. A node whose share of the source fits then exceeds its memory limit, because
     /// later records will free the memory.
     pub source: Option<SourceSize>,
@@ -80,6 +83,16 @@ pub struct Applied {
     pub serial: u64,
     /// No record up to this one may be applied again.
     pub reached: Option<(Incarnation, Sequence)>,
+}
+
+/// What a partition of a standby has applied from all partitions of the source that have written to it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct AppliedLogs {
+    /// The requests and the records.
+    pub batches: Vec<Applied>,
+    /// The furthest [`ApplyTerms::position`] of each. A source that lacks one of these positions has lost data that is here.
+    #[serde(with = "appended")]
+    pub positions: BTreeMap<PartitionId, Position>,
 }
 
 /// An entry of a standby.

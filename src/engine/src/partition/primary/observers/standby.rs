@@ -13,8 +13,8 @@ use ringdove_core::ids::{MapId, Sequence, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::observer::{
-    self, Applied, Apply, Blob, FENCED, Findings, GAP, HOME, Moment, Phase, Progress, Record, Status, Wish,
-    staged_slot,
+    self, Applied, AppliedLogs, Apply, Blob, FENCED, Findings, GAP, HOME, Moment, Phase, Progress, Record,
+    Status, Wish, staged_slot,
 };
 use ringdove_core::role::{ClusterRole, ImportId};
 use ringdove_store::differences::home_slot;
@@ -249,18 +249,19 @@ impl Primary {
         if record::count(&apply.records).is_none() {
             return asked.refuse("ERR malformed records");
         }
-        let stored: Option<Stamped<Vec<Applied>>> = cx.stored(APPLIED_KEY);
+        let stored: Option<Stamped<AppliedLogs>> = cx.stored(APPLIED_KEY);
         let is_new_import: bool = stored.as_ref().is_none_or(|stored| stored.import != import);
-        let mut all: Vec<Applied> = stored.map(|stored| stored.value).unwrap_or_default();
+        let AppliedLogs { batches: mut all, mut positions } =
+            stored.map(|stored| stored.value).unwrap_or_default();
         all.iter_mut().filter(|_| is_new_import).for_each(|applied| applied.serial = 0);
         let index: usize = all.iter().position(|applied| applied.from == apply.from).unwrap_or_else(|| {
             all.push(Applied { from: apply.from, serial: 0, reached: None });
             all.len() - 1
         });
         // Only the first request of an import needs an answer.
-        let reply = |all: Vec<Applied>| if apply.records.is_empty() { all } else { Vec::new() };
+        let reply = |logs: AppliedLogs| if apply.records.is_empty() { logs } else { AppliedLogs::default() };
         if apply.serial <= all[index].serial {
-            return self.conclude_request(cx, asked, 0, &reply(all));
+            return self.conclude_request(cx, asked, 0, &reply(AppliedLogs { batches: all, positions }));
         }
         if apply.terms.is_some_and(|terms| is_new_import || terms.predecessor != all[index].serial)
             && !cx.lane.view.config.mutation.is(Mutant::IgnorePredecessor)
@@ -290,7 +291,8 @@ impl Primary {
         }
         all[index] =
             Applied { from: apply.from, serial: apply.serial, reached: apply.reached.or(all[index].reached) };
-        let stamped = Stamped { since, import, value: all };
+        positions.extend(apply.terms.and_then(|terms| Some((apply.from, terms.position?))));
+        let stamped = Stamped { since, import, value: AppliedLogs { batches: all, positions } };
         let has_leftovers: bool = is_new_import && cx.replica.transaction_entries(&cx.lane.memory.arena) > 0;
         let is_part: Vec<bool> =
             record::effects(&apply.records).map(|effect| cx.clears_a_part(&effect, apply)).collect();
