@@ -29,6 +29,7 @@ mod distributed;
 mod embedded;
 mod examples;
 mod expiring_fields;
+mod exporting;
 mod failover;
 mod few_files;
 mod forming;

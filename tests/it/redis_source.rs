@@ -19,7 +19,7 @@ const DATABASES: u64 = 3;
 
 /// Templates of writes, of which a server refuses those that it does not know. `#` stands for a random digit below 3,
 /// `%` for a random number below 20, and `;` separates commands. The first letter of a key indicates its type.
-const WRITES: &str = "\
+pub const WRITES: &str = "\
 SET s# %|SET s# % EX 5000 NX|SETEX s# 6000 %|SET s# % KEEPTTL GET|SET s# % PX 140000|SET s# 1 IFEQ %|GETSET s# %|GETDEL s#
 GETEX s# EX 7000|GETEX s# PERSIST|INCRBY s# %|INCRBYFLOAT f# 0.%|INCREX s# BYINT % EX 140|APPEND b# %|SETRANGE b# % x
 SETBIT b# %% 1|BITFIELD b# INCRBY u8 % %|BITOP XOR b# b# b#|MSET s# % s# %|MSETNX s# % s# %|MSETEX 2 s# % s# % EX 140
@@ -72,21 +72,26 @@ impl Source {
 
     /// Runs this many random writes.
     pub fn write(&self, seed: u64, count: usize) {
-        let (templates, mut random) =
-            (WRITES.split(['|', '\n']).collect::<Vec<_>>(), StdRng::seed_from_u64(seed));
-        let mut commands = Vec::new();
-        for _ in 0..count {
-            let template = templates[random.random_range(..templates.len())];
-            let fill = |letter: char| match letter {
-                '#' => random.random_range(..DATABASES).to_string(),
-                '%' => random.random_range(..20u64).to_string(),
-                _ => letter.to_string(),
-            };
-            let text: String = template.chars().map(fill).collect();
-            commands.extend(text.split(';').map(|command| command.split(' ').map(Into::into).collect()));
-        }
-        self.connect().pipeline(&commands).expect("replies");
+        self.connect().pipeline(&random_commands(WRITES, seed, count)).expect("replies");
     }
+}
+
+/// Fills in this many templates, which have the form of [`WRITES`].
+pub fn random_commands(templates: &str, seed: u64, count: usize) -> Vec<Vec<Vec<u8>>> {
+    let (templates, mut random) =
+        (templates.split(['|', '\n']).collect::<Vec<_>>(), StdRng::seed_from_u64(seed));
+    let mut commands = Vec::new();
+    for _ in 0..count {
+        let template = templates[random.random_range(..templates.len())];
+        let fill = |letter: char| match letter {
+            '#' => random.random_range(..DATABASES).to_string(),
+            '%' => random.random_range(..20u64).to_string(),
+            _ => letter.to_string(),
+        };
+        let text: String = template.chars().map(fill).collect();
+        commands.extend(text.split(';').map(|command| command.split(' ').map(Into::into).collect()));
+    }
+    commands
 }
 
 /// Runs commands that must succeed, and returns the last reply.

@@ -11,6 +11,7 @@ mod certs;
 mod client;
 mod console;
 mod dev;
+mod export;
 mod forget;
 mod http;
 mod import;
@@ -22,6 +23,7 @@ mod one_node;
 mod progress;
 mod promote;
 mod ready;
+mod remote;
 mod retries;
 mod service_manager;
 mod signals;
@@ -126,6 +128,14 @@ enum Command {
     /// A cluster that imports a ringdove cluster is a standby: it serves reads, and refuses other writes. Such an import
     /// continues when it is started again. To switch over, run `ringdove promote`.
     Import(WithConnection<import::ImportArgs>),
+    /// Copy a running cluster to an empty Redis or Valkey
+    ///
+    /// With --follow, the command then keeps the server current, and verifies it. To switch over, run the command a second time
+    /// with --finish. The cluster then refuses writes for good, and the server has every write that the cluster has acknowledged.
+    ///
+    /// The export needs about as much memory as one copy of all data. It continues when it is started again. Until it has
+    /// finished, keep clients away from the server.
+    Export(WithConnection<export::ExportArgs>),
     /// Open a standby cluster for writes, in place of its source
     ///
     /// The running `ringdove import --follow` pauses the source's writes, waits until the standby has all of them, compares the
@@ -178,6 +188,7 @@ pub fn run(before_serving: fn()) -> ExitCode {
         Some(Command::Backup(at)) => backup::save(&at.connection, &at.what),
         Some(Command::Restore(at)) => backup::load(&at.connection, &at.what),
         Some(Command::Import(at)) => import::import(&at.connection, &at.what),
+        Some(Command::Export(at)) => export::run(&at.connection, &at.what),
         Some(Command::Promote(at)) => promote::run(&at.connection, &at.what),
         Some(Command::Key(command)) => key_commands::run(command),
     };

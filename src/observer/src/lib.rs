@@ -28,6 +28,7 @@
 #![allow(async_fn_in_trait, reason = "all futures run on one thread")]
 
 mod admission;
+mod checkpoint;
 mod comparison;
 mod copy;
 mod cuts;

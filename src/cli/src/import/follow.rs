@@ -3,10 +3,10 @@
 //! **Invariant:** an offset is acknowledged to the source only after the cluster has acknowledged all writes before it.
 
 use super::apply::Applier;
-use super::link::Source;
 use super::receiver::Stream;
 use crate::Failure;
 use crate::progress::Progress;
+use crate::remote::Server;
 use crate::signals::Signals;
 use crate::transfer::log::Log;
 use crate::transfer::replay::Replay;
@@ -22,7 +22,7 @@ const FINAL_OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub struct Follower<'a> {
-    pub source: &'a Source,
+    pub source: &'a Server,
     pub stream: Stream,
     pub replay: Replay,
     /// The offset of the snapshot, at which the stream begins.

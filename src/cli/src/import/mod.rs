@@ -1,47 +1,41 @@
 //! `ringdove import` copies a running Redis or Valkey server into a cluster, by acting as a replica of that server.
 //! If the source is a ringdove cluster, [`cluster`] does all the work instead.
 //!
-//! [`address`], [`link`] and [`replication`] talk to the source. The source's snapshot is checked and loaded like the
+//! [`replication`] talks to the source. The source's snapshot is checked and loaded like the
 //! file of `ringdove restore`. With `--follow`, [`receiver`] meanwhile buffers the later writes, and [`follow`] then
 //! passes them to [`apply`]. [`expiry`] and [`across_slots`] cover the two ways in which a cluster differs from a
 //! replica: it removes expired keys by itself, and its keys may be in several partitions. [`history`] finds the keys to
 //! skip after the cluster has refused a write.
 
 mod across_slots;
-mod address;
 mod apply;
 mod cluster;
 mod expiry;
 mod follow;
 mod history;
-mod link;
 mod receiver;
 mod replication;
 
 use crate::backup::functions;
 use crate::backup::source::Source as Snapshot;
 use crate::client::{Connection, with_client};
+use crate::remote::{Address, Link, Login, Server};
 use crate::signals::Signals;
 use crate::transfer::replay::Replay;
 use crate::transfer::skipped::Skipped;
 use crate::transfer::snapshot::{Contents, Loaded};
 use crate::transfer::target::{Capabilities, Target, has_keys};
 use crate::{Failure, Outcome, block_on};
-use address::Address;
 use apply::Applier;
 use clap::Args;
 use expiry::Expiries;
 use follow::Follower;
 use history::History;
-use link::{Link, Source};
 use receiver::{Receiver, Stream};
 use ringdove_client::Client;
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::MapId;
-use ringdove_core::text::{visible, visible_path};
 use ringdove_server::config::{Millis, path};
-use std::io;
-use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::mpsc;
@@ -98,27 +92,16 @@ pub struct ImportArgs {
 }
 
 impl ImportArgs {
-    fn source(&self) -> Result<Source, Failure> {
-        let mut address = Address::parse(&self.url).map_err(|why| Failure(why.to_owned()))?;
-        address.user = address.user.or(self.user.clone().map(String::into_bytes));
-        let password = match &self.password_file {
-            Some(file) => {
-                let text = std::fs::read_to_string(file);
-                let text = text.map_err(|error| Failure(format!("{}: {error}", visible_path(file))))?;
-                Some(text.trim_end_matches(['\r', '\n']).into())
-            }
-            None => {
-                std::env::var_os("REDISCLI_AUTH").filter(|text| !text.is_empty()).map(OsStringExt::into_vec)
-            }
+    fn source(&self) -> Result<Server, Failure> {
+        const EXPECTED: &str = "the source must be a URL such as redis://host:6379, or rediss://host:6379 for TLS, or ringdove://host:7379";
+        let login = Login {
+            user: self.user.as_deref(),
+            password_file: self.password_file.as_deref(),
+            authority: self.cacert.as_deref(),
+            identity: self.cert.as_deref().zip(self.key.as_deref()),
         };
-        address.password = address.password.or(password);
-        if !address.uses_tls && (self.cacert.is_some() || self.cert.is_some()) {
-            return Err(Failure("--cacert and --cert need a URL that begins with rediss://".to_owned()));
-        }
-        let identity = self.cert.as_deref().zip(self.key.as_deref());
-        let tls =
-            address.uses_tls.then(|| link::tls_connector(self.cacert.as_deref(), identity)).transpose()?;
-        Ok(Source { address, tls, timeout: self.source_timeout.into() })
+        let address = Address::parse(&self.url, EXPECTED).map_err(|why| Failure(why.to_owned()))?;
+        Server::new(address, &login, self.source_timeout.into())
     }
 
     fn allows_keys(&self) -> bool {
@@ -227,12 +210,12 @@ async fn check_cluster(client: &Client, args: &ImportArgs) -> Result<(Capabiliti
 }
 
 /// Receives the snapshot. With `--follow`, also returns the replication stream and the offset at which it begins.
-fn receive(source: &Source, args: &ImportArgs) -> Result<(Snapshot, Option<(Stream, u64)>), Failure> {
+fn receive(source: &Server, args: &ImportArgs) -> Result<(Snapshot, Option<(Stream, u64)>), Failure> {
     let (source, follows, is_shard) = (source.clone(), args.follow, args.shard);
     let (sender, result) = mpsc::channel();
     let thread = std::thread::spawn(move || {
         block_on(async {
-            let mut link = source.connect().await.map_err(|error| advise(&source, &error))?;
+            let mut link = source.connect().await.map_err(|error| source.advise(&error))?;
             check_source(&mut link, is_shard).await?;
             let (file, position) = replication::full_synchronisation(&mut link).await?;
             let start = position.offset;
@@ -251,22 +234,6 @@ fn receive(source: &Source, args: &ImportArgs) -> Result<(Snapshot, Option<(Stre
     })
 }
 
-/// Adds the likely remedy to an error from connecting.
-fn advise(source: &Source, error: &io::Error) -> Failure {
-    let text = error.to_string();
-    let advice = match () {
-        () if text.contains("NOAUTH") => " Give the password with --password-file or in REDISCLI_AUTH",
-        () if text.contains("UnknownIssuer") => " Name the source's certificate authority with --cacert",
-        () if text.contains("CertificateRequired") => " Give a client certificate with --cert and --key",
-        () if text.contains("answered") || error.kind() == io::ErrorKind::ConnectionRefused => {
-            return Failure(text);
-        }
-        () if source.tls.is_none() => " If the server expects TLS, use rediss://",
-        () => return Failure(text),
-    };
-    Failure(format!("{text}.{advice}"))
-}
-
 /// Refuses a server whose snapshot would not be the whole data set.
 async fn check_source(link: &mut Link, is_shard: bool) -> Result<(), Failure> {
     let Some(info) = link.info().await? else {
@@ -275,7 +242,7 @@ async fn check_source(link: &mut Link, is_shard: bool) -> Result<(), Failure> {
         );
         return Ok(());
     };
-    match info.field("redis_mode").or(info.field("server_mode")) {
+    match info.mode() {
         Some("sentinel") => {
             return Err(Failure("it is a sentinel. Name the primary that it monitors".to_owned()));
         }
@@ -288,10 +255,6 @@ async fn check_source(link: &mut Link, is_shard: bool) -> Result<(), Failure> {
         }
         _ => {}
     }
-    let server = match info.field("valkey_version") {
-        Some(version) => format!("Valkey {version}"),
-        None => format!("Redis {}", info.field("redis_version").unwrap_or("of an unknown version")),
-    };
-    eprintln!("ringdove: waiting for a snapshot from {}", visible(&server));
+    eprintln!("ringdove: waiting for a snapshot from {}", info.product());
     Ok(())
 }

@@ -3,9 +3,9 @@
 //! A source disconnects a replica that is silent, or that lets too many writes pile up. The receiver therefore runs on
 //! its own thread, and buffers the stream in a temporary file while the snapshot is loaded or the cluster is slow.
 
-use super::link::{Link, Source};
 use super::replication::{Position, acknowledge, partial_resynchronisation};
 use crate::backup::source::{temporary_file, temporary_file_error};
+use crate::remote::{Link, Server};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -65,7 +65,7 @@ impl Stream {
 }
 
 pub struct Receiver {
-    source: Source,
+    source: Server,
     position: Position,
     buffer: Arc<Mutex<Buffer>>,
     status: watch::Sender<Status>,
@@ -73,7 +73,7 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    pub fn new(source: Source, position: Position) -> io::Result<(Receiver, Stream)> {
+    pub fn new(source: Server, position: Position) -> io::Result<(Receiver, Stream)> {
         let buffer = Arc::new(Mutex::new(Buffer { file: temporary_file()?, read: 0, written: 0 }));
         let status = watch::channel(Status { received: position.offset, ..Status::default() });
         let applied = watch::channel(0);

@@ -4,9 +4,9 @@
 //! every write since that snapshot. An *offset* counts the bytes of that stream. After a lost connection, the source
 //! continues at the replica's offset if that offset is still in the source's backlog.
 
-use super::link::{Link, Source, refusal};
 use crate::backup::source::{temporary_file, temporary_file_error};
 use crate::progress::Progress;
+use crate::remote::{Link, Server, refusal};
 use ringdove_server::config::ByteSize;
 use std::fs::File;
 use std::io::{self, Write};
@@ -83,7 +83,7 @@ const MAX_OFFSET: u64 = i64::MAX as u64;
 
 /// Connects again, and asks for the stream behind `position`. Returns `None` if the source can only offer a new
 /// snapshot.
-pub async fn partial_resynchronisation(source: &Source, position: &mut Position) -> io::Result<Option<Link>> {
+pub async fn partial_resynchronisation(source: &Server, position: &mut Position) -> io::Result<Option<Link>> {
     let mut link = source.connect().await?;
     introduce(&mut link).await?;
     let next = (position.offset + 1).to_string();

@@ -24,7 +24,7 @@ mod value;
 pub(super) mod waiting;
 mod work;
 
-pub use value::StreamId;
+pub use value::{Entry, GroupId, Pending, Stream, StreamId};
 
 use crate::DataType;
 use ringdove_commands::command::{self, CommandError, ElementArg, Execution, Flags};
@@ -34,7 +34,7 @@ use ringdove_core::notifications::Classes;
 use ringdove_store::elements::Order;
 use ringdove_store::{EntryKind, Keyspace, Shape};
 use std::borrow::Cow;
-use value::{Group, Stream, Update};
+use value::{Group, Update};
 
 /// The kind of streams.
 pub const STREAM: EntryKind = EntryKind::new(6);

@@ -26,6 +26,17 @@ impl<'a> Stream<'a> {
         value.collection(STREAM).map(Stream)
     }
 
+    /// The ID of the entry that an element with this name holds; `None` for any other element.
+    pub fn entry_named(name: &[u8]) -> Option<StreamId> {
+        names::id_of(name)
+    }
+
+    /// The group and the ID of the pending entry that an element with this name holds; `None` for any other element.
+    pub fn pending_named(name: &[u8]) -> Option<(GroupId, StreamId)> {
+        let group = GroupId(u32::from_be_bytes(*name.get(1..)?.first_chunk()?));
+        Some((group, names::id_of(name.strip_prefix(&*Name::section(group, Section::Pending))?)?))
+    }
+
     /// The stream's counters.
     pub fn header(&self) -> Header {
         let mut header = self.stored_header();
@@ -133,7 +144,7 @@ impl<'a> Stream<'a> {
         self.positions(GROUPS, &Name::group(GroupId(0))).len()
     }
 
-    /// A group with an unused number, for [`Update::add_group`](super::Update::add_group).
+    /// A group with an unused number, for `Update::add_group`.
     pub fn new_group(&self, name: &[u8]) -> Group {
         Group::new(name, |id| !self.group_positions(id).is_empty())
     }
@@ -166,7 +177,7 @@ impl<'a> Stream<'a> {
             .len()
     }
 
-    /// A consumer with an unused number, for [`Update::add_consumer`](super::Update::add_consumer).
+    /// A consumer with an unused number, for `Update::add_consumer`.
     pub fn new_consumer(&self, group: GroupId, name: &[u8], seen_ms: u64) -> Consumer {
         Consumer::new(name, seen_ms, |id| self.consumer_name(group, id).is_some())
     }
@@ -211,7 +222,7 @@ impl<'a> Stream<'a> {
         self.positions(&prefix, &prefix.end())
     }
 
-    /// A group's pending entries up to [`Group::time_index_end`], in the order of their delivery times.
+    /// A group's pending entries up to `Group::time_index_end`, in the order of their delivery times.
     pub fn pending_by_time(&self, group: GroupId) -> impl Iterator<Item = Pending> + use<'a> {
         let (stream, prefix) = (*self, Name::section(group, Section::ByTime));
         under(prefix, self.0.iter_from_name(&prefix)).filter_map(move |(mut rest, _)| {

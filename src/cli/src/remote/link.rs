@@ -1,8 +1,8 @@
-//! A connection to the source server: TLS, authentication, and simple requests.
+//! A connection to a server: TLS, authentication, and simple requests.
 
 use super::address::Address;
 use crate::Failure;
-use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::resp::{Proto, Reply, ReplyLimits, ReplyWriter};
 use ringdove_core::text::{visible, visible_path};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -16,6 +16,7 @@ use tokio_rustls::TlsConnector;
 
 const LINE_BYTES_MAX: u64 = 4 << 10;
 const INFO_BYTES_MAX: usize = 1 << 20;
+const REPLY_BYTES_MAX: usize = 1 << 30;
 const BUFFER_BYTES: usize = 256 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -23,12 +24,12 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-/// Everything that is needed to connect to the source.
+/// Everything that is needed to connect to a server.
 #[derive(Clone)]
-pub struct Source {
+pub struct Server {
     pub address: Address,
     pub tls: Option<TlsConnector>,
-    /// How long the source may be silent or unreachable.
+    /// How long the server may be silent or unreachable.
     pub timeout: Duration,
 }
 
@@ -73,6 +74,26 @@ impl Info {
     pub fn field(&self, name: &str) -> Option<&str> {
         self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
     }
+
+    /// Whether the server is `standalone`, a node of a `cluster` or a `sentinel`.
+    pub fn mode(&self) -> Option<&str> {
+        self.field("redis_mode").or(self.field("server_mode"))
+    }
+
+    /// The name and the version of the server, for messages.
+    pub fn product(&self) -> String {
+        visible(&match self.field("valkey_version") {
+            Some(version) => format!("Valkey {version}"),
+            None => format!("Redis {}", self.field("redis_version").unwrap_or("of an unknown version")),
+        })
+    }
+
+    /// Whether any database has keys.
+    pub fn has_keys(&self) -> bool {
+        self.0
+            .lines()
+            .any(|line| line.starts_with("db") && line.contains(":keys=") && !line.contains(":keys=0,"))
+    }
 }
 
 /// An authenticated connection.
@@ -98,7 +119,7 @@ pub fn refusal(command: &str, reply: &str) -> io::Error {
     ))
 }
 
-impl Source {
+impl Server {
     pub async fn connect(&self) -> io::Result<Link> {
         within(CONNECT_TIMEOUT.min(self.timeout), async {
             let Address { server, user, password, .. } = &self.address;
@@ -140,11 +161,42 @@ impl Link {
         let mut writer = ReplyWriter::new(&mut bytes, Proto::Resp2);
         writer.array(command.len());
         command.iter().for_each(|arg| writer.bulk(arg));
-        within(self.timeout, async {
-            self.stream.write_all(&bytes).await?;
-            self.stream.flush().await
-        })
-        .await
+        self.write(&bytes).await
+    }
+
+    /// Sends encoded commands.
+    pub async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        for part in bytes.chunks(BUFFER_BYTES) {
+            within(self.timeout, self.stream.write_all(part)).await?;
+        }
+        within(self.timeout, self.stream.flush()).await
+    }
+
+    /// Reads a whole reply.
+    pub async fn reply(&mut self) -> io::Result<Reply> {
+        let mut start: Vec<u8> = Vec::new();
+        while start.len() < REPLY_BYTES_MAX {
+            let before: usize = start.len();
+            // Most replies are buffered already, and need no timer.
+            if self.stream.buffer().is_empty() {
+                self.bytes().await?;
+            }
+            let mut bytes: &[u8] = self.stream.buffer();
+            if before > 0 {
+                start.extend_from_slice(bytes);
+                bytes = &start;
+            }
+            match Reply::parse(bytes, &ReplyLimits::default()).map_err(io::Error::other)? {
+                Some((reply, len)) => {
+                    self.consume(len.saturating_sub(before));
+                    return Ok(reply);
+                }
+                None if before == 0 => start = self.stream.buffer().to_vec(),
+                None => {}
+            }
+            self.consume(start.len() - before);
+        }
+        Err(io::Error::other("a reply of the server is too long"))
     }
 
     /// Sends a command, and returns the first line of its reply.

@@ -1,0 +1,356 @@
+//! The keys in which the target is behind the mirror, or that are to be verified.
+//!
+//! The backlog stores no commands, only which keys and elements have changed, so a slow target does not make it grow with each
+//! write. A key's *turn* takes a snapshot of its value, and sends one slice whenever the key reaches the front of the queue.
+//! Meanwhile, further changes add up for its next turn.
+//!
+//! **Invariant:** once the target has run the moves and the rest of a key's turn, its value differs from the mirror's as
+//! [`Work::difference`] says. A [sweep](super::sweep) establishes that for each key after connecting.
+
+use super::batch::Batch;
+use super::expiry::Expiries;
+use super::marker;
+use super::mirror::Contents;
+use super::obstacles::{Abilities, Skipped};
+use super::refuse;
+use super::script::{Command, Expect, SLICE_BYTES, Slices};
+use super::values::{Difference, Names, Update};
+use crate::transfer::shown;
+use ringdove_core::database::DatabaseMaps;
+use ringdove_core::ids::MapId;
+use ringdove_core::resp::Reply;
+use ringdove_observer::Error;
+use ringdove_store::elements::packed;
+use ringdove_store::record::Effect;
+use ringdove_store::{EntryKind, KeyRef, Value};
+use std::collections::{HashMap, VecDeque};
+use std::rc::Rc;
+
+/// The weight of a full batch.
+const BATCH_BYTES: usize = 8 * SLICE_BYTES;
+/// Further renames between two batches send their values again.
+const MOVES_MAX: usize = 16 << 10;
+/// A value is sent as a whole once the number of its changed elements exceeds its length by this many.
+const EXCESS_NAMES_MAX: usize = 1_024;
+/// How often in a row a key is written again before the export gives up.
+const REPAIRS_MAX: u8 = 3;
+
+type Name = (MapId, Rc<[u8]>);
+
+/// What a sweep wants for each key. Every unfinished visit holds a reference, so the sweep can tell when it is complete.
+pub struct Visit {
+    pub writes: bool,
+    pub verifies: bool,
+}
+
+/// Why a key has a turn.
+#[derive(Clone, Default)]
+struct Cause {
+    /// The mirror's moment before the key's first unsent change.
+    changed_ms: Option<u64>,
+    visit: Option<Rc<Visit>>,
+    repairs: u8,
+}
+
+/// What remains to be done for a key.
+#[derive(Default)]
+struct Work {
+    turn: Option<(Slices, Cause)>,
+    /// The subject of the next turn.
+    difference: Difference,
+    next: Cause,
+}
+
+/// A change of names, which precedes the slices of the next batch.
+enum Move {
+    Rename { database: u16, from: Rc<[u8]>, to: Name },
+    Swap(u16, u16),
+}
+
+/// A slice that has been sent.
+pub struct Sent {
+    name: Name,
+    cause: Cause,
+    /// For each command, the index of its reply, its name, and the expected reply.
+    commands: Vec<(usize, &'static str, Expect)>,
+}
+
+/// The default backlog has no databases, and so ignores all changes. It is used while there is no connection.
+#[derive(Default)]
+pub struct Backlog {
+    abilities: Abilities,
+    /// The maps of the target's databases, after the moves.
+    places: DatabaseMaps,
+    nonce: u128,
+    moves: Vec<Move>,
+    /// Each key of `work`, once.
+    queue: VecDeque<Name>,
+    work: HashMap<Name, Work>,
+    /// Set while a sweep walks the mirror. A renamed key gets this visit, because it may have moved behind the cursor.
+    pub walking: Option<Rc<Visit>>,
+    pub skipped: Skipped,
+}
+
+impl Backlog {
+    pub fn new(abilities: Abilities, places: DatabaseMaps, nonce: u128) -> Backlog {
+        Backlog { abilities, places, nonce, ..Backlog::default() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.queue.is_empty() && self.moves.is_empty()
+    }
+
+    pub fn contains(&self, map: MapId, key: &[u8]) -> bool {
+        self.work.contains_key(&(map, key.into()))
+    }
+
+    /// The target's database for a map, if it has one.
+    pub fn database_of(&self, map: MapId) -> Option<u16> {
+        self.places.number_of(map).filter(|&number| number < self.abilities.databases)
+    }
+
+    /// The map of each database of the target.
+    pub fn maps(&self) -> Vec<MapId> {
+        (0..self.abilities.databases).map(|number| self.places.map_of(number)).collect()
+    }
+
+    /// The mirror's moment before the oldest change that has not been sent.
+    pub fn oldest_ms(&self) -> Option<u64> {
+        let causes =
+            self.work.values().flat_map(|work| work.turn.iter().map(|turn| &turn.1).chain([&work.next]));
+        causes.filter_map(|cause| cause.changed_ms).min()
+    }
+
+    fn work_of(&mut self, map: MapId, key: &[u8]) -> &mut Work {
+        self.work.entry((map, key.into())).or_insert_with_key(|name| {
+            self.queue.push_back(name.clone());
+            Work::default()
+        })
+    }
+
+    fn changed(&mut self, map: MapId, key: &[u8], moment_ms: u64) -> &mut Work {
+        let work: &mut Work = self.work_of(map, key);
+        work.next.changed_ms = Some(moment_ms.min(work.next.changed_ms.unwrap_or(u64::MAX)));
+        work
+    }
+
+    pub fn visit(&mut self, map: MapId, key: &[u8], visit: &Rc<Visit>) {
+        self.work_of(map, key).next.visit = Some(visit.clone());
+    }
+
+    /// Notes that a key gets another value, or none.
+    pub fn replace(&mut self, map: MapId, key: &[u8], moment_ms: u64) {
+        self.changed(map, key, moment_ms).difference = Difference::Whole;
+    }
+
+    /// Notes that an effect is about to change the expiry of a key or some elements of its value.
+    pub fn edit(&mut self, key: KeyRef<'_>, effect: &Effect<'_>, value: Option<Value<'_>>, moment_ms: u64) {
+        let difference: &mut Difference = &mut self.changed(key.map, key.key, moment_ms).difference;
+        let (Effect::Change { kind, .. } | Effect::RangeDelete { kind, .. }) = *effect else { return };
+        let is_patched = |value: &Value<'_>| {
+            value.kind() == kind || (value.kind(), kind) == (EntryKind::STRING, EntryKind::PAGED_STRING)
+        };
+        let Some(value) = value.filter(is_patched) else { return *difference = Difference::Whole };
+        if let Difference::None = difference {
+            *difference = Difference::Elements { old: Box::new(value.to_buf()), names: Names::new() };
+        }
+        if let Difference::Elements { names, .. } = difference
+            && !add_names(names, effect, &value)
+        {
+            *difference = Difference::Whole;
+        }
+    }
+
+    /// Notes that a value of this size moves to another key. A large value takes its work along.
+    pub fn rename(&mut self, map: MapId, (from, to): (&[u8], &[u8]), bytes: usize, moment_ms: u64) {
+        let is_moved: bool = bytes > SLICE_BYTES
+            && self.moves.len() < MOVES_MAX
+            && ![from, to].iter().any(|key| marker::is_reserved(map, key) || self.skipped.remove(map, key))
+            && !matches!(self.work_of(map, from).difference, Difference::Whole);
+        match self.database_of(map).filter(|_| is_moved) {
+            Some(database) => {
+                let mut work: Work = std::mem::take(self.changed(map, from, moment_ms));
+                work.next.visit = self.walking.clone().or(work.next.visit);
+                *self.work_of(map, to) = work;
+                self.moves.push(Move::Rename { database, from: from.into(), to: (map, to.into()) });
+            }
+            None => self.replace(map, to, moment_ms),
+        }
+        self.replace(map, from, moment_ms);
+    }
+
+    /// Follows SWAPDB. Returns false if that involves a database that the target lacks.
+    pub fn arrange(&mut self, places: DatabaseMaps) -> bool {
+        for number in 0..self.abilities.databases {
+            match self.database_of(places.map_of(number)) {
+                None => return false,
+                Some(other) if other == number => {}
+                Some(other) => {
+                    self.places.swap([number as u8, other as u8]);
+                    self.moves.push(Move::Swap(number, other));
+                }
+            }
+        }
+        true
+    }
+
+    /// Adds the moves and the next slices to a batch. `retimes` says that keys may have other expiries than `expiries` gives.
+    pub fn fill(
+        &mut self,
+        batch: &mut Batch,
+        contents: &Contents,
+        expiries: Expiries,
+        retimes: bool,
+    ) -> Vec<Sent> {
+        let mut sent: Vec<Sent> = self.moves.drain(..).filter_map(|it| it.add_to(batch)).collect();
+        let mut weight: usize = 0;
+        while weight < BATCH_BYTES
+            && let Some(name) = self.queue.pop_front()
+        {
+            let (Some(mut work), Some(database)) = (self.work.remove(&name), self.database_of(name.0)) else {
+                continue;
+            };
+            let (mut slices, cause) = work.turn.take().unwrap_or_else(|| {
+                let Work { difference, next, .. } = std::mem::take(&mut work);
+                let update: Update = self.update(contents, &name, (difference, &next), (expiries, retimes));
+                (Slices::of(async move |script| update.run(script).await), next)
+            });
+            if marker::is_reserved(name.0, &name.1) {
+                continue;
+            }
+            let slice = slices.next();
+            weight += slice.weight + (slice.commands.len() + 1) * name.1.len();
+            batch.select(database);
+            let commands =
+                slice.commands.into_iter().map(|it| (batch.attempt(&it, Some(&name.1)), it.name, it.expect));
+            sent.push(Sent { commands: commands.collect(), name: name.clone(), cause: cause.clone() });
+            work.turn = (!slice.is_last).then_some((slices, cause));
+            if work.turn.is_some() || work.next.changed_ms.is_some() || work.next.visit.is_some() {
+                self.queue.push_back(name.clone());
+                self.work.insert(name, work);
+            }
+        }
+        if self.queue.is_empty() {
+            // A FLUSHALL may have queued all keys.
+            self.queue.shrink_to(MOVES_MAX);
+            self.work.shrink_to(MOVES_MAX);
+        }
+        sent
+    }
+
+    /// Takes the snapshot for a turn.
+    fn update(
+        &mut self,
+        contents: &Contents,
+        (map, key): &Name,
+        (difference, cause): (Difference, &Cause),
+        (expiries, retimes): (Expiries, bool),
+    ) -> Update {
+        let (entry, visit) = (contents.get(*map, key), cause.visit.as_deref());
+        let is_whole: bool = self.skipped.remove(*map, key) || visit.is_some_and(|visit| visit.writes);
+        let obstacle = entry.as_ref().and_then(|entry| self.abilities.obstacle(entry));
+        obstacle.into_iter().for_each(|obstacle| self.skipped.insert(*map, key, obstacle));
+        Update {
+            expire_at_ms: entry.as_ref().map_or(0, |entry| entry.expire_at_ms),
+            value: entry.filter(|_| obstacle.is_none()).map(|entry| entry.value.to_buf()),
+            difference: if is_whole { Difference::Whole } else { difference },
+            is_changed: is_whole || cause.changed_ms.is_some(),
+            expiries,
+            retimes: retimes && visit.is_some(),
+            verifies: visit.is_some_and(|visit| visit.verifies),
+            has_field_expiry: self.abilities.has_field_expiry,
+            nonce: self.nonce,
+        }
+    }
+
+    /// Examines the replies to a batch. A key with an unexpected reply is written again as a whole, and is returned.
+    pub fn settle(
+        &mut self,
+        sent: Vec<Sent>,
+        replies: &[Reply],
+        moment_ms: u64,
+    ) -> Result<Vec<Rc<[u8]>>, Error> {
+        let mut differing: Vec<Rc<[u8]>> = Vec::new();
+        for Sent { name: (map, key), cause, commands } in sent {
+            let Some(&(index, command, _)) =
+                commands.iter().find(|(index, _, it)| !it.accepts(&replies[*index]))
+            else {
+                continue;
+            };
+            if cause.repairs >= REPAIRS_MAX {
+                return refuse(match replies[index].error() {
+                    Some(error) => format!(
+                        "the target answers {command} of `{}` with `{}`",
+                        shown(&key),
+                        shown(error.as_bytes())
+                    ),
+                    None => format!(
+                        "{command} shows that the key `{}` keeps differing. Does another client write to the target?",
+                        shown(&key)
+                    ),
+                });
+            }
+            // The value may have been renamed while the batch was on its way.
+            let mut keys: Vec<Rc<[u8]>> = vec![key.clone()];
+            for it in &self.moves {
+                if let Move::Rename { from, to, .. } = it
+                    && to.0 == map
+                    && keys.last() == Some(from)
+                {
+                    keys.push(to.1.clone());
+                }
+            }
+            for key in keys {
+                let work: &mut Work = self.changed(map, &key, cause.changed_ms.unwrap_or(moment_ms));
+                let interrupted: Option<Rc<Visit>> = work.turn.take().and_then(|turn| turn.1.visit);
+                work.next.visit = work.next.visit.take().or(interrupted).or(cause.visit.clone());
+                (work.difference, work.next.repairs) = (Difference::Whole, cause.repairs + 1);
+            }
+            differing.push(key);
+        }
+        differing.sort_unstable();
+        differing.dedup();
+        Ok(differing)
+    }
+}
+
+impl Move {
+    fn add_to(self, batch: &mut Batch) -> Option<Sent> {
+        match self {
+            Move::Swap(one, other) => {
+                batch.push(&Command::new("SWAPDB").number(one).number(other));
+                None
+            }
+            Move::Rename { database, from, to } => {
+                batch.select(database);
+                // Without its destination, a failed rename also makes a further rename of the value fail.
+                batch.push(&Command::new("UNLINK").arg(&to.1));
+                let index: usize = batch.attempt(&Command::new("RENAME").arg(&to.1), Some(&from));
+                Some(Sent {
+                    name: to,
+                    cause: Cause::default(),
+                    commands: vec![(index, "RENAME", Expect::Success)],
+                })
+            }
+        }
+    }
+}
+
+/// Adds the names of the elements of `value` that an effect changes. Returns false if sending the whole value is cheaper.
+fn add_names(names: &mut Names, effect: &Effect<'_>, value: &Value<'_>) -> bool {
+    match (*effect, value.large_collection()) {
+        (Effect::Change { changes, .. }, elements) => {
+            names.extend(packed::changes(changes).map(|change| change.name().into()));
+            names.len() <= elements.map_or(0, |elements| elements.len()) + EXCESS_NAMES_MAX
+        }
+        (Effect::RangeDelete { from, until, .. }, Some(elements)) => {
+            let range = elements.count_before(from)..elements.count_before(until);
+            let is_cheaper: bool = range.len() <= elements.len() / 2;
+            if is_cheaper {
+                names.extend(elements.iter_from(range.start).take(range.len()).map(|it| it.name.into()));
+            }
+            is_cheaper
+        }
+        _ => false,
+    }
+}

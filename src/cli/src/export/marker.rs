@@ -1,0 +1,116 @@
+//! The two keys that an unfinished export keeps in database 0 of its target.
+//!
+//! **Invariant:** an export only writes to a target that is empty or has its *marker*. Every batch watches that key, and the
+//! export's last write removes it. No export can therefore overwrite a target that is ready for clients.
+
+use super::script::{Command, field};
+use ringdove_core::ids::{Incarnation, MapId};
+use ringdove_core::resp::Reply;
+use ringdove_core::role::ImportId;
+use std::ops::RangeInclusive;
+
+/// The hash that holds the [`Marker`].
+pub const MARKER: &str = "ringdove:export";
+/// The string that holds a [`Request`]. It expires unless `--finish` renews it.
+pub const REQUEST: &str = "ringdove:export:finish";
+/// The pauses that a request may ask for.
+pub const PAUSE_MS: RangeInclusive<u64> = 1..=60_000;
+/// The run of a marker that `--force` has taken from all exports.
+pub const FORCED_RUN: u64 = u64::MAX;
+
+pub fn is_reserved(map: MapId, key: &[u8]) -> bool {
+    map == MapId(0) && (key == MARKER.as_bytes() || key == REQUEST.as_bytes())
+}
+
+/// Identifies one run of `--finish`.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct RequestId(pub u64);
+
+/// The owner of a target, and its progress.
+#[derive(Clone, Default)]
+pub struct Marker {
+    /// Identifies the export across restarts. The cluster retires to this id.
+    pub id: ImportId,
+    /// Counts the processes that have continued the export. Only the latest may write.
+    pub run: u64,
+    pub cluster: Incarnation,
+    pub follows: bool,
+    /// The observer's positions.
+    pub checkpoint: Vec<u8>,
+    /// The target has every write from before this time of the cluster; 0 until it has been verified.
+    pub moment_ms: u64,
+    /// Counts the export's rounds, as a sign of life.
+    pub round: u64,
+    /// What the export is doing, for operators.
+    pub state: String,
+    /// The latest request that has failed, and the reason.
+    pub failed: RequestId,
+    pub failure: String,
+}
+
+impl Marker {
+    /// Parses the reply to HGETALL.
+    pub fn parse(reply: &Reply) -> Option<Marker> {
+        let bytes = |name: &str| match field(reply, name)? {
+            Reply::Bulk(bytes) => Some(bytes.clone()),
+            _ => None,
+        };
+        let text = |name: &str| String::from_utf8(bytes(name)?).ok();
+        let number = |name: &str| text(name)?.parse::<u64>().ok();
+        Some(Marker {
+            id: ImportId(number("id")?),
+            run: number("run")?,
+            cluster: Incarnation(number("cluster")?),
+            follows: number("follows")? > 0,
+            checkpoint: bytes("checkpoint")?,
+            moment_ms: number("moment_ms")?,
+            round: number("round")?,
+            state: text("state")?,
+            failed: RequestId(number("failed")?),
+            failure: text("failure")?,
+        })
+    }
+
+    /// The command that stores the marker. The checkpoint is large, so it is left out if it equals `stored`.
+    pub fn store(&self, stored: &[u8]) -> Command {
+        let numbers: [(&str, u64); 7] = [
+            ("id", self.id.0),
+            ("run", self.run),
+            ("cluster", self.cluster.0),
+            ("follows", self.follows.into()),
+            ("moment_ms", self.moment_ms),
+            ("round", self.round),
+            ("failed", self.failed.0),
+        ];
+        let command = Command::new("HSET").args([MARKER, "state", &self.state, "failure", &self.failure]);
+        let command =
+            numbers.into_iter().fold(command, |command, (name, number)| command.arg(name).number(number));
+        if self.checkpoint == stored { command } else { command.arg("checkpoint").arg(&self.checkpoint) }
+    }
+}
+
+/// Asks the export for its final step.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Request {
+    pub id: RequestId,
+    pub pause_ms: u64,
+    pub skips_unsupported: bool,
+}
+
+impl Request {
+    /// Parses the reply to GET.
+    pub fn parse(reply: &Reply) -> Option<Request> {
+        let Reply::Bulk(text) = reply else { return None };
+        let mut words = std::str::from_utf8(text).ok()?.split(' ');
+        let mut number = || words.next()?.parse::<u64>().ok();
+        Some(Request {
+            id: RequestId(number()?),
+            pause_ms: number().filter(|ms| PAUSE_MS.contains(ms))?,
+            skips_unsupported: number()? > 0,
+        })
+    }
+
+    pub fn text(&self) -> String {
+        format!("{} {} {}", self.id.0, self.pause_ms, u8::from(self.skips_unsupported))
+    }
+}

@@ -1,0 +1,150 @@
+//! The export's copy of the cluster, in the store of a node.
+
+use super::backlog::Backlog;
+use super::refuse;
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{MapId, PartitionId, SLOT_COUNT, Slot};
+use ringdove_core::observer::{Elements, Listing};
+use ringdove_core::time::Now;
+use ringdove_observer::{Error, Piece, Sink};
+use ringdove_store::record::{self, Effect};
+use ringdove_store::{Arena, EntryView, KeyRef, ScanLimit, Shard};
+use std::cell::RefCell;
+
+/// The mirror neither expires nor evicts keys, so it needs no time.
+const NO_TIME: Now = Now { mono_us: 0, wall_ms: 0 };
+/// How many entries are listed or freed at a time.
+const STEP: usize = 4_096;
+
+/// The entries of all partitions.
+pub struct Contents {
+    arena: Arena,
+    pub shards: Vec<Shard>,
+    /// The entries include every write that was acknowledged before this time of the cluster.
+    pub moment_ms: u64,
+}
+
+impl Default for Contents {
+    fn default() -> Contents {
+        Contents { arena: Arena::new(), shards: Vec::new(), moment_ms: 0 }
+    }
+}
+
+/// A position among the entries of all partitions.
+#[derive(Clone, Copy, Default)]
+pub struct Cursor {
+    shard: usize,
+    within: u64,
+}
+
+impl Contents {
+    pub fn get(&self, map: MapId, key: &[u8]) -> Option<EntryView<'_>> {
+        let partition: PartitionId = Spread { map, partitions: self.shards.len() as u16 }.partition(key);
+        self.shards[partition.index()].get(&self.arena, KeyRef::new(map, key))
+    }
+
+    pub fn len_of(&self, map: MapId) -> usize {
+        self.shards.iter().map(|shard| shard.len_of(map)).sum()
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.shards.iter().map(Shard::bytes).sum()
+    }
+
+    /// Visits about `count` entries. Returns the next cursor, or `None` at the end.
+    pub fn scan(
+        &self,
+        mut cursor: Cursor,
+        mut count: usize,
+        mut visit: impl FnMut(&EntryView<'_>),
+    ) -> Option<Cursor> {
+        while count > 0 {
+            let (shard, limit) = (self.shards.get(cursor.shard)?, ScanLimit { count, bytes: usize::MAX });
+            cursor.within = shard.scan_range(&self.arena, cursor.within..Shard::CURSOR_END, limit, |entry| {
+                count = count.saturating_sub(1);
+                visit(entry);
+            });
+            if cursor.within >= Shard::CURSOR_END {
+                cursor = Cursor { shard: cursor.shard + 1, within: 0 };
+            }
+        }
+        Some(cursor)
+    }
+
+    /// The share of the entries before a cursor.
+    pub fn percent(&self, cursor: Cursor) -> u64 {
+        ((((cursor.shard as u64) << 32) + cursor.within) * 100 / self.shards.len() as u64) >> 32
+    }
+
+    /// Tells the backlog of an effect that is about to be applied. `next` is the effect after it.
+    fn announce(&self, shard: &Shard, effect: &Effect<'_>, next: Option<&Effect<'_>>, backlog: &mut Backlog) {
+        let Some(key) = effect.key_ref() else {
+            let all = ScanLimit { count: usize::MAX, bytes: usize::MAX };
+            if matches!(effect, Effect::Clear { map, .. } if shard.len_of(*map) > 0) {
+                shard.scan_range(&self.arena, 0..Shard::CURSOR_END, all, |entry| {
+                    if entry.map == effect.map() {
+                        backlog.replace(entry.map, entry.key, self.moment_ms);
+                    }
+                });
+            }
+            return;
+        };
+        let value = |key: KeyRef<'_>| shard.get(&self.arena, key).map(|entry| entry.value);
+        match (*effect, next) {
+            (
+                Effect::Share { map, source_map, source, .. },
+                Some(&Effect::Delete { map: deleted_map, key: deleted, .. }),
+            ) if (source_map, deleted_map, deleted) == (map, map, source) => {
+                let bytes: usize = value(KeyRef::new(map, source)).map_or(0, |value| value.len());
+                backlog.rename(map, (source, key.key), bytes, self.moment_ms);
+            }
+            (Effect::Put { .. } | Effect::Delete { .. } | Effect::Share { .. }, _) => {
+                backlog.replace(key.map, key.key, self.moment_ms)
+            }
+            _ => backlog.edit(key, effect, value(key), self.moment_ms),
+        }
+    }
+
+    fn apply(&mut self, partition: PartitionId, records: &[u8], backlog: &mut Backlog) -> Result<(), Error> {
+        if self.arena.bytes_left() < records.len() as u64 {
+            return refuse("the cluster has more data than one process can hold");
+        }
+        let mut effects = record::effects(records).peekable();
+        while let Some(effect) = effects.next() {
+            if backlog.database_of(effect.map()).is_some() {
+                self.announce(&self.shards[partition.index()], &effect, effects.peek(), backlog);
+            }
+            self.shards[partition.index()].apply(&mut self.arena, &effect, NO_TIME);
+        }
+        let (shard, arena) = (&mut self.shards[partition.index()], &mut self.arena);
+        while shard.lazy_free_step(arena) || arena.free_some(STEP) {}
+        shard.free_some(arena, usize::MAX);
+        Ok(())
+    }
+}
+
+/// What the reader and the sender share.
+#[derive(Default)]
+pub struct Mirror {
+    pub contents: RefCell<Contents>,
+    pub backlog: RefCell<Backlog>,
+}
+
+impl Sink for Mirror {
+    async fn list(&self, partition: PartitionId, from: u64) -> Result<Listing, Error> {
+        let Contents { arena, shards, .. } = &*self.contents.borrow();
+        Ok(shards[partition.index()].list_slots(arena, (Slot(0), Slot(SLOT_COUNT - 1)), from, STEP))
+    }
+
+    async fn read_staged(&self, key: &[u8], from: &[u8]) -> Result<Elements, Error> {
+        let (Contents { arena, shards, .. }, key) =
+            (&*self.contents.borrow(), KeyRef::new(MapId::TRANSACTIONS, key));
+        let shard: Option<&Shard> = shards.iter().find(|shard| shard.get(arena, key).is_some());
+        Ok(shard.map(|shard| shard.elements_from(arena, key, from)).unwrap_or_default())
+    }
+
+    async fn write(&self, partition: PartitionId, pieces: Vec<Piece>) -> Result<(), Error> {
+        let (mut contents, mut backlog) = (self.contents.borrow_mut(), self.backlog.borrow_mut());
+        pieces.iter().try_for_each(|piece| contents.apply(partition, &piece.records, &mut backlog))
+    }
+}

@@ -1,0 +1,176 @@
+//! `ringdove export` copies a running cluster to one Redis or Valkey server, the *target*.
+//!
+//! An observer keeps a [`mirror`] of the cluster in memory, which is checked against the cluster's digests. Records describe
+//! stored elements, such as a list item by its ordinal, so only a whole value shows which commands have the same effect. The
+//! mirror also lets the export verify and repair the target without burdening the cluster.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `reader.rs`, `mirror.rs` | From the cluster to the mirror |
+//! | `backlog.rs` | The keys in which the target is behind the mirror. They take turns |
+//! | `values/`, `script.rs` | The commands that write or verify one key, in slices |
+//! | `sweep.rs` | A visit of all keys, which fills, verifies or releases the target |
+//! | `expiry.rs` | Why nothing expires early at the target |
+//! | `obstacles.rs` | What a target cannot hold |
+//! | `sender.rs`, `batch.rs`, `target.rs` | From the backlog to the target |
+//! | `marker.rs` | The export's own two keys in the target |
+//! | `exporter.rs`, `switch.rs` | The main loop, and its final step |
+//! | `finish.rs` | `--finish`, which asks for that step from another process |
+
+mod backlog;
+mod batch;
+mod expiry;
+mod exporter;
+mod finish;
+mod marker;
+mod mirror;
+mod obstacles;
+mod reader;
+mod script;
+mod sender;
+mod sweep;
+mod switch;
+mod target;
+mod values;
+
+use crate::client::Connection;
+use crate::observing::{ClientLink, Terminal};
+use crate::remote::{Address, Login, Server};
+use crate::signals::Signals;
+use crate::{Failure, Outcome, block_on};
+use clap::Args;
+use exporter::{Exporter, Options};
+use mirror::Mirror;
+use ringdove_client::Client;
+use ringdove_observer::Error;
+use ringdove_server::config::{Millis, path};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+use target::Target;
+
+#[derive(Args)]
+pub struct ExportArgs {
+    /// The target, as `redis://HOST:PORT`, or `rediss://HOST:PORT` for TLS, where `USER:PASSWORD@` may precede the host
+    url: String,
+    /// After the copy, keep the target current until --finish. Ctrl-C or SIGTERM only interrupts the export
+    #[arg(long)]
+    follow: bool,
+    /// Skip data that the target cannot hold, such as named maps and locks
+    #[arg(long)]
+    skip_unsupported: bool,
+    /// Ask the running export to verify the target, pause the writes, send the last changes and retire the cluster. Exits with 0
+    /// when the target is ready for clients
+    #[arg(long, conflicts_with = "follow")]
+    finish: bool,
+    /// With --finish: how long writes may pause. After that time, the cluster continues and --finish fails
+    #[arg(long, value_name = "TIME", default_value = "2s", requires = "finish", conflicts_with = "follow")]
+    max_pause: Millis,
+    /// With --finish: make the target usable as it is, because the cluster is lost. The latest writes may be missing. Stop the
+    /// cluster first
+    #[arg(long, requires = "finish", conflicts_with = "follow")]
+    force: bool,
+    /// The user at the target, unless the URL names one
+    #[arg(long, value_name = "NAME", help_heading = "Target")]
+    user: Option<String>,
+    /// File with the target's password (or the password itself in REDISCLI_AUTH), unless the URL contains one
+    #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Target")]
+    password_file: Option<PathBuf>,
+    /// PEM file with the certificate authorities to trust, instead of those of the operating system
+    #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Target")]
+    cacert: Option<PathBuf>,
+    /// PEM file with a client certificate for the target
+    #[arg(long, value_name = "FILE", value_parser = path(), requires = "key", help_heading = "Target")]
+    cert: Option<PathBuf>,
+    /// PEM file with the private key of --cert
+    #[arg(long, value_name = "FILE", value_parser = path(), requires = "cert", help_heading = "Target")]
+    key: Option<PathBuf>,
+    /// How long the target may be silent, and how long to wait for it, for the cluster or for the running export. With --follow,
+    /// an export that has begun never gives up
+    #[arg(long, value_name = "TIME", default_value = "30s", help_heading = "Target")]
+    target_timeout: Millis,
+}
+
+impl ExportArgs {
+    fn server(&self) -> Result<Server, Failure> {
+        const EXPECTED: &str =
+            "the target must be a URL such as redis://host:6379, or rediss://host:6379 for TLS";
+        let login = Login {
+            user: self.user.as_deref(),
+            password_file: self.password_file.as_deref(),
+            authority: self.cacert.as_deref(),
+            identity: self.cert.as_deref().zip(self.key.as_deref()),
+        };
+        let address = Address::parse(&self.url, EXPECTED).map_err(|why| Failure(why.to_owned()))?;
+        Server::new(address, &login, self.target_timeout.into())
+    }
+
+    fn request(&self) -> Result<marker::Request, Failure> {
+        let pause_ms = Duration::from(self.max_pause).as_millis() as u64;
+        match marker::PAUSE_MS.contains(&pause_ms) {
+            true => Ok(marker::Request {
+                id: marker::RequestId(rand::random()),
+                pause_ms,
+                skips_unsupported: self.skip_unsupported,
+            }),
+            false => Err(Failure("--max-pause must be between 1ms and 60s".to_owned())),
+        }
+    }
+}
+
+pub fn run(connection: &Connection, args: &ExportArgs) -> Outcome {
+    let (server, request, terminal) = (args.server()?, args.request()?, Terminal::new());
+    let failed = |error: Error| {
+        let action: &str = if args.finish { "finish the export" } else { "export" };
+        let advice: &str = match error {
+            Error::Lost => {
+                ". The target keeps what it has. To use it, stop the cluster and run the export with --finish --force. If you prefer \
+                 the data of the cluster, empty the target and export again"
+            }
+            _ => "",
+        };
+        Failure(format!("cannot {action} to {}: {error}{advice}", server.address.server))
+    };
+    let work = async {
+        let target: Target = Target::connect(&server).await.map_err(failed)?;
+        if args.force {
+            return finish::force(target, &terminal).await.map_err(failed);
+        }
+        let link = ClientLink(Client::connect(connection.config()?).await?);
+        if args.finish {
+            return finish::request(target, &link, request, server.timeout, &terminal).await.map_err(failed);
+        }
+        let (options, mirror) =
+            (Options { follows: args.follow, skips_unsupported: args.skip_unsupported }, Mirror::default());
+        let exporter = Exporter::start((&link, &mirror), (&server, target), options, &terminal).await;
+        exporter.map_err(failed)?.run().await.map_err(failed)
+    };
+    block_on(async {
+        let mut signals = Signals::catch()?;
+        let result: Option<Result<String, Failure>> = tokio::select! {
+            result = Box::pin(work) => Some(result),
+            () = signals.next() => None,
+        };
+        terminal.progress.borrow().clear();
+        match result.transpose()? {
+            Some(outcome) => println!("{outcome}. The target is ready for clients"),
+            None if args.follow => terminal
+                .say("interrupted. The target is not ready for clients. Start the export again to continue"),
+            None if args.finish && !args.force => {
+                return Err(Failure("interrupted. The export may still retire the cluster within a few seconds; see `ringdove status`".to_owned()));
+            }
+            None => {
+                return Err(Failure(
+                    "interrupted. The target is not ready for clients. Repeat the command to continue"
+                        .to_owned(),
+                ));
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+/// An error that repeating does not cure.
+fn refuse<T>(why: impl Into<String>) -> Result<T, Error> {
+    Err(Error::Failed(why.into()))
+}

@@ -1,0 +1,248 @@
+//! Sends the backlog over one connection.
+//!
+//! A new connection assumes nothing about the target, which may have missed a batch or restarted with older data. It begins with
+//! an empty backlog and a sweep.
+
+use super::backlog::Backlog;
+use super::batch::Batch;
+use super::expiry::Expiries;
+use super::marker::{MARKER, Marker, REQUEST, Request};
+use super::mirror::Mirror;
+use super::obstacles::{Abilities, Unsupported};
+use super::refuse;
+use super::script::Command;
+use super::sweep::{Purpose, Sweep};
+use super::target::{Target, malformed};
+use crate::observing::Terminal;
+use crate::remote::Server;
+use crate::transfer::shown;
+use ringdove_core::database::DatabaseMaps;
+use ringdove_core::observer::Blob;
+use ringdove_core::resp::Reply;
+use ringdove_core::table::Table;
+use ringdove_observer::Error;
+use std::time::{Duration, Instant};
+
+/// The rest before a patrol lasts this long, and a further second for each [`PATROL_BYTES_PER_S`] of data.
+const REST_MIN: Duration = Duration::from_secs(5);
+const PATROL_BYTES_PER_S: u64 = 4 << 20;
+
+pub struct Sender<'a> {
+    pub target: Target,
+    mirror: &'a Mirror,
+    terminal: &'a Terminal,
+    abilities: Abilities,
+    pub expiries: Expiries,
+    sweep: Sweep,
+    /// When the sweep has begun or, for a patrol, will begin.
+    sweep_at: Instant,
+    /// How long the latest sweep at full speed has taken.
+    pub sweep_took: Duration,
+    /// When a sweep has last been completed.
+    pub verified_at: Option<Instant>,
+    /// The libraries that the target has been given, and those that it has refused.
+    libraries: Option<Vec<Blob>>,
+    refused: Unsupported,
+    /// What the target's marker says.
+    checkpoint: Vec<u8>,
+    moment_ms: u64,
+    /// The request that the target had at the latest [report](Sender::report).
+    pub request: Option<Request>,
+}
+
+impl Drop for Sender<'_> {
+    fn drop(&mut self) {
+        self.mirror.backlog.take();
+    }
+}
+
+impl<'a> Sender<'a> {
+    /// Connects, and takes the target over.
+    pub async fn connect(
+        server: &Server,
+        marker: &Marker,
+        (mirror, places): (&'a Mirror, DatabaseMaps),
+        terminal: &'a Terminal,
+    ) -> Result<Sender<'a>, Error> {
+        let mut target: Target = Target::connect(server).await?;
+        target.inspect().await?;
+        let abilities: Abilities = target.abilities().await?;
+        let (purpose, moment_ms) = match target.admit().await? {
+            None => (Purpose::Fill, 0),
+            Some(found) if found.id == marker.id && found.run <= marker.run => {
+                (Purpose::Compare, found.moment_ms)
+            }
+            Some(_) => return refuse("another export has taken over"),
+        };
+        let mut batch = Batch::default();
+        batch.push(&Marker { moment_ms, ..marker.clone() }.store(&[]));
+        target.own(marker);
+        target.run(batch).await?;
+        let mut backlog = Backlog::new(abilities, places, rand::random());
+        let sweep = Sweep::begin(purpose, &mut backlog);
+        mirror.backlog.replace(backlog);
+        Ok(Sender {
+            target,
+            mirror,
+            terminal,
+            abilities,
+            expiries: Expiries::HELD,
+            sweep,
+            sweep_at: Instant::now(),
+            sweep_took: Duration::ZERO,
+            verified_at: None,
+            libraries: None,
+            refused: Unsupported::default(),
+            checkpoint: marker.checkpoint.clone(),
+            moment_ms,
+            request: None,
+        })
+    }
+
+    /// Begins a sweep, in place of the current one.
+    pub fn sweep(&mut self, purpose: Purpose, expiries: Expiries) {
+        if let Some((count, key)) = &self.sweep.repaired {
+            self.terminal.say(&format!("repaired {count} of the target's keys, such as `{}`", shown(key)));
+        }
+        self.sweep = Sweep::begin(purpose, &mut self.mirror.backlog.borrow_mut());
+        (self.expiries, self.sweep_at) = (expiries, Instant::now());
+        match purpose {
+            Purpose::Patrol => {
+                self.sweep_at +=
+                    REST_MIN + Duration::from_secs(self.mirror.contents.borrow().bytes() / PATROL_BYTES_PER_S)
+            }
+            Purpose::Compare => self.libraries = None,
+            _ => {}
+        }
+    }
+
+    /// Whether a sweep runs at full speed.
+    pub fn is_sweeping(&self) -> bool {
+        self.sweep.purpose != Purpose::Patrol
+    }
+
+    pub fn has_work(&self) -> bool {
+        self.is_sweeping() || !self.mirror.backlog.borrow().is_empty()
+    }
+
+    /// Describes the sweep that runs at full speed, if any.
+    pub fn activity(&self) -> Option<String> {
+        let verb: &str = match self.sweep.purpose {
+            Purpose::Fill => "writing to the target",
+            Purpose::Compare => "verifying the target",
+            Purpose::Release(_) => "setting the expiries",
+            Purpose::Patrol => return None,
+        };
+        Some(format!("{verb}: {} %", self.sweep.percent(&self.mirror.contents.borrow())))
+    }
+
+    pub fn unsupported(&self, table: &Table) -> Unsupported {
+        let mut all = Unsupported(self.refused.0.clone());
+        all.add_keys(
+            &self.mirror.contents.borrow(),
+            table,
+            self.abilities.databases,
+            &self.mirror.backlog.borrow().skipped,
+        );
+        all
+    }
+
+    /// Follows the cluster's order of databases and its function libraries.
+    pub async fn adopt(&mut self, places: DatabaseMaps, libraries: &[Blob]) -> Result<(), Error> {
+        if !self.mirror.backlog.borrow_mut().arrange(places) {
+            self.mirror.backlog.replace(Backlog::new(self.abilities, places, rand::random()));
+            self.sweep(Purpose::Compare, self.expiries);
+            self.verified_at = None;
+        }
+        if self.libraries.as_deref() != Some(libraries) {
+            self.refused = self.target.load(libraries, false).await?;
+            self.libraries = Some(libraries.to_vec());
+        }
+        Ok(())
+    }
+
+    /// Stores the marker, and reads the request.
+    pub async fn report(&mut self, marker: &mut Marker) -> Result<(), Error> {
+        if self.verified_at.is_some() {
+            self.moment_ms =
+                self.mirror.backlog.borrow().oldest_ms().unwrap_or(self.mirror.contents.borrow().moment_ms);
+        }
+        (marker.moment_ms, marker.round) = (self.moment_ms, marker.round.wrapping_add(1));
+        let mut batch = Batch::default();
+        batch.push(&marker.store(&self.checkpoint));
+        let index: usize = batch.attempt(&Command::new("GET").arg(REQUEST), None);
+        self.request = Request::parse(&self.target.run(batch).await?[index]);
+        self.checkpoint.clone_from(&marker.checkpoint);
+        Ok(())
+    }
+
+    /// Sends one batch. `patrols` lets a patrol take a step.
+    pub async fn send(&mut self, patrols: bool) -> Result<(), Error> {
+        let (Mirror { contents, backlog }, mut batch) = (self.mirror, Batch::default());
+        let sweeps: bool = self.is_sweeping() || (patrols && self.sweep_at <= Instant::now());
+        if sweeps {
+            self.sweep.walk(&contents.borrow(), &mut backlog.borrow_mut());
+        } else if !self.has_work() {
+            return Ok(());
+        }
+        let sent =
+            backlog.borrow_mut().fill(&mut batch, &contents.borrow(), self.expiries, self.is_sweeping());
+        let scans: Option<Vec<usize>> = sweeps.then(|| self.sweep.scan(&mut batch, &backlog.borrow()));
+        let replies: Vec<Reply> = self.target.run(batch).await?;
+        let differing = backlog.borrow_mut().settle(sent, &replies, contents.borrow().moment_ms)?;
+        differing.into_iter().for_each(|key| self.sweep.note_repair(key));
+        if let Some(scans) = scans {
+            self.sweep.take_scans(
+                scans.into_iter().map(|index| &replies[index]),
+                &contents.borrow(),
+                &mut backlog.borrow_mut(),
+            )?;
+        }
+        if self.sweep.is_complete() {
+            if self.is_sweeping() {
+                self.sweep_took = self.sweep_at.elapsed();
+            }
+            self.verified_at = Some(Instant::now());
+            self.sweep(Purpose::Patrol, self.expiries);
+        }
+        Ok(())
+    }
+
+    /// Compares the number of keys in each database, when there is no work. Returns their sum.
+    pub async fn count(&mut self) -> Result<u64, Error> {
+        let (mut batch, maps) = (Batch::default(), self.mirror.backlog.borrow().maps());
+        let own: usize = batch.push(&Command::new("EXISTS").args([MARKER, REQUEST]));
+        let sizes = (0..self.abilities.databases).map(|database| {
+            batch.select(database);
+            batch.push(&Command::new("DBSIZE"))
+        });
+        let sizes: Vec<usize> = sizes.collect();
+        let (replies, mut sum) = (self.target.run(batch).await?, 0);
+        for (database, (map, index)) in maps.into_iter().zip(sizes).enumerate() {
+            let (&Reply::Integer(size), &Reply::Integer(own)) = (&replies[index], &replies[own]) else {
+                return Err(malformed());
+            };
+            let size: i64 = size.saturating_sub(if database == 0 { own } else { 0 });
+            let expected: usize = self
+                .mirror
+                .contents
+                .borrow()
+                .len_of(map)
+                .saturating_sub(self.mirror.backlog.borrow().skipped.len_of(map));
+            if size != expected as i64 {
+                return Err(Error::Unavailable(format!(
+                    "database {database} has {size} keys instead of {expected}. Does another client write to it?"
+                )));
+            }
+            sum += expected as u64;
+        }
+        Ok(sum)
+    }
+
+    /// Removes the marker, after which no export writes to the target.
+    pub async fn close(&mut self) -> Result<(), Error> {
+        let mut batch = Batch::default();
+        batch.push(&Command::new("UNLINK").args([MARKER, REQUEST]));
+        self.target.run(batch).await.map(drop)
+    }
+}

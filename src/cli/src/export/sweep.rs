@@ -1,0 +1,129 @@
+//! A visit of all keys, while they keep changing.
+//!
+//! A sweep walks the mirror, and hands its keys to the backlog a few at a time. A sweep that verifies also scans the target for
+//! keys that the mirror lacks.
+
+use super::backlog::{Backlog, Visit};
+use super::batch::Batch;
+use super::marker;
+use super::mirror::{Contents, Cursor};
+use super::script::Command;
+use super::target::{malformed, scanned};
+use ringdove_core::ids::MapId;
+use ringdove_core::resp::Reply;
+use ringdove_observer::Error;
+use std::rc::Rc;
+
+/// The number of keys in a step, which begins when fewer than this many visits are unfinished.
+const STEP: usize = 2_048;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// Writes each key to an empty target, and reads it back.
+    Fill,
+    /// Sets the expiries of each key, and verifies the key.
+    Compare,
+    /// Verifies each key, without hurry.
+    Patrol,
+    /// Sets the expiries that were held up to this time.
+    Release(u64),
+}
+
+pub struct Sweep {
+    pub purpose: Purpose,
+    visit: Rc<Visit>,
+    /// `None` after the last key of the mirror.
+    cursor: Option<Cursor>,
+    /// The maps that remain to be scanned at the target, each with its cursor.
+    scans: Vec<(MapId, Vec<u8>)>,
+    /// The number of keys that have differed, and one of them.
+    pub repaired: Option<(u64, Rc<[u8]>)>,
+}
+
+impl Sweep {
+    pub fn begin(purpose: Purpose, backlog: &mut Backlog) -> Sweep {
+        let visit = Rc::new(Visit {
+            writes: purpose == Purpose::Fill,
+            verifies: !matches!(purpose, Purpose::Release(_)),
+        });
+        backlog.walking = Some(visit.clone()).filter(|_| purpose != Purpose::Patrol);
+        let maps =
+            backlog.maps().into_iter().filter(|_| matches!(purpose, Purpose::Compare | Purpose::Patrol));
+        Sweep {
+            purpose,
+            visit,
+            cursor: Some(Cursor::default()),
+            scans: maps.map(|map| (map, b"0".to_vec())).collect(),
+            repaired: None,
+        }
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.cursor.is_none() && self.scans.is_empty() && Rc::strong_count(&self.visit) == 1
+    }
+
+    pub fn percent(&self, contents: &Contents) -> u64 {
+        self.cursor.map_or(99, |cursor| contents.percent(cursor))
+    }
+
+    pub fn note_repair(&mut self, key: Rc<[u8]>) {
+        // During the first copy, a change may reach the target before the rest of its value.
+        if self.purpose != Purpose::Fill {
+            self.repaired.get_or_insert((0, key)).0 += 1;
+        }
+    }
+
+    /// Hands further keys to the backlog, unless it has enough.
+    pub fn walk(&mut self, contents: &Contents, backlog: &mut Backlog) {
+        // A release skips most keys, and clients are waiting for it.
+        let (mut cursor, mut steps) = (self.cursor, if self.visit.verifies { 0..1 } else { 0..256 });
+        while let Some(from) = cursor
+            && steps.next().is_some()
+            && Rc::strong_count(&self.visit) < STEP
+        {
+            cursor = contents.scan(from, STEP, |entry| {
+                let is_wanted: bool = match self.purpose {
+                    Purpose::Release(until_ms) => {
+                        (1..=until_ms).contains(&entry.expire_at_ms) || entry.value.has_expiring_elements()
+                    }
+                    _ => true,
+                };
+                if is_wanted && backlog.database_of(entry.map).is_some() {
+                    backlog.visit(entry.map, entry.key, &self.visit);
+                }
+            });
+        }
+        self.cursor = cursor;
+        backlog.walking.take_if(|_| cursor.is_none());
+    }
+
+    /// Asks for further keys of the target, after all writes of a batch. Returns the indexes of the replies.
+    pub fn scan(&self, batch: &mut Batch, backlog: &Backlog) -> Vec<usize> {
+        let scans = self.scans.iter().map(|(map, cursor)| {
+            batch.select(backlog.database_of(*map).unwrap_or_default());
+            batch.push(&Command::new("SCAN").arg(cursor).arg("COUNT").number(STEP / self.scans.len()))
+        });
+        scans.collect()
+    }
+
+    /// Has the backlog delete those of the scanned keys that should not exist.
+    pub fn take_scans<'a>(
+        &mut self,
+        replies: impl Iterator<Item = &'a Reply>,
+        contents: &Contents,
+        backlog: &mut Backlog,
+    ) -> Result<(), Error> {
+        for ((map, _), reply) in std::mem::take(&mut self.scans).into_iter().zip(replies) {
+            let (cursor, keys) = scanned(reply).ok_or_else(malformed)?;
+            for key in keys.into_iter().filter(|key| !marker::is_reserved(map, key)) {
+                if contents.get(map, key).is_none() && !backlog.contains(map, key) {
+                    backlog.replace(map, key, contents.moment_ms);
+                    backlog.visit(map, key, &self.visit);
+                    self.note_repair(key.into());
+                }
+            }
+            self.scans.extend((cursor != b"0").then(|| (map, cursor.to_vec())));
+        }
+        Ok(())
+    }
+}

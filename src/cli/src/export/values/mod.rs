@@ -1,0 +1,152 @@
+//! The commands that bring one key of the target up to date, and those that verify it.
+//!
+//! Each file handles a [`Form`] of values. It can write a whole value, write the elements that differ from an older value, and
+//! read a value back. No command carries much more than a slice, unless a single element does.
+
+mod list;
+mod members;
+mod stream;
+mod string;
+
+pub use stream::has_released;
+
+use super::expiry::Expiries;
+use super::script::{Command, Expect, Script, runs};
+use members::Members;
+use ringdove_families::stream::Stream;
+use ringdove_families::{hash::HASH, list::LIST, set::SET, sorted_set::SORTED_SET};
+use ringdove_store::elements::Element;
+use ringdove_store::value::collection::Collection;
+use ringdove_store::value::string::StringValue;
+use ringdove_store::{Value, ValueBuf};
+use std::collections::BTreeSet;
+
+/// Names of elements.
+pub type Names = BTreeSet<Box<[u8]>>;
+
+/// How the target's value differs from the mirror's. The expiry of the key may differ in any case.
+#[derive(Default)]
+pub enum Difference {
+    #[default]
+    None,
+    /// The target has the value `old`, which differs at most in the elements with these names.
+    Elements { old: Box<ValueBuf>, names: Names },
+    /// The target may have anything.
+    Whole,
+}
+
+/// A value of a type that Redis has.
+#[derive(Clone, Copy)]
+pub enum Form<'a> {
+    String(StringValue<'a>),
+    Members(Members, Collection<'a>),
+    List(Collection<'a>),
+    Stream(Stream<'a>),
+}
+
+impl<'a> Form<'a> {
+    pub fn of(value: &Value<'a>) -> Option<Form<'a>> {
+        let elements = || value.collection(value.kind());
+        Some(match value.kind() {
+            HASH => Form::Members(Members::Hash, elements()?),
+            SET => Form::Members(Members::Set, elements()?),
+            SORTED_SET => Form::Members(Members::SortedSet, elements()?),
+            LIST => Form::List(elements()?),
+            _ => value.as_string().map(Form::String).or_else(|| Stream::of(value).map(Form::Stream))?,
+        })
+    }
+}
+
+/// The work for one key.
+pub struct Update {
+    /// The value that the target should have; `None` if it should lack the key.
+    pub value: Option<ValueBuf>,
+    pub expire_at_ms: u64,
+    pub difference: Difference,
+    /// Whether the key has changed in any way.
+    pub is_changed: bool,
+    pub expiries: Expiries,
+    /// Whether the target's expiries may stem from other [`Expiries`].
+    pub retimes: bool,
+    pub verifies: bool,
+    /// Whether the target has commands for the expiry of fields.
+    pub has_field_expiry: bool,
+    /// A random number, for values that no client has written.
+    pub nonce: u128,
+}
+
+impl Update {
+    pub async fn run(self, script: &Script) {
+        let Some(new) = self.value.as_ref().and_then(|value| Form::of(&value.into())) else {
+            return script.send(Command::new("UNLINK")).await;
+        };
+        // The boxes keep this future small for the most frequent update, that of a short string.
+        let is_whole: bool = match &self.difference {
+            Difference::None => false,
+            Difference::Elements { old, names } => !Box::pin(self.patch(script, old, new, names)).await,
+            Difference::Whole => true,
+        };
+        if is_whole {
+            self.write(script, new).await;
+        } else if let (true, Form::Members(Members::Hash, fields)) = (self.retimes, new) {
+            Box::pin(members::retime(script, fields, self.expiries)).await;
+        }
+        match self.expiries.at_target(self.expire_at_ms) {
+            Some(at_ms) if self.is_changed || self.retimes => {
+                script.send(Command::new("PEXPIREAT").number(at_ms)).await
+            }
+            None if self.is_changed && !is_whole => script.send(Command::new("PERSIST")).await,
+            _ => {}
+        }
+        if self.verifies {
+            Box::pin(self.verify(script, new)).await;
+        }
+    }
+
+    async fn write(&self, script: &Script, new: Form<'_>) {
+        if !matches!(new, Form::String(_)) {
+            script.send(Command::new("UNLINK")).await;
+        }
+        match new {
+            Form::String(string) => string::write(script, string).await,
+            Form::Members(members, all) => Box::pin(members.put(script, all.iter(), self.expiries)).await,
+            Form::List(items) => Box::pin(list::push(script, "RPUSH", items.iter())).await,
+            Form::Stream(stream) => Box::pin(stream::write(script, stream)).await,
+        }
+    }
+
+    /// Returns false if the whole value has to be written instead.
+    async fn patch(&self, script: &Script, old: &ValueBuf, new: Form<'_>, names: &Names) -> bool {
+        match (Form::of(&old.into()), new) {
+            (Some(Form::String(_)), Form::String(new)) => string::patch(script, new, names).await,
+            (Some(Form::Members(..)), Form::Members(members, new)) => {
+                members.patch(script, new, names, self.expiries).await
+            }
+            (Some(Form::List(old)), Form::List(new)) => {
+                return list::patch(script, old, new, names, self.nonce).await;
+            }
+            (Some(Form::Stream(old)), Form::Stream(new)) => {
+                return stream::patch(script, old, new, names).await;
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    async fn verify(&self, script: &Script, new: Form<'_>) {
+        let expiry = Expect::expiry(self.expiries.at_target(self.expire_at_ms));
+        script.send(Command::new("PEXPIRETIME").expecting(expiry)).await;
+        match new {
+            Form::String(string) => string::verify(script, string).await,
+            Form::Members(members, all) => {
+                members.verify(script, all, self.has_field_expiry.then_some(self.expiries)).await
+            }
+            Form::List(items) => list::verify(script, items).await,
+            Form::Stream(stream) => Box::pin(stream::verify(script, stream)).await,
+        }
+    }
+}
+
+fn element_runs<'a>(elements: impl Iterator<Item = Element<'a>>) -> impl Iterator<Item = Vec<Element<'a>>> {
+    runs(elements, |element| element.name.len() + element.value.len())
+}

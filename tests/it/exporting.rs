@@ -1,0 +1,543 @@
+//! Tests `ringdove export` against real servers of Redis and Valkey.
+
+use crate::redis_source::{
+    DEADLINE, Source as Server, WRITES, assert_same, load_library, random_commands, run,
+};
+use ringdove::types::Reply;
+use ringdove_testkit::child::Child;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::load::Load;
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::ports::free_port;
+use ringdove_testkit::process::{self, Process};
+use ringdove_testkit::program::ringdove;
+use ringdove_testkit::resp::{Resp, number};
+use ringdove_testkit::wait::eventually;
+use ringdove_testkit::{fake_clock, tools};
+use rustix::process::Signal;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::process::{Command, Stdio};
+use std::time::{Duration, UNIX_EPOCH};
+
+const SMALL: &[&str] = &["--partitions", "8"];
+
+/// Changes of the values of [`create_large_values`], none of which replaces its value.
+const EDITS: &str = "\
+RPUSH L % %|LPUSH L % %|LPOP L #|RPOP L #|LSET L %# %|LINSERT L BEFORE %# %|LINSERT L AFTER 77 %|LREM L 2 %#|LTRIM L % -1#
+LMOVE L L LEFT RIGHT|RENAME L {L}2;RPUSH {L}2 %;RENAME {L}2 L|HSET H %# %|HDEL H %#|HEXPIRE H 9%# FIELDS 2 %# %|HPERSIST H FIELDS 1 %
+SADD E n%|SPOP E #|ZADD Z %.25e-% %#|ZADD Z -inf %|ZPOPMIN Z|ZREMRANGEBYRANK Z 1% 14#|EXPIRE Z 9%#|PERSIST Z|APPEND B %
+SETBIT B %%% 1|SETRANGE B 2%000 %|XADD X 9000-* a % b %|XDEL X %#-0 9000-%|XTRIM X MINID %|XGROUP CREATE X g# %|XGROUP DESTROY X g2
+XREADGROUP GROUP g# c# COUNT 1% STREAMS X >|XACK X g# %-0 %#-0|XAUTOCLAIM X g# c# 0 % COUNT 3|XGROUP DELCONSUMER X g# c2
+XGROUP SETID X g1 9000-%|XNACK X g0 FAIL IDS 1 %#-0";
+
+fn create_large_values(client: &mut Resp) {
+    for (command, copies) in [("RPUSH L", 1), ("HSET H", 2), ("SADD E", 1), ("ZADD Z", 2)] {
+        let items: String = (0..6_000).map(|item| format!(" {item}").repeat(copies)).collect();
+        run(client, &[&format!("{command}{items}")]);
+    }
+    let add = |id: u32| format!("XADD X {id} a {id}").split(' ').map(Into::into).collect();
+    client.pipeline(&(1..=600).map(add).collect::<Vec<_>>()).expect("replies");
+    run(
+        client,
+        &[
+            &format!("SET B {}", "b".repeat(128 << 10)),
+            "XGROUP CREATE X g0 0",
+            "XREADGROUP GROUP g0 c0 COUNT 9 STREAMS X >",
+        ],
+    );
+    run(client, &["XDEL X 5", "XTRIM X MINID 3", "XGROUP CREATE empty g $ MKSTREAM"]);
+}
+
+/// Runs random commands, except those with these names.
+fn write(node: &Process, templates: &str, seed: u64, without: &[&str]) {
+    let mut commands = random_commands(templates, seed, 200);
+    commands.retain(|command| !without.iter().any(|name| command[0] == name.as_bytes()));
+    node.connect().pipeline(&commands).expect("replies");
+}
+
+fn command(words: &[&str], node: &Process) -> Command {
+    let mut command = ringdove();
+    command
+        .args(words)
+        .args(["--quic", &node.quic.to_string()])
+        .env_remove("REDISCLI_AUTH")
+        .stdin(Stdio::null());
+    command
+}
+
+fn export(node: &Process, url: &str, flags: &[&str]) -> Command {
+    command(&[&["export", url], flags].concat(), node)
+}
+
+/// Runs a command to its end, and checks its exit code and parts of its output.
+#[track_caller]
+fn assert_ends(mut command: Command, code: i32, parts: &[&str]) -> String {
+    let output = command.output().expect("the program runs");
+    let said = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+    assert!(output.status.code() == Some(code) && parts.iter().all(|part| said.contains(part)), "{said}");
+    said
+}
+
+fn now_ms() -> u64 {
+    UNIX_EPOCH.elapsed().expect("a later time").as_millis() as u64
+}
+
+#[track_caller]
+fn wait_for(client: &mut Resp, command: &str, expected: i64) {
+    eventually(command, DEADLINE, || match run(client, &[command]) {
+        Reply::Integer(found) if found == expected => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+}
+
+/// An export with `--follow`.
+struct Export {
+    child: Child,
+    target: SocketAddr,
+}
+
+impl Export {
+    fn follow(node: &Process, target: SocketAddr) -> Export {
+        let child = Child::start(&mut export(node, &format!("redis://{target}"), &["--follow"]));
+        child.lines.wait_for("has caught up");
+        Export { child, target }
+    }
+
+    /// Waits until the target has all writes so far.
+    #[track_caller]
+    fn catches_up(&mut self) {
+        let (mut client, asked_ms) = (Resp::connect(self.target).expect("it accepts"), now_ms());
+        eventually("the export catches up", DEADLINE, || {
+            assert!(self.child.is_running());
+            match run(&mut client, &["HGET ringdove:export moment_ms"]) {
+                Reply::Bulk(ms)
+                    if String::from_utf8_lossy(&ms).parse().is_ok_and(|ms: u64| ms > asked_ms) =>
+                {
+                    Ok(())
+                }
+                other => Err(format!("{other:?}")),
+            }
+        });
+    }
+
+    fn finishing(&self, node: &Process, flags: &[&str]) -> Command {
+        export(
+            node,
+            &format!("redis://{}", self.target),
+            &[&["--finish", "--max-pause", "30s"], flags].concat(),
+        )
+    }
+
+    /// Returns the export's messages.
+    #[track_caller]
+    fn finish(&mut self, node: &Process, flags: &[&str]) -> String {
+        assert_ends(self.finishing(node, flags), 0, &["ready for clients"]);
+        self.exits(0, "ready for clients")
+    }
+
+    #[track_caller]
+    fn exits(&mut self, code: i32, part: &str) -> String {
+        assert_eq!(self.child.wait(DEADLINE).code(), Some(code));
+        self.child.lines.wait_for(part);
+        self.child.lines.all().join("\n")
+    }
+}
+
+/// Opens a retired cluster in order to compare it with the target.
+#[track_caller]
+fn assert_retired_and_same(node: &Process, target: SocketAddr, keys_min: usize) {
+    assert_eq!(node.status().expect("a status").standby.expect("a role").role, "retired");
+    assert_ends(command(&["promote", "--force"], node), 0, &[]);
+    assert_same(node.resp, target, keys_min);
+}
+
+/// A repair would hide a wrong translation of a change, so none may happen.
+fn receives_all_writes(program: &str, without: &[&str]) {
+    let seed: u64 = std::env::var("RINGDOVE_EXPORT_SEED").map_or(0, |seed| seed.parse().expect("a number"));
+    let Some(target) = Server::start(program, &[]) else { return };
+    let cluster = Cluster::with_flags(1, if seed.is_multiple_of(2) { SMALL } else { &["--standalone"] });
+    let (node, mut client) = (&cluster.nodes[0], cluster.connect(0));
+    load_library(&mut client, "early");
+    write(node, WRITES, seed, without);
+    let mut export = Export::follow(node, target.address);
+    run(&mut client, &["FLUSHDB", "FUNCTION DELETE early"]);
+    load_library(&mut client, "late");
+    create_large_values(&mut client);
+    for round in 1..=6 {
+        export.catches_up();
+        write(node, WRITES, 100 * seed + round, without);
+        write(node, EDITS, 100 * seed + round, without);
+        run(&mut client, &[&format!("SWAPDB 1 {}", round + 1)]);
+    }
+    let said = export.finish(node, &[]);
+    assert!(!said.contains("repaired") && !said.contains("differs"), "{said}");
+    assert_retired_and_same(node, target.address, 60);
+}
+
+#[test]
+fn redis_7_receives_all_writes() {
+    receives_all_writes("redis-server", &["XNACK", "HEXPIRE", "HSETEX", "HGETEX"]);
+}
+
+#[test]
+fn redis_8_receives_all_writes() {
+    receives_all_writes("redis-server-8", &[]);
+}
+
+#[test]
+fn valkey_receives_all_writes() {
+    receives_all_writes("valkey-server", &["XNACK"]);
+}
+
+#[test]
+fn data_moves_from_valkey_and_back_under_writes_and_through_a_killed_node() {
+    let [Some(old), Some(new)] = [(); 2].map(|()| Server::start("valkey-server", &[])) else { return };
+    let mut cluster = Cluster::with_flags(3, SMALL);
+    create_large_values(&mut old.connect());
+    load_library(&mut old.connect(), "moved");
+    old.write(1, 1_000);
+    let load = Load::start("before", &[old.address]);
+    let mut import = Child::start(&mut command(&["import", &old.url(), "--follow"], &cluster.nodes[0]));
+    import.lines.wait_for("imported");
+    old.write(2, 500);
+    let before = load.finish();
+    import.signal(Signal::TERM);
+    assert!(import.wait(DEADLINE).success());
+    assert_same(old.address, cluster.nodes[0].resp, 60);
+
+    let load = Load::start("after", &cluster.resp()[1..2]);
+    let mut export = Export::follow(&cluster.nodes[0], new.address);
+    for round in 3..7 {
+        if round == 5 {
+            cluster.nodes.remove(0).kill();
+        }
+        write(&cluster.nodes[1], WRITES, round, &["XNACK"]);
+        write(&cluster.nodes[1], EDITS, round, &["XNACK"]);
+        load.run(50);
+    }
+    let said = export.finish(&cluster.nodes[0], &[]);
+    assert!(!said.contains("repaired") && !said.contains("differs"), "{said}");
+    [before, load.finish()].iter().for_each(|written| written.check(new.address));
+    assert_retired_and_same(&cluster.nodes[0], new.address, 260);
+}
+
+#[test]
+fn changes_of_large_values_travel_alone_and_whole_values_take_turns() {
+    let Some(target) = Server::start("redis-server", &[]) else { return };
+    let cluster = Cluster::with_flags(1, &["--standalone"]);
+    let (mut client, mut monitor) = (cluster.connect(0), TcpStream::connect(target.address).unwrap());
+    create_large_values(&mut client);
+    let mut export = Export::follow(&cluster.nodes[0], target.address);
+    monitor.set_read_timeout(Some(DEADLINE)).and_then(|()| monitor.write_all(b"MONITOR\r\n")).unwrap();
+    let mut monitor = BufReader::new(monitor).lines().map(Result::unwrap);
+    assert_eq!(monitor.next().unwrap(), "+OK");
+    run(
+        &mut client,
+        &["MULTI", "LINSERT L AFTER 9 x", "LPOP L", "RENAME L M", "HSET H a b", "ZREMRANGEBYRANK Z 0 500"],
+    );
+    run(
+        &mut client,
+        &[
+            "SADD E x",
+            "SETBIT B 7 1",
+            "XADD X * a b",
+            &format!("SET huge {}", "h".repeat(1 << 20)),
+            "SET small 1",
+            "EXEC",
+        ],
+    );
+    let mut written: Vec<String> = Vec::new();
+    while written.last().is_none_or(|it| it != "SET small") {
+        let line = monitor.next().unwrap();
+        written.push(line.split('"').skip(1).step_by(2).take(2).collect::<Vec<_>>().join(" "));
+    }
+    let count = |command: &str| written.iter().filter(|it| *it == command).count();
+    assert_eq!(["SET huge", "RENAME L", "APPEND huge"].map(count), [1, 1, 0], "{written:?}");
+    assert_eq!(
+        ["RPUSH M", "UNLINK H", "UNLINK Z", "UNLINK E", "SET B", "UNLINK X"].map(count),
+        [0; 6],
+        "{written:?}"
+    );
+    drop(monitor);
+    assert!(!export.finish(&cluster.nodes[0], &[]).contains("repaired"));
+}
+
+#[test]
+fn nothing_expires_early_despite_a_killed_export_and_a_fast_clock_at_the_target() {
+    let Some(target) = Server::start("valkey-server", &[]) else { return };
+    let Some(library) = fake_clock::library() else { return tools::missing("libfaketime is not installed") };
+    let _permit = permit();
+    let node = process::start_with(SMALL, |command| {
+        command.envs(fake_clock::environment(library, ("FAKETIME", "-1h".to_owned())));
+    });
+    node.serve();
+    let (mut client, mut copy) = (node.connect(), target.connect());
+    // By the target's clock, the first three have expired already.
+    run(
+        &mut client,
+        &["SET near 1 EX 300", "HSETEX hash EX 300 FIELDS 1 a b", "SET ends 1 EX 300", "SET far 1 EX 9000"],
+    );
+    Export::follow(&node, target.address).child.kill();
+    assert_eq!(number(run(&mut copy, &["EXISTS near hash ends"])), 3);
+    run(&mut client, &["EXPIRE far 20000"]);
+    assert!(number(run(&mut copy, &["TTL far"])) > 20_000);
+
+    let mut export = Export::follow(&node, target.address);
+    run(&mut client, &["PEXPIRE ends 1"]);
+    wait_for(&mut copy, "EXISTS ends", 0);
+    let expiries = |client: &mut Resp| {
+        let Reply::Array(mut times) = run(client, &["HPEXPIRETIME hash FIELDS 1 a"]) else {
+            panic!("no array")
+        };
+        [times.remove(0), run(client, &["PEXPIRETIME near"]), run(client, &["PEXPIRETIME far"])].map(number)
+    };
+    let expected = expiries(&mut client);
+    assert!(export.finish(&node, &[]).contains("ms ahead"));
+    for (at_ms, expected_ms) in expiries(&mut copy).into_iter().zip(expected) {
+        assert!((3_599_990..3_660_000).contains(&(at_ms - expected_ms)), "{at_ms} for {expected_ms}");
+    }
+}
+
+#[test]
+fn a_target_is_repaired_after_foreign_writes_restarts_and_full_memory() {
+    let Some(program) = tools::find(&["redis-server"]) else { return };
+    let (directory, port) = (tempfile::tempdir().expect("a directory"), free_port());
+    let address = SocketAddr::from(([127, 0, 0, 1], port));
+    let start = || {
+        let flags = ["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", "", "--dir"];
+        let child = Child::start(Command::new(&program).args(flags).arg(directory.path()));
+        child.lines.wait_for("Ready to accept connections");
+        (child, Resp::connect(address).expect("it accepts"))
+    };
+    let (cluster, (mut server, mut copy)) = (Cluster::with_flags(1, SMALL), start());
+    let (node, mut client) = (&cluster.nodes[0], cluster.connect(0));
+    create_large_values(&mut client);
+    load_library(&mut client, "kept");
+    let mut first = Export::follow(node, address);
+    run(
+        &mut copy,
+        &[
+            "MULTI",
+            "LSET L 5000 x",
+            "HSET H 7 x",
+            "EXPIRE E 900",
+            "ZINCRBY Z 1 9",
+            "APPEND B x",
+            "XACK X g0 7",
+            "SET stray 1",
+            "EXEC",
+        ],
+    );
+    first.child.lines.wait_for("repaired");
+    wait_for(&mut copy, "EXISTS stray", 0);
+    wait_for(&mut copy, "TTL E", -1);
+    wait_for(&mut copy, "STRLEN B", 128 << 10);
+
+    // The server returns empty, and then with an old snapshot.
+    for seed in 0..2 {
+        server.kill();
+        write(node, EDITS, seed, &["XNACK", "HEXPIRE"]);
+        (server, copy) = start();
+        first.catches_up();
+        assert_eq!(run(&mut copy, &["SAVE", "LRANGE L 0 -1"]), run(&mut client, &["LRANGE L 0 -1"]));
+        run(&mut client, &["LPOP L"]);
+        first.catches_up();
+    }
+    run(&mut copy, &["CONFIG SET maxmemory 1"]);
+    run(&mut client, &["SET late 1"]);
+    first.child.lines.wait_for("OOM");
+    run(&mut copy, &["CONFIG SET maxmemory 0"]);
+    wait_for(&mut copy, "EXISTS late", 1);
+
+    let mut second = Export::follow(node, address);
+    first.exits(1, "another export has taken over");
+    run(
+        &mut copy,
+        &["LSET L 4000 x", "HSET H 4000 x", "ZINCRBY Z 1 4000", "XGROUP SETID X g0 1", "FUNCTION FLUSH"],
+    );
+    second.finish(node, &[]);
+    assert_ends(export(node, &format!("redis://{address}"), &["--follow"]), 1, &["has keys already"]);
+    assert_retired_and_same(node, address, 8);
+}
+
+#[test]
+fn a_switch_that_was_interrupted_is_completed() {
+    let Some(target) = Server::start("redis-server", &[]) else { return };
+    let (cluster, mut copy) = (Cluster::with_flags(1, SMALL), target.connect());
+    let node = &cluster.nodes[0];
+    run(&mut node.connect(), &["SET key 1 EX 300"]);
+    let mut first = Export::follow(node, target.address);
+    // The export cannot remove its marker.
+    run(&mut copy, &["ACL SETUSER default -unlink"]);
+    let mut finish = Child::start(&mut first.finishing(node, &[]));
+    assert!(first.exits(1, "NOPERM").contains("has retired"));
+    run(&mut copy, &["ACL SETUSER default +unlink", "DEL key"]);
+    assert_ends(export(node, &target.url(), &["--follow"]), 0, &["completed the interrupted switch"]);
+    assert!(finish.wait(DEADLINE).success());
+    assert_retired_and_same(node, target.address, 1);
+}
+
+#[test]
+fn the_target_of_a_lost_cluster_is_kept_and_can_be_used() {
+    let Some(target) = Server::start("valkey-server", &[]) else { return };
+    let (mut cluster, mut copy) = (Cluster::with_flags(1, SMALL), target.connect());
+    let at_ms = now_ms() + 900_000;
+    run(
+        &mut cluster.connect(0),
+        &[&format!("SET key 1 PXAT {at_ms}"), "SELECT 3", &format!("HSETEX hash PXAT {at_ms} FIELDS 1 a b")],
+    );
+    let mut first = Export::follow(&cluster.nodes[0], target.address);
+    first.child.signal(Signal::TERM);
+    first.exits(0, "interrupted");
+    assert_ends(first.finishing(&cluster.nodes[0], &["--target-timeout", "2s"]), 1, &["Keep clients away"]);
+    assert_ends(export(&cluster.nodes[0], &target.url(), &[]), 1, &["Add --follow"]);
+    cluster.nodes[0].kill();
+    let empty = process::start(SMALL);
+    assert_ends(export(&empty, &target.url(), &["--follow"]), 1, &["The target keeps what it has"]);
+    assert_ends(first.finishing(&cluster.nodes[0], &["--force"]), 0, &["every write up to"]);
+    assert_eq!(["DBSIZE", "PEXPIRETIME key"].map(|it| number(run(&mut copy, &[it]))), [1, at_ms]);
+    assert_eq!(
+        run(&mut copy, &["SELECT 3", "HPEXPIRETIME hash FIELDS 1 a"]),
+        Reply::Array(vec![Reply::Integer(at_ms as i64)])
+    );
+}
+
+#[test]
+fn a_cluster_with_a_restored_directory_does_not_overwrite_the_target() {
+    let Some(target) = Server::start("redis-server", &[]) else { return };
+    let (_permit, root) = (permit(), tempfile::tempdir().expect("a directory"));
+    let (data, old) = (root.path().join("data"), root.path().join("old"));
+    let start_and_write = |write: &str| {
+        let node = process::start(&[SMALL, &["--data", data.to_str().expect("a plain path")]].concat());
+        node.serve();
+        run(&mut node.connect(), &[write]);
+        node
+    };
+    let mut node = start_and_write("SET key first");
+    Export::follow(&node, target.address).child.kill();
+    node.kill();
+    assert!(Command::new("cp").arg("-a").args([&data, &old]).status().expect("it runs").success());
+
+    // A restart alone is no loss.
+    let mut node = start_and_write("SET key second");
+    Export::follow(&node, target.address).child.kill();
+    node.kill();
+    std::fs::remove_dir_all(&data).and_then(|()| std::fs::rename(&old, &data)).expect("it is restored");
+
+    let node = start_and_write("SET key other");
+    let child = Child::start(&mut export(&node, &target.url(), &["--follow"]));
+    Export { child, target: target.address }.exits(1, "The target keeps what it has");
+    assert_eq!(run(&mut target.connect(), &["GET key"]), Reply::Bulk("second".into()));
+}
+
+#[tokio::test]
+async fn what_the_target_cannot_hold_is_named_before_it_is_left_behind() {
+    let Some(target) = Server::start("redis-server", &["--databases", "2", "--proto-max-bulk-len", "1mb"])
+    else {
+        return;
+    };
+    let (cluster, mut copy) = (Cluster::with_flags(1, SMALL), target.connect());
+    let (node, mut client) = (&cluster.nodes[0], cluster.connect(0));
+    let mut following = Export::follow(node, target.address);
+    let config = ringdove::ClientConfig::new([node.quic.to_string()]).deadline(Duration::from_secs(30));
+    let visits = ringdove::Client::connect(config).await.unwrap().open::<str, u64>("visits").await.unwrap();
+    visits.set("home", &7).await.unwrap();
+    run(
+        &mut client,
+        &[
+            "SET plain 1",
+            "RD.LOCK door me 900000",
+            "HSETEX fields EX 900 FIELDS 1 a b",
+            "SETRANGE long 2000000 x",
+        ],
+    );
+    run(
+        &mut client,
+        &[
+            "XADD jobs 1 a b",
+            "XGROUP CREATE jobs g 0",
+            "XNACK jobs g FAIL IDS 1 1 FORCE",
+            "SET ringdove:export 1",
+        ],
+    );
+    run(&mut client, &["SELECT 1", "SET beyond 1"]);
+    following.catches_up();
+    run(&mut client, &["SWAPDB 1 7"]);
+    let valkey = "#!lua name=valkey\nserver.register_function('f', function() return 1 end)";
+    assert_eq!(client.call(&["FUNCTION", "LOAD", valkey]).unwrap(), Reply::Bulk("valkey".into()));
+    following.catches_up();
+
+    let names = [
+        "map `visits`",
+        "`door`",
+        "`fields`",
+        "`long`",
+        "`jobs`",
+        "`ringdove:export`",
+        "database 7",
+        "name=valkey",
+    ];
+    assert_ends(following.finishing(node, &[]), 1, &names);
+    run(&mut client, &["SELECT 0", "SET open 1"]);
+    assert!(following.finish(node, &["--skip-unsupported"]).contains("all 2 keys"));
+
+    run(&mut copy, &["FLUSHALL"]);
+    assert_ends(export(node, &target.url(), &["--follow"]), 1, &["nothing to follow"]);
+    assert!(assert_ends(export(node, &target.url(), &[]), 1, &names).contains("Nothing was written"));
+    assert_eq!(number(run(&mut copy, &["DBSIZE"])), 0);
+    assert_ends(export(node, &target.url(), &["--skip-unsupported"]), 0, &names);
+    assert_eq!(["DBSIZE", "EXISTS plain open"].map(|it| number(run(&mut copy, &[it]))), [2, 2]);
+}
+
+#[test]
+fn unsuitable_targets_are_refused() {
+    let cluster = Cluster::with_flags(1, SMALL);
+    let (node, bus) = (&cluster.nodes[0], free_port().to_string());
+    run(&mut node.connect(), &["SETRANGE long 9000000 x"]);
+    let Some(primary) = Server::start("redis-server", &[]) else { return };
+    for (flags, reason) in [
+        (&["--maxmemory-policy", "volatile-lru"][..], "may evict"),
+        (&["--maxmemory", "3mb"], "`maxmemory`"),
+        (&["--cluster-enabled", "yes", "--cluster-port", &bus], "cluster mode"),
+        (&["--replicaof", "127.0.0.1", &primary.address.port().to_string()], "replica"),
+    ] {
+        let target = Server::start("redis-server", flags).expect("it is installed");
+        assert_ends(export(node, &target.url(), &["--follow"]), 1, &[reason]);
+    }
+    load_library(&mut primary.connect(), "own");
+    assert_ends(export(node, &primary.url(), &[]), 1, &["function libraries"]);
+    run(&mut primary.connect(), &["SELECT 9", "SET key 1"]);
+    assert_ends(export(node, &primary.url(), &[]), 1, &["has keys"]);
+    assert_ends(export(node, &format!("redis://{}", node.resp), &[]), 1, &["ringdove import"]);
+    assert_ends(export(node, "no-url", &[]), 1, &["must be a URL"]);
+}
+
+#[test]
+fn a_target_with_tls_and_a_password_gets_one_moment() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = |name: &str, content: &str| {
+        std::fs::write(directory.path().join(name), content).expect("it is written");
+        directory.path().join(name).to_str().expect("a plain path").to_owned()
+    };
+    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
+    let (cert, key) =
+        (file("cert", &identity.cert.pem()), file("key", &identity.signing_key.serialize_pem()));
+    let (port, password) = (free_port().to_string(), file("password", "s3cret\n"));
+    let flags =
+        ["--tls-port", &port, "--tls-cert-file", &cert, "--tls-key-file", &key, "--tls-ca-cert-file", &cert];
+    let Some(target) = Server::start("redis-server", &flags) else { return };
+    run(&mut target.connect(), &["ACL SETUSER mover on >s3cret ~* +@all -@admin"]);
+    let cluster = Cluster::with_flags(1, SMALL);
+    let (node, url) = (&cluster.nodes[0], |login: &str| format!("rediss://{login}127.0.0.1:{port}"));
+    create_large_values(&mut node.connect());
+    run(&mut node.connect(), &["EXPIRE L 900"]);
+    let flags =
+        ["--cacert", &cert, "--cert", &cert, "--key", &key, "--user", "mover", "--password-file", &password];
+    assert_ends(export(node, &url(""), &[]), 1, &["--cacert"]);
+    assert!(
+        !assert_ends(export(node, &url("mover:mistyped@"), &flags), 1, &["WRONGPASS"]).contains("mistyped")
+    );
+    assert_ends(export(node, &url(""), &flags), 0, &["verified the 7 keys"]);
+    assert_same(node.resp, target.address, 7);
+}
