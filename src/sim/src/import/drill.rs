@@ -115,9 +115,16 @@ fn draw_cluster(random: &mut Random, mutation: Mutation) -> Cluster {
         min_copies: replicas,
         survival: Survival::Auto,
     };
-    let config = EngineConfig { mutation, lanes: 1 + random.below(3) as usize, ..EngineConfig::default() };
+    // With a tiny backlog, an import has to compare keys after any absence.
+    let backlog_bytes_max: usize = if random.per_million(200_000) { 4_000 } else { 1 << 20 };
+    let config = EngineConfig {
+        mutation,
+        backlog_bytes_max,
+        lanes: 1 + random.below(3) as usize,
+        ..EngineConfig::default()
+    };
     let sync_us: u64 = random.between(SECOND_US / 4, 3 * SECOND_US);
-    tracing::info!(machines, ?settings, config.lanes, sync_us, "drill: cluster");
+    tracing::info!(machines, ?settings, config.lanes, backlog_bytes_max, sync_us, "drill: cluster");
     formed_on(random.next(), config, settings, machines, Clock::TRUE, Some(sync_us))
 }
 
@@ -155,12 +162,21 @@ impl Drill {
         Violation { invariant, detail: format!("{detail} (in the drill)"), at_us: self.source.now().mono_us }
     }
 
-    /// Lets a moment pass, and restarts an import that has failed for a harmless reason.
+    /// Lets a moment pass.
     fn turn(&mut self) -> Result<(), Violation> {
+        let us: u64 = self.random.between(1, TURN_US);
+        self.pass(us, &|_| false)
+    }
+
+    /// Runs until a condition holds, for at most `us_max`. Restarts an import that has failed for a harmless reason.
+    fn pass(&mut self, us_max: u64, holds: &dyn Fn(&Import) -> bool) -> Result<(), Violation> {
         let (received_bytes, is_checked) = (self.import.received_bytes, !self.may_both_be_open);
         let are_both_open =
-            |import: &mut Import, source: &Cluster| is_checked && is_open(source) && is_open(&import.target);
-        if self.import.run_until(&mut self.source, self.random.between(1, TURN_US), are_both_open)? {
+            |import: &Import, source: &Cluster| is_checked && is_open(source) && is_open(&import.target);
+        self.import.run_until(&mut self.source, us_max, |import, source| {
+            are_both_open(import, source) || holds(import)
+        })?;
+        if are_both_open(&self.import, &self.source) {
             return Err(self.broken("a switch leaves one cluster open", "both are open".to_owned()));
         }
         self.client.take_replies(&mut self.source);

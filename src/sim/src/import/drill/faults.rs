@@ -1,7 +1,7 @@
 //! The faults of a drill.
 
 use super::client::is_token;
-use super::{Contents, Drill, Keys, Side};
+use super::{Contents, Drill, Import, Keys, Side};
 use crate::checks::Violation;
 use crate::cluster::{Blackout, Directories, NodeSpec};
 use crate::testing::{SECOND_US, whole};
@@ -25,16 +25,32 @@ impl Drill {
         tracing::info!(is_running = self.import.is_running(), self.import.is_cut_off, "drill: next fault");
         self.copy_directories();
         self.write_for(SECOND_US)?;
-        match self.random.below(10) {
+        if self.random.per_million(400_000) {
+            self.interrupt_import()?;
+        }
+        match self.random.below(12) {
             0..4 => self.black_out(&[Side::Source])?,
             4..8 => self.black_out(&[Side::Target])?,
-            8 => self.black_out(&[Side::Source, Side::Target])?,
+            8..11 => self.black_out(&[Side::Source, Side::Target])?,
             _ => self.fill_memory()?,
         }
         // A source that has lost records may write past the import's position.
         self.write_for(3 * SECOND_US)?;
         if self.random.per_million(700_000) {
             self.bring_import_back();
+        }
+        Ok(())
+    }
+
+    /// Lets an import run until it changes a key of the standby, and may kill it there.
+    fn interrupt_import(&mut self) -> Result<(), Violation> {
+        self.bring_import_back();
+        let digest = |import: &Import| Contents::of(&import.target).map(|contents| contents.digest());
+        let before: Option<u64> = digest(&self.import);
+        self.pass(SECOND_US, &|import| digest(import) != before)?;
+        if self.random.per_million(700_000) {
+            tracing::info!("drill: import killed");
+            self.import.kill();
         }
         Ok(())
     }

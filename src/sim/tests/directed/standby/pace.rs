@@ -72,9 +72,11 @@ fn a_smaller_standby_says_that_it_is_full_and_continues_once_the_data_fits() {
 /// Each reader sends reads of 1.5 s, one after the other. Each partition has a lane of its own.
 #[test]
 fn long_reads_stop_neither_the_cuts_nor_the_writes_of_other_lanes() {
-    for (machines, busy) in [(1, &[1][..]), (1, &[0]), (1, &[0, 1, 2]), (3, &[1]), (3, &[0, 2])] {
+    let cases = [(1, &[0, 1, 2][..]), (3, &[1]), (1, &[1]), (1, &[0]), (3, &[0, 2])];
+    for seed in seeds_at_least(2, 0..10) {
+        let (machines, busy) = cases[seed as usize % cases.len()];
         let config = EngineConfig { lanes: 4, short_steps_max: 200_000, ..EngineConfig::default() };
-        let mut stage = Stage::with_disks(3, config, (4, 4), (machines, 1));
+        let mut stage = Stage::with_disks(seed, config, (4, 4), (machines, 1));
         let lists: Vec<String> = busy.iter().map(|&partition| stage.key_in(partition)).collect();
         lists.iter().for_each(|list| _ = stage.at_source(&format!("RPUSH {list}{}", " 1".repeat(3_000))));
         stage.import.start();
