@@ -29,7 +29,7 @@ pub fn run(connection: &Connection, args: &PromoteArgs) -> Outcome {
         let result: Result<String, Error> = match args.force {
             true => promote(&link, &terminal, wait_us).await.map(|opened| describe(&opened)),
             false => request_switch(&link, &terminal, wait_us).await.map(|()| {
-                "the cluster is open, and has every write of its source. The source refuses writes from now on".to_owned()
+                "the cluster is open, and has every write of its source. The source refuses writes from now on, and sends its clients away".to_owned()
             }),
         };
         terminal.progress.borrow().clear();
