@@ -49,6 +49,7 @@ fn expect_out_of_service(node: &Process, reason: &str) {
         ("SENTINEL MASTERS", "*0\r\n"),
         ("SUBSCRIBE +switch-master", "subscribe"),
         ("INFO replication", "role:slave"),
+        ("CLUSTER SLOTS", "*0\r\n"),
         ("CLUSTER INFO", "cluster_state:fail"),
     ] {
         let reply: String = ask(node, command);

@@ -41,6 +41,11 @@ pub fn run(connection: &Connection, args: &PromoteArgs) -> Outcome {
 /// Says why the cluster has not been opened.
 fn explain(error: Error, args: &PromoteArgs) -> Failure {
     Failure(match error {
+        Error::Unavailable(what) if args.force => format!(
+            "gave up waiting for {}. The opening has begun, and the next import would complete it, so keep the source stopped, and \
+             repeat this command",
+            visible(&what)
+        ),
         Error::Unavailable(what) => format!(
             "gave up after {:?} of waiting for {}. A step that had begun may still open the cluster, so look at `ringdove status`. \
              To wait longer, repeat the command with --wait",

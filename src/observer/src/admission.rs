@@ -20,8 +20,10 @@ pub struct Options {
     pub target: String,
     /// Whether to continue after the first cut. Otherwise the import opens the target then.
     pub follows: bool,
-    /// Whether to replace the contents of a target that is no standby of this source yet, or whose source has lost data.
+    /// Whether to replace the contents of a target that is no standby of this source yet.
     pub replaces: bool,
+    /// Whether to replace the contents of a standby whose import has stopped because the source has lost data.
+    pub accepts_loss: bool,
     /// Whether the target gets the source's users.
     pub copies_users: bool,
 }
@@ -42,7 +44,7 @@ fn continued_standby(source: &Cut, target: &Status, options: &Options) -> Result
         (_, &ClusterRole::Standby { since, of, .. }) if of.same_lineage(source.incarnation) => {
             match Resume::of(target).is_some_and(|resume| resume.checks.has_source_lost) {
                 false => Ok(Some(since)),
-                true => options.replaces.then_some(None).ok_or(Error::Lost),
+                true => options.accepts_loss.then_some(None).ok_or(Error::Lost),
             }
         }
         (ClusterRole::Retired { .. }, _) if options.follows => refuse(REPLACED),
@@ -87,6 +89,20 @@ pub(crate) async fn status_of(target: &impl Link, host: &impl Host) -> Result<St
     insist((target, "the target"), host, HOME, &Request::Status { with_resume: true }).await
 }
 
+/// The id of the import that follows this role. The ids of one standby's imports grow in random steps.
+fn next_id(role: &ClusterRole, host: &impl Host) -> ImportId {
+    match role {
+        ClusterRole::Standby { import, .. } => ImportId(import.0.wrapping_add(1 + (host.random() >> 36))),
+        _ => ImportId(host.random()),
+    }
+}
+
+/// Whether a role names an import of the standby `since` that came before `own`, as it does in a restored directory.
+pub(crate) fn predates(role: &ClusterRole, (since, own): (ImportId, ImportId)) -> bool {
+    role.standby_id() == Some(since)
+        && matches!(role, ClusterRole::Standby { import, .. } if (1..1 << 44).contains(&own.0.wrapping_sub(import.0)))
+}
+
 async fn change_role(target: &impl Link, host: &impl Host, change: RoleChange) -> Result<(), Error> {
     insist((target, "the target"), host, HOME, &Request::Change(Change::Role(change))).await
 }
@@ -99,10 +115,11 @@ pub(crate) async fn claim<L: Link>(
     options: &Options,
 ) -> Result<(ImportId, ImportId), Error> {
     let (host, (latest, _)) = (observer.source.host, observer.latest());
-    let (before, import): (Status, ImportId) = (status_of(target, host).await?, ImportId(host.random()));
+    let before: Status = status_of(target, host).await?;
+    let import: ImportId = next_id(&before.role, host);
     let since: ImportId = match continued_standby(latest, &before, options)? {
         Some(since) => since,
-        None if options.replaces => import,
+        None if options.replaces || before.role.standby_id().is_some() => import,
         None => {
             check_target(target, host, (observer.schema(), observer.definitions())).await.map(|()| import)?
         }
@@ -121,7 +138,7 @@ pub(crate) async fn renew(
     host: &impl Host,
     role: &ClusterRole,
 ) -> Result<ImportId, Error> {
-    let (mut new, id) = (role.clone(), ImportId(host.random()));
+    let (mut new, id) = (role.clone(), next_id(role, host));
     let ClusterRole::Standby { import, .. } = &mut new else { return Err(Error::Fenced) };
     *import = id;
     change_role(target, host, RoleChange::new(role.clone(), new)).await.map(|()| id)

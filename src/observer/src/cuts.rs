@@ -20,7 +20,7 @@ pub(crate) struct Cuts {
 /// The error for a cut that some partition has not taken part in.
 pub(crate) fn no_cut() -> Error {
     Error::Unavailable(
-        "not all partitions have taken part in a cut; `ringdove status` shows whether some are offline"
+        "not all partitions have taken part in a cut; `ringdove status` shows whether some are offline, or whether the cluster is a standby that is still copying"
             .to_owned(),
     )
 }

@@ -37,6 +37,8 @@ const THAWED_FACTOR: u64 = 20;
 const SLOW_CUTS_MAX: u32 = 4;
 const TOO_SLOW: &str = "the standby has not caught up in time";
 const STANDBY_LOST: &str = "the standby may have lost data, so the import compares all keys";
+const UNPROVEN: &str = "the source is below level 6, so the import may not notice if the source loses writes in a power cut. \
+    Upgrade all its nodes to ringdove 0.4.0 or later";
 const DIFFERS: &str = "the contents differ, so the import compares all keys";
 
 /// How an import has ended. The target is open, unless the import was stopped.
@@ -138,12 +140,31 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
             promotion::finish_partitions(target, self.host, status).await?;
             return promotion::open(target, self.host, status, false).await.map(|()| Ending::Completed);
         }
+        if self.observer.latest().0.details.is_none() && self.options.follows {
+            self.host.report(Event::Warning(UNPROVEN));
+        }
+        loop {
+            match self.follow().await {
+                Err(Error::Fenced) => self.reports.status = admission::status_of(target, self.host).await?,
+                result => return result,
+            }
+            if !admission::predates(&self.reports.status.role, (self.since, self.standby.import)) {
+                return Err(Error::Fenced);
+            }
+            self.start_over(STANDBY_LOST);
+            self.renew().await?;
+        }
+    }
+
+    /// Takes steps, and handles their failures.
+    async fn follow(&mut self) -> Result<Ending, Error> {
         let mut failures: u32 = 0;
         loop {
             let result: Result<Option<Ending>, Error> = self.step().await;
             self.is_committed.set(false);
             match result {
                 Ok(Some(ending)) => return Ok(ending),
+                Ok(None) if self.standby.has_shortage() => failures = 0,
                 Ok(None) => (failures, self.reports.problem) = (0, None),
                 // A single cut fails whenever a partition moves.
                 Err(Error::Unavailable(_)) if failures < 2 => {
@@ -225,6 +246,9 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
     /// Copies or compares keys for a moment.
     async fn copy(&mut self) -> Result<(), Error> {
         self.observer.check_source().await?;
+        if self.observer.is_source_incomplete().await? {
+            return Err(Error::Unavailable("it is a standby whose own first copy is incomplete".to_owned()));
+        }
         let (percent, bytes) = (self.observer.percent(), self.observer.received_bytes());
         (self.reports.phase, self.reports.resume.checks.digest) = (Phase::Copying { percent }, None);
         self.comparison = Comparison::default();
@@ -281,12 +305,21 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
 
     /// Begins to compare all keys, because the standby lacks records or differs from the source.
     async fn repair(&mut self, why: &str) -> Result<(), Error> {
+        self.start_over(why);
+        self.report(News::Nothing).await?;
+        self.renew().await
+    }
+
+    fn start_over(&mut self, why: &str) {
         self.host.report(Event::Warning(why));
         self.observer.start_over();
         let checks = &mut self.reports.resume.checks;
         (checks.digest, checks.has_standby_lost, self.reports.phase) =
             (None, true, Phase::Copying { percent: 0 });
-        self.report(News::Nothing).await?;
+    }
+
+    /// Continues under a new id, with what the partitions of the standby have now.
+    async fn renew(&mut self) -> Result<(), Error> {
         let (target, status) = (self.standby.link, &self.reports.status);
         let import: ImportId = admission::renew(target, self.host, &status.role).await?;
         self.standby =

@@ -49,4 +49,4 @@ pub use follower::{Ending, Follower};
 pub use host::{Error, Event, Host, Link, ask};
 pub use observer::Observer;
 pub use pause::Pause;
-pub use promotion::{Opened, promote, request_switch};
+pub use promotion::{Opened, is_damaged_standby, promote, request_switch};

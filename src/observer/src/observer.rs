@@ -3,13 +3,13 @@
 use crate::copy::{Piece, Sink};
 use crate::cuts::{Cuts, no_cut};
 use crate::feed::{Bookmark, Feed};
-use crate::host::{Error, Host, Link, RETRY_US, run_all, within, worse};
+use crate::host::{Error, Host, Link, RETRY_US, ask, run_all, within, worse};
 use crate::pulls::{FEEDS_AT_A_TIME, Goal, Pulls};
 use crate::source::Source;
 use futures_util::future::join;
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::observer::{Cut, CutMode, Definitions, Position, Status, Subscriber};
+use ringdove_core::observer::{Cut, CutMode, Definitions, HOME, Position, Request, Status, Subscriber};
 use ringdove_core::role::ImportId;
 use ringdove_core::table::Schema;
 use std::cell::Cell;
@@ -109,6 +109,18 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
             (self.latest, self.latest_us) = (cut, asked_us);
         }
         Ok(())
+    }
+
+    /// Whether the source is a standby whose first copy is incomplete.
+    ///
+    /// # Errors
+    /// If the source does not answer.
+    pub async fn is_source_incomplete(&self) -> Result<bool, Error> {
+        if self.latest.role.standby_id().is_none() {
+            return Ok(false);
+        }
+        let status: Status = ask(self.source.link, HOME, &Request::Status { with_resume: false }).await?;
+        Ok(status.role.standby_id().is_some() && status.lag_ms().is_none())
     }
 
     /// Lets the source's status show this observer's copy, under this address and with this lag.
@@ -225,6 +237,15 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
         run_all(FEEDS_AT_A_TIME, resumed.map(|feed| feed.fetch_transactions(source, received_max))).await?;
         if feeds.iter().any(Feed::is_copying) {
             return Ok(false);
+        }
+        if held_bytes >= HELD_BYTES_MAX {
+            // While some partition cannot even reach the previous cut, the others must not pile up further records.
+            let is_behind = |feed: &&mut Feed| {
+                self.latest.position(feed.partition.index()).is_some_and(|at| !feed.has_reached(at.sequence))
+            };
+            Pulls { source, cut: &self.latest, goal: Goal::Cut }
+                .run(feeds.iter_mut().filter(is_behind).collect())
+                .await?;
         }
         let asked_us: u64 = source.host.now_us();
         let cut: Result<Cut, Error> = known.take(source.link, CutMode::Freeze).await;

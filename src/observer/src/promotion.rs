@@ -2,7 +2,7 @@
 
 use crate::admission::status_of;
 use crate::cuts::Cuts;
-use crate::host::{Error, Event, Host, Link, insist, run_all, within};
+use crate::host::{Error, Event, Host, Link, ask, insist, run_all, within};
 use crate::reports::Resume;
 use crate::standby::PARTITIONS_AT_A_TIME;
 use ringdove_core::ids::{Incarnation, PartitionId, Version};
@@ -56,7 +56,7 @@ pub async fn promote(link: &impl Link, host: &impl Host, wait_us: u64) -> Result
     within(host, wait_us, close_and_open(link, host)).await.unwrap_or_else(late)
 }
 
-/// Whether a standby whose import has been closed may lack records that it was given.
+/// Whether a standby may lack records that it was given.
 async fn has_lost(link: &impl Link, host: &impl Host) -> Result<bool, Error> {
     let own: Option<u64> = Cuts::default().look(link, host).await?.totals.digest;
     let status: Status = status_of(link, host).await?;
@@ -68,6 +68,18 @@ async fn has_lost(link: &impl Link, host: &impl Host) -> Result<bool, Error> {
         Some((own, expected)) if own == expected || progress.phase == Phase::AtCut => own != expected,
         _ => progress.history != status.history,
     })
+}
+
+/// Whether a cluster is a standby that has restarted since its last cut, and cannot show that it has all its records.
+///
+/// # Errors
+/// If the cluster does not answer.
+pub async fn is_damaged_standby(link: &impl Link, host: &impl Host) -> Result<bool, Error> {
+    let status: Status = ask(link, HOME, &Request::Status { with_resume: false }).await?;
+    match status.progress.is_some_and(|progress| progress.history != status.history) {
+        true => within(host, SWITCH_US, has_lost(link, host)).await.unwrap_or(Ok(true)),
+        false => Ok(false),
+    }
 }
 
 async fn close_and_open(link: &impl Link, host: &impl Host) -> Result<Opened, Error> {

@@ -10,7 +10,7 @@ use futures_util::future::try_join_all;
 use ringdove_core::ids::{Incarnation, MapId, PartitionId, SLOT_COUNT, Sequence, Slot, Version};
 use ringdove_core::observer::{
     AppliedLogs, Apply, ApplyTerms, Blob, Change, Definitions, Elements, HOME, Listing, Position, Request,
-    SourceSize, Status, Totals, Wish, staged_key, staged_slot,
+    SourceSize, Status, Wish, staged_key, staged_slot,
 };
 use ringdove_core::role::ImportId;
 use ringdove_core::table::Schema;
@@ -144,9 +144,8 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
         observer: &Observer<'a, L, H>,
         copies_users: bool,
     ) -> Result<(), Error> {
-        let Totals { bytes, largest_bytes, .. } = observer.latest().0.totals;
-        self.source_size =
-            SourceSize { bytes, partition_bytes: largest_bytes / self.partitions_of(HOME).len() as u64 };
+        self.source_size = observer.latest().0.size();
+        self.source_size.partition_bytes /= self.partitions_of(HOME).len() as u64;
         if self.has_catalog_of(observer) {
             return Ok(());
         }
@@ -166,6 +165,11 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
         }
         self.catalog = Some((schema.clone(), new.clone()));
         Ok(())
+    }
+
+    /// Whether the standby has lacked memory since its last cut.
+    pub fn has_shortage(&self) -> bool {
+        self.full_since_us.get().is_some()
     }
 
     /// Notes that the standby has applied all records. Returns whether it has been full for so long that some were given up.

@@ -20,7 +20,7 @@ struct SlotRange<'a> {
     replicas: Vec<&'a Member>,
 }
 
-/// All slots that have a live primary, in order.
+/// All slots that have a live primary, in order. A cluster that is out of service shows none, so that clients try their other addresses.
 fn ranges(table: &Table) -> Vec<SlotRange<'_>> {
     ranges_with(table, |_| Vec::new())
 }
@@ -30,6 +30,9 @@ fn ranges_with<'a>(
     replicas_of: impl Fn(PartitionId) -> Vec<&'a Member>,
 ) -> Vec<SlotRange<'a>> {
     let mut ranges: Vec<SlotRange<'a>> = Vec::new();
+    if table.catalog.out_of_service().is_some() {
+        return ranges;
+    }
     for (partition, assignment) in (0..).map(PartitionId).zip(&table.partitions) {
         let primary = assignment.primary;
         if assignment.epoch.0 == 0 || !table.is_live(primary) {
@@ -104,8 +107,7 @@ pub(crate) fn info(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
     let assigned = assigned_partitions * usize::from(SLOT_COUNT / table.settings.partitions);
     let live = table.members.values().filter(|member| member.status != MemberStatus::Down);
     let size = live.filter(|member| member.weight > 0).count();
-    let is_ok: bool = served == usize::from(SLOT_COUNT) && table.catalog.out_of_service().is_none();
-    let state = if is_ok { "ok" } else { "fail" };
+    let state = if served == usize::from(SLOT_COUNT) { "ok" } else { "fail" };
     let my_epoch = table.partitions.iter().filter(|assignment| assignment.primary == node_info.me());
     let my_epoch = my_epoch.map(|assignment| assignment.epoch.0).max().unwrap_or(0);
     let text = format!(

@@ -8,12 +8,13 @@ use super::spool::Spool;
 use crate::Failure;
 use crate::observing::{ClientLink, Terminal, utc};
 use ringdove_core::ids::PartitionId;
-use ringdove_core::observer::{Definitions, HOME, Request, Status, Totals};
+use ringdove_core::observer::{Definitions, Totals};
+use ringdove_core::role::ClusterRole;
 use ringdove_core::table::Table;
 use ringdove_core::text::visible_path;
 use ringdove_core::time::Now;
 use ringdove_families::rdb::ShardWriter;
-use ringdove_observer::{Error, Host, Observer, ask};
+use ringdove_observer::{Error, Host, Observer, is_damaged_standby};
 use ringdove_server::config::ByteSize;
 use ringdove_server::journal::disk;
 use ringdove_store::{Arena, Shard};
@@ -112,14 +113,23 @@ impl Moment {
         terminal: &Terminal,
     ) -> Result<Moment, Error> {
         let mut observer = with_patience(terminal, async || Observer::new(link, terminal).await).await?;
-        if observer.latest().0.role.standby_id().is_some() {
-            let request = Request::Status { with_resume: false };
-            let status: Status = with_patience(terminal, async || ask(link, HOME, &request).await).await?;
-            if status.role.standby_id().is_some() && status.lag_ms().is_none() {
-                return Err(Error::Failed(
-                    "the standby's first copy is incomplete, so keys are missing".to_owned(),
-                ));
+        if with_patience(terminal, async || observer.is_source_incomplete().await).await? {
+            return Err(Error::Failed(
+                "the standby's first copy is incomplete, so keys are missing".to_owned(),
+            ));
+        }
+        match observer.latest().0.role {
+            ClusterRole::Retired { .. } => {
+                terminal.say("warning: the cluster is retired, so it lacks the writes of its successor")
             }
+            ClusterRole::Standby { .. }
+                if with_patience(terminal, async || is_damaged_standby(link, terminal).await).await? =>
+            {
+                terminal.say(
+                    "warning: the standby may have lost data in a restart, and no import has repaired it yet",
+                );
+            }
+            _ => {}
         }
         check_room(observer.latest().0.totals, observer.value_bytes_max(), place, terminal)?;
         let file = temporary_file_in(place.directory).map_err(|error| {

@@ -57,6 +57,7 @@ pub fn import(connection: &Connection, args: &ImportArgs, seeds: &str) -> Outcom
         target: connection.seeds(),
         follows: args.follow,
         replaces: args.over,
+        accepts_loss: args.accept_loss,
         copies_users: args.users,
     };
     block_on(async {
@@ -101,7 +102,7 @@ pub fn import(connection: &Connection, args: &ImportArgs, seeds: &str) -> Outcom
                 return Err(Failure(format!(
                     "{}. The standby keeps what it has, and `ringdove backup` can save that. To continue with the standby's data, \
                      stop the source, and then run `ringdove promote --force`. To continue with the source's data, run the import once more, \
-                     with --over",
+                     with --accept-loss",
                     failed(&error)
                 )));
             }

@@ -55,6 +55,10 @@ pub struct ImportArgs {
     /// name. An import from a ringdove cluster also deletes everything else
     #[arg(long)]
     over: bool,
+    /// Continue an import that has stopped because its ringdove source has lost data. This deletes the writes that only the
+    /// standby still has, so never put it into a service
+    #[arg(long, requires = "follow")]
+    accept_loss: bool,
     /// Skip data that the cluster cannot store, such as the values of Redis modules, or keys that exceed a size limit
     #[arg(long)]
     skip_unsupported: bool,
@@ -113,9 +117,9 @@ pub fn import(connection: &Connection, args: &ImportArgs) -> Outcome {
     if let Some(seeds) = cluster::seeds_of(&args.url) {
         return cluster::import(connection, args, seeds);
     }
-    if args.users || args.source_secret_file.is_some() || args.source_certs.is_some() {
+    if args.users || args.accept_loss || args.source_secret_file.is_some() || args.source_certs.is_some() {
         return Err(Failure(
-            "--users, --source-secret-file and --source-certs need a URL that begins with ringdove://"
+            "--users, --accept-loss, --source-secret-file and --source-certs need a URL that begins with ringdove://"
                 .to_owned(),
         ));
     }

@@ -1,6 +1,6 @@
 //! The request for a cut, and its result.
 
-use super::{Blob, Moment, Position, appended};
+use super::{Blob, Moment, Position, SourceSize, appended};
 use crate::acl::User;
 use crate::catalog::Encodings;
 use crate::ids::{HistoryId, Incarnation, Level, Sequence, TableVersion, Version};
@@ -132,6 +132,8 @@ pub struct CutDetails {
     digests: Vec<Option<u64>>,
     /// If the cluster is a standby, the cut of its own source that it holds.
     origin: Option<Moment>,
+    /// What the memory limits of the nodes allow, unless some node has none.
+    capacity: Option<SourceSize>,
     /// These two fields complete the definitions, if the cut has any.
     encodings: Encodings,
     parameters: BTreeMap<String, String>,
@@ -209,6 +211,29 @@ impl Cut {
             definitions,
             details: (table.level >= Level::NODE_CUTS).then_some(details),
         })
+    }
+
+    /// Notes the highest memory limit among the nodes of the cluster with this table.
+    pub fn set_node_limit(&mut self, table: &Table, bytes_max: u64) {
+        let (nodes, replicas) = table.spread();
+        let capacity =
+            SourceSize { bytes: (bytes_max / replicas).saturating_mul(nodes), partition_bytes: bytes_max };
+        self.details.iter_mut().for_each(|details| details.capacity = Some(capacity));
+    }
+
+    /// The memory of the entries, as far as it is within the cluster's limits. A single write may exceed those limits by any
+    /// amount, and a standby with the same limits must follow that write too.
+    pub fn size(&self) -> SourceSize {
+        let (bytes, partition_bytes) = (self.totals.bytes, self.totals.largest_bytes);
+        let most = self
+            .details
+            .as_ref()
+            .and_then(|details| details.capacity)
+            .unwrap_or(SourceSize { bytes, partition_bytes });
+        SourceSize {
+            bytes: bytes.min(most.bytes),
+            partition_bytes: partition_bytes.min(most.partition_bytes),
+        }
     }
 
     /// Removes the definitions from the cut, and returns them with all their fields.

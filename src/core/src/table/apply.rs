@@ -237,6 +237,12 @@ impl Table {
         self.members.values().filter(|member| member.status != MemberStatus::Down)
     }
 
+    /// The number of live members that hold data, and the number of replicas that they keep of each partition. Neither is 0.
+    pub fn spread(&self) -> (u64, u64) {
+        let nodes: u64 = self.live_members().filter(|member| member.weight > 0).count().max(1) as u64;
+        (nodes, u64::from(self.settings.replicas).clamp(1, nodes))
+    }
+
     fn remove_member(&mut self, node: NodeId) -> bool {
         let Some(member) = self.members.get(&node) else { return false };
         let has_no_successor = member.status == MemberStatus::Leaving && self.successors().next().is_none();

@@ -100,7 +100,7 @@ impl Attempt {
                 self.begin_round(cx, mail, (Round::Collect, cx.view.config.op_timeout_us), &CutStep::Collect);
             }
             Round::Collect => {
-                let cut: Option<Cut> = self.cut();
+                let cut: Option<Cut> = self.cut(cx);
                 self.answer(cx, cut.as_ref());
                 return true;
             }
@@ -109,12 +109,17 @@ impl Attempt {
     }
 
     /// The cut, if each partition has exactly one share.
-    fn cut(&mut self) -> Option<Cut> {
+    fn cut(&mut self, cx: &Context) -> Option<Cut> {
         self.shares.sort_unstable_by_key(|share| share.partition);
         let mark = |(index, share): (usize, &Share)| (share.partition.index() == index).then_some(share.mark);
         let marks: Vec<Mark> = self.shares.iter().enumerate().map(mark).collect::<Option<_>>()?;
         let origin = self.shares.iter().find_map(|share| share.origin);
-        let cut: Cut = Cut::of_marks(&self.request, (&self.moment.0, self.moment.1), &marks, origin)?;
+        let mut cut: Cut = Cut::of_marks(&self.request, (&self.moment.0, self.moment.1), &marks, origin)?;
+        let limit_of =
+            |&node: &NodeId| cx.peers.get(node).map_or(cx.view.config.bytes_max, |peer| peer.load.bytes_max);
+        if self.nodes.iter().all(|node| limit_of(node) > 0) {
+            cut.set_node_limit(&self.moment.0, self.nodes.iter().map(limit_of).max()?);
+        }
         Some(Cut { frozen_us: self.frozen_us, ..cut })
     }
 

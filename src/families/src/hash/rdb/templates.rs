@@ -77,6 +77,11 @@ fn read_listpack(file: &mut Scanner<dyn Read + '_>) -> Result<Items, FileError> 
 pub(crate) struct Templates(BTreeMap<u64, Vec<Vec<u8>>>);
 
 impl Templates {
+    /// Whether this is the type byte of any layout with a template.
+    pub fn is_type(number: u8) -> bool {
+        (WITH_LISTPACK.number..=REFERENCE_WITH_STRINGS).contains(&number)
+    }
+
     /// Whether the values with this type byte refer to a template.
     pub fn is_reference(number: u8) -> bool {
         matches!(number, REFERENCE_WITH_LISTPACK | REFERENCE_WITH_STRINGS)

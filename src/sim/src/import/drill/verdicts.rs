@@ -13,9 +13,11 @@ impl Drill {
         tracing::info!("drill: import with --over");
         let cuts: u64 = self.import.cuts;
         (self.import.options.replaces, self.may_stop, self.visible) = (true, false, self.ends()?);
+        self.import.options.accepts_loss = true;
         self.import.start();
         self.wait("an import with --over reaches a cut", |drill| (drill.import.cuts > cuts).then_some(()))?;
         (self.import.options.replaces, self.may_both_be_open) = (false, false);
+        self.import.options.accepts_loss = false;
         (self.held, self.copies[Side::Target as usize]) = (Keys::new(), None);
         // A power cut must not bring back the tokens that the operator has just given up.
         let synced_us: u64 =

@@ -98,6 +98,18 @@ fn a_standby_at_the_first_level_of_standbys_repairs_a_power_cut() {
     assert_eq!(stage.switch().0, 20);
 }
 
+/// The restored Raft log names the previous import.
+#[test]
+fn an_import_continues_with_a_standby_that_has_forgotten_it() {
+    let (mut stage, _, copy) = synced(1, Mutation::default(), (1, 1));
+    stage.import.start();
+    stage.write("late", 20);
+    stage.catch_up();
+    stage.restart_standby(Blackout::Rollback(&copy));
+    stage.catch_up();
+    assert_eq!(keys(&stage.import.target), keys(&stage.source));
+}
+
 /// Only the machines without the import's progress lose their last writes.
 #[test]
 fn a_forced_promotion_admits_a_power_cut() {
@@ -130,16 +142,17 @@ fn an_import_stays_stopped_after_its_source_has_gone_back() {
         assert!(!is_running || stage.stops(), "seed {seed}");
         for prefix in ["new", "newer"] {
             stage.write(prefix, 60);
+            stage.import.options.replaces = prefix == "newer";
             stage.import.start();
             assert!(stage.stops(), "seed {seed}");
             assert_eq!(keys(&stage.import.target), before, "seed {seed}");
             stage.restart_source(Blackout::Kill);
         }
 
-        stage.import.options.replaces = true;
+        stage.import.options.accepts_loss = true;
         stage.import.start();
         stage.catch_up();
-        stage.import.options.replaces = false;
+        stage.import.options.accepts_loss = false;
         stage.import.start();
         stage.catch_up();
         assert_eq!(stage.switch().0, 140, "seed {seed}");

@@ -51,6 +51,14 @@ fn a_full_standby_applies_writes_that_need_the_deletions_of_other_partitions() {
 }
 
 #[test]
+fn a_standby_follows_a_source_that_exceeds_the_same_limit() {
+    let mut stage = filled(2, 1, MEMORY_BYTES / 4);
+    stage.source.set_memory(MEMORY_BYTES / 4);
+    stage.catch_up();
+    assert_eq!(keys(&stage.import.target), keys(&stage.source));
+}
+
+#[test]
 fn a_smaller_standby_says_that_it_is_full_and_continues_once_the_data_fits() {
     for gets_memory in [true, false] {
         let mut stage = filled(2, 1, MEMORY_BYTES / 4);

@@ -4,7 +4,8 @@
 //! records. But the partitions advance at different speeds, so one may grow before another has shrunk, and a standby may simply be
 //! smaller than its source.
 //!
-//! **Invariant:** a node that can hold its share of the source refuses no record for long. Any other node stays close to its limit.
+//! **Invariant:** a node that can hold its share of the source refuses no record for long. At worst, it holds its old data and its
+//! new data for a moment. Any other node stays close to its limit.
 
 use super::super::{Context, Followers};
 use ringdove_core::observer::SourceSize;
@@ -20,14 +21,12 @@ pub(super) fn has_room(
     source: Option<SourceSize>,
 ) -> bool {
     let (view, memory) = (&cx.lane.view, &cx.lane.memory);
-    let nodes: u64 = view.table.live_members().filter(|member| member.weight > 0).count().max(1) as u64;
-    let replicas: u64 = u64::from(view.table.settings.replicas).min(nodes);
+    let (nodes, replicas) = view.table.spread();
     let share: Option<u64> =
         source.map(|source| (source.bytes / nodes * replicas).max(source.partition_bytes));
     let admits = |used: u64, bytes_max: u64| {
         let limit: u64 = bytes_max.saturating_add(bytes_max / MARGIN_PART);
-        // At worst, a node holds all of its old data and all of its new data.
-        bytes_max == 0 || used <= limit || (share.is_some_and(|share| share <= limit) && used / 2 <= limit)
+        bytes_max == 0 || used <= limit || share.is_some_and(|share| share <= limit)
     };
     let mut overfull = view.overfull.iter().filter(|&&(node, ..)| followers.index_of(node).is_some());
     admits(memory.bytes_used().saturating_add(bytes as u64), view.config.bytes_max)
