@@ -56,6 +56,8 @@ impl Drill {
         })?;
         self.check_held()?;
         if !self.has_stopped() {
+            // A copy of the standby may still have records that both clusters have lost.
+            self.copies[Side::Target as usize].take_if(|_| self.may_stop);
             (self.may_stop, self.visible) = (false, self.ends()?);
             return Ok(());
         }
