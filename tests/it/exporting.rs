@@ -144,9 +144,30 @@ impl Export {
     }
 }
 
+/// Takes back the exact time by which an export has said that it delays all expiries.
+fn undo_delay(target: SocketAddr, said: &str) {
+    const SCRIPT: &str = "\
+local function earlier(at) return string.format('%.0f', at - ARGV[1]) end
+for database = 0, 15 do
+  redis.call('SELECT', database)
+  for _, key in ipairs(redis.call('KEYS', '*')) do
+    local at = redis.call('PEXPIRETIME', key)
+    if at > 0 then redis.call('PEXPIREAT', key, earlier(at)) end
+    for _, field in ipairs(redis.pcall('HKEYS', key)) do
+      local at = redis.pcall('HPEXPIRETIME', key, 'FIELDS', 1, field)[1] or 0
+      if at > 0 then redis.call('HPEXPIREAT', key, earlier(at), 'FIELDS', 1, field) end
+    end
+  end
+end";
+    let ms = said.split_once(" ms ahead").and_then(|(before, _)| before.rsplit(' ').next()).unwrap_or("0");
+    let reply = Resp::connect(target).expect("it accepts").call(&["EVAL", SCRIPT, "0", ms]);
+    assert_eq!(reply.expect("a reply").error(), None);
+}
+
 /// Opens a retired cluster in order to compare it with the target.
 #[track_caller]
-fn assert_retired_and_same(node: &Process, target: SocketAddr, keys_min: usize) {
+fn assert_retired_and_same(node: &Process, target: SocketAddr, said: &str, keys_min: usize) {
+    undo_delay(target, said);
     assert_eq!(node.status().expect("a status").standby.expect("a role").role, "retired");
     assert_ends(command(&["promote", "--force"], node), 0, &[]);
     assert_same(node.resp, target, keys_min);
@@ -172,7 +193,7 @@ fn receives_all_writes(program: &str, without: &[&str]) {
     }
     let said = export.finish(node, &[]);
     assert!(!said.contains("repaired") && !said.contains("differs"), "{said}");
-    assert_retired_and_same(node, target.address, 60);
+    assert_retired_and_same(node, target.address, &said, 60);
 }
 
 #[test]
@@ -219,7 +240,7 @@ fn data_moves_from_valkey_and_back_under_writes_and_through_a_killed_node() {
     let said = export.finish(&cluster.nodes[0], &[]);
     assert!(!said.contains("repaired") && !said.contains("differs"), "{said}");
     [before, load.finish()].iter().for_each(|written| written.check(new.address));
-    assert_retired_and_same(&cluster.nodes[0], new.address, 260);
+    assert_retired_and_same(&cluster.nodes[0], new.address, &said, 260);
 }
 
 #[test]
@@ -356,13 +377,13 @@ fn a_target_is_repaired_after_foreign_writes_restarts_and_full_memory() {
         &mut copy,
         &["LSET L 4000 x", "HSET H 4000 x", "ZINCRBY Z 1 4000", "XGROUP SETID X g0 1", "FUNCTION FLUSH"],
     );
-    second.finish(node, &[]);
+    let said = second.finish(node, &[]);
     assert_ends(export(node, &format!("redis://{address}"), &["--follow"]), 1, &["has keys already"]);
-    assert_retired_and_same(node, address, 8);
+    assert_retired_and_same(node, address, &said, 8);
 }
 
 #[test]
-fn a_switch_that_was_interrupted_is_completed() {
+fn a_switch_that_was_interrupted_is_completed_only_on_request() {
     let Some(target) = Server::start("redis-server", &[]) else { return };
     let (cluster, mut copy) = (Cluster::with_flags(1, SMALL), target.connect());
     let node = &cluster.nodes[0];
@@ -373,9 +394,16 @@ fn a_switch_that_was_interrupted_is_completed() {
     let mut finish = Child::start(&mut first.finishing(node, &[]));
     assert!(first.exits(1, "NOPERM").contains("has retired"));
     run(&mut copy, &["ACL SETUSER default +unlink", "DEL key"]);
-    assert_ends(export(node, &target.url(), &["--follow"]), 0, &["completed the interrupted switch"]);
+    run(&mut copy, &["SET written 1"]);
+    assert_ends(export(node, &target.url(), &["--follow"]), 1, &["clients may have written"]);
+    assert_eq!(["EXISTS key", "EXISTS written"].map(|it| number(run(&mut copy, &[it]))), [0, 1]);
+    let said = assert_ends(
+        export(node, &target.url(), &["--follow", "--overwrite"]),
+        0,
+        &["completed the interrupted switch"],
+    );
     assert!(finish.wait(DEADLINE).success());
-    assert_retired_and_same(node, target.address, 1);
+    assert_retired_and_same(node, target.address, &said, 1);
 }
 
 #[test]
@@ -388,6 +416,7 @@ fn the_target_of_a_lost_cluster_is_kept_and_can_be_used() {
         &[&format!("SET key 1 PXAT {at_ms}"), "SELECT 3", &format!("HSETEX hash PXAT {at_ms} FIELDS 1 a b")],
     );
     let mut first = Export::follow(&cluster.nodes[0], target.address);
+    assert_ends(first.finishing(&cluster.nodes[0], &["--force"]), 1, &["the cluster answers"]);
     first.child.signal(Signal::TERM);
     first.exits(0, "interrupted");
     assert_ends(first.finishing(&cluster.nodes[0], &["--target-timeout", "2s"]), 1, &["Keep clients away"]);
@@ -395,12 +424,83 @@ fn the_target_of_a_lost_cluster_is_kept_and_can_be_used() {
     cluster.nodes[0].kill();
     let empty = process::start(SMALL);
     assert_ends(export(&empty, &target.url(), &["--follow"]), 1, &["The target keeps what it has"]);
-    assert_ends(first.finishing(&cluster.nodes[0], &["--force"]), 0, &["every write up to"]);
+    run(&mut copy, &["HSET ringdove:export ahead_ms 700"]);
+    let at_ms = at_ms + 700;
+    assert_ends(
+        first.finishing(&cluster.nodes[0], &["--force", "--timeout", "200ms"]),
+        0,
+        &["every write up to"],
+    );
     assert_eq!(["DBSIZE", "PEXPIRETIME key"].map(|it| number(run(&mut copy, &[it]))), [1, at_ms]);
     assert_eq!(
         run(&mut copy, &["SELECT 3", "HPEXPIRETIME hash FIELDS 1 a"]),
         Reply::Array(vec![Reply::Integer(at_ms as i64)])
     );
+}
+
+#[test]
+fn writes_that_only_the_export_has_reach_the_target_after_a_loss() {
+    let Some(target) = Server::start("redis-server", &[]) else { return };
+    let (mut cluster, mut copy) = (Cluster::with_flags(1, SMALL), target.connect());
+    run(&mut cluster.connect(0), &["SET key 1"]);
+    load_library(&mut cluster.connect(0), "kept");
+    let mut export = Export::follow(&cluster.nodes[0], target.address);
+    run(&mut copy, &["CONFIG SET maxmemory 1", "DEL key"]);
+    export.child.lines.wait_for("OOM");
+    cluster.nodes[0].kill();
+    cluster.restart(0);
+    export.child.lines.wait_for("has lost data");
+    run(&mut copy, &["CONFIG SET maxmemory 0"]);
+    export.exits(1, "The target keeps what it has");
+    assert_eq!(number(run(&mut copy, &["EXISTS key"])), 1);
+    assert_ne!(run(&mut copy, &["FUNCTION LIST"]), Reply::Array(Vec::new()));
+}
+
+#[test]
+fn force_names_missing_and_partly_written_keys() {
+    let Some(target) = Server::start("redis-server", &[]) else { return };
+    let (mut cluster, mut copy) = (Cluster::with_flags(1, SMALL), target.connect());
+    let mut export = Export::follow(&cluster.nodes[0], target.address);
+    run(&mut cluster.connect(0), &["RD.LOCK door me 900000"]);
+    export.catches_up();
+    // The export fails at the last batch of a long stream.
+    run(&mut copy, &["ACL SETUSER default -xsetid"]);
+    let add = format!("XADD long * a {}", "a".repeat(100 << 10));
+    run(
+        &mut cluster.connect(0),
+        &[&["MULTI"][..], &[add.as_str(); 12], &["EXPIRE long 900", "EXEC"]].concat(),
+    );
+    export.exits(1, "NOPERM");
+    cluster.nodes[0].kill();
+    let force = |flags: &[&str]| {
+        export.finishing(&cluster.nodes[0], &[&["--force", "--timeout", "200ms"], flags].concat())
+    };
+    assert_ends(force(&[]), 1, &["`door`", "--skip-unsupported"]);
+    assert_ends(force(&["--skip-unsupported"]), 1, &["`long` in database 0", "--allow-incomplete"]);
+    assert_ends(force(&["--skip-unsupported", "--allow-incomplete"]), 0, &["`long` in database 0"]);
+    assert!((1..1_000).contains(&number(run(&mut copy, &["TTL long"]))));
+}
+
+#[test]
+fn a_withdrawn_request_neither_retires_the_cluster_nor_releases_expiries() {
+    let Some(target) = Server::start("redis-server", &[]) else { return };
+    let (cluster, mut copy) = (Cluster::with_flags(1, SMALL), target.connect());
+    let (node, mut client) = (&cluster.nodes[0], cluster.connect(0));
+    run(&mut client, &["SET key 1 EX 90000"]);
+    let flags = ["--follow", "--timeout", "2s", "--target-timeout", "90s"];
+    let mut export =
+        Export { child: Child::start(&mut export(node, &target.url(), &flags)), target: target.address };
+    export.child.lines.wait_for("has caught up");
+    // While the node is stopped, the export cannot get beyond the beginning of its final step.
+    node.signal(Signal::STOP);
+    copy.call(&["SET", "ringdove:export:finish", "1 30000 0"]).unwrap();
+    export.child.lines.wait_for("finishing");
+    run(&mut copy, &["SETRANGE ringdove:export:finish 0 2", "ACL SETUSER default -dbsize"]);
+    node.signal(Signal::CONT);
+    // The second request fails at the last check before the cluster would retire.
+    assert!(export.exits(1, "NOPERM").contains("another one has taken its place"));
+    run(&mut client, &["EXPIRE key 200000"]);
+    assert!(number(run(&mut copy, &["TTL key"])) > 200_000);
 }
 
 #[test]
@@ -484,9 +584,11 @@ async fn what_the_target_cannot_hold_is_named_before_it_is_left_behind() {
 
     run(&mut copy, &["FLUSHALL"]);
     assert_ends(export(node, &target.url(), &["--follow"]), 1, &["nothing to follow"]);
-    assert!(assert_ends(export(node, &target.url(), &[]), 1, &names).contains("Nothing was written"));
+    assert!(
+        assert_ends(export(node, &target.url(), &["--overwrite"]), 1, &names).contains("Nothing was written")
+    );
     assert_eq!(number(run(&mut copy, &["DBSIZE"])), 0);
-    assert_ends(export(node, &target.url(), &["--skip-unsupported"]), 0, &names);
+    assert_ends(export(node, &target.url(), &["--overwrite", "--skip-unsupported"]), 0, &names);
     assert_eq!(["DBSIZE", "EXISTS plain open"].map(|it| number(run(&mut copy, &[it]))), [2, 2]);
 }
 
@@ -538,6 +640,7 @@ fn a_target_with_tls_and_a_password_gets_one_moment() {
     assert!(
         !assert_ends(export(node, &url("mover:mistyped@"), &flags), 1, &["WRONGPASS"]).contains("mistyped")
     );
-    assert_ends(export(node, &url(""), &flags), 0, &["verified the 7 keys"]);
+    let said = assert_ends(export(node, &url(""), &flags), 0, &["verified the 7 keys"]);
+    undo_delay(target.address, &said);
     assert_same(node.resp, target.address, 7);
 }

@@ -23,7 +23,7 @@ use ringdove_observer::Error;
 use ringdove_store::elements::packed;
 use ringdove_store::record::Effect;
 use ringdove_store::{EntryKind, KeyRef, Value};
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::rc::Rc;
 
 /// The weight of a full batch.
@@ -34,6 +34,8 @@ const MOVES_MAX: usize = 16 << 10;
 const EXCESS_NAMES_MAX: usize = 1_024;
 /// How often in a row a key is written again before the export gives up.
 const REPAIRS_MAX: u8 = 3;
+/// How many partly written keys the marker names.
+const PARTIAL_NAMES_MAX: usize = 100;
 
 type Name = (MapId, Rc<[u8]>);
 
@@ -86,6 +88,8 @@ pub struct Backlog {
     /// Each key of `work`, once.
     queue: VecDeque<Name>,
     work: HashMap<Name, Work>,
+    /// The keys that the moves and the batches so far leave partly written.
+    partial: BTreeSet<Name>,
     /// Set while a sweep walks the mirror. A renamed key gets this visit, because it may have moved behind the cursor.
     pub walking: Option<Rc<Visit>>,
     pub skipped: Skipped,
@@ -119,6 +123,16 @@ impl Backlog {
         let causes =
             self.work.values().flat_map(|work| work.turn.iter().map(|turn| &turn.1).chain([&work.next]));
         causes.filter_map(|cause| cause.changed_ms).min()
+    }
+
+    /// Names the partly written keys, for operators.
+    pub fn partial(&self) -> BTreeSet<String> {
+        let names = self.partial.iter().take(PARTIAL_NAMES_MAX).map(|(map, key)| {
+            format!("`{}` in database {}", shown(key), self.database_of(*map).unwrap_or_default())
+        });
+        names
+            .chain((self.partial.len() > PARTIAL_NAMES_MAX).then(|| "further large keys".to_owned()))
+            .collect()
     }
 
     fn work_of(&mut self, map: MapId, key: &[u8]) -> &mut Work {
@@ -172,6 +186,9 @@ impl Backlog {
                 let mut work: Work = std::mem::take(self.changed(map, from, moment_ms));
                 work.next.visit = self.walking.clone().or(work.next.visit);
                 *self.work_of(map, to) = work;
+                if self.partial.contains(&(map, from.into())) {
+                    self.partial.insert((map, to.into()));
+                }
                 self.moves.push(Move::Rename { database, from: from.into(), to: (map, to.into()) });
             }
             None => self.replace(map, to, moment_ms),
@@ -219,6 +236,11 @@ impl Backlog {
                 continue;
             }
             let slice = slices.next();
+            if slice.is_partial {
+                self.partial.insert(name.clone());
+            } else {
+                self.partial.remove(&name);
+            }
             weight += slice.weight + (slice.commands.len() + 1) * name.1.len();
             batch.select(database);
             let commands =

@@ -25,11 +25,26 @@ const LOSSES_MAX: u32 = 10;
 const TROUBLE_MIN: Duration = Duration::from_secs(1);
 const REPLACED: &str =
     "the cluster has retired in favour of another server or cluster, so there is nothing to follow";
+pub const MAY_BE_IN_USE: &str = "the cluster has retired, so clients may have written to the target. To keep the data of an unfinished \
+    target, run the export with --finish --force. To replace it with the data of the cluster, repeat this command with --overwrite";
 
 #[derive(Clone, Copy)]
 pub struct Options {
     pub follows: bool,
     pub skips_unsupported: bool,
+    /// Whether the export may write although the cluster has retired.
+    pub overwrites: bool,
+}
+
+impl Options {
+    /// Refuses a cluster whose role forbids the export `id` to write.
+    fn check_role(self, role: &ClusterRole, id: ImportId) -> Result<(), Error> {
+        match role {
+            ClusterRole::Retired { to } if self.follows && *to != id => refuse(REPLACED),
+            ClusterRole::Retired { .. } if !self.overwrites => refuse(MAY_BE_IN_USE),
+            _ => Ok(()),
+        }
+    }
 }
 
 pub struct Exporter<'a> {
@@ -42,8 +57,6 @@ pub struct Exporter<'a> {
     pub marker: Marker,
     /// Whether the cluster has retired in favour of the target, and the mirror has all its writes.
     pub has_retired: bool,
-    /// How far the target's clock is ahead of the cluster's, as last measured.
-    pub ahead_ms: u64,
     /// Why the latest round has failed, and since when rounds have been failing.
     pub trouble: Option<(String, Instant)>,
     mirror: &'a Mirror,
@@ -54,21 +67,29 @@ pub struct Exporter<'a> {
 }
 
 /// The marker with which this process takes the target over.
-fn next_marker(earlier: Option<&Marker>, reader: &Reader<'_>, follows: bool) -> Result<Marker, Error> {
+fn next_marker(earlier: Option<&Marker>, reader: &Reader<'_>, options: Options) -> Result<Marker, Error> {
+    let Options { follows, skips_unsupported, .. } = options;
     let id: ImportId = earlier.map_or_else(|| ImportId(rand::random()), |earlier| earlier.id);
-    match (earlier, &reader.cut().role) {
-        (Some(earlier), _) if earlier.run == FORCED_RUN => {
+    match earlier {
+        Some(earlier) if earlier.run == FORCED_RUN => {
             refuse("--finish --force has been interrupted at this target. Repeat that command")
         }
-        (Some(earlier), _) if earlier.follows && !follows => refuse(
+        Some(earlier) if earlier.follows && !follows => refuse(
             "it belongs to an export with --follow. Add --follow to continue that export, or --finish to complete it",
         ),
-        (_, ClusterRole::Retired { to }) if follows && *to != id => refuse(REPLACED),
         _ => {
+            options.check_role(&reader.cut().role, id)?;
             // The random step decides between two processes that start at once.
             let run: u64 =
                 earlier.map_or(0, |it| it.run).saturating_add(1 + u64::from(rand::random::<u32>()));
-            Ok(Marker { id, run, cluster: reader.cut().incarnation, follows, ..Marker::default() })
+            Ok(Marker {
+                id,
+                run,
+                cluster: reader.cut().incarnation,
+                follows,
+                skips_unsupported,
+                ..Marker::default()
+            })
         }
     }
 }
@@ -107,9 +128,9 @@ impl<'a> Exporter<'a> {
         let mut reader =
             patiently(server.timeout, async || Reader::new((link, mirror), earlier.as_ref(), terminal).await)
                 .await?;
-        let marker: Marker = next_marker(earlier.as_ref(), &reader, options.follows)?;
+        let mut marker: Marker = next_marker(earlier.as_ref(), &reader, options)?;
         check_room(&info, reader.cut().totals.bytes, terminal)?;
-        let ahead_ms: u64 =
+        marker.ahead_ms =
             patiently(server.timeout, async || super::switch::compare_clocks(&mut target, link).await)
                 .await?;
         let definitions = reader.observer.definitions();
@@ -129,10 +150,11 @@ impl<'a> Exporter<'a> {
         }
 
         reader.read_all(server.timeout).await?;
+        options.check_role(&reader.cut().role, marker.id)?;
         let contents = mirror.contents.borrow();
         unsupported.add_keys(
             &contents,
-            &reader.table(),
+            &reader.table,
             abilities.databases,
             &Skipped::find(&contents, &abilities),
         );
@@ -149,7 +171,6 @@ impl<'a> Exporter<'a> {
             options,
             marker,
             has_retired: false,
-            ahead_ms,
             trouble: None,
             mirror,
             losses: 0,
@@ -160,14 +181,38 @@ impl<'a> Exporter<'a> {
         Ok(exporter)
     }
 
-    /// Runs until the target is ready for clients, and describes the outcome. The future may be dropped at any time.
-    pub async fn run(mut self) -> Result<String, Error> {
+    /// Runs until the target is ready for clients, and describes the outcome. The future may be dropped at any time, but while
+    /// `is_switching` is set, that may leave the clients without a server.
+    pub async fn run(mut self, is_switching: &Cell<bool>) -> Result<String, Error> {
+        let outcome: Result<String, Error> = self.follow(is_switching).await;
+        if outcome == Err(Error::Lost) {
+            self.terminal.say("the cluster has lost data; sending the target all that was read before");
+            while let Err(error) = self.salvage().await {
+                let Error::Unavailable(why) = error else { return Err(error) };
+                self.sender = None;
+                self.announce(format!("waiting for the target: {why}"));
+                tokio::time::sleep(ROUND).await;
+            }
+        }
+        outcome
+    }
+
+    /// Brings the target up to the mirror, which may be the only copy of some writes.
+    async fn salvage(&mut self) -> Result<(), Error> {
+        if self.sender.is_none() {
+            let source = (self.mirror, self.reader.table.clone());
+            self.sender = Some(Sender::connect(self.server, &self.marker, source, self.terminal).await?);
+        }
+        self.drain(|| false).await.map(drop)
+    }
+
+    async fn follow(&mut self, is_switching: &Cell<bool>) -> Result<String, Error> {
         loop {
             self.round().await?;
             let Some(sender) = self.sender.as_ref().filter(|sender| !sender.is_sweeping()) else { continue };
             let outcome: Result<Option<String>, Error> = match sender.request {
                 _ if self.has_retired || !self.options.follows => self.conclude().await.map(Some),
-                Some(request) if request.id != self.marker.failed => self.switch(request).await,
+                Some(request) if request.id != self.marker.failed => self.switch(request, is_switching).await,
                 _ => Ok(None),
             };
             match outcome {
@@ -191,8 +236,8 @@ impl<'a> Exporter<'a> {
     /// Never fails with [`Error::Unavailable`]; see `trouble` instead.
     pub async fn round(&mut self) -> Result<(), Error> {
         let Exporter { reader, sender, marker, .. } = self;
-        let (places, libraries) = (reader.table().places, reader.observer.definitions().libraries.clone());
-        marker.checkpoint = reader.observer.checkpoint();
+        let (table, libraries) = (reader.table.clone(), reader.libraries.clone());
+        reader.checkpoint(marker);
         let is_over: Cell<bool> = Cell::new(false);
         let read = async {
             let result: Result<(), Error> = if self.options.follows {
@@ -209,11 +254,11 @@ impl<'a> Exporter<'a> {
             let sender: &mut Sender<'_> = match sender {
                 Some(sender) => sender,
                 None => sender.insert(
-                    Sender::connect(self.server, marker, (self.mirror, places), self.terminal).await?,
+                    Sender::connect(self.server, marker, (self.mirror, table.clone()), self.terminal).await?,
                 ),
             };
             sender.report(marker).await?;
-            sender.adopt(places, &libraries).await?;
+            sender.adopt(table.clone(), &libraries).await?;
             sender.send(true).await?;
             while sender.has_work() && !is_over.get() {
                 // A fast target never makes this loop wait, and the links to the cluster need their turn.
@@ -225,11 +270,9 @@ impl<'a> Exporter<'a> {
         let (read, sent) = tokio::join!(read, send);
         self.note_troubles(read, sent)?;
         if self.options.follows && self.reader.is_at_cut {
-            self.has_retired = match self.reader.cut().role {
-                ClusterRole::Retired { to } if to != self.marker.id => return refuse(REPLACED),
-                ClusterRole::Retired { .. } => self.reader.is_final(),
-                _ => false,
-            };
+            let role: &ClusterRole = &self.reader.cut().role;
+            self.options.check_role(role, self.marker.id)?;
+            self.has_retired = matches!(role, ClusterRole::Retired { .. }) && self.reader.is_final();
         }
         self.show_state();
         Ok(())
@@ -253,7 +296,7 @@ impl<'a> Exporter<'a> {
 
     fn show_state(&mut self) {
         if let Some(sender) = &self.sender {
-            self.name(sender.unsupported(&self.reader.table()));
+            self.name(sender.unsupported(&self.reader.table));
         }
         let lag_ms: Option<u64> =
             (self.marker.moment_ms > 0).then(|| self.reader.now_ms().saturating_sub(self.marker.moment_ms));

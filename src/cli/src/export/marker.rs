@@ -1,12 +1,15 @@
 //! The two keys that an unfinished export keeps in database 0 of its target.
 //!
 //! **Invariant:** an export only writes to a target that is empty or has its *marker*. Every batch watches that key, and the
-//! export's last write removes it. No export can therefore overwrite a target that is ready for clients.
+//! export's last write removes it. A target that restarts from a snapshot may get the marker back, so an export that finds the
+//! cluster retired also needs the operator's consent.
 
 use super::script::{Command, field};
-use ringdove_core::ids::{Incarnation, MapId};
+use ringdove_core::ids::{Incarnation, MapId, PartitionId};
+use ringdove_core::observer::{self, Position};
 use ringdove_core::resp::Reply;
 use ringdove_core::role::ImportId;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 /// The hash that holds the [`Marker`].
@@ -26,6 +29,29 @@ pub fn is_reserved(map: MapId, key: &[u8]) -> bool {
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct RequestId(pub u64);
 
+/// The part of the marker that changes in the same transaction as the data.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Condition {
+    /// The target may have the records up to these positions, which are beyond the checkpoint.
+    pub reached: BTreeMap<PartitionId, Position>,
+    /// Names the keys that are partly written.
+    pub partial: BTreeSet<String>,
+    /// Names the data that the target cannot hold.
+    pub objection: Option<String>,
+}
+
+impl Condition {
+    fn decode(bytes: &[u8]) -> Option<Condition> {
+        let (reached, partial, objection) = observer::decode(bytes)?;
+        Some(Condition { reached, partial, objection })
+    }
+
+    pub fn store(&self) -> Command {
+        let bytes: Vec<u8> = observer::encode(&(&self.reached, &self.partial, &self.objection));
+        Command::new("HSET").args([MARKER, "condition"]).arg(bytes)
+    }
+}
+
 /// The owner of a target, and its progress.
 #[derive(Clone, Default)]
 pub struct Marker {
@@ -35,6 +61,11 @@ pub struct Marker {
     pub run: u64,
     pub cluster: Incarnation,
     pub follows: bool,
+    pub skips_unsupported: bool,
+    /// The most by which the target's clock may be ahead of the cluster's, as last measured.
+    pub ahead_ms: u64,
+    /// The cluster's time when it last answered.
+    pub heard_ms: u64,
     /// The observer's positions.
     pub checkpoint: Vec<u8>,
     /// The target has every write from before this time of the cluster; 0 until it has been verified.
@@ -46,6 +77,9 @@ pub struct Marker {
     /// The latest request that has failed, and the reason.
     pub failed: RequestId,
     pub failure: String,
+    /// The sender stores the condition and the number of its batches by itself.
+    pub condition: Condition,
+    pub batches: u64,
 }
 
 impl Marker {
@@ -62,6 +96,11 @@ impl Marker {
             run: number("run")?,
             cluster: Incarnation(number("cluster")?),
             follows: number("follows")? > 0,
+            skips_unsupported: number("skips_unsupported")? > 0,
+            ahead_ms: number("ahead_ms")?,
+            heard_ms: number("heard_ms")?,
+            condition: Condition::decode(&bytes("condition")?)?,
+            batches: number("batches").unwrap_or(0),
             checkpoint: bytes("checkpoint")?,
             moment_ms: number("moment_ms")?,
             round: number("round")?,
@@ -73,11 +112,14 @@ impl Marker {
 
     /// The command that stores the marker. The checkpoint is large, so it is left out if it equals `stored`.
     pub fn store(&self, stored: &[u8]) -> Command {
-        let numbers: [(&str, u64); 7] = [
+        let numbers: [(&str, u64); 10] = [
             ("id", self.id.0),
             ("run", self.run),
             ("cluster", self.cluster.0),
             ("follows", self.follows.into()),
+            ("skips_unsupported", self.skips_unsupported.into()),
+            ("ahead_ms", self.ahead_ms),
+            ("heard_ms", self.heard_ms),
             ("moment_ms", self.moment_ms),
             ("round", self.round),
             ("failed", self.failed.0),

@@ -4,12 +4,13 @@ use super::backlog::Backlog;
 use super::refuse;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, PartitionId, SLOT_COUNT, Slot};
-use ringdove_core::observer::{Elements, Listing};
+use ringdove_core::observer::{Elements, Listing, Position};
 use ringdove_core::time::Now;
 use ringdove_observer::{Error, Piece, Sink};
 use ringdove_store::record::{self, Effect};
 use ringdove_store::{Arena, EntryView, KeyRef, ScanLimit, Shard};
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 /// The mirror neither expires nor evicts keys, so it needs no time.
 const NO_TIME: Now = Now { mono_us: 0, wall_ms: 0 };
@@ -22,11 +23,13 @@ pub struct Contents {
     pub shards: Vec<Shard>,
     /// The entries include every write that was acknowledged before this time of the cluster.
     pub moment_ms: u64,
+    /// The positions of the partitions that have changed since the latest checkpoint.
+    pub reached: BTreeMap<PartitionId, Position>,
 }
 
 impl Default for Contents {
     fn default() -> Contents {
-        Contents { arena: Arena::new(), shards: Vec::new(), moment_ms: 0 }
+        Contents { arena: Arena::new(), shards: Vec::new(), moment_ms: 0, reached: BTreeMap::new() }
     }
 }
 
@@ -145,6 +148,7 @@ impl Sink for Mirror {
 
     async fn write(&self, partition: PartitionId, pieces: Vec<Piece>) -> Result<(), Error> {
         let (mut contents, mut backlog) = (self.contents.borrow_mut(), self.backlog.borrow_mut());
+        contents.reached.extend(pieces.last().and_then(Piece::position).map(|at| (partition, at)));
         pieces.iter().try_for_each(|piece| contents.apply(partition, &piece.records, &mut backlog))
     }
 }

@@ -16,12 +16,14 @@
 //! | `marker.rs` | The export's own two keys in the target |
 //! | `exporter.rs`, `switch.rs` | The main loop, and its final step |
 //! | `finish.rs` | `--finish`, which asks for that step from another process |
+//! | `force.rs` | `--finish --force`, which opens the target without that step |
 
 mod backlog;
 mod batch;
 mod expiry;
 mod exporter;
 mod finish;
+mod force;
 mod marker;
 mod mirror;
 mod obstacles;
@@ -44,6 +46,7 @@ use mirror::Mirror;
 use ringdove_client::Client;
 use ringdove_observer::Error;
 use ringdove_server::config::{Millis, path};
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -66,10 +69,16 @@ pub struct ExportArgs {
     /// With --finish: how long writes may pause. After that time, the cluster continues and --finish fails
     #[arg(long, value_name = "TIME", default_value = "2s", requires = "finish", conflicts_with = "follow")]
     max_pause: Millis,
-    /// With --finish: make the target usable as it is, because the cluster is lost. The latest writes may be missing. Stop the
-    /// cluster first
+    /// With --finish: make the target usable as it is, because the cluster is lost or has retired. The latest writes may be
+    /// missing. Fails while the cluster serves
     #[arg(long, requires = "finish", conflicts_with = "follow")]
     force: bool,
+    /// With --force: accept a target whose first copy is incomplete, or that has partly written values
+    #[arg(long, requires = "force", conflicts_with = "follow")]
+    allow_incomplete: bool,
+    /// Export although the cluster has retired. This undoes whatever clients have written to the target
+    #[arg(long, conflicts_with = "finish")]
+    overwrite: bool,
     /// The user at the target, unless the URL names one
     #[arg(long, value_name = "NAME", help_heading = "Target")]
     user: Option<String>,
@@ -131,33 +140,45 @@ pub fn run(connection: &Connection, args: &ExportArgs) -> Outcome {
         };
         Failure(format!("cannot {action} to {}: {error}{advice}", server.address.server))
     };
+    let is_switching: Cell<bool> = Cell::new(false);
     let work = async {
         let target: Target = Target::connect(&server).await.map_err(failed)?;
         if args.force {
-            return finish::force(target, &terminal).await.map_err(failed);
+            let consent =
+                force::Consent { unsupported: args.skip_unsupported, incomplete: args.allow_incomplete };
+            return force::open(target, connection.config()?, consent, &terminal).await.map_err(failed);
         }
         let link = ClientLink(Client::connect(connection.config()?).await?);
         if args.finish {
             return finish::request(target, &link, request, server.timeout, &terminal).await.map_err(failed);
         }
-        let (options, mirror) =
-            (Options { follows: args.follow, skips_unsupported: args.skip_unsupported }, Mirror::default());
+        let options = Options {
+            follows: args.follow,
+            skips_unsupported: args.skip_unsupported,
+            overwrites: args.overwrite,
+        };
+        let mirror = Mirror::default();
         let exporter = Exporter::start((&link, &mirror), (&server, target), options, &terminal).await;
-        exporter.map_err(failed)?.run().await.map_err(failed)
+        exporter.map_err(failed)?.run(&is_switching).await.map_err(failed)
     };
     block_on(async {
         let mut signals = Signals::catch()?;
         let result: Option<Result<String, Failure>> = tokio::select! {
             result = Box::pin(work) => Some(result),
-            () = signals.next() => None,
+            () = interruption(&mut signals, &is_switching, &terminal) => None,
         };
         terminal.progress.borrow().clear();
         match result.transpose()? {
-            Some(outcome) => println!("{outcome}. The target is ready for clients"),
+            Some(outcome) => println!(
+                "{outcome}. The target is ready for clients. If it keeps snapshots, run BGSAVE there now"
+            ),
+            None if is_switching.get() => {
+                return Err(Failure("interrupted. The cluster may have retired, and the target is not ready for clients. Start the export again".to_owned()));
+            }
             None if args.follow => terminal
                 .say("interrupted. The target is not ready for clients. Start the export again to continue"),
             None if args.finish && !args.force => {
-                return Err(Failure("interrupted. The export may still retire the cluster within a few seconds; see `ringdove status`".to_owned()));
+                return Err(Failure("interrupted. The export may still retire the cluster within two seconds plus --max-pause; see `ringdove status`".to_owned()));
             }
             None => {
                 return Err(Failure(
@@ -168,6 +189,15 @@ pub fn run(connection: &Connection, args: &ExportArgs) -> Outcome {
         }
         Ok(ExitCode::SUCCESS)
     })
+}
+
+/// Waits for a signal. During a switch, it then waits for the failure of that switch or for a second signal.
+async fn interruption(signals: &mut Signals, is_switching: &Cell<bool>, terminal: &Terminal) {
+    signals.next().await;
+    if is_switching.get() {
+        terminal.say("completing the switch first. A second signal interrupts it");
+    }
+    while is_switching.get() && tokio::time::timeout(reader::ROUND, signals.next()).await.is_err() {}
 }
 
 /// An error that repeating does not cure.

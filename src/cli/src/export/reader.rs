@@ -4,11 +4,13 @@ use super::marker::Marker;
 use super::mirror::Mirror;
 use super::refuse;
 use crate::observing::{ClientLink, Terminal};
-use ringdove_core::observer::{Cut, HOME, Request, Status};
+use ringdove_core::observer::{Blob, Cut, HOME, Request, Status};
 use ringdove_core::table::Table;
 use ringdove_observer::{Error, Observer, ask};
 use ringdove_server::config::ByteSize;
 use ringdove_store::Shard;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -44,6 +46,9 @@ pub struct Reader<'a> {
     terminal: &'a Terminal,
     /// Whether the mirror holds exactly the latest cut.
     pub is_at_cut: bool,
+    /// The table and the libraries of the mirror's latest cut. Later ones may stem from a cluster that has lost data.
+    pub table: Rc<Table>,
+    pub libraries: Vec<Blob>,
     /// When the next step is due.
     pub due: Instant,
 }
@@ -60,10 +65,20 @@ impl<'a> Reader<'a> {
             if !earlier.cluster.same_lineage(observer.latest().0.incarnation) {
                 return Err(Error::Lost);
             }
-            observer.copy_again_after(&earlier.checkpoint)?;
+            observer.copy_again_after(&earlier.checkpoint, &earlier.condition.reached)?;
         }
         mirror.contents.borrow_mut().shards.resize_with(observer.partitions().into(), Shard::new);
-        Ok(Reader { observer, link, mirror, terminal, is_at_cut: false, due: Instant::now() })
+        let table: Rc<Table> = Rc::new(observer.schema().to_table());
+        Ok(Reader {
+            observer,
+            table,
+            libraries: Vec::new(),
+            link,
+            mirror,
+            terminal,
+            is_at_cut: false,
+            due: Instant::now(),
+        })
     }
 
     pub fn cut(&self) -> &Cut {
@@ -76,8 +91,10 @@ impl<'a> Reader<'a> {
         cut.time_ms + age_us / 1_000
     }
 
-    pub fn table(&self) -> Table {
-        self.observer.schema().to_table()
+    /// Notes in the marker how far the mirror has come. The marker must be stored before the next batch.
+    pub fn checkpoint(&self, marker: &mut Marker) {
+        (marker.checkpoint, marker.heard_ms) = (self.observer.checkpoint(), self.cut().time_ms);
+        self.mirror.contents.borrow_mut().reached.clear();
     }
 
     /// Whether the mirror provably equals a cluster that refuses writes.
@@ -130,9 +147,11 @@ impl<'a> Reader<'a> {
         self.due = began + ROUND.max(THAWED_FACTOR * Duration::from_micros(self.cut().frozen_us));
         if !self.has_same_digests() {
             self.terminal.say("the export's copy differs from the cluster, so all keys are compared again");
-            return self.observer.copy_again_after(&self.observer.checkpoint());
+            return self.observer.copy_again_after(&self.observer.checkpoint(), &BTreeMap::new());
         }
         self.mirror.contents.borrow_mut().moment_ms = self.cut().source_ms();
+        self.table = Rc::new(self.observer.schema().to_table());
+        self.libraries.clone_from(&self.observer.definitions().libraries);
         self.is_at_cut = true;
         Ok(())
     }

@@ -135,11 +135,26 @@ impl Command {
 pub struct Script {
     commands: RefCell<Vec<Command>>,
     weight: Cell<usize>,
+    /// Set while the commands so far leave a value that the cluster has never had.
+    pub partial: Cell<Option<Partial>>,
+}
+
+/// A value that is partly written.
+#[derive(Clone, Copy)]
+pub struct Partial {
+    /// Each slice sets this expiry, because the next slice may never arrive.
+    pub expire_at_ms: Option<u64>,
 }
 
 impl Script {
     pub async fn send(&self, command: Command) {
         self.spend(command.weight()).await;
+        self.commands.borrow_mut().push(command);
+    }
+
+    /// Adds a command to the slice of the previous one.
+    pub fn attach(&self, command: Command) {
+        self.weight.set(self.weight.get() + command.weight());
         self.commands.borrow_mut().push(command);
     }
 
@@ -164,6 +179,8 @@ pub struct Slice {
     pub commands: Vec<Command>,
     pub weight: usize,
     pub is_last: bool,
+    /// Whether the slice leaves the value partly written.
+    pub is_partial: bool,
 }
 
 impl Slices {
@@ -175,7 +192,16 @@ impl Slices {
     /// Must not be called after the last slice.
     pub fn next(&mut self) -> Slice {
         let is_last: bool = self.function.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready();
-        Slice { commands: self.script.commands.take(), weight: self.script.weight.take(), is_last }
+        let partial: Option<Partial> = self.script.partial.get();
+        if let Some(at_ms) = partial.and_then(|it| it.expire_at_ms) {
+            self.script.attach(Command::new("PEXPIREAT").number(at_ms));
+        }
+        Slice {
+            commands: self.script.commands.take(),
+            weight: self.script.weight.take(),
+            is_last,
+            is_partial: partial.is_some(),
+        }
     }
 }
 

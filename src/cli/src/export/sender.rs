@@ -6,7 +6,7 @@
 use super::backlog::Backlog;
 use super::batch::Batch;
 use super::expiry::Expiries;
-use super::marker::{MARKER, Marker, REQUEST, Request};
+use super::marker::{Condition, FORCED_RUN, MARKER, Marker, REQUEST, Request};
 use super::mirror::Mirror;
 use super::obstacles::{Abilities, Unsupported};
 use super::refuse;
@@ -21,23 +21,23 @@ use ringdove_core::observer::Blob;
 use ringdove_core::resp::Reply;
 use ringdove_core::table::Table;
 use ringdove_observer::Error;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// The rest before a patrol lasts this long, and a further second for each [`PATROL_BYTES_PER_S`] of data.
 const REST_MIN: Duration = Duration::from_secs(5);
 const PATROL_BYTES_PER_S: u64 = 4 << 20;
+const OPENED: &str = "it has been opened for clients, so this export has ended";
 
 pub struct Sender<'a> {
     pub target: Target,
     mirror: &'a Mirror,
     terminal: &'a Terminal,
     abilities: Abilities,
-    pub expiries: Expiries,
+    expiries: Expiries,
     sweep: Sweep,
     /// When the sweep has begun or, for a patrol, will begin.
     sweep_at: Instant,
-    /// How long the latest sweep at full speed has taken.
-    pub sweep_took: Duration,
     /// When a sweep has last been completed.
     pub verified_at: Option<Instant>,
     /// The libraries that the target has been given, and those that it has refused.
@@ -46,6 +46,10 @@ pub struct Sender<'a> {
     /// What the target's marker says.
     checkpoint: Vec<u8>,
     moment_ms: u64,
+    condition: Condition,
+    /// The condition that an earlier backlog has left. It applies until the target has been verified.
+    inherited: Condition,
+    table: Rc<Table>,
     /// The request that the target had at the latest [report](Sender::report).
     pub request: Option<Request>,
 }
@@ -61,24 +65,27 @@ impl<'a> Sender<'a> {
     pub async fn connect(
         server: &Server,
         marker: &Marker,
-        (mirror, places): (&'a Mirror, DatabaseMaps),
+        (mirror, table): (&'a Mirror, Rc<Table>),
         terminal: &'a Terminal,
     ) -> Result<Sender<'a>, Error> {
         let mut target: Target = Target::connect(server).await?;
         target.inspect().await?;
         let abilities: Abilities = target.abilities().await?;
-        let (purpose, moment_ms) = match target.admit().await? {
-            None => (Purpose::Fill, 0),
-            Some(found) if found.id == marker.id && found.run <= marker.run => {
-                (Purpose::Compare, found.moment_ms)
-            }
+        if marker.round > 0 && target.marker().await?.is_none() && target.inspect().await?.has_keys() {
+            return refuse(OPENED);
+        }
+        let (purpose, Marker { moment_ms, condition, .. }) = match target.admit().await? {
+            None => (Purpose::Fill, Marker::default()),
+            Some(found) if found.run == FORCED_RUN => return refuse(OPENED),
+            Some(found) if found.id == marker.id && found.run <= marker.run => (Purpose::Compare, found),
             Some(_) => return refuse("another export has taken over"),
         };
         let mut batch = Batch::default();
         batch.push(&Marker { moment_ms, ..marker.clone() }.store(&[]));
+        batch.push(&condition.store());
         target.own(marker);
         target.run(batch).await?;
-        let mut backlog = Backlog::new(abilities, places, rand::random());
+        let mut backlog = Backlog::new(abilities, table.places, rand::random());
         let sweep = Sweep::begin(purpose, &mut backlog);
         mirror.backlog.replace(backlog);
         Ok(Sender {
@@ -89,12 +96,14 @@ impl<'a> Sender<'a> {
             expiries: Expiries::HELD,
             sweep,
             sweep_at: Instant::now(),
-            sweep_took: Duration::ZERO,
             verified_at: None,
             libraries: None,
             refused: Unsupported::default(),
             checkpoint: marker.checkpoint.clone(),
             moment_ms,
+            inherited: condition.clone(),
+            condition,
+            table,
             request: None,
         })
     }
@@ -130,7 +139,7 @@ impl<'a> Sender<'a> {
         let verb: &str = match self.sweep.purpose {
             Purpose::Fill => "writing to the target",
             Purpose::Compare => "verifying the target",
-            Purpose::Release(_) => "setting the expiries",
+            Purpose::Release => "setting the expiries",
             Purpose::Patrol => return None,
         };
         Some(format!("{verb}: {} %", self.sweep.percent(&self.mirror.contents.borrow())))
@@ -148,17 +157,37 @@ impl<'a> Sender<'a> {
     }
 
     /// Follows the cluster's order of databases and its function libraries.
-    pub async fn adopt(&mut self, places: DatabaseMaps, libraries: &[Blob]) -> Result<(), Error> {
+    pub async fn adopt(&mut self, table: Rc<Table>, libraries: &[Blob]) -> Result<(), Error> {
+        let places: DatabaseMaps = table.places;
+        self.table = table;
         if !self.mirror.backlog.borrow_mut().arrange(places) {
             self.mirror.backlog.replace(Backlog::new(self.abilities, places, rand::random()));
             self.sweep(Purpose::Compare, self.expiries);
-            self.verified_at = None;
+            (self.verified_at, self.inherited) = (None, self.condition.clone());
         }
         if self.libraries.as_deref() != Some(libraries) {
             self.refused = self.target.load(libraries, false).await?;
             self.libraries = Some(libraries.to_vec());
         }
         Ok(())
+    }
+
+    /// Makes a batch store the condition in which it leaves the target.
+    fn add_condition(&mut self, batch: &mut Batch) {
+        let mut condition = Condition {
+            reached: self.mirror.contents.borrow().reached.clone(),
+            partial: self.mirror.backlog.borrow().partial(),
+            objection: self.unsupported(&self.table).objection(),
+        };
+        if self.verified_at.is_none() {
+            condition.partial.extend(self.inherited.partial.iter().cloned());
+            condition.objection = condition.objection.or_else(|| self.inherited.objection.clone());
+        }
+        if condition != self.condition {
+            batch.select(0);
+            batch.push(&condition.store());
+            self.condition = condition;
+        }
     }
 
     /// Stores the marker, and reads the request.
@@ -170,6 +199,7 @@ impl<'a> Sender<'a> {
         (marker.moment_ms, marker.round) = (self.moment_ms, marker.round.wrapping_add(1));
         let mut batch = Batch::default();
         batch.push(&marker.store(&self.checkpoint));
+        self.add_condition(&mut batch);
         let index: usize = batch.attempt(&Command::new("GET").arg(REQUEST), None);
         self.request = Request::parse(&self.target.run(batch).await?[index]);
         self.checkpoint.clone_from(&marker.checkpoint);
@@ -180,6 +210,9 @@ impl<'a> Sender<'a> {
     pub async fn send(&mut self, patrols: bool) -> Result<(), Error> {
         let (Mirror { contents, backlog }, mut batch) = (self.mirror, Batch::default());
         let sweeps: bool = self.is_sweeping() || (patrols && self.sweep_at <= Instant::now());
+        if self.has_work() {
+            batch.push(&Command::new("HINCRBY").args([MARKER, "batches", "1"]));
+        }
         if sweeps {
             self.sweep.walk(&contents.borrow(), &mut backlog.borrow_mut());
         } else if !self.has_work() {
@@ -187,6 +220,7 @@ impl<'a> Sender<'a> {
         }
         let sent =
             backlog.borrow_mut().fill(&mut batch, &contents.borrow(), self.expiries, self.is_sweeping());
+        self.add_condition(&mut batch);
         let scans: Option<Vec<usize>> = sweeps.then(|| self.sweep.scan(&mut batch, &backlog.borrow()));
         let replies: Vec<Reply> = self.target.run(batch).await?;
         let differing = backlog.borrow_mut().settle(sent, &replies, contents.borrow().moment_ms)?;
@@ -199,9 +233,6 @@ impl<'a> Sender<'a> {
             )?;
         }
         if self.sweep.is_complete() {
-            if self.is_sweeping() {
-                self.sweep_took = self.sweep_at.elapsed();
-            }
             self.verified_at = Some(Instant::now());
             self.sweep(Purpose::Patrol, self.expiries);
         }

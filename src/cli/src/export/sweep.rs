@@ -25,8 +25,8 @@ pub enum Purpose {
     Compare,
     /// Verifies each key, without hurry.
     Patrol,
-    /// Sets the expiries that were held up to this time.
-    Release(u64),
+    /// Sets the true expiries.
+    Release,
 }
 
 pub struct Sweep {
@@ -42,10 +42,8 @@ pub struct Sweep {
 
 impl Sweep {
     pub fn begin(purpose: Purpose, backlog: &mut Backlog) -> Sweep {
-        let visit = Rc::new(Visit {
-            writes: purpose == Purpose::Fill,
-            verifies: !matches!(purpose, Purpose::Release(_)),
-        });
+        let visit =
+            Rc::new(Visit { writes: purpose == Purpose::Fill, verifies: purpose != Purpose::Release });
         backlog.walking = Some(visit.clone()).filter(|_| purpose != Purpose::Patrol);
         let maps =
             backlog.maps().into_iter().filter(|_| matches!(purpose, Purpose::Compare | Purpose::Patrol));
@@ -83,9 +81,7 @@ impl Sweep {
         {
             cursor = contents.scan(from, STEP, |entry| {
                 let is_wanted: bool = match self.purpose {
-                    Purpose::Release(until_ms) => {
-                        (1..=until_ms).contains(&entry.expire_at_ms) || entry.value.has_expiring_elements()
-                    }
+                    Purpose::Release => entry.expire_at_ms > 0 || entry.value.has_expiring_elements(),
                     _ => true,
                 };
                 if is_wanted && backlog.database_of(entry.map).is_some() {

@@ -1,11 +1,11 @@
 //! The final step of an export.
 //!
 //! **Invariant:** the cluster retires only if, during its pause, the mirror has had its digest and the target has acknowledged all
-//! changes since it was verified. The cluster's role is the only record of that decision. An export that finds the cluster retired
-//! in its favour therefore compares the target, and concludes.
+//! changes since it was verified. The request must still exist at that point, so `--finish` can withdraw it and then learn the
+//! outcome from the cluster's role, which is the only record of the decision.
 
-use super::expiry::{self, Expiries};
-use super::exporter::Exporter;
+use super::expiry::Expiries;
+use super::exporter::{Exporter, MAY_BE_IN_USE};
 use super::marker::Request;
 use super::reader::{ROUND, patiently, status};
 use super::refuse;
@@ -15,12 +15,11 @@ use super::target::Target;
 use crate::observing::{ClientLink, Terminal, utc};
 use ringdove_core::role::ClusterRole;
 use ringdove_observer::{Error, Pause};
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-/// An expiry that is released before the pause is at least this far away until the step has ended.
-const MARGIN_MS: u64 = 600_000;
-/// The verification may take this long, and three times as long as the previous one.
-const VERIFICATION_MS: u64 = 120_000;
+/// The clocks are compared again and again for this long, unless the target's proves not to be ahead.
+const CLOCK_SAMPLING: Duration = Duration::from_millis(500);
 
 /// Why a switch has ended before the cluster has retired.
 enum Aborted {
@@ -47,15 +46,24 @@ fn too_slow<T>(request: Request) -> Result<T, Aborted> {
     ))
 }
 
-/// Measures how far the target's clock is ahead of the cluster's.
+/// The most by which the target's clock may be ahead of the cluster's. The target's is read later, so delays only raise the result.
 pub async fn compare_clocks(target: &mut Target, link: &ClientLink) -> Result<u64, Error> {
-    let mut samples: Vec<(u64, u64)> = Vec::new();
-    for _ in 0..5 {
-        let (before, cluster, after) =
-            (target.time_ms().await?, status(link).await?.now_ms, target.time_ms().await?);
-        samples.push((after.abs_diff(before), expiry::ahead_ms(before, cluster, after)));
+    let (began, mut ahead_ms): (Instant, u64) = (Instant::now(), u64::MAX);
+    loop {
+        let cluster_ms: u64 = status(link).await?.now_ms;
+        ahead_ms = ahead_ms.min(target.time_ms().await?.saturating_sub(cluster_ms));
+        if ahead_ms == 0 || began.elapsed() > CLOCK_SAMPLING {
+            return Ok(ahead_ms);
+        }
     }
-    Ok(samples.into_iter().min().unwrap_or_default().1)
+}
+
+pub fn announce_delay(ahead_ms: u64, terminal: &Terminal) {
+    if ahead_ms > 0 {
+        terminal.say(&format!(
+            "the target's clock may be {ahead_ms} ms ahead, so its expiries are later by that time"
+        ));
+    }
 }
 
 fn connected<'s, 'a>(sender: &'s mut Option<Sender<'a>>) -> Result<&'s mut Sender<'a>, Error> {
@@ -64,11 +72,16 @@ fn connected<'s, 'a>(sender: &'s mut Option<Sender<'a>>) -> Result<&'s mut Sende
 
 impl Exporter<'_> {
     /// Carries out a request. Returns `None` if the cluster stays open.
-    pub async fn switch(&mut self, request: Request) -> Result<Option<String>, Error> {
+    pub async fn switch(
+        &mut self,
+        request: Request,
+        is_switching: &Cell<bool>,
+    ) -> Result<Option<String>, Error> {
         self.terminal.say("finishing: verifying the target before writes pause");
-        let why: String = match self.retire(request).await {
+        let why: String = match self.retire(request, is_switching).await {
             Ok((keys, paused)) => {
-                self.has_retired = true;
+                // No client uses the target before this process has removed the marker.
+                (self.has_retired, self.options.overwrites) = (true, true);
                 self.terminal.say("the cluster has retired");
                 self.release().await?;
                 let ms: u128 = paused.elapsed().as_millis();
@@ -85,15 +98,18 @@ impl Exporter<'_> {
         };
         self.terminal.say(&format!("the final step has failed, and the export continues: {why}"));
         (self.marker.failed, self.marker.failure) = (request.id, why);
-        if let Some(sender) = self.sender.as_mut().filter(|sender| sender.expiries != Expiries::HELD) {
-            sender.sweep(Purpose::Compare, Expiries::HELD);
-        }
+        is_switching.set(false);
         Ok(None)
     }
 
     /// Returns the number of keys, and when the pause began.
-    async fn retire(&mut self, request: Request) -> Result<(u64, Instant), Aborted> {
+    async fn retire(
+        &mut self,
+        request: Request,
+        is_switching: &Cell<bool>,
+    ) -> Result<(u64, Instant), Aborted> {
         self.prepare(request).await?;
+        is_switching.set(true);
         let began: Instant = Instant::now();
         let pause = Pause::new(&self.reader.observer, self.marker.id).lasting(request.pause_ms * 1_000);
         let keys: Result<u64, Aborted> = match pause.begin().await {
@@ -108,7 +124,7 @@ impl Exporter<'_> {
         if pause.retire().await? { Ok((keys, began)) } else { too_slow(request) }
     }
 
-    /// Does all that needs no pause: verifies the target, releases the distant expiries, and empties the backlog.
+    /// Does all that needs no pause: verifies the target, and empties the backlog.
     async fn prepare(&mut self, request: Request) -> Result<(), Aborted> {
         if let ClusterRole::Standby { .. } = self.reader.cut().role {
             return abort("the cluster is a standby, whose source would stay open");
@@ -123,20 +139,14 @@ impl Exporter<'_> {
         {
             return abort(format!("the cluster: {error}"));
         }
-        self.ahead_ms = compare_clocks(&mut sender.target, self.reader.link).await?;
-        let deadline_ms: u64 =
-            self.reader.now_ms() + VERIFICATION_MS + 3 * sender.sweep_took.as_millis() as u64;
-        let held_until_ms: u64 = deadline_ms + request.pause_ms + MARGIN_MS;
-        sender.sweep(Purpose::Compare, Expiries { held_until_ms, ahead_ms: self.ahead_ms });
+        self.marker.ahead_ms = compare_clocks(&mut sender.target, self.reader.link).await?;
+        sender.sweep(Purpose::Compare, Expiries::HELD);
         loop {
             self.round().await?;
+            self.check_request(request)?;
             let sender: &Sender<'_> = connected(&mut self.sender)?;
             match &self.trouble {
                 Some((why, since)) if since.elapsed() > self.server.timeout => return abort(why),
-                _ if sender.request.is_none() => return abort("--finish has been interrupted"),
-                _ if self.reader.now_ms() > deadline_ms => {
-                    return abort("the verification has taken too long");
-                }
                 _ if self.reader.is_at_cut && !sender.is_sweeping() => break,
                 _ => {}
             }
@@ -144,7 +154,16 @@ impl Exporter<'_> {
         // The second pass sends what was written during the first.
         self.drain(|| false).await?;
         self.advance().await?;
-        Ok(self.drain(|| false).await.map(drop)?)
+        self.drain(|| false).await?;
+        self.check_request(request)
+    }
+
+    /// Aborts unless the target had this request at the latest report.
+    fn check_request(&mut self, request: Request) -> Result<(), Aborted> {
+        match connected(&mut self.sender)?.request == Some(request) {
+            true => Ok(()),
+            false => abort("--finish has ended, or another one has taken its place"),
+        }
     }
 
     async fn send_last_changes(
@@ -159,6 +178,7 @@ impl Exporter<'_> {
                 && self.drain(|| pause.is_over()).await?
             {
                 self.objection(request.skips_unsupported)?.map_or(Ok(()), abort)?;
+                self.check_request(request)?;
                 return Ok(connected(&mut self.sender)?.count().await?);
             }
         }
@@ -174,12 +194,12 @@ impl Exporter<'_> {
         Ok(())
     }
 
-    /// Sends all that the mirror has. Returns false if time was up before that.
-    async fn drain(&mut self, is_over: impl Fn() -> bool) -> Result<bool, Error> {
+    /// Sends all that the mirror has, and reports that. Returns false if time was up before that.
+    pub async fn drain(&mut self, is_over: impl Fn() -> bool) -> Result<bool, Error> {
         let (sender, mut reported) = (connected(&mut self.sender)?, Instant::now());
-        self.marker.checkpoint = self.reader.observer.checkpoint();
+        self.reader.checkpoint(&mut self.marker);
         sender.report(&mut self.marker).await?;
-        sender.adopt(self.reader.table().places, &self.reader.observer.definitions().libraries).await?;
+        sender.adopt(self.reader.table.clone(), &self.reader.libraries).await?;
         while sender.has_work() && !is_over() {
             tokio::task::yield_now().await;
             sender.send(false).await?;
@@ -191,12 +211,13 @@ impl Exporter<'_> {
                 reported = Instant::now();
             }
         }
+        sender.report(&mut self.marker).await?;
         Ok(!sender.has_work())
     }
 
     /// Says which data would be left behind without the operator's consent, if any.
     fn objection(&mut self, skips_unsupported: bool) -> Result<Option<String>, Error> {
-        let unsupported = connected(&mut self.sender)?.unsupported(&self.reader.table());
+        let unsupported = connected(&mut self.sender)?.unsupported(&self.reader.table);
         let objection: Option<String> = unsupported.objection();
         self.name(unsupported);
         Ok(objection.filter(|_| !skips_unsupported && !self.options.skips_unsupported))
@@ -219,16 +240,11 @@ impl Exporter<'_> {
         })
     }
 
-    /// Sets the remaining expiries, and removes the marker.
+    /// Sets the true expiries, and removes the marker.
     async fn release(&mut self) -> Result<(), Error> {
-        let (sender, ahead_ms) = (connected(&mut self.sender)?, self.ahead_ms);
-        if ahead_ms > 0 {
-            self.terminal.say(&format!(
-                "the target's clock is {ahead_ms} ms ahead, so its expiries are later by that time"
-            ));
-        }
-        sender
-            .sweep(Purpose::Release(sender.expiries.held_until_ms), Expiries { held_until_ms: 0, ahead_ms });
+        let (sender, ahead_ms) = (connected(&mut self.sender)?, self.marker.ahead_ms);
+        announce_delay(ahead_ms, self.terminal);
+        sender.sweep(Purpose::Release, Expiries { delay_ms: ahead_ms });
         self.drain(|| false).await?;
         let Err(error) = connected(&mut self.sender)?.close().await else { return Ok(()) };
         // Perhaps only the reply was lost.
@@ -236,6 +252,11 @@ impl Exporter<'_> {
             let mut target: Target = Target::connect(self.server).await?;
             Ok(target.marker().await?.is_none() && target.inspect().await?.has_keys())
         });
-        if is_closed.await? { Ok(()) } else { Err(error) }
+        match is_closed.await {
+            Ok(true) => Ok(()),
+            // `--finish` may have seen the target without its marker before the target restarted.
+            _ if self.has_retired => refuse(format!("{error}; {MAY_BE_IN_USE}")),
+            _ => Err(error),
+        }
     }
 }

@@ -160,7 +160,9 @@ impl Target {
         self.call(Command::new("WATCH").arg(MARKER)).await?;
         let marker: Option<Marker> = self.marker().await?;
         if marker.is_none() && self.inspect().await?.has_keys() {
-            return refuse("it has keys already, and an export needs an empty server");
+            return refuse(
+                "it has keys already, and an export needs an empty server. If an earlier export has finished there, clients may be using those keys",
+            );
         }
         self.may_write = true;
         Ok(marker)

@@ -41,7 +41,7 @@ impl Members {
         };
         for run in element_runs(elements) {
             script.send(run.iter().fold(Command::new(self.verbs().put), add)).await;
-            expire(script, &run, expiries).await;
+            expire(script, &run, expiries);
         }
     }
 
@@ -82,15 +82,15 @@ pub async fn retime(script: &Script, fields: Collection<'_>, expiries: Expiries)
     if fields.expires() {
         for run in element_runs(fields.iter()) {
             script.spend(run.len()).await;
-            expire(script, &run, expiries).await;
+            expire(script, &run, expiries);
         }
     }
 }
 
-async fn expire(script: &Script, fields: &[Element<'_>], expiries: Expiries) {
+fn expire(script: &Script, fields: &[Element<'_>], expiries: Expiries) {
     for alike in fields.chunk_by(|one, other| one.expire_at_ms == other.expire_at_ms) {
         if let Some(at_ms) = expiries.at_target(alike[0].expire_at_ms) {
-            script.send(with_fields(Command::new("HPEXPIREAT").number(at_ms), alike)).await;
+            script.attach(with_fields(Command::new("HPEXPIREAT").number(at_ms), alike));
         }
     }
 }

@@ -11,7 +11,7 @@ mod string;
 pub use stream::has_released;
 
 use super::expiry::Expiries;
-use super::script::{Command, Expect, Script, runs};
+use super::script::{Command, Expect, Partial, Script, runs};
 use members::Members;
 use ringdove_families::stream::Stream;
 use ringdove_families::{hash::HASH, list::LIST, set::SET, sorted_set::SORTED_SET};
@@ -80,6 +80,9 @@ impl Update {
         let Some(new) = self.value.as_ref().and_then(|value| Form::of(&value.into())) else {
             return script.send(Command::new("UNLINK")).await;
         };
+        if !matches!(self.difference, Difference::None) {
+            script.partial.set(Some(Partial { expire_at_ms: Expiries::HELD.at_target(self.expire_at_ms) }));
+        }
         // The boxes keep this future small for the most frequent update, that of a short string.
         let is_whole: bool = match &self.difference {
             Difference::None => false,
@@ -93,11 +96,12 @@ impl Update {
         }
         match self.expiries.at_target(self.expire_at_ms) {
             Some(at_ms) if self.is_changed || self.retimes => {
-                script.send(Command::new("PEXPIREAT").number(at_ms)).await
+                script.attach(Command::new("PEXPIREAT").number(at_ms))
             }
-            None if self.is_changed && !is_whole => script.send(Command::new("PERSIST")).await,
+            None if self.is_changed && !is_whole => script.attach(Command::new("PERSIST")),
             _ => {}
         }
+        script.partial.set(None);
         if self.verifies {
             Box::pin(self.verify(script, new)).await;
         }
