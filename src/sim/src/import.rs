@@ -19,7 +19,7 @@ use crate::cluster::{Cluster, Step};
 use crate::random::Random;
 use crate::testing::SECOND_US;
 use contents::Contents;
-use ringdove_core::ids::{MapId, NodeId, PartitionId};
+use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::observer::{self, Change, Cut, CutMode, CutRequest, HOME, Request};
 use ringdove_core::outcome::RequestId;
@@ -221,7 +221,13 @@ impl Import {
             (self.port(Side::Source), self.port(Side::Target), self.options.clone());
         self.wire.borrow_mut().is_stopping = false;
         self.follower = Task::new(async move {
-            Follower::start(&source, &target, &source, options).await?.run_until(source.signal()).await
+            loop {
+                match Follower::start(&source, &target, &source, options.clone()).await {
+                    // The last request of a killed import can change the role first. A service manager then tries again.
+                    Err(Error::Fenced) => {}
+                    started => return started?.run_until(source.signal()).await,
+                }
+            }
         });
     }
 
@@ -344,7 +350,7 @@ impl Import {
             self.follower.poll();
             self.switch.poll();
             self.promotion.poll();
-            self.check_reports().map_err(|detail| Violation {
+            self.check_reports(source).map_err(|detail| Violation {
                 invariant: "a cut is one moment",
                 detail,
                 at_us: now_us,
@@ -483,7 +489,7 @@ impl Import {
     }
 
     /// Checks what the import has reported since the last call.
-    fn check_reports(&mut self) -> Result<(), String> {
+    fn check_reports(&mut self, source: &Cluster) -> Result<(), String> {
         let warnings: Vec<String> = std::mem::take(&mut self.wire.borrow_mut().warnings);
         // The import repairs any difference, which would hide the bug that has caused it.
         if self.checks_cuts
@@ -493,8 +499,11 @@ impl Import {
             return Err("the import has found a difference, although the standby has lost nothing".to_owned());
         }
         self.warnings.extend(warnings);
-        let reached: Option<Cut> = self.wire.borrow_mut().reached.take();
-        reached.map_or(Ok(()), |cut| self.check(&cut))
+        let Some(cut) = self.wire.borrow_mut().reached.take() else { return Ok(()) };
+        self.may_lose |= source
+            .agreed()
+            .is_some_and(|table| table.partitions.iter().any(|it| it.lossless_since() > Epoch(1)));
+        self.check(&cut)
     }
 
     /// Checks the standby, which claims to hold this cut.

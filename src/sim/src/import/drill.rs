@@ -4,7 +4,7 @@
 //! is cut off or is dead. The drill ends with a planned switch or a forced promotion. It checks these properties (`verdicts.rs`):
 //!
 //! - The standby equals the source at each cut that the import reports, and catches up after each fault without an operator.
-//! - The import deletes no write that only the standby has. It stops, and stays stopped until it gets `--over`.
+//! - The import deletes no write that only the standby has. It stops, and stays stopped until it gets `--accept-loss`.
 //! - The import stops only if the source has lost records that the import could have received.
 //! - A forced promotion claims no write that the cluster lacks.
 //! - A planned switch loses no write, and never leaves both clusters open.

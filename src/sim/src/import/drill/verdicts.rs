@@ -8,7 +8,7 @@ use ringdove_core::role::ClusterRole;
 use ringdove_observer::{Error, Opened};
 
 impl Drill {
-    /// Runs an import with `--over` until it has reached a cut. Later imports lack that flag.
+    /// Runs an import with `--over` and `--accept-loss` until it has reached a cut. Later imports lack these flags.
     pub(super) fn begin_standby(&mut self) -> Result<(), Violation> {
         tracing::info!("drill: import with --over");
         let cuts: u64 = self.import.cuts;
