@@ -162,6 +162,9 @@ pub struct Kept {
     hashes: Vec<u64>,
     /// An entry with this version or a later one has changed since it was reused.
     until: Version,
+    /// For each hash, whether a record with a lower version has changed the entry. The records of a standby keep the versions of
+    /// their source, which are in no order.
+    is_changed: Vec<bool>,
 }
 
 impl Kept {
@@ -169,12 +172,22 @@ impl Kept {
     fn of(mut hashes: Vec<u64>, until: Version) -> Option<Box<Kept>> {
         // The hashes are already almost sorted.
         hashes.sort_unstable();
-        (!hashes.is_empty()).then(|| Box::new(Kept { hashes, until }))
+        (!hashes.is_empty()).then(|| Box::new(Kept { is_changed: vec![false; hashes.len()], hashes, until }))
     }
 
     /// Whether the entry was reused and has not changed since.
     pub fn has(&self, hash: u64, version: Version) -> bool {
-        version < self.until && self.hashes.binary_search(&hash).is_ok()
+        version < self.until && self.hashes.binary_search(&hash).is_ok_and(|at| !self.is_changed[at])
+    }
+
+    /// Notes a record that arrives before the replica is in the journal.
+    #[cold]
+    fn note(&mut self, effect: &Effect<'_>) {
+        if effect.version() < self.until
+            && let Some(Ok(at)) = effect.key_ref().map(|key| self.hashes.binary_search(&key.hash))
+        {
+            self.is_changed[at] = true;
+        }
     }
 }
 
@@ -283,6 +296,9 @@ impl Replica {
     fn apply_effect(&mut self, arena: &mut Arena, now: Now, effect: &Effect<'_>) {
         if let Effect::Remember(update) = effect {
             return self.dedup.record(update);
+        }
+        if let Some(kept) = &mut self.kept {
+            kept.note(effect);
         }
         self.hlc.observe(effect.version());
         self.shard.apply(arena, effect, now);

@@ -356,3 +356,35 @@ fn a_difference_of_unknown_cause_is_repaired() {
         keys(&stage.import.target) == keys(&stage.source)
     });
 }
+
+/// Regression: a node that returns reuses its old entries, and records change them before its journal has the new replica. Those
+/// records had versions below the standby's clock, so the journal listed the entries as unchanged, and could not be replayed.
+#[test]
+fn a_standby_restarts_after_its_import_has_changed_reused_entries() {
+    let mut stage = Stage::with_disks(9, EngineConfig::default(), (4, 4), (1, 1));
+    let clock = Clock { wall_ahead_ms: 60_000, ..Clock::TRUE };
+    stage.import.target =
+        formed_on(9_000, EngineConfig::default(), *stage.source.settings(), 2, clock, Some(SECOND_US));
+    let set_fields = |stage: &mut Stage, field: &str| {
+        (0..20).for_each(|key| assert_eq!(stage.at_source(&format!("HSET hash{key} {field} v")), ":1"));
+        stage.catch_up();
+    };
+    stage.import.start();
+    set_fields(&mut stage, "first");
+    let target = &mut stage.import.target;
+    target.stop(target.disks[&1].user.unwrap());
+    stage.pass(3_000);
+    stage.write("missed", 20);
+    stage.catch_up();
+    stage.import.target.start_on(NodeSpec { machine: 1, weight: 100, clock });
+    let disk = stage.import.target.disks.get_mut(&1).unwrap();
+    (disk.is_behind, disk.keeps_segments) = (true, true);
+    stage.until("a replica is complete", |import, _| {
+        import.target.live().into_iter().any(|node| import.target.engine(node).has_unsaved())
+    });
+    set_fields(&mut stage, "second");
+    stage.import.target.disks.get_mut(&1).unwrap().is_behind = false;
+    stage.until("the replicas are saved", |import, _| whole(&import.target));
+    stage.restart_standby(Blackout::Kill);
+    assert_eq!(keys(&stage.import.target), keys(&stage.source));
+}
