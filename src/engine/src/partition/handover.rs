@@ -56,6 +56,10 @@ impl Partition {
         if primary.handover.is_some() || !eligible || !lane.peers.linked(to) {
             return;
         }
+        // The controller repeats its order.
+        if primary.would_strand_observers(to, lane.view.now.mono_us) {
+            return;
+        }
         // If nothing has been written, the target has acknowledged nothing, and may not know yet that it is a replica.
         let is_empty = self.replica.as_ref().is_some_and(|replica| replica.last == Sequence(0));
         if is_empty && !lane.peers.knows_epochs(to) {

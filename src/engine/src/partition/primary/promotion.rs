@@ -155,6 +155,7 @@ impl Primary {
         }
         let since = assignment.attachment(node).unwrap_or_default();
         self.followers.push(Follower::learner(node, since, cx.replica.last, cx.lane.view.now.mono_us));
+        self.observers.add_learner(cx, node);
         if let Some(shared) = shared {
             self.log_shared_elements(cx, &shared);
         }

@@ -60,6 +60,11 @@ impl<'a> Stream<'a> {
         self.entry_positions().len()
     }
 
+    /// Whether the stream has no entries.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     /// The positions of the entries among the elements of the collection.
     pub fn entry_positions(&self) -> Range<usize> {
         self.0.count_before(ENTRIES)..self.0.positions()

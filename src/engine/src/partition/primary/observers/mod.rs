@@ -29,7 +29,7 @@ use crate::context::{LaneState, Release, ReleaseCondition};
 use crate::message::{CutId, Message};
 use crate::waiting::WaitReason;
 use ringdove_commands::op::Op;
-use ringdove_core::ids::{Level, Sequence};
+use ringdove_core::ids::{Level, NodeId, Sequence};
 use ringdove_core::key::KeyRef;
 use ringdove_core::observer::{self, Position, Request};
 use ringdove_core::resp::{Proto, ReplyWriter};
@@ -38,6 +38,9 @@ use standby::Update;
 
 /// How often the in-sync followers are told that the partition has an observer.
 const TELL_US: u64 = 2_000_000;
+/// Within this time, an observer that keeps up takes two cuts. The first makes a new replica keep its records, and the second
+/// takes the observer to those records.
+const TWO_CUTS_US: u64 = 800_000;
 
 /// What a primary keeps for observers.
 #[derive(Default)]
@@ -48,6 +51,8 @@ pub(super) struct Observers {
     round_us: u64,
     /// When the in-sync followers are told again.
     tell_at_us: u64,
+    /// The latest learner of an observed partition, and the time until which it may lack records that an observer needs.
+    newcomer: Option<(NodeId, u64)>,
     /// Whether the cluster was read-only at the last tick of the blocked commands.
     was_read_only: bool,
 }
@@ -66,6 +71,13 @@ impl Observers {
         }
         for follower in followers.iter().filter(|follower| is_due || !follower.is_in_sync()) {
             cx.lane.outbox.send(follower.node, &Message::Observed { partition: cx.id });
+        }
+    }
+
+    /// Notes a new learner.
+    pub(super) fn add_learner(&mut self, cx: &Context<'_>, node: NodeId) {
+        if cx.replica.backlog.is_some() {
+            (self.newcomer, self.tell_at_us) = (Some((node, cx.lane.view.now.mono_us + TWO_CUTS_US)), 0);
         }
     }
 
@@ -89,6 +101,11 @@ impl Context<'_> {
 }
 
 impl Primary {
+    /// Whether observers would have to compare keys if `node` became the primary now, because its replica is too new.
+    pub(in crate::partition) fn would_strand_observers(&self, node: NodeId, now_us: u64) -> bool {
+        self.observers.newcomer.is_some_and(|(newcomer, until_us)| newcomer == node && now_us < until_us)
+    }
+
     /// Executes the request of an observer.
     #[inline(never)]
     pub(super) fn execute_request(&mut self, cx: &mut Context<'_>, asked: Asked<'_>) -> Executed {

@@ -143,7 +143,7 @@ pub(super) enum Update {
     Fenced,
     Unchanged,
     /// The new report, and the positions from which the import resumes.
-    Store(Stamped<Report>, Option<Blob>),
+    Store(Box<Stamped<Report>>, Option<Blob>),
 }
 
 impl Update {
@@ -196,7 +196,10 @@ impl Update {
             switch_failure: switch_failure.or_else(|| before?.switch_failure),
             is_closed: false,
         };
-        Update::Store(Stamped { since, import, value: Report { serial, progress, findings } }, resume)
+        Update::Store(
+            Box::new(Stamped { since, import, value: Report { serial, progress, findings } }),
+            resume,
+        )
     }
 
     pub(super) fn of_wish(cx: &Context<'_>, wish: Wish) -> Update {
@@ -218,7 +221,7 @@ impl Update {
                     progress.phase != Phase::Applying || now_ms >= progress.recorded_ms + SILENCE_MS;
             }
         }
-        Update::Store(stored, None)
+        Update::Store(Box::new(stored), None)
     }
 }
 
