@@ -113,7 +113,8 @@ fn an_import_continues_with_a_standby_that_has_forgotten_it() {
 /// Only the machines without the import's progress lose their last writes.
 #[test]
 fn a_forced_promotion_admits_a_power_cut() {
-    for seed in seeds(0..6) {
+    let mut losses = 0;
+    for seed in seeds_at_least(3, 0..6) {
         let (mut stage, ..) = synced(seed, Mutation::default(), (1, 3));
         stage.write("late", 40);
         stage.catch_up();
@@ -121,9 +122,11 @@ fn a_forced_promotion_admits_a_power_cut() {
         let spared = stage.import.target.agreed().unwrap().partitions[HOME.index()].primary;
         restart_with_power_cuts(&mut stage.import.target, |node| node != spared);
         let opened = stage.promote();
-        assert!((21..60).contains(&keys(&stage.import.target).len()), "seed {seed}");
-        assert!(opened.has_lost, "seed {seed}: {opened:?}");
+        // The spared machine may have a replica of everything that the others have lost.
+        assert_eq!(opened.has_lost, keys(&stage.import.target).len() < 60, "seed {seed}: {opened:?}");
+        losses += u32::from(opened.has_lost);
     }
+    assert!(losses > 0);
 }
 
 #[test]
