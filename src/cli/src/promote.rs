@@ -42,7 +42,7 @@ pub fn run(connection: &Connection, args: &PromoteArgs) -> Outcome {
 fn explain(error: Error, args: &PromoteArgs) -> Failure {
     Failure(match error {
         Error::Unavailable(what) if args.force => format!(
-            "gave up waiting for {}. The opening has begun, and the next import would complete it, so keep the source stopped, and \
+            "gave up waiting for {}. The opening may have begun, and the next import may complete it, so keep the source stopped, and \
              repeat this command",
             visible(&what)
         ),

@@ -44,7 +44,14 @@ fn continued_standby(source: &Cut, target: &Status, options: &Options) -> Result
         (_, &ClusterRole::Standby { since, of, .. }) if of.same_lineage(source.incarnation) => {
             match Resume::of(target).is_some_and(|resume| resume.checks.has_source_lost) {
                 false => Ok(Some(since)),
-                true => options.accepts_loss.then_some(None).ok_or(Error::Lost),
+                true if !options.accepts_loss => Err(Error::Lost),
+                true if options.follows && matches!(source.role, ClusterRole::Retired { .. }) => {
+                    refuse(REPLACED)
+                }
+                true if target.progress.as_ref().is_some_and(|progress| progress.is_closed) => {
+                    refuse("an operator has begun to open this standby with its own data")
+                }
+                true => Ok(None),
             }
         }
         (ClusterRole::Retired { .. }, _) if options.follows => refuse(REPLACED),

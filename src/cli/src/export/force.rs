@@ -15,7 +15,7 @@ use ringdove_core::role::ClusterRole;
 use ringdove_core::text::visible;
 use ringdove_observer::Error;
 use ringdove_store::elements::packed::EXPIRY_MS_MAX;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// An export that has sent nothing for this long counts as idle.
 const QUIET: Duration = Duration::from_secs(2);
@@ -71,7 +71,10 @@ impl Consent {
 async fn check_cluster(config: ClientConfig, marker: &Marker, terminal: &Terminal) -> Result<(), Error> {
     terminal.say("making sure that the cluster no longer serves");
     let answer = match Client::connect(config).await {
-        Ok(client) => status(&ClientLink(client)).await,
+        // A cluster with some offline partitions still accepts writes in the others.
+        Ok(client) => status(&ClientLink(client))
+            .await
+            .or_else(|error| refuse(format!("{error}. Stop its remaining nodes"))),
         Err(error @ ClientError::NotAuthorised(_)) => refuse(error.to_string()),
         Err(error) => Err(Error::Unavailable(visible(&error.to_string()))),
     };
@@ -125,8 +128,13 @@ pub async fn open(
     terminal: &Terminal,
 ) -> Result<String, Error> {
     let abilities = target.abilities().await?;
-    check_cluster(cluster, &unfinished(&mut target).await?, terminal).await?;
+    check_cluster(cluster.clone(), &unfinished(&mut target).await?, terminal).await?;
+    let began: Instant = Instant::now();
     wait_for_export(&mut target, terminal).await?;
+    if began.elapsed() > 2 * QUIET {
+        // The cluster may have returned meanwhile.
+        check_cluster(cluster, &unfinished(&mut target).await?, terminal).await?;
+    }
     // A running export changes the marker in each round, so this may take several attempts.
     let (marker, incomplete) = patiently(Duration::from_secs(10), async || {
         let Some(marker) = target.admit().await? else { return refuse("it has been emptied") };

@@ -228,6 +228,13 @@ impl Exporter<'_> {
         self.drain(|| false).await?;
         self.objection(self.has_retired)?.map_or(Ok(()), refuse)?;
         let keys: u64 = connected(&mut self.sender)?.count().await?;
+        // The target may have been away for so long that an operator has opened the cluster again.
+        let retired = ClusterRole::Retired { to: self.marker.id };
+        if self.has_retired && status(self.reader.link).await.is_ok_and(|cluster| cluster.role != retired) {
+            return refuse(
+                "the cluster has been opened again. Keep clients away from the target, and start the export again",
+            );
+        }
         self.release().await?;
         Ok(match self.has_retired {
             true => format!(

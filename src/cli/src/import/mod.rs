@@ -57,7 +57,7 @@ pub struct ImportArgs {
     over: bool,
     /// Continue an import that has stopped because its ringdove source has lost data. This deletes the writes that only the
     /// standby still has, so never put it into a service
-    #[arg(long, requires = "follow")]
+    #[arg(long)]
     accept_loss: bool,
     /// Skip data that the cluster cannot store, such as the values of Redis modules, or keys that exceed a size limit
     #[arg(long)]

@@ -458,7 +458,7 @@ fn may_lose(cluster: &Cluster, victims: &[NodeId]) -> bool {
 }
 
 /// Whether a majority of the voters remains.
-fn has_majority_without(cluster: &Cluster, victims: &[NodeId]) -> bool {
+pub(crate) fn has_majority_without(cluster: &Cluster, victims: &[NodeId]) -> bool {
     cluster.latest_log().is_some_and(|log| {
         let stays = |node: NodeId| cluster.lives(node) && !victims.contains(&node);
         let decides =

@@ -4,6 +4,7 @@ use super::Import;
 use crate::checks::Violation;
 use crate::clock::Clock;
 use crate::cluster::{Blackout, Cluster, Directories, NodeSpec};
+use crate::faults::has_majority_without;
 use crate::random::Random;
 use crate::terms::{FaultMode, Terms};
 use crate::testing::{self, SECOND_US};
@@ -152,7 +153,12 @@ impl RandomImport {
                 target.restart_after(blackout);
             }
             0..3 if live.len() == 3 => {
-                target.crash(live[random.below(3) as usize]);
+                let victim: NodeId = live[random.below(3) as usize];
+                // A cluster that has just formed has only one voter.
+                if !has_majority_without(target, &[victim]) {
+                    return;
+                }
+                target.crash(victim);
                 target.start_on(NodeSpec {
                     machine: target.nodes.len() as u16,
                     weight: 100,
