@@ -128,6 +128,8 @@ mod tests {
     #[tokio::test]
     async fn a_connection_without_responses_times_out_despite_input() {
         let (mut theirs, ours) = duplex(1 << 10);
+        // The first read must find a byte, however long this thread is delayed.
+        theirs.write_all(b"G").await.unwrap();
         let mut connection = AdminConnection::new(ours, Duration::from_millis(50), None);
         let drip = async {
             while theirs.write_all(b"G").await.is_ok() {

@@ -106,7 +106,8 @@ fn the_streams_of_all_servers_are_read() {
         assert_eq!(restore(&dump(&elements)).as_ref(), Ok(&elements), "{server}");
 
         let body = &original[..original.len() - 10];
-        let file = [b"VALKEY080", &body[..1], b"\x01k", &body[1..], &[0xff], &[0; 8]].concat();
+        let header: &[u8] = if server.starts_with("Valkey") { b"VALKEY080" } else { b"REDIS0014" };
+        let file = [header, &body[..1], b"\x01k", &body[1..], &[0xff], &[0; 8]].concat();
         let read = file::FileReader::new(&file[..]).and_then(|mut reader| reader.next_part());
         assert!(matches!(read, Ok(Some(file::Part::Entry(entry))) if entry.value == body), "{server}");
     }
