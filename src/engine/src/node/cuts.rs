@@ -1,7 +1,7 @@
 //! Takes cuts: a position in the log of each partition.
 //!
 //! The node that an observer asks coordinates three rounds with all nodes that are primaries. The first round finds out whether
-//! all of them answer, and how quickly. In the second, each node freezes its partitions at the ends of their logs, so that they
+//! all primaries answer, and how quickly. In the second, each node freezes its partitions at the ends of their logs, so that the partitions
 //! commit no later record. The third ends the freezes, and collects each partition's position once that is committed.
 //!
 //! **Invariant:** a cut is only returned if there was a moment at which all partitions were frozen. Every write that was

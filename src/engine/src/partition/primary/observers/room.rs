@@ -4,7 +4,7 @@
 //! records. But the partitions advance at different speeds, so one may grow before another has shrunk, and a standby may simply be
 //! smaller than its source.
 //!
-//! **Invariant:** a node that can hold its share of the source refuses no record for long. At worst, it holds its old data and its
+//! **Invariant:** a node that can hold its share of the source refuses no record for long. At worst, the node holds the old data and the
 //! new data for a moment. Any other node stays close to its limit.
 
 use super::super::{Context, Followers};
