@@ -9,10 +9,12 @@ use ringdove_server::admin_http::{ClusterStatus, Health, MemberView, Standing};
 use ringdove_server::test_hooks::{self, UNSYNCED_IN_PROCESS};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The time limit for all replicas to be complete after a membership change.
 pub const HEAL_DEADLINE: Duration = Duration::from_secs(60);
+/// How long the partition table must stay the same to count as steady.
+const STEADY_FOR: Duration = Duration::from_secs(1);
 
 /// What a kill does to a node with a data directory.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -171,6 +173,26 @@ impl Cluster {
                 http::succeeds(node.admin, "/readyz?cluster=1")
             });
         }
+    }
+
+    /// The newest version of the partition table that any node holds.
+    pub fn table_version(&self) -> Result<u64, String> {
+        self.nodes.iter().try_fold(0, |newest, node| Ok(node.status()?.table_version.max(newest)))
+    }
+
+    /// Waits until the cluster is balanced and its partition table has stopped changing, and returns the table's version.
+    pub fn steady_table_version(&self) -> u64 {
+        self.settle();
+        self.has_voters();
+        let (mut version, mut since) = (0, Instant::now());
+        let look = || {
+            let status: ClusterStatus = self.nodes[0].status()?;
+            if status.table_version != version || status.moves_wanted > 0 || !status.migrations.is_empty() {
+                (version, since) = (status.table_version, Instant::now());
+            }
+            if since.elapsed() > STEADY_FOR { Ok(version) } else { Err(describe(&status)) }
+        };
+        eventually("the partition table is steady", HEAL_DEADLINE, look).0
     }
 
     /// The status that the first node reports.

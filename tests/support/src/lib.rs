@@ -9,7 +9,7 @@
 //!   each node an address in a [`network`] whose links can fail.
 //!
 //! Tests run side by side, and [`permits`] limits how many of them run nodes. [`resp`], [`http`], [`tls`], [`load`] and [`clients`]
-//! are clients. [`failover`] and [`outages`] kill nodes under load.
+//! are clients. [`failover`] and [`outages`] kill nodes under load, and [`usage`] measures a node's resources.
 //! [`faults`] and [`operations`] contain the fault runs and the operators' scenarios, and [`manual`] runs the
 //! commands of a page.
 //!
@@ -43,4 +43,5 @@ pub mod resp;
 pub mod throttle;
 pub mod tls;
 pub mod tools;
+pub mod usage;
 pub mod wait;
