@@ -80,8 +80,11 @@ fn a_retired_cluster_restarts_is_backed_up_and_returns() {
     old.nodes[2].serve();
     old.nodes.iter().for_each(|node| expect_out_of_service(node, "retired"));
     let file: &str = &old.root().join("all.rdb").display().to_string();
-    expect(&["backup", file, "--consistent"], &old.nodes[0], true, "1 keys");
-    expect(&["backup", file, "--temp-dir", "/no/such/directory"], &old.nodes[0], true, "1 keys");
+    for flag in ["--consistent", "--temp-dir=/no/such/directory"] {
+        for part in ["1 keys", "lacks the writes of its successor"] {
+            expect(&["backup", file, flag], &old.nodes[0], true, part);
+        }
+    }
 
     switch(&old.nodes[0], &follow(&new, &old.nodes[0]));
     assert_eq!(ask(&old.nodes[2], "GET k"), "$3\r\nnew\r\n");

@@ -1,7 +1,7 @@
 //! Decides whether an import may make a cluster its standby, and changes that cluster's role.
 
 use crate::cuts::Cuts;
-use crate::host::{Error, Host, Link, insist};
+use crate::host::{Error, Host, Link, RETRY_US, insist};
 use crate::observer::Observer;
 use crate::promotion;
 use crate::reports::Resume;
@@ -28,9 +28,38 @@ pub struct Options {
     pub copies_users: bool,
 }
 
+impl Options {
+    /// The addresses of the source, as the standby's role stores them.
+    fn stored_source(&self) -> &str {
+        &self.source[..self.source.floor_char_boundary(SOURCE_BYTES_MAX)]
+    }
+}
+
+/// Whether the target is a standby of the cluster that has taken this cut.
+fn is_standby_of(target: &Status, source: &Cut) -> bool {
+    matches!(target.role, ClusterRole::Standby { of, .. } if of.same_lineage(source.incarnation))
+}
+
+/// Decides whether an import may replace the contents of a standby whose source has lost data.
+fn accept_loss(source: &Cut, target: &Status, options: &Options) -> Result<(), Error> {
+    let why: &str = match source.role {
+        _ if !options.accepts_loss => return Err(Error::Lost),
+        ClusterRole::Retired { to } if target.role.standby_id() == Some(to) => {
+            "the source has retired in favour of this standby. Complete that switch with `ringdove promote --force`"
+        }
+        ClusterRole::Retired { .. } if options.follows => REPLACED,
+        _ if target.progress.as_ref().is_some_and(|progress| progress.is_closed) => {
+            "an operator has begun to open this standby with its own data. Stop the source, and repeat `ringdove promote --force`"
+        }
+        _ => return Ok(()),
+    };
+    Err(Error::Failed(why.to_owned()))
+}
+
 /// Decides from the roles of both clusters whether an import may start. Returns the id of the standby that it continues, if any.
 fn continued_standby(source: &Cut, target: &Status, options: &Options) -> Result<Option<ImportId>, Error> {
     let refuse = |why: &str| Err(Error::Failed(why.to_owned()));
+    let has_stopped: bool = Resume::of(target).is_some_and(|resume| resume.checks.has_source_lost);
     match (&source.role, &target.role) {
         _ if source.incarnation.same_lineage(target.incarnation) => {
             refuse("the source and the target are the same cluster")
@@ -41,19 +70,13 @@ fn continued_standby(source: &Cut, target: &Status, options: &Options) -> Result
         (_, ClusterRole::Standby { follows: true, .. }) if !options.follows => refuse(
             "the cluster is a standby. Add --follow to keep it current, or open it with `ringdove promote`",
         ),
-        (_, &ClusterRole::Standby { since, of, .. }) if of.same_lineage(source.incarnation) => {
-            match Resume::of(target).is_some_and(|resume| resume.checks.has_source_lost) {
-                false => Ok(Some(since)),
-                true if !options.accepts_loss => Err(Error::Lost),
-                true if options.follows && matches!(source.role, ClusterRole::Retired { .. }) => {
-                    refuse(REPLACED)
-                }
-                true if target.progress.as_ref().is_some_and(|progress| progress.is_closed) => {
-                    refuse("an operator has begun to open this standby with its own data")
-                }
-                true => Ok(None),
-            }
+        // A source that has lost all its data or its quorum is another cluster at the same addresses.
+        (_, ClusterRole::Standby { source: addresses, .. })
+            if has_stopped && (is_standby_of(target, source) || addresses == options.stored_source()) =>
+        {
+            accept_loss(source, target, options).map(|()| None)
         }
+        _ if is_standby_of(target, source) => Ok(target.role.standby_id()),
         (ClusterRole::Retired { .. }, _) if options.follows => refuse(REPLACED),
         (_, ClusterRole::Standby { .. }) if !options.replaces => refuse(
             "the cluster is a standby of another cluster than this source. To replace all its contents, add --over",
@@ -122,7 +145,29 @@ pub(crate) async fn claim<L: Link>(
     options: &Options,
 ) -> Result<(ImportId, ImportId), Error> {
     let (host, (latest, _)) = (observer.source.host, observer.latest());
-    let before: Status = status_of(target, host).await?;
+    let mut status: Status = status_of(target, host).await?;
+    loop {
+        match claim_from(status, observer, target, options).await {
+            Err(Error::Fenced) => host.sleep(RETRY_US).await,
+            result => return result,
+        }
+        // The last request of a killed import can change the role first. Any other change is an operator's decision, which
+        // `--over` must not undo.
+        status = status_of(target, host).await?;
+        if !is_standby_of(&status, latest) {
+            return Err(Error::Fenced);
+        }
+    }
+}
+
+/// Like [`claim`], but fails with [`Error::Fenced`] if the target's role has changed since `before`.
+async fn claim_from<L: Link>(
+    before: Status,
+    observer: &Observer<'_, L, impl Host>,
+    target: &L,
+    options: &Options,
+) -> Result<(ImportId, ImportId), Error> {
+    let (host, (latest, _)) = (observer.source.host, observer.latest());
     let import: ImportId = next_id(&before.role, host);
     let since: ImportId = match continued_standby(latest, &before, options)? {
         Some(since) => since,
@@ -131,7 +176,7 @@ pub(crate) async fn claim<L: Link>(
             check_target(target, host, (observer.schema(), observer.definitions())).await.map(|()| import)?
         }
     };
-    let source: String = options.source[..options.source.floor_char_boundary(SOURCE_BYTES_MAX)].to_owned();
+    let source: String = options.stored_source().to_owned();
     let new =
         ClusterRole::Standby { import, since, of: latest.incarnation, follows: options.follows, source };
     let tokens_above = promotion::beyond(latest.tokens);

@@ -40,6 +40,11 @@ impl Piece {
         Piece { records, ..Piece::default() }
     }
 
+    /// A position of the source's log that covers these records, once they are given to a sink.
+    pub fn position(&self) -> Option<Position> {
+        self.position
+    }
+
     /// The sequence of each record, if the records are from the log.
     pub fn sequences(&self) -> impl Iterator<Item = Sequence> {
         self.runs.iter().cloned().flatten().map(Sequence)

@@ -1,6 +1,6 @@
 //! Asks a cluster for cuts, and keeps the schema and the definitions that only come when they have changed.
 
-use crate::host::{Error, Event, Host, Link, RETRY_US, ask};
+use crate::host::{Error, Host, Link, ask, repeat};
 use ringdove_core::ids::{Incarnation, TableVersion};
 use ringdove_core::observer::{Cut, CutMode, CutRequest, Definitions, HOME, Request, Subscriber};
 use ringdove_core::table::Schema;
@@ -43,12 +43,6 @@ impl Cuts {
 
     /// Asks a standby for its figures until all its partitions answer.
     pub async fn look(&mut self, link: &impl Link, host: &impl Host) -> Result<Cut, Error> {
-        loop {
-            match self.take(link, CutMode::Look).await {
-                Err(Error::Unavailable(why)) => host.report(Event::Waiting(&format!("the target: {why}"))),
-                result => return result,
-            }
-            host.sleep(RETRY_US).await;
-        }
+        repeat(host, "the target", async || self.take(link, CutMode::Look).await).await
     }
 }

@@ -180,22 +180,21 @@ impl Feed {
         !self.has_begun() || self.position.is_some_and(|position| position.sequence >= goal)
     }
 
-    /// Receives the log up to `goal` or to its end, in replies of about four times `part_bytes`. `has_room` may end that early.
+    /// Receives the log up to `goal` or to its end, in replies of about four times `part_bytes`. The goal may change meanwhile.
     pub async fn receive(
         &mut self,
         source: &Source<'_, impl Link, impl Host>,
-        (goal, part_bytes): (Sequence, u32),
-        has_room: impl Fn() -> bool,
+        part_bytes: u32,
+        goal: impl Fn(&Feed) -> Sequence,
     ) -> Result<(), Error> {
-        while has_room() {
+        loop {
             let before: Option<Position> = self.position;
-            if self.pull(source, (goal, part_bytes), false).await?
-                && (self.has_reached(goal) || self.position == before)
+            if self.pull(source, (goal(self), part_bytes), false).await?
+                && (self.has_reached(goal(self)) || self.position == before)
             {
-                break;
+                return Ok(());
             }
         }
-        Ok(())
     }
 
     /// Fails with [`Error::Lost`] unless the source still has all records that the sink may have. `end` is a recent position of
@@ -223,16 +222,16 @@ impl Feed {
         }
     }
 
-    /// Receives the log up to its end, with the transactions at that point. The end moves, so the feed gives up when the source has
-    /// sent `received_max` bytes in all.
+    /// Receives the log up to its end, with the transactions at that point. The end moves, so the feed gives up when
+    /// `has_room` returns false.
     pub async fn fetch_transactions(
         &mut self,
         source: &Source<'_, impl Link, impl Host>,
-        received_max: u64,
+        has_room: impl Fn() -> bool,
     ) -> Result<(), Error> {
         while self.transactions.is_none() && !self.is_copying() {
             self.pull(source, (Sequence::MAX, source.part_bytes()), true).await?;
-            self.is_lagging = self.transactions.is_none() && source.received_bytes() > received_max;
+            self.is_lagging = self.transactions.is_none() && !has_room();
         }
         Ok(())
     }

@@ -13,6 +13,7 @@
 use crate::admission::{self, Options, REPLACED};
 use crate::comparison::{Comparison, Verdict, early_expiry, missing_definitions};
 use crate::cuts::Cuts;
+use crate::damage::is_damaged_standby;
 use crate::host::{Error, Event, Host, Link, RETRY_US, ask};
 use crate::observer::Observer;
 use crate::pause::Pause;
@@ -39,6 +40,8 @@ const TOO_SLOW: &str = "the standby has not caught up in time";
 const STANDBY_LOST: &str = "the standby may have lost data, so the import compares all keys";
 const UNPROVEN: &str = "the source is below level 6, so the import may not notice if the source loses writes in a power cut. \
     Upgrade all its nodes to ringdove 0.4.0 or later";
+const SOURCE_DAMAGED: &str =
+    "the source is a standby that may have lost data in a restart, so this cluster may lack that data too";
 const DIFFERS: &str = "the contents differ, so the import compares all keys";
 
 /// How an import has ended. The target is open, unless the import was stopped.
@@ -247,7 +250,9 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
     async fn copy(&mut self) -> Result<(), Error> {
         self.observer.check_source().await?;
         if self.observer.is_source_incomplete().await? {
-            return Err(Error::Unavailable("it is a standby whose own first copy is incomplete".to_owned()));
+            return Err(Error::Unavailable(
+                "the cluster is a standby whose own first copy is incomplete".to_owned(),
+            ));
         }
         let (percent, bytes) = (self.observer.percent(), self.observer.received_bytes());
         (self.reports.phase, self.reports.resume.checks.digest) = (Phase::Copying { percent }, None);
@@ -340,6 +345,8 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
             Err(Error::Unavailable(_)) => return Ok(false),
             result => result?,
         };
+        let is_source_damaged: bool =
+            cut.role.standby_id().is_some() && is_damaged_standby(self.observer.source.link).await?;
         match self.comparison.compare(cut, &own, now_ms) {
             Verdict::Differs => return self.repair(DIFFERS).await.map(|()| false),
             Verdict::EqualSince(ms) => self.reports.findings.equal_ms = Some(ms),
@@ -348,6 +355,7 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         let mut warnings =
             missing_definitions(self.observer.definitions(), &self.looks.definitions, own.details.is_some());
         warnings.extend(self.early_expiry());
+        warnings.extend(is_source_damaged.then(|| SOURCE_DAMAGED.to_owned()));
         let known: Vec<String> = std::mem::replace(&mut self.reports.findings.warnings, warnings.clone());
         warnings.retain(|warning| !known.contains(warning));
         warnings.iter().for_each(|warning| self.host.report(Event::Warning(warning)));

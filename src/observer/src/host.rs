@@ -90,6 +90,9 @@ pub enum Event<'a> {
     Warning(&'a str),
 }
 
+/// The default of [`Host::held_bytes_max`].
+pub const HELD_BYTES_MAX: u64 = 256 << 20;
+
 /// The process in which an observer runs.
 pub trait Host {
     /// A monotonic clock.
@@ -100,6 +103,10 @@ pub trait Host {
     fn random(&self) -> u64;
     /// Reports an event.
     fn report(&self, event: Event<'_>);
+    /// The most bytes of records that an observer pulls without a cut.
+    fn held_bytes_max(&self) -> u64 {
+        HELD_BYTES_MAX
+    }
     /// The bug that the simulator injects, if any.
     fn mutation(&self) -> Mutation {
         Mutation::default()
@@ -116,8 +123,17 @@ pub(crate) async fn insist<T: DeserializeOwned>(
     partition: PartitionId,
     request: &Request,
 ) -> Result<T, Error> {
+    repeat(host, cluster, async || ask(link, partition, request).await).await
+}
+
+/// Like [`insist`], for any attempt.
+pub(crate) async fn repeat<T>(
+    host: &impl Host,
+    cluster: &str,
+    mut attempt: impl AsyncFnMut() -> Result<T, Error>,
+) -> Result<T, Error> {
     loop {
-        match ask(link, partition, request).await {
+        match attempt().await {
             Err(Error::Unavailable(why)) => host.report(Event::Waiting(&format!("{cluster}: {why}"))),
             result => return result,
         }

@@ -17,6 +17,7 @@
 //! | `admission.rs` | Whether an import may make a cluster its standby |
 //! | `reports.rs` | What an import stores in the standby for operators and for its successor |
 //! | `comparison.rs` | The differences between a standby and its source |
+//! | `damage.rs` | Whether a standby has lost records |
 //! | `pause.rs` | Pausing and retiring a source |
 //! | `follower.rs` | The loop of an import, and the planned switch |
 //! | `promotion.rs` | Opening a standby |
@@ -28,10 +29,10 @@
 #![allow(async_fn_in_trait, reason = "all futures run on one thread")]
 
 mod admission;
-mod checkpoint;
 mod comparison;
 mod copy;
 mod cuts;
+mod damage;
 mod feed;
 mod follower;
 mod host;
@@ -45,8 +46,9 @@ mod standby;
 
 pub use admission::Options;
 pub use copy::{Piece, Sink};
+pub use damage::is_damaged_standby;
 pub use follower::{Ending, Follower};
-pub use host::{Error, Event, Host, Link, ask};
+pub use host::{Error, Event, HELD_BYTES_MAX, Host, Link, ask};
 pub use observer::Observer;
 pub use pause::Pause;
-pub use promotion::{Opened, is_damaged_standby, promote, request_switch};
+pub use promotion::{Opened, promote, request_switch};

@@ -4,12 +4,12 @@ use crate::copy::{Piece, Sink};
 use crate::cuts::{Cuts, no_cut};
 use crate::feed::{Bookmark, Feed};
 use crate::host::{Error, Host, Link, RETRY_US, ask, run_all, within, worse};
-use crate::pulls::{FEEDS_AT_A_TIME, Goal, Pulls};
+use crate::pulls::{FEEDS_AT_A_TIME, Pulls};
 use crate::source::Source;
 use futures_util::future::join;
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::observer::{Cut, CutMode, Definitions, HOME, Position, Request, Status, Subscriber};
+use ringdove_core::observer::{self, Cut, CutMode, Definitions, HOME, Position, Request, Status, Subscriber};
 use ringdove_core::role::ImportId;
 use ringdove_core::table::Schema;
 use std::cell::Cell;
@@ -18,11 +18,12 @@ use std::collections::BTreeMap;
 /// The bounds of a round of a copy. Between two rounds, the partitions that are already copied catch up with their logs.
 const ROUND_US_MIN: u64 = 200_000;
 const ROUND_US_MAX: u64 = 3_000_000;
-/// The most bytes of records that an observer pulls without a cut.
-const HELD_BYTES_MAX: u64 = 256 << 20;
 /// See [`Observer::is_repeating`].
 const COPIES_MAX: u32 = 5;
-/// For how long records are pulled after a cut has failed, at most.
+const COPY_SLACK_BYTES: u64 = 16 << 20;
+/// An observer pulls ahead once its cuts have failed for this long. A single cut fails whenever a partition moves.
+const STALLED_US: u64 = 500_000;
+/// For how long an observer pulls ahead before it asks for the next cut.
 const PULL_AHEAD_US: u64 = 500_000;
 /// How long the first contact waits for partitions that are moving.
 const CONTACT_US: u64 = 5_000_000;
@@ -42,6 +43,8 @@ pub struct Observer<'a, L, H> {
     latest: Cut,
     /// When that request was sent.
     latest_us: u64,
+    /// Since when every [`advance`](Observer::advance) has failed.
+    failing_since_us: Option<u64>,
     /// The most data that the source has had.
     largest_total: u64,
     value_bytes_max: u32,
@@ -64,7 +67,16 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
             }
         };
         let feeds = (0..partitions).map(|id| Feed::new(PartitionId(id), Bookmark::default())).collect();
-        Ok(Observer { source, feeds, known, largest_total: 0, latest, latest_us, value_bytes_max })
+        Ok(Observer {
+            source,
+            feeds,
+            known,
+            largest_total: 0,
+            latest,
+            latest_us,
+            failing_since_us: None,
+            value_bytes_max,
+        })
     }
 
     /// Continues where an earlier observer of the same source has stopped.
@@ -93,6 +105,27 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
         for feed in &mut self.feeds {
             positions.get(&feed.partition).into_iter().for_each(|&position| feed.inherit(position));
         }
+    }
+
+    /// Encodes the positions up to which the sink has applied the logs, for [`copy_again_after`](Observer::copy_again_after).
+    pub fn checkpoint(&self) -> Vec<u8> {
+        observer::encode(&self.bookmarks())
+    }
+
+    /// Compares all keys again. That copy fails with [`Error::Lost`] if the source lacks records from before the checkpoint,
+    /// or from before the positions that the sink has `reached` since.
+    ///
+    /// # Errors
+    /// [`Error::Lost`] if the checkpoint is not one of this source.
+    pub fn copy_again_after(
+        &mut self,
+        checkpoint: &[u8],
+        reached: &BTreeMap<PartitionId, Position>,
+    ) -> Result<(), Error> {
+        self.resume(&observer::decode::<Vec<Bookmark>>(checkpoint).ok_or(Error::Lost)?)?;
+        self.inherit(reached);
+        self.start_over();
+        Ok(())
     }
 
     /// If some log has broken off, makes sure that no partition has lost records. Otherwise the sink would get a part of the
@@ -173,7 +206,7 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
     pub fn is_repeating(&self) -> bool {
         let bytes: u64 = self.feeds.iter().map(|feed| feed.part_bytes).sum();
         self.feeds.iter().any(|feed| feed.copies > COPIES_MAX)
-            || bytes / u64::from(COPIES_MAX) > self.largest_total + HELD_BYTES_MAX / 16
+            || bytes / u64::from(COPIES_MAX) > self.largest_total + COPY_SLACK_BYTES
     }
 
     /// The longest value that the source accepts.
@@ -216,7 +249,7 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
             let round_us: u64 = 10 * (source.host.now_us() - began_us);
             end_us.set(began_us + round_us.clamp(ROUND_US_MIN, ROUND_US_MAX));
             (*latest, *latest_us) = (cut?, began_us);
-            Pulls { source, cut: latest, goal: Goal::Cut }.run(complete).await
+            Pulls::up_to(source, latest).run(complete).await
         };
         let (copied, kept_up) = join(copy, keep_up).await;
         worse(copied, kept_up)
@@ -225,41 +258,49 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
     /// Takes a consistent cut, and receives the records up to it. Returns false if the observer has to copy keys first.
     ///
     /// # Errors
-    /// If a request to the source has failed, or some partition has not taken part in the cut. In the second case, the observer
-    /// has received further records, so that it does not fall out of the source's backlogs.
+    /// If a request to the source has failed, or some partition has not taken part in the cut. Repeated calls keep receiving
+    /// records, so that the observer does not fall out of the source's backlogs.
     pub async fn advance(&mut self) -> Result<bool, Error> {
+        let began_us: u64 = self.source.host.now_us();
+        let is_stalled: bool = began_us >= *self.failing_since_us.get_or_insert(began_us) + STALLED_US;
         self.check_source().await?;
-        let held_bytes: u64 = self.feeds.iter().map(|feed| feed.held_bytes() as u64).sum();
-        let Observer { source, feeds, known, .. } = self;
-        let source: &Source<'_, L, H> = source;
-        let received_max: u64 = source.received_bytes() + HELD_BYTES_MAX.saturating_sub(held_bytes);
+        self.pull_ahead(is_stalled).await?;
+        let is_at_cut: bool = !self.is_copying() && self.reach_new_cut().await?;
+        self.failing_since_us = None;
+        Ok(is_at_cut)
+    }
+
+    /// Receives the records that cannot wait for a cut, within the budget of [`Host::held_bytes_max`]. A resumed feed needs the
+    /// transactions at the end of its log, and all feeds of a stalled observer must stay within the backlogs.
+    ///
+    /// Once the budget is spent, this fails until all feeds have reached the latest cut, so that no further cut adds records.
+    async fn pull_ahead(&mut self, is_stalled: bool) -> Result<(), Error> {
+        let Observer { source, feeds, latest, .. } = self;
+        let held_bytes: u64 = feeds.iter().map(|feed| feed.held_bytes() as u64).sum();
+        let pulls = Pulls::beyond(source, latest, source.host.held_bytes_max().saturating_sub(held_bytes));
         let resumed = feeds.iter_mut().filter(|feed| feed.transactions.is_none());
-        run_all(FEEDS_AT_A_TIME, resumed.map(|feed| feed.fetch_transactions(source, received_max))).await?;
-        if feeds.iter().any(Feed::is_copying) {
-            return Ok(false);
+        run_all(FEEDS_AT_A_TIME, resumed.map(|feed| feed.fetch_transactions(source, || pulls.has_room())))
+            .await?;
+        if feeds.iter().any(Feed::is_copying) || (pulls.has_room() && !is_stalled) {
+            return Ok(());
         }
-        if held_bytes >= HELD_BYTES_MAX {
-            // While some partition cannot even reach the previous cut, the others must not pile up further records.
-            let is_behind = |feed: &&mut Feed| {
-                self.latest.position(feed.partition.index()).is_some_and(|at| !feed.has_reached(at.sequence))
-            };
-            Pulls { source, cut: &self.latest, goal: Goal::Cut }
-                .run(feeds.iter_mut().filter(is_behind).collect())
-                .await?;
+        let pass = pulls.run(feeds.iter_mut().filter(|feed| !feed.has_reached(pulls.until(feed))).collect());
+        if !pulls.has_room() {
+            return pass.await;
         }
+        match within(source.host, PULL_AHEAD_US + 4 * source.round_trip_us(), pass).await {
+            // The next cut shows whether the source is still unavailable.
+            None | Some(Err(Error::Unavailable(_))) => Ok(()),
+            Some(result) => result,
+        }
+    }
+
+    /// Takes a cut, and receives the records up to that cut. Returns false if some log has broken off.
+    async fn reach_new_cut(&mut self) -> Result<bool, Error> {
+        let Observer { source, feeds, known, .. } = self;
         let asked_us: u64 = source.host.now_us();
-        let cut: Result<Cut, Error> = known.take(source.link, CutMode::Freeze).await;
-        // A single cut fails whenever a partition moves.
-        if cut.as_ref().is_err_and(|error| *error == no_cut())
-            && asked_us > self.latest_us + 2 * PULL_AHEAD_US
-        {
-            let ahead = Pulls { source, cut: &self.latest, goal: Goal::Bytes(received_max) };
-            let us_max: u64 = PULL_AHEAD_US + 4 * source.round_trip_us();
-            let pulled = within(source.host, us_max, ahead.run(feeds.iter_mut().collect())).await;
-            return worse(pulled.unwrap_or(Ok(())), Err(no_cut())).map(|()| false);
-        }
-        (self.latest, self.latest_us) = (cut?, asked_us);
-        Pulls { source, cut: &self.latest, goal: Goal::Cut }.run(feeds.iter_mut().collect()).await?;
+        (self.latest, self.latest_us) = (known.take(source.link, CutMode::Freeze).await?, asked_us);
+        Pulls::up_to(source, &self.latest).run(feeds.iter_mut().collect()).await?;
         if feeds.iter().any(Feed::is_copying) {
             return Ok(false);
         }

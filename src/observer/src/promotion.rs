@@ -1,9 +1,7 @@
 //! Opens a standby for the writes of clients.
 
-use crate::admission::status_of;
-use crate::cuts::Cuts;
-use crate::host::{Error, Event, Host, Link, ask, insist, run_all, within};
-use crate::reports::Resume;
+use crate::damage::has_lost;
+use crate::host::{Error, Event, Host, Link, insist, run_all, within};
 use crate::standby::PARTITIONS_AT_A_TIME;
 use ringdove_core::ids::{Incarnation, PartitionId, Version};
 use ringdove_core::observer::{Change, HOME, Moment, Phase, Progress, Request, Status, Wish};
@@ -54,32 +52,6 @@ async fn call<T: DeserializeOwned>(
 pub async fn promote(link: &impl Link, host: &impl Host, wait_us: u64) -> Result<Opened, Error> {
     let late = || Err(Error::Unavailable("the import, or partitions that are offline".to_owned()));
     within(host, wait_us, close_and_open(link, host)).await.unwrap_or_else(late)
-}
-
-/// Whether a standby may lack records that it was given.
-async fn has_lost(link: &impl Link, host: &impl Host) -> Result<bool, Error> {
-    let own: Option<u64> = Cuts::default().look(link, host).await?.totals.digest;
-    let status: Status = status_of(link, host).await?;
-    let Some((progress, Resume { checks, .. })) = status.progress.as_ref().zip(Resume::of(&status)) else {
-        return Ok(false);
-    };
-    Ok(match own.zip(checks.digest) {
-        _ if checks.has_standby_lost => true,
-        Some((own, expected)) if own == expected || progress.phase == Phase::AtCut => own != expected,
-        _ => progress.history != status.history,
-    })
-}
-
-/// Whether a cluster is a standby that has restarted since its last cut, and cannot show that it has all its records.
-///
-/// # Errors
-/// If the cluster does not answer.
-pub async fn is_damaged_standby(link: &impl Link, host: &impl Host) -> Result<bool, Error> {
-    let status: Status = ask(link, HOME, &Request::Status { with_resume: false }).await?;
-    match status.progress.is_some_and(|progress| progress.history != status.history) {
-        true => within(host, SWITCH_US, has_lost(link, host)).await.unwrap_or(Ok(true)),
-        false => Ok(false),
-    }
 }
 
 async fn close_and_open(link: &impl Link, host: &impl Host) -> Result<Opened, Error> {

@@ -16,32 +16,32 @@ pub(crate) const FEEDS_AT_A_TIME: usize = 256;
 /// The most partitions in one request to a node.
 const RANGES_MAX: usize = 4_096;
 
-/// How far the records are wanted.
-#[derive(Clone, Copy)]
-pub(crate) enum Goal {
-    /// Up to the cut.
-    Cut,
-    /// As far as the nodes have them at hand, until the source has sent this many bytes in all.
-    Bytes(u64),
-}
-
-/// One pass over the logs of some partitions.
+/// One pass over the logs of some partitions. While its budget lasts, the pass takes all records that the nodes have at hand.
+/// Without a budget, the pass waits for the records up to the cut.
 pub(crate) struct Pulls<'a, L, H> {
-    pub source: &'a Source<'a, L, H>,
+    source: &'a Source<'a, L, H>,
     /// The source's latest answer to a request for a cut.
-    pub cut: &'a Cut,
-    pub goal: Goal,
+    cut: &'a Cut,
+    /// The budget is spent when the source has sent this many bytes in all.
+    received_max: u64,
 }
 
 /// The feeds that have to ask a node again.
 type Again<'f> = RefCell<Vec<&'f mut Feed>>;
 
-impl<L: Link, H: Host> Pulls<'_, L, H> {
+impl<'a, L: Link, H: Host> Pulls<'a, L, H> {
+    pub fn up_to(source: &'a Source<'a, L, H>, cut: &'a Cut) -> Pulls<'a, L, H> {
+        Pulls::beyond(source, cut, 0)
+    }
+
+    pub fn beyond(source: &'a Source<'a, L, H>, cut: &'a Cut, budget_bytes: u64) -> Pulls<'a, L, H> {
+        Pulls { source, cut, received_max: source.received_bytes() + budget_bytes }
+    }
+
     /// Receives the records of these partitions. A feed stays short of the goal if its log ends earlier.
     pub async fn run(&self, mut feeds: Vec<&mut Feed>) -> Result<(), Error> {
-        let is_at_goal = |feed: &Feed| {
-            matches!(self.goal, Goal::Cut) && feed.position == self.cut.position(feed.partition.index())
-        };
+        let is_at_goal =
+            |feed: &Feed| !self.has_room() && feed.position == self.cut.position(feed.partition.index());
         feeds.retain(|feed| feed.has_begun() && !is_at_goal(feed));
         if self.cut.details.is_none() {
             return run_all(FEEDS_AT_A_TIME, feeds.into_iter().map(|feed| self.ask_partition(feed, false)))
@@ -56,29 +56,29 @@ impl<L: Link, H: Host> Pulls<'_, L, H> {
         Ok(())
     }
 
-    fn until(&self, feed: &Feed) -> Sequence {
-        match self.goal {
-            Goal::Cut => {
-                self.cut.position(feed.partition.index()).map(|goal| goal.sequence).unwrap_or_default()
-            }
-            Goal::Bytes(_) => Sequence::MAX,
+    /// How far the records of a feed are wanted.
+    pub fn until(&self, feed: &Feed) -> Sequence {
+        match self.has_room() {
+            true => Sequence::MAX,
+            false => self.cut.position(feed.partition.index()).map(|goal| goal.sequence).unwrap_or_default(),
         }
     }
 
-    fn has_room(&self) -> bool {
-        !matches!(self.goal, Goal::Bytes(bytes_max) if self.source.received_bytes() >= bytes_max)
+    /// Whether some of the budget is left.
+    pub fn has_room(&self) -> bool {
+        self.source.received_bytes() < self.received_max
     }
 
     /// An occupied partition only answers between two long commands, so it is asked for as much as possible.
     async fn ask_partition(&self, feed: &mut Feed, is_occupied: bool) -> Result<(), Error> {
         let part_bytes: u32 = if is_occupied { PART_BYTES.1 } else { self.source.part_bytes() };
-        feed.receive(self.source, (self.until(feed), part_bytes), || self.has_room()).await
+        feed.receive(self.source, part_bytes, |feed| self.until(feed)).await
     }
 
     /// Asks the node that is believed to be the primary of all these partitions.
     async fn ask_node<'f>(&self, mut feeds: VecDeque<&'f mut Feed>, again: &Again<'f>) -> Result<(), Error> {
         let mut unanswered: Vec<(&mut Feed, bool)> = Vec::new();
-        while !feeds.is_empty() && self.has_room() {
+        while !feeds.is_empty() {
             let range = |feed: &&mut Feed| {
                 Some(LogRange { partition: feed.partition, after: feed.position?, until: self.until(feed) })
             };
@@ -107,7 +107,7 @@ impl<L: Link, H: Host> Pulls<'_, L, H> {
                 }
             }
         }
-        unanswered.retain(|_| matches!(self.goal, Goal::Cut));
+        unanswered.retain(|_| !self.has_room());
         let ask = async |(feed, is_occupied): (&'f mut Feed, bool)| match self
             .ask_partition(feed, is_occupied)
             .await

@@ -91,6 +91,8 @@ pub struct Import {
     pub dies_before: fn(&Request) -> bool,
     /// The link to the standby drops the requests for which this holds.
     pub withholds: fn(&Request) -> bool,
+    /// The link to the source drops the requests for which this holds.
+    pub withholds_from_source: fn(PartitionId, &Request) -> bool,
     /// Changes each request to the standby, as a bug in the import would.
     pub alters: fn(&mut Request),
     /// If set, the import reaches no other node of the source.
@@ -179,6 +181,7 @@ impl Import {
             copy_rounds: 0,
             warnings: Vec::new(),
             is_stopping: false,
+            held_bytes_max: ringdove_observer::HELD_BYTES_MAX,
         };
         Import {
             target,
@@ -189,6 +192,7 @@ impl Import {
             kills_per_million: 0,
             dies_before: |_| false,
             withholds: |_| false,
+            withholds_from_source: |_, _| false,
             alters: |_| (),
             only_node: None,
             has_witnesses: false,
@@ -221,14 +225,13 @@ impl Import {
             (self.port(Side::Source), self.port(Side::Target), self.options.clone());
         self.wire.borrow_mut().is_stopping = false;
         self.follower = Task::new(async move {
-            loop {
-                match Follower::start(&source, &target, &source, options.clone()).await {
-                    // The last request of a killed import can change the role first. A service manager then tries again.
-                    Err(Error::Fenced) => {}
-                    started => return started?.run_until(source.signal()).await,
-                }
-            }
+            Follower::start(&source, &target, &source, options).await?.run_until(source.signal()).await
         });
+    }
+
+    /// Limits the bytes of records that the import pulls without a cut.
+    pub fn set_budget(&mut self, bytes: u64) {
+        self.wire.borrow_mut().held_bytes_max = bytes;
     }
 
     /// Sends the import a signal to stop.
@@ -421,7 +424,8 @@ impl Import {
             match entry.remove_entry() {
                 ((_, id), Due::Answer(answer)) => self.answer(id, answer),
                 ((_, id), Due::Timeout) => self.answer(id, timeout()),
-                (_, Due::Arrival(Side::Source, ..)) if self.is_cut_off => {}
+                (_, Due::Arrival(Side::Source, to, request))
+                    if self.is_cut_off || (self.withholds_from_source)(to, &request) => {}
                 (_, Due::Arrival(Side::Target, _, request)) if (self.withholds)(&request) => {}
                 ((_, id), Due::Arrival(side, partition, request)) => {
                     replies.extend(

@@ -8,13 +8,13 @@ use super::spool::Spool;
 use crate::Failure;
 use crate::observing::{ClientLink, Terminal, utc};
 use ringdove_core::ids::PartitionId;
-use ringdove_core::observer::{Definitions, Totals};
+use ringdove_core::observer::{Definitions, HOME, Request, Status, Totals};
 use ringdove_core::role::ClusterRole;
 use ringdove_core::table::Table;
 use ringdove_core::text::visible_path;
 use ringdove_core::time::Now;
 use ringdove_families::rdb::ShardWriter;
-use ringdove_observer::{Error, Host, Observer, is_damaged_standby};
+use ringdove_observer::{Error, Host, Observer, ask, is_damaged_standby};
 use ringdove_server::config::ByteSize;
 use ringdove_server::journal::disk;
 use ringdove_store::{Arena, Shard};
@@ -105,6 +105,22 @@ async fn with_patience<T>(
     }
 }
 
+/// Warns if the cluster lacks writes that the user of a backup would expect.
+pub async fn warn_of_missing_writes(link: &ClientLink, terminal: &Terminal) -> Result<(), Error> {
+    match ask::<Status>(link, HOME, &Request::Status { with_resume: false }).await?.role {
+        ClusterRole::Retired { .. } => {
+            terminal.say("warning: the cluster is retired, so it lacks the writes of its successor");
+        }
+        ClusterRole::Standby { .. } if is_damaged_standby(link).await? => {
+            terminal.say(
+                "warning: the standby may have lost data in a restart, and no import has repaired it yet",
+            );
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
 impl Moment {
     /// Copies the cluster up to a consistent cut.
     pub async fn take(
@@ -117,19 +133,6 @@ impl Moment {
             return Err(Error::Failed(
                 "the standby's first copy is incomplete, so keys are missing".to_owned(),
             ));
-        }
-        match observer.latest().0.role {
-            ClusterRole::Retired { .. } => {
-                terminal.say("warning: the cluster is retired, so it lacks the writes of its successor")
-            }
-            ClusterRole::Standby { .. }
-                if with_patience(terminal, async || is_damaged_standby(link, terminal).await).await? =>
-            {
-                terminal.say(
-                    "warning: the standby may have lost data in a restart, and no import has repaired it yet",
-                );
-            }
-            _ => {}
         }
         check_room(observer.latest().0.totals, observer.value_bytes_max(), place, terminal)?;
         let file = temporary_file_in(place.directory).map_err(|error| {
@@ -163,6 +166,7 @@ impl Moment {
                 advanced = Instant::now();
             }
         }
+        with_patience(terminal, async || warn_of_missing_writes(link, terminal).await).await?;
         observer.deliver(&spool).await?;
         let (schema, definitions) = (observer.schema().to_table(), observer.definitions().clone());
         Ok(Moment {

@@ -1,7 +1,7 @@
 //! `ringdove backup`: writes all keys of a running cluster, or of a data directory, to a file in Redis's dump format.
 
 use super::format::{self, Format};
-use super::moment::{Moment, SpoolPlace};
+use super::moment::{Moment, SpoolPlace, warn_of_missing_writes};
 use super::{directory, pages};
 use crate::client::Connection;
 use crate::observing::{ClientLink, Terminal};
@@ -186,6 +186,8 @@ async fn copy<W: Write>(connection: &Connection, args: &SaveArgs, out: W) -> Res
                 "warning: cannot back up one moment: {why}. Different keys are copied at different times, so the backup may hold \
                  a part of a transaction"
             ));
+            // A cluster below level 5 has no role, and refuses the request.
+            let _may_fail = warn_of_missing_writes(&link, &terminal).await;
             pages::copy(link.0, out, args.format).await
         }
     }

@@ -9,6 +9,7 @@ use crate::random::Random;
 use crate::terms::{FaultMode, Terms};
 use crate::testing::{self, SECOND_US};
 use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::role::ClusterRole;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_observer::Error;
@@ -40,6 +41,14 @@ pub(crate) struct RandomImport {
 /// The time of a cluster.
 fn time_ms(cluster: &Cluster) -> Option<u64> {
     cluster.live().first().map(|&node| cluster.engine(node).cluster_now(cluster.now_at(node)).wall_ms)
+}
+
+/// Whether the survivors of the standby's source have given up the other members, and continue under a new cluster id. The import
+/// must stop even if no write is lost, because those other members may still run the cluster that the standby has followed.
+fn has_split_off(source: &Cluster, standby: &Cluster) -> bool {
+    source.latest_log().zip(standby.latest_log()).is_some_and(|(source, standby)| {
+        matches!(ClusterRole::of(&standby.table.catalog), ClusterRole::Standby { of, .. } if !of.same_lineage(source.table.incarnation))
+    })
 }
 
 impl RandomImport {
@@ -86,7 +95,7 @@ impl RandomImport {
         if source.committed.guessed > 0 {
             (self.expects_loss, self.import.may_lose) = (true, true);
         }
-        self.restart().map_err(|detail| Violation {
+        self.restart(source).map_err(|detail| Violation {
             invariant: "an import continues",
             detail,
             at_us: now_us,
@@ -111,25 +120,27 @@ impl RandomImport {
     }
 
     /// Fails if the import has ended without a reason.
-    fn restart(&mut self) -> Result<(), String> {
+    fn restart(&mut self, source: &Cluster) -> Result<(), String> {
         let import: &mut Import = &mut self.import;
         if import.take_opened().is_some() {
             (import.options.replaces, self.copy) = (true, None);
             import.start();
         }
+        let may_stop = |import: &Import| self.expects_loss || has_split_off(source, &import.target);
         match import.ending() {
             None | Some(Ok(_)) => {}
             Some(Err(Error::Unavailable(_))) => import.start(),
             Some(Err(Error::Fenced)) if std::mem::take(&mut self.may_be_fenced) => import.start(),
-            Some(Err(Error::Lost)) if self.expects_loss => {
-                import.may_lose = true;
+            Some(Err(Error::Lost)) if may_stop(import) => {
+                import.may_lose |= self.expects_loss;
                 import.kill();
                 import.promote();
             }
             Some(Err(Error::Failed(why)))
-                if self.expects_loss && why.contains("standby of another cluster") =>
+                if may_stop(import) && why.contains("standby of another cluster") =>
             {
-                (import.may_lose, import.options.replaces) = (true, true);
+                import.may_lose |= self.expects_loss;
+                import.options.replaces = true;
                 import.start();
             }
             // The import was killed after it had opened the standby.

@@ -47,6 +47,7 @@ pub(super) struct Wire {
     pub warnings: Vec<String>,
     /// Whether the import has received a signal to stop.
     pub is_stopping: bool,
+    pub held_bytes_max: u64,
 }
 
 impl Wire {
@@ -119,6 +120,10 @@ impl Host for Port {
             Event::Waiting(_) | Event::SwitchFailed(_) => {}
             Event::Warning(warning) => self.wire.borrow_mut().warnings.push(warning.to_owned()),
         }
+    }
+
+    fn held_bytes_max(&self) -> u64 {
+        self.wire.borrow().held_bytes_max
     }
 
     fn mutation(&self) -> Mutation {

@@ -46,6 +46,14 @@ impl Stage {
         self.until("the standby is back", |import, _| whole(&import.target));
     }
 
+    /// Starts an import that must be refused, and returns the reason.
+    #[track_caller]
+    fn refused_import(&mut self) -> String {
+        self.import.start();
+        self.until("the import ends", |import, _| import.ending().is_some());
+        self.import.ending().unwrap().as_ref().unwrap_err().to_string()
+    }
+
     /// Whether the import reports a loss before it reaches another cut.
     fn stops(&mut self) -> bool {
         let cuts = self.import.cuts;
@@ -360,8 +368,9 @@ fn a_difference_of_unknown_cause_is_repaired() {
     });
 }
 
-/// Regression: a node that returns reuses its old entries, and records change them before its journal has the new replica. Those
-/// records had versions below the standby's clock, so the journal listed the entries as unchanged, and could not be replayed.
+/// A returning node reuses its old entries, and imported records change those entries before the new replica is in the journal.
+/// The records have versions below the standby's clock. A journal that judges by versions would therefore list the entries as
+/// unchanged, and could not be replayed.
 #[test]
 fn a_standby_restarts_after_its_import_has_changed_reused_entries() {
     let mut stage = Stage::with_disks(9, EngineConfig::default(), (4, 4), (1, 1));
@@ -390,4 +399,95 @@ fn a_standby_restarts_after_its_import_has_changed_reused_entries() {
     stage.until("the replicas are saved", |import, _| whole(&import.target));
     stage.restart_standby(Blackout::Kill);
     assert_eq!(keys(&stage.import.target), keys(&stage.source));
+}
+
+/// The survivor has every write, but continues under a new cluster id, because the other members may still run.
+#[test]
+fn an_import_stays_stopped_after_its_source_has_given_up_a_majority() {
+    for is_elsewhere in [false, true] {
+        let mut stage = Stage::with_disks(10, EngineConfig::default(), (1, 4), (1, 1));
+        let settings =
+            ClusterSettings { partitions: 4, replicas: 3, min_copies: 1, survival: Survival::Takeover };
+        stage.source = formed_with(10, EngineConfig::default(), settings, 3).0;
+        stage.import.start();
+        stage.write("early", 20);
+        stage.pass(5_000);
+        stage.source.live().into_iter().skip(1).for_each(|node| stage.source.crash(node));
+        stage.until("the survivor continues", |_, source| source.committed.takeovers > 0);
+        assert!(stage.stops());
+        stage.write("late", 20);
+        stage.import.options.replaces = true;
+        assert_eq!(stage.refused_import(), Error::Lost.to_string());
+        assert_eq!(keys(&stage.import.target).len(), 20);
+
+        (stage.import.options.replaces, stage.import.options.accepts_loss) = (false, true);
+        if is_elsewhere {
+            stage.import.options.source = "elsewhere".to_owned();
+            assert!(stage.refused_import().contains("add --over"));
+            (stage.import.options.replaces, stage.import.options.accepts_loss) = (true, false);
+        }
+        stage.import.start();
+        stage.catch_up();
+        assert_eq!(keys(&stage.import.target).len(), 40);
+    }
+}
+
+#[test]
+fn no_loss_is_accepted_from_a_retired_source_or_by_a_standby_that_is_being_opened() {
+    let (mut stage, ..) = synced(11, Mutation::default(), (1, 1));
+    stage.write("late", 20);
+    stage.catch_up();
+    stage.restart_source(Blackout::WorstPowerCut);
+    assert!(stage.stops());
+    (stage.import.options.replaces, stage.import.options.accepts_loss) = (true, true);
+    let before = role(&stage.import.target);
+    for (new, part) in [
+        (ClusterRole::Retired { to: ImportId(1) }, "follow that cluster"),
+        (ClusterRole::Retired { to: before.standby_id().unwrap() }, "Complete that switch"),
+        (ClusterRole::Open, "has begun to open"),
+    ] {
+        if new == ClusterRole::Open {
+            stage.ask_target(HOME, Request::Wish(Wish::Close));
+        }
+        stage.ask(Request::Change(Change::Role(RoleChange::new(role(&stage.source), new))));
+        let why = stage.refused_import();
+        assert!(why.contains(part), "{why}");
+        assert_eq!(role(&stage.import.target), before);
+    }
+    assert!(stage.promote().is_at_cut);
+    assert_eq!(keys(&stage.import.target).len(), 40);
+}
+
+/// Only the machine without the import's progress loses its last writes. A restart without a loss is the control.
+#[test]
+fn a_further_standby_warns_of_a_damaged_standby() {
+    for (loses, is_repaired) in [(false, false), (true, false), (true, true)] {
+        let mut stage = Stage::with_disks(12, EngineConfig::default(), (4, 1), (1, 1));
+        let settings =
+            ClusterSettings { partitions: 8, replicas: 1, min_copies: 1, survival: Survival::Auto };
+        stage.import.target =
+            formed_on(13, EngineConfig::default(), settings, 2, Clock::TRUE, Some(SECOND_US));
+        stage.import.start();
+        stage.catch_up();
+        stage.pass(1_500);
+        stage.import.target.sync_us = Some(1_000 * SECOND_US);
+        stage.write("late", 40);
+        stage.catch_up();
+        stage.import.kill();
+        let spared = stage.import.target.agreed().unwrap().partitions[HOME.index()].primary;
+        restart_with_power_cuts(&mut stage.import.target, |node| loses && node != spared);
+        stage.until("the standby is back", |import, _| whole(&import.target));
+        assert_eq!(keys(&stage.import.target).len() < 40, loses);
+        if is_repaired {
+            stage.import.start();
+            stage.catch_up();
+        }
+        let mut second = stage.chained(14);
+        second.import.start();
+        second.catch_up();
+        second.promote();
+        // Both the import and the command print the warning.
+        let warnings = second.import.warnings.iter().filter(|warning| warning.contains("may lack that data"));
+        assert_eq!(warnings.count(), if loses && !is_repaired { 2 } else { 0 });
+    }
 }

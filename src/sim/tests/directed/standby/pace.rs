@@ -133,6 +133,51 @@ fn an_import_keeps_pulling_while_cuts_fail() {
     assert_eq!((stage.import.copy_rounds(), keys(&stage.import.target).len()), (rounds, 1));
 }
 
+/// Either the cuts fail, or the cuts succeed and one node sends no records.
+#[test]
+fn an_import_that_reaches_no_cut_stops_pulling_at_its_budget() {
+    let faults: [fn(PartitionId, &Request) -> bool; 2] = [
+        |_, request| matches!(request, Request::Cut(_)),
+        |to, request| to == HOME && matches!(request, Request::Pull(_) | Request::NodePull(_)),
+    ];
+    for fault in faults {
+        let mut stage = Stage::following(6, EngineConfig::default(), (4, 1));
+        let [(_, small), (_, large), _] = stage.primaries();
+        let received_in = |stage: &mut Stage, seconds: u64| {
+            let before = stage.import.received_bytes;
+            for turn in 0..5 * seconds {
+                stage.at_source(&format!("INCR {small}"));
+                stage.at_source(&format!("SET {large} {turn:02000}"));
+                stage.pass(200);
+            }
+            stage.import.received_bytes - before
+        };
+        stage.import.set_budget(50_000);
+        received_in(&mut stage, 1);
+        stage.import.withholds_from_source = fault;
+        let bytes = [12, 18].map(|seconds| received_in(&mut stage, seconds));
+        assert!(bytes[0] > 50_000 && bytes[1] < 2_000, "{bytes:?}");
+        let rounds = stage.import.copy_rounds();
+        stage.import.withholds_from_source = |_, _| false;
+        stage.catch_up();
+        assert_eq!((keys(&stage.import.target), stage.import.copy_rounds()), (keys(&stage.source), rounds));
+    }
+}
+
+#[test]
+fn a_resumed_import_applies_records_without_a_cut_only_beyond_its_budget() {
+    for (budget_bytes, copies) in [(100_000, true), (10_000_000, false)] {
+        let mut stage = Stage::following(7, EngineConfig::default(), (1, 1));
+        stage.import.kill();
+        (0..20).for_each(|key| _ = stage.at_source(&format!("SET key{key} {key:050000}")));
+        let rounds = stage.import.copy_rounds();
+        stage.import.set_budget(budget_bytes);
+        stage.import.start();
+        stage.catch_up();
+        assert_eq!((keys(&stage.import.target).len(), stage.import.copy_rounds() > rounds), (20, copies));
+    }
+}
+
 #[test]
 fn a_source_with_many_partitions_switches_over_a_long_link() {
     let mut stage = Stage::with_disks(5, EngineConfig::default(), (1, 4), (1, 1));

@@ -87,6 +87,12 @@ impl Stage {
         }
     }
 
+    /// Ends the import, and makes its standby the source of a further cluster.
+    pub fn chained(self, seed: u64) -> Stage {
+        let (config, source) = (EngineConfig::default(), self.import.target);
+        Stage { source, import: Import::new(seed, cluster(seed, config, 2, 1), config.mutation), number: 0 }
+    }
+
     pub fn following(seed: u64, config: EngineConfig, partitions: (u16, u16)) -> Stage {
         let mut stage = Stage::new(seed, config, partitions);
         stage.import.start();

@@ -88,13 +88,56 @@ fn a_standby_of_a_standby_reports_the_moment_of_the_first_source() {
     first.import.kill();
     first.pass(20_000);
     let moment = first.status().progress.unwrap().moment.unwrap();
-    let mut second = Stage::with_disks(5, EngineConfig::default(), (1, 2), (1, 1));
-    second.source = first.import.target;
+    let mut second = first.chained(5);
     second.import.start();
     second.catch_up();
     assert!(second.refusal().contains("itself a standby"));
     let (reported, lag_ms) = second.promote().moment.unwrap();
     assert!(reported.source_ms == moment.source_ms && lag_ms >= 20_000, "{reported:?} {lag_ms}, {moment:?}");
+}
+
+#[test]
+fn an_import_changes_no_key_while_its_source_is_an_incomplete_standby() {
+    let mut first = Stage::with_disks(14, EngineConfig::default(), (4, 4), (1, 1));
+    first.write("key", 20);
+    first.import.dies_before = |request| matches!(request, Request::Record(record) if record.cut.is_some());
+    first.import.start();
+    first.until("the import dies", |import, _| !import.is_running());
+    let mut second = first.chained(15);
+    assert_eq!(second.at_target("SET own v"), "+OK");
+    second.import.options.replaces = true;
+    second.import.start();
+    second.pass(5_000);
+    assert!(second.status().progress.unwrap().problem.unwrap().contains("first copy is incomplete"));
+    assert!(keys(&second.import.target).keys().eq(["own"]));
+
+    second.ask(Request::Change(Change::Role(RoleChange::new(role(&second.source), ClusterRole::Open))));
+    second.catch_up();
+    assert_eq!(keys(&second.import.target).len(), 20);
+}
+
+/// The role changes after a new import has read that role, and before the import's own change arrives.
+#[test]
+fn a_starting_import_overrides_a_late_import_but_not_an_operator() {
+    for is_opened in [false, true] {
+        let mut stage = small(16);
+        stage.import.withholds = |request| matches!(request, Request::Change(Change::Role(_)));
+        stage.import.options.replaces = true;
+        stage.import.start();
+        stage.pass(1_000);
+        let mut new = if is_opened { ClusterRole::Open } else { role(&stage.import.target) };
+        if let ClusterRole::Standby { import, .. } = &mut new {
+            import.0 += 1;
+        }
+        let change = RoleChange::new(role(&stage.import.target), new.clone());
+        stage.ask_target(HOME, Request::Change(Change::Role(change)));
+        assert_eq!(role(&stage.import.target), new);
+        stage.import.withholds = |_| false;
+        let cuts = stage.import.cuts;
+        stage.until("an ending or a cut", |import, _| import.ending().is_some() || import.cuts > cuts);
+        assert_eq!(stage.import.ending(), is_opened.then_some(&Err(Error::Fenced)));
+        assert_eq!(role(&stage.import.target) == new, is_opened);
+    }
 }
 
 #[test]
