@@ -55,6 +55,7 @@ mod offline;
 mod olric;
 mod out_of_service;
 mod outages;
+mod overload;
 mod pubsub;
 mod redis_files;
 mod redis_source;

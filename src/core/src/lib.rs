@@ -7,7 +7,7 @@
 //! The other modules fall into four groups:
 //!
 //! - The client protocols are [`resp`] for Redis clients and [`client_wire`] for QUIC clients. [`dedup`] lets a partition
-//!   recognize a retried write, and [`outcome`] describes how an operation ended.
+//!   recognize a retried write, and [`outcome`] describes how an operation ended. [`flow`] slows clients down under overload.
 //! - [`key_spec`], [`timeout`], [`number`] and [`glob`] interpret the arguments of commands.
 //! - [`time`] and [`hlc`] define the cluster's time and the versions of values. [`level`] numbers the versions of the
 //!   protocol between nodes.
@@ -26,6 +26,7 @@ pub mod clients;
 mod counters;
 pub mod database;
 pub mod dedup;
+pub mod flow;
 pub mod forget;
 pub mod frame;
 pub mod glob;

@@ -6,15 +6,18 @@
 //! the number from the copies instead. The engine's `node/pubsub.rs` implements this exchange.
 
 mod census;
+mod memory;
 mod registry;
 mod topics;
 
 pub use census::{COPY_LEASE_US, Census, Subscribers, TopicsCopy};
+pub use memory::{HeldBytes, MessageMemory, SUBSCRIBER_BYTES_DEFAULT};
 pub use registry::{Counts, Registry, SubscribeError};
 pub use topics::{InvalidTopics, TOPICS_BYTES_MAX, Topic, Topics};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// The longest name of a channel, and the longest pattern, in bytes. Every message is matched against every pattern,
 /// which may take as many steps as the product of their lengths.
@@ -63,7 +66,7 @@ pub struct OwnedPublication {
 }
 
 /// A message as it is delivered to subscribers. All subscriptions to the same name share one `Delivery`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Delivery {
     /// The kind of the subscription.
     pub kind: Kind,
@@ -73,9 +76,13 @@ pub struct Delivery {
     pub channel: Bytes,
     /// The message.
     pub payload: Bytes,
+    /// Counts the message for as long as any subscriber needs it.
+    pub held: Arc<HeldBytes>,
 }
 
 impl Delivery {
+    const OVERHEAD_BYTES: usize = 128;
+
     /// The name that was subscribed to.
     pub fn name(&self) -> &[u8] {
         self.pattern.as_ref().unwrap_or(&self.channel)
@@ -83,7 +90,6 @@ impl Delivery {
 
     /// The number of bytes that this delivery counts for in a queue, ignoring that it may be shared.
     pub fn bytes(&self) -> usize {
-        const OVERHEAD_BYTES: usize = 128;
-        OVERHEAD_BYTES + self.name().len() + self.channel.len() + self.payload.len()
+        Self::OVERHEAD_BYTES + self.name().len() + self.channel.len() + self.payload.len()
     }
 }

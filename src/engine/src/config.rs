@@ -57,7 +57,8 @@ pub struct EngineConfig {
     pub handover_us_max: u64,
     /// How often a primary compares the digest of its data with the digests of its followers.
     pub digest_period_us: u64,
-    /// Maximum number of operations that are parked (queued until they can run) or forwarded; further ones are refused.
+    /// Maximum number of operations that are parked (queued until they can run) or forwarded; further ones are refused. The
+    /// [budgets](ringdove_core::flow) of the nodes slow clients down long before that.
     pub waiting_max: usize,
     /// Maximum number of expired entries that one sweep deletes, summed over all partitions that it visits.
     pub sweep_budget: usize,
@@ -129,7 +130,7 @@ impl Default for EngineConfig {
             snapshot_timeout_us: 5_000_000,
             handover_us_max: 2_000_000,
             digest_period_us: 30_000_000,
-            waiting_max: 100_000,
+            waiting_max: 2_000_000,
             sweep_budget: 5_000,
             keeps_journal: false,
             reads_replicas: true,

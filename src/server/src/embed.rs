@@ -3,12 +3,17 @@
 //! The node has threads of its own, so its handles can be used from any async runtime. A short command on keys whose
 //! primary is this node runs on the caller's thread. The handles send all other calls to the node over a channel.
 
+mod commands;
+mod queue_space;
+
 use crate::config::{NodeConfig, ThreadCount};
 use crate::node::closing::Closing;
 use crate::node::direct::{Direct, EmbeddedSink, Ran};
 use crate::node::serve::{self, Addresses, RunningNode, StartError};
 use crate::node::{NodeCore, ReplySink, maps};
+use commands::{Command, Commands};
 use futures_util::future::OptionFuture;
+use queue_space::QueueSpace;
 use ringdove_client::client::WriteSequence;
 use ringdove_client::error::Error;
 use ringdove_client::map::{
@@ -18,17 +23,13 @@ use ringdove_client::map::{
 use ringdove_client::subscription::{self, Feed, Message, Subscription, subscription};
 use ringdove_commands::command::CommandError;
 use ringdove_commands::op::ReplyBytes;
-use ringdove_core::clients::PauseMode;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::MapId;
-use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
+use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::pubsub::{Delivery, Kind};
 use ringdove_core::resp::Reply;
 use ringdove_core::table::{MapDefaults, MemberStatus};
-use ringdove_session as session;
-use ringdove_session::{self, Backend, Calls, ClientRequest};
 use std::cell::Cell;
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -149,7 +150,7 @@ impl NodeBuilder {
         let closer = Closer(direct.clone());
         Ok(Node {
             addresses,
-            caller: LocalCaller { calls, direct, commits: Arc::default() },
+            caller: LocalCaller { calls, direct, space: Arc::default(), commits: Arc::default() },
             closer,
             stop,
             thread,
@@ -403,18 +404,14 @@ impl Node {
 pub struct LocalCaller {
     calls: mpsc::Sender<Call>,
     direct: Arc<Direct>,
+    space: Arc<QueueSpace>,
     /// Numbers the commits of transactions.
     commits: Arc<WriteSequence>,
 }
 
 #[derive(Debug)]
 enum Call {
-    Command {
-        map: MapId,
-        args: Vec<Vec<u8>>,
-        exactly_once: Option<RequestTag>,
-        reply: oneshot::Sender<ReplyBytes>,
-    },
+    Command(Command),
     /// Returns the reply of a direct call once the journal has everything that the reply may reveal.
     Commit {
         bytes: ReplyBytes,
@@ -449,36 +446,6 @@ impl Drop for AwaitedReply<'_> {
             self.answer.close();
             let _a_full_queue_counts_as_a_request = calls.try_send(Call::Cancel);
         }
-    }
-}
-
-/// The commands that wait for the end of CLIENT PAUSE, in the order of their arrival.
-#[derive(Debug, Default)]
-struct PausedCalls {
-    calls: Vec<Call>,
-    /// The pause that applies to `calls`.
-    mode: Option<PauseMode>,
-}
-
-impl PausedCalls {
-    fn push(&mut self, call: Call) {
-        if self.calls.len() == self.calls.capacity() {
-            self.drop_abandoned();
-        }
-        self.calls.push(call);
-    }
-
-    /// Moves the commands to the front of `batch` if the pause has ended or changed its mode.
-    fn follow(&mut self, mode: Option<PauseMode>, batch: &mut Vec<Call>) {
-        if std::mem::replace(&mut self.mode, mode) != mode {
-            self.drop_abandoned();
-            batch.splice(..0, self.calls.drain(..));
-        }
-    }
-
-    /// Drops the commands whose callers have stopped waiting.
-    fn drop_abandoned(&mut self) {
-        self.calls.retain(|call| !matches!(call, Call::Command { reply, .. } if reply.is_closed()));
     }
 }
 
@@ -551,8 +518,9 @@ impl LocalCaller {
         exactly_once: Option<RequestTag>,
     ) -> Result<Reply, Error> {
         let (reply, answer) = oneshot::channel();
+        let space = Some(self.space.take(args.iter().map(|arg| arg.len()).sum()).await);
         let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
-        self.send(Call::Command { map, args, exactly_once, reply }).await?;
+        self.send(Call::Command(Command { map, args, exactly_once, reply, space })).await?;
         let mut awaited = AwaitedReply { answer, calls: Some(&self.calls) };
         let answer = (&mut awaited.answer).await;
         awaited.calls = None;
@@ -677,7 +645,7 @@ fn run(
                 return;
             }
         };
-        let sink: Arc<EmbeddedSink> = Arc::default();
+        let sink = Arc::new(EmbeddedSink::new(node.core().budget()));
         let number = node.core().open_sink(sink.clone());
         let entrance =
             Entrance { direct: Arc::new(Direct::open(node.core(), &sink, number)), sink: sink.clone() };
@@ -715,21 +683,18 @@ async fn take_calls(
     number: u64,
     mut requests: mpsc::Receiver<Call>,
 ) {
+    let woken: Arc<EmbeddedSink> = sink.clone();
+    let mut commands = Commands::new(core.budget().open(move || woken.wake()));
     let sink = &sink.queue;
-    let mut calls = Calls::default();
-    let mut waiting: HashMap<u64, oneshot::Sender<ReplyBytes>> = HashMap::new();
-    let (mut next, mut summary) = (0, core.summary());
-    let mut batch = Vec::new();
-    let mut paused = PausedCalls::default();
-    let mut replies: Vec<(oneshot::Sender<ReplyBytes>, ReplyBytes)> = Vec::new();
+    let (mut batch, mut summary) = (Vec::new(), core.summary());
     let mut closing: Option<Closing> = Some(Closing::new(&core));
     loop {
-        closing.take_if(|_| calls.is_closing() && waiting.is_empty() && requests.is_empty());
+        closing.take_if(|_| commands.is_closing() && !commands.is_awaited() && requests.is_empty());
         tokio::select! {
             count = requests.recv_many(&mut batch, 256) => if count == 0 { break },
             () = sink.wake() => {}
-            Some(()) = OptionFuture::from(closing.as_mut().map(Closing::begun)), if !calls.is_closing() => {
-                calls.close(&mut core.access(&mut summary, number));
+            Some(()) = OptionFuture::from(closing.as_mut().map(Closing::begun)), if !commands.is_closing() => {
+                commands.close(&mut core.access(&mut summary, number));
             }
         }
         let was_full: bool = requests.len() + batch.len() >= CALLS_MAX;
@@ -738,40 +703,19 @@ async fn take_calls(
             let mut has_replies = false;
             while let Some((operation, reply)) = sink.next() {
                 has_replies = true;
-                if let Some((call, reply)) = calls.reply(operation, reply, &mut backend)
-                    && let Some(reply_to) = waiting.remove(&call)
-                {
-                    replies.push((reply_to, reply));
-                }
+                commands.complete(operation, reply, &mut backend);
             }
-            paused.follow(backend.oversight().pause, &mut batch);
             // The callers of all `Cancel` requests in the batch have stopped waiting, so no later command overtakes one.
             if was_full || batch.iter().any(|call| matches!(call, Call::Cancel)) {
-                let abandoned = waiting.extract_if(|_, reply| reply.is_closed());
-                abandoned.for_each(|(number, _)| calls.cancel(number, &mut backend));
+                commands.cancel_abandoned(&mut backend);
             }
             for call in batch.drain(..) {
                 match call {
                     Call::Cancel => {}
-                    Call::Command { map, args, exactly_once, reply } => {
-                        next += 1;
-                        let words: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-                        let call = session::Call { number: next, map, exactly_once, args: &words };
-                        let mut bytes = Vec::new();
-                        match calls.submit(&call, &mut backend, &mut bytes).outcome() {
-                            Some(OpOutcome::NotRun(Unavailable::TryAgain)) if paused.mode.is_some() => {
-                                paused.push(Call::Command { map, args, exactly_once, reply });
-                            }
-                            Some(outcome) => replies.push((reply, ReplyBytes::of(outcome, bytes))),
-                            None if reply.is_closed() => calls.cancel(next, &mut backend),
-                            None => {
-                                waiting.insert(next, reply);
-                            }
-                        }
-                    }
+                    Call::Command(command) => commands.queue.push_back(command),
                     Call::Commit { bytes, reply } => {
                         has_replies = true;
-                        replies.push((reply, bytes));
+                        commands.replies.push((reply, bytes));
                     }
                     Call::Members { reply } => {
                         let members = backend.table().members.values();
@@ -786,16 +730,16 @@ async fn take_calls(
                     }
                 }
             }
-            if !paused.calls.is_empty() {
-                backend.request(ClientRequest::AwaitEndOfPause);
+            if commands.run(&mut backend) {
+                ReplySink::wake(sink);
             }
             backend.finish() || has_replies
         };
-        if !replies.is_empty() && core.commit(has_changed).await.is_err() {
+        if !commands.replies.is_empty() && core.commit(has_changed).await.is_err() {
             // The journal failed. Dropping the reply channels gives the callers `Error::InDoubt`.
-            replies.clear();
+            commands.replies.clear();
         }
-        for (reply_to, reply) in replies.drain(..) {
+        for (reply_to, reply) in commands.replies.drain(..) {
             let _gave_up = reply_to.send(reply);
         }
     }

@@ -138,11 +138,6 @@ pub trait Backend {
     fn users_state(&self) -> super::UsersState {
         super::UsersState::Known
     }
-    /// Whether so many operations wait at the node that the connection of a [pending](Submitted::Pending) operation should
-    /// await its replies before it begins another command.
-    fn is_crowded(&self) -> bool {
-        false
-    }
     /// Prefetches the entries of the keys that the next commands use, so that their cache misses overlap. Each key is
     /// given as its partition and its hash. `writes` is true if some of the keys will be written. Changes no data.
     fn prefetch(&self, _keys: &[(PartitionId, u64)], _writes: bool) {}

@@ -24,7 +24,7 @@ use large::LargeOutput;
 use overtaking::Awaited;
 use publications::Publications;
 use ringdove_core::database::Spread;
-use task::Running;
+use task::{Running, Task};
 use timing::{CommandPrefixes, Lap, PrefixRange, is_measured_alone};
 
 use super::batch::{Batch, COMMANDS_MAX, Lookups, Stop};
@@ -33,8 +33,9 @@ use super::host::{ClientInfo, ConnectionId, Host, OpId};
 use super::olric::is_olric_command;
 use super::state::Session;
 use super::telemetry::Telemetry;
-use ringdove_commands::command::{CommandError, CommandSpec};
+use ringdove_commands::command::{CommandError, CommandSpec, Flags, resolve};
 use ringdove_commands::op::LargeArgs;
+use ringdove_core::flow::{Charge, Holdings, Meter, OPERATION_BYTES, cost_of};
 use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::large::LargeInput;
 use ringdove_core::outcome::OpOutcome;
@@ -53,6 +54,9 @@ const RETAINED_BYTES_MAX: usize = 1 << 20;
 /// Once the output has this many bytes, it is sent without waiting for more replies.
 const HELD_BYTES_MAX: usize = 16 << 10;
 
+/// No further command begins while replies of this total length are expected from other nodes.
+const EXPECTED_BYTES_MAX: usize = 2 << 20;
+
 /// The output is not held back for further turns once the connection itself has run for this long.
 const HELD_US_MAX: u64 = 1_000;
 
@@ -65,12 +69,19 @@ pub struct ConnectionLimits {
     pub pending_max: usize,
     /// Maximum bytes of unsent replies. At the limit, no further command begins. One reply may be longer.
     pub output_bytes_max: usize,
+    /// The length that is assumed for another node's reply to a read, until the connection has seen such replies.
+    pub unknown_reply_bytes: usize,
 }
 
 impl Default for ConnectionLimits {
     /// Allows 1,024 pending commands and 1 MiB of replies.
     fn default() -> ConnectionLimits {
-        ConnectionLimits { decoder: DecoderLimits::default(), pending_max: 1_024, output_bytes_max: 1 << 20 }
+        ConnectionLimits {
+            decoder: DecoderLimits::default(),
+            pending_max: 1_024,
+            output_bytes_max: 1 << 20,
+            unknown_reply_bytes: 0,
+        }
     }
 }
 
@@ -136,7 +147,7 @@ impl Connection {
                 output_read: 0,
                 is_due: false,
                 pending_bytes: 0,
-                pending_max: limits.pending_max,
+                meter: Meter::default(),
                 split: None,
                 scripts: ScriptSender::default(),
                 turn_us: 0,
@@ -287,12 +298,50 @@ impl Connection {
         &self.pipeline.session
     }
 
+    /// The client's side of the node's [budget](ringdove_core::flow).
+    #[inline]
+    pub fn meter(&mut self) -> &mut Meter {
+        &mut self.pipeline.meter
+    }
+
+    /// The connection's memory, as its meter reports it. The input of an unauthenticated client has a small limit of its own,
+    /// and must not take the room of other clients.
+    #[inline]
+    pub fn holdings(&self) -> Holdings {
+        let session: &Session = &self.pipeline.session;
+        Holdings {
+            input: if session.is_authenticated() { self.input_bytes() } else { 0 },
+            output: self.pipeline.reply_bytes(),
+            command: session.info.commands - session.queued().unwrap_or(0) as u64,
+            ..Holdings::default()
+        }
+    }
+
+    /// Whether the next command waits for room in the node's budget.
+    #[inline]
+    pub fn is_slowed(&self) -> bool {
+        self.pipeline.is_slowed()
+    }
+
+    /// The number of commands that wait for the reply to a single operation, and not for a key.
+    pub fn running(&self) -> usize {
+        self.pipeline.pending.iter().filter(|pending| matches!(pending.state, State::Waiting(_))).count()
+    }
+
+    /// The bytes of the commands that have not begun to run.
+    #[inline]
+    fn input_bytes(&self) -> usize {
+        self.input.len()
+            + self.large.as_ref().map_or(0, LargeInput::len)
+            + self.decoder.large_bytes()
+            + self.pipeline.session.queued_bytes()
+            + self.pipeline.split.as_deref().map_or(0, Split::bytes)
+    }
+
     /// The connection as CLIENT LIST shows it.
     pub fn info(&self) -> ClientInfo {
         ClientInfo {
-            input_bytes: self.input.len()
-                + self.large.as_ref().map_or(0, LargeInput::len)
-                + self.pipeline.session.queued_bytes(),
+            input_bytes: self.input_bytes(),
             output_bytes: self.pipeline.output_len() + self.pipeline.pending_bytes,
             queued: self.pipeline.session.queued(),
             is_blocked: self.pipeline.blocked().is_some(),
@@ -377,7 +426,11 @@ impl Connection {
             batch.prefetch(&mut lookups, host.backend());
             let (mut begun, mut start, mut lap) = (0, at, Lap::default());
             for command in &batch.commands {
-                if !pipeline.may_begin() || pipeline.holds_back(batch.args_of(command), host) {
+                let length: usize = at + command.end - start + pipeline.session.queued_bytes();
+                if !pipeline.is_open()
+                    || !pipeline.admits(length)
+                    || pipeline.holds_back(batch.args_of(command), host)
+                {
                     break;
                 }
                 lookups.prefetch(begun, host.backend());
@@ -394,7 +447,7 @@ impl Connection {
                     lap.note(begun, has_reply == Some(true));
                     if has_reply == Some(false) {
                         pipeline.save_prefix(&input[start..at + command.end]);
-                        pipeline.follow_load(host);
+                        pipeline.charge(length, command.spec, args.len());
                     }
                     if is_alone {
                         pipeline.end_lap(&mut lap, begun + 1, true, &batch, host);
@@ -423,7 +476,8 @@ impl Connection {
                 Stop::Full => {}
                 Stop::Unbatched(consumed) if pipeline.may_begin() => {
                     let args = decoder.args(&input[at..]);
-                    if pipeline.holds_back(&args, host) {
+                    let length: usize = consumed + decoder.large_bytes() + pipeline.session.queued_bytes();
+                    if !pipeline.admits(length) || pipeline.holds_back(&args, host) {
                         drop(args);
                         decoder.rewind();
                         break;
@@ -433,7 +487,7 @@ impl Connection {
                         if let Some(has_reply) = pipeline.begin(&args, None, None, host) {
                             if !has_reply {
                                 pipeline.save_prefix_of_args(&args);
-                                pipeline.follow_load(host);
+                                pipeline.charge(length, resolve(&args).ok(), args.len());
                             }
                             pipeline.end_call(&args, has_reply, host);
                         }
@@ -446,12 +500,18 @@ impl Connection {
                 Stop::Unbatched(_) => decoder.rewind(),
                 Stop::Incomplete(missing) => {
                     *needed = missing;
+                    if at < input.len() && trust == Trust::Authenticated {
+                        let received: usize =
+                            input.len() - at + decoder.large_bytes() + pipeline.session.queued_bytes();
+                        pipeline.meter.awaits(received + missing);
+                    }
                     break;
                 }
                 Stop::Invalid(error) => match decoder.take_excess() {
                     Some((consumed, rest)) => {
                         pipeline.translates_excess = is_olric_command(&input[at..]);
                         at += consumed;
+                        pipeline.meter.awaits(0);
                         *excess = Some(Box::new(rest));
                     }
                     None => {
@@ -526,8 +586,7 @@ struct Pipeline {
     /// `next - 1`.
     pending: VecDeque<Pending>,
     next: u64,
-    /// The current limit on the length of `pending`.
-    pending_max: usize,
+    meter: Meter,
     /// The number of the latest socket read. Commands with the same number were received together.
     read: u64,
     /// The number of the socket read whose command produced the last reply in `output`.
@@ -578,6 +637,7 @@ struct Pending {
     name: &'static str,
     begun_us: u64,
     prefix: PrefixRange,
+    charge: Charge,
 }
 
 #[derive(Debug)]
@@ -594,20 +654,63 @@ enum State {
 impl Pipeline {
     #[inline(always)]
     fn may_begin(&self) -> bool {
+        self.is_open() && !self.is_slowed()
+    }
+
+    /// Whether the connection's own state and limits allow another command.
+    #[inline(always)]
+    fn is_open(&self) -> bool {
         !self.closing
             && !self.is_barred()
             && !self.is_held
             && !self.publications.is_barring
             && self.turn_us < TURN_US
-            && self.pending.len() < self.pending_max
+            && self.pending.len() < self.limits.pending_max
+            && self.meter.expected_bytes() < EXPECTED_BYTES_MAX
             && self.output_len() + self.pending_bytes < self.limits.output_bytes_max
     }
 
-    /// Lets a crowded node slow the client down, so that the node need not refuse its commands.
-    #[inline]
-    fn follow_load(&mut self, host: &mut impl Host) {
-        self.pending_max =
-            if super::Backend::is_crowded(host.backend()) { 1 } else { self.limits.pending_max };
+    #[inline(always)]
+    fn is_slowed(&self) -> bool {
+        self.meter.is_slowed(self.reply_bytes())
+    }
+
+    /// Whether the node's budget has room for a command of this length, which includes the command's transaction so far.
+    #[inline(always)]
+    fn admits(&mut self, length: usize) -> bool {
+        self.meter.admits(length, self.reply_bytes())
+    }
+
+    /// Charges the command that has just become pending. A command that may wait without a limit is free.
+    #[inline(always)]
+    fn charge(&mut self, length: usize, spec: Option<&'static CommandSpec>, args: usize) {
+        let Some(pending) = self.pending.back_mut() else { return };
+        let parts: usize = match &pending.state {
+            State::Waiting(0) => 0,
+            State::Waiting(_) => return pending.charge = self.meter.charge(cost_of(length)),
+            State::Task(running) if running.runs_long() => return,
+            State::Task(running) => {
+                if matches!(running.task, Task::FanOut(_)) {
+                    args
+                } else {
+                    0
+                }
+            }
+            State::Ready(_) => return,
+        };
+        let is_read: bool = spec.is_some_and(|spec| spec.flags.has(Flags::READONLY));
+        let assumed_bytes: usize = if is_read { self.limits.unknown_reply_bytes } else { 0 };
+        pending.charge = self.meter.charge_with_reply(
+            cost_of(length) + parts * OPERATION_BYTES,
+            pending.name,
+            assumed_bytes,
+        );
+    }
+
+    /// The bytes of unsent replies. Messages that subscribers share are counted elsewhere.
+    #[inline(always)]
+    fn reply_bytes(&self) -> usize {
+        self.output_len() + self.pending_bytes - self.large_output.message_bytes()
     }
 
     /// The address to redirect the client to, if any. Only clients of database 0 are redirected.
@@ -693,6 +796,7 @@ impl Pipeline {
             name,
             begun_us,
             prefix: PrefixRange::default(),
+            charge: Charge::default(),
         });
         self.next += 1;
     }

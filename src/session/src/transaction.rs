@@ -237,12 +237,14 @@ impl Session {
     }
 
     /// The number of commands queued until EXEC; `None` outside a transaction.
+    #[inline]
     pub(crate) fn queued(&self) -> Option<usize> {
         let queued = || self.transaction.as_ref().map_or(0, |transaction| transaction.commands.len());
         self.is_in_transaction().then(queued)
     }
 
     /// The bytes of the queued commands.
+    #[inline]
     pub(crate) fn queued_bytes(&self) -> usize {
         self.transaction.as_ref().map_or(0, |transaction| transaction.commands.bytes())
     }

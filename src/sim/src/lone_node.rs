@@ -193,10 +193,6 @@ impl Node {
 }
 
 impl Backend for Node {
-    fn is_crowded(&self) -> bool {
-        self.engine.as_ref().is_some_and(|engine| engine.view().is_crowded())
-    }
-
     fn partition_count(&self) -> u16 {
         PARTITIONS
     }

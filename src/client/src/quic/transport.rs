@@ -16,6 +16,11 @@ use std::time::Duration;
 /// connection's window, so that the three streams of data together can't starve the control stream.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
+/// The windows with which a node accepts a connection, and which a nearby client keeps. The node has to buffer this much for a
+/// client that it slows down, and QUIC cannot take back a window that it has granted.
+const CLIENT_WINDOW_BYTES: u32 = 256 << 10;
+/// The rate that the windows of a distant client allow, in bytes per microsecond.
+const CLIENT_BYTES_PER_US: u128 = 250;
 /// The requested size of the socket buffers, because the default size loses packets even on loopback. The kernel may
 /// grant less.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
@@ -99,7 +104,7 @@ pub fn server_config(trust: &Trust, timeouts: Timeouts) -> Result<quinn::ServerC
     let tls = QuicServerConfig::try_from(trust.server_config()?)
         .map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(tls));
-    config.transport_config(transport_config(timeouts));
+    config.transport_config(config_with_window(timeouts, CLIENT_WINDOW_BYTES));
     // Limits for packets that arrive before a connection is accepted; the accept loop never lags for long.
     config.max_incoming(1_024);
     config.incoming_buffer_size(64 << 10);
@@ -114,7 +119,27 @@ pub fn client_config(tls: rustls::ClientConfig, timeouts: Timeouts) -> Result<qu
     Ok(config)
 }
 
+/// Gives an accepted connection the windows of a link between nodes.
+pub fn widen_for_node(connection: &quinn::Connection) {
+    set_windows(connection, CONNECTION_WINDOW_BYTES);
+}
+
+/// Gives an accepted connection the windows that a client needs at its distance.
+pub fn widen_for_client(connection: &quinn::Connection) {
+    let bytes: u128 = connection.min_rtt().as_micros() * CLIENT_BYTES_PER_US;
+    set_windows(connection, bytes.clamp(CLIENT_WINDOW_BYTES.into(), STREAM_WINDOW_BYTES.into()) as u32);
+}
+
+fn set_windows(connection: &quinn::Connection, bytes: u32) {
+    connection.set_receive_window(VarInt::from_u32(bytes));
+    connection.set_send_window(bytes.into());
+}
+
 pub fn transport_config(timeouts: Timeouts) -> Arc<TransportConfig> {
+    config_with_window(timeouts, CONNECTION_WINDOW_BYTES)
+}
+
+fn config_with_window(timeouts: Timeouts, window_bytes: u32) -> Arc<TransportConfig> {
     let mut mtu = MtuDiscoveryConfig::default();
     mtu.upper_bound(MTU_BYTES_MAX);
     let mut congestion = quinn::congestion::CubicConfig::default();
@@ -133,8 +158,8 @@ pub fn transport_config(timeouts: Timeouts) -> Arc<TransportConfig> {
         .keep_alive_interval(Some(timeouts.keep_alive))
         .initial_rtt(INITIAL_RTT)
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
-        .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))
-        .send_window(u64::from(CONNECTION_WINDOW_BYTES))
+        .receive_window(VarInt::from_u32(window_bytes))
+        .send_window(u64::from(window_bytes))
         .max_concurrent_uni_streams(VarInt::from_u32(UNI_STREAMS_MAX))
         .max_concurrent_bidi_streams(VarInt::from_u32(BIDI_STREAMS_MAX))
         .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_BYTES))

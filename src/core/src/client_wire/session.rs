@@ -15,6 +15,7 @@
 //! When `wants_input` returns false and the driver stops reading, QUIC's flow control stops the client.
 
 use super::frame::{self, FromNode, Outcome, Refusal, Request, ToNode, WireError};
+use crate::flow::{Charge, Holdings, Meter, cost_of};
 use crate::hashed_map::HashedMap;
 use crate::ids::{MapId, PartitionId};
 use crate::pubsub::Delivery;
@@ -76,6 +77,10 @@ pub trait ClientHost {
     fn blocks(&self, _request: &Request<'_>) -> bool {
         false
     }
+    /// The memory that the command which has just been submitted holds beyond its request.
+    fn held_bytes(&self) -> usize {
+        0
+    }
     /// Ends the wait of a blocking command, which still has to be completed.
     fn cancel(&mut self, _call_id: CallId) {}
     /// Finds or defines a map. The host then calls [`ClientSession::map_opened`] with `call_id`, or
@@ -113,12 +118,14 @@ pub struct ClientSession {
     held_back: bool,
     /// After a request was refused as too long, the number of its bytes that have yet to arrive and be skipped.
     refused_bytes: usize,
+    meter: Meter,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct InFlight {
     id: u64,
     bytes: usize,
+    charge: Charge,
 }
 
 impl ClientSession {
@@ -136,6 +143,7 @@ impl ClientSession {
             last_unconfirmed: None,
             held_back: false,
             refused_bytes: 0,
+            meter: Meter::default(),
         }
     }
 
@@ -228,6 +236,26 @@ impl ClientSession {
         self.in_flight.len()
     }
 
+    /// The number of operations in flight that do not wait for a key.
+    pub fn running(&self) -> usize {
+        self.in_flight.len() - self.blocked.len()
+    }
+
+    /// The client's side of the node's [budget](crate::flow).
+    pub fn meter(&mut self) -> &mut Meter {
+        &mut self.meter
+    }
+
+    /// The session's memory, as its meter reports it.
+    pub fn holdings(&self) -> Holdings {
+        Holdings {
+            input: self.input.len(),
+            output: self.output.len(),
+            command: self.next_call_id,
+            ..Holdings::default()
+        }
+    }
+
     /// The number of further operations that may be submitted.
     fn room(&self) -> usize {
         self.limits.in_flight_max.saturating_sub(self.in_flight.len() - self.blocked.len().min(BLOCKED_MAX))
@@ -237,6 +265,7 @@ impl ClientSession {
         self.room() > 0
             && self.in_flight_bytes < self.limits.in_flight_bytes_max
             && self.output.len() < self.limits.output_bytes_max
+            && !self.meter.is_slowed(self.output.len())
     }
 
     /// Submits the complete frames at the start of `input` until a limit is reached. Returns the number of bytes
@@ -245,8 +274,14 @@ impl ClientSession {
         let (mut taken, mut prefetched) = (0, 0);
         while self.is_below_limits() {
             let (frame, bytes) = match frame::split(&input[taken..], self.limits.frame_bytes_max) {
+                Ok(Some((_, bytes))) if !self.meter.admits(bytes, self.output.len()) => break,
                 Ok(Some(split)) => split,
-                Ok(None) => break,
+                Ok(None) => {
+                    self.meter.awaits(
+                        input[taken..].first_chunk().map_or(0, |&length| u32::from_le_bytes(length) as usize),
+                    );
+                    break;
+                }
                 Err(error) => match self.refuse_long(&input[taken..], error)? {
                     0 => break,
                     refused => {
@@ -280,13 +315,19 @@ impl ClientSession {
                     let (id, call_id) = (request.head.id, self.call_id());
                     let run = |reply: &mut Vec<u8>| host.submit(call_id, &request, reply);
                     if frame::respond(&mut self.output, id, run).is_none() {
-                        self.begin(call_id, id, bytes);
-                        self.blocked.extend(host.blocks(&request).then_some((id, call_id)));
+                        let blocks: bool = host.blocks(&request);
+                        self.begin(
+                            call_id,
+                            id,
+                            bytes,
+                            if blocks { 0 } else { cost_of(bytes) + host.held_bytes() },
+                        );
+                        self.blocked.extend(blocks.then_some((id, call_id)));
                     }
                 }
                 ToNode::OpenMap { id, name, defaults } => {
                     let call_id = self.call_id();
-                    self.begin(call_id, id, bytes);
+                    self.begin(call_id, id, bytes, cost_of(bytes));
                     host.open_map(call_id, name, defaults);
                 }
                 ToNode::TableRequest => self.view = Some(host.view()),
@@ -297,7 +338,7 @@ impl ClientSession {
                         Poll::Ready(Ok(())) => "+OK\r\n".to_owned(),
                         Poll::Ready(Err(error)) => format!("-{error}\r\n"),
                         Poll::Pending => {
-                            self.begin(call_id, id, bytes);
+                            self.begin(call_id, id, bytes, cost_of(bytes));
                             self.last_unconfirmed = Some(call_id);
                             continue;
                         }
@@ -357,14 +398,15 @@ impl ClientSession {
     }
 
     /// Notes an operation in progress.
-    fn begin(&mut self, call_id: CallId, id: u64, bytes: usize) {
-        self.in_flight.insert(call_id.0, InFlight { id, bytes });
+    fn begin(&mut self, call_id: CallId, id: u64, bytes: usize, cost: usize) {
+        self.in_flight.insert(call_id.0, InFlight { id, bytes, charge: self.meter.charge(cost) });
         self.in_flight_bytes += bytes;
     }
 
     fn finish(&mut self, call_id: CallId) -> Option<u64> {
         let done = self.in_flight.remove(&call_id.0)?;
         self.in_flight_bytes -= done.bytes;
+        self.meter.release(done.charge, 0);
         self.blocked.remove(&done.id);
         Some(done.id)
     }

@@ -1,7 +1,8 @@
 //! The subscriptions at this node.
 
 use super::{
-    Delivery, Kind, NAME_BYTES_MAX, Publication, SENTINEL_SUBSCRIPTIONS_MAX, SUBSCRIPTIONS_MAX, Topic, Topics,
+    Delivery, Kind, MessageMemory, NAME_BYTES_MAX, Publication, SENTINEL_SUBSCRIPTIONS_MAX,
+    SUBSCRIPTIONS_MAX, Topic, Topics,
 };
 
 use crate::glob::glob_matches;
@@ -40,6 +41,8 @@ pub struct Registry {
     /// The topics whose counts have changed since [`Registry::take_changes`]; `None` if nothing has changed.
     changed: Option<BTreeSet<Topic>>,
     has_sentinel_clients: bool,
+    /// Counts the messages that have been handed to subscribers.
+    pub memory: Arc<MessageMemory>,
 }
 
 type Listeners = [BTreeMap<Bytes, BTreeSet<u64>>; 3];
@@ -224,14 +227,14 @@ impl Registry {
     /// of deliveries. As in Redis, a connection receives the message once for its channel subscription and once for
     /// each matching pattern.
     pub fn publish(&self, publication: &Publication<'_>, deliver: impl FnMut(u64, Arc<Delivery>)) -> u64 {
-        if self.is_empty() { 0 } else { deliver_to(&self.listeners, publication, deliver) }
+        if self.is_empty() { 0 } else { deliver_to(&self.memory, &self.listeners, publication, deliver) }
     }
 
     /// Like [`Registry::publish`], for an event of Sentinel. An application that subscribes to `*` expects only its own
     /// messages, so its patterns match such an event only if the cluster has clients of Sentinel.
     pub fn announce(&self, event: &Publication<'_>, mut deliver: impl FnMut(u64, Arc<Delivery>)) {
-        deliver_to(&self.sentinel_listeners, event, &mut deliver);
-        deliver_to(&self.listeners, event, |sink, delivery| {
+        deliver_to(&self.memory, &self.sentinel_listeners, event, &mut deliver);
+        deliver_to(&self.memory, &self.listeners, event, |sink, delivery| {
             if delivery.kind == Kind::Channel || self.has_sentinel_clients {
                 deliver(sink, delivery);
             }
@@ -240,6 +243,7 @@ impl Registry {
 }
 
 fn deliver_to(
+    memory: &Arc<MessageMemory>,
     listeners: &Listeners,
     publication: &Publication<'_>,
     mut deliver: impl FnMut(u64, Arc<Delivery>),
@@ -249,10 +253,13 @@ fn deliver_to(
     // Copy the channel and the payload at most once, and only if there is a subscriber.
     let mut shared = None;
     let mut hand = |kind, pattern: Option<&Bytes>, sinks: &BTreeSet<u64>| {
-        let (channel, payload) = shared
-            .get_or_insert_with(|| (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(payload)))
+        let (channel, payload, held) = shared
+            .get_or_insert_with(|| {
+                let held = Arc::new(memory.hold(Delivery::OVERHEAD_BYTES + channel.len() + payload.len()));
+                (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(payload), held)
+            })
             .clone();
-        let delivery = Arc::new(Delivery { kind, pattern: pattern.cloned(), channel, payload });
+        let delivery = Arc::new(Delivery { kind, pattern: pattern.cloned(), channel, payload, held });
         sinks.iter().for_each(|&sink| deliver(sink, delivery.clone()));
         receivers += sinks.len() as u64;
     };

@@ -398,6 +398,12 @@ impl Decoder {
         &self.large
     }
 
+    /// The total length of the [large](Decoder::large) arguments.
+    #[inline]
+    pub fn large_bytes(&self) -> usize {
+        self.large_bytes
+    }
+
     /// Discards the decoded state, so that the current command is decoded again from its start. A complete command with
     /// large values can't be parsed again, because these values aren't in the buffer; the next `decode` returns it from
     /// the saved state instead.

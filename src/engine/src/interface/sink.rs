@@ -186,10 +186,6 @@ impl Backend for EngineSink<'_> {
         })
     }
 
-    fn is_crowded(&self) -> bool {
-        self.engine.view().is_crowded()
-    }
-
     fn users_state(&self) -> ringdove_session::UsersState {
         self.engine.view().users_state()
     }

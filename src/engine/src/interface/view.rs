@@ -155,11 +155,6 @@ impl<'a> EngineView<'a> {
     pub fn waiting(&self) -> usize {
         self.node.ops.pending()
     }
-    /// Whether half of the room for waiting operations is taken. The other half is for connections that have none.
-    #[inline]
-    pub fn is_crowded(&self) -> bool {
-        self.node.ops.pending() > self.node.cx.view.config.waiting_max / 2
-    }
     /// Whether a majority of the members answers, if this cluster needs one.
     pub fn sees_majority(&self) -> bool {
         self.node.cx.view.sees_majority()

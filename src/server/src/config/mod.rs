@@ -59,6 +59,7 @@ pub use self::{
 pub use crate::journal::SyncPolicy;
 use crate::process;
 use ringdove_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use ringdove_core::pubsub::SUBSCRIBER_BYTES_DEFAULT;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_core::text;
 use ringdove_engine::config::EngineConfig;
@@ -71,6 +72,7 @@ use std::time::Duration;
 
 /// The smallest limit on memory that is accepted, in bytes: a smaller one is most likely a forgotten unit.
 const MEMORY_BYTES_MIN: u64 = 1 << 20;
+const WORK_BYTES_DEFAULT: u64 = 32 << 20;
 
 /// The longest idle time that TCP keepalive supports on Linux, in seconds.
 const KEEPALIVE_S_MAX: u64 = 32_767;
@@ -121,6 +123,11 @@ pub struct NodeConfig {
     /// Memory for the pipelined commands of all Redis clients that don't read their replies yet, in bytes. With `None`,
     /// the limit depends on the machine's memory.
     pub pipeline_bytes_max: Option<u64>,
+    /// Memory for the commands and replies in progress, in bytes; at least 1 MiB. When that memory is in use, the node slows
+    /// its heaviest clients down.
+    pub work_bytes_max: u64,
+    /// The bytes of unread messages beyond which a subscriber is disconnected; at least 1 MiB.
+    pub subscriber_bytes_max: u64,
     /// The keys of the settings that a flag, a variable or the file has given.
     #[doc(hidden)]
     pub given_keys: Vec<&'static str>,
@@ -261,6 +268,8 @@ impl Default for NodeConfig {
             idle_timeout: Duration::ZERO,
             tcp_keepalive: Duration::from_secs(300),
             pipeline_bytes_max: None,
+            work_bytes_max: WORK_BYTES_DEFAULT,
+            subscriber_bytes_max: SUBSCRIBER_BYTES_DEFAULT as u64,
             given_keys: Vec::new(),
             credentials: Credentials::Development,
             require_pass: None,
@@ -395,6 +404,10 @@ impl NodeConfig {
             idle_timeout: given.idle_timeout.map_or(default.idle_timeout, Duration::from),
             tcp_keepalive: given.tcp_keepalive.map_or(default.tcp_keepalive, Duration::from),
             pipeline_bytes_max: given.max_pipeline_size.map(|size| size.0),
+            work_bytes_max: given.max_work_memory.map_or(WORK_BYTES_DEFAULT, |size| size.0),
+            subscriber_bytes_max: given
+                .max_subscriber_buffer
+                .map_or(SUBSCRIBER_BYTES_DEFAULT as u64, |size| size.0),
             seeds: given.seed.unwrap_or_default(),
             cluster_name: given.cluster.map(|name| name.0),
             expected_nodes: given.expect_nodes.map(|n| n.0 as u16),
@@ -547,11 +560,14 @@ impl NodeConfig {
         if self.tcp_keepalive.as_secs() > KEEPALIVE_S_MAX {
             return conflict("tcp_keepalive", format!("must be at most {KEEPALIVE_S_MAX} seconds"));
         }
-        if let Some(bytes) = self.pipeline_bytes_max.filter(|bytes| *bytes < MEMORY_BYTES_MIN) {
-            return conflict(
-                "max_pipeline_size",
-                format!("{bytes} bytes is less than 1 MiB; was a unit forgotten?"),
-            );
+        for (key, bytes) in [
+            ("max_pipeline_size", self.pipeline_bytes_max),
+            ("max_work_memory", Some(self.work_bytes_max)),
+            ("max_subscriber_buffer", Some(self.subscriber_bytes_max)),
+        ] {
+            if let Some(bytes) = bytes.filter(|bytes| *bytes < MEMORY_BYTES_MIN) {
+                return conflict(key, format!("{bytes} bytes is less than 1 MiB; was a unit forgotten?"));
+            }
         }
         if self.memory_bytes_max > ARENA_BYTES_MAX {
             return conflict(

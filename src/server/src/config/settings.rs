@@ -316,6 +316,13 @@ settings! {
         /// of the machine's or container's memory, from 64mb to 1gb]
         #[arg(long, value_name = "SIZE", help_heading = "Clients")]
         max_pipeline_size: ByteSize,
+        /// Memory for the commands and replies in progress. When that memory is in use, the node slows its heaviest clients
+        /// down [default: 32mb]
+        #[arg(long, value_name = "SIZE", help_heading = "Clients")]
+        max_work_memory: ByteSize,
+        /// Disconnect a subscriber whose unread messages exceed this size [default: 32mb]
+        #[arg(long, value_name = "SIZE", help_heading = "Clients")]
+        max_subscriber_buffer: ByteSize,
         /// The kind of server that INFO, HELLO and CLUSTER describe: `cluster` or `standalone`. Some clients refuse
         /// SELECT and commands on several slots if they are told that they talk to a cluster [default: cluster, or
         /// standalone with --standalone]

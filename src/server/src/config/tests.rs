@@ -130,6 +130,8 @@ fn every_setting_can_come_from_every_source() {
         ("idle-timeout", "5m"),
         ("tcp-keepalive", "60s"),
         ("max-pipeline-size", "1gb"),
+        ("max-work-memory", "1gb"),
+        ("max-subscriber-buffer", "1gb"),
         ("secret-file", secret),
         ("require-pass-file", secret),
         ("acl-file", users.path().to_str().unwrap()),

@@ -85,7 +85,7 @@ const PARAMETERS: &[(&str, &str, Values)] = &[
     (
         "maxmemory-clients",
         "0",
-        Values::Fixed("the buffers of clients have fixed limits; see --max-pipeline-size"),
+        Values::Fixed("use --max-work-memory, --max-pipeline-size and --max-subscriber-buffer"),
     ),
     ("min-replicas-to-write", "0", Values::Fixed("use min-copies, which counts the primary too")),
     ("protected-mode", "no", Values::Fixed("set a password, or listen on a loopback address")),

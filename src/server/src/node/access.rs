@@ -341,12 +341,6 @@ impl Backend for Access<'_> {
         submitted
     }
 
-    #[inline]
-    fn is_crowded(&self) -> bool {
-        // An operation that has run in a lane does not wait at the node.
-        self.locks.borrow().node.as_ref().is_some_and(|guard| guard.locked.engine.view().is_crowded())
-    }
-
     fn prefetch(&self, keys: &[(PartitionId, u64)], writes: bool) {
         let Some(lanes) = self.lanes_for_prefetch() else {
             return self.engine().view().prefetch(keys, writes);

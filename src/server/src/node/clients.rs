@@ -3,18 +3,23 @@
 
 use super::NodeCore;
 use super::access::Access;
+use super::budget::Account;
+use super::client_stream::{ClientWindows, Unsent, send_all};
 use super::closing::Closing;
 use super::leave_waiter::LeaveWaiter;
 use super::reply_queue::ReplyQueue;
 use super::status_requests::StatusRequests;
 use crate::admin_http::AdminSource;
+use futures_util::future::OptionFuture;
 use ringdove_client::quic::ClientConnection;
-use ringdove_commands::command::{Flags, resolve};
+use ringdove_commands::command::{Flags, Route, resolve};
+use ringdove_commands::op::Submitted;
 use ringdove_core::client_wire::frame::OFFLINE;
 use ringdove_core::client_wire::view::ZONE_REQUEST;
 use ringdove_core::client_wire::{
     CallId, ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, RequestHead, SessionLimits,
 };
+use ringdove_core::flow::{Holdings, OPERATION_BYTES};
 use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::Kind;
@@ -59,6 +64,13 @@ async fn serve(
     tracing::debug!(%addr, name = %hello.name, "client connected");
     let sink = ReplyQueue::new();
     let number = core.open_sink(sink.clone());
+    let woken: Arc<ReplyQueue> = sink.clone();
+    let account: Account = core.budget().open(move || woken.wake.notify());
+    let settle = |session: &mut ClientSession| {
+        let holdings: Holdings = session.holdings();
+        account.settle(session.meter(), holdings);
+    };
+    let mut windows = ClientWindows::new(connection.clone(), core.budget().clone());
     let mut tables = core.tables();
     let first_view = view_of(&tables.borrow_and_update(), None);
     let mut zone: Option<String> = None;
@@ -72,7 +84,7 @@ async fn serve(
     let (mut summary, mut has_changed) = (core.summary(), false);
     let result = loop {
         if sink.messages().has_overflowed() {
-            tracing::warn!(%addr, "closed a client that doesn't read the messages of its subscriptions");
+            tracing::warn!(%addr, "closed a client whose unread messages exceed --max-subscriber-buffer");
             break Ok(());
         }
         if status_requests.is_awaited() {
@@ -83,16 +95,21 @@ async fn serve(
             if core.commit(std::mem::take(&mut has_changed)).await.is_err() {
                 break Ok(());
             }
-            let is_sent = tokio::select! {
-                sent = send.write_all(&out) => sent.is_ok(),
-                () = sink.overflow() => {
-                    tracing::warn!(%addr, "closed a client that doesn't read the messages of its subscriptions");
-                    false
+            windows.note(out.len(), calls.is_observer());
+            match send_all(&mut send, &out, &sink, &mut session, &account).await {
+                Ok(()) => settle(&mut session),
+                Err(Unsent::Overflow) => continue,
+                Err(Unsent::Lost) => break Ok(()),
+                Err(Unsent::Stalled) => {
+                    core.budget().note_obstruction(addr);
+                    break Ok(());
                 }
-            };
-            if !is_sent {
-                break Ok(());
             }
+            ringdove_core::frame::empty(&mut out);
+        }
+        if session.wants_input() && session.meter().is_obstructive() {
+            core.budget().note_obstruction(addr);
+            break Ok(());
         }
         if calls.is_closing() && session.in_flight() == 0 && !leave_waiter.has_answered() {
             // Closing the connection would discard the replies that the client has not received yet.
@@ -102,6 +119,7 @@ async fn serve(
             break Ok(());
         }
         let has_messages_due = sink.messages().bytes() > 0 && session.takes_messages();
+        let patience = session.meter().patience_us().map(|us| tokio::time::sleep(Duration::from_micros(us)));
         let chunk;
         let input: &[u8];
         tokio::select! {
@@ -113,6 +131,7 @@ async fn serve(
                 _ => break Ok(()),
             },
             () = sink.wake() => input = &[],
+            Some(()) = OptionFuture::from(patience) => input = &[],
             () = std::future::ready(()), if session.is_behind() || has_messages_due => input = &[],
             () = std::future::ready(()), if status_requests.is_awaited() => continue,
             () = closing.begun(), if !calls.is_closing() => {
@@ -148,6 +167,12 @@ async fn serve(
                 input = &[];
             }
         }
+        windows.note(input.len(), calls.is_observer());
+        // The writes that fill the budget may be waiting for an observer to end its pause.
+        if calls.is_observer() || calls.is_closing() {
+            session.meter().exempt();
+        }
+        account.offer(session.meter());
         let maps_awaited = maps.0.len();
         let received = {
             let mut host = Host {
@@ -157,6 +182,7 @@ async fn serve(
                 status_requests: &mut status_requests,
                 zone: &mut zone,
                 denied: Vec::new(),
+                held_bytes: 0,
                 core: &core,
                 access: core.access(&mut summary, number),
             };
@@ -184,6 +210,7 @@ async fn serve(
             has_changed |= host.access.finish();
             received
         };
+        settle(&mut session);
         if maps.0.len() < maps_awaited && core.wait_all_synced().await.is_err() {
             break Ok(());
         }
@@ -197,11 +224,17 @@ async fn serve(
             engine.abandon_writes(now);
         }
     });
-    core.close_sink(number);
     if let Err(error) = &result {
         tracing::warn!(%addr, %error, "closed a client after a protocol error");
     }
     ClientConnection::hang_up(&connection, if result.is_ok() { "done" } else { "protocol error" });
+    drop((closing, leave_waiter));
+    session.meter().awaits(0);
+    account.settle(session.meter(), Holdings::default());
+    if session.meter().is_reported() {
+        sink.replies.outlast(&sink.wake, session.running()).await;
+    }
+    core.close_sink(number);
 }
 
 const ZONE_BYTES_MAX: usize = 1_024;
@@ -260,6 +293,8 @@ struct Host<'a> {
     zone: &'a mut Option<String>,
     /// The requests for new maps that the client's user may not make, with their error replies.
     denied: Vec<(CallId, String)>,
+    /// See [`ClientHost::held_bytes`].
+    held_bytes: usize,
     core: &'a NodeCore,
     access: Access<'a>,
 }
@@ -325,7 +360,13 @@ impl ClientHost for Host<'_> {
         }
         let reply_at = reply.len();
         let call = Call { number: request_id.0, map, exactly_once, args: &request.args };
-        let op_outcome = self.calls.submit(&call, &mut self.access, reply).outcome()?;
+        let submitted: Submitted = self.calls.submit(&call, &mut self.access, reply);
+        if let Submitted::Pending(bytes) = submitted {
+            let has_parts: bool =
+                bytes == 0 && resolve(call.args).is_ok_and(|spec| matches!(spec.route, Route::PerKey(_)));
+            self.held_bytes = if has_parts { call.args.len() * OPERATION_BYTES } else { bytes };
+        }
+        let op_outcome = submitted.outcome()?;
         let outcome = outcome_of(op_outcome, self.calls);
         if outcome != Outcome::Ok {
             let text = self.payload(outcome, &reply[reply_at..]).to_vec();
@@ -337,6 +378,10 @@ impl ClientHost for Host<'_> {
 
     fn blocks(&self, request: &Request<'_>) -> bool {
         resolve(&request.args).is_ok_and(|spec| spec.flags.has(Flags::BLOCKING))
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.held_bytes
     }
 
     fn cancel(&mut self, call_id: CallId) {

@@ -9,6 +9,7 @@
 //! **Invariant:** once [`Direct::close`] has returned, no call is running, no call can begin, and the seats hold no
 //! reference to the node.
 
+use super::budget::{Account, Budget};
 use super::reply_queue::ReplyQueue;
 use super::{NodeCore, ReplySink};
 use crate::handoff::{Cached, Padded};
@@ -18,6 +19,7 @@ use ringdove_commands::command::{
 };
 use ringdove_commands::op::{Op, ReplyBytes, Submitted};
 use ringdove_core::database::Spread;
+use ringdove_core::flow::{Charge, Holdings, Meter, cost_of};
 use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::pubsub::Delivery;
@@ -83,11 +85,19 @@ struct Seat {
 }
 
 /// Receives the replies for all handles of an embedded node.
-#[derive(Default)]
 pub(crate) struct EmbeddedSink {
     /// The replies to the operations that the node's thread has submitted.
     pub(crate) queue: ReplyQueue,
-    pending: Mutex<HashMap<u64, Meeting>>,
+    pending: Mutex<Pending>,
+    /// Counts the pending operations. They never wait for the budget, because [`Direct::run`] declines writes once it is spent.
+    account: Account,
+}
+
+/// The operations that have run on their callers' threads, and wait for other replicas.
+#[derive(Default)]
+struct Pending {
+    meetings: HashMap<u64, (Meeting, Charge)>,
+    meter: Meter,
 }
 
 /// The party that came first for a pending operation. The reply can overtake the caller, who has already left the lane.
@@ -97,28 +107,42 @@ enum Meeting {
 }
 
 impl EmbeddedSink {
-    fn meet(&self, number: u64, party: Meeting) {
+    pub(crate) fn new(budget: &Arc<Budget>) -> EmbeddedSink {
+        EmbeddedSink { queue: ReplyQueue::default(), pending: Mutex::default(), account: budget.open(|| ()) }
+    }
+
+    /// Pairs a caller with its reply. The party that comes first is charged `cost` meanwhile.
+    fn meet(&self, number: u64, party: Meeting, cost: usize) {
         let mut pending = self.pending.lock();
-        match (pending.remove(&number), party) {
-            (Some(Meeting::Caller(caller)), Meeting::Reply(reply))
-            | (Some(Meeting::Reply(reply)), Meeting::Caller(caller)) => {
-                drop(pending);
-                let _gave_up = caller.send(reply);
+        let Pending { meetings, meter } = &mut *pending;
+        let met = match (meetings.remove(&number), party) {
+            (Some((Meeting::Caller(caller), charge)), Meeting::Reply(reply))
+            | (Some((Meeting::Reply(reply), charge)), Meeting::Caller(caller)) => {
+                meter.release(charge, 0);
+                Some((caller, reply))
             }
-            (_, party) => drop(pending.insert(number, party)),
+            (_, party) => {
+                meetings.insert(number, (party, meter.charge(cost)));
+                None
+            }
+        };
+        self.account.settle(meter, Holdings::default());
+        drop(pending);
+        if let Some((caller, reply)) = met {
+            let _gave_up = caller.send(reply);
         }
     }
 
     /// Tells the callers of all pending operations that no reply will come.
     pub(crate) fn abandon(&self) {
-        let _abandoned = std::mem::take(&mut *self.pending.lock());
+        let _abandoned = std::mem::take(&mut self.pending.lock().meetings);
     }
 }
 
 impl ReplySink for EmbeddedSink {
     fn complete(&self, number: u64, reply: ReplyBytes) {
         match number >> DIRECT_SHIFT {
-            DIRECT => self.meet(number, Meeting::Reply(reply)),
+            DIRECT => self.meet(number, Meeting::Reply(reply), 0),
             _ => self.queue.complete(number, reply),
         }
     }
@@ -196,6 +220,9 @@ impl Seat {
         if core.keeps_data() && (spec.is_write() || !core.is_committed()) {
             return None;
         }
+        if spec.is_write() && core.budget().free_bytes() == 0 {
+            return None;
+        }
         core.0.summary.refresh(&mut self.summary);
         let (summary, reading) = (self.summary.get(), core.0.clock.now());
         let oversight = summary.oversight(summary.cluster_now(reading));
@@ -223,7 +250,7 @@ impl Seat {
         let submitted = self.submit(Op::new(spec, partition, map, PROTO, args), spread, reading, out)?;
         Some(match submitted.outcome() {
             Some(outcome) => self.done(outcome),
-            None => Ran::Pending(self.await_reply()),
+            None => Ran::Pending(self.await_reply(args)),
         })
     }
 
@@ -254,9 +281,13 @@ impl Seat {
 
     /// Returns the receiver for the reply to the operation that was submitted last.
     #[inline(never)]
-    fn await_reply(&mut self) -> oneshot::Receiver<ReplyBytes> {
+    fn await_reply(&mut self, args: &[&[u8]]) -> oneshot::Receiver<ReplyBytes> {
         let (caller, reply) = oneshot::channel();
-        self.sink.meet(self.next.number, Meeting::Caller(caller));
+        self.sink.meet(
+            self.next.number,
+            Meeting::Caller(caller),
+            cost_of(args.iter().map(|arg| arg.len()).sum()),
+        );
         self.next.number += SEATS as u64;
         reply
     }
@@ -287,7 +318,7 @@ impl Seat {
             let submitted =
                 self.submit(Op::new(spec, partition, spread.map, PROTO, args), spread, reading, out)?;
             if submitted.outcome().is_none() {
-                drop(self.await_reply());
+                drop(self.await_reply(args));
             }
             (submitted == Submitted::Done).then_some(())
         };
@@ -311,19 +342,20 @@ mod tests {
 
     #[test]
     fn a_reply_reaches_its_caller_whichever_of_them_comes_first() {
-        let sink = EmbeddedSink::default();
+        let budget = Arc::new(Budget::new(1 << 20, crate::clock::Clock::default()));
+        let sink = EmbeddedSink::new(&budget);
         let (numbers, reply) =
             ([1, 2, 3].map(|low| DIRECT << DIRECT_SHIFT | low), ReplyBytes::from_slice(b":1\r\n"));
         sink.complete(numbers[0], reply.clone());
         let [mut early, mut late, mut never] = numbers.map(|number| {
             let (caller, receiver) = oneshot::channel();
-            sink.meet(number, Meeting::Caller(caller));
+            sink.meet(number, Meeting::Caller(caller), 100_000);
             receiver
         });
         sink.complete(numbers[1], reply.clone());
         sink.complete(3, reply.clone());
         assert_eq!((early.try_recv(), late.try_recv()), (Ok(reply.clone()), Ok(reply.clone())));
-        assert_eq!((sink.queue.next(), sink.pending.lock().len()), (Some((3, reply)), 1));
+        assert_eq!((sink.queue.next(), budget.usage().used_bytes), (Some((3, reply)), 100_000));
         sink.abandon();
         assert_eq!(never.try_recv(), Err(oneshot::error::TryRecvError::Closed));
     }

@@ -1,20 +1,26 @@
 //! The bounded queue of pub/sub messages that have not yet been sent to a connection.
 
 use parking_lot::Mutex;
-use ringdove_core::pubsub::Delivery;
+use ringdove_core::pubsub::{Delivery, HeldBytes};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-/// Maximum bytes queued for one connection. Beyond this limit the connection is closed, as Redis does with slow
-/// subscribers. An empty queue accepts a message of any size.
-const BYTES_MAX: usize = 32 << 20;
+/// An empty queue keeps its memory if it has room for no more messages than this.
+const RETAINED_MAX: usize = 256;
+
+#[derive(Default)]
+struct Queue {
+    messages: VecDeque<Arc<Delivery>>,
+    /// Counts the queue's own memory.
+    held: Option<HeldBytes>,
+}
 
 /// The messages that wait for one connection.
 #[derive(Default)]
 pub struct Messages {
-    waiting: Mutex<VecDeque<Arc<Delivery>>>,
+    waiting: Mutex<Queue>,
     /// This field and the next one change only while `waiting` is locked.
     bytes: AtomicUsize,
     has_overflowed: AtomicBool,
@@ -22,21 +28,26 @@ pub struct Messages {
 
 impl Messages {
     /// Queues a message. Returns false if the queue overflows; in that case all queued messages and all later ones are
-    /// dropped.
+    /// dropped. An empty queue accepts a message of any size.
     pub fn push(&self, message: Arc<Delivery>) -> bool {
         let mut waiting = self.waiting.lock();
         if self.has_overflowed.load(Relaxed) {
             return false;
         }
         let bytes = self.bytes.load(Relaxed);
-        if bytes > 0 && bytes + message.bytes() > BYTES_MAX {
+        if bytes > 0 && bytes + message.bytes() > message.held.memory().subscriber_bytes_max() {
             self.has_overflowed.store(true, Relaxed);
-            *waiting = VecDeque::new();
+            *waiting = Queue::default();
             self.bytes.store(0, Relaxed);
             return false;
         }
         self.bytes.store(bytes + message.bytes(), Relaxed);
-        waiting.push_back(message);
+        let Queue { messages, held } = &mut *waiting;
+        if messages.len() == messages.capacity() {
+            messages.reserve(1);
+            *held = Some(message.held.memory().hold(messages.capacity() * size_of_val(&message)));
+        }
+        messages.push_back(message);
         true
     }
 
@@ -46,7 +57,10 @@ impl Messages {
             return None;
         }
         let mut waiting = self.waiting.lock();
-        let next = waiting.pop_front()?;
+        let next = waiting.messages.pop_front()?;
+        if waiting.messages.is_empty() && waiting.messages.capacity() > RETAINED_MAX {
+            *waiting = Queue::default();
+        }
         self.bytes.store(self.bytes.load(Relaxed) - next.bytes(), Relaxed);
         Some(next)
     }
@@ -65,15 +79,38 @@ impl Messages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::Bytes;
-    use ringdove_core::pubsub::Kind;
+    use ringdove_core::pubsub::{Kind, MessageMemory, Publication, Registry};
+
+    const BYTES_MAX: usize = 1 << 20;
+
+    fn message_in(memory: &Arc<MessageMemory>, bytes: usize) -> Arc<Delivery> {
+        let (mut registry, mut message) = (Registry::default(), None);
+        registry.memory = memory.clone();
+        registry.subscribe(1, Kind::Channel, b"news");
+        let publication = Publication { sharded: false, channel: b"news", payload: &vec![0; bytes] };
+        registry.publish(&publication, |_, delivery| message = Some(delivery));
+        message.expect("a subscriber")
+    }
+
+    #[test]
+    fn a_shared_message_counts_once_and_separate_messages_are_bounded() {
+        let memory = Arc::new(MessageMemory::new(BYTES_MAX));
+        let queues = [(); 100].map(|()| Messages::default());
+        for _ in 0..5 {
+            let shared = message_in(&memory, 100_000);
+            assert!(queues.iter().all(|queue| queue.push(shared.clone())));
+        }
+        assert!((500_000..520_000).contains(&memory.bytes()) && !memory.is_scarce());
+        let accepted = queues.iter().filter(|queue| queue.push(message_in(&memory, 400_000))).count();
+        assert!(accepted >= 16 && memory.is_scarce() && memory.bytes() <= 8 * BYTES_MAX);
+        drop(queues);
+        assert_eq!(memory.bytes(), 0);
+    }
 
     #[test]
     fn an_overflow_drops_all_messages() {
-        let message = |bytes| {
-            let payload = Bytes::from(vec![0; bytes]);
-            Arc::new(Delivery { kind: Kind::Channel, pattern: None, channel: Bytes::new(), payload })
-        };
+        let memory = Arc::new(MessageMemory::new(BYTES_MAX));
+        let message = |bytes| message_in(&memory, bytes);
         let messages = Messages::default();
         assert!(messages.push(message(BYTES_MAX * 2)), "one may be longer");
         assert!(messages.next().is_some() && messages.bytes() == 0);

@@ -8,13 +8,14 @@
 //! - `workers`: the tasks that replicate in the lanes, on all of those threads.
 //! - `lock`: the node lock, which protects the engine and the journal.
 //! - [`access`]: how the commands of a client reach a lane or the engine.
+//! - [`budget`]: the memory for work in progress, which all clients share.
 //! - [`serve`]: startup, sockets and graceful shutdown. `seeds` finds the cluster to join, and `closing` waits for the
 //!   last replies to calls.
 //! - [`links`]: passes events from the QUIC mesh to the engine.
 //! - [`resp`]: connections of Redis clients. It uses `handshakes` for TLS, `requests` to read ahead for slow clients,
 //!   and `messages` to queue messages for subscribers.
 //! - [`clients`]: connections of QUIC clients. It uses [`leave_waiter`] to report that the node has left the cluster, and
-//!   `offline` to report partitions that stay offline.
+//!   `offline` to report partitions that stay offline. `client_stream` bounds the memory of their streams.
 //! - [`reply_queue`]: queues replies and messages until a connection takes them.
 //! - `surveys`: waits for the answers of other members, also for those of level 4.
 //! - `direct`: runs the calls of an embedding program on the caller's thread.
@@ -31,7 +32,9 @@
 pub mod access;
 pub mod admin;
 mod advertise;
+pub mod budget;
 pub mod certificates;
+mod client_stream;
 pub mod clients;
 pub(crate) mod closing;
 mod computations;
@@ -69,13 +72,14 @@ use crate::journal::replay_progress::ReplayProgress;
 use crate::quic::Mesh;
 use crate::raft::Loaded;
 use crate::turn::Turn;
+use budget::Budget;
 use lock::{Locked, Purpose};
 use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::clients::{ConnectionId, Query};
 use ringdove_core::ids::{Incarnation, VoterId};
 use ringdove_core::outcome::RequestId;
-use ringdove_core::pubsub::Delivery;
+use ringdove_core::pubsub::{Delivery, MessageMemory};
 use ringdove_core::table::{Table, TableEntry};
 use ringdove_core::time::Now;
 use ringdove_engine::interface::{Engine, EngineView, Summary};
@@ -126,6 +130,8 @@ struct Shared {
     summary: Published<Summary>,
     clock: Clock,
     threads: Threads,
+    budget: Arc<Budget>,
+    message_memory: Arc<MessageMemory>,
     jobs: jobs::Jobs,
     cpu: cpu::CpuTimes,
     flush: Padded<Wake>,
@@ -185,7 +191,13 @@ pub enum LogOrder {
 
 impl NodeCore {
     /// Wraps an engine. With `shares_lanes`, threads can run operations in different lanes at the same time.
-    pub fn new(mut engine: Engine, clock: Clock, threads: Threads, shares_lanes: bool) -> (NodeCore, Orders) {
+    pub fn new(
+        mut engine: Engine,
+        clock: Clock,
+        threads: Threads,
+        budget: Budget,
+        shares_lanes: bool,
+    ) -> (NodeCore, Orders) {
         let (log_orders, log) = mpsc::unbounded_channel();
         let (queries, asked) = mpsc::unbounded_channel();
         let lanes = shares_lanes
@@ -198,6 +210,8 @@ impl NodeCore {
             summary: Published::new(engine.summary()),
             clock,
             threads,
+            budget: Arc::new(budget),
+            message_memory: engine.view().registry().memory.clone(),
             jobs: jobs::Jobs::default(),
             cpu: cpu::CpuTimes::default(),
             flush: Padded::default(),
@@ -242,6 +256,17 @@ impl NodeCore {
     /// The threads that serve clients.
     pub fn threads(&self) -> &Threads {
         &self.0.threads
+    }
+
+    /// The budget for work in progress.
+    #[inline]
+    pub fn budget(&self) -> &Arc<Budget> {
+        &self.0.budget
+    }
+
+    /// The memory of the messages that wait for subscribers.
+    pub fn message_memory(&self) -> &MessageMemory {
+        &self.0.message_memory
     }
 
     /// This machine's clocks. The wall clock is not the cluster's time.

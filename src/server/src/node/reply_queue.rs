@@ -6,11 +6,13 @@ use super::messages::Messages;
 use crate::handoff::Wake;
 use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
+use ringdove_core::flow::Holdings;
 use ringdove_core::pubsub::Delivery;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 /// The replies that wait for one client, each with the number of its operation. A reader that finds none takes no lock,
 /// so it may miss a reply that has just arrived. The writer must therefore wake the reader afterwards.
@@ -39,6 +41,28 @@ impl Replies {
         waiting.pop_front()
     }
 
+    /// Adds these replies to the holdings of a client that does not read, and has `running` commands.
+    pub(super) fn unread_with(&self, holdings: Holdings, running: usize) -> Holdings {
+        let waiting = self.waiting.lock();
+        let output: usize = holdings.output + waiting.iter().map(|(_, reply)| reply.len()).sum::<usize>();
+        Holdings { output, is_unread: true, is_answered: waiting.len() >= running, ..holdings }
+    }
+
+    /// Waits for the replies to the `running` commands of a client that has gone, and drops those replies. The commands stay
+    /// charged meanwhile, or clients could exceed the budget by giving up and connecting again.
+    pub(super) async fn outlast(&self, wake: &Wake, running: usize) {
+        /// Longer than the default timeout of operations.
+        const WAIT_MAX: Duration = Duration::from_secs(10);
+        let replied = async {
+            for _ in 0..running {
+                while self.next().is_none() {
+                    wake.notified().await;
+                }
+            }
+        };
+        let _still_running = tokio::time::timeout(WAIT_MAX, replied).await;
+    }
+
     /// Moves all replies to `empty`.
     pub(super) fn take_all(&self, empty: &mut VecDeque<(u64, ReplyBytes)>) {
         let mut waiting = self.waiting.lock();
@@ -50,10 +74,10 @@ impl Replies {
 /// A sink that keeps replies and messages until its task takes them.
 #[derive(Default)]
 pub struct ReplyQueue {
-    replies: Replies,
+    pub(super) replies: Replies,
     messages: Messages,
     may_have_missed: AtomicBool,
-    wake: Wake,
+    pub(super) wake: Wake,
     overflow: Wake,
 }
 

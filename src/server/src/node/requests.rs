@@ -20,9 +20,6 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::time::timeout;
 
-/// Maximum bytes of unread replies, across all clients of a node. Beyond this limit, clients that read nothing are
-/// disconnected.
-pub const UNREAD_BYTES_MAX: usize = 128 << 20;
 /// Minimum and maximum size of a read-ahead buffer. Within these bounds, each new buffer doubles the total size.
 const CHUNK_BYTES: (usize, usize) = (4 << 10, 64 << 10);
 
@@ -55,19 +52,19 @@ impl ReadAhead {
 }
 
 /// One connection's contribution to a node-wide counter. Dropping it subtracts the contribution.
-pub struct Share<'a> {
+struct Share<'a> {
     all: &'a AtomicUsize,
     own: usize,
 }
 
 impl<'a> Share<'a> {
-    pub fn new(all: &'a AtomicUsize, own: usize) -> Share<'a> {
+    fn new(all: &'a AtomicUsize, own: usize) -> Share<'a> {
         let mut share = Share { all, own: 0 };
         share.set(own);
         share
     }
 
-    pub fn set(&mut self, own: usize) {
+    fn set(&mut self, own: usize) {
         // Most shares stay at 0, and then never write to the counter that all threads use.
         if own != self.own {
             self.all.fetch_add(own.wrapping_sub(self.own), Relaxed);

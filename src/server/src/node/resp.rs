@@ -98,10 +98,6 @@ struct Counters {
     rejected: Counter,
     /// Connections, including those that haven't completed their TLS handshake.
     connections: AtomicUsize,
-    /// Bytes that are held until clients read their replies.
-    unread_bytes: AtomicUsize,
-    /// Bytes of messages queued for subscribers that aren't reading. A shared message counts once per subscriber.
-    queued_messages_bytes: AtomicUsize,
     /// The number of clients that were disconnected because they did not read their replies.
     slow_closed: Counter,
     slow: LogThrottle,

@@ -1,5 +1,6 @@
 //! Starts a node, keeps it running, and shuts it down gracefully.
 
+use super::budget::Budget;
 use super::certificates::Certificates;
 use super::links::NodeLinks;
 use super::persistence::LoadOptions;
@@ -21,8 +22,10 @@ use ringdove_client::pki::Role;
 use ringdove_client::quic::hello::Login;
 use ringdove_client::quic::{ClientConnection, DownReason, Hello};
 use ringdove_core::client_wire::{SessionLimits, frame};
+use ringdove_core::flow::OPERATION_BYTES;
 use ringdove_core::frame::Class;
 use ringdove_core::ids::NodeId;
+use ringdove_core::pubsub::MessageMemory;
 use ringdove_core::table::{Member, MemberStatus};
 use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
@@ -220,7 +223,9 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         engine.admin(Now::default()).set_acl_file(file.users());
     }
     let directory = directory.map(|directory| (directory, engine.begin_replay()));
-    let (core, orders) = NodeCore::new(engine, clock, threads, is_embedded || thread_count > 1);
+    engine.registry_mut().memory = Arc::new(MessageMemory::new(config.subscriber_bytes_max as usize));
+    let budget = Budget::new(config.work_bytes_max as usize, clock.clone());
+    let (core, orders) = NodeCore::new(engine, clock, threads, budget, is_embedded || thread_count > 1);
     let (clients, client_connections) = mpsc::unbounded_channel();
     late.set(NodeLinks::new(core.clone(), mesh.clone(), log.clone(), clients));
     let attachment = Attachment(mesh.clone());
@@ -344,6 +349,7 @@ fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
             (None, limit) => EngineConfig::default().backlog_bytes_max.min(limit as usize / 8),
         },
         op_timeout_us: u64::from(config.limits.op_timeout_ms) * 1_000,
+        waiting_max: EngineConfig::default().waiting_max + config.work_bytes_max as usize / OPERATION_BYTES,
         lanes: (2 * threads).clamp(LANES_MIN, LANES_MAX),
         inbox_records_min: (threads > 1).then_some(INBOX_RECORDS_MIN),
         short_steps_max: EngineConfig::SHORT_STEPS_MAX,

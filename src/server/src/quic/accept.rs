@@ -13,9 +13,6 @@ use std::cell::Cell;
 use std::rc::Rc;
 use tokio::task::spawn_local;
 
-/// The receive window of a client's connection: less than a peer's, as there may be thousands of
-/// clients.
-const CLIENT_WINDOW_BYTES: u32 = 8 << 20;
 const WRONG_LOGIN: &str = "no enabled user has this name and this password";
 
 /// Accepts until the endpoint closes.
@@ -169,6 +166,7 @@ async fn accept_node(shared: Rc<Shared>, opened: Opened, began_us: u64) {
         return;
     }
     let _already_closed = send.finish();
+    ringdove_client::quic::transport::widen_for_node(&connection);
     shared.counters.count(|c| c.links_accepted += 1);
     shared.bring_up(connection, hello, Some(began_us), serial);
 }
@@ -194,7 +192,6 @@ async fn accept_client(shared: Rc<Shared>, opened: Opened) {
         handshake::close(&connection, CloseCode::Busy, "too many clients");
         return;
     }
-    connection.set_receive_window(VarInt::from_u32(CLIENT_WINDOW_BYTES));
     connection.set_max_concurrent_uni_streams(VarInt::from_u32(0));
     if send.write_all(&shared.introduction(None).encode()).await.is_err() {
         return;

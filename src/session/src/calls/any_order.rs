@@ -61,6 +61,7 @@ pub struct Calls {
     /// See [`Op::connected_us`].
     connected_us: u64,
     is_closing: bool,
+    is_observer: bool,
     /// The user as whom the client has logged in. A client without a login may do everything.
     user: Option<CallUser>,
 }
@@ -79,6 +80,11 @@ impl Calls {
     /// Whether the client's user may receive everything to which the client `sink` has subscribed.
     pub fn may_keep_subscriptions(&self, sink: u64, registry: &Registry) -> bool {
         self.user.as_ref().is_none_or(|user| user.may_keep_subscriptions(sink, registry))
+    }
+
+    /// Whether the client has sent a request of a backup, an import or an export.
+    pub fn is_observer(&self) -> bool {
+        self.is_observer
     }
 
     /// Whether the client has logged in as a user.
@@ -187,6 +193,7 @@ impl Calls {
                 return Ok(super::distributed::submit(op_id, op, false, backend, out));
             }
             Dispatch::Session(SessionOp::Observer) => {
+                self.is_observer = true;
                 return super::observer::submit(op_id, spec, args, backend, out);
             }
             Dispatch::One { partition, .. } => {

@@ -36,10 +36,7 @@ impl Connection {
     /// must call [`Connection::give_up`] if the client disconnects during such a command, and also when the driver
     /// itself closes the connection.
     pub fn runs_long(&self) -> bool {
-        self.pipeline.last_task().is_some_and(|running| match &running.task {
-            Task::Olric(translation) => translation.runs_long(),
-            task => matches!(task, Task::Exclusive) || running.blocked.is_some(),
-        })
+        self.pipeline.last_task().is_some_and(Running::runs_long)
     }
 
     /// Notes that the client has closed its side of the connection. It may send its unanswered writes again elsewhere, so the

@@ -41,6 +41,7 @@ impl Pipeline {
     /// Stores the reply of `pending[at]`, and moves all replies that are next in order to the output.
     pub(super) fn store_reply(&mut self, at: usize, reply: &[u8], now: Now) {
         self.end_wait(at, reply, now);
+        self.meter.release(self.pending[at].charge, reply.len());
         if at > 0 {
             let pending = &mut self.pending[at];
             let kept = if pending.wants_reply { reply } else { b"" };

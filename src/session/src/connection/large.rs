@@ -1,12 +1,17 @@
 //! Large values (256 KiB or more) of replies, which are kept outside the output buffer.
 
 use ringdove_commands::op::Splice;
+use ringdove_core::pubsub::{Delivery, HeldBytes};
+use std::sync::Arc;
 
 /// Large values of replies, each with its offset in the output.
 #[derive(Debug, Default)]
 pub(super) struct LargeOutput {
     splices: Vec<Splice>,
     bytes: usize,
+    /// The part of `bytes` that belongs to published messages.
+    message_bytes: usize,
+    messages: Vec<Arc<HeldBytes>>,
 }
 
 impl LargeOutput {
@@ -19,6 +24,18 @@ impl LargeOutput {
     pub(super) fn push(&mut self, splice: Splice) {
         self.bytes += splice.bytes.len();
         self.splices.push(splice);
+    }
+
+    /// Adds the payload of a message, which all subscribers share while it is being sent.
+    pub(super) fn push_message(&mut self, at: usize, message: &Delivery) {
+        self.push(Splice { at, bytes: message.payload.clone() });
+        self.message_bytes += message.payload.len();
+        self.messages.push(message.held.clone());
+    }
+
+    #[inline]
+    pub(super) fn message_bytes(&self) -> usize {
+        self.message_bytes
     }
 
     /// Removes all values.

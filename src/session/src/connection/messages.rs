@@ -3,7 +3,7 @@
 use super::task::Task;
 use super::{Connection, Pipeline, State, op_id};
 use crate::Host;
-use ringdove_commands::op::{Splice, Submitted};
+use ringdove_commands::op::Submitted;
 use ringdove_core::pubsub::{Delivery, Kind};
 use ringdove_core::resp::{LARGE_BYTES_MIN, ReplyWriter};
 
@@ -36,7 +36,7 @@ impl Connection {
         let Pipeline { session, output, large_output, pending, pending_bytes, is_due, .. } =
             &mut self.pipeline;
         let mut held: Vec<u8> = Vec::new();
-        let Delivery { kind, pattern, channel, payload } = message;
+        let Delivery { kind, pattern, channel, payload, .. } = message;
         let mut writer =
             ReplyWriter::new(if awaited.is_some() { &mut held } else { output }, session.proto());
         writer.push(if pattern.is_some() { 4 } else { 3 });
@@ -52,9 +52,7 @@ impl Connection {
         if payload.len() < LARGE_BYTES_MIN || awaited.is_some() {
             writer.bulk(payload);
         } else {
-            // All subscribers share the payload, also while it is being sent.
-            let at = writer.bulk_framing(payload.len());
-            large_output.push(Splice { at, bytes: payload.clone() });
+            large_output.push_message(writer.bulk_framing(payload.len()), message);
         }
         *pending_bytes += held.len();
         match awaited.map(|at| &mut pending[at].state) {

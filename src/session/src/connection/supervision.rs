@@ -5,11 +5,12 @@ use ringdove_commands::command::CommandError;
 
 impl Connection {
     /// When the client last sent anything, on the monotonic clock. `None` if the client is not idle, because it waits
-    /// for a reply, for messages, for the end of a pause, or for its node to join a cluster.
+    /// for a reply, for messages, for the node's budget, for the end of a pause, or for its node to join a cluster.
     pub fn idle_since_us(&self) -> Option<u64> {
         let info = &self.pipeline.session.info;
         let is_listening = !info.subscriptions.is_none() || info.is_monitor;
-        let is_served = self.is_waiting() || self.output_len() > 0 || self.pipeline.is_held;
+        let is_served =
+            self.is_waiting() || self.output_len() > 0 || self.pipeline.is_held || self.is_slowed();
         (!is_listening && !is_served).then_some(info.active_at_us)
     }
 

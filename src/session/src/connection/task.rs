@@ -221,6 +221,14 @@ impl Pipeline {
 }
 
 impl Running {
+    /// Whether the command may take long, because it waits for a key or empties a map.
+    pub(super) fn runs_long(&self) -> bool {
+        match &self.task {
+            Task::Olric(translation) => translation.runs_long(),
+            task => matches!(task, Task::Exclusive) || self.blocked.is_some(),
+        }
+    }
+
     #[inline(never)]
     fn holds_back(&self) -> bool {
         self.task.order() != Order::Free && !self.is_overtaken

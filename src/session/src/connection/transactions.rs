@@ -55,6 +55,11 @@ pub(super) struct Split {
 }
 
 impl Split {
+    /// The bytes of all commands.
+    pub(super) fn bytes(&self) -> usize {
+        self.commands.bytes()
+    }
+
     /// Completes a transaction that its partition has run. `replies` are the elements of the partition's reply.
     pub(super) fn after_exec(commands: CommandList, replies: Vec<u8>, wants_reply: bool) -> Box<Split> {
         Box::new(Split { commands, at: 0, replies: Some((replies, 0)), wants_reply })

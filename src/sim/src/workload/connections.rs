@@ -5,25 +5,66 @@ use super::requests::PendingRequests;
 use super::tracked_engine::TrackedEngine;
 use crate::cluster::{Cluster, Step};
 use ringdove_core::clients::{Query, Question};
+use ringdove_core::flow::{AccountId, Demand, Ledger, UNKNOWN_REPLY_BYTES, Usage};
 use ringdove_core::ids::NodeId;
 use ringdove_core::resp::reply_len;
 use ringdove_core::table::Table;
 use ringdove_session::{Connection, ConnectionId, ConnectionLimits, Host, OpId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The number of IDs of a set of connections. The first set's IDs begin at this number, and no other client uses them as
 /// its reply sink.
 const IDS: u64 = 1 << 40;
+/// The most bytes that a node reads from a socket at a time.
+const READ_BYTES: usize = 32 << 10;
 
 #[derive(Debug)]
 struct Client {
     node: NodeId,
     connection: Connection,
+    /// The bytes that the client has sent, and that a node with a budget has not read yet.
+    socket: VecDeque<u8>,
     received: Vec<u8>,
     /// The node's table in the connection's last turn.
     table: Option<Arc<Table>>,
+}
+
+impl Client {
+    /// Reads and runs commands as far as the budget allows. Adds the other clients whose turn has come to `called`.
+    fn pump(
+        &mut self,
+        id: AccountId,
+        ledger: &mut Ledger,
+        called: &mut VecDeque<AccountId>,
+        host: &mut Node<'_>,
+    ) {
+        let now_us: u64 = host.0.sink.now.mono_us;
+        loop {
+            let connection: &mut Connection = &mut self.connection;
+            connection.receive(&[], host);
+            let count: usize = if connection.wants_input() { self.socket.len().min(READ_BYTES) } else { 0 };
+            connection.receive(&self.socket.drain(..count).collect::<Vec<u8>>(), host);
+            let has_moved: bool = count > 0 || connection.output_len() > 0;
+            self.write_output();
+            let (holdings, meter) = (self.connection.holdings(), self.connection.meter());
+            let mut update =
+                |demand: Demand| ledger.update(now_us, id, demand, &mut |other| called.push_back(other));
+            if !meter.settle(now_us, holdings, &mut update) && !has_moved {
+                return;
+            }
+            meter.offer(ledger.free_bytes());
+        }
+    }
+
+    fn write_output(&mut self) {
+        let start: usize = self.received.len();
+        while self.received.len() - start < self.connection.output_len() {
+            self.received.extend_from_slice(self.connection.output_chunk(self.received.len() - start));
+        }
+        self.connection.output_written();
+    }
 }
 
 /// A set of connections, and the driver that the server has for them.
@@ -36,6 +77,11 @@ pub struct Connections {
     /// See [`Connections::with_old_tables`].
     has_old_tables: bool,
     operations: PendingRequests,
+    /// See [`Connections::with_budget`].
+    budget_bytes: Option<usize>,
+    ledgers: BTreeMap<NodeId, Ledger>,
+    /// The clients whose turn in a budget has come.
+    called: VecDeque<AccountId>,
 }
 
 impl Connections {
@@ -48,6 +94,34 @@ impl Connections {
     /// threads if a table is installed between decoding a command and submitting it.
     pub fn with_old_tables(self) -> Connections {
         Connections { has_old_tables: true, ..self }
+    }
+
+    /// Gives each node a budget of this size for the work in progress of these connections.
+    pub fn with_budget(self, bytes: usize) -> Connections {
+        Connections { budget_bytes: Some(bytes), ..self }
+    }
+
+    /// The state of a node's budget.
+    pub fn usage(&self, node: NodeId) -> Usage {
+        self.ledgers.get(&node).map(|ledger| ledger.usage(0)).unwrap_or_default()
+    }
+
+    /// Checks that a node's budget is exceeded by no more than a quarter and `excess_bytes`, and that nothing is charged or
+    /// slowed once all operations have replied.
+    pub fn check_budget(&self, node: NodeId, excess_bytes: usize) -> Result<(), String> {
+        let usage: Usage = self.usage(node);
+        let clients = || self.clients.values().filter(|client| client.node == node);
+        let is_busy = |client: &Client| {
+            client.connection.is_waiting() || client.connection.is_held() || client.connection.is_closed()
+        };
+        let is_idle: bool = !clients().any(is_busy);
+        if usage.used_bytes > usage.limit_bytes / 4 * 5 + excess_bytes {
+            Err(format!("{node} exceeds its budget: {usage:?}"))
+        } else if is_idle && (usage.used_bytes > 0 || clients().any(|client| client.connection.is_slowed())) {
+            Err(format!("{node} has no operation in progress, but {usage:?}"))
+        } else {
+            Ok(())
+        }
     }
 
     /// Whether a reply is for a connection of this set.
@@ -70,9 +144,14 @@ impl Connections {
         self.opened += 1;
         let (id, address) =
             (ConnectionId((self.set + 1) * IDS + self.opened), SocketAddr::from(([127, 0, 0, 1], 1)));
-        let connection =
-            Connection::new(id, address, address, cluster.now_at(node), None, ConnectionLimits::default());
-        self.clients.insert(id, Client { node, connection, received: Vec::new(), table: None });
+        let unknown_reply_bytes: usize =
+            self.budget_bytes.map_or(0, |bytes| UNKNOWN_REPLY_BYTES.min(bytes / 32));
+        let limits = ConnectionLimits { unknown_reply_bytes, ..ConnectionLimits::default() };
+        let connection = Connection::new(id, address, address, cluster.now_at(node), None, limits);
+        self.clients.insert(
+            id,
+            Client { node, connection, socket: VecDeque::new(), received: Vec::new(), table: None },
+        );
         id
     }
 
@@ -82,6 +161,11 @@ impl Connections {
         self.run(cluster, id, |connection, host| connection.give_up(host));
         if let Some(Client { node, .. }) = self.clients.remove(&id) {
             cluster.input(node, |engine, _| engine.close_connection(id));
+            if let Some(ledger) = self.ledgers.get_mut(&node) {
+                ledger
+                    .update(0, AccountId(id.0), Demand::default(), &mut |other| self.called.push_back(other));
+                self.run_called(cluster);
+            }
         }
     }
 
@@ -98,7 +182,13 @@ impl Connections {
     /// Sends a command whose arguments are separated by spaces.
     pub fn send(&mut self, cluster: &mut Cluster, id: ConnectionId, command: &str) {
         let bytes = encode(&command.split(' ').map(str::as_bytes).collect::<Vec<&[u8]>>());
-        self.run(cluster, id, |connection, host| connection.receive(&bytes, host));
+        match self.clients.get_mut(&id).filter(|_| self.budget_bytes.is_some()) {
+            Some(client) => {
+                client.socket.extend(bytes);
+                self.run(cluster, id, |_, _| ());
+            }
+            None => self.run(cluster, id, |connection, host| connection.receive(&bytes, host)),
+        }
     }
 
     /// Takes the replies and messages that a client has received. Spaces replace their line ends.
@@ -181,20 +271,43 @@ impl Connections {
         id: ConnectionId,
         step: impl FnOnce(&mut Connection, &mut Node<'_>) -> R,
     ) -> R {
-        let Some(Client { node, connection, received, table }) = self.clients.get_mut(&id) else {
+        let result: R = self.run_one(cluster, id, step);
+        self.run_called(cluster);
+        result
+    }
+
+    fn run_called(&mut self, cluster: &mut Cluster) {
+        while let Some(AccountId(id)) = self.called.pop_front() {
+            self.run_one(cluster, ConnectionId(id), |_, _| ());
+        }
+    }
+
+    fn run_one<R: Default>(
+        &mut self,
+        cluster: &mut Cluster,
+        id: ConnectionId,
+        step: impl FnOnce(&mut Connection, &mut Node<'_>) -> R,
+    ) -> R {
+        let Some(client) = self.clients.get_mut(&id) else {
             return R::default();
         };
         let (operations, has_old_tables) = (&mut self.operations, self.has_old_tables);
-        TrackedEngine::input(cluster, (*node, id.0), operations, |backend| {
+        let ledger = self
+            .budget_bytes
+            .map(|bytes| self.ledgers.entry(client.node).or_insert_with(|| Ledger::new(bytes)));
+        ledger.iter().for_each(|ledger| client.connection.meter().offer(ledger.free_bytes()));
+        TrackedEngine::input(cluster, (client.node, id.0), operations, |backend| {
             let engine = &*backend.sink.engine;
             let is_comparable =
                 |old: &Arc<Table>| has_old_tables && old.incarnation == engine.table().incarnation;
-            let old: Option<Arc<Table>> = table.replace(engine.table().clone()).filter(is_comparable);
+            let old: Option<Arc<Table>> = client.table.replace(engine.table().clone()).filter(is_comparable);
             let mut host = Node(backend, old);
-            let result = step(connection, &mut host);
-            connection.put_pushes(&mut host);
-            received.append(connection.output());
-            connection.output_written();
+            let result = step(&mut client.connection, &mut host);
+            client.connection.put_pushes(&mut host);
+            match ledger {
+                Some(ledger) => client.pump(AccountId(id.0), ledger, &mut self.called, &mut host),
+                None => client.write_output(),
+            }
             result
         })
     }

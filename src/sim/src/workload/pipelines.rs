@@ -4,6 +4,8 @@
 //! Every reply must show all earlier commands that were acknowledged, in order, and no later command. A command that is in
 //! doubt may take effect at any later time.
 //!
+//! The nodes have a tiny budget for these connections, so that they often slow the pipelines down.
+//!
 //! The check needs links that keep frames in order, as QUIC does, so a round ends if the network has lost a frame.
 
 use super::connections::Connections;
@@ -22,6 +24,11 @@ const ROUND_COMMANDS: usize = 60;
 const ROUND_US_MAX: u64 = 12_000_000;
 /// The number of digits that a command appends.
 const WIDTH: usize = 2;
+const BUDGET_BYTES: usize = 16 << 10;
+/// The length of the argument that replaces `~`.
+const PADDING_BYTES: usize = 3_000;
+/// The most that one turn of each client takes beyond the budget.
+const EXCESS_BYTES: usize = CLIENTS * (48 << 10);
 
 /// What a command does to the key, and what its reply shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +44,7 @@ const REQUESTS: [(Kind, &str); 9] = [
     (Kind::Append, "APPEND $ #"),
     (Kind::Append, "APPEND $ #"),
     (Kind::Append, "APPEND $ #"),
-    (Kind::Append, "EVAL return(redis.call('APPEND',KEYS[1],ARGV[1])) 1 $ #"),
+    (Kind::Append, "EVAL return(redis.call('APPEND',KEYS[1],ARGV[1])) 1 $ # ~"),
     (Kind::Append, "MULTI; EXISTS other-$; APPEND $ #; EXEC"),
     (Kind::Read, "GET $"),
     (Kind::Read, "GET $"),
@@ -125,7 +132,7 @@ impl Pipelines {
         Pipelines {
             random: Random::new(seed ^ 0x0DE2),
             is_active,
-            connections: Connections::of_set(3),
+            connections: Connections::of_set(3).with_budget(BUDGET_BYTES),
             rounds: Vec::new(),
             number: 0,
         }
@@ -168,6 +175,9 @@ impl Pipelines {
 
     /// Returns false if the round is over.
     fn advance(&mut self, cluster: &mut Cluster, round: &mut Round) -> Result<bool, Violation> {
+        self.connections
+            .check_budget(round.node, EXCESS_BYTES)
+            .map_err(|detail| violation(cluster, "work in progress keeps to its budget", detail))?;
         for reply in self.connections.take(round.connection) {
             tracing::trace!(key = round.key, number = round.effects.len(), reply, "pipeline answered");
             match round.unanswered.pop_front().expect("each reply has its request") {
@@ -193,7 +203,11 @@ impl Pipelines {
             for command in
                 request.replace('$', &round.key).replace('#', &format!("{number:0WIDTH$}")).split("; ")
             {
-                self.connections.send(cluster, round.connection, command);
+                self.connections.send(
+                    cluster,
+                    round.connection,
+                    &command.replace('~', &"~".repeat(PADDING_BYTES)),
+                );
             }
         }
         Ok(!round.unanswered.is_empty() || (self.is_active && sent < ROUND_COMMANDS))

@@ -159,10 +159,6 @@ impl Backend for TrackedEngine<'_> {
         self.sink.leave()
     }
 
-    fn is_crowded(&self) -> bool {
-        self.sink.is_crowded()
-    }
-
     fn users_state(&self) -> ringdove_session::UsersState {
         self.sink.users_state()
     }

@@ -41,6 +41,7 @@ mod mutants;
 mod notifications;
 mod offline;
 mod out_of_service;
+mod overload;
 mod paged_strings;
 mod pair;
 mod partial;

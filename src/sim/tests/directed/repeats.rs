@@ -22,18 +22,18 @@ const SETTINGS: ClusterSettings =
 const HOP_US: u64 = 1_000;
 
 /// Three nodes, named by their roles for the partition of database 1.
-struct Stage {
-    cluster: Cluster,
-    connections: Connections,
-    primary: NodeId,
+pub(crate) struct Stage {
+    pub cluster: Cluster,
+    pub connections: Connections,
+    pub primary: NodeId,
     follower: NodeId,
-    outsider: NodeId,
+    pub outsider: NodeId,
     /// A key of database 0 in that partition.
     key: String,
 }
 
 impl Stage {
-    fn new(seed: u64, mutation: Mutation) -> Stage {
+    pub fn new(seed: u64, mutation: Mutation) -> Stage {
         Stage::configured(seed, EngineConfig { mutation, ..EngineConfig::default() }, node_spec)
     }
 
@@ -79,18 +79,18 @@ impl Stage {
     }
 
     /// Sends commands on a new connection.
-    fn send(&mut self, node: NodeId, commands: &str) -> ConnectionId {
+    pub fn send(&mut self, node: NodeId, commands: &str) -> ConnectionId {
         let id = self.connections.connect(&self.cluster, node);
         self.send_on(id, commands);
         id
     }
 
-    fn pass(&mut self, us: u64) {
+    pub fn pass(&mut self, us: u64) {
         self.connections.serve_for(&mut self.cluster, us);
     }
 
     /// Waits for `count` replies, but no longer than 12 s.
-    fn wait(&mut self, id: ConnectionId, count: usize) -> Vec<String> {
+    pub fn wait(&mut self, id: ConnectionId, count: usize) -> Vec<String> {
         let (mut replies, end_us) = (self.connections.take(id), self.cluster.now().mono_us + 12 * SECOND_US);
         while replies.len() < count && self.cluster.now().mono_us < end_us {
             self.pass(5 * HOP_US);
@@ -99,17 +99,17 @@ impl Stage {
         replies
     }
 
-    fn ask(&mut self, node: NodeId, commands: &str) -> Vec<String> {
+    pub fn ask(&mut self, node: NodeId, commands: &str) -> Vec<String> {
         let id = self.send(node, commands);
         self.wait(id, commands.split("; ").count())
     }
 
     /// Lets the primary run what the outsider sends, without any reply getting back.
-    fn lose_replies(&mut self) {
+    pub fn lose_replies(&mut self) {
         self.cluster.network.cut(self.primary, self.outsider);
     }
 
-    fn kill_primary(&mut self) {
+    pub fn kill_primary(&mut self) {
         self.pass(20 * HOP_US);
         self.cluster.crash(self.primary);
     }
@@ -308,17 +308,6 @@ fn the_parts_of_a_forwarded_command_keep_their_room_when_links_break() {
     stage.cluster.break_link(stage.outsider, stage.primary);
     stage.cluster.network.heal();
     assert_eq!(stage.wait(client, 1), ["+OK"]);
-}
-
-#[test]
-fn a_crowded_node_slows_pipelines_down_instead_of_refusing_them() {
-    let mut stage =
-        Stage::configured(0, EngineConfig { waiting_max: 100, ..EngineConfig::default() }, node_spec);
-    let clients = [(); 10].map(|()| stage.send(stage.outsider, &["INCR $"; 100].join("; ")));
-    stage.kill_primary();
-    let replies = clients.map(|client| stage.wait(client, 100)).concat();
-    assert_eq!(replies.iter().find(|reply| !reply.starts_with(':')), None);
-    assert_eq!(stage.ask(stage.outsider, "GET $"), ["$4 1000"]);
 }
 
 /// The primary runs what it receives of the pipeline and replicates the writes, but the client's node gets no reply.

@@ -3,8 +3,9 @@
 
 use super::sink::{Client, Report, RespSink};
 use super::{CLOSE_TIMEOUT, RespThread};
-use crate::node::requests::{Requests, Share, UNREAD_BYTES_MAX};
+use crate::node::requests::Requests;
 use bytes::BufMut;
+use ringdove_core::flow::{Holdings, UNKNOWN_REPLY_BYTES};
 use ringdove_core::pubsub::Registry;
 use ringdove_core::resp::{DecoderLimits, LARGE_BYTES_MIN, ProtocolError};
 use ringdove_session::{Connection, ConnectionId, ConnectionLimits, Host, OpId};
@@ -15,7 +16,6 @@ use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -31,7 +31,7 @@ const TURN_BYTES: usize = 32 << 10;
 /// Period of the checks on a client that doesn't read its replies.
 const STALL: Duration = Duration::from_secs(1);
 /// A client that reads none of its replies for this many [`STALL`] periods is disconnected. If [too many
-/// bytes](UNREAD_BYTES_MAX) are pending on the node, one period is enough.
+/// bytes](ringdove_core::flow::SET_ASIDE_BYTES_MAX) are pending on the node, one period is enough.
 const STALLS_MAX: u32 = 60;
 /// A client that has read nothing for this many [`STALL`] periods, and has more to send than the node may hold, is
 /// waiting for the node while the node waits for it.
@@ -61,11 +61,13 @@ impl RespThread {
                 bulk_bytes_max: self.server.config.lock().limits.value_bytes_max as usize,
                 ..DecoderLimits::default()
             },
+            unknown_reply_bytes: UNKNOWN_REPLY_BYTES,
             ..ConnectionLimits::default()
         };
         let now = self.server.core.now();
         let sink = Arc::new(RespSink::default());
         let number = self.server.core.open_sink(sink.clone());
+        let woken: Arc<RespSink> = sink.clone();
         let password = self.server.password.latest();
         let password = password.get().as_ref().map(|password| password.expose());
         let connection =
@@ -77,6 +79,7 @@ impl RespThread {
             opened_at: Instant::now(),
             busy_at_us: Cell::new(0),
             has_changed: Cell::new(false),
+            account: self.server.core.budget().open(move || woken.wake.notify()),
             connection: RefCell::new(connection.on_thread(self.id.0, self.telemetry.clone())),
         });
         self.report(&client, &client.connection.borrow());
@@ -86,6 +89,9 @@ impl RespThread {
         let served = self.run_connection(&mut read, write, &client).await;
         // The client may have disconnected while it still had commands waiting for the connection's next time slice.
         // Run them anyway.
+        if client.connection.borrow().is_slowed() && !client.sink.is_killed() {
+            self.finish_input(&client);
+        }
         while client.connection.borrow().turn_is_over() && !client.sink.is_killed() {
             self.yield_and_resume(&client).await;
         }
@@ -97,6 +103,7 @@ impl RespThread {
         self.clients.borrow_mut().remove(&number);
         self.server.sinks.lock().remove(&number);
         self.server.sink_closed.notify();
+        self.outlast_commands(&client).await;
         self.server.core.close_sink(number);
         if client.sink.messages.has_overflowed() {
             self.note_slow(client.connection.borrow().output_len());
@@ -173,6 +180,10 @@ impl RespThread {
                 continue;
             }
             let ends = ends_at.or(client.ends_at.get());
+            if ends.is_some() && client.connection.borrow().is_slowed() && !client.sink.is_killed() {
+                self.finish_input(client);
+                continue;
+            }
             let (wants_input, runs_long, receives_large, holds_output) = {
                 let connection = client.connection.borrow();
                 let is_over = |at| !connection.is_waiting() || Instant::now() >= at;
@@ -183,6 +194,12 @@ impl RespThread {
                 let runs_long = !wants_input && connection.runs_long();
                 (wants_input, runs_long, connection.receives_large(), connection.output_len() > 0)
             };
+            let patience_us: Option<u64> = client.connection.borrow_mut().meter().patience_us();
+            if patience_us.is_some() && wants_input && client.connection.borrow_mut().meter().is_obstructive()
+            {
+                self.server.core.budget().note_obstruction(client.connection.borrow().info().remote);
+                return Err(ErrorKind::TimedOut.into());
+            }
             if holds_output {
                 match held_since {
                     None => held_since = Some(Instant::now()),
@@ -214,7 +231,11 @@ impl RespThread {
                 if runs_long && read.read_ahead(context) {
                     // The client has disconnected. Cancel its long-running commands; its other commands still run.
                     self.cancel_waiting(client);
-                } else if !wants_input && !runs_long && read.watch_for_end(context) {
+                } else if !wants_input
+                    && !runs_long
+                    && client.connection.borrow().is_waiting()
+                    && read.watch_for_end(context)
+                {
                     depart();
                 }
                 let event = woken.as_mut().poll(context).map(|()| None);
@@ -223,11 +244,13 @@ impl RespThread {
                 }
                 event
             });
-            let event = match held_since.map(|since| since + OUTPUT_HELD_MAX).or(ends) {
+            let settles_at = || patience_us.map(|us| Instant::now() + Duration::from_micros(us));
+            let event = match held_since.map(|since| since + OUTPUT_HELD_MAX).or(ends).or_else(settles_at) {
                 Some(until) => tokio::time::timeout_at(until, event).await,
                 None => Ok(event.await),
             };
             let Ok(count) = event else {
+                client.settle(&mut client.connection.borrow_mut());
                 client.connection.borrow_mut().release_output();
                 continue;
             };
@@ -288,6 +311,23 @@ impl RespThread {
         client.ends_at.set(Some(client.ends_at.get().map_or(deadline, |earlier| earlier.min(deadline))));
         self.with_host(client.number, |host| client.connection.borrow_mut().wind_down(host.backend()));
         client.sink.wake.notify();
+    }
+
+    /// Continues with the commands that have been read from a connection that is ending, without waiting for the budget.
+    fn finish_input(&self, client: &Client) {
+        client.connection.borrow_mut().meter().exempt();
+        self.advance(client);
+    }
+
+    /// Keeps the running commands of a connection that has ended in the budget until they have replied.
+    async fn outlast_commands(&self, client: &Client) {
+        let running: usize = {
+            let connection: &mut Connection = &mut client.connection.borrow_mut();
+            connection.meter().awaits(0);
+            client.account.settle(connection.meter(), Holdings::default());
+            if connection.meter().is_reported() { connection.running() } else { return }
+        };
+        client.sink.replies.outlast(&client.sink.wake, running).await;
     }
 
     /// Lets other clients run, then continues with the commands that have been read.
@@ -371,6 +411,9 @@ impl RespThread {
             info.sent_bytes += whole as u64;
             info.output_bytes = info.output_bytes.saturating_sub(whole);
         }
+        if connection.meter().is_reported() || connection.is_slowed() {
+            client.settle(&mut connection);
+        }
         if read.is_discarding() {
             connection.refuse_rest(&self.server.read_ahead.refusal());
         }
@@ -392,8 +435,7 @@ impl RespThread {
         let mut turn_ends = turn_bytes;
         let mut stalls = 0;
         // Usually the socket accepts everything at once.
-        let mut unread = None;
-        let mut queued_messages = Share::new(&self.server.counters.queued_messages_bytes, 0);
+        let mut is_unread: bool = false;
         loop {
             let mut step = pin!(poll_fn(|context| {
                 let connection = client.connection.borrow();
@@ -405,15 +447,16 @@ impl RespThread {
                 }
                 delivered
             }));
-            let done = match unread {
-                None => match poll_fn(|context| Poll::Ready(step.as_mut().poll(context))).await {
+            let done = match is_unread {
+                false => match poll_fn(|context| Poll::Ready(step.as_mut().poll(context))).await {
                     Poll::Ready(done) => Ok(done),
                     Poll::Pending => {
-                        unread = Some(Share::new(&self.server.counters.unread_bytes, whole - written));
+                        is_unread = true;
+                        client.settle_unread(written);
                         continue;
                     }
                 },
-                Some(_) => tokio::time::timeout(STALL, step).await,
+                true => tokio::time::timeout(STALL, step).await,
             };
             match done {
                 Ok(Ok(None)) => return Ok(()),
@@ -421,9 +464,8 @@ impl RespThread {
                 Ok(Ok(Some(count))) => {
                     written += count;
                     stalls = 0;
-                    if let Some(unread) = &mut unread {
-                        unread.set(whole - written);
-                        queued_messages.set(client.sink.messages.bytes());
+                    if is_unread {
+                        client.settle_unread(written);
                     }
                     if written >= turn_ends && written < whole {
                         turn_ends = written + turn_bytes;
@@ -442,13 +484,10 @@ impl RespThread {
                         stalls = 0;
                         self.refuse_pipeline(client);
                     }
-                    if let Some(unread) = &mut unread {
-                        unread.set(whole - written);
-                        queued_messages.set(client.sink.messages.bytes());
-                    }
-                    let is_too_much = self.server.counters.unread_bytes.load(Relaxed) > UNREAD_BYTES_MAX
+                    client.settle_unread(written);
+                    let is_too_much: bool = client.connection.borrow_mut().meter().is_excessive()
                         || (client.sink.messages.bytes() > 0
-                            && self.server.counters.queued_messages_bytes.load(Relaxed) > UNREAD_BYTES_MAX);
+                            && self.server.core.message_memory().is_scarce());
                     if stalls >= STALLS_MAX || is_too_much {
                         self.note_slow(whole - written);
                         return Err(ErrorKind::TimedOut.into());
@@ -472,12 +511,12 @@ impl RespThread {
         let counters = &self.server.counters;
         counters.slow_closed.add(1);
         if let Some(closed) = counters.slow.note(self.server.core.now().mono_us) {
-            let unread_bytes = counters.unread_bytes.load(Relaxed);
+            let unread_bytes = self.server.core.budget().usage().set_aside_bytes;
             tracing::warn!(
                 closed,
                 left_bytes,
                 unread_bytes,
-                "closed Redis clients that don't read their replies"
+                "closed Redis clients that don't read their replies or messages; for subscribers, see --max-subscriber-buffer"
             );
         }
     }
@@ -487,6 +526,7 @@ impl RespThread {
         let connection = &mut *client.connection.borrow_mut();
         let before = connection.commands();
         self.spare_output.lend(connection.output());
+        client.account.offer(connection.meter());
         if client.sink.take_wake() {
             connection.wake();
         }
@@ -520,6 +560,7 @@ impl RespThread {
         if !connection.receives_large() {
             self.spare_input.take_back(connection.input());
         }
+        client.settle(connection);
         self.stats().commands.add_alone(connection.commands() - before);
         self.telemetry.flush();
         self.report(client, connection);

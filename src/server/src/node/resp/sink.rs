@@ -3,10 +3,12 @@
 
 use crate::handoff::Wake;
 use crate::node::ReplySink;
+use crate::node::budget::Account;
 use crate::node::messages::Messages;
 use crate::node::reply_queue::Replies;
 use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
+use ringdove_core::flow::Holdings;
 use ringdove_core::pubsub::Delivery;
 use ringdove_session::{ClientInfo, Connection};
 use std::cell::{Cell, RefCell};
@@ -96,11 +98,30 @@ pub(super) struct Client {
     pub(super) busy_at_us: Cell<u64>,
     /// Whether commands have changed data since output was last sent. Only used if the node has a journal.
     pub(super) has_changed: Cell<bool>,
+    pub(super) account: Account,
     /// The connection's state machine. It is never borrowed across an `await`.
     pub(super) connection: RefCell<Connection>,
 }
 
 impl Client {
+    /// Reports the connection's memory to the budget, and schedules a turn if the connection may continue after a wait.
+    #[inline(always)]
+    pub(super) fn settle(&self, connection: &mut Connection) {
+        let holdings: Holdings = connection.holdings();
+        if self.account.settle(connection.meter(), holdings) {
+            self.sink.wake.notify();
+        }
+    }
+
+    /// Reports the memory of a connection whose socket has accepted only `written` bytes of the output.
+    pub(super) fn settle_unread(&self, written: usize) {
+        let connection: &mut Connection = &mut self.connection.borrow_mut();
+        let mut holdings: Holdings = connection.holdings();
+        holdings.output = holdings.output.saturating_sub(written);
+        let holdings: Holdings = self.sink.replies.unread_with(holdings, connection.running());
+        self.account.settle(connection.meter(), holdings);
+    }
+
     /// Whether replies or messages have arrived that the connection hasn't processed yet.
     pub(super) fn has_pending(&self) -> bool {
         !self.sink.replies.is_empty()

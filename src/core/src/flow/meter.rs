@@ -1,0 +1,285 @@
+//! One client's side of flow control.
+
+use super::cost_of;
+use super::ledger::{Demand, Verdict};
+use super::reply_sizes::{CommandIndex, ReplySizes};
+
+/// A client may always have work of this cost in progress. The ledger does not hear of it, so clients with short commands
+/// neither wait nor write to memory that threads share.
+const FREE_BYTES: usize = 8 << 10;
+/// The input that a connection may always buffer.
+const INPUT_BYTES: usize = 32 << 10;
+/// The most that a client takes in one turn without asking the ledger.
+const OFFER_BYTES_MAX: usize = 1 << 20;
+/// The copies of another node's reply: in the frame, and on the way to the client.
+const REPLY_COPIES: usize = 2;
+/// A client is slow once it has taken this long to send one command or one transaction.
+const SLOW_US: u64 = 250_000;
+/// A slow client that keeps other clients waiting may make no progress for this long.
+pub const SILENT_US_MAX: u64 = 5_000_000;
+
+/// What a command in flight has been charged.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Charge {
+    bytes: u32,
+    reply_bytes: u32,
+    command: Option<CommandIndex>,
+}
+
+/// The memory of a client, apart from its commands in flight.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Holdings {
+    /// The bytes of commands that have not begun.
+    pub input: usize,
+    /// The bytes of replies that have not been sent.
+    pub output: usize,
+    /// A number that changes whenever a command or a transaction has begun.
+    pub command: u64,
+    /// Whether the output waits because the client does not read.
+    pub is_unread: bool,
+    /// Whether `output` includes the replies to all commands in flight, although the connection has not processed them.
+    pub is_answered: bool,
+}
+
+/// The progress of a long command that has not arrived completely.
+#[derive(Clone, Copy, Debug)]
+struct Upload {
+    command: u64,
+    bytes: usize,
+    /// When `bytes` last changed.
+    grown_us: u64,
+    /// When the client becomes slow. Time in which the client waits for the budget does not count.
+    slow_at_us: u64,
+    seen_us: u64,
+    was_slowed: bool,
+}
+
+/// Adds up the charges of one client, and decides whether its next command may begin. A meter admits everything until its
+/// first [offer](Meter::offer).
+#[derive(Debug)]
+pub struct Meter {
+    in_flight: usize,
+    /// The predicted lengths of the replies in flight.
+    expected: usize,
+    /// The cost of the next command, if that command has been refused, or is long and incomplete.
+    next: usize,
+    is_next_complete: bool,
+    /// The likely charge for the next command's reply.
+    next_reply: usize,
+    /// The limit on the sum of the charges, the output and the next command.
+    window: usize,
+    /// The part of the window that does not depend on an offer.
+    granted: usize,
+    /// The running bytes that the ledger knows; `None` if the ledger has no account of the client.
+    reported: Option<usize>,
+    verdict: Verdict,
+    upload: Option<Upload>,
+    reply_sizes: ReplySizes,
+}
+
+impl Default for Meter {
+    fn default() -> Meter {
+        Meter {
+            in_flight: 0,
+            expected: 0,
+            next: 0,
+            is_next_complete: false,
+            next_reply: 0,
+            window: usize::MAX,
+            granted: FREE_BYTES,
+            reported: None,
+            verdict: Verdict::default(),
+            upload: None,
+            reply_sizes: ReplySizes::default(),
+        }
+    }
+}
+
+impl Meter {
+    /// Lets the client use a part of the ledger's [free bytes](super::Ledger::free_bytes) in its next turn.
+    #[inline]
+    pub fn offer(&mut self, free_bytes: usize) {
+        let offered: usize = match free_bytes {
+            0 => 0,
+            _ => self.reported.unwrap_or(0) + free_bytes.min(OFFER_BYTES_MAX),
+        };
+        self.window = self.granted.max(offered);
+    }
+
+    /// Admits everything from now on. The client's work is still counted.
+    pub fn exempt(&mut self) {
+        (self.window, self.granted) = (usize::MAX, usize::MAX);
+    }
+
+    /// Whether a complete command may begin beside `output_bytes` of unsent replies. If not, the client is slowed.
+    #[inline(always)]
+    pub fn admits(&mut self, request_bytes: usize, output_bytes: usize) -> bool {
+        let cost: usize = cost_of(request_bytes) + self.next_reply;
+        if self.in_flight + output_bytes + cost <= self.window {
+            self.next = 0;
+            return true;
+        }
+        (self.next, self.is_next_complete) = (cost, true);
+        false
+    }
+
+    /// Notes that the next command is incomplete, and has at least this length.
+    #[inline]
+    pub fn awaits(&mut self, request_bytes: usize) {
+        self.next = if request_bytes > INPUT_BYTES { cost_of(request_bytes) } else { 0 };
+        self.is_next_complete = false;
+    }
+
+    /// Whether the client has to wait, so that its next command is neither read nor begun.
+    #[inline(always)]
+    pub fn is_slowed(&self, output_bytes: usize) -> bool {
+        self.next > 0
+            && self.in_flight + output_bytes + self.next > self.window
+            && (self.is_next_complete || !self.verdict.is_set_aside)
+    }
+
+    /// Charges a command that has begun and has not replied.
+    #[inline]
+    pub fn charge(&mut self, cost: usize) -> Charge {
+        let bytes: u32 = cost.try_into().unwrap_or(u32::MAX);
+        self.in_flight += bytes as usize;
+        Charge { bytes, ..Charge::default() }
+    }
+
+    /// Like [`Meter::charge`], for a command whose reply has an unknown length. `name` comes from the command table. Until that
+    /// command has replied a few times, each reply in a pipeline is assumed to have `assumed_bytes`.
+    #[inline]
+    pub fn charge_with_reply(&mut self, cost: usize, name: &'static str, assumed_bytes: usize) -> Charge {
+        let (command, size) = self.reply_sizes.of(name, assumed_bytes);
+        let pipelined: usize = size.seen.max(size.assumed);
+        let reply: usize = if self.in_flight == 0 { size.seen } else { pipelined }.min(u32::MAX as usize);
+        self.next_reply = REPLY_COPIES * pipelined;
+        self.expected += reply;
+        Charge {
+            reply_bytes: reply as u32,
+            command: Some(command),
+            ..self.charge(cost + REPLY_COPIES * reply)
+        }
+    }
+
+    /// Ends the charge of a command whose reply has arrived.
+    #[inline]
+    pub fn release(&mut self, charge: Charge, reply_bytes: usize) {
+        self.in_flight -= charge.bytes as usize;
+        if let Some(command) = charge.command {
+            self.expected -= charge.reply_bytes as usize;
+            self.reply_sizes.note(command, reply_bytes);
+        }
+        if self.in_flight == 0 {
+            // A refused command is priced again, because the reply may have been shorter than predicted.
+            self.next_reply = REPLY_COPIES * reply_bytes;
+            self.next = if self.is_next_complete { 0 } else { self.next };
+        }
+    }
+
+    /// The predicted lengths of the replies in flight.
+    #[inline(always)]
+    pub fn expected_bytes(&self) -> usize {
+        self.expected
+    }
+
+    /// Whether the ledger has an account of the client.
+    #[inline]
+    pub fn is_reported(&self) -> bool {
+        self.reported.is_some()
+    }
+
+    /// Whether the client holds so little that [`Meter::settle`] has nothing to do.
+    #[inline(always)]
+    pub fn is_settled(&self, holdings: &Holdings) -> bool {
+        self.reported.is_none() && self.is_small(holdings)
+    }
+
+    #[inline(always)]
+    fn is_small(&self, holdings: &Holdings) -> bool {
+        self.in_flight + holdings.output + self.next <= FREE_BYTES && holdings.input <= INPUT_BYTES
+    }
+
+    /// Reports the client's demand through `update`, which calls [`Ledger::update`](super::Ledger::update). Returns true if the
+    /// client was slowed and may now continue.
+    pub fn settle(
+        &mut self,
+        now_us: u64,
+        holdings: Holdings,
+        update: &mut dyn FnMut(Demand) -> Verdict,
+    ) -> bool {
+        let was_slowed: bool = self.is_slowed(holdings.output);
+        self.follow_upload(now_us, &holdings);
+        let demand: Option<Demand> = (!self.is_small(&holdings)).then(|| self.demand(&holdings));
+        self.reported = demand.map(|demand| demand.running);
+        self.verdict = update(demand.unwrap_or_default());
+        if self.granted != usize::MAX {
+            let reserved = self.reported.filter(|_| self.verdict.grant > 0);
+            self.granted = reserved.map_or(FREE_BYTES, |running| running + self.verdict.grant);
+        }
+        self.window = self.granted;
+        let is_slowed: bool = self.is_slowed(holdings.output);
+        self.upload.iter_mut().for_each(|upload| upload.was_slowed = is_slowed);
+        was_slowed && !is_slowed
+    }
+
+    fn demand(&self, holdings: &Holdings) -> Demand {
+        let &Holdings { output, command, .. } = holdings;
+        let input: usize = holdings.input.saturating_sub(INPUT_BYTES);
+        if holdings.is_unread {
+            let running: usize = if holdings.is_answered { 0 } else { self.in_flight };
+            return Demand { running, buffered: input + output, command, is_slow: true, ..Demand::default() };
+        }
+        let running: usize = self.in_flight + output;
+        let is_slow: bool = !(self.next > 0 && self.is_next_complete)
+            && self.upload.is_some_and(|upload| upload.seen_us >= upload.slow_at_us);
+        Demand {
+            running,
+            buffered: input,
+            next: self.next,
+            command,
+            has_room: running + self.next <= self.window,
+            is_slow,
+        }
+    }
+
+    fn follow_upload(&mut self, now_us: u64, &Holdings { input, command, .. }: &Holdings) {
+        let is_long: bool = input > INPUT_BYTES || (self.next > 0 && !self.is_next_complete);
+        let mut new = Upload {
+            command,
+            bytes: input,
+            grown_us: now_us,
+            slow_at_us: now_us + SLOW_US,
+            seen_us: now_us,
+            was_slowed: false,
+        };
+        if let Some(old) = self.upload.filter(|old| old.command == command) {
+            new.slow_at_us =
+                old.slow_at_us + if old.was_slowed { now_us.saturating_sub(old.seen_us) } else { 0 };
+            new.grown_us = if old.was_slowed || old.bytes != input { now_us } else { old.grown_us };
+        }
+        self.upload = is_long.then_some(new);
+    }
+
+    /// The time after which the driver has to settle again, even if nothing has happened.
+    #[inline]
+    pub fn patience_us(&self) -> Option<u64> {
+        self.upload.filter(|upload| !upload.was_slowed && !self.verdict.is_set_aside).map(|_| SLOW_US)
+    }
+
+    /// Whether the client is slow, and slow clients hold more than [`SET_ASIDE_BYTES_MAX`](super::SET_ASIDE_BYTES_MAX).
+    pub fn is_excessive(&self) -> bool {
+        self.verdict.is_excessive
+    }
+
+    /// Whether the client has stopped in the middle of a command, and keeps other clients waiting. The driver then closes the
+    /// connection.
+    #[inline]
+    pub fn is_obstructive(&self) -> bool {
+        let Verdict { is_excessive, is_set_aside, is_contended, .. } = self.verdict;
+        is_excessive
+            && is_contended
+            && !is_set_aside
+            && self.upload.is_some_and(|upload| upload.seen_us >= upload.grown_us + SILENT_US_MAX)
+    }
+}

@@ -1,0 +1,31 @@
+//! Flow control: one budget for the memory of a node's work in progress.
+//!
+//! A command is charged to its client, from its first byte in the socket until its reply has been sent. The reply follows
+//! forwarding, replication and the journal, so the charge covers their copies too. Only the start of a command and the reading
+//! of a long command ever wait for the budget. Nothing inside the cluster does.
+//!
+//! Each client has a [`Meter`], which adds up its charges and says whether its next command may begin. The node has one
+//! [`Ledger`], which adds up the meters, and decides whose turn it is once the budget is spent. A driver calls
+//! [`Meter::offer`] before it lets a client run, and [`Meter::settle`] afterwards.
+
+mod ledger;
+mod meter;
+mod reply_sizes;
+#[cfg(test)]
+mod tests;
+
+pub use ledger::{AccountId, Demand, Ledger, SET_ASIDE_BYTES_MAX, Usage, Verdict};
+pub use meter::{Charge, Holdings, Meter, SILENT_US_MAX};
+pub use reply_sizes::UNKNOWN_REPLY_BYTES;
+
+/// The charge for the bookkeeping of one operation, in bytes.
+pub const OPERATION_BYTES: usize = 512;
+/// The copies of a request that a node may hold at once: in the input, in the partition's log or the router, in a frame, and in
+/// the journal's buffer.
+const REQUEST_COPIES: usize = 4;
+
+/// The charge for a request of this length, without its reply.
+#[inline(always)]
+pub fn cost_of(request_bytes: usize) -> usize {
+    REQUEST_COPIES * request_bytes + OPERATION_BYTES
+}

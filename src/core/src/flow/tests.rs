@@ -1,0 +1,152 @@
+//! Meters and a ledger, with clients that send commands of given lengths.
+
+use super::*;
+use crate::random::next_random;
+use std::collections::VecDeque;
+
+const LIMIT: usize = 8 << 20;
+const READ_BYTES: usize = 32 << 10;
+
+#[derive(Default)]
+struct Client {
+    meter: Meter,
+    commands: VecDeque<usize>,
+    /// The bytes that the client sends before it stops.
+    sendable: usize,
+    holdings: Holdings,
+    in_flight: VecDeque<Charge>,
+    /// A client that is slowed runs again only when it is woken, or gets a reply.
+    sleeps: bool,
+}
+
+struct Node {
+    ledger: Ledger,
+    clients: Vec<Client>,
+    now_us: u64,
+    peak: usize,
+}
+
+impl Node {
+    fn new() -> Node {
+        Node { ledger: Ledger::new(LIMIT), clients: Vec::new(), now_us: 0, peak: 0 }
+    }
+
+    fn connect(&mut self, commands: &[usize]) -> usize {
+        self.clients.push(Client {
+            commands: commands.to_vec().into(),
+            sendable: usize::MAX,
+            ..Client::default()
+        });
+        self.clients.len() - 1
+    }
+
+    /// Reads once from a client, whose command shows its length only when it is complete.
+    fn turn(&mut self, at: usize) {
+        let Client { meter, commands, sendable, holdings, in_flight, sleeps } = &mut self.clients[at];
+        if *sleeps {
+            return;
+        }
+        meter.offer(self.ledger.free_bytes());
+        if let Some(&length) = commands.front().filter(|_| !meter.is_slowed(0)) {
+            let read = READ_BYTES.min(length - holdings.input).min(*sendable);
+            (holdings.input, *sendable) = (holdings.input + read, *sendable - read);
+            if holdings.input < length {
+                meter.awaits(holdings.input + 1);
+            } else if meter.admits(length, 0) {
+                in_flight.push_back(meter.charge(cost_of(length)));
+                (holdings.input, holdings.command) = (0, holdings.command + 1);
+                commands.pop_front();
+            }
+        }
+        let mut woken = Vec::new();
+        meter.settle(self.now_us, *holdings, &mut |demand| {
+            self.ledger.update(self.now_us, AccountId(at as u64), demand, &mut |id| woken.push(id))
+        });
+        *sleeps = meter.is_slowed(0);
+        woken.iter().for_each(|id| self.clients[id.0 as usize].sleeps = false);
+        self.peak = self.peak.max(self.ledger.usage(0).used_bytes);
+    }
+
+    fn reply(&mut self, at: usize) {
+        let client = &mut self.clients[at];
+        if let Some(charge) = client.in_flight.pop_front() {
+            client.meter.release(charge, 5);
+            client.sleeps = false;
+        }
+    }
+
+    /// Gives each client one turn per millisecond. No command replies.
+    fn pass_ms(&mut self, ms: usize) {
+        for _ in 0..ms {
+            self.now_us += 1_000;
+            (0..self.clients.len()).for_each(|at| self.turn(at));
+        }
+    }
+}
+
+#[test]
+fn every_command_ends_and_the_budget_is_exceeded_by_little_more_than_one_command() {
+    for (mut random, longest) in (1..).zip([100, 20_000, 300_000, 3 << 20, 20 << 20]) {
+        let mut node = Node::new();
+        for _ in 0..100 {
+            let lengths = [(); 4].map(|()| 1 + next_random(&mut random) as usize % longest);
+            node.connect(&lengths);
+        }
+        while node.clients.iter().any(|client| !client.commands.is_empty() || !client.in_flight.is_empty()) {
+            let can_move = |client: &Client| {
+                !client.in_flight.is_empty()
+                    || (!client.sleeps && (!client.commands.is_empty() || client.meter.is_reported()))
+            };
+            assert!(node.clients.iter().any(can_move), "a deadlock with commands of {longest} bytes");
+            (0..100).for_each(|at| node.turn(at));
+            node.reply(next_random(&mut random) as usize % 100);
+        }
+        node.pass_ms(1);
+        assert!(node.peak <= LIMIT * 5 / 4 + cost_of(longest), "{} with {longest}", node.peak);
+        assert_eq!(node.ledger.usage(0).used_bytes, 0);
+    }
+}
+
+#[test]
+fn light_clients_are_served_while_heavy_ones_get_no_replies() {
+    let mut node = Node::new();
+    (0..40).for_each(|_| _ = node.connect(&[100_000; 100]));
+    node.pass_ms(100);
+    let light = [node.connect(&[100]), node.connect(&[20_000])];
+    node.pass_ms(2);
+    assert_eq!(light.map(|at| node.clients[at].in_flight.len()), [1, 1]);
+    let usage = node.ledger.usage(node.now_us);
+    assert!(usage.slowed_clients == 40 && usage.slowed_us > 50_000 && usage.used_bytes <= LIMIT, "{usage:?}");
+}
+
+#[test]
+fn clients_that_stop_sending_are_set_aside_up_to_a_limit() {
+    let mut node = Node::new();
+    let stop_after_50_mib = |node: &mut Node| {
+        let stopped = node.connect(&[60 << 20]);
+        node.clients[stopped].sendable = 50 << 20;
+        node.pass_ms(2_000);
+        let other = node.connect(&[100_000]);
+        node.pass_ms(6_000);
+        (node.clients[stopped].meter.is_obstructive(), node.clients[other].commands.is_empty())
+    };
+    for _ in 0..2 {
+        assert_eq!(stop_after_50_mib(&mut node), (false, true));
+    }
+    assert!((0..2).any(|_| stop_after_50_mib(&mut node) == (true, false)));
+}
+
+#[test]
+fn replies_are_predicted_for_each_command() {
+    let (mut meter, get, exists) = (Meter::default(), "get", "exists");
+    for _ in 0..30 {
+        let charge = meter.charge_with_reply(1, exists, UNKNOWN_REPLY_BYTES);
+        meter.release(charge, 4);
+    }
+    meter.charge_with_reply(1, exists, UNKNOWN_REPLY_BYTES);
+    let first = meter.charge_with_reply(1, get, UNKNOWN_REPLY_BYTES);
+    assert_eq!(meter.expected_bytes(), 4 + UNKNOWN_REPLY_BYTES);
+    meter.release(first, 1_000_000);
+    meter.charge_with_reply(1, get, UNKNOWN_REPLY_BYTES);
+    assert_eq!(meter.expected_bytes(), 1_000_004);
+}

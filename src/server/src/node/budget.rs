@@ -1,0 +1,112 @@
+//! Shares a node's [budget for work in progress](ringdove_core::flow) between its threads, and wakes the clients whose turn has
+//! come.
+
+use crate::clock::Clock;
+use crate::handoff::Padded;
+use crate::log_throttle::LogThrottle;
+use parking_lot::Mutex;
+use ringdove_core::flow::{AccountId, Demand, Holdings, Ledger, Meter, Usage, Verdict};
+use ringdove_core::hashed_map::HashedMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The budget of one node.
+pub struct Budget {
+    /// The holder of this lock only wakes tasks, so a thread may take it while it holds any other lock.
+    state: Padded<Mutex<State>>,
+    /// A copy of [`Ledger::free_bytes`].
+    free_bytes: AtomicUsize,
+    clock: Clock,
+    obstructions: LogThrottle,
+}
+
+struct State {
+    ledger: Ledger,
+    wakers: HashedMap<Box<dyn Fn() + Send>>,
+    opened: u64,
+}
+
+impl Budget {
+    /// An unused budget of this size.
+    pub fn new(limit_bytes: usize, clock: Clock) -> Budget {
+        let ledger = Ledger::new(limit_bytes);
+        Budget {
+            free_bytes: AtomicUsize::new(ledger.free_bytes()),
+            state: Padded(Mutex::new(State { ledger, wakers: HashedMap::default(), opened: 0 })),
+            clock,
+            obstructions: LogThrottle::default(),
+        }
+    }
+
+    /// Opens the account of a client. After a call of `wake`, the client's task has to [settle](Account::settle).
+    pub fn open(self: &Arc<Self>, wake: impl Fn() + Send + 'static) -> Account {
+        let state: &mut State = &mut self.state.0.lock();
+        state.opened += 1;
+        state.wakers.insert(state.opened, Box::new(wake));
+        Account { budget: self.clone(), id: AccountId(state.opened) }
+    }
+
+    /// The bytes that clients may take without asking.
+    #[inline]
+    pub fn free_bytes(&self) -> usize {
+        self.free_bytes.load(Relaxed)
+    }
+
+    /// The current statistics.
+    pub fn usage(&self) -> Usage {
+        self.state.0.lock().ledger.usage(self.clock.mono_us())
+    }
+
+    /// Logs, at most once a minute, that a client is closed because it has stopped while others wait for its memory.
+    pub fn note_obstruction(&self, last_from: SocketAddr) {
+        if let Some(closed) = self.obstructions.note(self.clock.mono_us()) {
+            tracing::warn!(
+                closed, %last_from,
+                "closed clients that had stopped in the middle of a long command, transaction or reply, because other \
+                 clients needed the memory: check these clients and their network"
+            );
+        }
+    }
+
+    fn update(&self, now_us: u64, id: AccountId, demand: Demand) -> Verdict {
+        let State { ledger, wakers, .. } = &mut *self.state.0.lock();
+        let verdict: Verdict = ledger.update(now_us, id, demand, &mut |called| wakers[&called.0]());
+        self.free_bytes.store(ledger.free_bytes(), Relaxed);
+        verdict
+    }
+}
+
+/// A client's part of the budget. Dropping the account releases all its bytes.
+pub struct Account {
+    budget: Arc<Budget>,
+    id: AccountId,
+}
+
+impl Account {
+    /// Prepares the client's meter for a turn.
+    #[inline]
+    pub fn offer(&self, meter: &mut Meter) {
+        meter.offer(self.budget.free_bytes());
+    }
+
+    /// Reports what the client holds. Returns true if the client was slowed and may now continue.
+    #[inline(always)]
+    pub fn settle(&self, meter: &mut Meter, holdings: Holdings) -> bool {
+        !meter.is_settled(&holdings) && self.report(meter, holdings)
+    }
+
+    #[inline(never)]
+    fn report(&self, meter: &mut Meter, holdings: Holdings) -> bool {
+        let now_us: u64 = self.budget.clock.mono_us();
+        meter.settle(now_us, holdings, &mut |demand| self.budget.update(now_us, self.id, demand))
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.budget.update(self.budget.clock.mono_us(), self.id, Demand::default());
+        let _waker = self.budget.state.0.lock().wakers.remove(&self.id.0);
+    }
+}

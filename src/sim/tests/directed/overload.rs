@@ -1,0 +1,93 @@
+//! A node slows its clients down when its budget for work in progress is spent, and every command still gets its reply.
+
+use crate::repeats::Stage;
+use ringdove_core::clients::ConnectionId;
+use ringdove_core::flow::{OPERATION_BYTES, cost_of};
+use ringdove_core::mutants::Mutation;
+use ringdove_sim::workload::Connections;
+
+const BUDGET_BYTES: usize = 1 << 20;
+
+fn stage() -> Stage {
+    let mut stage = Stage::new(0, Mutation::default());
+    stage.connections = Connections::default().with_budget(BUDGET_BYTES);
+    stage
+}
+
+/// Lets ten clients of the outsider send `commands` this many times.
+fn flood(stage: &mut Stage, commands: &str, times: usize) -> [ConnectionId; 10] {
+    [(); 10].map(|()| stage.send(stage.outsider, &vec![commands; times].join("; ")))
+}
+
+/// Waits for `count` replies, none of which may be an error. Returns the most operations that the outsider has held.
+fn drain(stage: &mut Stage, clients: &[ConnectionId], mut count: usize, longest: usize) -> usize {
+    let mut most = 0;
+    for _ in 0..20_000 {
+        most = most.max(stage.cluster.engine(stage.outsider).waiting());
+        stage.pass(1_000);
+        stage.connections.check_budget(stage.outsider, cost_of(longest)).unwrap();
+        for reply in clients.iter().flat_map(|&client| stage.connections.take(client)) {
+            assert!(!reply.starts_with('-'), "{reply}");
+            count -= 1;
+        }
+        if count == 0 {
+            assert!(stage.connections.usage(stage.outsider).slowdowns > 0);
+            return most;
+        }
+    }
+    panic!("{count} replies are missing");
+}
+
+#[test]
+fn pipelines_are_slowed_down_through_a_failover() {
+    let mut stage = stage();
+    let clients = flood(&mut stage, "INCR $", 400);
+    stage.kill_primary();
+    assert!(drain(&mut stage, &clients, 4_000, 0) < BUDGET_BYTES / OPERATION_BYTES);
+    assert_eq!(stage.ask(stage.outsider, "GET $"), ["$4 4000"]);
+}
+
+#[test]
+fn long_requests_and_long_replies_are_counted() {
+    let mut stage = stage();
+    for command in [format!("SET $ {}", "v".repeat(50_000)), "GET $".to_owned()] {
+        let clients = flood(&mut stage, &command, 20);
+        let most = drain(&mut stage, &clients, 200, 50_000);
+        assert!(most * 50_000 < BUDGET_BYTES * 5 / 4, "{most} operations");
+    }
+}
+
+#[test]
+fn commands_and_transactions_beyond_the_budget_run_one_at_a_time() {
+    let value = "v".repeat(30_000);
+    for commands in [
+        format!("SET $ {}", value.repeat(12)),
+        format!("MSET{}", format!(" $ {value}").repeat(12)),
+        format!("MULTI; {}EXEC", format!("SET $ {value}; ").repeat(12)),
+    ] {
+        let mut stage = stage();
+        let clients = flood(&mut stage, &commands, 1);
+        assert_eq!(drain(&mut stage, &clients, 10 * commands.split("; ").count(), commands.len()), 1);
+    }
+}
+
+#[test]
+fn a_light_client_is_served_while_heavy_clients_wait() {
+    let mut stage = stage();
+    stage.lose_replies();
+    flood(&mut stage, &format!("SET $ {}", "v".repeat(50_000)), 5);
+    assert_eq!(stage.connections.usage(stage.outsider).slowed_clients, 10);
+    let light = stage.send(stage.outsider, &format!("PING; ECHO {}", "v".repeat(10_000)));
+    assert_eq!(stage.connections.take(light).len(), 2);
+}
+
+#[test]
+fn blocked_commands_leave_room_for_the_write_that_wakes_them() {
+    let mut stage = stage();
+    let others: String = (0..100).map(|number| format!(" {{$}}{number:0500}")).collect();
+    let workers = flood(&mut stage, &format!("BLPOP ${others} 0"), 1);
+    stage.pass(10_000);
+    let jobs = format!(" {}", "v".repeat(10_000)).repeat(10);
+    assert_eq!(stage.ask(stage.outsider, &format!("RPUSH ${jobs}")), [":10"]);
+    assert!(workers.iter().all(|&worker| stage.wait(worker, 1)[0].ends_with('v')));
+}

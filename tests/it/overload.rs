@@ -1,0 +1,116 @@
+//! Clients of every kind offer a cluster far more than fits into its budget for work in progress.
+
+use futures_util::future::try_join_all;
+use ringdove::{Client, ClientConfig, Node};
+use ringdove_core::resp::Reply;
+use ringdove_testkit::cluster::Cluster;
+use ringdove_testkit::permits::busy_permits;
+use ringdove_testkit::resp::{Resp, encode};
+
+const CLIENTS: usize = 40;
+const FLAGS: [&str; 2] = ["--max-work-memory", "8mb"];
+/// Each test offers at least 160 MB at once.
+const GROWTH_MIB_MAX: u64 = 100;
+
+fn peak_mib(cluster: &Cluster) -> u64 {
+    let peaks = cluster.nodes.iter().map(|node| {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+        peak.trim_end_matches("kB").trim().parse::<u64>().unwrap() >> 10
+    });
+    peaks.max().unwrap()
+}
+
+/// Sends the same pipeline on many connections at once, and checks that no reply is an error.
+fn flood(cluster: &Cluster, commands: &[Vec<u8>]) {
+    let pipeline = &commands.concat();
+    std::thread::scope(|scope| {
+        for mut client in (0..CLIENTS).map(|_| cluster.connect(0)) {
+            scope.spawn(move || {
+                client.send(pipeline).unwrap();
+                commands.iter().for_each(|_| assert_eq!(client.reply().unwrap().error(), None));
+            });
+        }
+    });
+}
+
+#[test]
+fn pipelines_of_writes_reads_and_transactions_keep_to_the_budget() {
+    let _busy = busy_permits();
+    let cluster = Cluster::with_flags(3, &FLAGS);
+    let (before, value) = (peak_mib(&cluster), "v".repeat(100_000));
+    let writes: Vec<_> = (0..40).map(|key| encode(&["SET", &key.to_string(), &value])).collect();
+    let reads: Vec<_> = (0..120).map(|key| encode(&["GET", &(key % 40).to_string()])).collect();
+    let transaction = [vec![encode(&["MULTI"])], vec![writes[0].clone(); 40], vec![encode(&["EXEC"])]].concat();
+    for (name, commands) in [("writes", writes), ("reads", reads), ("transactions", transaction)] {
+        flood(&cluster, &commands);
+        let grown = peak_mib(&cluster) - before;
+        assert!(grown < GROWTH_MIB_MAX, "{name}: {grown} MiB");
+    }
+}
+
+#[tokio::test]
+async fn quic_clients_keep_to_the_budget() {
+    let _busy = busy_permits();
+    let cluster = Cluster::with_flags(2, &FLAGS);
+    let (before, value) = (peak_mib(&cluster), vec![b'v'; 100_000]);
+    let config = ClientConfig::new([cluster.nodes[0].quic.to_string()]).deadline(std::time::Duration::from_secs(60));
+    let mut clients = Vec::new();
+    for _ in 0..CLIENTS {
+        clients.push(Client::connect(config.clone()).await.unwrap());
+    }
+    let command: [&[u8]; 3] = [b"SET", b"k", &value];
+    try_join_all(clients.iter().cycle().take(40 * CLIENTS).map(|client| client.command(&command))).await.unwrap();
+    let grown = peak_mib(&cluster) - before;
+    assert!(grown < GROWTH_MIB_MAX, "{grown} MiB");
+}
+
+#[tokio::test]
+async fn embedded_calls_wait_for_the_budget() {
+    let _busy = busy_permits();
+    let config = ringdove::config::NodeConfig { work_bytes_max: 1 << 20, ..Default::default() };
+    let builder = Node::builder().config(config).ephemeral_ports();
+    let node = builder.clone().start().await.unwrap();
+    let _other = builder.seed(&node.addresses().quic.to_string()).unwrap().start().await.unwrap();
+    let (mut resp, value) = (Resp::connect(node.addresses().resp).unwrap(), vec![b'v'; 100_000]);
+    let command: [&[u8]; 3] = [b"SET", b"k", &value];
+    // A write stays in progress only once the second node has a replica.
+    let slowed = async {
+        while matches!(resp.words("INFO"), Ok(Reply::Bulk(info)) if String::from_utf8_lossy(&info).contains("slowdowns:0")) {
+            try_join_all((0..200).map(|_| node.command(&command))).await.unwrap();
+        }
+    };
+    tokio::time::timeout(ringdove_testkit::cluster::HEAL_DEADLINE, slowed).await.expect("a slowdown");
+    assert_eq!(node.command(&[b"STRLEN", b"k"]).await.unwrap(), Reply::Integer(100_000));
+}
+
+#[test]
+fn clients_that_stop_in_a_long_command_hold_up_nobody() {
+    let cluster = Cluster::with_flags(1, &["--max-work-memory", "1mb"]);
+    let command = encode(&["SET", "k", &"v".repeat(8 << 20)]);
+    let (first, rest) = command.split_at(7 << 20);
+    let mut clients = [(); 3].map(|()| cluster.connect(0));
+    clients.iter_mut().for_each(|client| client.send(first).unwrap());
+    for client in clients.iter_mut().rev() {
+        client.send(rest).unwrap();
+        assert_eq!(client.reply().unwrap(), Reply::Simple("OK".into()));
+    }
+}
+
+#[test]
+fn subscribers_share_their_unread_messages_up_to_a_raised_limit() {
+    let _busy = busy_permits();
+    let cluster = Cluster::with_flags(1, &["--max-subscriber-buffer", "64mb"]);
+    let (before, message) = (peak_mib(&cluster), "m".repeat(8 << 20));
+    let mut subscribers: Vec<_> = (0..CLIENTS).map(|_| cluster.connect(0)).collect();
+    subscribers.iter_mut().for_each(|subscriber| drop(subscriber.words("SUBSCRIBE news").unwrap()));
+    let mut publisher = cluster.connect(0);
+    for _ in 0..7 {
+        assert_eq!(publisher.call(&["PUBLISH", "news", &message]).unwrap(), Reply::Integer(CLIENTS as i64));
+    }
+    // The node checks once a second whether clients that read nothing hold too much.
+    publisher.words("BLPOP nothing 2").unwrap();
+    assert_eq!(publisher.words("PUBLISH news last").unwrap(), Reply::Integer(CLIENTS as i64));
+    assert!((0..7).all(|_| subscribers[0].reply_bytes().unwrap().len() > message.len()));
+    assert!(peak_mib(&cluster) - before < 56 + GROWTH_MIB_MAX);
+}
