@@ -41,7 +41,8 @@ fn pipelines_of_writes_reads_and_transactions_keep_to_the_budget() {
     let (before, value) = (peak_mib(&cluster), "v".repeat(100_000));
     let writes: Vec<_> = (0..40).map(|key| encode(&["SET", &key.to_string(), &value])).collect();
     let reads: Vec<_> = (0..120).map(|key| encode(&["GET", &(key % 40).to_string()])).collect();
-    let transaction = [vec![encode(&["MULTI"])], vec![writes[0].clone(); 40], vec![encode(&["EXEC"])]].concat();
+    let transaction =
+        [vec![encode(&["MULTI"])], vec![writes[0].clone(); 40], vec![encode(&["EXEC"])]].concat();
     for (name, commands) in [("writes", writes), ("reads", reads), ("transactions", transaction)] {
         flood(&cluster, &commands);
         let grown = peak_mib(&cluster) - before;
@@ -54,13 +55,16 @@ async fn quic_clients_keep_to_the_budget() {
     let _busy = busy_permits();
     let cluster = Cluster::with_flags(2, &FLAGS);
     let (before, value) = (peak_mib(&cluster), vec![b'v'; 100_000]);
-    let config = ClientConfig::new([cluster.nodes[0].quic.to_string()]).deadline(std::time::Duration::from_secs(60));
+    let config =
+        ClientConfig::new([cluster.nodes[0].quic.to_string()]).deadline(std::time::Duration::from_secs(60));
     let mut clients = Vec::new();
     for _ in 0..CLIENTS {
         clients.push(Client::connect(config.clone()).await.unwrap());
     }
     let command: [&[u8]; 3] = [b"SET", b"k", &value];
-    try_join_all(clients.iter().cycle().take(40 * CLIENTS).map(|client| client.command(&command))).await.unwrap();
+    try_join_all(clients.iter().cycle().take(40 * CLIENTS).map(|client| client.command(&command)))
+        .await
+        .unwrap();
     let grown = peak_mib(&cluster) - before;
     assert!(grown < GROWTH_MIB_MAX, "{grown} MiB");
 }
@@ -76,7 +80,8 @@ async fn embedded_calls_wait_for_the_budget() {
     let command: [&[u8]; 3] = [b"SET", b"k", &value];
     // A write stays in progress only once the second node has a replica.
     let slowed = async {
-        while matches!(resp.words("INFO"), Ok(Reply::Bulk(info)) if String::from_utf8_lossy(&info).contains("slowdowns:0")) {
+        while matches!(resp.words("INFO"), Ok(Reply::Bulk(info)) if String::from_utf8_lossy(&info).contains("slowdowns:0"))
+        {
             try_join_all((0..200).map(|_| node.command(&command))).await.unwrap();
         }
     };

@@ -193,6 +193,12 @@ pub(crate) fn leaves_database(
     })
 }
 
+/// Whether the reply to a command may be as long as a value. Commands that add data or publish rarely return any.
+#[inline]
+pub fn may_return_data(spec: &CommandSpec) -> bool {
+    matches!(spec.route, Route::Script(_)) || !spec.flags.has_any(Flags::DENYOOM.and(Flags::PUBSUB))
+}
+
 /// The message of PUBLISH or SPUBLISH.
 pub(crate) fn publication<'a>(kind: Kind, args: &[&'a [u8]]) -> Publication<'a> {
     Publication { sharded: kind == Kind::Shard, channel: args[1], payload: args[2] }

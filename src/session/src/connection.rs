@@ -33,7 +33,7 @@ use super::host::{ClientInfo, ConnectionId, Host, OpId};
 use super::olric::is_olric_command;
 use super::state::Session;
 use super::telemetry::Telemetry;
-use ringdove_commands::command::{CommandError, CommandSpec, Flags, resolve};
+use ringdove_commands::command::{CommandError, CommandSpec, resolve};
 use ringdove_commands::op::LargeArgs;
 use ringdove_core::flow::{Charge, Holdings, Meter, OPERATION_BYTES, cost_of};
 use ringdove_core::ids::{MapId, PartitionId};
@@ -50,7 +50,7 @@ use transactions::Split;
 /// The number of low bits in an operation ID that hold the part number. The bits above them hold the command's number.
 const PART_BITS: u32 = 21;
 /// The reply buffer `scratch` is freed if its capacity exceeds this, in bytes.
-const RETAINED_BYTES_MAX: usize = 1 << 20;
+const RETAINED_BYTES_MAX: usize = 16 << 10;
 /// Once the output has this many bytes, it is sent without waiting for more replies.
 const HELD_BYTES_MAX: usize = 16 << 10;
 
@@ -69,7 +69,7 @@ pub struct ConnectionLimits {
     pub pending_max: usize,
     /// Maximum bytes of unsent replies. At the limit, no further command begins. One reply may be longer.
     pub output_bytes_max: usize,
-    /// The length that is assumed for another node's reply to a read, until the connection has seen such replies.
+    /// The length that is assumed for another node's reply with data, until the connection has seen such replies.
     pub unknown_reply_bytes: usize,
 }
 
@@ -323,9 +323,14 @@ impl Connection {
         self.pipeline.is_slowed()
     }
 
-    /// The number of commands that wait for the reply to a single operation, and not for a key.
+    /// The number of commands that have submitted an operation, and do not wait for a key.
     pub fn running(&self) -> usize {
-        self.pipeline.pending.iter().filter(|pending| matches!(pending.state, State::Waiting(_))).count()
+        let is_running = |pending: &&Pending| match &pending.state {
+            State::Waiting(_) => true,
+            State::Task(running) => running.has_started && !running.waits_for_key(),
+            State::Ready(_) => false,
+        };
+        self.pipeline.pending.iter().filter(is_running).count()
     }
 
     /// The bytes of the commands that have not begun to run.
@@ -428,7 +433,7 @@ impl Connection {
             for command in &batch.commands {
                 let length: usize = at + command.end - start + pipeline.session.queued_bytes();
                 if !pipeline.is_open()
-                    || !pipeline.admits(length)
+                    || !pipeline.admits(length, batch.args_of(command))
                     || pipeline.holds_back(batch.args_of(command), host)
                 {
                     break;
@@ -477,7 +482,7 @@ impl Connection {
                 Stop::Unbatched(consumed) if pipeline.may_begin() => {
                     let args = decoder.args(&input[at..]);
                     let length: usize = consumed + decoder.large_bytes() + pipeline.session.queued_bytes();
-                    if !pipeline.admits(length) || pipeline.holds_back(&args, host) {
+                    if !pipeline.admits(length, &args) || pipeline.holds_back(&args, host) {
                         drop(args);
                         decoder.rewind();
                         break;
@@ -677,8 +682,9 @@ impl Pipeline {
 
     /// Whether the node's budget has room for a command of this length, which includes the command's transaction so far.
     #[inline(always)]
-    fn admits(&mut self, length: usize) -> bool {
-        self.meter.admits(length, self.reply_bytes())
+    fn admits(&mut self, length: usize, args: &[&[u8]]) -> bool {
+        self.meter
+            .admits(length, self.reply_bytes(), || Some(args.first().and_then(|_| resolve(args).ok())?.name))
     }
 
     /// Charges the command that has just become pending. A command that may wait without a limit is free.
@@ -688,7 +694,7 @@ impl Pipeline {
         let parts: usize = match &pending.state {
             State::Waiting(0) => 0,
             State::Waiting(_) => return pending.charge = self.meter.charge(cost_of(length)),
-            State::Task(running) if running.runs_long() => return,
+            State::Task(running) if running.waits_for_key() => return,
             State::Task(running) => {
                 if matches!(running.task, Task::FanOut(_)) {
                     args
@@ -698,8 +704,8 @@ impl Pipeline {
             }
             State::Ready(_) => return,
         };
-        let is_read: bool = spec.is_some_and(|spec| spec.flags.has(Flags::READONLY));
-        let assumed_bytes: usize = if is_read { self.limits.unknown_reply_bytes } else { 0 };
+        let returns_data: bool = spec.is_some_and(crate::calls::may_return_data);
+        let assumed_bytes: usize = if returns_data { self.limits.unknown_reply_bytes } else { 0 };
         pending.charge = self.meter.charge_with_reply(
             cost_of(length) + parts * OPERATION_BYTES,
             pending.name,

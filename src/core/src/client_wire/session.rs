@@ -274,7 +274,7 @@ impl ClientSession {
         let (mut taken, mut prefetched) = (0, 0);
         while self.is_below_limits() {
             let (frame, bytes) = match frame::split(&input[taken..], self.limits.frame_bytes_max) {
-                Ok(Some((_, bytes))) if !self.meter.admits(bytes, self.output.len()) => break,
+                Ok(Some((_, bytes))) if !self.meter.admits(bytes, self.output.len(), || None) => break,
                 Ok(Some(split)) => split,
                 Ok(None) => {
                     self.meter.awaits(

@@ -2,7 +2,7 @@
 
 use super::cost_of;
 use super::ledger::{Demand, Verdict};
-use super::reply_sizes::{CommandIndex, ReplySizes};
+use super::reply_sizes::{CommandIndex, ReplySize, ReplySizes};
 
 /// A client may always have work of this cost in progress. The ledger does not hear of it, so clients with short commands
 /// neither wait nor write to memory that threads share.
@@ -37,7 +37,8 @@ pub struct Holdings {
     pub command: u64,
     /// Whether the output waits because the client does not read.
     pub is_unread: bool,
-    /// Whether `output` includes the replies to all commands in flight, although the connection has not processed them.
+    /// Whether the commands in flight no longer count, because `output` includes their replies or because they wait for the
+    /// client too.
     pub is_answered: bool,
 }
 
@@ -64,8 +65,8 @@ pub struct Meter {
     /// The cost of the next command, if that command has been refused, or is long and incomplete.
     next: usize,
     is_next_complete: bool,
-    /// The likely charge for the next command's reply.
-    next_reply: usize,
+    /// An upper bound on the charge for any command's reply.
+    reply_cost_max: usize,
     /// The limit on the sum of the charges, the output and the next command.
     window: usize,
     /// The part of the window that does not depend on an offer.
@@ -84,7 +85,7 @@ impl Default for Meter {
             expected: 0,
             next: 0,
             is_next_complete: false,
-            next_reply: 0,
+            reply_cost_max: 0,
             window: usize::MAX,
             granted: FREE_BYTES,
             reported: None,
@@ -111,16 +112,38 @@ impl Meter {
         (self.window, self.granted) = (usize::MAX, usize::MAX);
     }
 
-    /// Whether a complete command may begin beside `output_bytes` of unsent replies. If not, the client is slowed.
+    /// Whether a complete command may begin beside `output_bytes` of unsent replies. If not, the client is slowed. `name`
+    /// returns the command's name in the command table.
     #[inline(always)]
-    pub fn admits(&mut self, request_bytes: usize, output_bytes: usize) -> bool {
-        let cost: usize = cost_of(request_bytes) + self.next_reply;
-        if self.in_flight + output_bytes + cost <= self.window {
-            self.next = 0;
-            return true;
-        }
-        (self.next, self.is_next_complete) = (cost, true);
-        false
+    pub fn admits(
+        &mut self,
+        request_bytes: usize,
+        output_bytes: usize,
+        name: impl FnOnce() -> Option<&'static str>,
+    ) -> bool {
+        self.next = 0;
+        self.in_flight + output_bytes + cost_of(request_bytes) + self.reply_cost_max <= self.window
+            || self.admits_exactly(request_bytes, output_bytes, name())
+    }
+
+    #[inline(never)]
+    fn admits_exactly(
+        &mut self,
+        request_bytes: usize,
+        output_bytes: usize,
+        name: Option<&'static str>,
+    ) -> bool {
+        let size: Option<ReplySize> = name.and_then(|name| self.reply_sizes.get(name));
+        let cost: usize = cost_of(request_bytes) + REPLY_COPIES * size.map_or(0, |size| self.predict(size));
+        let fits: bool = self.in_flight + output_bytes + cost <= self.window;
+        (self.next, self.is_next_complete) = (if fits { 0 } else { cost }, true);
+        fits
+    }
+
+    /// The likely length of a reply. Only a pipeline has to allow for replies that are longer than all earlier ones.
+    #[inline]
+    fn predict(&self, size: ReplySize) -> usize {
+        size.seen.max(if self.in_flight == 0 { 0 } else { size.assumed }).min(u32::MAX as usize)
     }
 
     /// Notes that the next command is incomplete, and has at least this length.
@@ -151,9 +174,8 @@ impl Meter {
     #[inline]
     pub fn charge_with_reply(&mut self, cost: usize, name: &'static str, assumed_bytes: usize) -> Charge {
         let (command, size) = self.reply_sizes.of(name, assumed_bytes);
-        let pipelined: usize = size.seen.max(size.assumed);
-        let reply: usize = if self.in_flight == 0 { size.seen } else { pipelined }.min(u32::MAX as usize);
-        self.next_reply = REPLY_COPIES * pipelined;
+        let reply: usize = self.predict(size);
+        self.reply_cost_max = self.reply_cost_max.max(REPLY_COPIES * size.assumed);
         self.expected += reply;
         Charge {
             reply_bytes: reply as u32,
@@ -169,11 +191,11 @@ impl Meter {
         if let Some(command) = charge.command {
             self.expected -= charge.reply_bytes as usize;
             self.reply_sizes.note(command, reply_bytes);
+            self.reply_cost_max = self.reply_cost_max.max(REPLY_COPIES * reply_bytes);
         }
-        if self.in_flight == 0 {
+        if self.in_flight == 0 && self.is_next_complete {
             // A refused command is priced again, because the reply may have been shorter than predicted.
-            self.next_reply = REPLY_COPIES * reply_bytes;
-            self.next = if self.is_next_complete { 0 } else { self.next };
+            self.next = 0;
         }
     }
 
@@ -264,7 +286,8 @@ impl Meter {
     /// The time after which the driver has to settle again, even if nothing has happened.
     #[inline]
     pub fn patience_us(&self) -> Option<u64> {
-        self.upload.filter(|upload| !upload.was_slowed && !self.verdict.is_set_aside).map(|_| SLOW_US)
+        let is_awaited: bool = self.upload.as_ref().is_some_and(|upload| !upload.was_slowed);
+        is_awaited.then_some(if self.verdict.is_set_aside { SILENT_US_MAX } else { SLOW_US })
     }
 
     /// Whether the client is slow, and slow clients hold more than [`SET_ASIDE_BYTES_MAX`](super::SET_ASIDE_BYTES_MAX).
@@ -276,10 +299,9 @@ impl Meter {
     /// connection.
     #[inline]
     pub fn is_obstructive(&self) -> bool {
-        let Verdict { is_excessive, is_set_aside, is_contended, .. } = self.verdict;
+        let Verdict { is_excessive, is_contended, .. } = self.verdict;
         is_excessive
             && is_contended
-            && !is_set_aside
             && self.upload.is_some_and(|upload| upload.seen_us >= upload.grown_us + SILENT_US_MAX)
     }
 }

@@ -1,6 +1,6 @@
 //! Predicts the lengths of the replies that other nodes will send, so that the budget has room when those replies arrive.
 
-/// The length that is assumed for the reply to a read of a kind that the client has not sent before.
+/// The length that is assumed for the reply to a command that the client has not sent before.
 pub const UNKNOWN_REPLY_BYTES: usize = 256 << 10;
 /// Each reply lowers the remembered length by this fraction, so a client whose values vary is judged by the long ones.
 const DECAY: usize = 64;
@@ -32,6 +32,11 @@ impl ReplySizes {
                 self.0.len() - 1
             });
         (CommandIndex(at as u16), self.0[at])
+    }
+
+    /// What is known of a command.
+    pub fn get(&self, command: &'static str) -> Option<ReplySize> {
+        self.0.iter().find(|size| std::ptr::eq(size.command, command)).copied()
     }
 
     /// Notes the length of a reply.

@@ -52,7 +52,7 @@ impl Node {
             (holdings.input, *sendable) = (holdings.input + read, *sendable - read);
             if holdings.input < length {
                 meter.awaits(holdings.input + 1);
-            } else if meter.admits(length, 0) {
+            } else if meter.admits(length, 0, || None) {
                 in_flight.push_back(meter.charge(cost_of(length)));
                 (holdings.input, holdings.command) = (0, holdings.command + 1);
                 commands.pop_front();
@@ -149,4 +149,15 @@ fn replies_are_predicted_for_each_command() {
     meter.release(first, 1_000_000);
     meter.charge_with_reply(1, get, UNKNOWN_REPLY_BYTES);
     assert_eq!(meter.expected_bytes(), 1_000_004);
+}
+
+#[test]
+fn a_spent_budget_stops_only_the_commands_with_long_replies() {
+    let (mut meter, get, expire) = (Meter::default(), "get", "expire");
+    for (name, reply_bytes) in [(get, 1 << 20), (expire, 4)] {
+        let charge = meter.charge_with_reply(1, name, UNKNOWN_REPLY_BYTES);
+        meter.release(charge, reply_bytes);
+    }
+    meter.offer(0);
+    assert_eq!([get, expire, "ping"].map(|name| meter.admits(30, 0, || Some(name))), [false, true, true]);
 }

@@ -4,7 +4,7 @@
 use super::queue_space::Taken;
 use crate::node::access::Access;
 use crate::node::budget::Account;
-use ringdove_commands::command::{Flags, Route, resolve, wait_ms};
+use ringdove_commands::command::{Route, lookup, resolve, wait_ms};
 use ringdove_commands::op::{ReplyBytes, Submitted};
 use ringdove_core::clients::PauseMode;
 use ringdove_core::dedup::RequestTag;
@@ -12,7 +12,7 @@ use ringdove_core::flow::{Charge, Holdings, Meter, OPERATION_BYTES, UNKNOWN_REPL
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::MapId;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
-use ringdove_session::{Backend, Call, Calls, ClientRequest};
+use ringdove_session::{Backend, Call, Calls, ClientRequest, may_return_data};
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
@@ -130,7 +130,10 @@ impl Commands {
         self.paused.follow(backend.oversight().pause, &mut self.queue);
         self.account.offer(&mut self.meter);
         let length = |command: &Command| command.args.iter().map(Vec::len).sum::<usize>();
-        while let Some(command) = self.queue.pop_front_if(|command| self.meter.admits(length(command), 0)) {
+        let name = |command: &Command| Some(lookup(command.args.first()?)?.name);
+        while let Some(command) =
+            self.queue.pop_front_if(|command| self.meter.admits(length(command), 0, || name(command)))
+        {
             self.begin(cost_of(length(&command)), command, backend);
         }
         if !self.paused.commands.is_empty() {
@@ -143,6 +146,10 @@ impl Commands {
         self.begun += 1;
         let (args, mut bytes): (Vec<&[u8]>, Vec<u8>) =
             (command.args.iter().map(Vec::as_slice).collect(), Vec::new());
+        // An element that is popped for a caller who has given up would be lost.
+        if command.reply.is_closed() && resolve(&args).is_ok_and(|spec| wait_ms(spec, &args) > 0) {
+            return;
+        }
         let call =
             Call { number: self.begun, map: command.map, exactly_once: command.exactly_once, args: &args };
         let submitted: Submitted = self.calls.submit(&call, backend, &mut bytes);
@@ -167,7 +174,7 @@ impl Commands {
             return Charge::default();
         };
         let parts: usize = if matches!(spec.route, Route::PerKey(_)) { args.len() } else { 0 };
-        let assumed_bytes: usize = if spec.flags.has(Flags::READONLY) { UNKNOWN_REPLY_BYTES } else { 0 };
+        let assumed_bytes: usize = if may_return_data(spec) { UNKNOWN_REPLY_BYTES } else { 0 };
         self.meter.charge_with_reply(cost + parts * OPERATION_BYTES, spec.name, assumed_bytes)
     }
 }

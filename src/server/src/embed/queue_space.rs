@@ -3,9 +3,8 @@
 //! A semaphore would hand its permits to a future that the program may have stopped polling, and all other calls would then
 //! wait for that future. Here, a caller takes space only while it runs.
 
+use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::SeqCst;
 use tokio::sync::Notify;
 
 /// The size of the queue. The last command may exceed it.
@@ -16,8 +15,15 @@ const COMMAND_BYTES: usize = 2 * BYTES_MAX / super::CALLS_MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct QueueSpace {
-    bytes: AtomicUsize,
+    level: Mutex<Level>,
     freed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Level {
+    bytes: usize,
+    /// A full queue opens again only when it is half empty, because each opening wakes all callers.
+    is_full: bool,
 }
 
 /// The space of one command, which is free again when this value is dropped.
@@ -33,8 +39,9 @@ impl QueueSpace {
         let bytes: usize = args_bytes + COMMAND_BYTES;
         loop {
             let freed = self.freed.notified();
-            if self.bytes.fetch_update(SeqCst, SeqCst, |all| (all < BYTES_MAX).then_some(all + bytes)).is_ok()
-            {
+            if let Level { bytes: all, is_full: is_full @ false } = &mut *self.level.lock() {
+                *all += bytes;
+                *is_full = *all >= BYTES_MAX;
                 return Taken { space: self.clone(), bytes };
             }
             freed.await;
@@ -44,8 +51,10 @@ impl QueueSpace {
 
 impl Drop for Taken {
     fn drop(&mut self) {
-        let before: usize = self.space.bytes.fetch_sub(self.bytes, SeqCst);
-        if before >= BYTES_MAX && before - self.bytes < BYTES_MAX {
+        let mut level = self.space.level.lock();
+        level.bytes -= self.bytes;
+        if level.bytes <= BYTES_MAX / 2 && std::mem::take(&mut level.is_full) {
+            drop(level);
             self.space.freed.notify_waiters();
         }
     }

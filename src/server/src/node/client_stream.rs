@@ -69,12 +69,14 @@ pub(super) async fn send_all(
     }
     let mut stalled_at: Option<Instant> = None;
     while !rest.is_empty() {
-        let holdings: Holdings = sink
-            .replies
-            .unread_with(Holdings { output: rest.len(), ..session.holdings() }, session.running());
-        account.settle(session.meter(), holdings);
         let silence: Duration = stalled_at.get_or_insert_with(Instant::now).elapsed();
-        if session.meter().is_excessive() && silence >= Duration::from_micros(SILENT_US_MAX) {
+        let own =
+            Holdings { output: rest.len(), is_answered: silence >= REPORT_PERIOD, ..session.holdings() };
+        let holdings: Holdings = sink.replies.unread_with(own, session.running());
+        account.settle(session.meter(), holdings);
+        if silence >= Duration::from_micros(SILENT_US_MAX)
+            && (session.meter().is_excessive() || sink.messages().holds_scarce_memory())
+        {
             return Err(Unsent::Stalled);
         }
         tokio::select! {

@@ -131,6 +131,7 @@ async fn serve(
                 _ => break Ok(()),
             },
             () = sink.wake() => input = &[],
+            _ = connection.closed(), if !session.wants_input() => break Ok(()),
             Some(()) = OptionFuture::from(patience) => input = &[],
             () = std::future::ready(()), if session.is_behind() || has_messages_due => input = &[],
             () = std::future::ready(()), if status_requests.is_awaited() => continue,
@@ -232,6 +233,7 @@ async fn serve(
     session.meter().awaits(0);
     account.settle(session.meter(), Holdings::default());
     if session.meter().is_reported() {
+        core.end_connection(number);
         sink.replies.outlast(&sink.wake, session.running()).await;
     }
     core.close_sink(number);

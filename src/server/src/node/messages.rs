@@ -70,6 +70,11 @@ impl Messages {
         self.bytes.load(Relaxed)
     }
 
+    /// Whether messages are queued while the node is short of memory for messages.
+    pub fn holds_scarce_memory(&self) -> bool {
+        self.waiting.lock().messages.front().is_some_and(|message| message.held.memory().is_scarce())
+    }
+
     /// Whether messages were dropped because too many bytes waited.
     pub fn has_overflowed(&self) -> bool {
         self.has_overflowed.load(Relaxed)

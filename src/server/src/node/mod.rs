@@ -316,6 +316,11 @@ impl NodeCore {
         number
     }
 
+    /// Ends the subscriptions and the tracking of a sink that still receives replies.
+    fn end_connection(&self, number: u64) {
+        self.lock(Purpose::Commands).locked.engine.close_connection(ConnectionId(number));
+    }
+
     /// Removes a sink. Replies that are still in progress are dropped.
     pub fn close_sink(&self, number: u64) {
         let _closed = self.0.sinks.0.lock().remove(&number);

@@ -45,7 +45,12 @@ impl Replies {
     pub(super) fn unread_with(&self, holdings: Holdings, running: usize) -> Holdings {
         let waiting = self.waiting.lock();
         let output: usize = holdings.output + waiting.iter().map(|(_, reply)| reply.len()).sum::<usize>();
-        Holdings { output, is_unread: true, is_answered: waiting.len() >= running, ..holdings }
+        Holdings {
+            output,
+            is_unread: true,
+            is_answered: holdings.is_answered || waiting.len() >= running,
+            ..holdings
+        }
     }
 
     /// Waits for the replies to the `running` commands of a client that has gone, and drops those replies. The commands stay

@@ -119,6 +119,12 @@ impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
         self.has_ended || (self.ahead_bytes.own < CHUNK_BYTES.1 && self.read_ahead(context))
     }
 
+    /// Like [`Requests::watch_for_end`], for a client that the node slows down. There may be thousands of those, and they must
+    /// leave the memory for reading ahead to the clients that need it.
+    pub fn ends_soon(&mut self, context: &mut Context<'_>) -> bool {
+        self.ahead_bytes.own < CHUNK_BYTES.0 && self.read_ahead(context)
+    }
+
     /// Returns true, and begins to discard the client's requests, if the client is still sending although the limit has
     /// been reached.
     pub fn overflows(&mut self, context: &mut Context<'_>) -> bool {

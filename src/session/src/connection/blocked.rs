@@ -36,7 +36,9 @@ impl Connection {
     /// must call [`Connection::give_up`] if the client disconnects during such a command, and also when the driver
     /// itself closes the connection.
     pub fn runs_long(&self) -> bool {
-        self.pipeline.last_task().is_some_and(Running::runs_long)
+        self.pipeline
+            .last_task()
+            .is_some_and(|running| running.waits_for_key() || matches!(running.task, Task::Exclusive))
     }
 
     /// Notes that the client has closed its side of the connection. It may send its unanswered writes again elsewhere, so the

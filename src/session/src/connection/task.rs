@@ -67,7 +67,7 @@ pub(super) struct Running {
     pub bytes: usize,
     /// Set if the command may wait for a key.
     pub blocked: Option<Blocked>,
-    has_started: bool,
+    pub has_started: bool,
     /// Lets later commands overtake the task. Only a mutant does so.
     is_overtaken: bool,
 }
@@ -221,12 +221,9 @@ impl Pipeline {
 }
 
 impl Running {
-    /// Whether the command may take long, because it waits for a key or empties a map.
-    pub(super) fn runs_long(&self) -> bool {
-        match &self.task {
-            Task::Olric(translation) => translation.runs_long(),
-            task => matches!(task, Task::Exclusive) || self.blocked.is_some(),
-        }
+    /// Whether the command may wait for a key or a lock, or empties a map.
+    pub(super) fn waits_for_key(&self) -> bool {
+        self.blocked.is_some() || matches!(&self.task, Task::Olric(translation) if translation.runs_long())
     }
 
     #[inline(never)]

@@ -145,7 +145,7 @@ impl Connections {
         let (id, address) =
             (ConnectionId((self.set + 1) * IDS + self.opened), SocketAddr::from(([127, 0, 0, 1], 1)));
         let unknown_reply_bytes: usize =
-            self.budget_bytes.map_or(0, |bytes| UNKNOWN_REPLY_BYTES.min(bytes / 32));
+            self.budget_bytes.map_or(0, |bytes| UNKNOWN_REPLY_BYTES.min(bytes / 16));
         let limits = ConnectionLimits { unknown_reply_bytes, ..ConnectionLimits::default() };
         let connection = Connection::new(id, address, address, cluster.now_at(node), None, limits);
         self.clients.insert(

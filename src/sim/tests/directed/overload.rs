@@ -53,7 +53,8 @@ fn long_requests_and_long_replies_are_counted() {
     for command in [format!("SET $ {}", "v".repeat(50_000)), "GET $".to_owned()] {
         let clients = flood(&mut stage, &command, 20);
         let most = drain(&mut stage, &clients, 200, 50_000);
-        assert!(most * 50_000 < BUDGET_BYTES * 5 / 4, "{most} operations");
+        // The first read of a connection begins before anything is known of its reply.
+        assert!(most <= clients.len() + BUDGET_BYTES / 50_000, "{most} operations");
     }
 }
 

@@ -30,6 +30,8 @@ const READ_BYTES_MAX: usize = 1 << 20;
 const TURN_BYTES: usize = 32 << 10;
 /// Period of the checks on a client that doesn't read its replies.
 const STALL: Duration = Duration::from_secs(1);
+/// The time after which the commands of such a client no longer hold up other clients.
+const STALL_NOTICED: Duration = Duration::from_millis(100);
 /// A client that reads none of its replies for this many [`STALL`] periods is disconnected. If [too many
 /// bytes](ringdove_core::flow::SET_ASIDE_BYTES_MAX) are pending on the node, one period is enough.
 const STALLS_MAX: u32 = 60;
@@ -231,11 +233,14 @@ impl RespThread {
                 if runs_long && read.read_ahead(context) {
                     // The client has disconnected. Cancel its long-running commands; its other commands still run.
                     self.cancel_waiting(client);
-                } else if !wants_input
-                    && !runs_long
-                    && client.connection.borrow().is_waiting()
-                    && read.watch_for_end(context)
-                {
+                } else if !wants_input && client.connection.borrow().is_slowed() {
+                    if read.ends_soon(context) {
+                        // The client may retry on a new connection, so its last commands must not run much later.
+                        depart();
+                        client.connection.borrow_mut().meter().exempt();
+                        return Poll::Ready(None);
+                    }
+                } else if !wants_input && !runs_long && read.watch_for_end(context) {
                     depart();
                 }
                 let event = woken.as_mut().poll(context).map(|()| None);
@@ -327,6 +332,7 @@ impl RespThread {
             client.account.settle(connection.meter(), Holdings::default());
             if connection.meter().is_reported() { connection.running() } else { return }
         };
+        self.server.core.end_connection(client.number);
         client.sink.replies.outlast(&client.sink.wake, running).await;
     }
 
@@ -452,11 +458,17 @@ impl RespThread {
                     Poll::Ready(done) => Ok(done),
                     Poll::Pending => {
                         is_unread = true;
-                        client.settle_unread(written);
+                        client.settle_unread(written, false);
                         continue;
                     }
                 },
-                true => tokio::time::timeout(STALL, step).await,
+                true => match tokio::time::timeout(STALL_NOTICED, &mut step).await {
+                    Ok(done) => Ok(done),
+                    Err(_) => {
+                        client.settle_unread(written, true);
+                        tokio::time::timeout(STALL - STALL_NOTICED, step).await
+                    }
+                },
             };
             match done {
                 Ok(Ok(None)) => return Ok(()),
@@ -465,7 +477,7 @@ impl RespThread {
                     written += count;
                     stalls = 0;
                     if is_unread {
-                        client.settle_unread(written);
+                        client.settle_unread(written, false);
                     }
                     if written >= turn_ends && written < whole {
                         turn_ends = written + turn_bytes;
@@ -484,10 +496,9 @@ impl RespThread {
                         stalls = 0;
                         self.refuse_pipeline(client);
                     }
-                    client.settle_unread(written);
+                    client.settle_unread(written, true);
                     let is_too_much: bool = client.connection.borrow_mut().meter().is_excessive()
-                        || (client.sink.messages.bytes() > 0
-                            && self.server.core.message_memory().is_scarce());
+                        || client.sink.messages.holds_scarce_memory();
                     if stalls >= STALLS_MAX || is_too_much {
                         self.note_slow(whole - written);
                         return Err(ErrorKind::TimedOut.into());

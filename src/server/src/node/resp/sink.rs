@@ -113,10 +113,11 @@ impl Client {
         }
     }
 
-    /// Reports the memory of a connection whose socket has accepted only `written` bytes of the output.
-    pub(super) fn settle_unread(&self, written: usize) {
+    /// Reports the memory of a connection whose socket has accepted only `written` bytes of the output. The commands of a client
+    /// that `has_stalled` no longer count as running.
+    pub(super) fn settle_unread(&self, written: usize, has_stalled: bool) {
         let connection: &mut Connection = &mut self.connection.borrow_mut();
-        let mut holdings: Holdings = connection.holdings();
+        let mut holdings = Holdings { is_answered: has_stalled, ..connection.holdings() };
         holdings.output = holdings.output.saturating_sub(written);
         let holdings: Holdings = self.sink.replies.unread_with(holdings, connection.running());
         self.account.settle(connection.meter(), holdings);
