@@ -71,6 +71,22 @@ fn arrays_and_extensions_are_skipped() {
     }
 }
 
+#[test]
+fn only_files_of_redis_have_hashes_with_templates() {
+    // Type 29: the name `f`, and a listpack with the template's id and the value 7.
+    let hash = b"\x1d\x01h\x01\x01\x01f\x0b\x0b\0\0\0\x02\0\0\x01\x07\x01\xff";
+    let parts = |head: &[u8], entry: &[u8]| read(&[head, entry, b"\xff", &[0; 8]].concat());
+    let dragonfly = b"REDIS0009\xfa\x06df-ver\x02v1";
+    assert!(matches!(parts(b"REDIS0015", hash).as_deref(), Ok([Part::Entry(_)])));
+    for head in [&dragonfly[..], b"VALKEY080"] {
+        assert!(matches!(parts(head, hash), Err(FileError::Type { number: 29, .. })));
+    }
+    // Dragonfly uses the other three numbers of templates for types of its own.
+    for entry in [&b"\x1e\x01j\x02{}"[..], b"\x1f\x01h\x01\x01f\x01v\x02-1", b"\x20\x01s\x01\x01m\x02-1"] {
+        assert!(matches!(parts(dragonfly, entry).as_deref(), Ok([Part::Unsupported { .. }])));
+    }
+}
+
 proptest! {
     #[test]
     fn random_bytes_do_no_harm(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {

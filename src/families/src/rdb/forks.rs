@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 /// The auxiliary field with which Dragonfly marks its files.
 pub(super) const DRAGONFLY_VERSION: &[u8] = b"df-ver";
+/// The lowest number of Dragonfly's own types and opcodes.
+pub(super) const DRAGONFLY_TYPE_MIN: u8 = 30;
 /// The opcode for the flags of Dragonfly's next key, and the flag that announces four bytes of Memcached's flags.
 pub(super) const DRAGONFLY_FLAGS: u8 = 220;
 pub(super) const HAS_MEMCACHED_FLAGS: u32 = 2;

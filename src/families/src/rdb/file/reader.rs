@@ -349,7 +349,9 @@ impl<R: Read> FileReader<R> {
             self.dialect.shares_type(number) && (self.has_templates() || !Templates::is_type(number));
         match codec::find(number, None).filter(|_| is_shared) {
             Some((.., rdb_type)) => Ok((rdb_type.scan, None)),
-            None if self.is_of_dragonfly => Err(FileError::Dragonfly { at, number }),
+            None if self.is_of_dragonfly && number >= forks::DRAGONFLY_TYPE_MIN => {
+                Err(FileError::Dragonfly { at, number })
+            }
             None => Err(FileError::Type { at, number }),
         }
     }
