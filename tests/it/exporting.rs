@@ -13,7 +13,7 @@ use ringdove_testkit::process::{self, Process};
 use ringdove_testkit::program::ringdove;
 use ringdove_testkit::resp::{Resp, number};
 use ringdove_testkit::wait::eventually;
-use ringdove_testkit::{fake_clock, tools};
+use ringdove_testkit::{fake_clock, http, tools};
 use rustix::process::Signal;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -285,6 +285,63 @@ fn changes_of_large_values_travel_alone_and_whole_values_take_turns() {
 }
 
 #[test]
+fn replaced_versions_of_large_values_are_neither_read_nor_displace_other_records() {
+    let Some(target) = Server::start("redis-server", &[]) else { return };
+    let cluster = Cluster::with_flags(1, &["--standalone", "--observer-buffer", "8mb"]);
+    let (node, mut client) = (&cluster.nodes[0], cluster.connect(0));
+    let mut export = Export::follow(node, target.address);
+    let sent_bytes = || {
+        let metrics: String = http::get(node.admin, "/metrics").expect("an answer").body;
+        let line = metrics.lines().find_map(|line| line.strip_prefix("ringdove_observer_sent_bytes_total "));
+        line.expect("the metric").parse::<usize>().expect("a number")
+    };
+    let writes = "SET string %|SET new %|RENAME new renamed|DEL hash list stream|HSET hash f %|RPUSH list %|XADD stream * f %";
+    // The second series exceeds the buffer.
+    for (series, versions) in [(1, 8), (2, 30)] {
+        export.child.signal(Signal::STOP);
+        for version in 0..versions {
+            let value: String = format!("{version:04}").repeat(25_000);
+            run(&mut client, &writes.replace('%', &value).split('|').collect::<Vec<_>>());
+            run(&mut client, &["INCR small"]);
+        }
+        export.child.signal(Signal::CONT);
+        export.catches_up();
+        assert!(sent_bytes() < series * 1_200_000, "{} bytes", sent_bytes());
+    }
+    // A copy outlives its original, and an original outlives its copy.
+    let [one, two] = ["one", "two"].map(|key| format!("SET {key} {}", key.repeat(30_000)));
+    run(&mut client, &["MULTI", &one, &two, "COPY one kept", "COPY two gone", "DEL one gone", "EXEC"]);
+    let said = export.finish(node, &[]);
+    assert!(!said.contains("repaired") && !said.contains("differs"), "{said}");
+    assert_retired_and_same(node, target.address, &said, 8);
+}
+
+#[test]
+fn an_export_starts_and_finishes_beside_a_key_that_exceeds_the_rate_limit() {
+    let Some(target) = Server::start("redis-server", &[]) else { return };
+    let cluster =
+        Cluster::with_flags(1, &["--standalone", "--observer-rate", "1mb", "--observer-buffer", "2mb"]);
+    let (node, mut client, mut writer) = (&cluster.nodes[0], cluster.connect(0), cluster.connect(0));
+    create_large_values(&mut client);
+    // The writer ends when the cluster has retired.
+    let writer = std::thread::spawn(move || {
+        (0u32..).find(|version| {
+            std::thread::sleep(Duration::from_millis(20));
+            let reply = writer.call(&["SET", "busy", &format!("{version:08}").repeat(40_000)]);
+            !reply.is_ok_and(|reply| reply.error().is_none())
+        })
+    });
+    wait_for(&mut client, "EXISTS busy", 1);
+    let mut export = Export::follow(node, target.address);
+    run(&mut client, &["SET small 1"]);
+    wait_for(&mut target.connect(), "EXISTS small", 1);
+    let said = export.finish(node, &[]);
+    writer.join().expect("no panic");
+    assert!(!said.contains("repaired") && !said.contains("differs"), "{said}");
+    assert_retired_and_same(node, target.address, &said, 9);
+}
+
+#[test]
 fn nothing_expires_early_despite_a_killed_export_and_a_fast_clock_at_the_target() {
     let Some(target) = Server::start("valkey-server", &[]) else { return };
     let Some(library) = fake_clock::library() else { return tools::missing("libfaketime is not installed") };
@@ -406,6 +463,53 @@ fn a_switch_that_was_interrupted_is_completed_only_on_request() {
     assert_retired_and_same(node, target.address, &said, 1);
 }
 
+/// Retires a cluster. Returns an export that cannot complete the switch until the target has `min-replicas-to-write 0`.
+fn stall_after_retirement(node: &Process, target: &Server) -> Export {
+    let (mut first, mut copy) = (Export::follow(node, target.address), target.connect());
+    run(&mut copy, &["ACL SETUSER default -unlink"]);
+    copy.call(&["SET", "ringdove:export:finish", "1 30000 0"]).expect("a reply");
+    assert!(first.exits(1, "NOPERM").contains("has retired"));
+    run(&mut copy, &["ACL SETUSER default +unlink", "CONFIG SET min-replicas-to-write 1"]);
+    let child =
+        Child::start(&mut export(node, &target.url(), &["--follow", "--overwrite", "--timeout", "2s"]));
+    child.lines.wait_for("NOREPLICAS");
+    Export { child, target: target.address }
+}
+
+#[test]
+fn a_delayed_switch_ends_if_the_cluster_is_opened_again() {
+    let Some(target) = Server::start("redis-server", &[]) else { return };
+    let (cluster, mut copy) = (Cluster::with_flags(1, SMALL), target.connect());
+    let mut export = stall_after_retirement(&cluster.nodes[0], &target);
+    assert_ends(command(&["promote", "--force"], &cluster.nodes[0]), 0, &[]);
+    run(&mut copy, &["CONFIG SET min-replicas-to-write 0"]);
+    export.exits(1, "has been opened again");
+    assert_eq!(number(run(&mut copy, &["EXISTS ringdove:export"])), 1);
+}
+
+#[test]
+fn the_target_stays_closed_beside_a_partly_offline_cluster() {
+    let Some(target) = Server::start("redis-server", &[]) else { return };
+    let (mut cluster, mut copy) =
+        (Cluster::with_flags(3, &[SMALL, &["--replicas", "1"]].concat()), target.connect());
+    let mut export = stall_after_retirement(&cluster.nodes[0], &target);
+    // Only the first partition tells the cluster's role.
+    let primary = http::partitions(cluster.nodes[0].admin).expect("a table").partitions.remove(0).primary;
+    let lost: usize = cluster.find(|member| Some(&member.node) == primary.as_ref());
+    cluster.nodes[lost].kill();
+    run(&mut copy, &["CONFIG SET min-replicas-to-write 0"]);
+    // `--quic` names only the lost node.
+    assert_ends(
+        export.finishing(&cluster.nodes[lost], &["--force", "--timeout", "2s"]),
+        1,
+        &["stop its remaining nodes"],
+    );
+    export.child.lines.wait_for("stop its remaining nodes");
+    assert_eq!(number(run(&mut copy, &["EXISTS ringdove:export"])), 1);
+    cluster.nodes.clear();
+    export.exits(0, "completed the interrupted switch");
+}
+
 #[test]
 fn the_target_of_a_lost_cluster_is_kept_and_can_be_used() {
     let Some(target) = Server::start("valkey-server", &[]) else { return };
@@ -424,6 +528,8 @@ fn the_target_of_a_lost_cluster_is_kept_and_can_be_used() {
     cluster.nodes[0].kill();
     let empty = process::start(SMALL);
     assert_ends(export(&empty, &target.url(), &["--follow"]), 1, &["The target keeps what it has"]);
+    let starting = process::start(&["--seed", &cluster.nodes[0].quic.to_string()]);
+    assert_ends(first.finishing(&starting, &["--force", "--timeout", "2s"]), 1, &["is running"]);
     run(&mut copy, &["HSET ringdove:export ahead_ms 700"]);
     let at_ms = at_ms + 700;
     assert_ends(

@@ -77,7 +77,8 @@ impl Connection {
         self.addresses().join(", ")
     }
 
-    fn addresses(&self) -> Vec<String> {
+    /// The given addresses, or the default one, as a list.
+    pub fn addresses(&self) -> Vec<String> {
         match self.quic.as_slice() {
             [] => vec!["127.0.0.1:7379".to_owned()],
             seeds => seeds.iter().map(HostPort::to_string).collect(),

@@ -130,11 +130,12 @@ enum Command {
     Import(WithConnection<import::ImportArgs>),
     /// Copy a running cluster to an empty Redis or Valkey
     ///
-    /// With --follow, the command then keeps the server current, and verifies it. To switch over, run the command a second time
-    /// with --finish. The cluster then refuses writes for good, and the server has every write that the cluster has acknowledged.
+    /// With --follow, the command then keeps the server current, and verifies the server's data. To switch over, run the command a
+    /// second time with --finish. The cluster then refuses writes for good, and the server has every write that the cluster has
+    /// acknowledged.
     ///
-    /// The export needs about as much memory as one copy of all data. It continues when it is started again. Until it has
-    /// finished, keep clients away from the server.
+    /// The export needs about as much memory as one copy of all data. To continue an interrupted export, repeat the command. Keep
+    /// clients away from the server until the export has finished.
     Export(WithConnection<export::ExportArgs>),
     /// Open a standby cluster for writes, in place of its source
     ///

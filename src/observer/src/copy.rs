@@ -239,6 +239,7 @@ impl Copy {
                 }
             }
             (_, Some(key)) if !self.has_passed(map, key) => return,
+            // The stub that a node sends in place of a large record has this form too.
             (Effect::Share { source_map, source, .. }, Some(key)) if !self.is_equal(source_map, source) => {
                 self.forget(map, key, piece);
                 self.awaited.add_copy((map, key.to_vec()));

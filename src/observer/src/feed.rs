@@ -50,7 +50,15 @@ pub(crate) struct Feed {
 
 /// A request for records alone.
 fn records_after(after: Option<Position>, until: Sequence, bytes_max: u32) -> Pull {
-    Pull { after, begins: false, until, bytes_max, wanted: Wanted::Nothing, wants_transactions: false }
+    Pull {
+        after,
+        begins: false,
+        until,
+        bytes_max,
+        wanted: Wanted::Nothing,
+        wants_transactions: false,
+        accepts_stubs: false,
+    }
 }
 
 impl Feed {
@@ -160,12 +168,10 @@ impl Feed {
                 .inspect_err(|_| self.discard())?,
         };
         let pull = Pull {
-            after: self.position,
             begins,
-            until: Sequence::MAX,
-            bytes_max: source.part_bytes(),
             wanted,
             wants_transactions: self.transactions.is_none(),
+            ..records_after(self.position, Sequence::MAX, source.part_bytes())
         };
         let pulled: Pulled = source.pull(self.partition, pull).await?;
         if begins && matches!(pulled, Pulled::Log { .. }) {

@@ -156,6 +156,12 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
         Ok(status.role.standby_id().is_some() && status.lag_ms().is_none())
     }
 
+    /// Lets the source leave out the large values that later records replace. The sink is still exact at each cut, but between two
+    /// cuts it may have only a part of an operation.
+    pub fn skip_replaced_values(&mut self) {
+        self.source.accepts_stubs = true;
+    }
+
     /// Lets the source's status show this observer's copy, under this address and with this lag.
     pub fn introduce(&mut self, id: ImportId, name: &str, lag_ms: Option<u64>) {
         self.known.subscriber = Some(Subscriber { id, name: name.to_owned(), lag_ms });
@@ -316,6 +322,19 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
             feeds.iter_mut().zip(decided).for_each(|(feed, records)| feed.add(Piece::of(records)));
         }
         Ok(true)
+    }
+
+    /// Like [`advance`](Observer::advance), but freezes no partition, so the received records end at no consistent cut.
+    ///
+    /// # Errors
+    /// If a request to the source has failed.
+    pub async fn advance_without_cut(&mut self) -> Result<bool, Error> {
+        self.check_source().await?;
+        let asked_us: u64 = self.source.host.now_us();
+        (self.latest, self.latest_us) = (self.known.take(self.source.link, CutMode::Keep).await?, asked_us);
+        Pulls::up_to(&self.source, &self.latest).run(self.feeds.iter_mut().collect()).await?;
+        self.failing_since_us = None;
+        Ok(!self.is_copying())
     }
 
     /// Writes the received records to the sink.

@@ -35,6 +35,8 @@ fn resized(asked_bytes: u32, bytes: usize, elapsed_us: u64, round_trip_us: u64) 
 pub(crate) struct Source<'a, L, H> {
     pub link: &'a L,
     pub host: &'a H,
+    /// Applies to all pulls; see [`Pull::accepts_stubs`].
+    pub accepts_stubs: bool,
     /// The shortest round trip so far.
     round_trip_us: Cell<u64>,
     part_bytes: Cell<u32>,
@@ -50,7 +52,17 @@ impl<'a, L: Link, H: Host> Source<'a, L, H> {
         let began_us: u64 = host.now_us();
         let status: Status = ask(link, HOME, &request).await?;
         let (round_trip_us, part_bytes) = (Cell::new(host.now_us() - began_us), Cell::new(PART_BYTES.0));
-        Ok((Source { link, host, round_trip_us, part_bytes, received_bytes: Cell::new(0) }, status))
+        Ok((
+            Source {
+                link,
+                host,
+                accepts_stubs: false,
+                round_trip_us,
+                part_bytes,
+                received_bytes: Cell::new(0),
+            },
+            status,
+        ))
     }
 
     pub fn round_trip_us(&self) -> u64 {
@@ -73,6 +85,7 @@ impl<'a, L: Link, H: Host> Source<'a, L, H> {
 
     /// Sends a pull, and waits out the source's rate limit.
     pub async fn pull(&self, partition: PartitionId, pull: Pull) -> Result<Pulled, Error> {
+        let pull = Pull { accepts_stubs: self.accepts_stubs, ..pull };
         let pulled: Pulled = self.call(partition, &Request::Pull(pull)).await?;
         self.wait_if_busy(&pulled).await;
         Ok(pulled)
@@ -83,7 +96,11 @@ impl<'a, L: Link, H: Host> Source<'a, L, H> {
         let bytes_min: u32 =
             if self.round_trip_us() <= SHORT_US_MAX { NODE_BYTES_MIN } else { 4 * NODE_BYTES_MIN };
         let (first, count) = (ranges.first().map_or(HOME, |range| range.partition), ranges.len());
-        let pull = NodePull { ranges, bytes_max: bytes_min.max(4 * self.part_bytes()) };
+        let pull = NodePull {
+            ranges,
+            bytes_max: bytes_min.max(4 * self.part_bytes()),
+            accepts_stubs: self.accepts_stubs,
+        };
         let answers: Vec<NodePulled> = self.call(first, &Request::NodePull(pull)).await?;
         if let Some(NodePulled::Pulled(last)) = answers.last() {
             self.wait_if_busy(last).await;

@@ -1,10 +1,11 @@
 //! The checks before an export's first write, and its main loop.
 //!
-//! In each *round*, the reader advances to the next cut while the sender works off the changes of earlier cuts.
+//! In each *round*, the reader reads the latest changes while the sender works off those of earlier rounds.
 
 use super::marker::{FORCED_RUN, Marker};
 use super::mirror::Mirror;
 use super::obstacles::{Skipped, Unsupported};
+use super::probe::Probe;
 use super::reader::{ROUND, Reader, patiently};
 use super::refuse;
 use super::sender::Sender;
@@ -25,6 +26,8 @@ const LOSSES_MAX: u32 = 10;
 const TROUBLE_MIN: Duration = Duration::from_secs(1);
 const REPLACED: &str =
     "the cluster has retired in favour of another server or cluster, so there is nothing to follow";
+pub const REOPENED: &str =
+    "the cluster has been opened again. Keep clients away from the target, and start the export again";
 pub const MAY_BE_IN_USE: &str = "the cluster has retired, so clients may have written to the target. To keep the data of an unfinished \
     target, run the export with --finish --force. To replace it with the data of the cluster, repeat this command with --overwrite";
 
@@ -51,6 +54,7 @@ pub struct Exporter<'a> {
     pub reader: Reader<'a>,
     /// `None` while there is no connection.
     pub sender: Option<Sender<'a>>,
+    pub probe: &'a Probe,
     pub server: &'a Server,
     pub terminal: &'a Terminal,
     pub options: Options,
@@ -115,7 +119,7 @@ fn check_room(info: &Info, bytes: u64, terminal: &Terminal) -> Result<(), Error>
 impl<'a> Exporter<'a> {
     /// Reads the cluster, and checks that the target can hold it. Leaves the target unchanged.
     pub async fn start(
-        (link, mirror): (&'a ClientLink, &'a Mirror),
+        (link, probe, mirror): (&'a ClientLink, &'a Probe, &'a Mirror),
         (server, mut target): (&'a Server, Target),
         options: Options,
         terminal: &'a Terminal,
@@ -163,14 +167,16 @@ impl<'a> Exporter<'a> {
         {
             return refuse(format!("{why}. Nothing was written"));
         }
+        let has_retired: bool = options.follows && reader.has_retired();
         let mut exporter = Exporter {
             reader,
             sender: None,
+            probe,
             server,
             terminal,
             options,
             marker,
-            has_retired: false,
+            has_retired,
             trouble: None,
             mirror,
             losses: 0,
@@ -242,7 +248,7 @@ impl<'a> Exporter<'a> {
         let read = async {
             let result: Result<(), Error> = if self.options.follows {
                 tokio::time::sleep_until(reader.due).await;
-                reader.step().await
+                reader.follow().await
             } else {
                 tokio::time::sleep(ROUND).await;
                 Ok(())
@@ -272,7 +278,11 @@ impl<'a> Exporter<'a> {
         if self.options.follows && self.reader.is_at_cut {
             let role: &ClusterRole = &self.reader.cut().role;
             self.options.check_role(role, self.marker.id)?;
-            self.has_retired = matches!(role, ClusterRole::Retired { .. }) && self.reader.is_final();
+            match role {
+                ClusterRole::Retired { .. } => self.has_retired |= self.reader.has_retired(),
+                _ if self.has_retired => return refuse(REOPENED),
+                _ => {}
+            }
         }
         self.show_state();
         Ok(())
@@ -314,7 +324,7 @@ impl<'a> Exporter<'a> {
                 self.announce(format!("waiting for {why}"));
                 self.said.clone()
             }
-            _ if !self.reader.is_at_cut => self.reader.activity(),
+            _ if self.reader.observer.is_copying() => self.reader.activity(),
             (_, Some(activity), _) => activity,
             (_, _, Some((lag_ms, verified_at))) if self.options.follows => {
                 self.announce(
@@ -332,7 +342,8 @@ impl<'a> Exporter<'a> {
         self.terminal.progress.borrow_mut().state(|| self.marker.state.clone());
     }
 
-    fn announce(&mut self, state: String) {
+    /// Prints a state, unless it was the last one.
+    pub fn announce(&mut self, state: String) {
         if state != self.said {
             self.terminal.say(&state);
             self.said = state;

@@ -3,15 +3,14 @@
 use super::batch::Batch;
 use super::expiry::HOLD_MS;
 use super::marker::{FORCED_RUN, MARKER, Marker, REQUEST};
-use super::reader::{patiently, status};
+use super::probe::Probe;
+use super::reader::patiently;
 use super::refuse;
 use super::script::Command;
 use super::switch::announce_delay;
 use super::target::{Target, malformed, scanned};
-use crate::observing::{ClientLink, Terminal, utc};
-use ringdove_client::{Client, ClientConfig, Error as ClientError};
+use crate::observing::{Terminal, utc};
 use ringdove_core::resp::Reply;
-use ringdove_core::role::ClusterRole;
 use ringdove_core::text::visible;
 use ringdove_observer::Error;
 use ringdove_store::elements::packed::EXPIRY_MS_MAX;
@@ -68,30 +67,14 @@ impl Consent {
 }
 
 /// Refuses while the export's cluster answers, unless it has retired in favour of the target.
-async fn check_cluster(config: ClientConfig, marker: &Marker, terminal: &Terminal) -> Result<(), Error> {
+async fn check_cluster(probe: &Probe, marker: &Marker, terminal: &Terminal) -> Result<(), Error> {
     terminal.say("making sure that the cluster no longer serves");
-    let answer = match Client::connect(config).await {
-        // A cluster with some offline partitions still accepts writes in the others.
-        Ok(client) => status(&ClientLink(client))
-            .await
-            .or_else(|error| refuse(format!("{error}. Stop its remaining nodes"))),
-        Err(error @ ClientError::NotAuthorised(_)) => refuse(error.to_string()),
-        Err(error) => Err(Error::Unavailable(visible(&error.to_string()))),
-    };
-    match answer {
-        Ok(cluster) if !marker.cluster.same_lineage(cluster.incarnation) => {
-            terminal.say("warning: another cluster answers at --quic. Keep the target's clients away from it")
+    match probe.is_serving(marker, terminal).await? {
+        true => {
+            refuse(format!("the cluster answers and has not retired in favour of the target, {BOTH_OPEN}"))
         }
-        Ok(cluster) if cluster.role == (ClusterRole::Retired { to: marker.id }) => {}
-        Ok(_) => {
-            return refuse(format!(
-                "the cluster answers and has not retired in favour of the target, {BOTH_OPEN}"
-            ));
-        }
-        Err(Error::Unavailable(why)) => terminal.say(&format!("the cluster does not answer: {why}")),
-        Err(error) => return refuse(format!("cannot tell whether the cluster serves: {error}")),
+        false => Ok(()),
     }
-    Ok(())
 }
 
 async fn unfinished(target: &mut Target) -> Result<Marker, Error> {
@@ -123,17 +106,17 @@ async fn wait_for_export(target: &mut Target, terminal: &Terminal) -> Result<(),
 /// Makes a target usable without its cluster.
 pub async fn open(
     mut target: Target,
-    cluster: ClientConfig,
+    probe: &Probe,
     consent: Consent,
     terminal: &Terminal,
 ) -> Result<String, Error> {
     let abilities = target.abilities().await?;
-    check_cluster(cluster.clone(), &unfinished(&mut target).await?, terminal).await?;
+    check_cluster(probe, &unfinished(&mut target).await?, terminal).await?;
     let began: Instant = Instant::now();
     wait_for_export(&mut target, terminal).await?;
     if began.elapsed() > 2 * QUIET {
         // The cluster may have returned meanwhile.
-        check_cluster(cluster, &unfinished(&mut target).await?, terminal).await?;
+        check_cluster(probe, &unfinished(&mut target).await?, terminal).await?;
     }
     // A running export changes the marker in each round, so this may take several attempts.
     let (marker, incomplete) = patiently(Duration::from_secs(10), async || {

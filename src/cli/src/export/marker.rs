@@ -10,6 +10,7 @@ use ringdove_core::observer::{self, Position};
 use ringdove_core::resp::Reply;
 use ringdove_core::role::ImportId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 
 /// The hash that holds the [`Marker`].
@@ -60,6 +61,8 @@ pub struct Marker {
     /// Counts the processes that have continued the export. Only the latest may write.
     pub run: u64,
     pub cluster: Incarnation,
+    /// The QUIC addresses of the members that were up when the export last heard from the cluster.
+    pub members: Vec<SocketAddr>,
     pub follows: bool,
     pub skips_unsupported: bool,
     /// The most by which the target's clock may be ahead of the cluster's, as last measured.
@@ -95,6 +98,7 @@ impl Marker {
             id: ImportId(number("id")?),
             run: number("run")?,
             cluster: Incarnation(number("cluster")?),
+            members: observer::decode(&bytes("members")?)?,
             follows: number("follows")? > 0,
             skips_unsupported: number("skips_unsupported")? > 0,
             ahead_ms: number("ahead_ms")?,
@@ -125,6 +129,7 @@ impl Marker {
             ("failed", self.failed.0),
         ];
         let command = Command::new("HSET").args([MARKER, "state", &self.state, "failure", &self.failure]);
+        let command = command.arg("members").arg(observer::encode(&self.members));
         let command =
             numbers.into_iter().fold(command, |command, (name, number)| command.arg(name).number(number));
         if self.checkpoint == stored { command } else { command.arg("checkpoint").arg(&self.checkpoint) }

@@ -17,6 +17,7 @@
 //! | `exporter.rs`, `switch.rs` | The main loop, and its final step |
 //! | `finish.rs` | `--finish`, which asks for that step from another process |
 //! | `force.rs` | `--finish --force`, which opens the target without that step |
+//! | `probe.rs` | Whether the cluster may still accept writes |
 
 mod backlog;
 mod batch;
@@ -27,6 +28,7 @@ mod force;
 mod marker;
 mod mirror;
 mod obstacles;
+mod probe;
 mod reader;
 mod script;
 mod sender;
@@ -37,17 +39,17 @@ mod values;
 
 use crate::client::Connection;
 use crate::observing::{ClientLink, Terminal};
-use crate::remote::{Address, Login, Server};
+use crate::remote::{Login, Server};
 use crate::signals::Signals;
 use crate::{Failure, Outcome, block_on};
 use clap::Args;
 use exporter::{Exporter, Options};
 use mirror::Mirror;
+use probe::Probe;
 use ringdove_client::Client;
 use ringdove_observer::Error;
-use ringdove_server::config::{Millis, path};
+use ringdove_server::config::Millis;
 use std::cell::Cell;
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 use target::Target;
@@ -79,22 +81,9 @@ pub struct ExportArgs {
     /// Export although the cluster has retired. This undoes whatever clients have written to the target
     #[arg(long, conflicts_with = "finish")]
     overwrite: bool,
-    /// The user at the target, unless the URL names one
-    #[arg(long, value_name = "NAME", help_heading = "Target")]
-    user: Option<String>,
-    /// File with the target's password (or the password itself in REDISCLI_AUTH), unless the URL contains one
-    #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Target")]
-    password_file: Option<PathBuf>,
-    /// PEM file with the certificate authorities to trust, instead of those of the operating system
-    #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Target")]
-    cacert: Option<PathBuf>,
-    /// PEM file with a client certificate for the target
-    #[arg(long, value_name = "FILE", value_parser = path(), requires = "key", help_heading = "Target")]
-    cert: Option<PathBuf>,
-    /// PEM file with the private key of --cert
-    #[arg(long, value_name = "FILE", value_parser = path(), requires = "cert", help_heading = "Target")]
-    key: Option<PathBuf>,
-    /// How long the target may be silent, and how long to wait for it, for the cluster or for the running export. With --follow,
+    #[command(flatten, next_help_heading = "Target")]
+    login: Login,
+    /// How long the target may be silent, and how long to wait for the target, the cluster or the running export. With --follow,
     /// an export that has begun never gives up
     #[arg(long, value_name = "TIME", default_value = "30s", help_heading = "Target")]
     target_timeout: Millis,
@@ -104,14 +93,7 @@ impl ExportArgs {
     fn server(&self) -> Result<Server, Failure> {
         const EXPECTED: &str =
             "the target must be a URL such as redis://host:6379, or rediss://host:6379 for TLS";
-        let login = Login {
-            user: self.user.as_deref(),
-            password_file: self.password_file.as_deref(),
-            authority: self.cacert.as_deref(),
-            identity: self.cert.as_deref().zip(self.key.as_deref()),
-        };
-        let address = Address::parse(&self.url, EXPECTED).map_err(|why| Failure(why.to_owned()))?;
-        Server::new(address, &login, self.target_timeout.into())
+        Server::new(&self.url, EXPECTED, &self.login, self.target_timeout.into())
     }
 
     fn request(&self) -> Result<marker::Request, Failure> {
@@ -143,10 +125,11 @@ pub fn run(connection: &Connection, args: &ExportArgs) -> Outcome {
     let is_switching: Cell<bool> = Cell::new(false);
     let work = async {
         let target: Target = Target::connect(&server).await.map_err(failed)?;
+        let probe = Probe::new(connection)?;
         if args.force {
             let consent =
                 force::Consent { unsupported: args.skip_unsupported, incomplete: args.allow_incomplete };
-            return force::open(target, connection.config()?, consent, &terminal).await.map_err(failed);
+            return force::open(target, &probe, consent, &terminal).await.map_err(failed);
         }
         let link = ClientLink(Client::connect(connection.config()?).await?);
         if args.finish {
@@ -158,7 +141,7 @@ pub fn run(connection: &Connection, args: &ExportArgs) -> Outcome {
             overwrites: args.overwrite,
         };
         let mirror = Mirror::default();
-        let exporter = Exporter::start((&link, &mirror), (&server, target), options, &terminal).await;
+        let exporter = Exporter::start((&link, &probe, &mirror), (&server, target), options, &terminal).await;
         exporter.map_err(failed)?.run(&is_switching).await.map_err(failed)
     };
     block_on(async {

@@ -5,16 +5,18 @@ use super::mirror::Mirror;
 use super::refuse;
 use crate::observing::{ClientLink, Terminal};
 use ringdove_core::observer::{Blob, Cut, HOME, Request, Status};
+use ringdove_core::role::ClusterRole;
 use ringdove_core::table::Table;
 use ringdove_observer::{Error, Observer, ask};
 use ringdove_server::config::ByteSize;
 use ringdove_store::Shard;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The shortest time between two cuts.
+/// The time between two steps.
 pub const ROUND: Duration = Duration::from_millis(250);
 /// The time between two cuts is at least this multiple of the time for which the last cut has frozen the cluster.
 const THAWED_FACTOR: u32 = 20;
@@ -51,6 +53,10 @@ pub struct Reader<'a> {
     pub libraries: Vec<Blob>,
     /// When the next step is due.
     pub due: Instant,
+    /// When the next cut is due.
+    cut_due: Instant,
+    /// The addresses of the members that are up.
+    members: Vec<SocketAddr>,
 }
 
 impl<'a> Reader<'a> {
@@ -61,6 +67,7 @@ impl<'a> Reader<'a> {
         terminal: &'a Terminal,
     ) -> Result<Reader<'a>, Error> {
         let mut observer = Observer::new(link, terminal).await?;
+        observer.skip_replaced_values();
         if let Some(earlier) = earlier {
             if !earlier.cluster.same_lineage(observer.latest().0.incarnation) {
                 return Err(Error::Lost);
@@ -78,6 +85,8 @@ impl<'a> Reader<'a> {
             terminal,
             is_at_cut: false,
             due: Instant::now(),
+            cut_due: Instant::now(),
+            members: Vec::new(),
         })
     }
 
@@ -94,12 +103,18 @@ impl<'a> Reader<'a> {
     /// Notes in the marker how far the mirror has come. The marker must be stored before the next batch.
     pub fn checkpoint(&self, marker: &mut Marker) {
         (marker.checkpoint, marker.heard_ms) = (self.observer.checkpoint(), self.cut().time_ms);
+        marker.members.clone_from(&self.members);
         self.mirror.contents.borrow_mut().reached.clear();
     }
 
     /// Whether the mirror provably equals a cluster that refuses writes.
     pub fn is_final(&self) -> bool {
         self.is_at_cut && self.cut().totals.is_read_only && self.cut().totals.digest.is_some()
+    }
+
+    /// Whether the cluster has retired, and the mirror has all its writes.
+    pub fn has_retired(&self) -> bool {
+        self.is_final() && matches!(self.cut().role, ClusterRole::Retired { .. })
     }
 
     pub fn activity(&self) -> String {
@@ -133,18 +148,41 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// Like [`Reader::step`], but reads the latest records without a cut if the cut fails or is not due yet. Large writes make cuts
+    /// slow or let them fail, and the other keys must not wait for that reason.
+    pub async fn follow(&mut self) -> Result<(), Error> {
+        let began: Instant = Instant::now();
+        let mut outcome: Result<(), Error> = Ok(());
+        if began >= self.cut_due || self.observer.is_copying() {
+            outcome = self.step().await;
+            if !matches!(outcome, Err(Error::Unavailable(_))) || self.observer.is_copying() {
+                return outcome;
+            }
+        }
+        (self.is_at_cut, self.due) = (false, began + ROUND);
+        match self.observer.advance_without_cut().await? {
+            true => self.observer.deliver(self.mirror).await?,
+            false => self.due = began,
+        }
+        outcome
+    }
+
     /// Copies some keys, or advances to a new cut.
     pub async fn step(&mut self) -> Result<(), Error> {
         let began: Instant = Instant::now();
         (self.is_at_cut, self.due) = (false, began + ROUND);
+        if let Ok(view) = self.link.0.view().await {
+            self.members = view.members().iter().map(|member| member.quic).collect();
+        }
         if self.observer.is_copying() {
             return self.observer.copy(self.mirror).await.map(|()| self.due = began);
         }
         if !self.observer.advance().await? {
+            self.due = began;
             return Ok(());
         }
         self.observer.deliver(self.mirror).await?;
-        self.due = began + ROUND.max(THAWED_FACTOR * Duration::from_micros(self.cut().frozen_us));
+        self.cut_due = began + THAWED_FACTOR * Duration::from_micros(self.cut().frozen_us);
         if !self.has_same_digests() {
             self.terminal.say("the export's copy differs from the cluster, so all keys are compared again");
             return self.observer.copy_again_after(&self.observer.checkpoint(), &BTreeMap::new());

@@ -134,6 +134,11 @@ impl<'a> Sender<'a> {
         self.is_sweeping() || !self.mirror.backlog.borrow().is_empty()
     }
 
+    /// Whether the target has all changes from before this moment of the mirror.
+    pub fn has_sent(&self, moment_ms: u64) -> bool {
+        self.mirror.backlog.borrow().oldest_ms().is_none_or(|oldest_ms| oldest_ms >= moment_ms)
+    }
+
     /// Describes the sweep that runs at full speed, if any.
     pub fn activity(&self) -> Option<String> {
         let verb: &str = match self.sweep.purpose {

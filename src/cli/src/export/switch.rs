@@ -5,9 +5,9 @@
 //! outcome from the cluster's role, which is the only record of the decision.
 
 use super::expiry::Expiries;
-use super::exporter::{Exporter, MAY_BE_IN_USE};
+use super::exporter::{Exporter, MAY_BE_IN_USE, REOPENED};
 use super::marker::Request;
-use super::reader::{ROUND, patiently, status};
+use super::reader::{ROUND, Reader, patiently, status};
 use super::refuse;
 use super::sender::Sender;
 use super::sweep::Purpose;
@@ -124,7 +124,7 @@ impl Exporter<'_> {
         if pause.retire().await? { Ok((keys, began)) } else { too_slow(request) }
     }
 
-    /// Does all that needs no pause: verifies the target, and empties the backlog.
+    /// Does all that needs no pause: verifies the target, and shortens the backlog.
     async fn prepare(&mut self, request: Request) -> Result<(), Aborted> {
         if let ClusterRole::Standby { .. } = self.reader.cut().role {
             return abort("the cluster is a standby, whose source would stay open");
@@ -141,21 +141,40 @@ impl Exporter<'_> {
         }
         self.marker.ahead_ms = compare_clocks(&mut sender.target, self.reader.link).await?;
         sender.sweep(Purpose::Compare, Expiries::HELD);
+        self.follow_until(request, |reader, sender| reader.is_at_cut && !sender.is_sweeping()).await?;
+        let moment_ms: u64 = self.reader.cut().source_ms();
+        if !self.drain_briefly().await? {
+            // A busy key never leaves the backlog, so only the changes up to the end of the sweep are awaited.
+            self.follow_until(request, |_, sender| !sender.is_sweeping() && sender.has_sent(moment_ms))
+                .await?;
+        }
+        self.advance().await?;
+        self.drain_briefly().await?;
+        self.check_request(request)
+    }
+
+    /// Runs rounds until `is_done` holds.
+    async fn follow_until(
+        &mut self,
+        request: Request,
+        is_done: impl Fn(&Reader<'_>, &Sender<'_>) -> bool,
+    ) -> Result<(), Aborted> {
         loop {
             self.round().await?;
             self.check_request(request)?;
             let sender: &Sender<'_> = connected(&mut self.sender)?;
             match &self.trouble {
                 Some((why, since)) if since.elapsed() > self.server.timeout => return abort(why),
-                _ if self.reader.is_at_cut && !sender.is_sweeping() => break,
+                _ if is_done(&self.reader, sender) => return Ok(()),
                 _ => {}
             }
         }
-        // The second pass sends what was written during the first.
-        self.drain(|| false).await?;
-        self.advance().await?;
-        self.drain(|| false).await?;
-        self.check_request(request)
+    }
+
+    /// Drains for one round at most, because nothing is read from the cluster meanwhile.
+    async fn drain_briefly(&mut self) -> Result<bool, Error> {
+        let began: Instant = Instant::now();
+        self.drain(|| began.elapsed() > ROUND).await
     }
 
     /// Aborts unless the target had this request at the latest report.
@@ -228,13 +247,7 @@ impl Exporter<'_> {
         self.drain(|| false).await?;
         self.objection(self.has_retired)?.map_or(Ok(()), refuse)?;
         let keys: u64 = connected(&mut self.sender)?.count().await?;
-        // The target may have been away for so long that an operator has opened the cluster again.
-        let retired = ClusterRole::Retired { to: self.marker.id };
-        if self.has_retired && status(self.reader.link).await.is_ok_and(|cluster| cluster.role != retired) {
-            return refuse(
-                "the cluster has been opened again. Keep clients away from the target, and start the export again",
-            );
-        }
+        self.confirm_retirement().await?;
         self.release().await?;
         Ok(match self.has_retired {
             true => format!(
@@ -247,12 +260,32 @@ impl Exporter<'_> {
         })
     }
 
+    /// Refuses if an operator has opened the retired cluster again, for example while the target was away. Waits while the cluster's
+    /// nodes run but cannot tell.
+    async fn confirm_retirement(&mut self) -> Result<(), Error> {
+        let retired = ClusterRole::Retired { to: self.marker.id };
+        if !self.has_retired || status(self.reader.link).await.is_ok_and(|cluster| cluster.role == retired) {
+            return Ok(());
+        }
+        loop {
+            match self.probe.is_serving(&self.marker, self.terminal).await {
+                Ok(true) => return refuse(REOPENED),
+                Ok(false) => return Ok(()),
+                Err(why) => {
+                    self.announce(format!("waiting for the cluster to confirm its retirement: {why}"))
+                }
+            }
+            tokio::time::sleep(ROUND).await;
+        }
+    }
+
     /// Sets the true expiries, and removes the marker.
     async fn release(&mut self) -> Result<(), Error> {
         let (sender, ahead_ms) = (connected(&mut self.sender)?, self.marker.ahead_ms);
         announce_delay(ahead_ms, self.terminal);
         sender.sweep(Purpose::Release, Expiries { delay_ms: ahead_ms });
         self.drain(|| false).await?;
+        self.confirm_retirement().await?;
         let Err(error) = connected(&mut self.sender)?.close().await else { return Ok(()) };
         // Perhaps only the reply was lost.
         let is_closed = patiently(self.server.timeout, async || {

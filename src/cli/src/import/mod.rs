@@ -19,7 +19,7 @@ mod replication;
 use crate::backup::functions;
 use crate::backup::source::Source as Snapshot;
 use crate::client::{Connection, with_client};
-use crate::remote::{Address, Link, Login, Server};
+use crate::remote::{Link, Login, Server};
 use crate::signals::Signals;
 use crate::transfer::replay::Replay;
 use crate::transfer::skipped::Skipped;
@@ -68,21 +68,8 @@ pub struct ImportArgs {
     /// Replace this cluster's users by those of a ringdove source
     #[arg(long)]
     users: bool,
-    /// The user at the source, unless the URL names one
-    #[arg(long, value_name = "NAME", help_heading = "Source")]
-    user: Option<String>,
-    /// File with the source's password (or the password itself in REDISCLI_AUTH), unless the URL contains one
-    #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Source")]
-    password_file: Option<PathBuf>,
-    /// PEM file with the certificate authorities to trust, instead of those of the operating system
-    #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Source")]
-    cacert: Option<PathBuf>,
-    /// PEM file with a client certificate for the source
-    #[arg(long, value_name = "FILE", value_parser = path(), requires = "key", help_heading = "Source")]
-    cert: Option<PathBuf>,
-    /// PEM file with the private key of --cert
-    #[arg(long, value_name = "FILE", value_parser = path(), requires = "cert", help_heading = "Source")]
-    key: Option<PathBuf>,
+    #[command(flatten, next_help_heading = "Source")]
+    login: Login,
     /// File with the secret of a ringdove source, if it differs from this cluster's
     #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Source")]
     source_secret_file: Option<PathBuf>,
@@ -98,14 +85,7 @@ pub struct ImportArgs {
 impl ImportArgs {
     fn source(&self) -> Result<Server, Failure> {
         const EXPECTED: &str = "the source must be a URL such as redis://host:6379, or rediss://host:6379 for TLS, or ringdove://host:7379";
-        let login = Login {
-            user: self.user.as_deref(),
-            password_file: self.password_file.as_deref(),
-            authority: self.cacert.as_deref(),
-            identity: self.cert.as_deref().zip(self.key.as_deref()),
-        };
-        let address = Address::parse(&self.url, EXPECTED).map_err(|why| Failure(why.to_owned()))?;
-        Server::new(address, &login, self.source_timeout.into())
+        Server::new(&self.url, EXPECTED, &self.login, self.source_timeout.into())
     }
 
     fn allows_keys(&self) -> bool {

@@ -3,25 +3,52 @@
 use super::link::tls_connector;
 use super::{Address, Server};
 use crate::Failure;
+use clap::Args;
 use ringdove_core::text::visible_path;
+use ringdove_server::config::path;
 use std::io;
 use std::os::unix::ffi::OsStringExt;
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// The credentials that flags name. Those in the URL take precedence.
-pub struct Login<'a> {
-    pub user: Option<&'a str>,
-    pub password_file: Option<&'a Path>,
-    pub authority: Option<&'a Path>,
-    /// The files with a client certificate and its key.
-    pub identity: Option<(&'a Path, &'a Path)>,
+#[derive(Args, Default, PartialEq, Eq)]
+pub struct Login {
+    /// The user at the Redis or Valkey server, unless the URL names one
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// File with the server's password (or the password itself in REDISCLI_AUTH), unless the URL contains one
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    password_file: Option<PathBuf>,
+    /// PEM file with the certificate authorities to trust, instead of those of the operating system
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    cacert: Option<PathBuf>,
+    /// PEM file with a client certificate for the server
+    #[arg(long, value_name = "FILE", value_parser = path(), requires = "key")]
+    cert: Option<PathBuf>,
+    /// PEM file with the private key of --cert
+    #[arg(long, value_name = "FILE", value_parser = path(), requires = "cert")]
+    key: Option<PathBuf>,
+}
+
+impl Login {
+    /// Whether any of the flags is given.
+    pub fn is_given(&self) -> bool {
+        *self != Login::default()
+    }
 }
 
 impl Server {
-    pub fn new(mut address: Address, login: &Login<'_>, timeout: Duration) -> Result<Server, Failure> {
-        address.user = address.user.or(login.user.map(Into::into));
-        let password = match login.password_file {
+    /// `expected` is the error for a text that is no URL of a server.
+    pub fn new(
+        url: &str,
+        expected: &'static str,
+        login: &Login,
+        timeout: Duration,
+    ) -> Result<Server, Failure> {
+        let mut address = Address::parse(url, expected).map_err(|why| Failure(why.to_owned()))?;
+        address.user = address.user.or(login.user.as_deref().map(Into::into));
+        let password = match &login.password_file {
             Some(file) => {
                 let text = std::fs::read_to_string(file);
                 let text = text.map_err(|error| Failure(format!("{}: {error}", visible_path(file))))?;
@@ -32,10 +59,12 @@ impl Server {
             }
         };
         address.password = address.password.or(password);
-        if !address.uses_tls && (login.authority.is_some() || login.identity.is_some()) {
+        let (authority, identity) =
+            (login.cacert.as_deref(), login.cert.as_deref().zip(login.key.as_deref()));
+        if !address.uses_tls && (authority.is_some() || identity.is_some()) {
             return Err(Failure("--cacert and --cert need a URL that begins with rediss://".to_owned()));
         }
-        let tls = address.uses_tls.then(|| tls_connector(login.authority, login.identity)).transpose()?;
+        let tls = address.uses_tls.then(|| tls_connector(authority, identity)).transpose()?;
         Ok(Server { address, tls, timeout })
     }
 

@@ -6,6 +6,6 @@ mod address;
 mod link;
 mod login;
 
-pub use address::Address;
+use address::Address;
 pub use link::{Info, Link, Server, refusal};
 pub use login::Login;

@@ -1,6 +1,6 @@
 //! How an observer reads the records and the keys of its source.
 
-use super::Blob;
+use super::{Blob, appended};
 use crate::ids::{HistoryId, Incarnation, MapId, NodeId, PartitionId, Sequence};
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +30,10 @@ pub struct Pull {
     pub wanted: Wanted,
     /// Whether such a reply also includes the prepared transactions and the decisions.
     pub wants_transactions: bool,
+    /// Whether the node may send a *stub* in place of a large record. A stub says that the key's value is unknown, until a later
+    /// record replaces the value or the observer asks for it.
+    #[serde(with = "appended")]
+    pub accepts_stubs: bool,
 }
 
 /// A request for the committed records of several partitions. The node answers at once, with what it has at hand.
@@ -39,6 +43,8 @@ pub struct NodePull {
     pub ranges: Vec<LogRange>,
     /// The approximate limit of the reply's size.
     pub bytes_max: u32,
+    /// See [`Pull::accepts_stubs`].
+    pub accepts_stubs: bool,
 }
 
 /// Consecutive records of a partition.

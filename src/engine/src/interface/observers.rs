@@ -2,12 +2,25 @@
 
 use super::{Engine, EngineView};
 use crate::lane::LaneId;
+use crate::partition::backlog::Backlog;
 use crate::partition::primary::{pulled_bytes_max, write_reply};
 use ringdove_core::observer::{NodePull, NodePulled, Pulled, Subscriber};
 use ringdove_core::small_map::SmallMap;
 
 /// How often the backlogs are measured while few records are added.
 const TRIM_US: u64 = 500_000;
+/// How much longer other records stay in a full buffer than the large values that clients keep replacing.
+const OUTLIVES_US: u64 = 10_000_000;
+
+/// Given the times and sizes of some records, returns the time up to which they have at least `bytes` in all.
+fn oldest_until(mut records: Vec<(u64, usize)>, mut bytes: usize) -> u64 {
+    records.sort_unstable();
+    let last = records.iter().find(|(_, size)| {
+        bytes = bytes.saturating_sub(*size);
+        bytes == 0
+    });
+    last.or(records.last()).map_or(0, |&(written_us, _)| written_us)
+}
 
 /// What observers have used.
 #[derive(Debug, Default)]
@@ -38,7 +51,7 @@ impl Engine {
                 Some(primary) if primary != me => NodePulled::Elsewhere(primary),
                 Some(_) => match self.enter(range.partition) {
                     Some((partition, lane)) => partition
-                        .committed_records(lane, range, &mut bytes_left)
+                        .committed_records(lane, range, pull.accepts_stubs, &mut bytes_left)
                         .map_or(NodePulled::Unknown, NodePulled::Pulled),
                     None => NodePulled::Occupied,
                 },
@@ -76,25 +89,35 @@ impl Engine {
     fn trim_backlogs(&mut self, bytes_max: usize) {
         self.lanes.lanes_mut().for_each(|lane| lane.drop_unused_backlogs());
         self.measure_backlogs();
-        let mut bytes: usize = self.observers.bytes();
-        if bytes <= bytes_max {
-            return;
+        if self.observers.bytes() > bytes_max {
+            self.strip_backlogs(bytes_max);
         }
-        let backlogs = self.lanes.lanes_mut().flat_map(|lane| lane.backlogs());
-        let (mut segments, mut until_us): (Vec<(u64, usize)>, u64) =
-            (backlogs.flat_map(|backlog| backlog.segments()).collect(), 0);
-        segments.sort_unstable();
-        for (written_us, dropped) in segments {
-            if bytes <= bytes_max / 8 * 7 {
-                break;
+        if self.observers.bytes() > bytes_max {
+            let segments = self.backlogs().flat_map(|backlog| backlog.segments()).collect();
+            let until_us: u64 = oldest_until(segments, self.observers.bytes() - bytes_max / 8 * 7);
+            self.backlogs().for_each(|backlog| backlog.drop_until(until_us));
+            self.measure_backlogs();
+        }
+    }
+
+    /// Keeps the replaced values of a busy key from displacing the records of all other keys. Such values may still take half of the
+    /// memory, because backups and imports need every record.
+    fn strip_backlogs(&mut self, bytes_max: usize) {
+        let replaced: Vec<(u64, usize)> = self.backlogs().flat_map(|backlog| backlog.replaced()).collect();
+        let bytes: usize = replaced.iter().map(|(_, bytes)| bytes).sum();
+        if bytes > bytes_max / 2 {
+            let excess: usize = (bytes - bytes_max / 2).min(self.observers.bytes() - bytes_max / 8 * 7);
+            let until_us: u64 = oldest_until(replaced, excess);
+            for backlog in self.backlogs() {
+                backlog.drop_until(until_us.saturating_sub(OUTLIVES_US));
+                backlog.strip_until(until_us);
             }
-            (until_us, bytes) = (written_us, bytes - dropped);
+            self.measure_backlogs();
         }
-        self.lanes
-            .lanes_mut()
-            .flat_map(|lane| lane.backlogs())
-            .for_each(|backlog| backlog.drop_until(until_us));
-        self.measure_backlogs();
+    }
+
+    fn backlogs(&mut self) -> impl Iterator<Item = &mut Backlog> {
+        self.lanes.lanes_mut().flat_map(|lane| lane.backlogs())
     }
 
     fn measure_backlogs(&mut self) {

@@ -5,10 +5,15 @@
 //!
 //! The followers of an observed partition keep backlogs too, so that an observer continues at the next primary.
 
+mod large;
+#[cfg(test)]
+mod tests;
+
 use super::{Partition, Replica};
 use crate::context::{LaneState, NodeView, Observed};
+use large::{LargeRecords, Omissions};
 use ringdove_core::ids::{NodeId, Sequence};
-use ringdove_core::observer::Blob;
+use ringdove_core::observer::{Blob, Wanted};
 use ringdove_store::record;
 use std::collections::VecDeque;
 
@@ -20,12 +25,15 @@ const SEGMENT_BYTES: usize = 64 << 10;
 const SEGMENT_BYTES_MAX: usize = 32 << 20;
 
 /// The recent records of a replica.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Backlog {
     segments: VecDeque<Segment>,
     /// The last record.
     last: Sequence,
     used_us: u64,
+    large: LargeRecords,
+    /// The last record of which only a [stub](large) is kept.
+    stripped: Sequence,
 }
 
 /// Consecutive records.
@@ -60,6 +68,33 @@ impl Backlog {
     /// Drops the segments that were not written after this time.
     pub(crate) fn drop_until(&mut self, until_us: u64) {
         while self.segments.pop_front_if(|segment| segment.written_us <= until_us).is_some() {}
+        self.large.forget(self.segments.front().map_or(Sequence::MAX, |first| first.after));
+    }
+
+    /// The record before a segment, and its last record.
+    fn span(&self, index: usize) -> (Sequence, Sequence) {
+        (self.segments[index].after, self.segments.get(index + 1).map_or(self.last, |next| next.after))
+    }
+
+    /// When each segment with replaced large records was last written, and the size of those records.
+    pub(crate) fn replaced(&self) -> impl Iterator<Item = (u64, usize)> {
+        let segments = self.segments.iter().enumerate();
+        segments
+            .map(|(index, segment)| (segment.written_us, self.large.replaced_bytes(self.span(index))))
+            .filter(|&(_, bytes)| bytes > 0)
+    }
+
+    /// Keeps only the stubs of the replaced large records that were not written after this time.
+    pub(crate) fn strip_until(&mut self, until_us: u64) {
+        for index in 0..self.segments.partition_point(|segment| segment.written_us <= until_us) {
+            let span: (Sequence, Sequence) = self.span(index);
+            let last: Option<Sequence> = self.large.strip(span, &mut self.segments[index].records);
+            self.stripped = self.stripped.max(last.unwrap_or_default());
+        }
+    }
+
+    fn clear(&mut self) {
+        *self = Backlog { last: self.last, used_us: self.used_us, ..Backlog::default() };
     }
 
     /// Appends the `count` records of whole operations that end at `last`. `records` is empty if they were only counted. Returns the size of the kept records.
@@ -73,7 +108,7 @@ impl Backlog {
         let after = Sequence(last.0 - count);
         let is_kept: bool = (1..=view.config.backlog_bytes_max).contains(&records.len());
         if std::mem::replace(&mut self.last, last) != after || !is_kept {
-            self.segments.clear();
+            self.clear();
         }
         if is_kept {
             self.push(after, records, view.now.mono_us);
@@ -85,6 +120,7 @@ impl Backlog {
         if let Some(open) =
             self.segments.back_mut().filter(|it| it.records.len() + records.len() <= SEGMENT_BYTES)
         {
+            self.large.note(after, open.records.len(), records);
             open.records.extend_from_slice(records);
             open.written_us = written_us;
             return;
@@ -96,12 +132,14 @@ impl Backlog {
                 after = after.next();
             }
             if after == first {
-                return self.segments.clear();
+                return self.clear();
             }
             let part: Vec<u8> = records[..records.len() - rest.len()].to_vec();
+            self.large.note(first, 0, &part);
             self.segments.push_back(Segment { after: first, records: part, written_us });
             records = rest;
         }
+        self.large.note(after, 0, records);
         self.segments.extend((!records.is_empty()).then(|| Segment {
             after,
             records: records.to_vec(),
@@ -110,28 +148,40 @@ impl Backlog {
     }
 
     /// Reads about `bytes_max` bytes of the records in `(after, until]`. Returns them with the sequence of the last one, or
-    /// `None` if the first is no longer kept.
+    /// `None` if the first is no longer kept. If the observer accepts stubs, `stubs_for` is the part that it wants.
     pub(super) fn read(
         &self,
         after: Sequence,
         until: Sequence,
         bytes_max: usize,
+        stubs_for: Option<&Wanted>,
     ) -> Option<(Vec<Blob>, Sequence)> {
         let (mut groups, mut reached, mut bytes): (Vec<Blob>, Sequence, usize) = (Vec::new(), after, 0);
         if after >= until {
             return Some((groups, reached));
         }
+        let omissions: Omissions = match stubs_for {
+            Some(wanted) => self.large.omissions((after, until), wanted, bytes_max),
+            None if after < self.stripped => return None,
+            None => Omissions::default(),
+        };
         let first: usize = self.segments.partition_point(|segment| segment.after <= after).checked_sub(1)?;
         for (index, segment) in self.segments.iter().enumerate().skip(first) {
             if reached >= until || bytes >= bytes_max {
                 break;
             }
-            let end: Sequence = self.segments.get(index + 1).map_or(self.last, |next| next.after);
-            let rest: &[u8] = &segment.records[prefix_len(&segment.records, reached.0 - segment.after.0)..];
-            let taken: &[u8] =
-                if end <= until { rest } else { &rest[..prefix_len(rest, until.0 - reached.0)] };
+            let (_, end) = self.span(index);
+            let start: usize = prefix_len(&segment.records, reached.0 - segment.after.0);
+            let rest: &[u8] = &segment.records[start..];
+            let len: usize = if end <= until { rest.len() } else { prefix_len(rest, until.0 - reached.0) };
+            let taken: Vec<u8> = self.large.abridge(
+                (reached, end.min(until)),
+                &segment.records,
+                start..start + len,
+                &omissions,
+            );
             (reached, bytes) = (end.min(until), bytes + taken.len());
-            groups.push(taken.into());
+            groups.push(Blob(taken));
         }
         Some((groups, reached))
     }
@@ -143,9 +193,7 @@ impl Replica {
         let (last, used_us) = (self.last, lane.view.now.mono_us);
         lane.set_has_backlogs(true);
         self.backlog.take_if(|backlog| backlog.last != last);
-        let backlog = self
-            .backlog
-            .get_or_insert_with(|| Box::new(Backlog { segments: VecDeque::new(), last, used_us }));
+        let backlog = self.backlog.get_or_insert_with(|| Box::new(Backlog { last, ..Backlog::default() }));
         backlog.used_us = used_us;
         backlog
     }

@@ -640,6 +640,7 @@ fn damaged_requests_stop_no_node() {
             bytes_max: 4_096,
             wanted,
             wants_transactions: true,
+            accepts_stubs: true,
         })
     };
     let mut requests = vec![

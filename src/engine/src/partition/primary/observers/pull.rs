@@ -41,6 +41,7 @@ impl Partition {
         &mut self,
         lane: &mut LaneState,
         range: &LogRange,
+        accepts_stubs: bool,
         bytes_left: &mut usize,
     ) -> Option<Pulled> {
         let (primary, mut cx) = self.as_primary(lane).filter(|(_, cx)| cx.obstacle(range.after).is_none())?;
@@ -49,8 +50,9 @@ impl Partition {
             return Some(busy);
         }
         let until: Sequence = range.until.min(cx.replica.commit);
+        let stubs_for: Option<&Wanted> = accepts_stubs.then_some(&Wanted::Nothing);
         let (groups, reached) =
-            cx.replica.backlog.as_ref()?.read(range.after.sequence, until, *bytes_left)?;
+            cx.replica.backlog.as_ref()?.read(range.after.sequence, until, *bytes_left, stubs_for)?;
         let bytes: usize = groups.iter().map(|group| group.len()).sum();
         *bytes_left = bytes_left.saturating_sub(bytes);
         cx.lane.observed.sent_bytes += bytes as u64;
@@ -77,7 +79,10 @@ impl Primary {
             Some(refusal) if !pull.begins => Err(refusal),
             _ => {
                 let backlog = cx.replica.keep_backlog(cx.lane);
-                backlog.read(after, pull.until.min(last), 4 * bytes_max as usize).ok_or(Pulled::Behind)
+                let stubs_for: Option<&Wanted> = pull.accepts_stubs.then_some(&pull.wanted);
+                backlog
+                    .read(after, pull.until.min(last), 4 * bytes_max as usize, stubs_for)
+                    .ok_or(Pulled::Behind)
             }
         };
         let (groups, reached): (Vec<Blob>, Sequence) = match read {

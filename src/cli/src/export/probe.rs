@@ -1,0 +1,93 @@
+//! Finds out whether the cluster may accept writes, before the target is opened for clients.
+//!
+//! **Invariant:** a cluster counts as stopped only if none of its known nodes answers. A node that answers but cannot tell the
+//! cluster's role may still serve some partitions, or may be starting.
+
+use super::marker::Marker;
+use super::reader::{ROUND, status};
+use crate::Failure;
+use crate::client::Connection;
+use crate::observing::{ClientLink, Terminal};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use ringdove_client::pki::Trust;
+use ringdove_client::quic::{DialError, connect_client};
+use ringdove_client::{Client, ClientConfig};
+use ringdove_core::role::ClusterRole;
+use ringdove_core::text::visible;
+use ringdove_observer::Error;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+enum Answer {
+    Silence,
+    OtherCluster,
+    Role(ClusterRole),
+}
+
+/// Asks the nodes at `--quic`, and the members that the marker names.
+pub struct Probe {
+    seeds: Vec<String>,
+    trust: Trust,
+    timeout: Duration,
+}
+
+impl Probe {
+    pub fn new(connection: &Connection) -> Result<Probe, Failure> {
+        Ok(Probe { seeds: connection.addresses(), trust: connection.trust()?, timeout: connection.timeout() })
+    }
+
+    /// Whether the cluster runs and has not retired in favour of the target. Fails if the nodes that answer cannot tell.
+    pub async fn is_serving(&self, marker: &Marker, terminal: &Terminal) -> Result<bool, Error> {
+        let mut addresses: BTreeSet<SocketAddr> = marker.members.iter().copied().collect();
+        for seed in &self.seeds {
+            // The name of a stopped node may no longer exist.
+            addresses.extend(tokio::net::lookup_host(seed).await.into_iter().flatten());
+        }
+        let mut answers: FuturesUnordered<_> = addresses
+            .into_iter()
+            .map(|address| async move { (address, self.ask(address, marker).await) })
+            .collect();
+        let mut outcome: Result<bool, Error> = Ok(false);
+        while let Some((address, answer)) = answers.next().await {
+            match answer {
+                Ok(Answer::Role(role)) => return Ok(role != ClusterRole::Retired { to: marker.id }),
+                Ok(Answer::Silence) => {}
+                Ok(Answer::OtherCluster) => terminal.say(&format!(
+                    "warning: another cluster answers at {address}. Keep the target's clients away from that cluster"
+                )),
+                Err(Failure(why)) => {
+                    outcome = Err(Error::Unavailable(format!(
+                        "the node at {address} is running, and may accept writes ({}). Repair the cluster, or stop its remaining nodes",
+                        visible(&why)
+                    )));
+                }
+            }
+        }
+        outcome.inspect(|_| terminal.say("no node of the cluster answers"))
+    }
+
+    async fn ask(&self, address: SocketAddr, marker: &Marker) -> Result<Answer, Failure> {
+        let dial = async {
+            loop {
+                match connect_client(address, &self.trust).await {
+                    Err(DialError::NoAnswer | DialError::Address(_)) => tokio::time::sleep(ROUND).await,
+                    result => return result.map(drop),
+                }
+            }
+        };
+        let Ok(dialled) = tokio::time::timeout(self.timeout, dial).await else { return Ok(Answer::Silence) };
+        dialled?;
+        let config =
+            ClientConfig::new([address.to_string()]).trust(self.trust.clone()).deadline(self.timeout);
+        let client: Client = Client::connect(config.tell_offline()).await?;
+        let view = client.view().await?;
+        if view.members().is_empty() {
+            return Err(Failure("the node has not joined a cluster yet".to_owned()));
+        }
+        if !marker.cluster.same_lineage(view.incarnation()) {
+            return Ok(Answer::OtherCluster);
+        }
+        Ok(Answer::Role(status(&ClientLink(client)).await?.role))
+    }
+}
