@@ -152,6 +152,13 @@ fn only_idle_clients_time_out() {
     assert_eq!(say(&mut other, "PUBLISH news hello"), ":1");
     say(&mut other, "LPUSH list element");
     assert!(matches!(blocked.reply().unwrap(), Reply::Array(_)));
+    // Both clients time out once they no longer wait.
+    say(&mut subscriber, "UNSUBSCRIBE");
+    subscriber.reply().unwrap();
+    assert_eq!(say(&mut other, "CONFIG SET timeout 1"), "+OK");
+    for mut client in [subscriber, blocked] {
+        assert_eq!(client.reply().unwrap_err().kind(), ErrorKind::UnexpectedEof);
+    }
 }
 
 /// Regression: the node stopped reading, and the client, which was still sending, never read.

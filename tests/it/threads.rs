@@ -68,6 +68,38 @@ fn in_parallel(clients: &mut [Resp], work: impl Fn(usize, &mut Resp) + Sync) {
 }
 
 #[test]
+fn counts_of_clients_return_to_zero_however_connections_end() {
+    let cluster = Cluster::with_flags(1, &["--threads", "4"]);
+    let counts = |client: &mut Resp| {
+        ["connected", "blocked", "pubsub", "tracking", "watching"]
+            .map(|state| info(client, &format!("{state}_clients:")))
+    };
+    let mut observer = cluster.connect(0);
+    // An empty ending is a closed socket, and `*x` is a protocol error.
+    for ending in ["", "QUIT\r\n", "*x\r\n", "RESET\r\n", "kill"] {
+        let mut clients = connect_to_all_threads(&cluster.nodes[0]);
+        for client in &mut clients {
+            for command in ["HELLO 3", "CLIENT TRACKING ON", "WATCH key", "SUBSCRIBE news"] {
+                say(client, command);
+            }
+        }
+        clients[0].send(b"BLPOP queue 0\r\n").unwrap();
+        until("all clients are counted", || counts(&mut observer) == [5, 1, 4, 4, 4]);
+        assert_eq!(counts(&mut clients[1]), [5, 1, 4, 4, 4], "a client counts itself once");
+        match ending {
+            "" => drop(clients),
+            "kill" => assert_eq!(say(&mut observer, "CLIENT KILL TYPE pubsub"), ":4"),
+            _ => {
+                clients.iter_mut().for_each(|client| client.send(ending.as_bytes()).unwrap());
+                say(&mut observer, "RPUSH queue job");
+            }
+        }
+        let open: u64 = if ending.starts_with("RESET") { 5 } else { 1 };
+        until(&format!("no state is left after {ending:?}"), || counts(&mut observer) == [open, 0, 0, 0, 0]);
+    }
+}
+
+#[test]
 fn connections_on_different_threads_see_each_other() {
     let cluster = Cluster::with_flags(1, &["--threads", "4"]);
     let [mut a, mut b, mut c, mut d] = connect_to_all_threads(&cluster.nodes[0]);

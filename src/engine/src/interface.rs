@@ -454,7 +454,7 @@ impl Engine {
     /// Cancels the blocked operations whose requesters are gone.
     fn unblock(&mut self, gone: Gone) {
         self.tell_lanes(&LaneInput::Unblock(gone.clone()));
-        self.node.ops.unblock(&mut self.node.cx, &|reply_to| gone.includes(reply_to));
+        self.node.ops.unblock(&mut self.node.cx, &gone);
     }
 
     /// Frees a small part of the memory of deleted collections, deleted elements and discarded replicas. Returns false

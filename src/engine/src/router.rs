@@ -9,18 +9,20 @@
 //! forwarded write an exactly-once write, `lines.rs` keeps writes from overtaking reads, and `departures.rs` stops the
 //! repetition for clients that have gone. Below level 6, only scripts get tags, and other writes fail with an unknown outcome.
 
+mod blocking;
 mod departures;
 pub(crate) mod lines;
 mod relays;
 mod routes;
 pub(crate) mod tags;
 
+use crate::router::blocking::Blocking;
 use crate::router::departures::Departures;
 use crate::router::lines::Claim;
 use crate::router::relays::Relays;
 use crate::router::routes::Routes;
 use crate::router::tags::{ReplyLengths, Tagging};
-use crate::waiting::{ReplyTo, Ticket};
+use crate::waiting::{Gone, ReplyTo, Ticket};
 use ringdove_commands::op::{EncodedOp, OwnedOp};
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{NodeId, PartitionId};
@@ -97,20 +99,22 @@ pub struct Router {
     /// For each partition with relayed operations in flight: the relaying member, and the number of operations.
     relayed: BTreeMap<PartitionId, (NodeId, usize)>,
     next_id: u64,
-    /// The earliest time at which an answer can become overdue.
+    /// The earliest time at which an operation in `forwarded` can become overdue.
     due_us: u64,
+    /// The operations that do not block.
     forwarded: HashedMap<Forwarded>,
+    blocking: Blocking,
 }
 
 impl Router {
     /// How many operations are in flight or deferred.
     pub fn pending(&self) -> usize {
-        self.forwarded.len() + self.routes.deferred_count()
+        self.forwarded.len() + self.blocking.len() + self.routes.deferred_count()
     }
 
     /// When the oldest operation in flight was sent, apart from those that block.
     pub fn oldest_sent_us(&self) -> Option<u64> {
-        self.forwarded.values().filter(|it| !it.op.encoded().waits()).map(|it| it.sent_us).min()
+        self.forwarded.values().map(|it| it.sent_us).min()
     }
 
     /// Forgets the closed connections that have no operation here or among the `waiting` ones.
@@ -118,7 +122,9 @@ impl Router {
         let in_flight = self.forwarded.values().map(|forwarded| forwarded.reply_to);
         let deferred = self.routes.deferred().map(|parked| parked.reply_to);
         for sink in self.departures.finished(&mut in_flight.chain(deferred).chain(waiting)) {
-            self.departures.forget(sink);
+            if !self.blocking.has_any_of(sink) {
+                self.departures.forget(sink);
+            }
         }
     }
 
@@ -139,7 +145,7 @@ impl Router {
 
     /// The nodes that have yet to answer an operation, in no particular order.
     pub(crate) fn receivers(&self) -> impl Iterator<Item = NodeId> {
-        self.forwarded.values().map(|forwarded| forwarded.to)
+        self.forwarded.values().map(|forwarded| forwarded.to).chain(self.blocking.nodes())
     }
 
     /// Returns a new id for a forwarded operation or a publication.
@@ -153,7 +159,7 @@ impl Router {
         self.next_id + 1
     }
 
-    /// The operations in flight whose ids are in this range, in no particular order.
+    /// The operations in flight whose ids are in this range, apart from those that block, in no particular order.
     pub(crate) fn among(&self, ids: Range<u64>) -> impl Iterator<Item = (u64, EncodedOp<'_>)> {
         let is_short: bool = ids.end.saturating_sub(ids.start) <= self.forwarded.len() as u64;
         let found = is_short.then(|| ids.clone().filter_map(|id| self.forwarded.get_key_value(&id)));
@@ -165,7 +171,6 @@ impl Router {
     /// Registers a forwarded operation. Returns its id, and a reference to the stored operation.
     pub fn forward(&mut self, forwarded: Forwarded) -> (u64, &OwnedOp) {
         self.next_id += 1;
-        self.due_us = self.due_us.min(forwarded.overdue_us());
         if forwarded.to != forwarded.primary {
             let partition = forwarded.partition();
             self.relayed.entry(partition).or_insert((forwarded.to, 0)).1 += 1;
@@ -173,6 +178,10 @@ impl Router {
         if forwarded.ticket.is_some() {
             self.routes.enter(forwarded.partition(), &forwarded);
         }
+        if forwarded.op.encoded().waits() {
+            return (self.next_id, &self.blocking.insert(self.next_id, forwarded).op);
+        }
+        self.due_us = self.due_us.min(forwarded.overdue_us());
         let kept = self.forwarded.entry(self.next_id).or_insert(forwarded);
         (self.next_id, &kept.op)
     }
@@ -181,6 +190,9 @@ impl Router {
     pub fn answered(&mut self, from: NodeId, id: u64) -> Option<Forwarded> {
         let answered: Option<Forwarded> = match self.forwarded.entry(id) {
             Entry::Occupied(entry) if entry.get().to == from => Some(entry.remove()),
+            _ if self.blocking.get(id).is_some_and(|blocking| blocking.to == from) => {
+                self.blocking.remove(id)
+            }
             _ => None,
         };
         if let Some(forwarded) = &answered {
@@ -217,15 +229,16 @@ impl Router {
 
     /// Takes all operations sent to `node`, in the order they were sent.
     pub(crate) fn lost(&mut self, node: NodeId) -> Vec<Forwarded> {
-        self.take(|forwarded| forwarded.to == node)
+        self.take(|forwarded| forwarded.to == node, self.blocking.sent_to(node))
     }
 
     /// Takes the forwarded operations whose answer is overdue, in the order they were sent.
     pub fn expired(&mut self, now_us: u64) -> Vec<Forwarded> {
-        if now_us < self.due_us {
+        let blocking: Vec<u64> = self.blocking.overdue(now_us);
+        if now_us < self.due_us && blocking.is_empty() {
             return Vec::new();
         }
-        let expired = self.take(|forwarded| forwarded.overdue_us() <= now_us);
+        let expired = self.take(|forwarded| forwarded.overdue_us() <= now_us, blocking);
         self.due_us = self.forwarded.values().map(Forwarded::overdue_us).min().unwrap_or(u64::MAX);
         expired
     }
@@ -242,7 +255,8 @@ impl Router {
         extension_us_max: u64,
     ) -> BTreeSet<NodeId> {
         let mut origins = BTreeSet::new();
-        for forwarded in self.forwarded.values_mut().filter(|forwarded| forwarded.to == from) {
+        let all = self.forwarded.values_mut().chain(self.blocking.values_mut());
+        for forwarded in all.filter(|forwarded| forwarded.to == from) {
             if partitions.binary_search(&forwarded.partition()).is_ok() {
                 let age_us: u64 = now_us.saturating_sub(forwarded.sent_us);
                 forwarded.extension_us = (forwarded.extension_us + by_us).min(age_us).min(extension_us_max);
@@ -254,8 +268,10 @@ impl Router {
         origins
     }
 
-    fn take(&mut self, which: impl Fn(&Forwarded) -> bool) -> Vec<Forwarded> {
+    /// Takes the blocking operations with these ids, and the other operations that `which` selects.
+    fn take(&mut self, which: impl Fn(&Forwarded) -> bool, blocking: Vec<u64>) -> Vec<Forwarded> {
         let mut taken: Vec<_> = self.forwarded.extract_if(|_, forwarded| which(forwarded)).collect();
+        taken.extend(blocking.into_iter().filter_map(|id| Some((id, self.blocking.remove(id)?))));
         taken.sort_unstable_by_key(|&(id, _)| id);
         taken.iter().for_each(|(_, forwarded)| self.ended(forwarded));
         taken.into_iter().map(|(_, forwarded)| forwarded).collect()
@@ -263,26 +279,19 @@ impl Router {
 
     /// Cancels the blocking operations in flight whose requesters are gone. Returns each operation's id, with the node
     /// that it was sent to.
-    pub fn cancel_waiting(&mut self, is_gone: &dyn Fn(ReplyTo) -> bool) -> Vec<(NodeId, u64)> {
-        let mut cancelled = Vec::new();
-        for (&id, forwarded) in &mut self.forwarded {
-            if forwarded.op.encoded().waits() && is_gone(forwarded.reply_to) {
-                forwarded.is_cancelled = true;
-                cancelled.push((forwarded.to, id));
-            }
-        }
-        cancelled
+    pub(crate) fn cancel_waiting(&mut self, gone: &Gone) -> Vec<(NodeId, u64)> {
+        self.blocking.cancel(gone)
     }
 
     /// The operation in flight to `node` with this id, unless it is cancelled.
     pub fn awaited(&self, node: NodeId, id: u64) -> Option<&Forwarded> {
-        self.forwarded.get(&id).filter(|forwarded| forwarded.to == node && !forwarded.is_cancelled)
+        let found: Option<&Forwarded> = self.forwarded.get(&id).or_else(|| self.blocking.get(id));
+        found.filter(|forwarded| forwarded.to == node && !forwarded.is_cancelled)
     }
 
-    /// The operation in flight whose reply goes to `reply_to`, with its id.
+    /// The blocking operation in flight whose reply goes to `reply_to`, with its id.
     pub fn forwarded_for(&self, reply_to: ReplyTo) -> Option<(u64, &Forwarded)> {
-        let mut all = self.forwarded.iter().map(|(&id, forwarded)| (id, forwarded));
-        all.find(|(_, forwarded)| forwarded.reply_to == reply_to)
+        self.blocking.find(reply_to)
     }
 }
 

@@ -23,7 +23,7 @@ mod returned;
 mod swapped;
 
 pub use reason::WaitReason;
-pub(crate) use reply_to::Gone;
+pub(crate) use reply_to::{ByReceiver, Gone};
 pub use reply_to::{ReplyTo, StepId};
 pub(crate) use swapped::Swapped;
 

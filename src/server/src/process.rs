@@ -1,5 +1,6 @@
 //! Limits and resource usage of this process, from the operating system.
 
+use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 use std::path::{Path, PathBuf};
@@ -161,6 +162,39 @@ pub fn usage() -> Usage {
         .unwrap_or(0);
     let (cpu_user_us, cpu_system_us) = cpu_times_us(Path::new("/proc/self/stat"));
     Usage { resident_bytes: resident_pages * page_bytes, cpu_user_us, cpu_system_us }
+}
+
+/// Keeps recent answers of the operating system, which cost more than the rest of `INFO`.
+#[derive(Default)]
+pub(crate) struct Sampler {
+    usage: Sample<Usage>,
+    system: Sample<(String, u64)>,
+}
+
+impl Sampler {
+    /// A result of [`usage`] that is at most 10 ms old, which is the resolution of its processor times.
+    pub(crate) fn usage(&self) -> Usage {
+        self.usage.get(10_000, usage)
+    }
+
+    /// The results of [`system`] and [`memory_max`], at most 10 s old. Unknown memory is 0.
+    pub(crate) fn system(&self) -> (String, u64) {
+        self.system.get(10_000_000, || (system(), memory_max().unwrap_or(0)))
+    }
+}
+
+/// A value, and the time at which it expires.
+#[derive(Default)]
+struct Sample<T>(Mutex<(T, u64)>);
+
+impl<T: Clone> Sample<T> {
+    fn get(&self, age_us_max: u64, read: fn() -> T) -> T {
+        let ((value, until_us), now_us) = (&mut *self.0.lock(), monotonic_us());
+        if now_us >= *until_us {
+            (*value, *until_us) = (read(), now_us + age_us_max);
+        }
+        value.clone()
+    }
 }
 
 #[cfg(test)]

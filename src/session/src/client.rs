@@ -1,6 +1,9 @@
 //! CLIENT and its subcommands. Those of client-side caching are in `tracking.rs`.
 
 mod kill;
+mod states;
+
+pub use states::{ClientCounts, ClientState, ClientStates};
 
 use super::answer::{Answer, Context};
 use super::backend::{Backend, ClientRequest, ClusterRequest};

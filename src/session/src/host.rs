@@ -3,12 +3,11 @@
 
 use super::backend::Backend;
 use super::sentinel::Condition;
-use super::{PartialInfo, StoredParameters};
+use super::{ClientCounts, KeyCounts, PartialInfo, StoredParameters};
 pub use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::acl::User;
 pub use ringdove_core::clients::ConnectionId;
 use ringdove_core::clients::{TrackingCounts, TrackingOptions};
-use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::pubsub::{Counts, Publication, Registry};
 use ringdove_core::resp::Proto;
@@ -90,6 +89,10 @@ pub trait NodeInfo {
     /// The current statistics for INFO.
     fn stats(&self) -> Stats {
         Stats::default()
+    }
+    /// The keys in the partitions that this node is the primary of.
+    fn key_counts(&self) -> KeyCounts {
+        KeyCounts::default()
     }
     /// The node's `requirepass`, which is the password of the default user until ACL gives that user another one.
     fn password(&self) -> Option<&[u8]>;
@@ -370,10 +373,8 @@ pub struct Stats {
     pub tcp_port: u16,
     /// Time since the node started, in seconds.
     pub uptime_s: u64,
-    /// Connections of Redis clients.
-    pub clients: u64,
-    /// Connections that wait for a reply from a partition.
-    pub clients_blocked: u64,
+    /// The *other* connections of Redis clients.
+    pub clients: ClientCounts,
     /// The maximum number of client connections.
     pub clients_max: u64,
     /// The memory used by entries, in bytes.
@@ -426,14 +427,6 @@ pub struct Stats {
     pub cpu_user_us: u64,
     /// Processor time in the kernel, in microseconds.
     pub cpu_system_us: u64,
-    /// Keys of the partitions that this node is primary of, in all databases.
-    pub keys: u64,
-    /// The count in `keys`, broken down by database.
-    pub databases: [u64; DATABASES as usize],
-    /// How many keys of each database have an expiry time.
-    pub expiring: [u64; DATABASES as usize],
-    /// How many hashes of each database have a field with an expiry time.
-    pub subexpiring: [u64; DATABASES as usize],
     /// The results of SAVE and BGSAVE.
     pub saves: SaveStats,
     /// The name, the release and the architecture of the operating system.

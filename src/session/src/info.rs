@@ -1,10 +1,10 @@
 //! The INFO command, with the sections and field names of Redis.
 
-use super::ServerMode;
 use super::answer::{Answer, Context};
 use super::host::{Host, JournalStats, NodeInfo, NodeTask, Stats};
-use super::keyspace::{KeyCounts, PartialInfo};
+use super::keyspace::PartialInfo;
 use super::telemetry::Telemetry;
+use super::{ClientState, ClientStates, ServerMode};
 use ringdove_commands::command::info::{Text, build, cluster, text_of};
 use ringdove_core::resp::ReplyWriter;
 
@@ -43,18 +43,20 @@ const SECTIONS: [(&str, bool, Section); 13] = [
 
 /// INFO: the named sections, or the default ones.
 pub(crate) fn info(cx: &mut Context<'_, impl Host>, names: &[&[u8]]) -> Answer {
-    let sources = Sources { node_info: cx.host, stats: cx.host.stats(), telemetry: cx.telemetry };
+    let mut stats: Stats = cx.host.stats();
+    ClientStates::default()
+        .changes_to(ClientStates::of(cx.session, false), |index, _| stats.clients[index] += 1);
+    let sources = Sources { node_info: cx.host, stats, telemetry: cx.telemetry };
     let mut text = text_of(names, SECTIONS, |text, section| section(text, &sources));
     if text.ends_with(KEYSPACE_TITLE) {
         // A single server shows all keys, and a node of a cluster shows its own.
         let (table, me) = (cx.host.table(), cx.host.me());
         let is_elsewhere =
-            table.partitions.iter().any(|held| held.primary != me && table.is_live(held.primary));
-        if cx.host.mode() == ServerMode::Standalone && is_elsewhere {
+            || table.partitions.iter().any(|held| held.primary != me && table.is_live(held.primary));
+        if cx.host.mode() == ServerMode::Standalone && is_elsewhere() {
             return Answer::Task(NodeTask::FinishInfo(PartialInfo { text, proto: cx.reply.proto }));
         }
-        let Stats { databases: keys, expiring, subexpiring, .. } = sources.stats;
-        KeyCounts { keys, expiring, subexpiring }.write_lines(&mut text);
+        cx.host.key_counts().write_lines(&mut text);
     }
     cx.reply.verbatim(text.as_bytes());
     Answer::Written
@@ -102,20 +104,16 @@ fn server(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
 }
 
 fn clients(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
-    let (mut subscribers, mut tracking, mut watching, mut links) = (0, 0, 0, 0);
-    node_info.clients(&mut |client| {
-        subscribers += u64::from(!client.subscriptions.is_none());
-        tracking += u64::from(client.tracking.is_some());
-        watching += u64::from(client.watched > 0);
-    });
+    let count = |state: ClientState| stats.clients[state as usize];
+    let mut links = 0;
     node_info.links(&mut |_| links += u64::from(node_info.mode() == ServerMode::Cluster));
-    text.line("connected_clients", stats.clients);
+    text.line("connected_clients", count(ClientState::Connected));
     text.line("maxclients", stats.clients_max);
-    text.line("blocked_clients", stats.clients_blocked);
+    text.line("blocked_clients", count(ClientState::Waiting));
     text.line("cluster_connections", links);
-    text.line("tracking_clients", tracking);
-    text.line("pubsub_clients", subscribers);
-    text.line("watching_clients", watching);
+    text.line("tracking_clients", count(ClientState::Tracking));
+    text.line("pubsub_clients", count(ClientState::Subscribed));
+    text.line("watching_clients", count(ClientState::Watching));
 }
 
 fn memory(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
@@ -220,7 +218,7 @@ fn stats(text: &mut Text, Sources { stats, telemetry, .. }: &Sources<'_>) {
     text.line("tracking_total_keys", stats.tracking.keys);
     text.line("tracking_total_items", stats.tracking.readers);
     text.line("tracking_total_prefixes", stats.tracking.prefixes);
-    text.line("total_error_replies", telemetry.commands().errors.values().sum::<u64>());
+    text.line("total_error_replies", telemetry.errors().values().sum::<u64>());
     let denials = telemetry.with_logs(|logs| logs.acl.denials);
     for (reason, count) in ["auth", "cmd", "key", "channel"].into_iter().zip(denials) {
         text.line(&format!("acl_access_denied_{reason}"), count);
@@ -260,7 +258,7 @@ fn cpu(text: &mut Text, Sources { stats, .. }: &Sources<'_>) {
 
 /// Calls by command. This counts all commands that this node received, regardless of which node has their keys.
 fn command_stats(text: &mut Text, Sources { telemetry, .. }: &Sources<'_>) {
-    for (name, figures) in telemetry.commands().by_name {
+    for (name, figures) in telemetry.commands() {
         let (calls, us) = (figures.calls(), figures.us);
         text.line(
             &format!("cmdstat_{name}"),
@@ -275,13 +273,13 @@ fn command_stats(text: &mut Text, Sources { telemetry, .. }: &Sources<'_>) {
 }
 
 fn error_stats(text: &mut Text, Sources { telemetry, .. }: &Sources<'_>) {
-    for (code, count) in telemetry.commands().errors {
+    for (code, count) in telemetry.errors() {
         text.line(&format!("errorstat_{code}"), format_args!("count={count}"));
     }
 }
 
 fn latency_stats(text: &mut Text, Sources { telemetry, .. }: &Sources<'_>) {
-    for (name, figures) in telemetry.commands().by_name {
+    for (name, figures) in telemetry.commands() {
         let [p50, p99, p999] = [50.0, 99.0, 99.9].map(|percent| figures.durations.percentile(percent));
         if figures.calls() > 0 {
             text.line(

@@ -70,7 +70,7 @@ pub(crate) fn histogram(names: &[&[u8]], telemetry: &Telemetry, reply: &mut Repl
         };
         names.is_empty() || names.iter().any(names_it)
     };
-    let commands = telemetry.commands().by_name;
+    let commands = telemetry.commands();
     let commands: Vec<_> =
         commands.iter().filter(|(name, figures)| figures.calls() > 0 && is_wanted(name)).collect();
     reply.map(commands.len());
@@ -117,6 +117,7 @@ pub(crate) fn memory_stats(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_
     let stats = node_info.stats();
     let (used, resident) = (stats.memory_used_bytes, stats.memory_resident_bytes);
     let peak = stats.memory_peak_bytes.max(used);
+    let keys: u64 = node_info.key_counts().keys.iter().sum();
     let mut client_bytes = 0;
     node_info.clients(&mut |client| client_bytes += (client.input_bytes + client.output_bytes) as u64);
     let catalog = &node_info.table().catalog;
@@ -132,8 +133,8 @@ pub(crate) fn memory_stats(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_
         ("lua.caches", catalog.script_bytes() as u64 + stats.unshared_script_bytes),
         ("functions.caches", (catalog.bytes() - catalog.script_bytes()) as u64),
         ("overhead.total", 0),
-        ("keys.count", stats.keys),
-        ("keys.bytes-per-key", used / stats.keys.max(1)),
+        ("keys.count", keys),
+        ("keys.bytes-per-key", used / keys.max(1)),
         ("dataset.bytes", used),
         ("allocator.allocated", used),
         ("allocator.active", resident),

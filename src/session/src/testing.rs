@@ -292,15 +292,15 @@ impl NodeInfo for TestNode {
     fn table(&self) -> &Table {
         &self.table
     }
-    fn stats(&self) -> Stats {
-        Stats {
-            keys: 5,
-            databases: std::array::from_fn(|number| if number == 0 { 3 } else { u64::from(number == 4) * 2 }),
+    fn key_counts(&self) -> crate::KeyCounts {
+        crate::KeyCounts {
+            keys: std::array::from_fn(|number| if number == 0 { 3 } else { u64::from(number == 4) * 2 }),
             expiring: std::array::from_fn(|number| if number == 0 { 1 } else { u64::from(number == 4) * 2 }),
-            memory_policy: "noeviction",
-            memory_used_bytes: 1_536,
-            ..Stats::default()
+            ..Default::default()
         }
+    }
+    fn stats(&self) -> Stats {
+        Stats { memory_policy: "noeviction", memory_used_bytes: 1_536, ..Stats::default() }
     }
     fn password(&self) -> Option<&[u8]> {
         self.password.as_deref()

@@ -256,6 +256,7 @@ impl Session {
     }
 
     /// The number of watched keys.
+    #[inline]
     pub(crate) fn watched_count(&self) -> usize {
         self.transaction.as_ref().map_or(0, |transaction| transaction.watched.len())
     }

@@ -45,7 +45,52 @@ pub struct Registry {
     pub memory: Arc<MessageMemory>,
 }
 
-type Listeners = [BTreeMap<Bytes, BTreeSet<u64>>; 3];
+/// The approximate memory of a name with subscribers, without its text.
+const NAME_OVERHEAD_BYTES: usize = 256;
+/// The approximate memory of a subscription.
+const SUBSCRIPTION_BYTES: usize = 80;
+
+/// The connections that subscribe to each name.
+#[derive(Debug, Default)]
+struct Listeners {
+    by_kind: [BTreeMap<Bytes, BTreeSet<u64>>; 3],
+    subscriptions: usize,
+    name_bytes: usize,
+}
+
+impl Listeners {
+    fn of(&self, kind: Kind) -> &BTreeMap<Bytes, BTreeSet<u64>> {
+        &self.by_kind[kind as usize]
+    }
+
+    /// Adds a listener. Returns the name, whose bytes all its listeners share, unless the listener was already there.
+    fn add(&mut self, kind: Kind, name: &[u8], sink: u64) -> Option<Bytes> {
+        let names = &mut self.by_kind[kind as usize];
+        let name = match names.get_key_value(name) {
+            Some((name, _)) => name.clone(),
+            None => {
+                self.name_bytes += NAME_OVERHEAD_BYTES + name.len();
+                Bytes::copy_from_slice(name)
+            }
+        };
+        let is_new: bool = names.entry(name.clone()).or_default().insert(sink);
+        self.subscriptions += usize::from(is_new);
+        is_new.then_some(name)
+    }
+
+    /// Removes a listener, and returns whether it was there.
+    fn remove(&mut self, kind: Kind, name: &[u8], sink: u64) -> bool {
+        let names = &mut self.by_kind[kind as usize];
+        let Some(sinks) = names.get_mut(name) else { return false };
+        let was_there = sinks.remove(&sink);
+        self.subscriptions -= usize::from(was_there);
+        if sinks.is_empty() {
+            names.remove(name);
+            self.name_bytes -= NAME_OVERHEAD_BYTES + name.len();
+        }
+        was_there
+    }
+}
 
 /// How many subscriptions a connection has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -107,8 +152,8 @@ impl Registry {
 
     /// Subscribes a connection to a name. Does nothing if the subscription already exists.
     pub fn subscribe(&mut self, sink: u64, kind: Kind, name: &[u8]) {
-        remove(&mut self.sentinel_listeners[kind as usize], name, sink);
-        if let Some(name) = add(&mut self.listeners[kind as usize], name, sink) {
+        self.sentinel_listeners.remove(kind, name, sink);
+        if let Some(name) = self.listeners.add(kind, name, sink) {
             self.recount(kind, &name, 1);
             self.sinks.entry(sink).or_default()[kind as usize].insert(name);
         }
@@ -119,7 +164,7 @@ impl Registry {
     pub fn subscribe_to_sentinel(&mut self, sink: u64, kind: Kind, name: &[u8]) {
         let own = &mut self.sinks.entry(sink).or_default()[kind as usize];
         if !own.contains(name) {
-            own.extend(add(&mut self.sentinel_listeners[kind as usize], name, sink));
+            own.extend(self.sentinel_listeners.add(kind, name, sink));
         }
     }
 
@@ -142,8 +187,8 @@ impl Registry {
     }
 
     fn remove_listener(&mut self, sink: u64, kind: Kind, name: &[u8]) {
-        remove(&mut self.sentinel_listeners[kind as usize], name, sink);
-        if remove(&mut self.listeners[kind as usize], name, sink) {
+        self.sentinel_listeners.remove(kind, name, sink);
+        if self.listeners.remove(kind, name, sink) {
             self.recount(kind, name, -1);
         }
     }
@@ -205,17 +250,22 @@ impl Registry {
 
     /// All names that have subscribers, in order.
     pub fn names(&self, kind: Kind) -> impl ExactSizeIterator<Item = &Bytes> {
-        self.listeners[kind as usize].keys()
+        self.listeners.of(kind).keys()
     }
 
     /// How many connections subscribe to a name.
     pub fn listeners(&self, kind: Kind, name: &[u8]) -> usize {
-        self.listeners[kind as usize].get(name).map_or(0, BTreeSet::len)
+        self.listeners.of(kind).get(name).map_or(0, BTreeSet::len)
     }
 
     /// The total number of subscriptions of all connections.
     pub fn len(&self) -> usize {
-        self.sinks.values().flatten().map(BTreeSet::len).sum()
+        self.listeners.subscriptions + self.sentinel_listeners.subscriptions
+    }
+
+    /// The approximate memory of the subscriptions, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.len() * SUBSCRIPTION_BYTES + self.listeners.name_bytes + self.sentinel_listeners.name_bytes
     }
 
     /// Whether there are no subscriptions.
@@ -264,36 +314,17 @@ fn deliver_to(
         receivers += sinks.len() as u64;
     };
     let kind = if sharded { Kind::Shard } else { Kind::Channel };
-    if let Some(sinks) = listeners[kind as usize].get(channel) {
+    if let Some(sinks) = listeners.of(kind).get(channel) {
         hand(kind, None, sinks);
     }
     if !sharded {
-        for (pattern, sinks) in &listeners[Kind::Pattern as usize] {
+        for (pattern, sinks) in listeners.of(Kind::Pattern) {
             if glob_matches(pattern, channel) {
                 hand(Kind::Pattern, Some(pattern), sinks);
             }
         }
     }
     receivers
-}
-
-/// Adds a listener. Returns the name, whose bytes all its listeners share, unless the listener was already there.
-fn add(listeners: &mut BTreeMap<Bytes, BTreeSet<u64>>, name: &[u8], sink: u64) -> Option<Bytes> {
-    let name = match listeners.get_key_value(name) {
-        Some((name, _)) => name.clone(),
-        None => Bytes::copy_from_slice(name),
-    };
-    listeners.entry(name.clone()).or_default().insert(sink).then_some(name)
-}
-
-/// Removes a listener, and returns whether it was there.
-fn remove(listeners: &mut BTreeMap<Bytes, BTreeSet<u64>>, name: &[u8], sink: u64) -> bool {
-    let Some(sinks) = listeners.get_mut(name) else { return false };
-    let was_there = sinks.remove(&sink);
-    if sinks.is_empty() {
-        listeners.remove(name);
-    }
-    was_there
 }
 
 #[cfg(test)]
@@ -336,7 +367,8 @@ mod tests {
         registry.close(3);
         assert_eq!(heard(&registry, false, "news"), "2:news 2:n*");
         registry.close(2);
-        assert!(registry.is_empty() && registry.listeners.iter().all(BTreeMap::is_empty));
+        assert!(registry.is_empty() && registry.listeners.by_kind.iter().all(BTreeMap::is_empty));
+        assert_eq!((registry.len(), registry.bytes()), (0, 0));
     }
 
     #[test]

@@ -95,9 +95,7 @@ impl Engine {
                 clients.update_interest(cx, &self.node.surveys);
             }
             Message::Feed { header, items } => clients.handle_feed(cx, &ops.router, from, header, items),
-            Message::RedirectBroken(gone) => {
-                clients.break_redirects(cx, |node, id| (node, id) == (Some(from), gone))
-            }
+            Message::RedirectBroken(gone) => clients.break_redirects(cx, Some(from), gone),
             Message::Query { number, question } => match cx.peers.arrived(from, number) {
                 Arrival::Again => cx.stats.refused.sequence += 1,
                 _ => self.start_answering(Arc::new(Query { from, number, question: *question })),

@@ -81,10 +81,9 @@ impl Operations {
         if std::mem::replace(had_parked, !keys.is_empty()) {
             ids.end = router.next_id();
         }
-        // A blocking command is cancelled when its connection ends.
-        let is_write = |op: &EncodedOp<'_>| op.writes() && !op.waits();
+        // Blocking commands are left out, because they are cancelled when their connections end.
         let writes: Vec<(u64, EncodedOp<'_>)> =
-            router.among(ids.clone()).filter(|(_, op)| is_write(op)).take(WRITES_MAX + 1).collect();
+            router.among(ids.clone()).filter(|(_, op)| op.writes()).take(WRITES_MAX + 1).collect();
         let unanswered: UnansweredKeys = if writes.len() > WRITES_MAX {
             UnansweredKeys::All
         } else {

@@ -202,17 +202,13 @@ impl Clients {
         for node in self.tracking.remove_target(connection) {
             cx.peers.send(node, &Message::RedirectBroken(connection));
         }
-        self.break_redirects(cx, |_, target| target == connection);
+        self.break_redirects(cx, None, connection);
     }
 
-    /// Tells the tracking clients whose invalidations go to a connection for which `is_gone` returns true. Its first
-    /// argument is the connection's node, or `None` for this node.
-    pub(crate) fn break_redirects(
-        &mut self,
-        cx: &mut Context,
-        is_gone: impl Fn(Option<NodeId>, ConnectionId) -> bool,
-    ) {
-        for connection in self.tracking.break_redirects(is_gone) {
+    /// Tells the tracking clients whose invalidations go to a connection that is gone. `node` is `None` for a connection of
+    /// this node.
+    pub(crate) fn break_redirects(&mut self, cx: &mut Context, node: Option<NodeId>, gone: ConnectionId) {
+        for connection in self.tracking.break_redirects(Recipient { node, connection: gone }) {
             self.inboxes.add_broken_redirect(&mut cx.queues, connection);
         }
     }
@@ -243,7 +239,7 @@ impl Clients {
             self.tracking.uncover(&cx.view.table, from);
         }
         if arrival.has_missed_redirected {
-            self.tracking.invalidate_targets(|node| node == from);
+            self.tracking.invalidate_targets(from);
         }
         while !items.is_empty() {
             let Ok((item, rest)) = postcard::take_from_bytes::<Item<'_>>(items) else {
@@ -330,8 +326,9 @@ impl Clients {
         if cx.view.pause.mode_at(cx.view.now.wall_ms).is_none() {
             std::mem::take(&mut self.paused).into_iter().for_each(|id| cx.queues.emit(Output::Wake(id)));
         }
-        let table = cx.view.table.clone();
-        self.break_redirects(cx, |node, _| node.is_some_and(|node| !table.is_live(node)));
+        for connection in self.tracking.break_redirects_to_down_nodes(&cx.view.table) {
+            self.inboxes.add_broken_redirect(&mut cx.queues, connection);
+        }
         self.deliver_invalidations(cx);
     }
 }

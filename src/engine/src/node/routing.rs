@@ -5,7 +5,7 @@ use super::{Contact, Context, Operations};
 use crate::context::{Notice, Refusal};
 use crate::message::{ForwardOutcome, Message};
 use crate::router::Forwarded;
-use crate::waiting::{Parked, ReplyTo, Ticket, WaitReason};
+use crate::waiting::{Gone, Parked, ReplyTo, Ticket, WaitReason};
 use ringdove_commands::op::{EncodedOp, ReplyBytes};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
@@ -140,8 +140,9 @@ impl Operations {
 
     /// Cancels the blocking operations whose clients are gone, both here and on the primaries that they were forwarded
     /// to.
-    pub(crate) fn unblock(&mut self, cx: &mut Context, is_gone: &dyn Fn(ReplyTo) -> bool) {
-        for (to, id) in self.router.cancel_waiting(is_gone) {
+    pub(crate) fn unblock(&mut self, cx: &mut Context, gone: &Gone) {
+        let is_gone = &|reply_to: ReplyTo| gone.includes(reply_to);
+        for (to, id) in self.router.cancel_waiting(gone) {
             cx.peers.send(to, &Message::Cancel { id });
         }
         let is_cancelled = |parked: &Parked| parked.op.encoded().waits() && is_gone(parked.reply_to);

@@ -77,40 +77,87 @@ struct Survey {
     is_incomplete: bool,
 }
 
-/// The surveys in progress, by the numbers with which they were sent.
+/// The surveys in progress.
 #[derive(Default)]
-pub(crate) struct Surveys(BTreeMap<u64, Survey>);
+pub(crate) struct Surveys {
+    /// The surveys by the numbers with which they were sent.
+    by_number: BTreeMap<u64, Survey>,
+    askers: Askers,
+}
+
+/// An index of the surveys for which connections wait. Thousands of new connections may start tracking at once.
+#[derive(Default)]
+struct Askers {
+    /// Pairs of a connection's sink and the number of its survey.
+    numbers: BTreeSet<(u64, u64)>,
+    /// How many of the surveys start tracking, tracking with `BCAST`, and MONITOR.
+    tracking: isize,
+    broadcast: isize,
+    monitoring: isize,
+}
+
+impl Askers {
+    fn add(&mut self, number: u64, purpose: &Purpose) {
+        if let Purpose::Client { request_id, then, .. } = purpose {
+            self.numbers.insert((request_id.sink, number));
+            self.count(then, 1);
+        }
+    }
+
+    fn remove(&mut self, number: u64, purpose: &Purpose) {
+        if let Purpose::Client { request_id, then, .. } = purpose {
+            self.numbers.remove(&(request_id.sink, number));
+            self.count(then, -1);
+        }
+    }
+
+    fn count(&mut self, then: &Then, change: isize) {
+        match then {
+            Then::Reply => {}
+            Then::Track(options) => {
+                self.tracking += change;
+                self.broadcast += if options.prefixes.is_empty() { 0 } else { change };
+            }
+            Then::Monitor => self.monitoring += change,
+        }
+    }
+}
 
 impl Surveys {
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.by_number.len()
     }
 
     /// The nodes whose answers are awaited.
     pub(super) fn awaited(&self) -> impl Iterator<Item = NodeId> {
-        self.0.values().flat_map(|survey| survey.awaited.iter().copied())
+        self.by_number.values().flat_map(|survey| survey.awaited.iter().copied())
     }
 
     /// The feeds that the connections with a question are about to need.
     pub(super) fn interest(&self) -> Interest {
-        let mut interest = Interest::default();
-        for survey in self.0.values() {
-            interest.writes |= matches!(survey.purpose, Purpose::Client { then: Then::Track(_), .. });
-            interest.commands |= matches!(survey.purpose, Purpose::Client { then: Then::Monitor, .. });
-        }
-        interest
+        Interest { writes: self.askers.tracking > 0, commands: self.askers.monitoring > 0 }
     }
 
     /// Whether a connection is about to use `CLIENT TRACKING` with `BCAST`.
     pub(super) fn starts_broadcast(&self) -> bool {
-        self.0.values().any(|survey| {
-            matches!(&survey.purpose, Purpose::Client { then: Then::Track(options), .. } if !options.prefixes.is_empty())
-        })
+        self.askers.broadcast > 0
     }
 
     /// Drops the questions of a connection that has been closed.
     pub(crate) fn forget(&mut self, connection: ConnectionId) {
-        self.0.retain(|_, it| !matches!(it.purpose, Purpose::Client { request_id, .. } if request_id.sink == connection.0));
+        let own = self.askers.numbers.range((connection.0, 0)..=(connection.0, u64::MAX));
+        for number in own.map(|&(_, number)| number).collect::<Vec<u64>>() {
+            self.remove(number);
+        }
+    }
+
+    fn insert(&mut self, number: u64, survey: Survey) {
+        self.askers.add(number, &survey.purpose);
+        self.by_number.insert(number, survey);
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Survey> {
+        self.by_number.remove(&number).inspect(|survey| self.askers.remove(number, &survey.purpose))
     }
 
     /// Sends the message with this `number`, which nodes answer with a count. The reply is made from the sum of their counts and `own_count`. It
@@ -131,7 +178,7 @@ impl Surveys {
             survey.write_count(out);
             return Submitted::Done;
         }
-        self.0.insert(number, survey);
+        self.insert(number, survey);
         Submitted::Pending(0)
     }
 
@@ -154,7 +201,7 @@ impl Surveys {
             plan_survey(cx, purpose, Level::FEEDS, |node| is_left_out(node).then_some(0));
         survey.query = Some(query.clone());
         survey.awaited.push(cx.view.me);
-        self.0.insert(query.number, survey);
+        self.insert(query.number, survey);
         clients.update_interest(cx, self);
         let message = Message::Query { number: query.number, question: Box::new(query.question.clone()) };
         for node in asked {
@@ -175,7 +222,7 @@ impl Surveys {
         answer: Answer,
     ) {
         let is_awaited = |survey: &&mut Survey| survey.awaited.contains(&from);
-        let Some(survey) = self.0.get_mut(&number).filter(is_awaited) else {
+        let Some(survey) = self.by_number.get_mut(&number).filter(is_awaited) else {
             return cx.stats.refused.unasked += u64::from(matches!(answer, Answer::Count(_)));
         };
         survey.awaited.retain(|node| *node != from);
@@ -184,7 +231,7 @@ impl Surveys {
             Answer::Tally(tally) => survey.tallies.push((from, tally)),
         }
         if survey.awaited.is_empty() {
-            self.0.remove(&number).into_iter().for_each(|survey| end_survey(cx, clients, survey));
+            self.remove(number).into_iter().for_each(|survey| end_survey(cx, clients, survey));
         }
     }
 
@@ -194,18 +241,19 @@ impl Surveys {
         let may_answer = |node: NodeId, purpose: &Purpose| {
             node == cx.view.me || (cx.view.table.members.contains_key(&node) && awaits(cx, node, purpose))
         };
-        let ended = self.0.extract_if(.., |_, survey| {
+        let ended = self.by_number.iter_mut().filter_map(|(&number, survey)| {
             let before: usize = survey.awaited.len();
             survey.awaited.retain(|node| now_us < survey.deadline_us && may_answer(*node, &survey.purpose));
             survey.is_incomplete |= survey.awaited.len() < before;
-            survey.awaited.is_empty()
+            survey.awaited.is_empty().then_some(number)
         });
-        let ended: Vec<(u64, Survey)> = ended.collect();
-        ended.into_iter().for_each(|(_, survey)| end_survey(cx, clients, survey));
+        for number in ended.collect::<Vec<u64>>() {
+            self.remove(number).into_iter().for_each(|survey| end_survey(cx, clients, survey));
+        }
     }
 
     pub(crate) fn deadline(&self) -> Deadline {
-        Deadline::NextTick.when(!self.0.is_empty())
+        Deadline::NextTick.when(!self.by_number.is_empty())
     }
 }
 

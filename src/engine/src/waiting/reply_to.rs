@@ -2,10 +2,11 @@
 
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::outcome::RequestId;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The receiver of the reply to an operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReplyTo {
     /// A client of this node.
     Local(RequestId),
@@ -82,5 +83,48 @@ impl Gone {
             (&Gone::Forwarded(node, id), _) => reply_to == ReplyTo::Node(node, id),
             _ => false,
         }
+    }
+}
+
+/// Finds blocked operations by the receivers of their replies. `K` identifies an operation.
+#[derive(Debug)]
+pub(crate) struct ByReceiver<K>(BTreeSet<(ReplyTo, Option<K>)>);
+
+impl<K> Default for ByReceiver<K> {
+    fn default() -> ByReceiver<K> {
+        ByReceiver(BTreeSet::new())
+    }
+}
+
+impl<K: Copy + Ord> ByReceiver<K> {
+    pub(crate) fn insert(&mut self, reply_to: ReplyTo, key: K) {
+        self.0.insert((reply_to, Some(key)));
+    }
+
+    pub(crate) fn remove(&mut self, reply_to: ReplyTo, key: K) {
+        self.0.remove(&(reply_to, Some(key)));
+    }
+
+    /// The entries from those of `first` on. No entry has the key `None`, which sorts before all others.
+    fn starting_at(&self, first: ReplyTo) -> impl Iterator<Item = (ReplyTo, K)> {
+        self.0.range((first, None)..).filter_map(|&(reply_to, key)| Some((reply_to, key?)))
+    }
+
+    /// The last operation with this receiver.
+    pub(crate) fn get(&self, reply_to: ReplyTo) -> Option<K> {
+        self.starting_at(reply_to).take_while(|&(own, _)| own == reply_to).last().map(|(_, key)| key)
+    }
+
+    /// The operations that `gone` selects, in ascending order.
+    pub(crate) fn select(&self, gone: &Gone) -> Vec<K> {
+        let first: ReplyTo = match *gone {
+            Gone::Local { sink, ref numbers } => ReplyTo::Local(RequestId { sink, number: numbers.start }),
+            Gone::Node(node) => ReplyTo::Node(node, 0),
+            Gone::Forwarded(node, id) => ReplyTo::Node(node, id),
+        };
+        let selected = self.starting_at(first).take_while(|&(reply_to, _)| gone.includes(reply_to));
+        let mut keys: Vec<K> = selected.map(|(_, key)| key).collect();
+        keys.sort_unstable();
+        keys
     }
 }

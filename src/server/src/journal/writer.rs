@@ -16,6 +16,7 @@ use ringdove_core::ids::{Incarnation, Level};
 use ringdove_core::time::Now;
 use ringdove_engine::interface::{Engine, Resumed};
 use ringdove_engine::journal::Position;
+use ringdove_session::JournalStats;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -89,8 +90,6 @@ pub struct JournalStatus {
     pub sync_us: u64,
     /// Compaction statistics.
     pub compaction: CompactionStatus,
-    /// Whether a compaction that an operator has asked for is not finished yet.
-    pub is_compaction_requested: bool,
     /// The disk's size and free space, if the operating system reports them.
     pub disk: Option<DiskSpace>,
     /// True if the current segment was deleted while the node was running.
@@ -420,6 +419,19 @@ impl Journal {
         self.appender.is_removed()
     }
 
+    /// The figures for `INFO`, which need no system call. The figures of the replay are 0.
+    pub fn stats(&self) -> JournalStats {
+        let compaction = self.compaction.status(Instant::now());
+        let requested_s: Option<u64> = self.pacing.is_requested().then_some(0);
+        JournalStats {
+            bytes: self.bytes(),
+            has_failed: self.failure().is_some(),
+            current_compaction_s: compaction.running.map(|time| time.as_secs()).or(requested_s),
+            last_compaction_s: compaction.last.map(|time| time.as_secs()),
+            ..JournalStats::default()
+        }
+    }
+
     /// The state of the journal, for status output and metrics.
     pub fn status(&self) -> JournalStatus {
         let failure = self.failure();
@@ -433,7 +445,6 @@ impl Journal {
             unsynced_ms: self.unsynced_for(&progress).as_millis() as u64,
             synced_ms: progress.as_of.elapsed().as_millis() as u64,
             sync_us: progress.took_us,
-            is_compaction_requested: self.pacing.is_requested(),
             compaction: self.compaction.status(Instant::now()),
             disk: disk::space(self.directory.path()),
             is_removed: self.is_removed(),

@@ -33,23 +33,13 @@ pub(super) fn view(core: &NodeCore) -> Option<DataDirectoryView> {
 /// The statistics for `INFO`; `None` without a data directory.
 pub(super) fn stats(core: &NodeCore) -> Option<JournalStats> {
     let replay = replay(&core.replay_progress()?);
-    let stats = JournalStats {
-        bytes: replay.bytes,
+    let open: Option<JournalStats> = core.with_journal(|journal| Some(journal.stats()));
+    Some(JournalStats {
         replay_bytes: replay.bytes,
         replayed_bytes: replay.read_bytes,
         replay_ms: replay.ms,
-        ..JournalStats::default()
-    };
-    Some(core.journal_status().map_or(stats, |journal| {
-        JournalStats {
-            bytes: journal.bytes,
-            has_failed: journal.failure.is_some(),
-            current_compaction_s: (journal.compaction.running.map(|time| time.as_secs()))
-                .or(journal.is_compaction_requested.then_some(0)),
-            last_compaction_s: journal.compaction.last.map(|time| time.as_secs()),
-            ..stats
-        }
-    }))
+        ..open.unwrap_or(JournalStats { bytes: replay.bytes, ..JournalStats::default() })
+    })
 }
 
 /// Describes the progress of the journal replay; `None` unless a replay is running.

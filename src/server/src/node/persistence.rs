@@ -298,7 +298,7 @@ impl NodeCore {
     }
 
     /// Uses the journal under the node lock. Returns the default if the journal is not open.
-    fn with_journal<R: Default>(&self, act: impl FnOnce(&mut Journal) -> R) -> R {
+    pub(super) fn with_journal<R: Default>(&self, act: impl FnOnce(&mut Journal) -> R) -> R {
         if !self.keeps_data() {
             return R::default();
         }

@@ -4,8 +4,10 @@
 //! [`RespServer`] is the state that all threads share, and `RespThread` is the state of one thread. Only a connection's
 //! own thread uses its state machine. Other threads send that thread an order, or use the connection's `RespSink`.
 
+mod census;
 mod connection;
 mod host;
+mod idle;
 mod listener;
 mod metrics;
 mod queries;
@@ -71,6 +73,7 @@ pub struct RespServer {
     /// Whether the progress that this node has read last is that of a standby in its first copy.
     lacks_first_copy: AtomicBool,
     saves: Mutex<SaveStats>,
+    process: process::Sampler,
     read_ahead: ReadAhead,
     clients_max: u32,
     password: Published<Option<Password>>,
@@ -123,6 +126,7 @@ struct RespThread {
     server: Arc<RespServer>,
     id: ThreadId,
     clients: RefCell<BTreeMap<u64, Rc<Client>>>,
+    idle: idle::IdleQueue,
     summary: RefCell<Cached<Summary>>,
     password: RefCell<Cached<Option<Password>>>,
     spare_input: SpareBuffer,
@@ -160,6 +164,7 @@ impl RespServer {
             is_stopping: AtomicBool::new(false),
             lacks_first_copy: AtomicBool::new(false),
             saves: Mutex::default(),
+            process: process::Sampler::default(),
             clients_max,
             password: Published::new(config.require_pass.clone()),
             redirect: AtomicBool::new(config.resp_redirect),
@@ -253,6 +258,7 @@ impl RespThread {
         Rc::new(RespThread {
             id,
             clients: RefCell::default(),
+            idle: idle::IdleQueue::default(),
             summary: RefCell::new(server.core.summary()),
             password: RefCell::new(server.password.latest()),
             spare_input: SpareBuffer::new(SPARE_INPUT_BYTES_MAX),

@@ -61,25 +61,23 @@ impl Commands {
         }
     }
 
-    /// Adds these statistics to `totals`.
+    /// Adds the statistics of the commands to `totals`.
     pub(super) fn add_to(&self, totals: &mut CommandTotals) {
         for (name, stats) in self.buckets.iter().flatten() {
-            totals.by_name.entry(*name).or_default().add(stats);
+            totals.entry(*name).or_default().add(stats);
         }
+    }
+
+    /// Adds the counts of errors to `totals`.
+    pub(super) fn add_errors_to(&self, totals: &mut BTreeMap<Box<str>, u64>) {
         for (code, count) in &self.errors {
-            *totals.errors.entry(code.clone()).or_default() += count;
+            *totals.entry(code.clone()).or_default() += count;
         }
     }
 }
 
-/// The statistics of all threads.
-#[derive(Debug, Default)]
-pub struct CommandTotals {
-    /// Commands that were called or refused, by name.
-    pub by_name: BTreeMap<&'static str, CommandStats>,
-    /// Error replies by code.
-    pub errors: BTreeMap<Box<str>, u64>,
-}
+/// The commands that were called or refused on any thread, by name.
+pub type CommandTotals = BTreeMap<&'static str, CommandStats>;
 
 impl CommandStats {
     fn add(&mut self, other: &CommandStats) {

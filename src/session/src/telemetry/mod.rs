@@ -20,6 +20,7 @@ pub use store::{CallStats, Logs, SLOWER_THAN_US_DEFAULT, TelemetryStore};
 
 use ringdove_core::time::Now;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 
 /// The maximum number of entries that wait for [`Telemetry::flush`].
 const UNFLUSHED_MAX: usize = 64;
@@ -144,10 +145,17 @@ impl Telemetry {
         per_s
     }
 
-    /// Statistics by command, and errors, of all threads.
+    /// Statistics by command, of all threads.
     pub fn commands(&self) -> CommandTotals {
         let mut totals = CommandTotals::default();
         self.with_all_calls(|calls| calls.commands.add_to(&mut totals));
+        totals
+    }
+
+    /// The error replies of all threads, by code.
+    pub fn errors(&self) -> BTreeMap<Box<str>, u64> {
+        let mut totals = BTreeMap::new();
+        self.with_all_calls(|calls| calls.commands.add_errors_to(&mut totals));
         totals
     }
 

@@ -12,8 +12,11 @@ pub struct Text(pub String);
 impl Text {
     /// Appends a line.
     pub fn line(&mut self, name: &str, value: impl std::fmt::Display) {
+        self.0.push_str(name);
+        self.0.push(':');
         // Writing to a string cannot fail.
-        let _ = write!(self.0, "{name}:{value}\r\n");
+        let _ = write!(self.0, "{value}");
+        self.0.push_str("\r\n");
     }
 }
 

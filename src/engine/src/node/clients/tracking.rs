@@ -31,8 +31,6 @@ struct Client {
     options: TrackingOptions,
     /// `None` once the local connection to which the client redirects its invalidations is gone.
     recipient: Option<Recipient>,
-    /// Whether the client has been told that its recipient is gone.
-    is_broken: bool,
     reads: Reads,
 }
 
@@ -43,6 +41,19 @@ impl Client {
             None => self.reads.mark_all_stale(),
         }
         out.extend(self.recipient.map(|recipient| (recipient, key)));
+    }
+}
+
+/// The local connections to which the clients of one other node redirect their invalidations.
+struct Targets {
+    connections: BTreeSet<ConnectionId>,
+    /// The earliest time at which the node's silence empties the caches behind the connections.
+    due_us: u64,
+}
+
+impl Targets {
+    fn invalidate(&self, out: &mut Vec<Invalidation>) {
+        out.extend(self.connections.iter().map(|&connection| (Recipient { node: None, connection }, None)));
     }
 }
 
@@ -59,9 +70,11 @@ pub(super) struct Tracking {
     flush_at_us: Option<u64>,
     /// The incarnation and the assignment of databases for which `coverage` holds.
     layout: Option<(Incarnation, DatabaseMaps)>,
-    /// The local connections to which clients of other nodes redirect their invalidations. Each of those nodes is listed
-    /// with the earliest time at which the node's silence empties the connection's cache.
-    targets: BTreeMap<ConnectionId, SmallMap<NodeId, u64>>,
+    /// The clients that have not been told that their recipient is gone, as pairs of the recipient and the client, by the
+    /// recipient's node.
+    redirects: SmallMap<Option<NodeId>, BTreeSet<(ConnectionId, ConnectionId)>>,
+    /// Only nodes with at least one target are listed.
+    targets: SmallMap<NodeId, Targets>,
     invalidations: Vec<Invalidation>,
 }
 
@@ -94,13 +107,23 @@ impl Tracking {
         for prefix in &options.prefixes {
             self.prefixes.entry(prefix.clone()).or_default().insert(connection);
         }
-        let reads = self.clients.remove(&connection).map(|client| client.reads).unwrap_or_default();
-        self.clients
-            .insert(connection, Client { options, recipient: Some(recipient), is_broken: false, reads });
+        let reads = self.remove_client(connection).map(|client| client.reads).unwrap_or_default();
+        self.redirects.entry(recipient.node).or_default().insert((recipient.connection, connection));
+        self.clients.insert(connection, Client { options, recipient: Some(recipient), reads });
+    }
+
+    fn remove_client(&mut self, connection: ConnectionId) -> Option<Client> {
+        let client: Client = self.clients.remove(&connection)?;
+        if let Some(recipient) = client.recipient
+            && let Some(pairs) = self.redirects.get_mut(&recipient.node)
+        {
+            pairs.remove(&(recipient.connection, connection));
+        }
+        Some(client)
     }
 
     pub fn stop(&mut self, connection: ConnectionId) {
-        let Some(client) = self.clients.remove(&connection) else { return };
+        let Some(client) = self.remove_client(connection) else { return };
         for prefix in &client.options.prefixes {
             if let Some(clients) = self.prefixes.get_mut(prefix)
                 && clients.remove(&connection)
@@ -292,59 +315,74 @@ impl Tracking {
         self.coverage = coverage;
     }
 
-    /// Returns the clients that have yet to be told that their recipient is gone. Invalidations are still sent to other
-    /// nodes, because a node that seems gone may come back.
-    pub fn break_redirects(
-        &mut self,
-        is_gone: impl Fn(Option<NodeId>, ConnectionId) -> bool,
-    ) -> Vec<ConnectionId> {
-        let is_broken = |client: &mut Client| {
-            let Some(recipient) = client.recipient.filter(|to| is_gone(to.node, to.connection)) else {
-                return false;
-            };
-            client.recipient.take_if(|_| recipient.node.is_none());
-            !std::mem::replace(&mut client.is_broken, true)
-        };
-        self.clients.iter_mut().filter_map(|(&id, client)| is_broken(client).then_some(id)).collect()
+    /// Returns the clients that have yet to be told that this recipient is gone.
+    pub fn break_redirects(&mut self, gone: Recipient) -> Vec<ConnectionId> {
+        let Some(pairs) = self.redirects.get_mut(&gone.node) else { return Vec::new() };
+        let range = (gone.connection, ConnectionId(0))..=(gone.connection, ConnectionId(u64::MAX));
+        let broken: Vec<ConnectionId> = pairs.extract_if(range, |_| true).map(|(_, client)| client).collect();
+        if gone.node.is_none() {
+            for id in &broken {
+                self.clients.entry(*id).and_modify(|client| client.recipient = None);
+            }
+        }
+        broken
+    }
+
+    /// Returns the clients that have yet to be told that the node of their recipient is down. Invalidations are still sent
+    /// to that node, because it may come back.
+    pub fn break_redirects_to_down_nodes(&mut self, table: &Table) -> Vec<ConnectionId> {
+        let mut broken: Vec<ConnectionId> = Vec::new();
+        self.redirects.retain(|node, pairs| {
+            let is_live: bool = node.is_none_or(|node| table.is_live(node));
+            if !is_live {
+                broken.extend(pairs.iter().map(|&(_, client)| client));
+            }
+            is_live
+        });
+        broken
     }
 
     /// Notes that a client of `node` redirects its invalidations to the local connection `target`.
     pub fn add_target(&mut self, target: ConnectionId, node: NodeId, now_us: u64) {
-        self.targets.entry(target).or_default().entry(node).or_insert(now_us + SILENCE_US);
+        let due_us: u64 = now_us + SILENCE_US;
+        let targets = self.targets.entry(node).or_insert(Targets { connections: BTreeSet::new(), due_us });
+        targets.connections.insert(target);
+        targets.due_us = targets.due_us.min(due_us);
     }
 
     /// Forgets a target, and returns the nodes that send it invalidations.
-    pub fn remove_target(&mut self, target: ConnectionId) -> impl Iterator<Item = NodeId> + use<> {
-        self.targets.remove(&target).unwrap_or_default().into_iter().map(|(node, _)| node)
+    pub fn remove_target(&mut self, target: ConnectionId) -> Vec<NodeId> {
+        let mut nodes: Vec<NodeId> = Vec::new();
+        self.targets.retain(|&node, targets| {
+            nodes.extend(targets.connections.remove(&target).then_some(node));
+            !targets.connections.is_empty()
+        });
+        nodes
     }
 
     /// Passes on an invalidation that another node has redirected.
     pub fn pass_to_target(&mut self, target: ConnectionId, key: Option<&[u8]>) {
-        if self.targets.contains_key(&target) {
+        if self.targets.values().any(|targets| targets.connections.contains(&target)) {
             self.invalidations.push((Recipient { node: None, connection: target }, key.map(Arc::from)));
         }
     }
 
-    /// Empties the caches behind the targets that receive invalidations from a node for which `is_affected` is true.
-    pub fn invalidate_targets(&mut self, is_affected: impl Fn(NodeId) -> bool) {
-        let affected = self.targets.iter().filter(|(_, nodes)| nodes.keys().copied().any(&is_affected));
-        self.invalidations
-            .extend(affected.map(|(&connection, _)| (Recipient { node: None, connection }, None)));
+    /// Empties the caches behind the targets that receive invalidations from `node`.
+    pub fn invalidate_targets(&mut self, node: NodeId) {
+        self.targets.get(&node).into_iter().for_each(|targets| targets.invalidate(&mut self.invalidations));
     }
 
     /// Empties the cache behind a target once a second while a node that redirects to the target is not heard. That node
     /// may still serve the client's reads, even if it is marked as down.
     pub fn tick_targets(&mut self, view: &NodeView, hears: impl Fn(NodeId) -> bool) {
         let now_us = view.now.mono_us;
-        for (&connection, nodes) in &mut self.targets {
-            for (&node, due_us) in nodes {
-                if hears(node) {
-                    *due_us = 0;
-                } else if now_us >= *due_us {
-                    *due_us =
-                        if view.table.members.contains_key(&node) { now_us + SILENCE_US } else { u64::MAX };
-                    self.invalidations.push((Recipient { node: None, connection }, None));
-                }
+        for (&node, targets) in &mut self.targets {
+            if hears(node) {
+                targets.due_us = 0;
+            } else if now_us >= targets.due_us {
+                targets.due_us =
+                    if view.table.members.contains_key(&node) { now_us + SILENCE_US } else { u64::MAX };
+                targets.invalidate(&mut self.invalidations);
             }
         }
     }

@@ -247,8 +247,7 @@ impl Blocked {
     }
 
     fn cancel(&mut self, cx: &mut Context<'_>, gone: &Gone) {
-        let gone = self.ops.iter().filter(|(_, blocked)| gone.includes(blocked.reply_to));
-        for position in gone.map(|(&position, _)| position).collect::<Vec<_>>() {
+        for position in self.by_receiver.select(gone) {
             if let Some(ended) = self.remove(position) {
                 self.note_ended(&ended);
                 cx.lane.refuse(ended.reply_to, cx.id, Refusal::NotRun(WaitReason::Cancelled));
@@ -289,7 +288,7 @@ impl Partition {
             primary.hand_over_blocked(cx.lane);
         }
         let Some(blocked) = &mut primary.blocked else { return };
-        for position in blocked.take_due(cx.lane.view.now.mono_us) {
+        for position in blocked.due(cx.lane.view.now.mono_us) {
             primary.recheck(&mut cx, position);
         }
         primary.serve(&mut cx);

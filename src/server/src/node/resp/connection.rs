@@ -1,7 +1,7 @@
 //! The task of one Redis connection, which drives the I/O-free [`Connection`] state machine. Whenever the task wakes, it
 //! reads the available input, runs all complete commands, and sends the pending output in one write.
 
-use super::sink::{Client, Report, RespSink};
+use super::sink::{Client, RespSink};
 use super::{CLOSE_TIMEOUT, RespThread};
 use crate::node::requests::Requests;
 use bytes::BufMut;
@@ -76,17 +76,18 @@ impl RespThread {
             Connection::new(ConnectionId(number), remote, self.server.local, now, password, limits);
         let client = Rc::new(Client {
             number,
-            sink: sink.clone(),
+            sink,
             ends_at: Cell::new(self.ends_at.get()),
             opened_at: Instant::now(),
             busy_at_us: Cell::new(0),
+            counted: Cell::default(),
+            listed_us: Cell::new(None),
             has_changed: Cell::new(false),
             account: self.server.core.budget().open(move || woken.wake.notify()),
             connection: RefCell::new(connection.on_thread(self.id.0, self.telemetry.clone())),
         });
         self.report(&client, &client.connection.borrow());
-        self.clients.borrow_mut().insert(number, client.clone());
-        self.server.sinks.lock().insert(number, sink);
+        let registration = self.register(&client);
         let mut read = Requests::new(read, &self.server.read_ahead);
         let served = self.run_connection(&mut read, write, &client).await;
         // The client may have disconnected while it still had commands waiting for the connection's next time slice.
@@ -102,9 +103,7 @@ impl RespThread {
         if client.connection.borrow().is_waiting() {
             self.with_host(number, |host| client.connection.borrow_mut().publish_held(host));
         }
-        self.clients.borrow_mut().remove(&number);
-        self.server.sinks.lock().remove(&number);
-        self.server.sink_closed.notify();
+        drop(registration);
         self.outlast_commands(&client).await;
         self.server.core.close_sink(number);
         if client.sink.messages.has_overflowed() {
@@ -412,7 +411,7 @@ impl RespThread {
         let mut connection = client.connection.borrow_mut();
         connection.output_written();
         if self.has_other_threads()
-            && let Some(Report { info, .. }) = &mut *client.sink.report.lock()
+            && let Some(info) = &mut *client.sink.report.lock()
         {
             info.sent_bytes += whole as u64;
             info.output_bytes = info.output_bytes.saturating_sub(whole);
@@ -477,6 +476,7 @@ impl RespThread {
                     written += count;
                     stalls = 0;
                     if is_unread {
+                        client.busy_at_us.set(self.server.core.mono_us());
                         client.settle_unread(written, false);
                     }
                     if written >= turn_ends && written < whole {
@@ -546,6 +546,7 @@ impl RespThread {
                 // A reply may reveal a change that was made outside this call, so the journal must be written before
                 // the reply is sent.
                 client.has_changed.set(true);
+                client.busy_at_us.set(host.access.now().mono_us);
                 let mut replies = self.replies.borrow_mut();
                 client.sink.replies.take_all(&mut replies);
                 for (request_id, reply) in replies.drain(..) {
@@ -574,6 +575,7 @@ impl RespThread {
         client.settle(connection);
         self.stats().commands.add_alone(connection.commands() - before);
         self.telemetry.flush();
+        self.recount(client, connection);
         self.report(client, connection);
     }
 
@@ -586,7 +588,7 @@ impl RespThread {
     #[inline]
     fn report(&self, client: &Client, connection: &Connection) {
         if self.has_other_threads() {
-            *client.sink.report.lock() = Some(Report::of(connection));
+            *client.sink.report.lock() = Some(connection.info());
         }
     }
 }

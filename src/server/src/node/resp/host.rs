@@ -1,13 +1,12 @@
 //! Implements the `Host` and `NodeInfo` traits, through which a Redis connection accesses the engine, the node's
 //! configuration and statistics, and other connections.
 
-use super::sink::{Report, RespSink};
+use super::sink::RespSink;
 use super::{EngineCounts, RespServer, RespThread, tasks};
 use crate::config::{Password, ServerMode};
 use crate::handoff::Cached;
 use crate::node::access::Access;
 use crate::node::{ReplySink, data_directory, maps, parameters, raft_tasks};
-use crate::process;
 use ringdove_client::error::Error;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::acl::User;
@@ -20,8 +19,8 @@ use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
 use ringdove_session::sentinel::Condition;
 use ringdove_session::{
-    Backend, ClientInfo, ConfigSetError, ConnectionId, EVENTS, Host, LinkInfo, LocalReplica, NodeInfo,
-    NodeTask, OpId, STREAM_BLOCK_LEN, Stats, StoredParameters,
+    Backend, ClientInfo, ConfigSetError, ConnectionId, EVENTS, Host, KeyCounts, LinkInfo, LocalReplica,
+    NodeInfo, NodeTask, OpId, STREAM_BLOCK_LEN, Stats, StoredParameters,
 };
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -37,21 +36,6 @@ pub(super) struct RespHost<'a> {
 }
 
 impl RespHost<'_> {
-    /// Visits all connections except the current one, which is mutably borrowed while its commands run.
-    fn each_other(&self, mut visit: impl FnMut(&Report)) {
-        // There may be many connections, and other threads should not wait for the engine meanwhile.
-        self.access.unlock();
-        let sinks: Vec<(u64, Arc<RespSink>)> =
-            self.front.sinks.lock().iter().map(|(&number, sink)| (number, sink.clone())).collect();
-        let clients = self.thread.clients.borrow();
-        for (number, sink) in sinks.iter().filter(|(number, _)| *number != self.access.sink()) {
-            match clients.get(number) {
-                Some(client) => visit(&Report::of(&client.connection.borrow())),
-                None => sink.report.lock().iter().for_each(&mut visit),
-            }
-        }
-    }
-
     /// The sink of the current connection.
     fn own_sink(&self) -> Option<Arc<RespSink>> {
         self.thread.clients.borrow().get(&self.access.sink()).map(|client| client.sink.clone())
@@ -116,25 +100,22 @@ impl NodeInfo for RespHost<'_> {
     }
 
     fn stats(&self) -> Stats {
-        let (mut clients, mut clients_blocked) = (1, 0);
-        self.each_other(|report| {
-            clients += 1;
-            clients_blocked += u64::from(report.is_waiting);
-        });
-        // `each_other` has released the node lock, which the journal's statistics take themselves.
-        let (journal, process) = (data_directory::stats(&self.front.core), process::usage());
-        let (system, system_memory_bytes) = (process::system(), process::memory_max().unwrap_or(0));
+        // The journal's statistics take the node lock themselves, and the samples may need system calls.
+        self.access.unlock();
+        let (journal, process) = (data_directory::stats(&self.front.core), self.front.process.usage());
+        let (system, system_memory_bytes) = self.front.process.system();
         let (engine, counters, threads) = (self.access.engine(), &self.front.counters, &self.front.stats);
         let at_reset = *counters.at_reset.lock();
         let stats = engine.view().stats();
         let used = engine.view().bytes_used();
         let config = engine.config();
-        let databases = engine.view().keys_of_databases();
         let (cache, catalog) = (engine.view().script_cache(), &engine.table().catalog);
+        let (unshared_scripts, unshared_script_bytes) =
+            cache.unshared(catalog).fold((0, 0), |(count, bytes), len| (count + 1, bytes + len as u64));
         Stats {
             lua_bytes: engine.view().script_memory(),
-            unshared_scripts: cache.unshared(catalog).count() as u64,
-            unshared_script_bytes: cache.unshared(catalog).sum::<usize>() as u64,
+            unshared_scripts,
+            unshared_script_bytes,
             scripts_evicted: cache.evicted() - at_reset.scripts_evicted,
             // Libraries such as ioredis hold their commands back for as long as INFO reports this.
             is_loading: engine.view().is_loading() || engine.table().incarnation.0 == 0,
@@ -142,8 +123,7 @@ impl NodeInfo for RespHost<'_> {
             process_id: std::process::id(),
             tcp_port: self.front.local.port(),
             uptime_s: (self.access.now().mono_us - self.front.started.mono_us) / 1_000_000,
-            clients,
-            clients_blocked,
+            clients: self.thread.count_others(self.access.sink()),
             clients_max: u64::from(self.front.clients_max),
             memory_used_bytes: used,
             memory_peak_bytes: self.front.core.sample_memory(used),
@@ -170,14 +150,14 @@ impl NodeInfo for RespHost<'_> {
             tracking: engine.view().tracking_counts(),
             cpu_user_us: process.cpu_user_us,
             cpu_system_us: process.cpu_system_us,
-            keys: databases.iter().sum(),
-            databases,
-            expiring: engine.view().expiring_of_databases(),
-            subexpiring: engine.view().subexpiring_of_databases(),
             saves: *self.front.saves.lock(),
             system,
             system_memory_bytes,
         }
+    }
+
+    fn key_counts(&self) -> KeyCounts {
+        self.access.engine().view().key_counts()
     }
 
     fn password(&self) -> Option<&[u8]> {
@@ -225,7 +205,18 @@ impl NodeInfo for RespHost<'_> {
     }
 
     fn clients(&self, visit: &mut dyn FnMut(&ClientInfo)) {
-        self.each_other(|report| visit(&report.info));
+        // There may be many connections, and other threads should not wait for the engine meanwhile.
+        self.access.unlock();
+        let sinks: Vec<(u64, Arc<RespSink>)> =
+            self.front.sinks.lock().iter().map(|(&number, sink)| (number, sink.clone())).collect();
+        let clients = self.thread.clients.borrow();
+        // The current connection is mutably borrowed while its commands run.
+        for (number, sink) in sinks.iter().filter(|(number, _)| *number != self.access.sink()) {
+            match clients.get(number) {
+                Some(client) => visit(&client.connection.borrow().info()),
+                None => sink.report.lock().iter().for_each(&mut *visit),
+            }
+        }
     }
 
     fn links(&self, visit: &mut dyn FnMut(&LinkInfo)) {

@@ -14,8 +14,8 @@ impl RespServer {
                 "TLS handshakes of Redis clients that failed.",
             )
             .sample(&[], self.handshakes.failed() as f64);
-        let commands = self.telemetry(ThreadId::LINKS).commands();
-        let by_name = &commands.by_name;
+        let telemetry = self.telemetry(ThreadId::LINKS);
+        let by_name = telemetry.commands();
         let mut family = metrics.counter(
             "ringdove_resp_commands_total",
             "Commands that this node received from Redis clients, by command.",
@@ -32,7 +32,7 @@ impl RespServer {
         }
         let mut family =
             metrics.counter("ringdove_resp_errors_total", "Error replies to Redis clients, by code.");
-        for (code, &count) in &commands.errors {
+        for (code, &count) in &telemetry.errors() {
             family = family.sample(&[("code", code)], count as f64);
         }
     }

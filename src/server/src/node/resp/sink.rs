@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::flow::Holdings;
 use ringdove_core::pubsub::Delivery;
-use ringdove_session::{ClientInfo, Connection};
+use ringdove_session::{ClientInfo, ClientStates, Connection};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -28,19 +28,7 @@ pub(super) struct RespSink {
     has_pushes: AtomicBool,
     /// The connection as of its last turn. Other threads read this copy, so they never wait for the connection. A node
     /// with one thread leaves it empty.
-    pub(super) report: Mutex<Option<Report>>,
-}
-
-/// What CLIENT LIST and INFO show of a connection.
-pub(super) struct Report {
-    pub(super) info: ClientInfo,
-    pub(super) is_waiting: bool,
-}
-
-impl Report {
-    pub(super) fn of(connection: &Connection) -> Report {
-        Report { info: connection.info(), is_waiting: connection.is_waiting() }
-    }
+    pub(super) report: Mutex<Option<ClientInfo>>,
 }
 
 impl RespSink {
@@ -94,8 +82,12 @@ pub(super) struct Client {
     /// If set, no more commands are read, and the connection ends by this time.
     pub(super) ends_at: Cell<Option<Instant>>,
     pub(super) opened_at: Instant,
-    /// Until when the connection may have been waiting for a reply, on the monotonic clock.
+    /// When the connection last received an awaited reply, or sent output that had to wait, on the monotonic clock.
     pub(super) busy_at_us: Cell<u64>,
+    /// The states in which the thread's counters include the connection.
+    pub(super) counted: Cell<ClientStates>,
+    /// The time under which the connection is in the thread's queue for idle timeouts.
+    pub(super) listed_us: Cell<Option<u64>>,
     /// Whether commands have changed data since output was last sent. Only used if the node has a journal.
     pub(super) has_changed: Cell<bool>,
     pub(super) account: Account,

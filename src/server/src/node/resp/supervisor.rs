@@ -202,21 +202,10 @@ impl RespThread {
         }
     }
 
-    /// Closes this thread's connections that have been idle for longer than the `timeout` parameter. As in Redis, subscribers and
-    /// blocked clients are not idle.
+    /// Closes this thread's connections that have been idle for longer than the `timeout` parameter.
     fn close_idle(&self, timeout: Duration) {
-        let now_us = self.server.core.mono_us();
-        for client in self.clients.borrow().values() {
-            let idle_since_us: Option<u64> = client.connection.borrow().idle_since_us();
-            match idle_since_us {
-                None => client.busy_at_us.set(now_us + IDLE_PERIOD.as_micros() as u64),
-                Some(since_us) => {
-                    let idle_us = now_us.saturating_sub(since_us.max(client.busy_at_us.get()));
-                    if Duration::from_micros(idle_us) > timeout {
-                        self.end_by(client, Instant::now());
-                    }
-                }
-            }
-        }
+        let timeout_us: u64 = timeout.as_micros().try_into().unwrap_or(u64::MAX);
+        let idle = self.idle.take_idle(&self.clients.borrow(), self.server.core.mono_us(), timeout_us);
+        idle.iter().for_each(|client| self.end_by(client, Instant::now()));
     }
 }

@@ -3,6 +3,7 @@
 use crate::handoff::Padded;
 use crate::node::threads::ThreadId;
 use parking_lot::Mutex;
+use ringdove_session::ClientCounts;
 use ringdove_session::telemetry::{CallStats, Logs, SLOWER_THAN_US_DEFAULT, TelemetryStore};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -41,6 +42,7 @@ pub(super) struct ThreadStats {
     pub(super) commands: Counter,
     pub(super) input_bytes: Counter,
     pub(super) output_bytes: Counter,
+    pub(super) clients: ClientCounts<AtomicU64>,
     calls: Mutex<CallStats>,
 }
 

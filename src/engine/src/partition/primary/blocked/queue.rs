@@ -1,10 +1,9 @@
 //! The queues of a partition's blocked operations, by key and in order of arrival.
 
 use super::wakeup::Presence;
-use crate::waiting::ReplyTo;
+use crate::waiting::{ByReceiver, ReplyTo};
 use ringdove_commands::command::Awaited;
 use ringdove_commands::op::OwnedOp;
-use ringdove_core::ids::NodeId;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -31,7 +30,8 @@ pub(super) struct BlockedOp {
     pub queues: SmallVec<[WaitQueue; 1]>,
     /// Whether the client's node is known to be alive.
     pub presence: Presence,
-    /// When the operation is checked again, even if none of its keys is written.
+    /// When the operation is checked again, even if none of its keys is written. While the operation is queued, only
+    /// [`Blocked::set_timer`] may change this time.
     pub again_us: u64,
 }
 
@@ -56,14 +56,13 @@ pub(in crate::partition) struct Blocked {
     next_number: u64,
     /// A key may have several queues, so that an operation never delays operations that wait for something else.
     wait_queues: BTreeSet<(WaitQueue, Position)>,
-    /// Operations forwarded by other nodes, by node and that node's id for the operation.
-    forwarded: BTreeMap<(NodeId, u64), Position>,
+    pub(super) by_receiver: ByReceiver<Position>,
     /// The keys that have been written since the operations that wait for them last ran.
     pub(super) written: VecDeque<u64>,
     /// The queues of the first key in `written` have been served up to and including the queue for this.
     pub(super) served: Option<Awaited>,
-    /// No operation's timer expires before this time.
-    due_us: u64,
+    /// The `again_us` of each operation.
+    timers: BTreeSet<(u64, Position)>,
 }
 
 impl Blocked {
@@ -75,10 +74,8 @@ impl Blocked {
 
     pub(super) fn push(&mut self, position: Position, blocked: BlockedOp) {
         self.wait_queues.extend(blocked.queues.iter().map(|queue| (queue.clone(), position)));
-        if let ReplyTo::Node(node, id) = blocked.reply_to {
-            self.forwarded.insert((node, id), position);
-        }
-        self.due_us = self.due_us.min(blocked.again_us);
+        self.by_receiver.insert(blocked.reply_to, position);
+        self.timers.insert((blocked.again_us, position));
         self.ops.insert(position, blocked);
     }
 
@@ -87,9 +84,8 @@ impl Blocked {
         for queue in &blocked.queues {
             self.wait_queues.remove(&(queue.clone(), position));
         }
-        if let ReplyTo::Node(node, id) = blocked.reply_to {
-            self.forwarded.remove(&(node, id));
-        }
+        self.by_receiver.remove(blocked.reply_to, position);
+        self.timers.remove(&(blocked.again_us, position));
         Some(blocked)
     }
 
@@ -107,11 +103,6 @@ impl Blocked {
             None => ((key, Awaited::Release), Position::FIRST),
         };
         self.wait_queues.range(from..).next().map(|(queue, _)| queue).filter(|queue| queue.0 == key)
-    }
-
-    /// The position of the operation that `node` forwarded with this id.
-    pub(super) fn forwarded(&self, node: NodeId, id: u64) -> Option<Position> {
-        self.forwarded.get(&(node, id)).copied()
     }
 
     /// Notes that a key was written; `None` stands for all keys.
@@ -143,20 +134,25 @@ impl Blocked {
 
     /// Schedules an operation to be checked again no later than `at_us`.
     pub(super) fn schedule_recheck(&mut self, position: Position, at_us: u64) {
-        if let Some(blocked) = self.ops.get_mut(&position) {
-            blocked.again_us = blocked.again_us.min(at_us);
-            self.due_us = self.due_us.min(at_us);
+        if self.ops.get(&position).is_some_and(|blocked| at_us < blocked.again_us) {
+            self.set_timer(position, at_us);
         }
     }
 
-    /// Returns the operations whose timers have expired.
-    pub(super) fn take_due(&mut self, now_us: u64) -> Vec<Position> {
-        if now_us < self.due_us {
-            return Vec::new();
+    /// Schedules an operation to be checked again at `at_us`.
+    pub(super) fn set_timer(&mut self, position: Position, at_us: u64) {
+        if let Some(blocked) = self.ops.get_mut(&position) {
+            self.timers.remove(&(std::mem::replace(&mut blocked.again_us, at_us), position));
+            self.timers.insert((at_us, position));
         }
-        let (due, later): (Vec<_>, Vec<_>) =
-            self.ops.iter().partition(|(_, blocked)| blocked.again_us <= now_us);
-        self.due_us = later.iter().map(|(_, blocked)| blocked.again_us).min().unwrap_or(u64::MAX);
-        due.into_iter().map(|(&position, _)| position).collect()
+    }
+
+    /// The operations whose timers have expired, in order of arrival.
+    pub(super) fn due(&self, now_us: u64) -> Vec<Position> {
+        debug_assert_eq!(self.timers.len(), self.ops.len());
+        let expired = self.timers.iter().take_while(|&&(at_us, _)| at_us <= now_us);
+        let mut due: Vec<Position> = expired.map(|&(_, position)| position).collect();
+        due.sort_unstable();
+        due
     }
 }

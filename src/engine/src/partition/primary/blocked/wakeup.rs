@@ -138,7 +138,7 @@ impl Blocked {
     /// Handles the confirmation from `node` that the client of operation `id` still waits. Returns false if that
     /// operation is not blocked here.
     pub(super) fn claim(&mut self, node: NodeId, id: u64, now_us: u64) -> bool {
-        let Some(position) = self.forwarded(node, id) else { return false };
+        let Some(position) = self.by_receiver.get(ReplyTo::Node(node, id)) else { return false };
         let Some(blocked) = self.ops.get_mut(&position) else { return false };
         // As in Redis, the pop takes from the key that was written first.
         if let Presence::Asked { key, .. } = std::mem::replace(&mut blocked.presence, Presence::heard(now_us))
@@ -152,17 +152,18 @@ impl Blocked {
     /// Checks a pop or a stream read that is due for a recheck but has not timed out. The client's node has not answered
     /// in time, the operation could not run earlier, or a pending stream entry has become idle enough to be claimed.
     pub(super) fn recheck_queues(&mut self, lane: &mut LaneState, position: Position) {
-        let Some(blocked) = self.ops.get_mut(&position) else { return };
-        let (now_us, ends_us) = (lane.view.now.mono_us, lane.view.waits_until_us(blocked.deadline_us));
-        blocked.again_us = ends_us;
-        match (blocked.presence, blocked.reply_to) {
+        let Some(&BlockedOp { deadline_us, presence, reply_to, .. }) = self.ops.get(&position) else {
+            return;
+        };
+        let now_us: u64 = lane.view.now.mono_us;
+        self.set_timer(position, lane.view.waits_until_us(deadline_us));
+        match (presence, reply_to) {
             (Presence::Asked { until_us, .. } | Presence::Silent { until_us }, _) if now_us < until_us => {
                 self.schedule_recheck(position, until_us);
             }
             (Presence::Asked { .. }, ReplyTo::Node(node, _)) => self.skip_silent_node(lane, node),
             _ => {}
         }
-        self.schedule_recheck(position, ends_us);
         self.note_keys_of(position);
     }
 
