@@ -161,3 +161,13 @@ tests:
         exp_samples:
           - { labels: '{instance="never"}', value: 1 }
           - { labels: '{instance="long ago"}', value: 1 }
+  - name: an alert fires for a lasting slowdown, and not for a short peak
+    interval: 1m
+    input_series:
+      - { series: 'ringdove_slowed_seconds_total{instance="lasting"}', values: "0+30x20" }
+      - { series: 'ringdove_slowed_seconds_total{instance="peak"}', values: "0x14 60+60x5" }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingdoveClientsSlowed",alertstate="firing"})
+        eval_time: 18m
+        exp_samples:
+          - { labels: '{instance="lasting"}', value: 1 }

@@ -78,6 +78,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has filled {{ $value | humanizePercentage }} of the memory for new writes"
           action: Add nodes, or raise --max-memory, a part of which is kept for the replicas of a lost node. With `allkeys-lru` a full cache is as it should be.
+      - alert: RingdoveClientsSlowed
+        expr: rate(ringdove_slowed_seconds_total[5m]) > 0.25
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} slows clients down for {{ $value | humanizePercentage }} of the time"
+          action: Clients send more than the cluster completes. Look for a saturated thread, disk or link, and add nodes or reduce the load.
       - alert: RingdoveDataFolderFaulty
         expr: ringdove_journal_faulty > 0
         labels: { severity: page }

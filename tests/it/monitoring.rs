@@ -4,7 +4,7 @@ use ringdove_core::resp::Reply;
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::process::Process;
 use ringdove_testkit::redis_server::RedisServer;
-use ringdove_testkit::resp::Resp;
+use ringdove_testkit::resp::{Resp, encode};
 use ringdove_testkit::wait::eventually;
 use ringdove_testkit::{http, tools};
 use rustix::process::Signal;
@@ -217,4 +217,59 @@ fn peak_memory_is_tracked_between_queries() {
     let memory = text(&mut resp, "INFO memory");
     let peak = memory.lines().find_map(|line| line.strip_prefix("used_memory_peak:")).expect("a peak");
     assert!(peak.parse::<u64>().unwrap() > 8_000_000, "{memory}");
+}
+
+/// The value of a field of `INFO`.
+fn field(resp: &mut Resp, name: &str) -> u64 {
+    let info = text(resp, "INFO");
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok()).expect(name)
+}
+
+/// Waits until `INFO`, the metrics and the status all show a size in this range for a purpose.
+fn await_memory(node: &Process, purpose: &str, range: std::ops::Range<u64>) {
+    eventually(&format!("{purpose} is in {range:?}"), Duration::from_secs(20), || {
+        let (metrics, series) = (
+            http::get(node.admin, "/metrics")?.body,
+            format!("ringdove_resident_bytes{{purpose=\"{purpose}\"}} "),
+        );
+        let sizes: [u64; 3] = [
+            field(&mut node.connect(), &format!("mem_rss_{purpose}")),
+            metrics.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok()).expect(&series),
+            node.status()?.memory.expect("the memory").purposes[purpose],
+        ];
+        sizes.iter().all(|size| range.contains(size)).then_some(()).ok_or(format!("{sizes:?}"))
+    });
+}
+
+#[test]
+fn memory_is_shown_under_its_purpose_until_it_is_freed() {
+    const MB: u64 = 1_000_000;
+    let cluster = Cluster::start(1);
+    let (node, value) = (&cluster.nodes[0], "v".repeat(MB as usize));
+    let [mut writer, mut subscriber, mut tracker, mut deaf] = [(); 4].map(|()| node.connect());
+    writer.call(&["SET", "large", &value]).unwrap();
+    await_memory(node, "data", MB..2 * MB);
+
+    subscriber.words("SUBSCRIBE news").unwrap();
+    (0..20).for_each(|_| drop(writer.call(&["PUBLISH", "news", &value]).unwrap()));
+    await_memory(node, "subscriptions", 1..1_000);
+    await_memory(node, "pubsub_messages", MB..21 * MB);
+
+    for command in ["HELLO 3", "CLIENT TRACKING ON", &format!("GET {}", &value[..10_000])] {
+        tracker.words(command).unwrap();
+    }
+    await_memory(node, "tracking", 10_000..20_000);
+
+    deaf.send(&[encode(&["GET", "large"]).repeat(30), encode(&["ECHO", &value]).repeat(2)].concat()).unwrap();
+    await_memory(node, "read_ahead", MB..3 * MB);
+
+    let memory = node.status().unwrap().memory.unwrap();
+    let manual: &str = include_str!("../../docs/operate.md");
+    assert!(memory.purposes.keys().all(|purpose| manual.contains(&format!("| `{purpose}` |"))), "{memory:?}");
+    drop((subscriber, tracker, deaf));
+    for purpose in
+        ["subscriptions", "pubsub_messages", "tracking", "read_ahead", "slow_clients", "work_in_progress"]
+    {
+        await_memory(node, purpose, 0..1);
+    }
 }

@@ -113,6 +113,7 @@ fn render(status: &ClusterStatus) -> String {
         .and_then(|()| migrations(status, &mut text))
         .and_then(|()| reads(status, &mut text))
         .and_then(|()| transactions(status, &mut text))
+        .and_then(|()| slowdown(status, &mut text))
         .and_then(|()| waiting(status, &mut text))
         .and_then(|()| cross_slot_scripts(status, &mut text))
         .and_then(|()| load(status, &mut text));
@@ -400,6 +401,22 @@ fn migrations(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
         0 => Ok(()),
         more => writeln!(text, "  and {more} more"),
     }
+}
+
+/// Warns if the answering node is slowing clients down.
+fn slowdown(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
+    let Some(memory) = status.memory.as_ref().filter(|it| it.slowed_clients > 0 || it.slowed_percent > 0.0)
+    else {
+        return Ok(());
+    };
+    writeln!(
+        text,
+        "warning: {} is slowing clients down, because its budget for work in progress is spent ({} % of the last \
+         second, {} waiting now)",
+        name(status, &status.node),
+        memory.slowed_percent,
+        memory.slowed_clients
+    )
 }
 
 /// Writes the reasons for which operations wait at the answering node.

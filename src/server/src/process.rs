@@ -147,6 +147,8 @@ fn cpu_times_us(stat_path: &Path) -> (u64, u64) {
 pub struct Usage {
     /// Resident memory in bytes.
     pub resident_bytes: u64,
+    /// The part of the resident memory that maps files.
+    pub mapped_bytes: u64,
     /// Time in user mode, in microseconds.
     pub cpu_user_us: u64,
     /// Time in the kernel, in microseconds.
@@ -156,12 +158,12 @@ pub struct Usage {
 /// Reads the usage from `/proc/self`. Returns zeros on systems without it.
 pub fn usage() -> Usage {
     let page_bytes = rustix::param::page_size() as u64;
-    let resident_pages = std::fs::read_to_string("/proc/self/statm")
-        .ok()
-        .and_then(|statm| statm.split(' ').nth(1)?.parse::<u64>().ok())
-        .unwrap_or(0);
+    let statm: String = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let [resident_bytes, mapped_bytes] = [1, 2].map(|index| {
+        statm.split(' ').nth(index).and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * page_bytes
+    });
     let (cpu_user_us, cpu_system_us) = cpu_times_us(Path::new("/proc/self/stat"));
-    Usage { resident_bytes: resident_pages * page_bytes, cpu_user_us, cpu_system_us }
+    Usage { resident_bytes, mapped_bytes, cpu_user_us, cpu_system_us }
 }
 
 /// Keeps recent answers of the operating system, which cost more than the rest of `INFO`.

@@ -3,7 +3,7 @@
 
 use super::backend::Backend;
 use super::sentinel::Condition;
-use super::{ClientCounts, KeyCounts, PartialInfo, StoredParameters};
+use super::{ClientCounts, KeyCounts, MemoryStats, PartialInfo, StoredParameters};
 pub use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::acl::User;
 pub use ringdove_core::clients::ConnectionId;
@@ -377,12 +377,10 @@ pub struct Stats {
     pub clients: ClientCounts,
     /// The maximum number of client connections.
     pub clients_max: u64,
-    /// The memory used by entries, in bytes.
-    pub memory_used_bytes: u64,
-    /// The highest value of `memory_used_bytes` so far.
+    /// The resident memory by purpose.
+    pub memory: MemoryStats,
+    /// The most memory that entries have used so far, in bytes.
     pub memory_peak_bytes: u64,
-    /// The resident memory of the process, in bytes.
-    pub memory_resident_bytes: u64,
     /// The memory limit in bytes; 0 for none.
     pub memory_max_bytes: u64,
     /// The eviction policy at the limit, as CONFIG names it.

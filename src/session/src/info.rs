@@ -4,7 +4,7 @@ use super::answer::{Answer, Context};
 use super::host::{Host, JournalStats, NodeInfo, NodeTask, Stats};
 use super::keyspace::PartialInfo;
 use super::telemetry::Telemetry;
-use super::{ClientState, ClientStates, ServerMode};
+use super::{ClientState, ClientStates, MemoryStats, ServerMode};
 use ringdove_commands::command::info::{Text, build, cluster, text_of};
 use ringdove_core::resp::ReplyWriter;
 
@@ -114,13 +114,14 @@ fn clients(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
     text.line("tracking_clients", count(ClientState::Tracking));
     text.line("pubsub_clients", count(ClientState::Subscribed));
     text.line("watching_clients", count(ClientState::Watching));
+    text.line("slowed_clients", stats.memory.budget.slowed_clients);
 }
 
 fn memory(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
     let catalog = &node_info.table().catalog;
     for (name, bytes) in [
-        ("used_memory", stats.memory_used_bytes),
-        ("used_memory_rss", stats.memory_resident_bytes),
+        ("used_memory", stats.memory.purposes.data),
+        ("used_memory_rss", stats.memory.resident_bytes),
         ("used_memory_peak", stats.memory_peak_bytes),
         ("total_system_memory", stats.system_memory_bytes),
         ("used_memory_lua", stats.lua_bytes),
@@ -131,10 +132,10 @@ fn memory(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
         text.line(name, bytes);
         text.line(&format!("{name}_human"), human(bytes));
     }
-    text.line("used_memory_dataset", stats.memory_used_bytes);
+    text.line("used_memory_dataset", stats.memory.purposes.data);
     text.line("maxmemory_policy", stats.memory_policy);
-    let used = stats.memory_used_bytes.max(1) as f64;
-    text.line("mem_fragmentation_ratio", format_args!("{:.2}", stats.memory_resident_bytes as f64 / used));
+    let used = stats.memory.purposes.data.max(1) as f64;
+    text.line("mem_fragmentation_ratio", format_args!("{:.2}", stats.memory.resident_bytes as f64 / used));
     // Scripts and functions share one interpreter, which is reported as that of the scripts.
     text.line("used_memory_vm_eval", stats.lua_bytes);
     text.line("used_memory_vm_functions", 0);
@@ -143,6 +144,25 @@ fn memory(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
     text.line("number_of_cached_scripts", catalog.script_count() as u64 + stats.unshared_scripts);
     text.line("number_of_functions", catalog.function_count());
     text.line("number_of_libraries", catalog.libraries().count());
+    memory_by_purpose(text, &stats.memory);
+}
+
+/// Writes the fields of Redis, some of which overlap, and then the disjoint parts of the resident memory.
+fn memory_by_purpose(text: &mut Text, MemoryStats { resident_bytes, purposes, budget }: &MemoryStats) {
+    text.line("allocator_frag_bytes", purposes.fragmentation);
+    text.line("mem_fragmentation_bytes", resident_bytes.saturating_sub(purposes.data));
+    text.line("mem_replication_backlog", purposes.observer_backlogs);
+    text.line("mem_total_replication_buffers", purposes.observer_backlogs + purposes.replication_logs);
+    text.line("mem_clients_slaves", purposes.replication_logs);
+    text.line("mem_clients_normal", purposes.of_clients());
+    text.line("mem_cluster_links", purposes.links);
+    text.line("mem_aof_buffer", purposes.journal_buffers);
+    for (purpose, bytes) in purposes.named() {
+        text.0.push_str("mem_rss_");
+        text.line(purpose, bytes);
+    }
+    text.line("work_budget_used", budget.used_bytes);
+    text.line("work_budget_limit", budget.limit_bytes);
 }
 
 /// Bytes with a unit, as Redis prints them.
@@ -205,6 +225,8 @@ fn stats(text: &mut Text, Sources { stats, telemetry, .. }: &Sources<'_>) {
     text.line("total_net_output_bytes", stats.output_bytes);
     text.line("rejected_connections", stats.connections_rejected);
     text.line("client_output_buffer_limit_disconnections", stats.connections_slow);
+    text.line("total_client_slowdowns", stats.memory.budget.slowdowns);
+    text.line("total_client_slowdown_usec", stats.memory.budget.slowed_us);
     text.line("tls_handshakes_failed", stats.handshakes_failed);
     text.line("expired_subkeys", stats.fields_expired);
     text.line("expired_keys", stats.keys_expired);

@@ -41,6 +41,7 @@ mod keyspace;
 mod large_value_tests;
 #[cfg(test)]
 mod limit_tests;
+mod memory;
 mod monitoring;
 #[cfg(test)]
 mod monitoring_tests;
@@ -76,6 +77,7 @@ pub use host::{
     Op, OpId, SaveStats, Stats, Submitted,
 };
 pub use keyspace::{KeyCounts, PartialInfo};
+pub use memory::{MemoryPurposes, MemoryStats};
 pub use ringdove_commands::command::ServerMode;
 pub use script_cache::{ScriptCache, ScriptLocation};
 pub use state::Session;

@@ -94,7 +94,7 @@ fn ratio(part: u64, whole: u64) -> f64 {
 pub(crate) fn diagnosis(node_info: &impl NodeInfo) -> String {
     let stats = node_info.stats();
     let (used, resident, max) =
-        (stats.memory_used_bytes, stats.memory_resident_bytes, stats.memory_max_bytes);
+        (stats.memory.purposes.data, stats.memory.resident_bytes, stats.memory_max_bytes);
     let mut found = String::new();
     if max > 0 && ratio(used, max) > 0.9 {
         found.push_str(&format!(
@@ -105,8 +105,8 @@ pub(crate) fn diagnosis(node_info: &impl NodeInfo) -> String {
     let overhead = resident.saturating_sub(used);
     if overhead > OVERHEAD_BYTES && ratio(resident, used) > OVERHEAD_RATIO {
         found.push_str(&format!(
-            "The process has {overhead} bytes more than its entries take: buffers of clients and links, and memory of \
-             deleted entries that is still to be given back.\n"
+            "The process has {overhead} bytes more than its entries take. The mem_rss fields of INFO memory show their \
+             purposes.\n"
         ));
     }
     if found.is_empty() { "No memory problem was found.\n".to_owned() } else { found }
@@ -115,21 +115,20 @@ pub(crate) fn diagnosis(node_info: &impl NodeInfo) -> String {
 /// MEMORY STATS: the fields of Redis. Fields that have no counterpart in ringdove are zero.
 pub(crate) fn memory_stats(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
     let stats = node_info.stats();
-    let (used, resident) = (stats.memory_used_bytes, stats.memory_resident_bytes);
+    let (used, resident) = (stats.memory.purposes.data, stats.memory.resident_bytes);
     let peak = stats.memory_peak_bytes.max(used);
     let keys: u64 = node_info.key_counts().keys.iter().sum();
-    let mut client_bytes = 0;
-    node_info.clients(&mut |client| client_bytes += (client.input_bytes + client.output_bytes) as u64);
+    let purposes = &stats.memory.purposes;
     let catalog = &node_info.table().catalog;
     let integers = [
         ("peak.allocated", peak),
         ("total.allocated", used),
         ("startup.allocated", 0),
-        ("replication.backlog", 0),
-        ("clients.slaves", 0),
-        ("clients.normal", client_bytes),
-        ("cluster.links", 0),
-        ("aof.buffer", 0),
+        ("replication.backlog", purposes.observer_backlogs),
+        ("clients.slaves", purposes.replication_logs),
+        ("clients.normal", purposes.of_clients()),
+        ("cluster.links", purposes.links),
+        ("aof.buffer", purposes.journal_buffers),
         ("lua.caches", catalog.script_bytes() as u64 + stats.unshared_script_bytes),
         ("functions.caches", (catalog.bytes() - catalog.script_bytes()) as u64),
         ("overhead.total", 0),

@@ -107,6 +107,11 @@ impl ScriptCache {
         unshared.map(|(_, cached)| cached.body.len())
     }
 
+    /// The total length of the cached scripts.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// The number of scripts that have been evicted.
     pub fn evicted(&self) -> u64 {
         self.evicted

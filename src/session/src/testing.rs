@@ -300,7 +300,14 @@ impl NodeInfo for TestNode {
         }
     }
     fn stats(&self) -> Stats {
-        Stats { memory_policy: "noeviction", memory_used_bytes: 1_536, ..Stats::default() }
+        Stats {
+            memory_policy: "noeviction",
+            memory: crate::MemoryStats {
+                purposes: crate::MemoryPurposes { data: 1_536, ..Default::default() },
+                ..Default::default()
+            },
+            ..Stats::default()
+        }
     }
     fn password(&self) -> Option<&[u8]> {
         self.password.as_deref()

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 /// The labels whose values are the same in every cluster. The page lists those values.
-const ENUMERATED: [&str; 5] = ["kind", "mode", "reason", "role", "status"];
+const ENUMERATED: [&str; 6] = ["kind", "mode", "purpose", "reason", "role", "status"];
 
 #[derive(Default)]
 struct Metric {

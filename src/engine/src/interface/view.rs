@@ -24,7 +24,7 @@ use ringdove_core::quorum::Voters;
 use ringdove_core::script::RunningScript;
 use ringdove_core::table::{Assignment, ClusterSettings, Member, Table};
 use ringdove_core::time::Now;
-use ringdove_session::{ScriptCache, UsersState};
+use ringdove_session::{MemoryPurposes, ScriptCache, UsersState};
 use std::sync::Arc;
 
 /// Read-only access to an engine. [`Engine::view`](super::Engine::view) returns it.
@@ -369,6 +369,21 @@ impl<'a> EngineView<'a> {
     /// For how long the oldest forwarded operation that does not block has been unanswered.
     pub fn unanswered_us(&self) -> Option<u64> {
         Some(self.node.cx.view.now.mono_us.saturating_sub(self.node.ops.router.oldest_sent_us()?))
+    }
+
+    /// The engine's memory by purpose. The driver adds its own memory.
+    pub fn memory_purposes(&self) -> MemoryPurposes {
+        let mut purposes: MemoryPurposes = self.lanes.memory_purposes();
+        purposes += MemoryPurposes {
+            pubsub_messages: self.registry().memory.bytes() as u64,
+            subscriptions: self.registry().bytes() as u64,
+            links: self.peers().iter().map(|(_, peer)| peer.queued_bytes() as u64).sum(),
+            observer_backlogs: self.observer_bytes().0,
+            scripts: (self.table().catalog.bytes() + self.script_cache().bytes()) as u64,
+            tracking: self.node.clients.bytes() as u64,
+            ..MemoryPurposes::default()
+        };
+        purposes
     }
 
     /// The memory of this node's Lua interpreters, in bytes.

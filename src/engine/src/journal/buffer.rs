@@ -66,6 +66,11 @@ impl Buffer {
         self.bytes.len()
     }
 
+    /// The memory of the buffer, in bytes.
+    pub fn capacity(&self) -> usize {
+        self.bytes.capacity()
+    }
+
     /// Appends an item.
     #[inline]
     pub fn push(&mut self, item: &Item<'_>) {

@@ -13,6 +13,7 @@ use crate::waiting::Gone;
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{NodeId, PartitionId, Sequence};
 use ringdove_script::KillSwitch;
+use ringdove_session::MemoryPurposes;
 use std::collections::{BTreeSet, VecDeque};
 
 /// The most bytes of messages that wait for one lane. Further messages are dropped, as if the network had lost them.
@@ -98,6 +99,7 @@ pub(crate) struct Absence {
     pub(crate) delayed_us: u64,
     pub(crate) bytes_used: u64,
     pub(crate) bytes_held: u64,
+    memory: MemoryPurposes,
     /// The keys of each database in the partitions that this node is the primary of.
     pub(crate) database_keys: [u64; DATABASES as usize],
     /// The primaries whose records were refused because the lane is busy, each with the partition.
@@ -128,11 +130,17 @@ impl Absence {
             delayed_us: lane.state.delayed_us,
             bytes_used: lane.state.memory.arena.bytes_used(),
             bytes_held: lane.state.memory.arena.bytes_held(),
+            memory: lane.memory_purposes(),
             database_keys: lane.database_keys(),
             refused: BTreeSet::new(),
             inputs: VecDeque::new(),
             message_bytes: 0,
         }
+    }
+
+    /// The lane's memory when the job began, and the messages that wait for the lane.
+    pub(super) fn memory_purposes(&self) -> MemoryPurposes {
+        MemoryPurposes { links: self.message_bytes as u64, ..self.memory }
     }
 
     /// Queues an input until the lane returns.

@@ -19,6 +19,7 @@ use crate::partition::Partition;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
+use ringdove_session::MemoryPurposes;
 use ringdove_store::Arena;
 use std::cell::{Cell, OnceCell};
 use std::ops::Index;
@@ -186,6 +187,15 @@ impl Lanes {
     /// Sums `of` over the lanes that are not busy.
     pub fn sum(&self, of: impl Fn(&Lane) -> u64) -> u64 {
         self.lanes().map(of).sum()
+    }
+
+    /// The memory of all lanes and of the node's journal buffer.
+    pub(crate) fn memory_purposes(&self) -> MemoryPurposes {
+        let journal_buffers: u64 = self.journal.as_ref().map_or(0, |buffer| buffer.capacity() as u64);
+        let mut sum = MemoryPurposes { journal_buffers, ..MemoryPurposes::default() };
+        self.lanes().for_each(|lane| sum += lane.memory_purposes());
+        self.busy.values().for_each(|absence| sum += absence.memory_purposes());
+        sum
     }
 
     // ---- The store ----

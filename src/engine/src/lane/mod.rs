@@ -45,6 +45,7 @@ use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{Level, MapId, NodeId, PartitionId};
 use ringdove_core::notifications::Classes;
 use ringdove_core::table::Table;
+use ringdove_session::MemoryPurposes;
 use ringdove_store::Shard;
 use std::sync::Arc;
 
@@ -128,6 +129,24 @@ impl Lane {
             }
         }
         keys
+    }
+
+    /// The lane's memory by purpose.
+    pub(crate) fn memory_purposes(&self) -> MemoryPurposes {
+        let LaneState { memory, scripts, journal, .. } = &self.state;
+        let data: u64 = memory.arena.bytes_used();
+        let mut purposes = MemoryPurposes {
+            data,
+            fragmentation: memory.arena.bytes_resident().saturating_sub(data),
+            journal_buffers: journal.as_ref().map_or(0, |buffer| buffer.capacity() as u64),
+            scripts: scripts.used_memory() as u64,
+            ..MemoryPurposes::default()
+        };
+        for replica in self.partitions.iter().filter_map(|partition| partition.replica.as_ref()) {
+            purposes.replication_logs += replica.tail.memory_bytes() as u64;
+            purposes.saved_replies += replica.dedup.bytes() as u64;
+        }
+        purposes
     }
 
     /// Sets which classes of keyspace notifications are published.

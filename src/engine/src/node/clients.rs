@@ -72,6 +72,11 @@ impl Clients {
         self.tracking.counts()
     }
 
+    /// The approximate memory of the tracking state and the inboxes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.tracking.bytes() + self.inboxes.bytes()
+    }
+
     /// Handles a connection's request that concerns tracking, MONITOR or a pause.
     pub(crate) fn request(&mut self, cx: &mut Context, connection: ConnectionId, request: ClientRequest<'_>) {
         match request {

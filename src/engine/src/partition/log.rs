@@ -166,6 +166,12 @@ impl<'a> Group<&'a [u8]> {
 }
 
 impl Tail {
+    /// The memory of the records and of the reused buffers, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let unused: usize = self.copies.capacity() - self.copies.len() + self.dead_bytes;
+        self.bytes + unused + self.groups.capacity() * size_of::<Group<Kept>>()
+    }
+
     /// Appends the next group.
     pub fn push(&mut self, group: Group) {
         self.push_or_share(&group.with(&group.records[..]), || group.records.clone());

@@ -100,6 +100,7 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
             duration_ms: 2_500 + tick % 20 * 1_000,
         }],
         cross_slot_script: None,
+        memory: None,
         waiting: vec![super::WaitingView {
             reason: "lock".into(),
             cause: "A transaction on several slots has locked a key".into(),

@@ -297,6 +297,7 @@ fn describe_locks(status: &ClusterStatus, metrics: &mut Metrics) {
 
 /// Writes the metrics of the node's threads, long commands and hottest partitions.
 fn describe_load(status: &ClusterStatus, metrics: &mut Metrics) {
+    status.memory.iter().for_each(|memory| memory.describe(metrics));
     let mut family = metrics.counter(
         "ringdove_thread_cpu_seconds_total",
         "Processor time, by thread. The threads that serve clients have numbers, jobs stands for all threads that run \

@@ -4,12 +4,14 @@
 //! bounded channel, and replies with status 503 if the node doesn't answer in time.
 
 mod connections;
+mod memory;
 mod metrics;
 mod status;
 
 #[cfg(test)]
 mod fake;
 
+pub use memory::MemoryView;
 pub use metrics::{Family, Kind, Metrics, describe};
 pub use status::{
     AsideView, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DataDirectoryView,

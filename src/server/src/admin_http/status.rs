@@ -3,6 +3,7 @@
 //! Node ids are strings of 16 hexadecimal digits, because JavaScript numbers hold only 53 bits. These types define the
 //! HTTP API, so fields may be added but never renamed.
 
+use super::MemoryView;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -49,6 +50,10 @@ pub struct ClusterStatus {
     /// The data directory of the answering node, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_folder: Option<DataDirectoryView>,
+    /// The memory of the answering node, and the clients that it slows down. Absent from the answers of releases before
+    /// 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<MemoryView>,
     /// The threads of the answering node.
     #[serde(default)]
     pub threads: Vec<ThreadView>,

@@ -10,8 +10,8 @@ use crate::handoff::Backlog;
 use parking_lot::Mutex;
 use ringdove_engine::journal::{Buffer, Position, StoreId};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::{fmt, io};
 
 /// The number of empty buffers that are kept for reuse.
@@ -31,6 +31,8 @@ pub(super) struct Place {
 #[derive(Default)]
 pub struct WriteQueue {
     frames: Backlog<(Buffer, Place)>,
+    /// The length of the queued frames.
+    queued_bytes: AtomicUsize,
     spares: Mutex<Vec<Buffer>>,
     /// Whether the last attempt to write has failed.
     is_blocked: AtomicBool,
@@ -49,6 +51,7 @@ impl WriteQueue {
     pub(super) fn add(&self, buffer: &mut Buffer, place: Place) {
         let mut frames: Buffer = self.spares.lock().pop().unwrap_or_default();
         buffer.hand_over(place.at, place.synced, &mut frames);
+        self.queued_bytes.fetch_add(frames.len(), Relaxed);
         self.frames.add((frames, place));
     }
 
@@ -71,12 +74,18 @@ impl WriteQueue {
         }
         self.is_blocked.store(written.is_err(), Release);
         written.map_err(drop)?;
+        self.queued_bytes.fetch_sub(frames.len(), Relaxed);
         frames.clear();
         let mut spares = self.spares.lock();
         if spares.len() < SPARES_MAX {
             spares.push(std::mem::take(frames));
         }
         Ok(())
+    }
+
+    /// The memory of the queued frames and the spare buffers, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.queued_bytes.load(Relaxed) + self.spares.lock().iter().map(Buffer::capacity).sum::<usize>()
     }
 
     /// Whether all queued frames have been written.

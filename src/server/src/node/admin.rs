@@ -9,8 +9,8 @@ use super::standby::{self, StandbyWatch};
 use super::{NodeCore, data_directory};
 use crate::admin_http::{
     AdminRequest, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DatabaseView,
-    MemberView, Metrics, MigrationStatus, PartitionView, PartitionsStatus, Readiness, SettingsStatus,
-    Standing, describe,
+    MemberView, MemoryView, Metrics, MigrationStatus, PartitionView, PartitionsStatus, Readiness,
+    SettingsStatus, Standing, describe,
 };
 use crate::process;
 use crate::quic::Mesh;
@@ -66,7 +66,9 @@ pub async fn answer(
     let standby = StandbyWatch::default();
     let mut watching = std::pin::pin!(standby.run(&core, &front));
     let status_now = |rates: &Rates, load: &Load| {
+        let usage = process::usage();
         let status = core.inspect(|engine, now| ClusterStatus {
+            memory: Some(MemoryView::new(&front.memory(engine, usage), load.slowed_percent)),
             long_commands: load::long_commands(engine, now),
             hot_partitions: load.hot_partitions(),
             locks: load::locks(engine, now),
@@ -298,6 +300,7 @@ fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates)
         members,
         databases: databases(engine),
         data_folder: None,
+        memory: None,
         threads: Vec::new(),
         long_commands: Vec::new(),
         hot_partitions: Vec::new(),

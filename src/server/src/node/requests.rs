@@ -41,6 +41,11 @@ impl ReadAhead {
         ReadAhead { bytes: AtomicUsize::new(0), bytes_max }
     }
 
+    /// The memory of the requests, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Relaxed)
+    }
+
     /// The error for a client whose pipeline exceeds the limit.
     pub fn refusal(&self) -> String {
         format!(

@@ -110,7 +110,7 @@ struct Counters {
     at_reset: Mutex<EngineCounts>,
 }
 
-/// The engine's counters at the last `CONFIG RESETSTAT`.
+/// The counters of the engine and of the budget at the last `CONFIG RESETSTAT`.
 #[derive(Clone, Copy, Default)]
 struct EngineCounts {
     hits: u64,
@@ -119,6 +119,8 @@ struct EngineCounts {
     fields_expired: u64,
     evicted: u64,
     scripts_evicted: u64,
+    slowdowns: u64,
+    slowed_us: u64,
 }
 
 /// The state that the RESP connections of one thread share.

@@ -70,9 +70,9 @@ pub(crate) fn stats(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<(
             "num_cpu": 1,
             "num_goroutine": 0,
             "mem_stats": {
-                "Alloc": figures.memory_used_bytes,
-                "HeapAlloc": figures.memory_used_bytes,
-                "Sys": figures.memory_resident_bytes,
+                "Alloc": figures.memory.purposes.data,
+                "HeapAlloc": figures.memory.purposes.data,
+                "Sys": figures.memory.resident_bytes,
             },
         })
     });

@@ -32,6 +32,10 @@ fn entry_bytes(key: &[u8], readers: &Readers) -> usize {
 }
 
 impl KeyTable {
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub fn key_count(&self) -> usize {
         self.partitions.values().map(Keys::len).sum()
     }

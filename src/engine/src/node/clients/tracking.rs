@@ -97,6 +97,10 @@ impl Tracking {
         }
     }
 
+    pub fn bytes(&self) -> usize {
+        self.keys.bytes() + self.clients.len() * size_of::<Client>()
+    }
+
     /// Takes the invalidations that the other methods have produced.
     pub fn take_invalidations(&mut self) -> Vec<Invalidation> {
         std::mem::take(&mut self.invalidations)

@@ -25,6 +25,10 @@ pub(super) struct Load {
     operations: Vec<u64>,
     /// The partitions with the most operations per second, in descending order.
     hottest: Vec<HotPartitionView>,
+    /// The total time during which clients had been slowed down at the last sample.
+    slowed_us: u64,
+    /// The percentage of the time between the samples during which clients were slowed down.
+    pub(super) slowed_percent: f64,
 }
 
 impl Load {
@@ -38,6 +42,9 @@ impl Load {
                 let (before_us, percent) = self.cpu.entry(account).or_insert((total_us, 0.0));
                 *percent = (total_us - std::mem::replace(before_us, total_us)) as f64 / 1e4 / elapsed_s;
             }
+            let before_us: u64 = std::mem::replace(&mut self.slowed_us, core.budget().usage().slowed_us);
+            self.slowed_percent =
+                (self.slowed_us.saturating_sub(before_us) as f64 / 1e4 / elapsed_s).ceil().min(100.0);
             self.sample_partitions(engine, elapsed_s);
         });
     }

@@ -107,7 +107,9 @@ impl NodeInfo for RespHost<'_> {
         let (engine, counters, threads) = (self.access.engine(), &self.front.counters, &self.front.stats);
         let at_reset = *counters.at_reset.lock();
         let stats = engine.view().stats();
-        let used = engine.view().bytes_used();
+        let mut memory = self.front.memory(engine.view(), process);
+        memory.budget.slowdowns -= at_reset.slowdowns;
+        memory.budget.slowed_us = memory.budget.slowed_us.saturating_sub(at_reset.slowed_us);
         let config = engine.config();
         let (cache, catalog) = (engine.view().script_cache(), &engine.table().catalog);
         let (unshared_scripts, unshared_script_bytes) =
@@ -125,9 +127,8 @@ impl NodeInfo for RespHost<'_> {
             uptime_s: (self.access.now().mono_us - self.front.started.mono_us) / 1_000_000,
             clients: self.thread.count_others(self.access.sink()),
             clients_max: u64::from(self.front.clients_max),
-            memory_used_bytes: used,
-            memory_peak_bytes: self.front.core.sample_memory(used),
-            memory_resident_bytes: process.resident_bytes,
+            memory,
+            memory_peak_bytes: self.front.core.sample_memory(memory.purposes.data),
             memory_max_bytes: config.bytes_max,
             memory_policy: config.eviction.as_str(),
             connections_received: counters.accepted.get(),
@@ -414,6 +415,7 @@ impl Host for RespHost<'_> {
         self.front.handshakes.reset();
         let engine = self.access.engine();
         let stats = engine.view().stats();
+        let budget = self.front.core.budget().usage();
         *counters.at_reset.lock() = EngineCounts {
             hits: stats.hits,
             misses: stats.misses,
@@ -421,6 +423,8 @@ impl Host for RespHost<'_> {
             fields_expired: stats.fields_expired,
             evicted: stats.evicted,
             scripts_evicted: engine.view().script_cache().evicted(),
+            slowdowns: budget.slowdowns,
+            slowed_us: budget.slowed_us,
         };
     }
 

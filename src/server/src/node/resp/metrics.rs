@@ -1,10 +1,33 @@
-//! Metrics of Redis clients for Prometheus.
+//! The metrics of Redis clients, and the division of the node's memory.
 
 use super::RespServer;
 use crate::admin_http::Metrics;
 use crate::node::threads::ThreadId;
+use crate::process::Usage;
+use ringdove_engine::interface::EngineView;
+use ringdove_session::{MemoryPurposes, MemoryStats};
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The measured memory of an idle connection.
+const CONNECTION_BYTES: usize = 6 << 10;
+/// The same with TLS.
+const TLS_CONNECTION_BYTES: usize = 14 << 10;
 
 impl RespServer {
+    /// Divides the resident memory of the process by purpose.
+    pub fn memory(&self, engine: EngineView<'_>, process: Usage) -> MemoryStats {
+        let each: usize = if self.tls.lock().is_some() { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES };
+        let mut purposes: MemoryPurposes = engine.memory_purposes();
+        purposes += MemoryPurposes {
+            read_ahead: self.read_ahead.bytes() as u64,
+            journal_buffers: self.core.0.unwritten.bytes() as u64,
+            connections: (self.counters.connections.load(Relaxed) * each) as u64,
+            program: process.mapped_bytes,
+            ..MemoryPurposes::default()
+        };
+        MemoryStats::new(process.resident_bytes, purposes, self.core.budget().usage())
+    }
+
     /// Writes the counters of this listener. `CONFIG RESETSTAT` resets the command and error counters to zero, which
     /// Prometheus interprets as a restart of the node.
     pub fn describe(&self, metrics: &mut Metrics) {
