@@ -11,4 +11,6 @@ pub(crate) struct Observed {
     pub trimmed_us: u64,
     /// The bytes that were sent to observers since the last tick.
     pub sent_bytes: u64,
+    /// Whether an observer that accepts no stubs has pulled since the last tick.
+    pub needs_whole_records: bool,
 }

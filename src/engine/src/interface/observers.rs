@@ -2,7 +2,7 @@
 
 use super::{Engine, EngineView};
 use crate::lane::LaneId;
-use crate::partition::backlog::Backlog;
+use crate::partition::backlog::{Backlog, KEPT_US};
 use crate::partition::primary::{pulled_bytes_max, write_reply};
 use ringdove_core::observer::{NodePull, NodePulled, Pulled, Subscriber};
 use ringdove_core::small_map::SmallMap;
@@ -32,6 +32,8 @@ pub(super) struct ObserverLimits {
     /// When the rate limit will have allowed those bytes.
     paid_until_us: u64,
     ticked_us: u64,
+    /// Until this time, the backlogs keep whole records, because a backup or an import has pulled recently.
+    whole_until_us: u64,
 }
 
 impl ObserverLimits {
@@ -70,6 +72,9 @@ impl Engine {
         for lane in self.lanes.lanes_mut() {
             sent += std::mem::take(&mut lane.state.observed.sent_bytes);
             appended += lane.state.observed.appended_bytes;
+            if std::mem::take(&mut lane.state.observed.needs_whole_records) {
+                self.observers.whole_until_us = now_us + KEPT_US;
+            }
             is_due |= lane.state.observed.has_backlogs && now_us >= lane.state.observed.trimmed_us + TRIM_US;
         }
         let (bytes_max, rate, limits) =
@@ -89,7 +94,7 @@ impl Engine {
     fn trim_backlogs(&mut self, bytes_max: usize) {
         self.lanes.lanes_mut().for_each(|lane| lane.drop_unused_backlogs());
         self.measure_backlogs();
-        if self.observers.bytes() > bytes_max {
+        if self.observers.bytes() > bytes_max && self.observers.ticked_us >= self.observers.whole_until_us {
             self.strip_backlogs(bytes_max);
         }
         if self.observers.bytes() > bytes_max {

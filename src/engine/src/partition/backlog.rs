@@ -18,7 +18,7 @@ use ringdove_store::record;
 use std::collections::VecDeque;
 
 /// A backlog is dropped when no observer has used it for this long.
-const KEPT_US: u64 = 60_000_000;
+pub(crate) const KEPT_US: u64 = 60_000_000;
 /// Operations share a segment up to this size.
 const SEGMENT_BYTES: usize = 64 << 10;
 /// A larger operation is divided among several segments.

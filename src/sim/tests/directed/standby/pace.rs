@@ -198,3 +198,21 @@ fn a_source_with_many_partitions_switches_over_a_long_link() {
     assert_eq!(keys(&stage.import.target), keys(&stage.source));
     assert!(stage.import.source_requests - requests < 100, "{}", stage.import.source_requests - requests);
 }
+
+#[test]
+fn replaced_large_values_may_fill_the_buffer_of_an_import() {
+    let config = EngineConfig { backlog_bytes_max: 2_000_000, ..EngineConfig::default() };
+    let (mut stage, value) = (Stage::following(1, config, (1, 1)), "x".repeat(100_000));
+    (0..5).for_each(|key| assert_eq!(stage.at_source(&format!("SET old{key} {value}")), "+OK"));
+    stage.catch_up();
+    stage.import.is_cut_off = true;
+    stage.pass(500);
+    let primary = stage.source.agreed().unwrap().partitions[0].primary;
+    let before: u64 = stage.source.engine(primary).observer_bytes().1;
+    (0..16).for_each(|_| assert_eq!(stage.at_source(&format!("SET busy {value}")), "+OK"));
+    stage.pass(500);
+    stage.import.is_cut_off = false;
+    stage.catch_up();
+    let sent: u64 = stage.source.engine(primary).observer_bytes().1 - before;
+    assert!(sent >= 1_600_000, "the import has fallen out of the backlog, and has read only {sent} bytes");
+}

@@ -46,6 +46,7 @@ impl Partition {
     ) -> Option<Pulled> {
         let (primary, mut cx) = self.as_primary(lane).filter(|(_, cx)| cx.obstacle(range.after).is_none())?;
         primary.observers.keep_log(&mut cx, &primary.followers, primary.has_paused_script());
+        cx.lane.observed.needs_whole_records |= !accepts_stubs;
         if let Some(busy) = cx.rate_limit() {
             return Some(busy);
         }
@@ -63,6 +64,7 @@ impl Partition {
 impl Primary {
     pub(super) fn pull(&mut self, cx: &mut Context<'_>, asked: Asked<'_>, pull: &Pull) -> Executed {
         self.observers.keep_log(cx, &self.followers, self.has_paused_script());
+        cx.lane.observed.needs_whole_records |= !pull.accepts_stubs;
         let reads_entries: bool = pull.wants_transactions || !matches!(pull.wanted, Wanted::Nothing);
         let last: Sequence = self.observable_end(cx.replica, reads_entries);
         if let Some(busy) = cx.rate_limit() {
