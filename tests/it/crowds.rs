@@ -25,7 +25,7 @@ const SPARE_FILES: usize = 300;
 const DEADLINE: Duration = Duration::from_secs(40);
 
 /// Raises the limit of open files of this process and its children to the maximum, and returns it.
-fn files_max() -> usize {
+pub fn files_max() -> usize {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("up to the hard limit");
     maximum.map_or(usize::MAX, |most| most as usize)

@@ -71,6 +71,7 @@ mod settings_for_clients;
 mod slow_disk;
 mod standalone;
 mod standby_upgrades;
+mod storms;
 mod threads;
 mod typed_failures;
 mod typed_maps;

@@ -14,6 +14,7 @@
 //! then [`Engine::flush`], then [`Engine::poll`] until it returns `None`. They must call [`Engine::tick`] no later than
 //! [`Engine::next_wake_us`]. The `now` of an input must be read *after* that input was received, because the lease
 //! check for reads relies on it. While [`Engine::has_script_due`], they must also call [`Engine::run_scripts`].
+//! The same holds for [`Engine::has_publications_due`] and [`Engine::continue_publications`].
 //! They must run each [job](Engine::take_job), and end the [rest](Engine::continue_rests) that follows it.
 //! `interface/sharing.rs` has the rules for drivers with several threads.
 

@@ -11,6 +11,7 @@ use crate::node::closing::Closing;
 use crate::node::direct::{Direct, EmbeddedSink, Ran};
 use crate::node::serve::{self, Addresses, RunningNode, StartError};
 use crate::node::{NodeCore, ReplySink, maps};
+use crate::scheduler;
 use commands::{Command, Commands};
 use futures_util::future::OptionFuture;
 use queue_space::QueueSpace;
@@ -650,7 +651,7 @@ fn run(
         let entrance =
             Entrance { direct: Arc::new(Direct::open(node.core(), &sink, number)), sink: sink.clone() };
         let _ = started.send(Ok((node.addresses().clone(), entrance.direct.clone())));
-        tokio::task::spawn_local(take_calls(node.core().clone(), sink, number, requests));
+        scheduler::spawn(take_calls(node.core().clone(), sink, number, requests));
         let mut end_reason = node.core().end_reason();
         // Drop the watch channel's guard, so that it isn't held while the node stops.
         let has_ended = async { end_reason.wait_for(Option::is_some).await.map(drop) };
@@ -689,6 +690,7 @@ async fn take_calls(
     let (mut batch, mut summary) = (Vec::new(), core.summary());
     let mut closing: Option<Closing> = Some(Closing::new(&core));
     loop {
+        scheduler::yield_if_due().await;
         closing.take_if(|_| commands.is_closing() && !commands.is_awaited() && requests.is_empty());
         tokio::select! {
             count = requests.recv_many(&mut batch, 256) => if count == 0 { break },
@@ -723,10 +725,10 @@ async fn take_calls(
                         let _gave_up = reply.send(up);
                     }
                     Call::OpenMap { name, defaults, reply } => {
-                        tokio::task::spawn_local(open_map(core.clone(), name, defaults, reply));
+                        scheduler::spawn(open_map(core.clone(), name, defaults, reply));
                     }
                     Call::Subscribe { listener, reply } => {
-                        tokio::task::spawn_local(listen(core.clone(), listener, reply));
+                        scheduler::spawn(listen(core.clone(), listener, reply));
                     }
                 }
             }

@@ -2,7 +2,7 @@
 //!
 //! Start with [`node`], which owns the engine and runs the node's tasks and threads. [`node::serve`] starts and stops a node.
 //! The node uses [`quic`] to reach other nodes, [`raft`] to agree on the partition table, [`journal`] to write its data
-//! directory, and [`admin_http`] to serve its status and metrics.
+//! directory, and [`admin_http`] to serve its status and metrics. The [`scheduler`] runs the tasks that work for clients.
 //!
 //! Programs do not use this crate directly. The `ringdove` crate re-exports its two stable modules, [`config`] and
 //! [`embed`]. All other modules may change at any time.
@@ -30,6 +30,7 @@ pub mod output;
 pub mod process;
 pub mod quic;
 pub mod raft;
+pub mod scheduler;
 pub mod terminal;
 pub mod test_hooks;
 pub mod turn;

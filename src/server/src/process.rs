@@ -5,6 +5,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 use std::path::{Path, PathBuf};
 
+/// The backlog of every listener. The kernel reduces it to its own maximum, which is `net.core.somaxconn` on Linux.
+pub(crate) const LISTEN_BACKLOG: i32 = i32::MAX;
+
 /// Maximum number of files that this process may have open, sockets included; `None` if there is no limit.
 pub fn files_max() -> Option<u64> {
     getrlimit(Resource::Nofile).current

@@ -9,7 +9,7 @@ pub const ENABLED: bool = cfg!(any(debug_assertions, feature = "testing"));
 
 /// Sets the wait before the cluster's level rises, in milliseconds.
 pub const LEVEL_AFTER_MS: &str = "DOVE_TEST_LEVEL_AFTER_MS";
-/// Stops the stopwatch of scripts, so that no script pauses under a profiler.
+/// Stops the stopwatch of scripts and of the scheduler, so that their slices do not end early under a profiler.
 pub const STOPPED_STOPWATCH: &str = "DOVE_TEST_STOPPED_STOPWATCH";
 /// Makes a killed process lose what a power cut would.
 pub const UNSYNCED_IN_PROCESS: &str = "DOVE_TEST_UNSYNCED_IN_PROCESS";

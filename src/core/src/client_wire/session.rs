@@ -73,6 +73,10 @@ pub trait ClientHost {
     /// Otherwise the host returns `None`, and later calls [`ClientSession::complete`] with `call_id`. The arguments are
     /// only valid during this call.
     fn submit(&mut self, call_id: CallId, request: &Request<'_>, reply: &mut Vec<u8>) -> Option<Outcome>;
+    /// Whether the session should let other clients run. The session is then [behind](ClientSession::is_behind).
+    fn is_turn_over(&self) -> bool {
+        false
+    }
     /// Whether a command that is in progress may wait for a key.
     fn blocks(&self, _request: &Request<'_>) -> bool {
         false
@@ -116,6 +120,8 @@ pub struct ClientSession {
     last_unconfirmed: Option<CallId>,
     /// Whether the last call of [`ClientSession::receive`] stopped because a limit was reached.
     held_back: bool,
+    /// Whether the last `receive` has left requests for the next turn.
+    has_yielded: bool,
     /// After a request was refused as too long, the number of its bytes that have yet to arrive and be skipped.
     refused_bytes: usize,
     meter: Meter,
@@ -142,6 +148,7 @@ impl ClientSession {
             next_call_id: 0,
             last_unconfirmed: None,
             held_back: false,
+            has_yielded: false,
             refused_bytes: 0,
             meter: Meter::default(),
         }
@@ -172,7 +179,7 @@ impl ClientSession {
 
     /// Whether to read more from the client.
     pub fn wants_input(&self) -> bool {
-        self.is_below_limits()
+        !self.has_yielded && self.is_below_limits()
     }
 
     /// True if the last `receive` stopped at a limit and there is room again, usually because the output has been
@@ -272,6 +279,7 @@ impl ClientSession {
     /// consumed.
     fn handle_frames(&mut self, input: &[u8], host: &mut impl ClientHost) -> Result<usize, WireError> {
         let (mut taken, mut prefetched) = (0, 0);
+        self.has_yielded = false;
         while self.is_below_limits() {
             let (frame, bytes) = match frame::split(&input[taken..], self.limits.frame_bytes_max) {
                 Ok(Some((_, bytes))) if !self.meter.admits(bytes, self.output.len(), || None) => break,
@@ -292,6 +300,10 @@ impl ClientSession {
                 },
             };
             if taken == prefetched {
+                if taken > 0 && host.is_turn_over() {
+                    self.has_yielded = true;
+                    break;
+                }
                 prefetched += self.prefetch_keys(&input[taken..], host);
             }
             taken += bytes;
@@ -348,7 +360,7 @@ impl ClientSession {
                 }
             }
         }
-        self.held_back = !self.is_below_limits();
+        self.held_back = self.has_yielded || !self.is_below_limits();
         Ok(taken)
     }
 
@@ -424,6 +436,7 @@ mod tests {
         opened: Vec<(CallId, String)>,
         touched: Vec<usize>,
         cancelled: Vec<CallId>,
+        is_turn_over: bool,
     }
 
     impl ClientHost for Recorder {
@@ -437,6 +450,9 @@ mod tests {
             }
             self.submitted.push((call_id, args));
             None
+        }
+        fn is_turn_over(&self) -> bool {
+            self.is_turn_over
         }
         fn blocks(&self, request: &Request<'_>) -> bool {
             request.args[0] == b"BLPOP"
@@ -482,6 +498,23 @@ mod tests {
         assert!(session.wants_input());
         session.receive(&request(3, &[b"BLPOP"]), &mut host).unwrap();
         assert!(!session.wants_input());
+    }
+
+    #[test]
+    fn a_long_input_takes_several_turns() {
+        let mut session = session(SessionLimits::default());
+        let mut host = Recorder { is_turn_over: true, ..Recorder::default() };
+        let input: Vec<u8> = (0..2 * REQUESTS_AHEAD as u64).flat_map(|id| request(id, &[b"GET"])).collect();
+        session.receive(&input, &mut host).unwrap();
+        assert_eq!(
+            (host.submitted.len(), session.is_behind(), session.wants_input()),
+            (REQUESTS_AHEAD, true, false)
+        );
+        session.receive(&[], &mut host).unwrap();
+        assert_eq!(
+            (host.submitted.len(), session.is_behind(), session.wants_input()),
+            (2 * REQUESTS_AHEAD, false, true)
+        );
     }
 
     fn output(session: &mut ClientSession) -> Vec<u8> {

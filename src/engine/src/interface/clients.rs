@@ -72,4 +72,16 @@ impl Engine {
     ) -> Submitted {
         self.node.publish(now, request_id, publication, out)
     }
+
+    /// Whether so many messages have been delivered that further ones wait for [`Engine::continue_publications`].
+    #[inline]
+    pub fn has_publications_due(&self) -> bool {
+        self.node.pubsub.backlog.is_step_full()
+    }
+
+    /// Allows a few thousand further deliveries, beginning with the messages that have waited. Returns the size of the
+    /// messages that it has delivered, in bytes.
+    pub fn continue_publications(&mut self, now: Now) -> usize {
+        self.input(now, |engine| engine.node.continue_publications())
+    }
 }

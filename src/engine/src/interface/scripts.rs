@@ -62,7 +62,7 @@ impl Engine {
     /// arrives as for [`Engine::publish`].
     pub fn kill_scripts(&mut self, now: Now, request_id: RequestId, out: &mut Vec<u8>) -> Submitted {
         self.input(now, |engine| {
-            let own = (Purpose::Kill(request_id), engine.kill_local_scripts());
+            let own = (Purpose::Kill(request_id), Some(engine.kill_local_scripts()));
             let Node { cx, ops, surveys, .. } = &mut engine.node;
             let number: u64 = ops.router.number();
             surveys.count_at_nodes(cx, number, own, |_, _| None, Message::KillScripts { number }, out)

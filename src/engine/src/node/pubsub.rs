@@ -1,20 +1,22 @@
 //! Delivers published messages to the subscribers on this node, and forwards them to the other members that may have
-//! subscribers. `pubsub/sharing.rs` finds out which members those are.
+//! subscribers. `pubsub/sharing.rs` finds out which members those are, and `pubsub/backlog.rs` paces the deliveries.
 
+mod backlog;
 mod sharing;
 
-use super::surveys::{Purpose, SILENCE_US};
+use super::surveys::{Answer, Purpose, SILENCE_US};
 use super::{Context, Node, Output, WorkQueues};
 use crate::context::NodeView;
 use crate::message::{MembersDigest, Message, TopicsUpdate};
 use crate::peers::{Arrival, Peer};
+use backlog::{Asker, Backlog};
 use ringdove_commands::op::{Submitted, append_error};
 use ringdove_core::ids::NodeId;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::notifications::{Classes, WireEvent};
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
-use ringdove_core::pubsub::{Delivery, NAME_BYTES_MAX, Publication, Registry, TopicsVersion};
+use ringdove_core::pubsub::{Delivery, Kind, NAME_BYTES_MAX, Publication, Registry, TopicsVersion};
 use ringdove_core::time::Now;
 pub(crate) use sharing::{Leasing, TopicSharing};
 
@@ -26,13 +28,59 @@ pub(crate) struct PubSub {
     pub(crate) registry: Registry,
     /// Exchanges channels and patterns with the other nodes.
     pub(crate) sharing: TopicSharing,
+    pub(crate) backlog: Backlog,
+    /// This node's answers to its own surveys, for held messages that have been delivered.
+    own_answers: Vec<(u64, Answer)>,
 }
 
 impl PubSub {
+    /// Hands a message to the subscribers here, and returns their number. Returns `None` if the message has to wait, in
+    /// which case `asker` receives the number later.
+    fn deliver_or_hold(
+        &mut self,
+        cx: &mut Context,
+        publication: &Publication<'_>,
+        asker: Option<Asker>,
+    ) -> Option<u64> {
+        let may_have_subscribers = || match publication.sharded {
+            true => self.registry.listeners(Kind::Shard, publication.channel) > 0,
+            false => {
+                self.registry.listeners(Kind::Channel, publication.channel) > 0
+                    || self.registry.names(Kind::Pattern).next().is_some()
+            }
+        };
+        if !self.backlog.is_step_full() || !may_have_subscribers() {
+            return Some(self.deliver(cx, publication));
+        }
+        self.backlog.hold(publication, asker);
+        self.deliver_due(cx);
+        None
+    }
+
+    /// Delivers the held messages that are due, and returns their size in bytes.
+    fn deliver_due(&mut self, cx: &mut Context) -> usize {
+        let mut bytes: usize = 0;
+        while let Some(held) = self.backlog.pop_due() {
+            bytes += held.bytes();
+            let receivers: u64 = self.deliver(cx, &held.publication());
+            match held.asker {
+                Some(Asker { node, number }) if node == cx.view.me => {
+                    self.own_answers.push((number, Answer::Count(receivers)))
+                }
+                Some(Asker { node, number }) => {
+                    cx.peers.send(node, &Message::Published { number, receivers })
+                }
+                None => {}
+            }
+        }
+        bytes
+    }
+
     /// Hands a message to the subscribers here.
     fn deliver(&mut self, cx: &mut Context, publication: &Publication<'_>) -> u64 {
         let receivers = self.deliver_to(&mut cx.queues, publication, |_| true);
         cx.stats.delivered += receivers;
+        self.backlog.count(publication, receivers);
         receivers
     }
 
@@ -61,7 +109,7 @@ impl PubSub {
         let mut publish = |channel: &[u8], payload: &[u8]| {
             // Skip longer channel names, because matching patterns against them is slow.
             if channel.len() <= NAME_BYTES_MAX {
-                self.deliver(cx, &Publication { sharded: false, channel, payload });
+                self.deliver_or_hold(cx, &Publication { sharded: false, channel, payload }, None);
             }
         };
         if classes.has(Classes::KEYSPACE) {
@@ -113,14 +161,26 @@ impl PubSub {
             cx.stats.refused.oversize += 1;
         } else if cx.peers.arrived(from, number) == Arrival::Again {
             cx.stats.refused.sequence += 1;
-        } else {
-            let receivers = self.deliver(cx, publication);
+        } else if let Some(receivers) =
+            self.deliver_or_hold(cx, publication, Some(Asker { node: from, number }))
+        {
             cx.peers.send(from, &Message::Published { number, receivers });
         }
     }
 }
 
 impl Node {
+    /// See [`Engine::continue_publications`](crate::interface::Engine::continue_publications).
+    pub(crate) fn continue_publications(&mut self) -> usize {
+        let Node { cx, pubsub, surveys, clients, .. } = self;
+        pubsub.backlog.begin_step();
+        let bytes: usize = pubsub.deliver_due(cx);
+        for (number, answer) in std::mem::take(&mut pubsub.own_answers) {
+            surveys.take_answer(cx, clients, cx.view.me, number, answer);
+        }
+        bytes
+    }
+
     /// Handles a node's request for a lease on its copy of this node's topics.
     pub(crate) fn handle_topics_pull(
         &mut self,
@@ -190,8 +250,11 @@ impl Node {
         let &Publication { sharded, channel, payload } = publication;
         self.cx.stats.published += 1;
         self.pubsub.sharing.published_us = Some(self.cx.view.now.mono_us);
-        let receivers = self.pubsub.deliver(&mut self.cx, publication);
-        let (own, number) = ((Purpose::Publish(publisher), receivers), self.ops.router.number());
+        let number: u64 = self.ops.router.number();
+        let asker: Option<Asker> = publisher.map(|_| Asker { node: self.cx.view.me, number });
+        let receivers: Option<u64> = self.pubsub.deliver_or_hold(&mut self.cx, publication, asker);
+        // Nobody waits for the number of receivers of a script's message.
+        let own = (Purpose::Publish(publisher), if asker.is_some() { receivers } else { Some(0) });
         let expected = |view: &NodeView, node| view.subscribers.count_at(node, publication, view.now.mono_us);
         let message = Message::Publish { number, sharded, channel, payload };
         self.surveys.count_at_nodes(&mut self.cx, number, own, expected, message, out)

@@ -161,18 +161,19 @@ impl Surveys {
     }
 
     /// Sends the message with this `number`, which nodes answer with a count. The reply is made from the sum of their counts and `own_count`. It
-    /// is appended to `out` if no node is awaited.
+    /// is appended to `out` if no node is awaited. Without `own_count`, this node is awaited too, and has no timeout.
     pub(crate) fn count_at_nodes(
         &mut self,
         cx: &mut Context,
         number: u64,
-        (purpose, own_count): (Purpose, u64),
+        (purpose, own_count): (Purpose, Option<u64>),
         expected: impl Fn(&NodeView, NodeId) -> Option<u64>,
         message: Message<'_>,
         out: &mut Vec<u8>,
     ) -> Submitted {
         let (mut survey, asked) = plan_survey(cx, purpose, message.since(), |node| expected(&cx.view, node));
-        survey.count = own_count;
+        survey.count = own_count.unwrap_or(0);
+        survey.awaited.extend(own_count.is_none().then_some(cx.view.me));
         asked.into_iter().for_each(|node| cx.peers.send(node, &message));
         if survey.awaited.is_empty() {
             survey.write_count(out);
@@ -243,7 +244,9 @@ impl Surveys {
         };
         let ended = self.by_number.iter_mut().filter_map(|(&number, survey)| {
             let before: usize = survey.awaited.len();
-            survey.awaited.retain(|node| now_us < survey.deadline_us && may_answer(*node, &survey.purpose));
+            let is_in_time =
+                |node: NodeId| now_us < survey.deadline_us || (node == cx.view.me && survey.query.is_none());
+            survey.awaited.retain(|node| is_in_time(*node) && may_answer(*node, &survey.purpose));
             survey.is_incomplete |= survey.awaited.len() < before;
             survey.awaited.is_empty().then_some(number)
         });
@@ -309,7 +312,11 @@ fn end_survey(cx: &mut Context, clients: &mut Clients, survey: Survey) {
     survey.write_count(&mut reply);
     let Survey { purpose, query, tallies, .. } = survey;
     let request_id: RequestId = match (purpose, query) {
-        (Purpose::Publish(Some(request_id)) | Purpose::Kill(request_id), _) => request_id,
+        // Other replies overtake the queued outputs, but this one has to follow the deliveries of its message.
+        (Purpose::Publish(Some(request_id)), _) => {
+            return cx.queues.emit(Output::Complete(request_id, reply.into()));
+        }
+        (Purpose::Kill(request_id), _) => request_id,
         (Purpose::Client { request_id, proto, then }, Some(query)) => {
             let found_at: Option<NodeId> =
                 tallies.iter().rfind(|(_, tally)| is_positive(tally)).map(|&(node, _)| node);

@@ -2,7 +2,6 @@
 
 use crate::process;
 use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -26,21 +25,13 @@ impl AdminListener {
     pub fn new(listener: TcpListener) -> AdminListener {
         AdminListener { listener, permits: Arc::new(Semaphore::new(process::admin_connections_max())) }
     }
-}
 
-impl axum::serve::Listener for AdminListener {
-    type Io = AdminConnection<TcpStream>;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (AdminConnection<TcpStream>, SocketAddr) {
+    pub async fn accept(&mut self) -> AdminConnection<TcpStream> {
         // The semaphore is never closed, so that acquiring can't fail.
         let permit = self.permits.clone().acquire_owned().await.ok();
-        let (stream, address) = axum::serve::Listener::accept(&mut self.listener).await;
-        (AdminConnection::new(stream, IDLE_TIMEOUT, permit), address)
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
+        // This method waits and tries again after an error.
+        let (stream, _) = axum::serve::Listener::accept(&mut self.listener).await;
+        AdminConnection::new(stream, IDLE_TIMEOUT, permit)
     }
 }
 

@@ -20,6 +20,7 @@ pub use status::{
     SubscriberView, ThreadView, WaitingView,
 };
 
+use crate::scheduler;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
@@ -27,8 +28,9 @@ use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Json, Response};
 use axum::routing::get;
 use connections::AdminListener;
-use std::future::Future;
-use std::io;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
@@ -63,17 +65,16 @@ pub enum AdminRequest {
 /// The channel to the node.
 pub type AdminSource = mpsc::Sender<AdminRequest>;
 
-/// Serves requests until `stop` completes, and then lets the open connections finish.
-///
-/// # Errors
-///
-/// An error while accepting connections, which ends the server.
-pub async fn serve(
-    listener: TcpListener,
-    source: AdminSource,
-    stop: impl Future<Output = ()> + Send + 'static,
-) -> io::Result<()> {
-    axum::serve(AdminListener::new(listener), router(source)).with_graceful_shutdown(stop).await
+/// Accepts connections, and serves each of them in a task of the [`scheduler`]. Never returns.
+pub async fn serve(listener: TcpListener, source: AdminSource) {
+    let (mut listener, service) = (AdminListener::new(listener), TowerToHyperService::new(router(source)));
+    loop {
+        let stream = TokioIo::new(listener.accept().await);
+        let connection = http1::Builder::new().serve_connection(stream, service.clone());
+        scheduler::spawn(async move {
+            let _client_failed = connection.await;
+        });
+    }
 }
 
 fn router(source: AdminSource) -> Router {

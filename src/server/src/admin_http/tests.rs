@@ -13,7 +13,7 @@ async fn start(nodes: usize) -> SocketAddr {
 async fn start_with(source: AdminSource) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    tokio::spawn(serve(listener, source, std::future::pending()));
+    tokio::task::spawn_local(serve(listener, source));
     address
 }
 
@@ -29,7 +29,7 @@ async fn request(address: SocketAddr, method: &str, path: &str) -> (String, Stri
     (head.to_lowercase(), body.to_owned())
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local")]
 async fn json_can_be_read_back() {
     let address = start(3).await;
     let (head, body) = request(address, "GET", "/v1/cluster").await;
@@ -45,7 +45,7 @@ async fn json_can_be_read_back() {
     assert_eq!(table.partitions[0].backups.len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local")]
 async fn health_and_readiness_differ() {
     let (healthy, healing) = (start(3).await, start(5).await);
     assert!(request(healing, "GET", "/healthz").await.0.starts_with("http/1.1 200"));
@@ -57,7 +57,7 @@ async fn health_and_readiness_differ() {
 
 /// A node can be ready while others still rebuild replicas. `?cluster=1` must report that, or a rolling restart would
 /// stop the next node too early.
-#[tokio::test]
+#[tokio::test(flavor = "local")]
 async fn readiness_of_the_cluster_is_asked_for() {
     let (source, mut requests) = mpsc::channel(REQUESTS_MAX);
     // Answer as a node that is ready, in a cluster that is still rebuilding replicas.
@@ -86,14 +86,14 @@ async fn readiness_of_the_cluster_is_asked_for() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local")]
 async fn metrics_are_announced_as_prometheus_text() {
     let (head, body) = request(start(3).await, "GET", "/metrics").await;
     assert!(head.contains("content-type: text/plain; version=0.0.4"), "{head}");
     assert!(body.starts_with("# HELP ringdove_info "), "{body}");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local")]
 async fn only_reads_are_answered_and_all_answers_are_guarded() {
     let address = start(3).await;
     for (method, path, status) in [
@@ -115,7 +115,7 @@ async fn only_reads_are_answered_and_all_answers_are_guarded() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local")]
 async fn an_unresponsive_node_yields_503() {
     // The node is gone.
     let (source, requests) = mpsc::channel(1);
@@ -145,7 +145,7 @@ fn the_page_names_no_other_server() {
 /// Not a test: serves the fake cluster for looking at the page in a browser.
 ///
 /// `RINGDOVE_TEST_NODES=5 RINGDOVE_TEST_SECONDS=60 cargo test -p ringdove-server serve_the_page -- --ignored`
-#[tokio::test]
+#[tokio::test(flavor = "local")]
 #[ignore = "serves a page for people to look at"]
 async fn serve_the_page() {
     let number =
@@ -153,6 +153,6 @@ async fn serve_the_page() {
     let (source, requests) = mpsc::channel(REQUESTS_MAX);
     tokio::spawn(fake::answer(number("RINGDOVE_TEST_NODES", 3) as usize, requests));
     let listener = TcpListener::bind(("127.0.0.1", number("RINGDOVE_TEST_PORT", 9379) as u16)).await.unwrap();
-    let stop = tokio::time::sleep(Duration::from_secs(number("RINGDOVE_TEST_SECONDS", 60)));
-    serve(listener, source, stop).await.unwrap();
+    let duration = Duration::from_secs(number("RINGDOVE_TEST_SECONDS", 60));
+    let _elapsed = tokio::time::timeout(duration, serve(listener, source)).await;
 }

@@ -83,6 +83,7 @@ pub async fn answer(
     let mut timer = tokio::time::interval(RATE_PERIOD);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
+        crate::scheduler::yield_if_due().await;
         tokio::select! {
             _ = timer.tick() => {
                 load.sample(&core);

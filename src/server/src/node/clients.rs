@@ -41,7 +41,7 @@ pub async fn accept(
 ) {
     while let Some((connection, user)) = clients.recv().await {
         let (seat, served, admin) = (core.threads().seat(), core.clone(), admin.clone());
-        core.threads().spawn(seat.thread, move || async move {
+        core.threads().spawn_for_client(seat.thread, move || async move {
             serve(served, limits, admin, connection, user).await;
             drop(seat);
         });
@@ -118,6 +118,7 @@ async fn serve(
             }
             break Ok(());
         }
+        crate::scheduler::yield_if_due().await;
         let has_messages_due = sink.messages().bytes() > 0 && session.takes_messages();
         let patience = session.meter().patience_us().map(|us| tokio::time::sleep(Duration::from_micros(us)));
         let chunk;
@@ -376,6 +377,10 @@ impl ClientHost for Host<'_> {
             reply.extend_from_slice(&text);
         }
         Some(outcome)
+    }
+
+    fn is_turn_over(&self) -> bool {
+        crate::scheduler::is_turn_over()
     }
 
     fn blocks(&self, request: &Request<'_>) -> bool {

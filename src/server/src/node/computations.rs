@@ -18,7 +18,7 @@ impl NodeCore {
     pub(super) fn compute(&self, request: RequestId, work: LongWork) {
         let core = self.clone();
         // The caller may be a thread of an embedding program, which need not have a runtime.
-        self.threads().spawn(ThreadId::LINKS, move || async move {
+        self.threads().spawn_for_client(ThreadId::LINKS, move || async move {
             let _permit = PERMITS.acquire().await;
             // The client may have disconnected while the work was waiting.
             let Some(sink) = core.sink(request.sink) else { return };

@@ -1,27 +1,50 @@
 //! TLS handshakes of Redis clients.
+//!
+//! The answer to a client's hello needs a signature, which takes milliseconds with a large RSA key. The hellos therefore
+//! wait in a queue of their own, where they delay neither the handshakes that have been answered nor other kinds of new
+//! connections.
 
+use super::threads::ThreadId;
 use crate::log_throttle::LogThrottle;
+use rustls::server::Acceptor;
+use socket2::SockRef;
 use std::io::{Error, ErrorKind, Result};
+use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio_rustls::TlsAcceptor;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
 use tokio_rustls::server::TlsStream;
+use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 
-/// Maximum time for a handshake.
+/// The number of hellos that leave the queue at a time, for each thread.
+const ANSWERS_PER_THREAD: usize = 2;
+/// Maximum time for a handshake, without its time in the queue.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Counts the handshakes that fail, and logs the reason once a minute.
-#[derive(Default)]
+/// Performs handshakes. Counts those that fail, and logs the reason once a minute.
 pub struct Handshakes {
+    /// The queue of each thread.
+    queues: Box<[Semaphore]>,
     failed: AtomicU64,
     failed_at_reset: AtomicU64,
     unlogged: LogThrottle,
 }
 
 impl Handshakes {
+    /// The handshakes of a node with this many threads.
+    pub fn new(threads: usize) -> Handshakes {
+        Handshakes {
+            queues: (0..threads).map(|_| Semaphore::new(ANSWERS_PER_THREAD)).collect(),
+            failed: AtomicU64::new(0),
+            failed_at_reset: AtomicU64::new(0),
+            unlogged: LogThrottle::default(),
+        }
+    }
+
     /// Number of failed handshakes since the node started.
     pub fn failed(&self) -> u64 {
         self.failed.load(Relaxed)
@@ -45,10 +68,8 @@ impl Handshakes {
         remote: SocketAddr,
         now_us: impl Fn() -> u64,
     ) -> Option<TlsStream<TcpStream>> {
-        let handshake_result = tokio::time::timeout(TIMEOUT, run_handshake(acceptor, stream)).await;
-        let timed_out =
-            |_| Err(Error::new(ErrorKind::TimedOut, "the client did not complete the handshake in time"));
-        match handshake_result.unwrap_or_else(timed_out) {
+        // The box keeps the state of the handshake out of the task, which lasts as long as the connection.
+        match Box::pin(run_handshake(acceptor, stream, &self.queues[ThreadId::current().0])).await {
             Ok(stream) => stream,
             Err(error) => {
                 self.failed.fetch_add(1, Relaxed);
@@ -68,9 +89,78 @@ impl Handshakes {
 
 /// Performs the TLS handshake. Returns `None` if the client closes the connection without sending anything, as the
 /// health checks of load balancers do.
-async fn run_handshake(acceptor: TlsAcceptor, stream: TcpStream) -> Result<Option<TlsStream<TcpStream>>> {
-    if stream.peek(&mut [0]).await? == 0 {
+async fn run_handshake(
+    acceptor: TlsAcceptor,
+    stream: TcpStream,
+    queue: &Semaphore,
+) -> Result<Option<TlsStream<TcpStream>>> {
+    let timed_out = |_| Error::new(ErrorKind::TimedOut, "the client did not complete the handshake in time");
+    let deadline = Instant::now() + TIMEOUT;
+    if timeout_at(deadline, stream.peek(&mut [0])).await.map_err(timed_out)?? == 0 {
         return Ok(None);
     }
-    acceptor.accept(stream).await.map(Some)
+    let hello = timeout_at(deadline, LazyConfigAcceptor::new(Acceptor::default(), stream))
+        .await
+        .map_err(timed_out)??;
+    let queued_at = Instant::now();
+    let permit = queue.acquire().await;
+    // The other hellos that have arrived line up behind the permit.
+    tokio::task::yield_now().await;
+    // Clients that time out and connect again would otherwise keep the node busy with useless signatures.
+    if matches!(SockRef::from(&hello.io).peek(&mut [MaybeUninit::uninit()]), Ok(0)) {
+        return Err(Error::new(
+            ErrorKind::UnexpectedEof,
+            "the client left before the node answered its hello",
+        ));
+    }
+    let rest = hello.into_stream(acceptor.config().clone());
+    drop(permit);
+    timeout_at(deadline + queued_at.elapsed(), rest).await.map_err(timed_out)?.map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustls::server::{ClientHello, ResolvesServerCert};
+    use rustls::sign::CertifiedKey;
+    use std::sync::Arc;
+
+    /// Counts the hellos that the node begins to answer.
+    #[derive(Debug, Default)]
+    struct Answers(AtomicU64);
+
+    impl ResolvesServerCert for Answers {
+        fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+            self.0.fetch_add(1, Relaxed);
+            None
+        }
+    }
+
+    #[tokio::test]
+    async fn a_queued_hello_does_not_time_out_and_is_answered_unless_its_client_has_left() {
+        for stays in [true, false] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let config = rustls::ClientConfig::builder()
+                .with_root_certificates(rustls::RootCertStore::empty())
+                .with_no_client_auth();
+            let mut tls =
+                rustls::ClientConnection::new(Arc::new(config), "node".try_into().unwrap()).unwrap();
+            tls.write_tls(&mut client).unwrap();
+            let _client = stays.then_some(client);
+            let (stream, _) = listener.accept().await.unwrap();
+            stream.readable().await.unwrap();
+
+            let (answers, queue) = (Arc::<Answers>::default(), Semaphore::new(0));
+            let config =
+                rustls::ServerConfig::builder().with_no_client_auth().with_cert_resolver(answers.clone());
+            let mut handshake = std::pin::pin!(run_handshake(Arc::new(config).into(), stream, &queue));
+            tokio::time::pause();
+            assert!(tokio::time::timeout(3 * TIMEOUT, &mut handshake).await.is_err());
+            tokio::time::resume();
+            queue.add_permits(1);
+            assert_ne!(handshake.await.unwrap_err().kind(), ErrorKind::TimedOut);
+            assert_eq!((answers.0.load(Relaxed), queue.available_permits()), (u64::from(stays), 1));
+        }
+    }
 }

@@ -75,6 +75,7 @@ struct Due<'a> {
     flush: bool,
     chunks: bool,
     scripts: bool,
+    publications: bool,
     tick: bool,
     saving: bool,
     /// Whether the holder has queued frames of the journal.
@@ -99,6 +100,7 @@ impl NodeCore {
             flush: false,
             chunks: false,
             scripts: false,
+            publications: false,
             tick: false,
             saving: false,
             writes: false,
@@ -144,6 +146,7 @@ impl NodeGuard<'_> {
         due.flush = self.purpose != Purpose::Upkeep && (engine.wants_flush() || !deferred.is_empty());
         due.chunks = engine.has_chunk_due(self.now);
         due.scripts = engine.has_script_due();
+        due.publications = engine.has_publications_due();
         if engine.next_wake_us() < *tick_at_us {
             (due.tick, *tick_at_us) = (true, 0);
         }
@@ -199,6 +202,7 @@ impl Drop for Due<'_> {
             (self.flush, &shared.flush.0),
             (self.chunks, &shared.chunks),
             (self.scripts, &shared.scripts),
+            (self.publications, &shared.publications),
             (self.tick, &shared.tick),
             (self.saving, &shared.saving),
         ] {

@@ -17,6 +17,7 @@
 //! - [`clients`]: connections of QUIC clients. It uses [`leave_waiter`] to report that the node has left the cluster, and
 //!   `offline` to report partitions that stay offline. `client_stream` bounds the memory of their streams.
 //! - [`reply_queue`]: queues replies and messages until a connection takes them.
+//! - `publications`: paces the delivery of messages that have many subscribers.
 //! - `surveys`: waits for the answers of other members, also for those of level 4.
 //! - `direct`: runs the calls of an embedding program on the caller's thread.
 //! - [`maps`]: creates named maps.
@@ -26,8 +27,8 @@
 //! - `reclamation`: frees the memory of deleted data.
 //!
 //! Task order provides batching. The first connection that gives the engine input wakes the flusher (the task that
-//! sends the engine's output), but the flusher only runs after the other ready connections of its thread, and then sends all their
-//! output at once.
+//! sends the engine's output), but the flusher only runs after the other ready connections of its thread
+//! ([`scheduler::end_of_batch`]), and then sends all their output at once.
 
 pub mod access;
 pub mod admin;
@@ -52,6 +53,7 @@ mod offline;
 mod parameters;
 mod password;
 pub mod persistence;
+mod publications;
 pub mod raft_tasks;
 mod reclamation;
 pub mod reply_queue;
@@ -71,6 +73,7 @@ use crate::journal::WriteQueue;
 use crate::journal::replay_progress::ReplayProgress;
 use crate::quic::Mesh;
 use crate::raft::Loaded;
+use crate::scheduler;
 use crate::turn::Turn;
 use budget::Budget;
 use lock::{Locked, Purpose};
@@ -138,6 +141,7 @@ struct Shared {
     /// Notified when a snapshot chunk is due to be sent.
     chunks: Wake,
     scripts: Wake,
+    publications: Wake,
     /// Notified when an input has brought the next tick forward.
     tick: Wake,
     sinks: Padded<Mutex<BTreeMap<u64, Arc<dyn ReplySink>>>>,
@@ -217,6 +221,7 @@ impl NodeCore {
             flush: Padded::default(),
             chunks: Wake::default(),
             scripts: Wake::default(),
+            publications: Wake::default(),
             tick: Wake::default(),
             sinks: Padded::default(),
             next_sink: AtomicU64::new(ConnectionId::first_of(engine.me()).0),
@@ -347,7 +352,7 @@ impl NodeCore {
         let (mut replies, mut outputs) = (VecDeque::new(), Vec::new());
         loop {
             self.0.flush.0.notified().await;
-
+            scheduler::end_of_batch().await;
             self.flush(&mesh, &mut replies, &mut outputs).await;
             replies.shrink_to(OUTPUTS_RETAINED_MAX);
             outputs.shrink_to(OUTPUTS_RETAINED_MAX);

@@ -32,6 +32,8 @@ use crate::handoff::{Cached, Published, Wake};
 use crate::log_throttle::LogThrottle;
 use crate::process;
 use crate::quic::Mesh;
+use crate::scheduler::{self, Priority};
+use futures_util::future::LocalBoxFuture;
 use host::RespHost;
 use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
@@ -56,8 +58,8 @@ use tokio_rustls::TlsAcceptor;
 const SPARE_INPUT_BYTES_MAX: usize = 64 << 10;
 const SPARE_OUTPUT_BYTES_MAX: usize = 1 << 20;
 
-/// Work that needs the state of one thread.
-type Order = Box<dyn FnOnce(&Rc<RespThread>) + Send>;
+/// A task that needs the state of one thread.
+type Order = (Priority, Box<dyn FnOnce(Rc<RespThread>) -> LocalBoxFuture<'static, ()> + Send>);
 
 /// The state that all RESP connections of a node share. The holder of one of its locks never waits for the engine.
 pub struct RespServer {
@@ -174,7 +176,7 @@ impl RespServer {
             announces_replicas: config.announce_replicas,
             splits_transactions: AtomicBool::new(config.split_transactions),
             tls: Mutex::default(),
-            handshakes: Handshakes::default(),
+            handshakes: Handshakes::new(orders.len()),
             local,
             sinks: Mutex::default(),
             sink_closed: Wake::default(),
@@ -221,7 +223,17 @@ impl RespServer {
 
     /// Runs `order` on a thread, between the turns of its connections.
     fn order(&self, thread: ThreadId, order: impl FnOnce(&Rc<RespThread>) + Send + 'static) {
-        let _stopped = self.orders[thread.0].send(Box::new(order));
+        self.spawn(thread, Priority::Established, |thread| async move { order(&thread) });
+    }
+
+    /// Calls `start` on a thread, and gives the future that it returns to that thread's scheduler.
+    fn spawn<F: Future<Output = ()> + 'static>(
+        &self,
+        thread: ThreadId,
+        priority: Priority,
+        start: impl FnOnce(Rc<RespThread>) -> F + Send + 'static,
+    ) {
+        let _stopped = self.orders[thread.0].send((priority, Box::new(|thread| Box::pin(start(thread)))));
     }
 
     /// Runs `ask` on every thread, and returns the results.
@@ -274,10 +286,8 @@ impl RespThread {
     }
 
     async fn follow_orders(self: Rc<Self>, mut queue: mpsc::UnboundedReceiver<Order>) {
-        while let Some(order) = queue.recv().await {
-            // Each order is a task of its own, so that a panic ends only that order.
-            let thread = self.clone();
-            tokio::task::spawn_local(async move { order(&thread) });
+        while let Some((priority, start)) = queue.recv().await {
+            scheduler::spawn_as(priority, start(self.clone()));
         }
     }
 

@@ -12,8 +12,10 @@ use crate::admin_http;
 use crate::clock::Clock;
 use crate::config::{CredentialsError, NodeConfig, UnixSocketConfig};
 use crate::journal::{Directory, DirectoryError};
+use crate::process::LISTEN_BACKLOG;
 use crate::quic::{Links, LocalFuture, Mesh, MeshConfig, Rejection};
 use crate::raft::{self, LogConfig, RaftLog};
+use crate::scheduler::{self, Priority};
 use crate::test_hooks::{self, LEVEL_AFTER_MS};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -41,7 +43,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -167,8 +169,8 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         .await
         .map_err(|error| StartError::Log(error.to_string()))?;
 
-    let resp_listener = bind("RESP", config.resp).await?;
-    let admin_listener = bind("admin", config.admin).await?;
+    let resp_listener = bind("RESP", config.resp)?;
+    let admin_listener = bind("admin", config.admin)?;
     let unix_socket = config.unix_socket.as_ref().map(bind_unix).transpose()?;
     let advertised = match &config.advertise {
         Some(host) => Some(advertise::resolve(host, config.quic).await?),
@@ -243,6 +245,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         tokio::task::spawn_local(core.clone().run_chunks()),
         tokio::task::spawn_local(core.clone().run_rests()),
         tokio::task::spawn_local(core.clone().run_scripts()),
+        tokio::task::spawn_local(core.clone().run_publications()),
         tokio::task::spawn_local(raft_tasks::run(core.clone(), log.clone(), orders.log)),
         tokio::task::spawn_local(raft_tasks::watch(core.clone(), log.clone())),
         tokio::task::spawn_local(raft_tasks::send_rpcs(core.clone(), mesh.clone(), requests)),
@@ -252,23 +255,27 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
     tasks.push(tokio::task::spawn_local(certificates.clone().run()));
     tasks.push(tokio::task::spawn_local(front.clone().watch_users()));
     tasks.push(tokio::task::spawn_local(front.clone().answer_queries(orders.queries)));
-    let mut accepting = vec![tokio::task::spawn_local(front.clone().accept(resp_listener))];
-    accepting.extend(unix_socket.map(|socket| tokio::task::spawn_local(front.clone().accept_unix(socket))));
+    let mut accepting = vec![spawn_for_clients(Priority::Connecting, front.clone().accept(resp_listener))];
+    accepting.extend(
+        unix_socket.map(|socket| spawn_for_clients(Priority::Connecting, front.clone().accept_unix(socket))),
+    );
     let (admin_source, admin_requests) = mpsc::channel(64);
-    tasks.push(tokio::task::spawn_local(admin::answer(
-        core.clone(),
-        certificates.clone(),
-        front.clone(),
-        mesh.clone(),
-        config.cluster,
-        admin_requests,
-    )));
-    let http_source = admin_source.clone();
-    tasks.push(tokio::task::spawn_local(async move {
-        if let Err(error) = admin_http::serve(admin_listener, http_source, std::future::pending()).await {
-            tracing::error!(%error, "the admin server stopped: restart the node to get metrics and health checks back");
-        }
-    }));
+    tasks.push(spawn_for_clients(
+        Priority::Established,
+        admin::answer(
+            core.clone(),
+            certificates.clone(),
+            front.clone(),
+            mesh.clone(),
+            config.cluster,
+            admin_requests,
+        ),
+    ));
+    // A health check opens a new connection, and must not wait for the handshakes of other clients.
+    tasks.push(spawn_for_clients(
+        Priority::Established,
+        admin_http::serve(admin_listener, admin_source.clone()),
+    ));
     let session_limits = SessionLimits {
         frame_bytes_max: frame::frame_bytes_max(config.limits.value_bytes_max),
         ..SessionLimits::default()
@@ -315,8 +322,19 @@ async fn begin(core: NodeCore, mesh: Mesh, config: NodeConfig, directory: Option
     seeds::follow(core, mesh, config).await;
 }
 
-async fn bind(what: &'static str, addr: SocketAddr) -> Result<TcpListener, StartError> {
-    TcpListener::bind(addr).await.map_err(|error| StartError::Bind { what, addr, error })
+/// Starts a task in the scheduler. Aborting the returned task ends it.
+fn spawn_for_clients(priority: Priority, task: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
+    tokio::task::spawn_local(scheduler::run(priority, Box::pin(task)))
+}
+
+fn bind(what: &'static str, addr: SocketAddr) -> Result<TcpListener, StartError> {
+    let listen = || {
+        let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(addr)?;
+        socket.listen(LISTEN_BACKLOG.cast_unsigned())
+    };
+    listen().map_err(|error| StartError::Bind { what, addr, error })
 }
 
 fn bind_unix(UnixSocketConfig { path, mode }: &UnixSocketConfig) -> Result<UnixSocket, DirectoryError> {

@@ -1,6 +1,7 @@
 //! The threads that serve clients. Thread 0 is the links thread, on which the node was started. Each further thread runs
 //! a `LocalRuntime` of its own. A connection stays on the thread that it was given to.
 
+use crate::scheduler;
 use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
@@ -104,6 +105,16 @@ impl Threads {
         start: impl FnOnce() -> F + Send + 'static,
     ) {
         let task = move || drop(tokio::task::spawn_local(async move { start().await }));
+        let _stopped = self.0[thread.0].tasks.send(Box::new(task));
+    }
+
+    /// Like [`Threads::spawn`], for a task that works for a client and therefore runs in the [`scheduler`].
+    pub fn spawn_for_client<F: Future<Output = ()> + 'static>(
+        &self,
+        thread: ThreadId,
+        start: impl FnOnce() -> F + Send + 'static,
+    ) {
+        let task = move || scheduler::spawn(async move { start().await });
         let _stopped = self.0[thread.0].tasks.send(Box::new(task));
     }
 

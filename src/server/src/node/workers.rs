@@ -8,6 +8,7 @@ use super::NodeCore;
 
 use super::threads::ThreadId;
 use crate::handoff::{Padded, Slots, Wake};
+use crate::scheduler;
 use crate::turn::Turn;
 use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
@@ -106,6 +107,7 @@ impl NodeCore {
         let (mut replies, mut turn) = (VecDeque::<(RequestId, ReplyBytes)>::new(), Turn::default());
         loop {
             worker.wake.notified().await;
+            scheduler::end_of_batch().await;
             turn.step(|| {
                 let mut wants_flush: bool = false;
                 for id in LaneSet(worker.lanes.swap(0, AcqRel)) {

@@ -1,8 +1,10 @@
 //! Accepts incoming connections of peers and clients, and refuses unauthenticated ones.
 
 use super::admission::{Dialler, Verdict};
+use super::drivers::Driver;
 use super::mesh::{Rejection, Shared};
 use super::refusals::RefusalKind;
+use crate::scheduler::{self, Priority};
 use quinn::{Connection, Incoming, VarInt};
 use ringdove_client::pki::Role;
 use ringdove_client::quic::dialer::ClientConnection;
@@ -18,10 +20,15 @@ const WRONG_LOGIN: &str = "no enabled user has this name and this password";
 /// Accepts until the endpoint closes.
 pub(super) async fn run(shared: Rc<Shared>) {
     while let Some(incoming) = shared.endpoint.accept().await {
-        let Some(incoming) = admit(&shared, incoming) else {
+        let is_known: bool = shared.maintains_at(incoming.remote_address());
+        let Some(incoming) = admit(&shared, incoming, is_known) else {
             continue;
         };
-        spawn_local(accept(shared.clone(), incoming));
+        let handshake = Box::pin(accept(shared.clone(), incoming, is_known));
+        match is_known {
+            true => drop(spawn_local(handshake)),
+            false => drop(scheduler::spawn_as(Priority::Connecting, handshake)),
+        }
     }
     if !shared.is_closed() {
         tracing::error!("QUIC socket failed: nodes and QUIC clients can't connect; restart this node");
@@ -29,10 +36,9 @@ pub(super) async fn run(shared: Rc<Shared>) {
 }
 
 /// Decides whether to begin the handshake.
-fn admit(shared: &Shared, incoming: Incoming) -> Option<Incoming> {
+fn admit(shared: &Shared, incoming: Incoming, is_known: bool) -> Option<Incoming> {
     let addr = incoming.remote_address();
-    let dialler =
-        Dialler { is_validated: incoming.remote_address_validated(), known: shared.maintains_at(addr) };
+    let dialler = Dialler { is_validated: incoming.remote_address_validated(), known: is_known };
     let now_us = shared.now_us();
     match shared.admission.borrow_mut().admit(now_us, shared.handshakes.get(), dialler) {
         Verdict::Accept => Some(incoming),
@@ -49,7 +55,7 @@ fn admit(shared: &Shared, incoming: Incoming) -> Option<Incoming> {
     }
 }
 
-async fn accept(shared: Rc<Shared>, incoming: Incoming) {
+async fn accept(shared: Rc<Shared>, incoming: Incoming, is_known: bool) {
     let (addr, began_us) = (incoming.remote_address(), shared.now_us());
     let opened = {
         let _in_progress = Counted::one_of(&shared.handshakes);
@@ -68,7 +74,7 @@ async fn accept(shared: Rc<Shared>, incoming: Incoming) {
         };
         let mut handshake = std::pin::pin!(tokio::time::timeout(
             shared.config.dial_timeout,
-            run_handshake(&shared, incoming)
+            run_handshake(&shared, incoming, is_known)
         ));
         // A dialler that does not hear the answers must not keep the others out.
         let result = match tokio::time::timeout(shared.config.dial_timeout / 2, &mut handshake).await {
@@ -110,8 +116,9 @@ async fn accept(shared: Rc<Shared>, incoming: Incoming) {
 
 /// Performs the handshake, up to reading and checking the hello message with which the connecting side introduces
 /// itself.
-async fn run_handshake(shared: &Shared, incoming: Incoming) -> Result<Opened, DownReason> {
-    let connection = incoming.accept()?.await?;
+async fn run_handshake(shared: &Shared, incoming: Incoming, is_known: bool) -> Result<Opened, DownReason> {
+    let (connecting, driver) = Driver::accept(incoming, is_known)?;
+    let connection = connecting.await?;
     let Some(opened) = handshake::read_dialler(&connection).await else {
         return Err(if connection.peer_identity().is_none() {
             DownReason::Untrusted
@@ -137,6 +144,7 @@ async fn run_handshake(shared: &Shared, incoming: Incoming) -> Result<Opened, Do
         handshake::close(&connection, CloseCode::OtherCluster, &reason);
         return Err(DownReason::Failed(reason));
     }
+    driver.assign(opened.hello.role);
     Ok(opened)
 }
 

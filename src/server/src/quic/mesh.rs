@@ -247,7 +247,7 @@ impl Mesh {
             transport::endpoint_config(&config.trust, advertise),
             Some(server),
             socket,
-            Arc::new(quinn::TokioRuntime),
+            Arc::new(super::drivers::MeshRuntime),
         )?;
         let shared = Rc::new(Shared {
             config,

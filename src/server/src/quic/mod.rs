@@ -15,6 +15,7 @@
 mod accept;
 mod admission;
 mod counters;
+mod drivers;
 mod link;
 mod liveness;
 mod maintain;

@@ -718,6 +718,17 @@ fn a_client_talks_on_the_stream_of_its_hello() {
 }
 
 #[test]
+fn only_the_drivers_of_clients_stay_in_the_scheduler() {
+    run(async {
+        let (a, _b) = linked().await;
+        assert_eq!(crate::scheduler::task_count(), 0);
+        let dialer = ClientDialer::bind(&trust("one secret of the test"), 42, "cli").unwrap();
+        let _client = dialer.connect(a.addr).await.unwrap();
+        assert_eq!(crate::scheduler::task_count(), 2, "the driver, and the task that counts the connection");
+    });
+}
+
+#[test]
 fn a_client_decides_how_long_a_silent_connection_is_kept() {
     run(async {
         let a = TestNode::with(A, |config| config.silence_max = Duration::from_millis(100));

@@ -1,5 +1,5 @@
 //! The part of the simulated driver that times scripts. Nodes run the real interpreter, and the seed decides where their
-//! scripts pause and for how long.
+//! scripts pause and for how long. A backlog of published messages continues in the same turns.
 
 use super::{Cluster, Event};
 use ringdove_core::ids::NodeId;
@@ -31,7 +31,8 @@ impl Cluster {
     /// Schedules a turn if a node's scripts need one and none is scheduled.
     pub(super) fn schedule_scripts(&mut self, node: NodeId) {
         let Some(sim) = self.nodes.get_mut(&node) else { return };
-        if sim.engine.has_script_due() && !std::mem::replace(&mut sim.has_script_turn, true) {
+        let is_due: bool = sim.engine.has_script_due() || sim.engine.has_publications_due();
+        if is_due && !std::mem::replace(&mut sim.has_script_turn, true) {
             let delay_us_max = if self.random.per_million(100_000) { SLOW_TURN_US } else { TURN_US };
             let delay_us = self.random.between(1, delay_us_max);
             self.after(delay_us, Event::ScriptTurn(node));
@@ -42,6 +43,11 @@ impl Cluster {
         if let Some(sim) = self.nodes.get_mut(&node) {
             sim.has_script_turn = false;
         }
-        self.input(node, |engine, now| engine.run_scripts(now));
+        self.input(node, |engine, now| {
+            if engine.has_publications_due() {
+                engine.continue_publications(now);
+            }
+            engine.run_scripts(now)
+        });
     }
 }

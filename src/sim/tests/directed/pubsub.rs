@@ -6,6 +6,7 @@ use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{Kind, NAME_BYTES_MAX, Publication};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::interface::Engine;
 use ringdove_engine::message::{self, Message};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
@@ -103,6 +104,66 @@ impl Channel {
 fn count(reply: &[u8]) -> u64 {
     let text = String::from_utf8_lossy(reply);
     text.trim_end().strip_prefix(':').and_then(|count| count.parse().ok()).unwrap_or_else(|| panic!("{text}"))
+}
+
+/// Two nodes, of which the first has 1,000 further subscribers.
+fn crowded_channel(seed: u64) -> (Channel, Vec<NodeId>) {
+    let (mut cluster, nodes) = formed(seed, SETTINGS, 2);
+    cluster.input(nodes[0], |engine, _| {
+        (100..1_100).for_each(|sink| engine.registry_mut().subscribe(sink, Kind::Channel, b"channel"));
+    });
+    (Channel::open(cluster, &nodes), nodes)
+}
+
+#[test]
+fn a_burst_reaches_many_subscribers_in_steps_and_before_its_replies() {
+    for seed in seeds_at_least(1, 0..5) {
+        let (mut channel, nodes) = crowded_channel(seed);
+        for &node in nodes.iter().cycle().take(60) {
+            assert_eq!(channel.publish_next(node), None);
+        }
+        let (mut counts, mut delivered) = (Vec::new(), 0);
+        while !channel.asked.is_empty() {
+            counts.extend(channel.pass(10));
+            let from = |&publisher| channel.received.get(&(nodes[0], 100, publisher)).map_or(0, Vec::len);
+            let before: usize = std::mem::replace(&mut delivered, nodes.iter().map(from).sum());
+            assert!(delivered - before <= 15 && counts.len() <= delivered, "{before}, then {delivered}");
+        }
+        assert_eq!(counts, [1_004; 60]);
+        assert_eq!(channel.received.values().map(Vec::len).sum::<usize>(), 60 * 1_004);
+    }
+}
+
+#[test]
+fn a_full_backlog_delivers_its_oldest_messages_at_once() {
+    let (Channel { mut cluster, .. }, nodes) = crowded_channel(0);
+    cluster.input(nodes[1], |engine, _| {
+        SUBSCRIBERS.into_iter().for_each(|sink| engine.registry_mut().close(sink))
+    });
+    let publish = |engine: &mut Engine, now, number: u64, bytes: usize| {
+        let publication =
+            Publication { sharded: false, channel: b"channel", payload: &vec![number as u8; bytes] };
+        engine.publish(now, RequestId { sink: 1, number }, &publication, &mut Vec::new());
+    };
+    // The first node learns that the second one needs no messages.
+    cluster.input(nodes[0], |engine, now| publish(engine, now, 0, 1));
+    cluster.run(SECOND_US / 5);
+    let received = |cluster: &Cluster| -> Vec<u8> {
+        cluster
+            .messages
+            .iter()
+            .filter(|(_, sink, _)| *sink == 100)
+            .map(|(.., message)| message.payload[0])
+            .collect()
+    };
+    let delivered = cluster.input(nodes[0], |engine, now| {
+        (1..10).for_each(|number| publish(engine, now, number, 6 << 20));
+        engine.view().stats().delivered
+    });
+    assert_eq!(delivered, 5 * 1_002, "the backlog has room for five of the messages");
+    cluster.run(SECOND_US);
+    assert_eq!(received(&cluster), Vec::from_iter(0..10));
+    assert!((2..10).all(|number| reply(&mut cluster, number).is_some_and(|reply| count(&reply) == 1_002)));
 }
 
 #[test]

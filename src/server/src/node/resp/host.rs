@@ -7,6 +7,7 @@ use crate::config::{Password, ServerMode};
 use crate::handoff::Cached;
 use crate::node::access::Access;
 use crate::node::{ReplySink, data_directory, maps, parameters, raft_tasks};
+use crate::scheduler;
 use ringdove_client::error::Error;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::acl::User;
@@ -315,7 +316,7 @@ impl RespHost<'_> {
         work: impl Future<Output = Result<(), Error>> + 'static,
     ) {
         let Some(sink) = self.own_sink() else { return };
-        tokio::task::spawn_local(async move {
+        scheduler::spawn(async move {
             let reply = match work.await {
                 Ok(()) => "+OK\r\n".to_owned(),
                 Err(Error::MapRefused(reason)) => format!("-INVALIDARGUMENT invalid argument: {reason}\r\n"),
@@ -449,7 +450,7 @@ impl Host for RespHost<'_> {
 
     fn sleep(&mut self, request_id: OpId, us: u64) {
         let Some(sink) = self.own_sink() else { return };
-        tokio::task::spawn_local(async move {
+        scheduler::spawn(async move {
             match us {
                 // Yield instead of sleeping, because a timer takes at least a millisecond.
                 0 => tokio::task::yield_now().await,
@@ -461,7 +462,7 @@ impl Host for RespHost<'_> {
 
     fn perform(&mut self, request_id: OpId, task: NodeTask) {
         let Some(client) = self.thread.clients.borrow().get(&self.access.sink()).cloned() else { return };
-        tokio::task::spawn_local(tasks::submit(self.thread.server.clone(), client, request_id, task));
+        scheduler::spawn(tasks::submit(self.thread.server.clone(), client, request_id, task));
     }
 
     fn stall_next_job(&mut self, us: u64) {
@@ -471,7 +472,7 @@ impl Host for RespHost<'_> {
     fn await_agreement(&mut self, request_id: OpId) {
         let Some(sink) = self.own_sink() else { return };
         let core = self.front.core.clone();
-        tokio::task::spawn_local(async move {
+        scheduler::spawn(async move {
             let reply = raft_tasks::confirm_notifications(&core).await;
             sink.complete(request_id.0, ReplyBytes::from_slice(reply.as_bytes()));
         });
@@ -480,7 +481,7 @@ impl Host for RespHost<'_> {
     fn swap(&mut self, request_id: OpId, databases: [u8; 2]) {
         let Some(sink) = self.own_sink() else { return };
         let core = self.front.core.clone();
-        tokio::task::spawn_local(async move {
+        scheduler::spawn(async move {
             let reply = raft_tasks::swap(&core, databases).await;
             sink.complete(request_id.0, ReplyBytes::from_slice(reply.as_bytes()));
         });

@@ -4,6 +4,7 @@ use super::unix_socket::UnixSocket;
 use super::{RespServer, RespThread};
 use crate::node::threads::Seat;
 use crate::process;
+use crate::scheduler::{self, Priority};
 use socket2::{SockRef, TcpKeepalive};
 use std::io::{ErrorKind, Result};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -25,10 +26,11 @@ impl RespServer {
                 && let Some(permit) = self.admit(&stream)
                 && let Ok(stream) = stream.into_std()
             {
-                self.order(permit.seat.thread, move |thread| {
-                    tokio::task::spawn_local(thread.clone().serve_tcp(stream, remote, permit));
+                self.spawn(permit.seat.thread, Priority::Connecting, move |thread| {
+                    thread.serve_tcp(stream, remote, permit)
                 });
             }
+            scheduler::yield_if_due().await;
         }
     }
 
@@ -39,10 +41,11 @@ impl RespServer {
                 && let Some(permit) = self.admit(&stream)
                 && let Ok(stream) = stream.into_std()
             {
-                self.order(permit.seat.thread, move |thread| {
-                    tokio::task::spawn_local(thread.clone().serve_unix(stream, permit));
+                self.spawn(permit.seat.thread, Priority::Connecting, move |thread| {
+                    thread.serve_unix(stream, permit)
                 });
             }
+            scheduler::yield_if_due().await;
         }
     }
 
@@ -111,12 +114,14 @@ impl RespThread {
         match tls {
             None => {
                 let (read, write) = stream.split();
+                scheduler::establish();
                 self.serve(read, write, remote).await;
             }
             Some(acceptor) => {
                 let now_us = || self.server.core.now().mono_us;
                 if let Some(stream) = self.server.handshakes.accept(acceptor, stream, remote, now_us).await {
                     let (read, write) = tokio::io::split(stream);
+                    scheduler::establish();
                     self.serve(read, write, remote).await;
                 }
             }
@@ -126,6 +131,7 @@ impl RespThread {
     async fn serve_unix(self: Rc<Self>, stream: std::os::unix::net::UnixStream, _permit: ConnectionPermit) {
         let Ok(mut stream) = UnixStream::from_std(stream) else { return };
         let (read, write) = stream.split();
+        scheduler::establish();
         self.serve(read, write, UNIX_CLIENT).await;
     }
 }

@@ -6,6 +6,7 @@ use super::sink::{Client, RespSink};
 use crate::node::threads::ThreadId;
 use crate::node::{NodeCore, ReplySink};
 use crate::quic::Mesh;
+use crate::scheduler;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::ids::NodeId;
 use ringdove_engine::node::{Durability, Inquiry};
@@ -14,6 +15,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// How often a task checks whether the earlier commands of its connection have replied.
 const ORDER_CHECK_PERIOD: Duration = Duration::from_millis(1);
@@ -31,7 +33,7 @@ pub(super) async fn submit(server: Arc<RespServer>, client: Rc<Client>, op_id: O
     let sink = client.sink.clone();
     server.order(ThreadId::LINKS, move |thread| {
         let tasks = thread.tasks.clone().expect("the links thread performs the tasks");
-        tokio::task::spawn_local(tasks.perform(sink, op_id, task));
+        scheduler::spawn(tasks.perform(sink, op_id, task));
     });
 }
 
@@ -74,8 +76,8 @@ impl Tasks {
             NodeTask::WaitForDisks { timeout_ms, .. } => {
                 let timeout = if timeout_ms == 0 { Duration::MAX } else { Duration::from_millis(timeout_ms) };
                 // Other clients may share the inquiry, so it continues after the timeout.
-                let inquiry =
-                    tokio::task::spawn_local(async move { core.inquire(Inquiry::SyncJournals).await });
+                let (found, inquiry) = oneshot::channel();
+                scheduler::spawn(async move { drop(found.send(core.inquire(Inquiry::SyncJournals).await)) });
                 let result = tokio::time::timeout(timeout, inquiry).await.ok().and_then(Result::ok);
                 let Durability { on_primaries, replicas, .. } = result.unwrap_or_default().durability;
                 format!("*2\r\n:{}\r\n:{replicas}\r\n", u8::from(on_primaries)).into()

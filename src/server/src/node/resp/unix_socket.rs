@@ -1,13 +1,12 @@
 //! The file of the Unix socket for Redis clients: its creation, its permissions and its removal.
 
+use crate::process::LISTEN_BACKLOG;
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::fs::{self, Metadata, Permissions};
 use std::io::{Error, ErrorKind, Result};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use tokio::net::UnixListener;
-
-const BACKLOG: i32 = 1_024;
 
 /// A listening Unix socket. Dropping it removes its file.
 pub struct UnixSocket {
@@ -38,7 +37,7 @@ impl UnixSocket {
         let file = SocketFile { path: path.to_owned(), identity: identity(&fs::symlink_metadata(path)?) };
         // No client can connect before `listen`, so none gets in under the permissions that the umask gave the file.
         fs::set_permissions(path, Permissions::from_mode(mode))?;
-        socket.listen(BACKLOG)?;
+        socket.listen(LISTEN_BACKLOG)?;
         Ok(UnixSocket { listener: UnixListener::from_std(socket.into())?, _file: file })
     }
 }
