@@ -3,6 +3,7 @@
 //! Returning memory takes 0.2 s per GB. By default, mimalloc waits a second and then does this work on the next thread
 //! that frees anything. That stalled the node's thread for 12 to 32 ms per second while a large collection shrank.
 
+use ringdove_server::node::reclamation::set_returning_thread;
 use std::time::Duration;
 
 #[global_allocator]
@@ -11,6 +12,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Shorter than mimalloc's own delay, so that the background thread does the work before any other thread would.
 const RETURN_PERIOD: Duration = Duration::from_millis(600);
 
+/// A thread that frees an allocation takes over its page only while it owns at most this many pages of that size class.
+/// Only the owner of a page can reuse or release it, so the pages of other threads would withstand defragmentation.
+const OWNED_PAGES_MAX: std::ffi::c_long = 1;
+
 /// Returns all free memory to the system.
 fn return_free_memory() {
     // `collect` does nothing on a thread that has never allocated.
@@ -18,15 +23,19 @@ fn return_free_memory() {
     mimalloc::collect(true);
 }
 
-/// Starts the background thread. If it cannot be started, mimalloc returns memory by itself.
+/// Starts the background thread, which also runs after each pass of defragmentation. If the thread cannot be started,
+/// mimalloc returns memory by itself.
 pub fn start_returning_memory() {
+    mimalloc::option_set(mimalloc::sys::mi_option_page_max_reclaim, OWNED_PAGES_MAX);
     let run = || {
         loop {
-            std::thread::sleep(RETURN_PERIOD);
+            std::thread::park_timeout(RETURN_PERIOD);
             return_free_memory();
         }
     };
-    let _refused = std::thread::Builder::new().name("memory".to_owned()).spawn(run);
+    if let Ok(handle) = std::thread::Builder::new().name("memory".to_owned()).spawn(run) {
+        set_returning_thread(handle.thread().clone());
+    }
 }
 
 #[cfg(test)]

@@ -33,6 +33,7 @@ mod exporting;
 mod failover;
 mod few_files;
 mod forming;
+mod fragmentation;
 mod full_disks;
 mod goodbyes;
 mod importing;

@@ -62,6 +62,8 @@ pub struct EngineConfig {
     pub waiting_max: usize,
     /// Maximum number of expired entries that one sweep deletes, summed over all partitions that it visits.
     pub sweep_budget: usize,
+    /// If set, the defragmenter moves all data this often, even if no memory is wasted. The simulator tests the moves that way.
+    pub move_period_us: Option<u64>,
     /// Whether the node's data is kept in a [journal](crate::journal).
     pub keeps_journal: bool,
     /// Whether this node answers its clients' reads from the replicas of which it is a follower.
@@ -132,6 +134,7 @@ impl Default for EngineConfig {
             digest_period_us: 30_000_000,
             waiting_max: 2_000_000,
             sweep_budget: 5_000,
+            move_period_us: None,
             keeps_journal: false,
             reads_replicas: true,
             journal_frame_bytes_max: FRAME_BYTES_MAX,

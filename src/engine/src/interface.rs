@@ -60,7 +60,7 @@ mod waiting;
 
 use crate::config::EngineConfig;
 use crate::context::{LaneState, NodeView};
-use crate::lane::{Lane, LaneId, LaneInput, Lanes};
+use crate::lane::{Defragmentation, Lane, LaneId, LaneInput, Lanes};
 use crate::membership::MembershipConfig;
 use crate::node::{Context, Node, Output};
 use crate::partition::Partition;
@@ -102,6 +102,7 @@ pub struct Engine {
     node: Node,
     /// The partitions and their data.
     lanes: Lanes,
+    defragmentation: Defragmentation,
     /// The partition table that some lanes don't have yet.
     installation: Option<Installation>,
     /// When the next tick is due.
@@ -175,6 +176,7 @@ impl Engine {
     pub fn new(member: Member, config: EngineConfig, membership: MembershipConfig, entropy: u64) -> Engine {
         Engine {
             lanes: Lanes::new(member.node, config, entropy),
+            defragmentation: Defragmentation::default(),
             node: Node::new(member, config, membership, entropy),
             installation: None,
             schedule: TickSchedule::default(),
@@ -458,10 +460,21 @@ impl Engine {
         self.node.ops.unblock(&mut self.node.cx, &gone);
     }
 
-    /// Frees a small part of the memory of deleted collections, deleted elements and discarded replicas. Returns false
-    /// if there was nothing to free.
+    /// Frees a small part of the memory of deleted collections, deleted elements and discarded replicas, and runs a step
+    /// of defragmentation. Returns false if there was nothing to do.
     pub fn free_some(&mut self) -> bool {
-        self.lanes.lanes_mut().any(|lane| lane.free_some())
+        let has_freed: bool = self.lanes.lanes_mut().any(|lane| lane.free_some());
+        self.defragment() || has_freed
+    }
+
+    fn defragment(&mut self) -> bool {
+        let bytes_max: u64 = self.config().bytes_max;
+        self.defragmentation.step(&mut self.lanes, bytes_max, self.journal_state.replay.as_deref_mut())
+    }
+
+    /// The progress of defragmentation.
+    pub fn defragmentation(&self) -> &Defragmentation {
+        &self.defragmentation
     }
 
     /// Whether [`Engine::send_chunk`] has anything to do.

@@ -226,6 +226,8 @@ impl Run {
         if shares_lanes && lanes.per_million(600_000) {
             terms.engine.inbox_records_min = Some(lanes.below(3) as usize);
         }
+        let mut moves = Random::new(scenario.seed ^ 0xDE_F4);
+        terms.engine.move_period_us = moves.per_million(250_000).then(|| moves.between(200_000, 3_000_000));
         // A separate generator keeps the run's other random choices unchanged. Runs with wrong clocks do not use the
         // earlier build, because that build expires keys by its machine's own clock.
         let mut builds = Random::new(scenario.seed ^ 0xB0_1D);

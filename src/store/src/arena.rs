@@ -5,7 +5,7 @@
 //! larger than its entry. 32 pages, of any slot sizes, form a block of 2 MiB. Memory is taken from the operating system
 //! and returned to it in whole blocks, and a large arena backs each block with a huge page. For slots of more than 8
 //! KiB, a page fills a whole block. Sparse blocks are *drained*: they take no new entries, and shards move their
-//! remaining entries elsewhere ([`Shard::tidy`](crate::Shard::tidy)).
+//! remaining entries elsewhere ([`Shard::defragment`](crate::Shard::defragment)).
 //!
 //! An entry larger than [`SMALL_BYTES_MAX`] has two heap allocations, for its head (header and key) and its value. Its
 //! id refers to a special page that lists only such large entries. Each of these pages uses up the page numbers of a
@@ -17,20 +17,22 @@ use crate::entry::{self, EntryView, Footprint, SMALL_BYTES_MAX};
 use crate::usage::Usage;
 use crate::value::Value;
 use arrayvec::ArrayVec;
+use defragmentation::Unreported;
+use large::{Large, LargeBody};
 use prefetch_index::prefetch_index;
 use ringdove_core::ids::{MapId, Version};
-use ringdove_core::large::LargeValue;
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
 mod defragmentation;
+mod large;
 #[cfg(test)]
 mod tests;
 
 const PAGE_BYTES: usize = 64 << 10;
 const BLOCK_PAGES: usize = BLOCK_BYTES / PAGE_BYTES;
 /// Below this size, the arena uses small system pages, so that only the memory in use is resident.
-const HUGE_FROM_BYTES: u64 = 16 << 20;
+const HUGE_FROM_BYTES: u64 = 32 << 20;
 /// Slots of a page are numbered by the low bits of an entry's id.
 const SLOT_BITS: u32 = 11;
 const SLOT_COUNT_MAX: usize = 1 << SLOT_BITS;
@@ -123,45 +125,6 @@ pub(crate) struct ChangedEntry {
     pub due_s: u32,
 }
 
-/// An entry beyond [`SMALL_BYTES_MAX`].
-#[derive(Debug)]
-struct Large {
-    /// Header and key.
-    head: Box<[u8]>,
-    value: LargeBody,
-}
-
-#[derive(Debug)]
-enum LargeBody {
-    Bytes(LargeValue),
-    /// The elements of a large collection.
-    Elements(Box<Elements>),
-}
-
-impl Large {
-    fn new(view: &EntryView<'_>, value_hash: u64) -> Large {
-        let value = match (view.value.elements, view.value.large) {
-            (Some(elements), _) => LargeBody::Elements(Box::new(elements.clone())),
-            (_, Some(large)) => LargeBody::Bytes(large.clone()),
-            _ => LargeBody::Bytes(LargeValue::copied(view.value.bytes, value_hash)),
-        };
-        Large { head: view.large_head(value_hash), value }
-    }
-
-    fn lazy_free_bytes(&self) -> u64 {
-        if let LargeBody::Elements(elements) = &self.value { elements.lazy_free_bytes() } else { 0 }
-    }
-
-    /// The memory that the entry uses, in bytes: its allocations and its slot in the page.
-    fn size(&self) -> u64 {
-        let value = match &self.value {
-            LargeBody::Bytes(large) => heap_bytes(large.bytes().len()),
-            LargeBody::Elements(elements) => elements.bytes(),
-        };
-        heap_bytes(self.head.len()) + value + size_of::<Option<Large>>() as u64
-    }
-}
-
 #[derive(Debug)]
 struct Page {
     body: Body,
@@ -178,6 +141,8 @@ struct Page {
     free: u16,
     /// The position of this page in its class's list in `Arena::partial_pages`; `None` if the page is not listed.
     listed: Option<u32>,
+    /// The length of the prefix that has held entries since the block was mapped, in bytes.
+    touched: u32,
 }
 
 impl Page {
@@ -192,11 +157,8 @@ impl Page {
             fresh: 0,
             free: NONE,
             listed: None,
+            touched: 0,
         }
-    }
-
-    fn free_slots(&self) -> i64 {
-        i64::from(self.slot_count - self.used)
     }
 }
 
@@ -236,6 +198,8 @@ pub struct Arena {
     entry_bytes: u64,
     large_bytes: u64,
     block_bytes: u64,
+    /// The part of `block_bytes` that holds entries, or has held some.
+    touched_bytes: u64,
     index_bytes: u64,
     /// The part of the byte counts above that belongs to cleared or deleted entries, and is still being freed.
     freeing_bytes: u64,
@@ -245,8 +209,7 @@ pub struct Arena {
     deleted: Vec<Elements>,
     needs_lazy_free: bool,
     draining_count: usize,
-    /// Free bytes at the last search for blocks to drain.
-    free_bytes_at_plan: u64,
+    unreported: Unreported,
     maps: BTreeMap<MapId, u64>,
     /// See [`Arena::set_map_bytes_elsewhere`].
     maps_elsewhere: Vec<(MapId, u64)>,
@@ -258,17 +221,6 @@ impl Default for Arena {
     fn default() -> Arena {
         Arena::new()
     }
-}
-
-/// The number of bytes that the allocator uses for an allocation. It has 4 size classes per doubling, as most
-/// allocators do.
-#[inline]
-pub(crate) fn heap_bytes(bytes: usize) -> u64 {
-    if bytes <= 8 {
-        return 8 * u64::from(bytes > 0);
-    }
-    let step = 1 << ((bytes - 1).ilog2().saturating_sub(2)).min(16);
-    (bytes as u64).next_multiple_of(step)
 }
 
 impl Arena {
@@ -285,13 +237,14 @@ impl Arena {
             entry_bytes: 0,
             large_bytes: 0,
             block_bytes: 0,
+            touched_bytes: 0,
             index_bytes: 0,
             freeing_bytes: 0,
             lazy_free_bytes: 0,
             deleted: Vec::new(),
             needs_lazy_free: false,
             draining_count: 0,
-            free_bytes_at_plan: 0,
+            unreported: Unreported::default(),
             maps: BTreeMap::new(),
             maps_elsewhere: Vec::new(),
             used_since_ms: 0,
@@ -381,11 +334,6 @@ impl Arena {
         (self.pages.capacity() * size_of::<Page>() + self.blocks.capacity() * size_of::<Block>()) as u64
     }
 
-    /// Free slots, page tails and vacant pages, in bytes.
-    fn free_bytes(&self) -> u64 {
-        self.block_bytes + self.large_bytes - self.entry_bytes
-    }
-
     pub(crate) fn note_index_bytes(&mut self, before: u64, after: u64) {
         self.index_bytes = self.index_bytes - before + after;
     }
@@ -421,6 +369,13 @@ impl Arena {
     fn large(&self, id: EntryId) -> Option<&Large> {
         match &self.pages[id.page()].body {
             Body::Large(entries) => entries[id.slot()].as_ref(),
+            _ => None,
+        }
+    }
+
+    fn large_slot(&mut self, id: EntryId) -> Option<&mut Option<Large>> {
+        match &mut self.pages[id.page()].body {
+            Body::Large(entries) => Some(&mut entries[id.slot()]),
             _ => None,
         }
     }
@@ -514,7 +469,7 @@ impl Arena {
         let (digest_before, bytes_before) =
             (entry::digest_with(bytes, hash, elements.digest()), elements.bytes());
         self.lazy_free_bytes -= elements.lazy_free_bytes();
-        let changed = change(elements);
+        let changed = elements.with_ledgers(&mut self.unreported.ledgers, change);
         self.lazy_free_bytes += elements.lazy_free_bytes();
         entry::set_changed(bytes, head, elements.digest());
         let (digest, bytes) = (head.digest(hash, elements.digest()), elements.bytes());
@@ -530,7 +485,7 @@ impl Arena {
         {
             let before = elements.bytes();
             self.lazy_free_bytes -= elements.lazy_free_bytes();
-            elements.lazy_free_step();
+            elements.with_ledgers(&mut self.unreported.ledgers, Elements::lazy_free_step);
             self.lazy_free_bytes += elements.lazy_free_bytes();
             self.entry_bytes = self.entry_bytes + elements.bytes() - before;
             self.large_bytes = self.large_bytes + elements.bytes() - before;
@@ -557,7 +512,7 @@ impl Arena {
     pub fn free_some(&mut self, budget: usize) -> bool {
         let Some(deleted) = self.deleted.last_mut() else { return false };
         let before = deleted.bytes();
-        let is_freed = deleted.free_some(budget);
+        let is_freed = deleted.with_ledgers(&mut self.unreported.ledgers, |it| it.free_some(budget));
         let freed = before - if is_freed { 0 } else { deleted.bytes() };
         if is_freed {
             self.deleted.pop();
@@ -635,15 +590,19 @@ impl Arena {
         self.entry_bytes += large.size();
         self.large_bytes += large.size();
         self.lazy_free_bytes += large.lazy_free_bytes();
-        if let Body::Large(entries) = &mut self.pages[id.page()].body {
-            entries[id.slot()] = Some(large);
+        let ledger = self.unreported.ledgers[0].get_or_insert_default();
+        large.note_bytes(ledger, 1);
+        if let LargeBody::Elements(elements) = &large.value {
+            elements.note_leaves(ledger, 1);
+        }
+        if let Some(slot) = self.large_slot(id) {
+            *slot = Some(large);
         }
     }
 
     fn empty_large(&mut self, id: EntryId) {
-        if let Body::Large(entries) = &mut self.pages[id.page()].body
-            && let Some(large) = entries[id.slot()].take()
-        {
+        if let Some(large) = self.large_slot(id).and_then(Option::take) {
+            large.note_bytes(self.unreported.ledgers[0].get_or_insert_default(), -1);
             self.entry_bytes -= large.size();
             self.large_bytes -= large.size();
             self.lazy_free_bytes -= large.lazy_free_bytes();
@@ -660,6 +619,8 @@ impl Arena {
             self.large_bytes += elements.bytes();
             self.freeing_bytes += elements.bytes();
             self.deleted.push(elements);
+        } else {
+            elements.note_leaves(self.unreported.ledgers[0].get_or_insert_default(), -1);
         }
     }
 
@@ -708,9 +669,11 @@ impl Arena {
         } else {
             let slot = page.fresh;
             page.fresh += 1;
-            if !footprint.large {
-                let end = EntryId::of(page_index, slot).start(page.slot_bytes) + usize::from(page.slot_bytes);
-                self.block_bytes += self.blocks[page_index / BLOCK_PAGES].memory.use_until(end);
+            let end: u32 = u32::from(page.fresh) * u32::from(page.slot_bytes);
+            if end > page.touched {
+                let more: u32 = end - std::mem::replace(&mut page.touched, end);
+                self.touched_bytes += u64::from(more);
+                self.block_bytes += self.blocks[page_index / BLOCK_PAGES].memory.touch(more);
             }
             slot
         };
@@ -757,9 +720,7 @@ impl Arena {
         } else {
             let slot_bytes = class_bytes(class);
             let (index, bytes) = if slot_bytes > PAGE_SLOT_BYTES_MAX {
-                // There may be only a few entries of this size. With small system pages, only the memory that they use
-                // is resident.
-                (self.open_block(Pages::Small) * BLOCK_PAGES, BLOCK_BYTES)
+                (self.whole_block_page(), BLOCK_BYTES)
             } else {
                 (self.vacant_page(), PAGE_BYTES)
             };
@@ -767,7 +728,7 @@ impl Arena {
             let slot_count = bytes / slot_bytes;
             (index, Page::new(Body::Slots, class as u8, slot_bytes as u16, slot_count as u16))
         };
-        self.pages[index] = page;
+        self.pages[index] = Page { touched: self.pages[index].touched, ..page };
         self.list(index);
         index
     }
@@ -786,15 +747,20 @@ impl Arena {
 
     fn open_block(&mut self, pages: Pages) -> usize {
         let block = self.allocate_block_number();
-        let spare = if pages == Pages::Small { self.spare.take() } else { None };
-        let memory = spare.unwrap_or_else(|| {
-            let prepared = self.prepared.take_if(|_| pages == Pages::Huge);
-            let memory = prepared.map_or_else(|| Memory::map(pages), |block| block.0);
-            self.block_bytes += memory.resident_bytes();
-            memory
-        });
+        let prepared = self.prepared.take_if(|_| pages == Pages::Huge);
+        let memory = prepared.map_or_else(|| Memory::map(pages), |block| block.0);
+        self.block_bytes += memory.resident_bytes();
         self.blocks[block].memory = memory;
         block
+    }
+
+    /// Allocates a page that fills a block. There may be only a few entries of its size, so the block has small system pages.
+    fn whole_block_page(&mut self) -> usize {
+        let Some(memory) = self.spare.take() else { return self.open_block(Pages::Small) * BLOCK_PAGES };
+        let block = self.allocate_block_number();
+        self.pages[block * BLOCK_PAGES].touched = memory.touched_bytes() as u32;
+        self.blocks[block].memory = memory;
+        block * BLOCK_PAGES
     }
 
     /// Allocates a page in a block that has memory.
@@ -817,10 +783,6 @@ impl Arena {
         if page.draining {
             page.draining = false;
             self.draining_count -= 1;
-            if self.draining_count == 0 {
-                // All planned blocks are drained, so allow a new search for sparse blocks.
-                self.free_bytes_at_plan = 0;
-            }
         }
         let slot_bytes = usize::from(page.slot_bytes);
         let block_index = index / BLOCK_PAGES;
@@ -843,14 +805,20 @@ impl Arena {
     fn free_block(&mut self, index: usize, may_be_spare: bool) {
         for page in pages_of(index) {
             self.vacant.remove(&(page as u32));
+            self.pages[page].touched = 0;
         }
         self.vacant_blocks.push(index as u32);
-        let Block { memory, .. } = std::mem::take(&mut self.blocks[index]);
-        if may_be_spare && self.spare.is_none() {
+        let Block { memory, draining, .. } = std::mem::take(&mut self.blocks[index]);
+        if may_be_spare && !draining && self.spare.is_none() {
             self.spare = Some(memory);
         } else {
-            self.block_bytes -= memory.resident_bytes();
+            self.unmap(memory);
         }
+    }
+
+    fn unmap(&mut self, memory: Memory) {
+        self.block_bytes -= memory.resident_bytes();
+        self.touched_bytes -= memory.touched_bytes();
     }
 
     fn list(&mut self, index: usize) {

@@ -7,6 +7,7 @@ use std::ops::{Deref, DerefMut};
 
 /// The size of a block: 2 MiB, which is one huge page on x86-64 and on most ARM64 systems.
 pub(crate) const BLOCK_BYTES: usize = 2 << 20;
+pub(crate) const SYSTEM_PAGE_BYTES_MIN: usize = 4 << 10;
 
 /// The size of the operating system's pages that back a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,8 +23,9 @@ pub(crate) enum Pages {
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     mapping: Option<MmapMut>,
-    /// The length of the prefix that may be resident, in bytes.
-    resident: usize,
+    /// The number of bytes that hold entries, or have held some.
+    touched: u32,
+    is_huge: bool,
 }
 
 impl Memory {
@@ -33,20 +35,22 @@ impl Memory {
             handle_alloc_error(Layout::array::<u8>(BLOCK_BYTES).unwrap_or(Layout::new::<u8>()))
         });
         advise(&mapping, pages);
-        let resident = if pages == Pages::Huge { BLOCK_BYTES } else { 0 };
-        Memory { mapping: Some(mapping), resident }
+        Memory { mapping: Some(mapping), touched: 0, is_huge: pages == Pages::Huge }
     }
 
-    /// Records that bytes up to `end` are used. Returns by how much the resident bytes may have grown.
-    pub(crate) fn use_until(&mut self, end: usize) -> u64 {
-        let more = end.saturating_sub(self.resident);
-        self.resident += more;
-        more as u64
+    /// Records that `bytes` more are used for the first time. Returns by how much the resident bytes have grown.
+    pub(crate) fn touch(&mut self, bytes: u32) -> u64 {
+        self.touched += bytes;
+        if self.is_huge { 0 } else { bytes.into() }
     }
 
-    /// The number of bytes that may be resident.
+    pub(crate) fn touched_bytes(&self) -> u64 {
+        self.touched.into()
+    }
+
+    /// The number of bytes that are resident.
     pub(crate) fn resident_bytes(&self) -> u64 {
-        self.resident as u64
+        if self.is_huge { BLOCK_BYTES as u64 } else { self.touched_bytes() }
     }
 }
 
@@ -57,7 +61,6 @@ pub struct PreparedBlock(pub(crate) Memory);
 impl PreparedBlock {
     /// Maps a block, and writes to each of its pages.
     pub fn map() -> PreparedBlock {
-        const SYSTEM_PAGE_BYTES_MIN: usize = 4 << 10;
         let mut memory = Memory::map(Pages::Huge);
         memory.iter_mut().step_by(SYSTEM_PAGE_BYTES_MIN).for_each(|byte| *byte = 0);
         PreparedBlock(memory)
@@ -103,11 +106,11 @@ mod tests {
     fn counts_what_may_be_resident() {
         let mut small = Memory::map(Pages::Small);
         assert_eq!((small.len(), small.resident_bytes()), (BLOCK_BYTES, 0));
-        assert_eq!((small.use_until(100), small.use_until(80), small.use_until(130)), (100, 0, 30));
+        assert_eq!((small.touch(100), small.touch(30)), (100, 30));
         small[129] = 1;
         assert_eq!((small[0], small[129], small.resident_bytes()), (0, 1, 130));
         let mut huge = Memory::map(Pages::Huge);
-        assert_eq!((huge.use_until(100), huge.resident_bytes()), (0, BLOCK_BYTES as u64));
+        assert_eq!((huge.touch(100), huge.resident_bytes()), (0, BLOCK_BYTES as u64));
         assert!(Memory::default().is_empty());
     }
 }

@@ -1,7 +1,7 @@
 //! Expiry times for the slots of an index segment, so that sweeps find expired entries without reading the entries.
 //! Times are rounded up to wall seconds. An entry is *due* once its time has been reached.
 
-use crate::arena::heap_bytes;
+use crate::heap::{Compactor, heap_bytes};
 
 /// The expiry time that means "never".
 pub(crate) const NEVER_S: u32 = u32::MAX;
@@ -70,6 +70,10 @@ impl Due {
     /// The number of bytes allocated.
     pub(crate) fn bytes(&self) -> u64 {
         heap_bytes(self.capacity() * 4)
+    }
+
+    pub(crate) fn compact(&mut self, heap: &mut Compactor) {
+        heap.offer_vec(&mut self.at_s);
     }
 
     /// The times of all slots, or an empty slice if nothing expires.

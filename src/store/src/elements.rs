@@ -10,6 +10,7 @@ pub mod packed;
 mod tree;
 
 pub use packed::{Change, Element};
+pub(crate) use tree::TreeCursor;
 pub use tree::{BULK_LOAD_BYTES_MIN, Elements, Hint, Iter};
 
 /// The maximum size of a small collection, in bytes. It also limits the size of a leaf in a large collection, except

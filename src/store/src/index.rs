@@ -6,6 +6,7 @@
 //! need one bit more than it has. So no insert ever moves more than one segment.
 
 use crate::arena::{Arena, EntryId};
+use crate::defragmentation::Pass;
 use crate::due::{Expiring, NEVER_S};
 use crate::entry;
 use crate::segment::{Segment, SegmentShape};
@@ -97,6 +98,22 @@ impl Index {
         let apart = if self.segments.spilled() { self.segments.capacity() } else { 0 };
         let headers = apart * size_of::<Segment>() + self.directory.capacity() * 4;
         self.bytes + headers as u64
+    }
+
+    /// Offers the segment with this number to the compactor. Returns false if there is no such segment.
+    pub(crate) fn compact(&mut self, number: usize, pass: &mut Pass) -> bool {
+        let Some(segment) = self.segments.get_mut(number) else { return false };
+        pass.note_visited(segment.bytes());
+        if pass.heap.is_active() {
+            pass.note_moved(segment.bytes() as usize);
+            segment.compact(&mut pass.heap);
+        }
+        true
+    }
+
+    /// The hash prefix of the entry at a position.
+    pub(crate) fn prefix(&self, position: IndexPosition) -> u32 {
+        self.segments[position.segment as usize].get(position.slot as usize).map_or(0, |(prefix, _)| prefix)
     }
 
     #[inline]

@@ -476,7 +476,7 @@ impl<'a> Keyspace<'a> {
     /// expired. Call it about once a second: entries are then deleted within a second or two of their expiry, even if
     /// nobody reads them. It takes longer if more than `budget` entries expire between two calls.
     ///
-    /// It also [frees and defragments](Shard::tidy) some memory, and checks some entries of maps that have an idle
+    /// It also [frees](Shard::tidy) some memory, and checks some entries of maps that have an idle
     /// timeout.
     pub fn sweep_expired(&mut self, budget: usize) -> usize {
         const TIDY_BUDGET: usize = 1_024;

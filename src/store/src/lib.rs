@@ -8,6 +8,7 @@
 //!   number of slots, and a scan by hash prefix is a sequential walk.
 //! - Collections are changed element by element (`change.rs`). The [`elements`] module stores their elements.
 //! - A long string that commands change in place (`patch.rs`) becomes a collection of pages.
+//! - The [`Defragmenter`] moves data, in the arena and on the heap, so that freed memory can return to the system.
 //! - A missing key can have a [`Reservation`], which commands do not see (`reservation.rs`).
 //! - Every [`Value`] has an [`EntryKind`], which is the number of its data type. Of that type, the store knows only the [`Shape`].
 //! - The [`Keyspace`] runs on the primary. It decides which entries expire or are evicted, and logs every change as a
@@ -35,6 +36,7 @@
 mod arena;
 mod block;
 mod change;
+mod defragmentation;
 pub mod differences;
 mod digest;
 mod due;
@@ -42,6 +44,7 @@ pub mod elements;
 mod entry;
 mod eviction;
 mod expiry;
+mod heap;
 mod index;
 mod keyspace;
 mod kind;
@@ -62,6 +65,7 @@ pub mod value;
 
 pub use arena::{ARENA_BYTES_MAX, Arena, PREFETCHED_MAX};
 pub use block::PreparedBlock;
+pub use defragmentation::{Defragmenter, Pass};
 pub use entry::{EntryView, prefetch as prefetch_entry};
 pub use eviction::{Candidate, Coldness, EvictionPolicy};
 pub use expiry::{Swept, TimelySweep};
@@ -72,7 +76,7 @@ pub use reservation::Reservation;
 pub use ringdove_core::key::KeyRef;
 pub use ringdove_core::large::{LargeInput, LargeValue};
 pub use ringdove_core::token::FencingToken;
-pub use shard::{ScanLimit, Shard};
+pub use shard::{ScanLimit, Shard, ShardCursor};
 pub use undo_log::UndoLog;
 pub use usage::Usage;
 pub use value::{Value, ValueBuf};

@@ -8,8 +8,9 @@
 //!
 //! See Amble and Knuth, "Ordered hash tables" (1974); this variant uses a monotone function for the home slot.
 
-use crate::arena::{EntryId, heap_bytes};
+use crate::arena::EntryId;
 use crate::due::{Due, Expiring, NEVER_S};
+use crate::heap::{Compactor, heap_bytes};
 
 const SLOTS_MIN: usize = 8;
 
@@ -54,11 +55,11 @@ fn id_of(slot: u64) -> EntryId {
     EntryId(slot as u32)
 }
 
-/// A capacity of at least `slots` that is one slot below an allocator size class (4 per doubling). For an aligned
+/// A capacity of at least `slots` that is one slot below an allocator size class. For an aligned
 /// request that fills a size class exactly, mimalloc would use the next larger class.
 fn capacity_for(slots: usize) -> usize {
     let slots = (slots + 1).max(SLOTS_MIN);
-    slots.next_multiple_of(1 << (slots - 1).ilog2().saturating_sub(2)) - 1
+    heap_bytes(slots * 8) as usize / 8 - 1
 }
 
 /// The number of home slots in a table of this capacity. The remaining slots hold entries that overflow past the last
@@ -130,6 +131,12 @@ impl Segment {
     pub(crate) fn bytes(&self) -> u64 {
         let elements = self.elements_due.as_ref().map_or(0, |due| due.bytes() + size_of::<Due>() as u64);
         heap_bytes(self.slots.capacity() * 8) + self.due.bytes() + elements
+    }
+
+    pub(crate) fn compact(&mut self, heap: &mut Compactor) {
+        heap.offer_vec(&mut self.slots);
+        self.elements_due.iter_mut().for_each(|due| heap.offer_box(due));
+        self.each_due().for_each(|due| due.compact(heap));
     }
 
     #[inline]

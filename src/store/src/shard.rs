@@ -20,12 +20,14 @@ use ringdove_core::time::Now;
 use smallvec::SmallVec;
 use std::ops::Range;
 
+mod defragmentation;
 mod followers;
 mod listings;
 mod named;
 mod prefetch;
 mod transaction;
 
+pub use defragmentation::ShardCursor;
 use listings::Listings;
 use named::NamedEntries;
 pub(crate) use transaction::TakenOut;
@@ -34,9 +36,6 @@ pub(crate) use transaction::TakenOut;
 const PREFIX_END: u64 = 1 << 32;
 /// The number of cleared entries to free each time a record is applied.
 const FREED_PER_RECORD: usize = 16;
-
-/// The number of entries that [`Shard::tidy`] can free in the time that moving one KiB takes (0.3 µs).
-const FREED_PER_KIB: usize = 3;
 
 /// The limit of one step of a [`Shard::scan_range`]. A step stops when either bound is reached, and
 /// always visits at least one entry.
@@ -68,8 +67,6 @@ pub struct Shard {
     noted_freeing: u64,
     /// The size in bytes of the index, as last reported to the arena.
     noted_bytes: u64,
-    /// The hash prefix from which [`tidy`](Shard::tidy) continues.
-    tidy_from: u32,
     /// The hash prefix from which the search for idle entries continues.
     idle_from: u32,
     /// The keys whose collections may have memory to free after a [range delete](crate::range_delete). Most shards
@@ -495,45 +492,14 @@ impl Shard {
         self.empty_trash(arena, budget);
     }
 
-    /// Housekeeping in bounded steps: frees cleared entries, lists small maps, and moves entries out of blocks that the
-    /// arena wants to release. Returns true if there is nothing left to do here for now.
-    ///
-    /// Call it regularly for every shard, not only on primaries. `budget` is the number of entries to free; one call
-    /// also moves up to about `budget / 3` KiB.
+    /// Housekeeping in bounded steps: frees up to `budget` cleared entries, and lists small maps. Returns true if there is
+    /// nothing left to do here for now. Call it regularly for every shard, not only on primaries.
     pub fn tidy(&mut self, arena: &mut Arena, budget: usize) -> bool {
         if self.is_paused {
             return true;
         }
         self.empty_trash(arena, budget);
-        arena.plan_draining();
-        if arena.has_draining() {
-            self.move_some(arena, budget.div_ceil(FREED_PER_KIB));
-        } else {
-            self.tidy_from = 0;
-        }
-        self.list_small_maps(arena, budget) && self.trash.is_none() && self.tidy_from == 0
-    }
-
-    /// Continues moving entries out of the blocks that the arena wants to release, up to about `budget_kib` KiB. Each
-    /// entry's size is rounded up to whole KiB.
-    fn move_some(&mut self, arena: &mut Arena, budget_kib: usize) {
-        // Looking at a slot of the index is far cheaper than moving an entry.
-        const SLOTS_PER_MOVE: usize = 8;
-        let (mut moved_kib, mut scanned) = (0, 0);
-        while moved_kib < budget_kib as u64 && scanned < budget_kib * SLOTS_PER_MOVE {
-            let (positions, next) = self.index.positions_from(self.tidy_from, SLOTS_PER_MOVE);
-            scanned += positions.len().max(1);
-            for (position, id) in positions {
-                if arena.is_draining(id) {
-                    moved_kib += arena.size(id).div_ceil(1_024);
-                    self.index.set_id(position, arena.relocate(id));
-                }
-            }
-            self.tidy_from = next.unwrap_or(0);
-            if self.tidy_from == 0 {
-                break;
-            }
-        }
+        self.list_small_maps(arena, budget) && self.trash.is_none()
     }
 
     pub(crate) fn find(&self, arena: &Arena, key: &KeyRef<'_>) -> Option<(IndexPosition, EntryId)> {
@@ -782,7 +748,6 @@ impl Shard {
         self.named = NamedEntries::default();
         self.add_trash(arena, segments, self.entry_bytes - self.trash_bytes());
         self.digest = Digest::default();
-        self.tidy_from = 0;
     }
 
     fn empty_trash(&mut self, arena: &mut Arena, budget: usize) {

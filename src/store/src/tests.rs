@@ -1,5 +1,6 @@
 //! Tests of the storage engine against a model, and of its guarantees for scans, digests and memory.
 
+use self::defragmentation::Driver;
 use crate::record::{Effect, Limits, RecordLog, decode};
 use crate::*;
 use ringdove_core::database::DatabaseMaps;
@@ -9,6 +10,7 @@ use ringdove_core::table::{MapDefaults, MapDefinition};
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
+mod defragmentation;
 mod expiring_elements;
 mod listings;
 mod paged_strings;
@@ -196,6 +198,7 @@ fn model_run(seed: u64) {
             }
             _ => {
                 primary.shard.tidy(&mut primary.arena, 20);
+                Driver::default().step(&mut primary.shard, &mut primary.arena, true);
             }
         }
         if step % 256 == 0 {
@@ -473,9 +476,7 @@ fn overwriting_with_random_sizes_does_not_leak() {
             primary.put(format!("key:{i}").as_bytes(), &vec![0; len as usize]);
             primary.log.clear();
         }
-        for _ in 0..400 {
-            primary.shard.tidy(&mut primary.arena, 256);
-        }
+        Driver::default().settle(&mut primary);
         let live_bytes: usize = contents(&primary.shard, &primary.arena)
             .iter()
             .map(|((_, key), (value, ..))| key.len() + value.len() + 20)
@@ -507,9 +508,7 @@ fn sparse_pages_are_drained() {
         primary.keyspace().delete(KeyRef::new(UNNAMED, format!("key:{i}").as_bytes()));
     }
     let before = primary.arena.bytes_resident();
-    for _ in 0..800 {
-        primary.shard.tidy(&mut primary.arena, 256);
-    }
+    Driver::default().settle(&mut primary);
     let after = primary.arena.bytes_resident();
     assert!(after < before / 3, "{before} to {after}");
     primary.shard.check();
@@ -529,13 +528,12 @@ fn blocks_of_long_values_are_drained_in_short_steps() {
         primary.put(format!("key:{i}").as_bytes(), &vec![7; 9_000 + i % 4 * 5_000]);
         primary.log.clear();
     }
+    let mut driver = Driver::default();
+    driver.settle(&mut primary);
     for i in (0..4_000).filter(|i| i % 5 != 0) {
         primary.keyspace().delete(KeyRef::new(UNNAMED, format!("key:{i}").as_bytes()));
     }
-    let mut steps = 0;
-    while !primary.shard.tidy(&mut primary.arena, 200) {
-        steps += 1;
-    }
+    let steps: usize = driver.settle(&mut primary);
     // 13 MB of entries remain. Many of them must move to other blocks, and each step may move only a few.
     assert!(steps > 20, "{steps}");
     let (used, resident) = (primary.arena.bytes_used(), primary.arena.bytes_resident());

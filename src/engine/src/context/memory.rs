@@ -69,9 +69,6 @@ impl Memory {
 
     /// Whether nothing is left to be freed.
     pub fn is_tidy(&self) -> bool {
-        self.to_free.is_empty()
-            && !self.arena.is_freeing()
-            && !self.arena.needs_lazy_free()
-            && !self.arena.has_draining()
+        self.to_free.is_empty() && !self.arena.is_freeing() && !self.arena.needs_lazy_free()
     }
 }

@@ -82,6 +82,7 @@ impl Engine {
         deadline_us: u64,
         out: &mut Vec<u8>,
     ) -> Executed {
+        self.defragment();
         self.lanes().free_memory_for_write(op.partition, op.bytes());
         self.lanes.lane_of(op.partition).state.has_freed_memory = true;
         let attempt = self.attempt(op, reply_to, deadline_us, out);

@@ -123,6 +123,12 @@ impl Engine {
             }
             engine.update_lanes();
             engine.lanes.tick_expiry(&engine.node.cx.view);
+            let has_moves: bool = engine.defragment();
+            if engine.defragmentation.tick(&engine.lanes, &engine.node.cx.view.config, now.mono_us)
+                || has_moves
+            {
+                engine.schedule.hurry(now);
+            }
             let horizon_us: u64 = engine.next_wake_us() - TICK_US / 2;
             let node = &mut engine.node;
             node.cx.peers.schedule_heartbeats(now.mono_us, horizon_us, node.contact.news_slowdown());

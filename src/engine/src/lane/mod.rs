@@ -11,10 +11,12 @@
 //! - `budget.rs`: dividing the memory limit among the lanes.
 //! - `eviction.rs`: freeing memory for writes.
 //! - `victims.rs`: choosing the entries to evict.
+//! - `defragmentation.rs`: moving data, so that freed memory can return to the system.
 //! - `timers.rs`: housekeeping, in bounded steps.
 
 mod absence;
 mod budget;
+mod defragmentation;
 mod direct;
 mod eviction;
 mod inbox;
@@ -27,6 +29,8 @@ mod victims;
 
 pub(crate) use absence::{Absence, LaneInput};
 pub use absence::{BusyLane, Figures};
+pub use defragmentation::Defragmentation;
+pub(crate) use defragmentation::ReplayedShards;
 pub(crate) use direct::Gate;
 pub use inbox::Parcel;
 pub(crate) use inbox::{Content, RecordsAt, keys_of};

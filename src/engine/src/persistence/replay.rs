@@ -10,7 +10,7 @@ use crate::journal::ancestry::{Ancestry, PeerAncestry};
 use crate::journal::item::{Item, ItemError};
 use crate::journal::marks::{OwnNote, PeerNote};
 use crate::journal::tables::TableReader;
-use crate::lane::Lanes;
+use crate::lane::{Lanes, ReplayedShards};
 use crate::message::Records;
 use crate::partition::Replica;
 use crate::partition::attachment::LearnerState;
@@ -195,6 +195,20 @@ pub enum ReplayError {
         /// The number of entries that the journal recorded.
         written: u64,
     },
+}
+
+impl ReplayedShards for ReplayState {
+    fn partition_count(&self) -> usize {
+        self.partitions.len()
+    }
+
+    fn of(&mut self, id: PartitionId) -> Vec<&mut Shard> {
+        let Some(Restored { replica, replaced, .. }) = self.partitions.get_mut(id.index()) else {
+            return Vec::new();
+        };
+        let replicas = std::iter::once(replica).chain(replaced.iter_mut().map(|it| &mut it.replica));
+        replicas.map(|replica| &mut replica.shard).collect()
+    }
 }
 
 impl ReplayState {

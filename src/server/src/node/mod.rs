@@ -55,7 +55,7 @@ mod password;
 pub mod persistence;
 mod publications;
 pub mod raft_tasks;
-mod reclamation;
+pub mod reclamation;
 pub mod reply_queue;
 mod requests;
 pub mod resp;
@@ -387,6 +387,7 @@ impl NodeCore {
 
     /// Ticks the engine whenever it is due, and frees memory in between.
     pub async fn run_ticker(self, mesh: Mesh) {
+        let mut passes: u64 = 0;
         loop {
             let wake_us: u64 = {
                 let locked: &mut Locked = &mut self.lock(Purpose::Read).locked;
@@ -395,7 +396,7 @@ impl NodeCore {
             };
             let wait_us = || self.inspect(|_, now| wake_us.saturating_sub(now.mono_us));
             let wait = async {
-                reclamation::free_until(&self, self.mono_us() + wait_us()).await;
+                reclamation::free_until(&self, self.mono_us() + wait_us(), &mut passes).await;
                 tokio::time::sleep(std::time::Duration::from_micros(wait_us().max(1_000))).await;
             };
             tokio::select! {

@@ -102,7 +102,7 @@ impl NodeCore {
             .spawn(read_all)
             .map_err(|error| format!("cannot start a thread to read the data directory: {error}"))?;
         let mut reported = Instant::now();
-        let mut blocks = None;
+        let (mut blocks, mut passes) = (None, 0);
         while let Some(batch) = read_ahead.recv().await {
             if self.inspect(|engine, _| engine.bytes_used()) >= preallocation::LOADED_BYTES_MIN {
                 let blocks = blocks.get_or_insert_with(preallocation::blocks);
@@ -120,7 +120,7 @@ impl NodeCore {
                 replay_progress.has_replayed(at, frame.len());
             }
             // Free deleted data now: replay deletes much faster than clients did, and later entries need the memory.
-            self.with(|engine, _| while engine.free_some() {});
+            self.with(|engine, _| while super::reclamation::free_some(engine, &mut passes) {});
             show(&replay_progress);
             if reported.elapsed() >= REPORT_PERIOD {
                 reported = Instant::now();

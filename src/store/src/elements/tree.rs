@@ -10,11 +10,13 @@ use super::packed::{self, Change, Element};
 use super::{Changed, LEAF_BYTES_MAX, Order, SortKey};
 use crate::ScanLimit;
 use crate::due::NEVER_S;
+use crate::heap::heap_bytes;
 use arrayvec::ArrayVec;
 use bound::{Bound, SearchKey};
 use buffer::OVERHEAD_BYTES;
 use expiry::Expiries;
 use leaf::Leaf;
+use memory::{SHARED_LEAVES_BYTES, Tally, fit};
 use sizes::{LEAF_BYTES_MIN, is_few_large};
 use smallvec::SmallVec;
 use std::cell::Cell;
@@ -28,6 +30,7 @@ mod ends;
 mod expiry;
 mod iter;
 mod leaf;
+mod memory;
 mod prefetch;
 mod range_delete;
 #[cfg(test)]
@@ -39,6 +42,7 @@ mod tests;
 
 pub use bulk_load::BULK_LOAD_BYTES_MIN;
 pub use iter::Iter;
+pub(crate) use memory::TreeCursor;
 use prefetch::HINTS_MAX;
 pub use prefetch::Hint;
 
@@ -107,7 +111,7 @@ pub struct Elements {
     /// The sum of the elements' hashes.
     digest: u64,
     /// The memory that the leaves use, in bytes.
-    bytes: u64,
+    bytes: Tally,
     /// A sorted set's second index, which orders the same elements by score.
     ranking: Option<Box<Elements>>,
     index: Index,
@@ -134,7 +138,7 @@ impl Default for Elements {
             groups: Vec::new(),
             count: 0,
             digest: 0,
-            bytes: 0,
+            bytes: Tally::default(),
             ranking: None,
             index: Index::Only,
             detached: Vec::new(),
@@ -165,7 +169,8 @@ fn member_of<'a>(entry: &Element<'a>) -> Element<'a> {
 
 impl Group {
     /// A group of these leaves, of which there is at least one.
-    fn of(leaves: Vec<Leaf>, digest: u64) -> Group {
+    fn of(mut leaves: Vec<Leaf>, digest: u64) -> Group {
+        fit(&mut leaves, 0);
         Group {
             from: leaves[0].from.clone(),
             count: leaves.iter().map(|leaf| leaf.count as usize).sum(),
@@ -276,7 +281,8 @@ impl Elements {
     #[inline]
     pub fn bytes(&self) -> u64 {
         let own = |it: &Elements| {
-            it.bytes + (it.groups.capacity() * size_of::<Group>() + size_of::<Elements>()) as u64
+            let groups: usize = it.groups.capacity() * (size_of::<Group>() + SHARED_LEAVES_BYTES);
+            it.bytes.total + groups as u64 + const { heap_bytes(size_of::<Elements>()) }
         };
         own(self) + self.ranking.as_deref().map_or(0, own)
     }
@@ -560,9 +566,7 @@ impl Elements {
         if count == 0 {
             return 0;
         }
-        self.bytes -= leaf.size();
-        leaf.remove(start..end, count);
-        self.bytes += leaf.size();
+        self.bytes.change(leaf, |leaf| leaf.remove(start..end, count));
         (group.digest, self.digest) = (group.digest.wrapping_sub(lost), self.digest.wrapping_sub(lost));
         (group.count, self.count) = (group.count - count, self.count - count);
         count
@@ -582,7 +586,7 @@ impl Elements {
     #[cold]
     fn add_first_leaf(&mut self) -> (usize, usize) {
         let leaf = Leaf::new(Bound::default(), &[]);
-        self.bytes += leaf.size();
+        self.bytes.add(&leaf);
         // Allocate room for exactly one group, because most collections never have a second.
         self.groups = vec![Group::of(vec![leaf], 0)];
         (0, 0)
@@ -638,10 +642,8 @@ impl Elements {
         let new_ms = new.map_or(0, |element| element.expire_at_ms);
         self.digest = self.digest.wrapping_add(gained);
         group.digest = group.digest.wrapping_add(gained);
-        self.bytes -= leaf.size();
-        leaf.change(range, change);
+        self.bytes.change(leaf, |leaf| leaf.change(range, change));
         let len = leaf.bytes.len();
-        self.bytes += leaf.size();
         group.count = group.count.wrapping_add_signed(grown as isize);
         self.count = self.count.wrapping_add_signed(grown as isize);
         if old_ms | new_ms != 0 {
@@ -655,11 +657,8 @@ impl Elements {
 
     /// Frees up to `budget` leaves. Returns whether none are left.
     pub fn free_some(&mut self, mut budget: usize) -> bool {
-        if let Some(ranking) = &mut self.ranking {
-            if !ranking.free_some(budget) {
-                return false;
-            }
-            self.ranking = None;
+        if self.ranking.as_mut().is_some_and(|ranking| !ranking.free_some(budget)) {
+            return false;
         }
         budget -= std::iter::from_fn(|| self.pop_detached()).take(budget).count();
         while budget > 0
@@ -667,11 +666,11 @@ impl Elements {
         {
             let leaf = Arc::get_mut(&mut group.leaves).and_then(Vec::pop);
             if let Some(leaf) = leaf {
-                self.bytes -= leaf.size();
+                self.bytes.remove(&leaf);
                 budget -= 1;
             } else {
                 // The group is empty, or a clone of the collection shares it.
-                self.bytes -= group.leaves.iter().map(Leaf::size).sum::<u64>();
+                group.leaves.iter().for_each(|leaf| self.bytes.remove(leaf));
                 budget = budget.saturating_sub(1 + group.leaves.len() / LEAVES_SKIPPED_PER_FREE);
                 self.groups.pop();
             }

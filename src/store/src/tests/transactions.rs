@@ -152,7 +152,9 @@ fn a_paused_shard_is_left_alone_while_another_shard_defragments_the_arena() {
     let undo_log = keys.pause_transaction().expect("a transaction");
     primary.advance_ms(5_000);
     other.release_some(&mut primary.arena, usize::MAX);
-    other.tidy(&mut primary.arena, 1_000);
+    let mut driver = Driver::default();
+    driver.step(&mut other, &mut primary.arena, false);
+    driver.step(&mut primary.shard, &mut primary.arena, false);
     assert!(primary.shard.is_paused() && primary.arena.has_draining());
     assert!(
         primary.shard.tidy(&mut primary.arena, 1_000) && !primary.shard.lazy_free_step(&mut primary.arena)
@@ -165,7 +167,7 @@ fn a_paused_shard_is_left_alone_while_another_shard_defragments_the_arena() {
     keys.resume_transaction(undo_log);
     keys.roll_back();
     assert!(!primary.shard.is_paused() && primary.arena.needs_lazy_free());
-    while !primary.shard.tidy(&mut primary.arena, 1_000) {}
+    driver.settle(&mut primary);
     assert!(!primary.arena.has_draining());
     assert_eq!(contents(&primary.shard, &primary.arena), before);
 }

@@ -1,7 +1,11 @@
 //! The lower bounds of leaves. Their first 8 bytes are stored inline, so that most comparisons are of integers.
 
 use crate::elements::SortKey;
+use crate::heap::{Compactor, heap_bytes};
 use std::ops::Deref;
+
+/// The bits of a head that the name of a page can set. Those names have 4 bytes.
+const PAGE_NUMBER_BITS: u64 = 0x00FF_FFFF_0000_0000;
 
 /// The *head* of a sort key: its first 8 bytes, padded with zeros. Sort keys with different heads sort like their
 /// heads.
@@ -28,18 +32,22 @@ impl SearchKey<'_> {
 }
 
 /// The lowest sort key that an element of a leaf can have. The default is the empty sort key.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Bound {
     head: [u8; 8],
     /// The full sort key, if `head` alone can't represent it. If this is `None`, a head of all zeros means the empty
-    /// sort key.
+    /// sort key, and a head with only [`PAGE_NUMBER_BITS`] means its first 4 bytes.
     other: Option<Box<SortKey>>,
 }
 
 impl Bound {
     pub(super) fn new(sort_key: &[u8]) -> Bound {
         let bound = Bound { head: head_of(sort_key), other: None };
-        if *bound == *sort_key { bound } else { Bound { other: Some(Box::new(sort_key.into())), ..bound } }
+        if *bound == *sort_key {
+            bound
+        } else {
+            Bound { other: Some(Box::new(SortKey::from_slice(sort_key))), ..bound }
+        }
     }
 
     /// A bound that is above `below` and at most `sort_key`: the shortest prefix of `sort_key` that differs from
@@ -47,6 +55,20 @@ impl Bound {
     pub(super) fn between(below: &[u8], sort_key: &[u8]) -> Bound {
         let same = below.iter().zip(sort_key).take_while(|(a, b)| a == b).count();
         Bound::new(&sort_key[..sort_key.len().min(size_of::<u64>().max(same + 1))])
+    }
+
+    /// The memory of the bound's allocations, in bytes.
+    pub(super) fn size(&self) -> u64 {
+        let spilled = |key: &SortKey| if key.spilled() { heap_bytes(key.len()) } else { 0 };
+        self.other.as_deref().map_or(0, |key| size_of::<SortKey>() as u64 + spilled(key))
+    }
+
+    /// Offers the allocations to the compactor.
+    pub(super) fn compact(&mut self, heap: &mut Compactor) {
+        let Some(key) = &mut self.other else { return };
+        heap.offer_box(key);
+        let bytes: usize = if key.spilled() { key.len() } else { 0 };
+        heap.offer(&mut **key, bytes, |it| it.as_ptr().addr(), |it| SortKey::from_slice(it));
     }
 
     #[inline]
@@ -69,6 +91,13 @@ impl Bound {
     }
 }
 
+impl Clone for Bound {
+    fn clone(&self) -> Bound {
+        // `SortKey::clone` would round the capacity up to a power of two.
+        Bound { head: self.head, other: self.other.as_deref().map(|key| Box::new(SortKey::from_slice(key))) }
+    }
+}
+
 impl Deref for Bound {
     type Target = [u8];
 
@@ -76,6 +105,7 @@ impl Deref for Bound {
         match &self.other {
             Some(sort_key) => sort_key,
             None if self.head() == 0 => &[],
+            None if self.head() & !PAGE_NUMBER_BITS == 0 => &self.head[..4],
             None => &self.head,
         }
     }

@@ -1,6 +1,6 @@
 //! The copy-on-write buffer of a leaf. It is changed in place unless a clone of the collection shares it.
 
-use crate::arena::heap_bytes;
+use crate::heap::{Compactor, heap_bytes};
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
@@ -34,6 +34,15 @@ impl Buffer {
     /// The memory that the buffer uses, in bytes.
     pub(super) fn size(&self) -> u64 {
         (self.storage.len() + OVERHEAD_BYTES) as u64
+    }
+
+    /// Offers the allocation to the compactor.
+    pub(super) fn compact(&mut self, may_unshare: bool, heap: &mut Compactor) {
+        let bytes: usize = self.size() as usize;
+        let copy = |it: &mut Arc<[u8]>| Arc::from(&it[..]);
+        if may_unshare || Arc::strong_count(&self.storage) == 1 {
+            heap.offer(&mut self.storage, bytes, |it| it.as_ptr().addr(), copy);
+        }
     }
 
     /// Overwrites bytes from an offset on.

@@ -44,7 +44,7 @@ impl Elements {
         self.count = elements.len();
         elements.iter().for_each(|element| self.note_len(element));
         let leaves = pack_leaves(order, &elements);
-        self.bytes = leaves.iter().map(Leaf::size).sum();
+        leaves.iter().for_each(|leaf| self.bytes.add(leaf));
         self.due_s = leaves.iter().map(|leaf| leaf.due_s).min().unwrap_or(NEVER_S);
         let mut leaves = leaves.into_iter().peekable();
         while leaves.peek().is_some() {

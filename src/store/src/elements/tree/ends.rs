@@ -1,7 +1,7 @@
 //! Fast paths for adding adjacent elements to a collection that is ordered by name. Lists grow at either end, and the
 //! pending entries of a stream grow in the middle.
 
-use super::{Bound, Elements, GROUP_LEN_MAX, Leaf, SearchKey};
+use super::{Bound, Elements, GROUP_LEN_MAX, Leaf, SearchKey, fit};
 use crate::elements::Order;
 use crate::elements::packed::{self, Element};
 use std::sync::Arc;
@@ -79,9 +79,7 @@ impl Elements {
         }
         let group = &mut self.groups[group_at];
         let leaf = &mut Arc::make_mut(&mut group.leaves)[at];
-        self.bytes -= leaf.size();
-        leaf.insert(offset, added.clone());
-        self.bytes += leaf.size();
+        self.bytes.change(leaf, |leaf| leaf.insert(offset, added.clone()));
         let gained = added.clone().fold(0u64, |sum, item| sum.wrapping_add(self.index.hash_of(item)));
         (group.digest, self.digest) = (group.digest.wrapping_add(gained), self.digest.wrapping_add(gained));
         (group.count, self.count) = (group.count + added.len(), self.count + added.len());
@@ -94,17 +92,20 @@ impl Elements {
         let group_at = if is_first { 0 } else { self.groups.len() - 1 };
         let leaves = Arc::make_mut(&mut self.groups[group_at].leaves);
         let mut leaf = Leaf::new(Bound::default(), &[]);
-        self.bytes += leaf.size();
+        self.bytes.add(&leaf);
+        fit(leaves, 1);
         let at = if is_first { 0 } else { leaves.len() - 1 };
         let neighbour = if is_first { 0 } else { leaves[at].count as usize - 1 };
         let neighbour = leaves[at].at(neighbour).map_or(&[][..], |element| element.name);
         if is_first {
             // The first leaf has the lowest bound, whatever it contains.
             let from = Bound::between(name, neighbour);
+            self.bytes.total += from.size();
             leaf.from = std::mem::replace(&mut leaves[0].from, from);
             leaves.insert(0, leaf);
         } else {
             leaf.from = Bound::between(neighbour, name);
+            self.bytes.total += leaf.from.size();
             leaves.push(leaf);
         }
         if leaves.len() > GROUP_LEN_MAX {

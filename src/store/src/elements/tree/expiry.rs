@@ -153,7 +153,8 @@ impl Elements {
         let changed = Leaf::new(leaf.from.clone(), &[&kept]);
         let old = std::mem::replace(leaf, changed);
         let removed = (old.count - leaf.count) as usize;
-        self.bytes = self.bytes + leaf.size() - old.size();
+        self.bytes.add(leaf);
+        self.bytes.remove(&old);
         self.count -= removed;
         group.count -= removed;
         let before_s = group.expiries.due_s;

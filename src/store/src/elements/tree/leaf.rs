@@ -37,8 +37,9 @@ impl Leaf {
         }
     }
 
+    /// The memory of the leaf in bytes, with its place in its group and its share of the group's spare capacity.
     pub(super) fn size(&self) -> u64 {
-        self.bytes.size() + size_of::<Leaf>() as u64
+        self.bytes.size() + self.from.size() + size_of::<Leaf>() as u64 * 8 / 7
     }
 
     /// The elements after the first `count`.

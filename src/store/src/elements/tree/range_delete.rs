@@ -4,7 +4,7 @@
 //! removed members of a sorted set remain in its index by name, where they are called *stale*. A member exists only if
 //! the index by value has it, too.
 
-use super::{Bound, Elements, GROUP_LEN_MAX, HINTS_MAX, Leaf, member_of, ranked};
+use super::{Bound, Elements, GROUP_LEN_MAX, HINTS_MAX, Leaf, fit, member_of, ranked};
 use crate::due::NEVER_S;
 use crate::elements::packed::{self, Change, Element};
 use crate::elements::{Changed, Order, SortKey};
@@ -67,8 +67,9 @@ impl Elements {
         (group.digest, self.digest) = (group.digest.wrapping_sub(lost), self.digest.wrapping_sub(lost));
         for leaf in Arc::make_mut(&mut group.leaves).drain(range) {
             (group.count, self.count) = (group.count - leaf.count as usize, self.count - leaf.count as usize);
-            self.bytes -= leaf.size();
+            self.bytes.remove(&leaf);
         }
+        fit(Arc::make_mut(&mut group.leaves), 0);
     }
 
     fn delete_from_leaf(&mut self, (group_at, at): (usize, usize), sort_keys: &Range<&[u8]>) {
@@ -105,7 +106,9 @@ impl Elements {
         if let Some((last, next)) = neighbours {
             let from = Bound::between(last.name, next.name);
             let halves = [Leaf::new(leaf.from.clone(), &[lower]), Leaf::new(from, &[upper])];
-            self.bytes = self.bytes + halves[0].size() + halves[1].size() - leaf.size();
+            self.bytes.remove(leaf);
+            halves.iter().for_each(|half| self.bytes.add(half));
+            fit(leaves, 1);
             leaves.splice(at..=at, halves);
         }
         if (1..leaves.len()).contains(&before) {
@@ -176,7 +179,7 @@ impl Elements {
             self.detached = Vec::new();
         }
         leaf.inspect(|leaf| {
-            self.bytes -= leaf.size();
+            self.bytes.remove(leaf);
             self.lazy_free_count -= leaf.count as usize;
         })
     }

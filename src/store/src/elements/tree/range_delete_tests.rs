@@ -141,10 +141,10 @@ fn a_queue_leaves_nothing_behind() {
             if let Some(oldest) = step.checked_sub(LEN) {
                 elements.change([Change::Remove(&name(oldest))].into_iter());
             }
-            bytes_once = if step == 2 * LEN { elements.ordered().bytes } else { bytes_once };
+            bytes_once = if step == 2 * LEN { elements.ordered().bytes.total } else { bytes_once };
         }
         let Elements { groups, bytes, .. } = elements.ordered();
         assert!(groups.iter().all(|group| group.count > 0), "{order:?}: {} groups", groups.len());
-        assert!(*bytes < bytes_once + bytes_once / 100, "{order:?}: {bytes} bytes after {bytes_once}");
+        assert!(bytes.total < bytes_once + bytes_once / 100, "{order:?}: {bytes:?} after {bytes_once}");
     }
 }

@@ -1,6 +1,6 @@
 //! Leaves and groups are split and merged as they grow and shrink.
 
-use super::{Bound, Elements, Expiries, GROUP_LEN_MAX, Group, Leaf, OVERHEAD_BYTES};
+use super::{Bound, Elements, Expiries, GROUP_LEN_MAX, Group, Leaf, OVERHEAD_BYTES, fit};
 use crate::elements::LEAF_BYTES_MAX;
 use std::sync::Arc;
 
@@ -24,10 +24,14 @@ impl Elements {
             && leaf.count > 1
             && !is_few_large(leaf.count, leaf.bytes.len(), self.leaf_bytes_max)
         {
-            self.bytes -= leaf.size();
+            self.bytes.remove(leaf);
             let upper = leaf.split(self.order);
-            self.bytes += leaf.size() + upper.as_ref().map_or(0, Leaf::size);
-            upper.into_iter().for_each(|upper| leaves.insert(at + 1, upper));
+            self.bytes.add(leaf);
+            if let Some(upper) = upper {
+                self.bytes.add(&upper);
+                fit(leaves, 1);
+                leaves.insert(at + 1, upper);
+            }
             if leaves.len() > GROUP_LEN_MAX {
                 self.split_group(group_at, GROUP_LEN_MAX / 2);
             }
@@ -35,19 +39,22 @@ impl Elements {
             let is_empty = leaf.bytes.is_empty();
             let merged = if at + 1 < leaves.len() { at } else { at.saturating_sub(1) };
             if is_empty && leaves.len() > 1 {
-                let empty = leaves.remove(at);
-                self.bytes -= empty.size();
+                let mut empty = leaves.remove(at);
                 if at == 0 {
-                    leaves[0].from = empty.from;
+                    std::mem::swap(&mut leaves[0].from, &mut empty.from);
                 }
+                self.bytes.remove(&empty);
             } else if let [lower, upper, ..] = &leaves[merged..]
                 && lower.bytes.len() + upper.bytes.len() <= LEAF_BYTES_MAX - LEAF_BYTES_MIN
             {
                 let whole = Leaf::new(lower.from.clone(), &[&lower.bytes, &upper.bytes]);
-                self.bytes = self.bytes + whole.size() - lower.size() - upper.size();
+                self.bytes.add(&whole);
+                self.bytes.remove(lower);
+                self.bytes.remove(upper);
                 leaves[merged] = whole;
                 leaves.remove(merged + 1);
             }
+            fit(leaves, 0);
             if leaves.len() < GROUP_LEN_MIN {
                 self.merge_group(group_at);
             }
@@ -65,8 +72,7 @@ impl Elements {
             false => lower.digest.wrapping_sub(self.index.digest_of(leaves)),
         };
         let upper = Group::of(upper, digest);
-        // Release the spare capacity, because a list that grows at its end adds no more leaves to this group.
-        leaves.shrink_to_fit();
+        fit(leaves, 0);
         lower.count -= upper.count;
         lower.digest = lower.digest.wrapping_sub(upper.digest);
         lower.expiries = Expiries::of(leaves);
@@ -77,14 +83,16 @@ impl Elements {
     /// size of its neighbours.
     pub(super) fn merge_group(&mut self, at: usize) {
         if self.groups.len() > 1 && self.groups[at].count == 0 {
-            self.bytes -= self.groups.remove(at).leaves.iter().map(Leaf::size).sum::<u64>();
+            self.groups.remove(at).leaves.iter().for_each(|leaf| self.bytes.remove(leaf));
             return self.lower_first_bound();
         }
         let at = if at + 1 < self.groups.len() { at } else { at.saturating_sub(1) };
         if let [lower, upper, ..] = &mut self.groups[at..]
             && lower.leaves.len() + upper.leaves.len() <= GROUP_LEN_MAX / 2
         {
-            Arc::make_mut(&mut lower.leaves).extend(upper.leaves.iter().cloned());
+            let leaves = Arc::make_mut(&mut lower.leaves);
+            fit(leaves, upper.leaves.len());
+            leaves.extend(upper.leaves.iter().cloned());
             lower.count += upper.count;
             lower.digest = lower.digest.wrapping_add(upper.digest);
             lower.expiries = lower.expiries.and(upper.expiries);
@@ -96,7 +104,7 @@ impl Elements {
     pub(super) fn lower_first_bound(&mut self) {
         if let Some(group) = self.groups.first_mut().filter(|group| !group.from.is_empty()) {
             group.from = Bound::default();
-            Arc::make_mut(&mut group.leaves)[0].from = Bound::default();
+            self.bytes.total -= std::mem::take(&mut Arc::make_mut(&mut group.leaves)[0].from).size();
         }
     }
 }

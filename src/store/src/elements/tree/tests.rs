@@ -25,7 +25,7 @@ pub(super) fn check(elements: &Elements, model: &Model) {
 fn check_index(elements: &Elements) {
     let leaves = || elements.groups.iter().flat_map(|group| group.leaves.iter());
     let cut = elements.detached.iter().flat_map(|group| group.leaves.iter());
-    assert_eq!(elements.bytes, leaves().chain(cut).map(Leaf::size).sum::<u64>());
+    assert_eq!(elements.bytes.total, leaves().chain(cut).map(Leaf::size).sum::<u64>());
     assert!(leaves().next().is_none_or(|first| first.from.is_empty()));
     assert!(leaves().map(|leaf| &*leaf.from).is_sorted_by(|a, b| a < b));
     for (group, next) in elements.groups.iter().zip(elements.groups.iter().skip(1)) {
@@ -33,6 +33,10 @@ fn check_index(elements: &Elements) {
     }
     for group in &elements.groups {
         assert_eq!(*group.from, *group.leaves[0].from);
+        assert!(
+            group.leaves.capacity() <= group.leaves.len() * 5 / 4 + 1,
+            "spare capacity that is not counted"
+        );
         let exact = Group::of(group.leaves.to_vec(), elements.index.digest_of(&group.leaves));
         assert_eq!((group.count, group.digest), (exact.count, exact.digest));
     }
