@@ -22,12 +22,14 @@ standalone: false
 #   none      the replicas of a partition may share a machine
 zones: machine
 
-# The memory limit for entries. Keep it at no more than 75 % of resources.limits.memory.
+# The memory limit for entries.
 maxMemory: 1gb
 
+# The request covers a full node under ordinary load. The limit follows the formula in docs/deploy.md, which also covers overload:
+# 4/3 of maxMemory, plus 860 MiB, plus max-pipeline-size, which is an eighth of the limit by default.
 resources:
   requests: { cpu: "1", memory: 1536Mi }
-  limits: { memory: 1536Mi }
+  limits: { memory: 2560Mi }
 
 # Without volumes, the data is lost when all pods stop. Kubernetes cannot change these values in an existing StatefulSet.
 persistence:
