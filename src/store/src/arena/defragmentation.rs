@@ -57,7 +57,9 @@ impl Arena {
             self.sparse_pages(pass).into_iter().for_each(|page| self.drain_page(page));
             pass.note_freed(self.blocks.len());
         }
-        let has_work: bool = self.has_draining() || pass.heap.is_active();
+        // Cleared entries fill blocks, but add nothing to the allowance. If the pass left those entries, the waste could stay
+        // above the allowance without any block to drain.
+        let has_work: bool = self.has_draining() || pass.heap.is_active() || self.freeing_bytes > 0;
         if !has_work {
             pass.note_visited(self.bytes_used());
         }

@@ -128,3 +128,18 @@ fn passes_keep_pace_with_strings_whose_sizes_drift() {
     driver.settle(&mut primary);
     assert!(primary.arena.bytes_resident() <= LIMIT * 17 / 16);
 }
+
+#[test]
+fn a_pass_frees_cleared_entries_although_no_block_is_wasteful() {
+    let mut primary = Primary::new();
+    for key in 0..5_000u64 {
+        primary.put(&key.to_be_bytes(), b"value");
+    }
+    assert!(!primary.arena.plan_draining(&mut Pass::default()));
+    primary.keyspace().clear(UNNAMED);
+    let Primary { shard, arena, .. } = &mut primary;
+    assert!(arena.plan_draining(&mut Pass::default()) && !arena.has_draining());
+    let mut cursor = ShardCursor::default();
+    while !shard.defragment(arena, &mut cursor, &mut Pass::default()) {}
+    assert_eq!(arena.bytes_held(), arena.bytes_used());
+}
