@@ -24,7 +24,9 @@ pub(super) async fn run(shared: Rc<Shared>) {
         let Some(incoming) = admit(&shared, incoming, is_known) else {
             continue;
         };
-        let handshake = Box::pin(accept(shared.clone(), incoming, is_known));
+        // The limit includes the handshakes that wait for their first turn.
+        let in_progress = Counted::one_of(&shared.handshakes);
+        let handshake = Box::pin(accept(shared.clone(), incoming, is_known, in_progress));
         match is_known {
             true => drop(spawn_local(handshake)),
             false => drop(scheduler::spawn_as(Priority::Connecting, handshake)),
@@ -55,10 +57,10 @@ fn admit(shared: &Shared, incoming: Incoming, is_known: bool) -> Option<Incoming
     }
 }
 
-async fn accept(shared: Rc<Shared>, incoming: Incoming, is_known: bool) {
+async fn accept(shared: Rc<Shared>, incoming: Incoming, is_known: bool, in_progress: Counted) {
     let (addr, began_us) = (incoming.remote_address(), shared.now_us());
     let opened = {
-        let _in_progress = Counted::one_of(&shared.handshakes);
+        let _in_progress = in_progress;
         // A node that is short of processor time would finish none of its handshakes if it began them all.
         let turn = match shared.is_strained.get() {
             false => None,
@@ -212,16 +214,16 @@ async fn accept_client(shared: Rc<Shared>, opened: Opened) {
 }
 
 /// Adds one to a counter for as long as it lives.
-struct Counted<'a>(&'a Cell<usize>);
+struct Counted(Rc<Cell<usize>>);
 
-impl Counted<'_> {
-    fn one_of(cell: &Cell<usize>) -> Counted<'_> {
+impl Counted {
+    fn one_of(cell: &Rc<Cell<usize>>) -> Counted {
         cell.set(cell.get() + 1);
-        Counted(cell)
+        Counted(cell.clone())
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for Counted {
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
     }

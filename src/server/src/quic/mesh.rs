@@ -214,9 +214,9 @@ pub(super) struct Shared {
     /// See [`Mesh::link_lost`].
     link_lost: Notify,
     last_serial: Cell<u64>,
-    pub(super) handshakes: Cell<usize>,
+    pub(super) handshakes: Rc<Cell<usize>>,
     pub(super) admission: RefCell<Admission>,
-    pub(super) clients: Cell<usize>,
+    pub(super) clients: Rc<Cell<usize>>,
     pub(super) counters: Counters,
     refusals: Refusals,
 }
@@ -265,9 +265,9 @@ impl Mesh {
             maintained: RefCell::default(),
             link_lost: Notify::new(),
             last_serial: Cell::new(0),
-            handshakes: Cell::new(0),
+            handshakes: Rc::default(),
             admission,
-            clients: Cell::new(0),
+            clients: Rc::default(),
             counters: Counters::default(),
             refusals: Refusals::default(),
         });

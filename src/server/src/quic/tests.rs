@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::clock::Clock;
+use crate::scheduler::{self, Priority};
 use bytes::Bytes;
 use ringdove_client::pki::{Role, Secret, Trust};
 use ringdove_client::quic::hello::{Hello, Introduction};
@@ -721,10 +722,10 @@ fn a_client_talks_on_the_stream_of_its_hello() {
 fn only_the_drivers_of_clients_stay_in_the_scheduler() {
     run(async {
         let (a, _b) = linked().await;
-        assert_eq!(crate::scheduler::task_count(), 0);
+        assert_eq!(scheduler::task_count(), 0);
         let dialer = ClientDialer::bind(&trust("one secret of the test"), 42, "cli").unwrap();
         let _client = dialer.connect(a.addr).await.unwrap();
-        assert_eq!(crate::scheduler::task_count(), 2, "the driver, and the task that counts the connection");
+        assert_eq!(scheduler::task_count(), 2, "the driver, and the task that counts the connection");
     });
 }
 
@@ -756,6 +757,21 @@ fn clients_and_handshakes_are_bounded() {
         let _one = connect_client(a.addr, &trust).await.unwrap();
         let two = connect_client(a.addr, &trust).await;
         assert!(matches!(two, Err(DialError::Busy(_))), "{two:?}");
+    });
+}
+
+#[test]
+fn a_handshake_counts_while_it_waits_for_its_first_turn() {
+    run(async {
+        let (a, b) = (TestNode::start(A), TestNode::start(B));
+        for _ in 0..20_000 {
+            let earlier_client = async { std::thread::sleep(Duration::from_millis(1)) };
+            scheduler::spawn_as(Priority::Connecting, Box::pin(earlier_client));
+        }
+        let addr: SocketAddr = a.addr;
+        tokio::task::spawn_local(async move { b.mesh.dial(addr).await });
+        until(|| a.mesh.0.handshakes.get() > 0).await;
+        assert!(scheduler::task_count() > 100, "the earlier clients still wait");
     });
 }
 
