@@ -12,7 +12,7 @@ mod topics;
 
 pub use census::{COPY_LEASE_US, Census, Subscribers, TopicsCopy};
 pub use memory::{HeldBytes, MessageMemory, SUBSCRIBER_BYTES_DEFAULT};
-pub use registry::{Counts, Registry, SubscribeError};
+pub use registry::{Counts, Registry, SubscribeError, SubscriptionNumber};
 pub use topics::{InvalidTopics, TOPICS_BYTES_MAX, Topic, Topics};
 
 use bytes::Bytes;
@@ -32,7 +32,7 @@ pub const SENTINEL_SUBSCRIPTIONS_MAX: usize = 256;
 pub struct TopicsVersion(pub u64);
 
 /// The kinds of names that clients subscribe to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Kind {
     /// A channel.
     Channel,

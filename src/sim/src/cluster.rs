@@ -627,7 +627,9 @@ impl Cluster {
                 self.replies.push((node, request_id, reply))
             }
             Output::Deliver(sink, message) => self.messages.push((node, sink, message)),
-            Output::MayHaveMissed(sink) => drop(self.warned.insert((node, sink))),
+            Output::MayHaveMissed(sink) | Output::MessagesDropped(sink) => {
+                drop(self.warned.insert((node, sink)))
+            }
             Output::Wake(connection) => self.woken.push((node, connection)),
             Output::Query(query) if query.question == Question::SyncJournal => self.sync_for(node, &query),
             // The simulated network has no requests of the mesh, so the earlier build seems not to answer.

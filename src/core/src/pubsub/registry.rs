@@ -48,19 +48,45 @@ pub struct Registry {
 /// The approximate memory of a name with subscribers, without its text.
 const NAME_OVERHEAD_BYTES: usize = 256;
 /// The approximate memory of a subscription.
-const SUBSCRIPTION_BYTES: usize = 80;
+const SUBSCRIPTION_BYTES: usize = 96;
+
+/// Numbers the subscriptions of a node in the order in which they were made.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SubscriptionNumber(u64);
+
+type Sinks = BTreeMap<u64, SubscriptionNumber>;
+
+fn up_to(sinks: &Sinks, latest: SubscriptionNumber) -> impl Iterator<Item = u64> {
+    sinks.iter().filter_map(move |(&sink, &number)| (number <= latest).then_some(sink))
+}
 
 /// The connections that subscribe to each name.
 #[derive(Debug, Default)]
 struct Listeners {
-    by_kind: [BTreeMap<Bytes, BTreeSet<u64>>; 3],
+    by_kind: [BTreeMap<Bytes, Sinks>; 3],
     subscriptions: usize,
     name_bytes: usize,
+    latest: SubscriptionNumber,
 }
 
 impl Listeners {
-    fn of(&self, kind: Kind) -> &BTreeMap<Bytes, BTreeSet<u64>> {
+    fn of(&self, kind: Kind) -> &BTreeMap<Bytes, Sinks> {
         &self.by_kind[kind as usize]
+    }
+
+    /// Visits the channel and the patterns that match a message.
+    fn visit(&self, publication: &Publication<'_>, mut visit: impl FnMut(Kind, &Bytes, &Sinks)) {
+        let kind = if publication.sharded { Kind::Shard } else { Kind::Channel };
+        if let Some((name, sinks)) = self.of(kind).get_key_value(publication.channel) {
+            visit(kind, name, sinks);
+        }
+        if !publication.sharded {
+            for (pattern, sinks) in self.of(Kind::Pattern) {
+                if glob_matches(pattern, publication.channel) {
+                    visit(Kind::Pattern, pattern, sinks);
+                }
+            }
+        }
     }
 
     /// Adds a listener. Returns the name, whose bytes all its listeners share, unless the listener was already there.
@@ -73,7 +99,9 @@ impl Listeners {
                 Bytes::copy_from_slice(name)
             }
         };
-        let is_new: bool = names.entry(name.clone()).or_default().insert(sink);
+        self.latest.0 += 1;
+        let is_new: bool =
+            *names.entry(name.clone()).or_default().entry(sink).or_insert(self.latest) == self.latest;
         self.subscriptions += usize::from(is_new);
         is_new.then_some(name)
     }
@@ -82,7 +110,7 @@ impl Listeners {
     fn remove(&mut self, kind: Kind, name: &[u8], sink: u64) -> bool {
         let names = &mut self.by_kind[kind as usize];
         let Some(sinks) = names.get_mut(name) else { return false };
-        let was_there = sinks.remove(&sink);
+        let was_there = sinks.remove(&sink).is_some();
         self.subscriptions -= usize::from(was_there);
         if sinks.is_empty() {
             names.remove(name);
@@ -255,7 +283,7 @@ impl Registry {
 
     /// How many connections subscribe to a name.
     pub fn listeners(&self, kind: Kind, name: &[u8]) -> usize {
-        self.listeners.of(kind).get(name).map_or(0, BTreeSet::len)
+        self.listeners.of(kind).get(name).map_or(0, Sinks::len)
     }
 
     /// The total number of subscriptions of all connections.
@@ -277,14 +305,45 @@ impl Registry {
     /// of deliveries. As in Redis, a connection receives the message once for its channel subscription and once for
     /// each matching pattern.
     pub fn publish(&self, publication: &Publication<'_>, deliver: impl FnMut(u64, Arc<Delivery>)) -> u64 {
-        if self.is_empty() { 0 } else { deliver_to(&self.memory, &self.listeners, publication, deliver) }
+        if self.is_empty() { 0 } else { self.publish_up_to(self.latest(), publication, deliver) }
+    }
+
+    /// The number of the latest subscription.
+    pub fn latest(&self) -> SubscriptionNumber {
+        self.listeners.latest
+    }
+
+    /// Like [`Registry::publish`], but skips the subscriptions after `latest`. The result includes those subscriptions.
+    pub fn publish_up_to(
+        &self,
+        latest: SubscriptionNumber,
+        publication: &Publication<'_>,
+        deliver: impl FnMut(u64, Arc<Delivery>),
+    ) -> u64 {
+        deliver_to(&self.memory, &self.listeners, latest, publication, deliver)
+    }
+
+    /// Visits the names that match a message, each with the number of its subscribers.
+    pub fn visit_matches(&self, publication: &Publication<'_>, mut visit: impl FnMut(Kind, &Bytes, usize)) {
+        self.listeners.visit(publication, |kind, name, sinks| visit(kind, name, sinks.len()));
+    }
+
+    /// The connections that have subscribed to a name no later than `latest`.
+    pub fn sinks_up_to(&self, latest: SubscriptionNumber, kind: Kind, name: &[u8]) -> Vec<u64> {
+        self.listeners.of(kind).get(name).map_or_else(Vec::new, |sinks| up_to(sinks, latest).collect())
     }
 
     /// Like [`Registry::publish`], for an event of Sentinel. An application that subscribes to `*` expects only its own
     /// messages, so its patterns match such an event only if the cluster has clients of Sentinel.
     pub fn announce(&self, event: &Publication<'_>, mut deliver: impl FnMut(u64, Arc<Delivery>)) {
-        deliver_to(&self.memory, &self.sentinel_listeners, event, &mut deliver);
-        deliver_to(&self.memory, &self.listeners, event, |sink, delivery| {
+        deliver_to(
+            &self.memory,
+            &self.sentinel_listeners,
+            self.sentinel_listeners.latest,
+            event,
+            &mut deliver,
+        );
+        deliver_to(&self.memory, &self.listeners, self.latest(), event, |sink, delivery| {
             if delivery.kind == Kind::Channel || self.has_sentinel_clients {
                 deliver(sink, delivery);
             }
@@ -295,35 +354,26 @@ impl Registry {
 fn deliver_to(
     memory: &Arc<MessageMemory>,
     listeners: &Listeners,
+    latest: SubscriptionNumber,
     publication: &Publication<'_>,
     mut deliver: impl FnMut(u64, Arc<Delivery>),
 ) -> u64 {
-    let &Publication { sharded, channel, payload } = publication;
+    let &Publication { channel, payload, .. } = publication;
     let mut receivers = 0;
     // Copy the channel and the payload at most once, and only if there is a subscriber.
     let mut shared = None;
-    let mut hand = |kind, pattern: Option<&Bytes>, sinks: &BTreeSet<u64>| {
+    listeners.visit(publication, |kind, name, sinks| {
+        let pattern: Option<Bytes> = (kind == Kind::Pattern).then(|| name.clone());
         let (channel, payload, held) = shared
             .get_or_insert_with(|| {
                 let held = Arc::new(memory.hold(Delivery::OVERHEAD_BYTES + channel.len() + payload.len()));
                 (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(payload), held)
             })
             .clone();
-        let delivery = Arc::new(Delivery { kind, pattern: pattern.cloned(), channel, payload, held });
-        sinks.iter().for_each(|&sink| deliver(sink, delivery.clone()));
+        let delivery = Arc::new(Delivery { kind, pattern, channel, payload, held });
+        up_to(sinks, latest).for_each(|sink| deliver(sink, delivery.clone()));
         receivers += sinks.len() as u64;
-    };
-    let kind = if sharded { Kind::Shard } else { Kind::Channel };
-    if let Some(sinks) = listeners.of(kind).get(channel) {
-        hand(kind, None, sinks);
-    }
-    if !sharded {
-        for (pattern, sinks) in listeners.of(Kind::Pattern) {
-            if glob_matches(pattern, channel) {
-                hand(Kind::Pattern, Some(pattern), sinks);
-            }
-        }
-    }
+    });
     receivers
 }
 

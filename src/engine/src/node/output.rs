@@ -25,6 +25,8 @@ pub enum Output {
     Deliver(u64, Arc<Delivery>),
     /// A member was unreachable, so the subscribed connection with this id may have missed messages up to now.
     MayHaveMissed(u64),
+    /// The node had no room for messages to the subscribed connection with this id. Tell the client, or close the connection.
+    MessagesDropped(u64),
     /// Call `Connection::wake` for this connection, and let it run: the engine has messages for it, or a pause has ended.
     Wake(ConnectionId),
     /// Apply a query to the connections or the journal of this node, and pass the count to [`Engine::answer_query`](crate::interface::Engine::answer_query).

@@ -16,7 +16,7 @@ use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::notifications::{Classes, WireEvent};
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
-use ringdove_core::pubsub::{Delivery, Kind, NAME_BYTES_MAX, Publication, Registry, TopicsVersion};
+use ringdove_core::pubsub::{Delivery, NAME_BYTES_MAX, Publication, Registry, TopicsVersion};
 use ringdove_core::time::Now;
 pub(crate) use sharing::{Leasing, TopicSharing};
 
@@ -42,19 +42,13 @@ impl PubSub {
         publication: &Publication<'_>,
         asker: Option<Asker>,
     ) -> Option<u64> {
-        let may_have_subscribers = || match publication.sharded {
-            true => self.registry.listeners(Kind::Shard, publication.channel) > 0,
-            false => {
-                self.registry.listeners(Kind::Channel, publication.channel) > 0
-                    || self.registry.names(Kind::Pattern).next().is_some()
-            }
-        };
-        if !self.backlog.is_step_full() || !may_have_subscribers() {
+        if !self.backlog.is_step_full() {
             return Some(self.deliver(cx, publication));
         }
-        self.backlog.hold(publication, asker);
+        let receivers: Option<u64> =
+            self.backlog.hold(&self.registry, publication, asker, cx.view.me, cx.view.now.mono_us);
         self.deliver_due(cx);
-        None
+        receivers
     }
 
     /// Delivers the held messages that are due, and returns their size in bytes.
@@ -62,7 +56,12 @@ impl PubSub {
         let mut bytes: usize = 0;
         while let Some(held) = self.backlog.pop_due() {
             bytes += held.bytes();
-            let receivers: u64 = self.deliver(cx, &held.publication());
+            let (publication, receivers) = (held.publication(), held.receivers);
+            let visited: u64 = self.registry.publish_up_to(held.latest, &publication, |sink, delivery| {
+                cx.stats.delivered += 1;
+                cx.queues.emit(Output::Deliver(sink, delivery));
+            });
+            self.backlog.count(&publication, visited);
             match held.asker {
                 Some(Asker { node, number }) if node == cx.view.me => {
                     self.own_answers.push((number, Answer::Count(receivers)))
@@ -173,7 +172,12 @@ impl Node {
     /// See [`Engine::continue_publications`](crate::interface::Engine::continue_publications).
     pub(crate) fn continue_publications(&mut self) -> usize {
         let Node { cx, pubsub, surveys, clients, .. } = self;
-        pubsub.backlog.begin_step();
+        for sink in pubsub.backlog.begin_step(&pubsub.registry) {
+            cx.queues.emit(Output::MessagesDropped(sink));
+        }
+        for (Asker { node, number }, receivers) in pubsub.backlog.take_overdue(cx.view.now.mono_us) {
+            cx.peers.send(node, &Message::Published { number, receivers });
+        }
         let bytes: usize = pubsub.deliver_due(cx);
         for (number, answer) in std::mem::take(&mut pubsub.own_answers) {
             surveys.take_answer(cx, clients, cx.view.me, number, answer);

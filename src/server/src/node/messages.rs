@@ -36,9 +36,7 @@ impl Messages {
         }
         let bytes = self.bytes.load(Relaxed);
         if bytes > 0 && bytes + message.bytes() > message.held.memory().subscriber_bytes_max() {
-            self.has_overflowed.store(true, Relaxed);
-            *waiting = Queue::default();
-            self.bytes.store(0, Relaxed);
+            self.discard(&mut waiting);
             return false;
         }
         self.bytes.store(bytes + message.bytes(), Relaxed);
@@ -49,6 +47,17 @@ impl Messages {
         }
         messages.push_back(message);
         true
+    }
+
+    /// Drops all queued messages and all later ones.
+    pub fn overflow(&self) {
+        self.discard(&mut self.waiting.lock());
+    }
+
+    fn discard(&self, waiting: &mut Queue) {
+        self.has_overflowed.store(true, Relaxed);
+        *waiting = Queue::default();
+        self.bytes.store(0, Relaxed);
     }
 
     /// Takes the next message.

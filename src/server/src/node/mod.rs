@@ -111,6 +111,10 @@ pub trait ReplySink: Send + Sync {
     /// Signals that messages for this sink may have been lost. The default does nothing, because the Redis protocol
     /// can't report this to clients.
     fn may_have_missed(&self) {}
+    /// Signals that the node had no room for messages to this sink.
+    fn messages_dropped(&self) {
+        self.may_have_missed();
+    }
     /// Signals that the engine has messages for this sink, or that a pause has ended.
     fn wake(&self) {}
 }
@@ -478,6 +482,7 @@ impl NodeCore {
                     sink.may_have_missed();
                 }
             }
+            Output::MessagesDropped(sink) => self.sink(sink).iter().for_each(|sink| sink.messages_dropped()),
             Output::Wake(connection) => self.sink(connection.0).iter().for_each(|sink| sink.wake()),
             Output::AskEarlierBuild(node, query) => {
                 tokio::task::spawn_local(self.clone().ask_earlier_build(mesh.clone(), node, query));

@@ -135,7 +135,7 @@ fn a_burst_reaches_many_subscribers_in_steps_and_before_its_replies() {
 }
 
 #[test]
-fn a_full_backlog_delivers_its_oldest_messages_at_once() {
+fn held_messages_go_to_those_who_were_subscribed_at_their_publication() {
     let (Channel { mut cluster, .. }, nodes) = crowded_channel(0);
     cluster.input(nodes[1], |engine, _| {
         SUBSCRIBERS.into_iter().for_each(|sink| engine.registry_mut().close(sink))
@@ -158,11 +158,14 @@ fn a_full_backlog_delivers_its_oldest_messages_at_once() {
     };
     let delivered = cluster.input(nodes[0], |engine, now| {
         (1..10).for_each(|number| publish(engine, now, number, 6 << 20));
+        engine.registry_mut().subscribe(100, Kind::Channel, b"channel");
+        engine.registry_mut().subscribe(5_000, Kind::Channel, b"channel");
         engine.view().stats().delivered
     });
-    assert_eq!(delivered, 5 * 1_002, "the backlog has room for five of the messages");
+    assert_eq!(delivered, 2 * 1_002, "one large message fills the step");
     cluster.run(SECOND_US);
     assert_eq!(received(&cluster), Vec::from_iter(0..10));
+    assert!(cluster.messages.iter().all(|(_, sink, _)| *sink != 5_000));
     assert!((2..10).all(|number| reply(&mut cluster, number).is_some_and(|reply| count(&reply) == 1_002)));
 }
 

@@ -69,6 +69,11 @@ impl ReplySink for RespSink {
         self.wake.notify();
     }
 
+    fn messages_dropped(&self) {
+        self.messages.overflow();
+        self.kill();
+    }
+
     fn wake(&self) {
         self.has_pushes.store(true, Relaxed);
         self.wake.notify();
