@@ -62,17 +62,16 @@ async fn accept(shared: Rc<Shared>, incoming: Incoming, is_known: bool, in_progr
     let opened = {
         let _in_progress = in_progress;
         // A node that is short of processor time would finish none of its handshakes if it began them all.
+        let turns = if is_known { &shared.member_accepts } else { &shared.accepts };
         let turn = match shared.is_strained.get() {
             false => None,
-            true => {
-                match tokio::time::timeout(shared.config.dial_timeout / 3, shared.accepts.acquire()).await {
-                    Ok(turn) => turn.ok(),
-                    Err(_) => {
-                        shared.note_refusal(RefusalKind::Busy, addr, &"handshakes");
-                        return incoming.ignore();
-                    }
+            true => match tokio::time::timeout(shared.config.dial_timeout / 3, turns.acquire()).await {
+                Ok(turn) => turn.ok(),
+                Err(_) => {
+                    shared.note_refusal(RefusalKind::Busy, addr, &"handshakes");
+                    return incoming.ignore();
                 }
-            }
+            },
         };
         let mut handshake = std::pin::pin!(tokio::time::timeout(
             shared.config.dial_timeout,

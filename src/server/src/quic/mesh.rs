@@ -203,6 +203,8 @@ pub(super) struct Shared {
     redials: Semaphore,
     /// The turns of the incoming handshakes while the node is short of processor time.
     pub(super) accepts: Semaphore,
+    /// Like `accepts`, for the addresses of members, which must not wait behind clients.
+    pub(super) member_accepts: Semaphore,
     /// See [`Mesh::set_strained`].
     pub(super) is_strained: Cell<bool>,
     pub(super) awaited: RefCell<Vec<Awaited>>,
@@ -257,6 +259,7 @@ impl Mesh {
             dials: Semaphore::new(DIALS_MAX),
             redials: Semaphore::new(DIALS_MAX / 2),
             accepts: Semaphore::new(DIALS_MAX),
+            member_accepts: Semaphore::new(DIALS_MAX),
             is_strained: Cell::default(),
             awaited: RefCell::default(),
             incarnation: Cell::new(Incarnation(0)),
