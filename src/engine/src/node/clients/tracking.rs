@@ -15,6 +15,8 @@ use std::sync::Arc;
 
 /// If a partition with more registered keys than this stops being covered, all caches are emptied instead.
 const LISTED_KEYS_MAX: usize = 10_000;
+/// Once a batch of writes has caused this many invalidations, its further writes empty the caches of their broadcast clients.
+const BATCH_INVALIDATIONS_MAX: usize = 250_000;
 
 /// The connection that receives a client's invalidations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +78,8 @@ pub(super) struct Tracking {
     /// Only nodes with at least one target are listed.
     targets: SmallMap<NodeId, Targets>,
     invalidations: Vec<Invalidation>,
+    /// The prefixes that were written beyond [`BATCH_INVALIDATIONS_MAX`].
+    flooded: BTreeSet<Vec<u8>>,
 }
 
 impl Tracking {
@@ -103,6 +107,13 @@ impl Tracking {
 
     /// Takes the invalidations that the other methods have produced.
     pub fn take_invalidations(&mut self) -> Vec<Invalidation> {
+        while let Some(prefix) = self.flooded.pop_first() {
+            for id in self.prefixes.get(&prefix).into_iter().flatten() {
+                if let Some(client) = self.clients.get_mut(id) {
+                    client.invalidate(None, &mut self.invalidations);
+                }
+            }
+        }
         std::mem::take(&mut self.invalidations)
     }
 
@@ -229,6 +240,9 @@ impl Tracking {
             self.invalidate_readers(&key, &readers);
         }
         let matching = self.prefixes.iter().filter(|(prefix, _)| key.starts_with(prefix));
+        if self.invalidations.len() >= BATCH_INVALIDATIONS_MAX {
+            return self.flooded.extend(matching.map(|(prefix, _)| prefix.clone()));
+        }
         let listeners: Readers =
             matching.flat_map(|(_, ids)| ids).copied().filter(|&id| Some(id) != exempt).collect();
         if !listeners.is_empty() {
@@ -389,5 +403,26 @@ impl Tracking {
                 targets.invalidate(&mut self.invalidations);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_batch_empties_the_caches_of_its_broadcast_clients() {
+        let mut tracking = Tracking::default();
+        for connection in (0..=1_000).map(ConnectionId) {
+            let prefixes = vec![vec![u8::from(connection.0 == 0)]];
+            let options =
+                TrackingOptions { mode: TrackingMode::Broadcast, prefixes, ..TrackingOptions::default() };
+            tracking.start(connection, options, Recipient { node: None, connection });
+        }
+        (0..1_000_u32).for_each(|key| tracking.invalidate(PartitionId(0), &key.to_be_bytes(), None));
+        let all: Vec<Invalidation> = tracking.take_invalidations();
+        assert_eq!(all.len(), BATCH_INVALIDATIONS_MAX + 1_000);
+        assert!(all[BATCH_INVALIDATIONS_MAX..].iter().all(|(to, key)| key.is_none() && to.connection.0 > 0));
+        assert!(tracking.take_invalidations().is_empty());
     }
 }
