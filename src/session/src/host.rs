@@ -363,6 +363,8 @@ pub struct Stats {
     pub journal: Option<JournalStats>,
     /// The memory of the Lua interpreters.
     pub lua_bytes: u64,
+    /// Whether a pass of the defragmenter is in progress.
+    pub is_defragmenting: bool,
     /// The number of scripts that are in the node's own cache, but not in the catalog.
     pub unshared_scripts: u64,
     /// The total length of those scripts.

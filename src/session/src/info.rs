@@ -136,6 +136,7 @@ fn memory(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
     text.line("maxmemory_policy", stats.memory_policy);
     let used = stats.memory.purposes.data.max(1) as f64;
     text.line("mem_fragmentation_ratio", format_args!("{:.2}", stats.memory.resident_bytes as f64 / used));
+    text.line("active_defrag_running", u8::from(stats.is_defragmenting));
     // Scripts and functions share one interpreter, which is reported as that of the scripts.
     text.line("used_memory_vm_eval", stats.lua_bytes);
     text.line("used_memory_vm_functions", 0);

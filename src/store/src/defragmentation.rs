@@ -29,6 +29,8 @@ pub struct Defragmenter {
     holes: Holes,
     free_slot_bytes: u64,
     allowance_bytes: u64,
+    /// The least waste since the last pass began.
+    least_waste_bytes: u64,
     /// The bytes that a pass has to visit on account of the growth in the last measurement.
     latest_due_bytes: u64,
     pass: Option<Pass>,
@@ -62,6 +64,7 @@ impl Defragmenter {
             self.free_slot_bytes += arena.wasted_bytes();
         }
         grown_bytes += ledger.map_or(0, |ledger| self.holes.apply(&ledger));
+        self.least_waste_bytes = self.least_waste_bytes.min(self.waste_bytes());
         let room: u64 = if bytes_max == 0 { u64::MAX } else { bytes_max.saturating_sub(used_bytes) };
         let loose: u64 = room.min(used_bytes / LOOSE_PART + LOOSE_BYTES);
         self.allowance_bytes = loose.max(used_bytes / TIGHT_PART).max(ALLOWANCE_BYTES_MIN);
@@ -74,7 +77,16 @@ impl Defragmenter {
 
     /// Whether the measured waste exceeds its allowance.
     pub fn is_due(&self) -> bool {
-        self.free_slot_bytes + self.holes.bytes() > self.allowance_bytes
+        self.waste_bytes() > self.allowance_bytes
+    }
+
+    /// Whether enough new waste has appeared to restart a pass that cannot reach its remaining shards.
+    pub fn is_due_again(&self) -> bool {
+        self.is_due() && self.waste_bytes() > self.least_waste_bytes + self.allowance_bytes / 2
+    }
+
+    fn waste_bytes(&self) -> u64 {
+        self.free_slot_bytes + self.holes.bytes()
     }
 
     /// Begins a pass, which takes over the work of an unfinished one. With `moves_everything`, the pass also moves the data
@@ -83,6 +95,7 @@ impl Defragmenter {
         let mut heap: Compactor = self.pass.take().unwrap_or_default().heap;
         let has_holes: bool = self.holes.bytes() > self.allowance_bytes / 4;
         let classes: Classes = if has_holes { self.holes.take() } else { Classes::default() };
+        self.least_waste_bytes = self.waste_bytes();
         heap.restart(if moves_everything { Classes::ALL } else { classes });
         self.pass =
             Some(Pass { heap, moves_everything, due_bytes: self.latest_due_bytes, ..Pass::default() });
@@ -136,5 +149,20 @@ impl Pass {
             self.note_moved(bytes);
         }
         is_wanted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_new_waste_restarts_a_pass() {
+        let mut defragmenter =
+            Defragmenter { free_slot_bytes: 500, allowance_bytes: 100, ..Defragmenter::default() };
+        defragmenter.begin(false);
+        assert!(defragmenter.is_due() && !defragmenter.is_due_again());
+        defragmenter.free_slot_bytes += 51;
+        assert!(defragmenter.is_due_again());
     }
 }

@@ -1,7 +1,7 @@
 //! Takes the passes of the store's [`Defragmenter`] through all shards of a node, one lane after another.
 //!
-//! A busy lane and a partition with a paused script are visited later. If only these are left, each tick may begin a new
-//! pass for the others.
+//! A busy lane and a partition with a paused script are visited later. If only these are left, a tick begins a new
+//! pass for the others once the waste has grown again.
 
 use super::{Lane, LaneId, LaneSet, Lanes};
 use crate::config::EngineConfig;
@@ -55,7 +55,7 @@ impl Defragmentation {
         if !self.is_running() && config.move_period_us.is_some_and(is_forced) {
             self.forced_us = now_us;
             self.begin(lanes, true);
-        } else if self.is_blocked && self.defragmenter.is_due() {
+        } else if self.is_blocked && self.defragmenter.is_due_again() {
             self.passes += 1;
             self.begin(lanes, false);
         }

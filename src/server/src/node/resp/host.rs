@@ -116,6 +116,7 @@ impl NodeInfo for RespHost<'_> {
         let (unshared_scripts, unshared_script_bytes) =
             cache.unshared(catalog).fold((0, 0), |(count, bytes), len| (count + 1, bytes + len as u64));
         Stats {
+            is_defragmenting: engine.defragmentation().is_running(),
             lua_bytes: engine.view().script_memory(),
             unshared_scripts,
             unshared_script_bytes,
