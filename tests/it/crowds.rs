@@ -76,7 +76,7 @@ fn idle_and_slow_connections_hurt_nobody() {
     let cluster = Cluster::with_flags(1, &["--max-clients", &clients_max]);
     let node = cluster.nodes[0].resp;
     let mut other = cluster.connect(0);
-    let big = vec![b'x'; 64 << 10];
+    let big = vec![b'x'; 250 << 10];
     assert_eq!(other.call(&[&b"SET"[..], b"big", &big]).unwrap(), Reply::Simple("OK".into()));
     let mut check = |number: usize| {
         let value = number.to_string();
@@ -99,7 +99,7 @@ fn idle_and_slow_connections_hurt_nobody() {
         kept => Err(format!("{kept} of {idle_count}")),
     });
 
-    // Each slow client requests 4 MiB of replies. Only a part of that fits into the socket buffers.
+    // Each slow client requests 16 MiB of replies. Only a part of that fits into the socket buffers.
     let greed: Vec<u8> = (0..64).flat_map(|_| encode(&["GET", "big"])).collect();
     let mut slow = Vec::with_capacity(slow_count);
     for number in 0..slow_count {
@@ -111,7 +111,7 @@ fn idle_and_slow_connections_hurt_nobody() {
             check(number);
         }
     }
-    // The node buffers up to 1 MiB of unread replies per client and 128 MiB in total, so it must disconnect
+    // The node buffers at least one unread reply per client, but only 128 MiB in total, so it must disconnect
     // some clients. Their number depends on the kernel's socket buffers.
     let some = slow_count as u64 / 10;
     eventually("slow readers are closed", DEADLINE, || {
@@ -121,7 +121,7 @@ fn idle_and_slow_connections_hurt_nobody() {
     });
     let grown = resident_bytes(&cluster.nodes[0]).saturating_sub(before);
     println!("{} MiB with idle connections, {} MiB more with slow ones", before >> 20, grown >> 20);
-    assert!(grown < (2 * slow_count as u64) << 20, "{grown} bytes for what nobody reads");
+    assert!(grown < (slow_count as u64) << 20, "{grown} bytes for what nobody reads");
     assert_eq!(cluster.nodes[0].lines.wait_for("don't read their replies").len(), 1);
     // The idle connections are still open.
     for resp in idle.iter_mut().step_by(97) {

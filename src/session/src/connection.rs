@@ -35,7 +35,7 @@ use super::state::Session;
 use super::telemetry::Telemetry;
 use ringdove_commands::command::{CommandError, CommandSpec, resolve};
 use ringdove_commands::op::LargeArgs;
-use ringdove_core::flow::{Charge, Holdings, Meter, OPERATION_BYTES, cost_of};
+use ringdove_core::flow::{Charge, Holdings, Meter, OPERATION_BYTES, cost_of, trim_input};
 use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::large::LargeInput;
 use ringdove_core::outcome::OpOutcome;
@@ -148,6 +148,7 @@ impl Connection {
                 is_due: false,
                 pending_bytes: 0,
                 meter: Meter::default(),
+                last_exec: (0, 0),
                 split: None,
                 scripts: ScriptSender::default(),
                 turn_us: 0,
@@ -430,10 +431,12 @@ impl Connection {
             let mut lookups = Lookups::default();
             batch.prefetch(&mut lookups, host.backend());
             let (mut begun, mut start, mut lap) = (0, at, Lap::default());
+            let batch_bytes: usize =
+                batch.commands.last().map_or(0, |last| last.end) + pipeline.session.queued_bytes();
+            let mut spare_bytes: usize = pipeline.spare_bytes(batch_bytes);
             for command in &batch.commands {
-                let length: usize = at + command.end - start + pipeline.session.queued_bytes();
-                if !pipeline.is_open()
-                    || !pipeline.admits(length, batch.args_of(command))
+                if !(pipeline.is_open_below(spare_bytes)
+                    || pipeline.admits(at + command.end - start, batch.args_of(command)))
                     || pipeline.holds_back(batch.args_of(command), host)
                 {
                     break;
@@ -452,7 +455,8 @@ impl Connection {
                     lap.note(begun, has_reply == Some(true));
                     if has_reply == Some(false) {
                         pipeline.save_prefix(&input[start..at + command.end]);
-                        pipeline.charge(length, command.spec, args.len());
+                        pipeline.charge(at + command.end - start, command.spec, args.len());
+                        spare_bytes = pipeline.spare_bytes(batch_bytes);
                     }
                     if is_alone {
                         pipeline.end_lap(&mut lap, begun + 1, true, &batch, host);
@@ -464,7 +468,7 @@ impl Connection {
             let has_more = start < input.len();
             pipeline.end_lap(&mut lap, begun, has_more, &batch, host);
             let commands = &batch.commands;
-            if pipeline.turn_us >= TURN_US {
+            if pipeline.turn_us >= TURN_US || begun < commands.len() {
                 pipeline.batch_len_max = (begun + begun / 2).clamp(1, COMMANDS_MAX);
             } else if begun == pipeline.batch_len_max {
                 pipeline.batch_len_max = (2 * begun).min(COMMANDS_MAX);
@@ -481,7 +485,7 @@ impl Connection {
                 Stop::Full => {}
                 Stop::Unbatched(consumed) if pipeline.may_begin() => {
                     let args = decoder.args(&input[at..]);
-                    let length: usize = consumed + decoder.large_bytes() + pipeline.session.queued_bytes();
+                    let length: usize = consumed + decoder.large_bytes();
                     if !pipeline.admits(length, &args) || pipeline.holds_back(&args, host) {
                         drop(args);
                         decoder.rewind();
@@ -534,6 +538,9 @@ impl Connection {
             input.clear();
         } else {
             input.drain(..at);
+            if at > 0 {
+                trim_input(input, pipeline.is_slowed());
+            }
         }
     }
 
@@ -592,6 +599,8 @@ struct Pipeline {
     pending: VecDeque<Pending>,
     next: u64,
     meter: Meter,
+    /// The count of the connection's commands at its latest EXEC, and the bytes of that transaction.
+    last_exec: (u64, usize),
     /// The number of the latest socket read. Commands with the same number were received together.
     read: u64,
     /// The number of the socket read whose command produced the last reply in `output`.
@@ -665,14 +674,27 @@ impl Pipeline {
     /// Whether the connection's own state and limits allow another command.
     #[inline(always)]
     fn is_open(&self) -> bool {
+        self.is_open_below(self.limits.output_bytes_max) && self.meter.expected_bytes() < EXPECTED_BYTES_MAX
+    }
+
+    /// The unsent replies below which no limit on memory stops a command of up to this length.
+    #[inline(always)]
+    fn spare_bytes(&self, length: usize) -> usize {
+        match self.meter.expected_bytes() < EXPECTED_BYTES_MAX {
+            true => self.meter.spare_bytes(length).min(self.limits.output_bytes_max),
+            false => 0,
+        }
+    }
+
+    #[inline(always)]
+    fn is_open_below(&self, reply_bytes_max: usize) -> bool {
         !self.closing
             && !self.is_barred()
             && !self.is_held
             && !self.publications.is_barring
             && self.turn_us < TURN_US
             && self.pending.len() < self.limits.pending_max
-            && self.meter.expected_bytes() < EXPECTED_BYTES_MAX
-            && self.output_len() + self.pending_bytes < self.limits.output_bytes_max
+            && self.output_len() + self.pending_bytes < reply_bytes_max
     }
 
     #[inline(always)]
@@ -680,17 +702,20 @@ impl Pipeline {
         self.meter.is_slowed(self.reply_bytes())
     }
 
-    /// Whether the node's budget has room for a command of this length, which includes the command's transaction so far.
-    #[inline(always)]
+    /// Whether a command of this length may begin. The node's budget must also have room for the command's transaction so far.
+    #[inline(never)]
     fn admits(&mut self, length: usize, args: &[&[u8]]) -> bool {
-        self.meter
-            .admits(length, self.reply_bytes(), || Some(args.first().and_then(|_| resolve(args).ok())?.name))
+        let name = || Some(args.first().and_then(|_| resolve(args).ok())?.name);
+        self.is_open() && self.meter.admits(length + self.session.queued_bytes(), self.reply_bytes(), name)
     }
 
     /// Charges the command that has just become pending. A command that may wait without a limit is free.
     #[inline(always)]
     fn charge(&mut self, length: usize, spec: Option<&'static CommandSpec>, args: usize) {
         let Some(pending) = self.pending.back_mut() else { return };
+        let (exec, transaction_bytes): (u64, usize) = self.last_exec;
+        let length: usize =
+            if exec == self.session.info.commands { length + transaction_bytes } else { length };
         let parts: usize = match &pending.state {
             State::Waiting(0) => 0,
             State::Waiting(_) => return pending.charge = self.meter.charge(cost_of(length)),
@@ -740,7 +765,7 @@ impl Pipeline {
 
     fn is_due(&self) -> bool {
         let ends_with_read = || self.pending.front().is_none_or(|pending| pending.read != self.output_read);
-        !self.output.is_empty()
+        self.output_len() > 0
             && (self.is_due || ends_with_read() || self.output_len() >= HELD_BYTES_MAX || !self.may_begin())
     }
 
@@ -767,7 +792,10 @@ impl Pipeline {
             self.output.append(&mut self.scratch);
         } else if wants_reply {
             self.pending_bytes += self.scratch.len();
-            let reply = SmallVec::from_slice(&self.scratch);
+            let reply = match self.scratch.len() > RETAINED_BYTES_MAX {
+                true => SmallVec::from_vec(std::mem::take(&mut self.scratch)),
+                false => SmallVec::from_slice(&self.scratch),
+            };
             self.scratch.clear();
             self.push(State::Ready(reply), wants_reply);
         }

@@ -628,7 +628,7 @@ impl Cluster {
             }
             Output::Deliver(sink, message) => self.messages.push((node, sink, message)),
             Output::MayHaveMissed(sink) | Output::MessagesDropped(sink) => {
-                drop(self.warned.insert((node, sink)))
+                self.warned.insert((node, sink));
             }
             Output::Wake(connection) => self.woken.push((node, connection)),
             Output::Query(query) if query.question == Question::SyncJournal => self.sync_for(node, &query),

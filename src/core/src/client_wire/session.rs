@@ -15,7 +15,7 @@
 //! When `wants_input` returns false and the driver stops reading, QUIC's flow control stops the client.
 
 use super::frame::{self, FromNode, Outcome, Refusal, Request, ToNode, WireError};
-use crate::flow::{Charge, Holdings, Meter, cost_of};
+use crate::flow::{Charge, Holdings, Meter, cost_of, trim_input};
 use crate::hashed_map::HashedMap;
 use crate::ids::{MapId, PartitionId};
 use crate::pubsub::Delivery;
@@ -170,9 +170,8 @@ impl ClientSession {
             input.extend_from_slice(bytes);
             let taken = self.handle_frames(&input, host)?;
             input.drain(..taken);
-            if !input.is_empty() || input.capacity() <= RETAINED_BYTES_MAX {
-                self.input = input;
-            }
+            trim_input(&mut input, self.meter.is_slowed(self.output.len()));
+            self.input = input;
         }
         Ok(())
     }

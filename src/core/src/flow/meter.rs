@@ -126,6 +126,14 @@ impl Meter {
             || self.admits_exactly(request_bytes, output_bytes, name())
     }
 
+    /// While the unsent replies are shorter than the result, commands of up to this length need not ask [`Meter::admits`]. The
+    /// result holds until the next charge.
+    #[inline(always)]
+    pub fn spare_bytes(&self, request_bytes: usize) -> usize {
+        let needed: usize = self.in_flight + cost_of(request_bytes) + self.reply_cost_max;
+        if self.next == 0 && needed < self.window { self.window - needed } else { 0 }
+    }
+
     #[inline(never)]
     fn admits_exactly(
         &mut self,

@@ -24,6 +24,15 @@ pub const OPERATION_BYTES: usize = 512;
 /// the journal's buffer.
 const REQUEST_COPIES: usize = 4;
 
+/// Frees the part of an input buffer that an earlier, long command has left unused, because no charge covers that part.
+#[inline]
+pub fn trim_input(input: &mut Vec<u8>, is_slowed: bool) {
+    let unused_bytes_max: usize = if is_slowed { 32 << 10 } else { 256 << 10 };
+    if input.capacity() > 2 * input.len() + unused_bytes_max {
+        input.shrink_to_fit();
+    }
+}
+
 /// The charge for a request of this length, without its reply.
 #[inline(always)]
 pub fn cost_of(request_bytes: usize) -> usize {

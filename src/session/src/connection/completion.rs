@@ -4,9 +4,13 @@
 use super::{OpId, OpOutcome, PART_BITS, Pending, Pipeline, State};
 use crate::calls::Followed;
 use crate::{Backend, Host};
+use ringdove_commands::op::Splice;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::time::Now;
 use smallvec::SmallVec;
+
+/// A reply of this length is sent from its own buffer, because a copy would cost more than a further write.
+const MOVED_BYTES_MIN: usize = 64 << 10;
 
 impl Pipeline {
     pub(super) fn complete(&mut self, op_id: OpId, outcome: OpOutcome, reply: &[u8], host: &mut impl Host) {
@@ -57,8 +61,12 @@ impl Pipeline {
         while let Some(&Pending { state: State::Ready(_), read, .. }) = self.pending.front() {
             self.reply_of(read);
             if let Some(Pending { state: State::Ready(reply), .. }) = self.pending.pop_front() {
-                self.output.extend_from_slice(&reply);
                 self.pending_bytes -= reply.len();
+                if reply.len() < MOVED_BYTES_MIN {
+                    self.output.extend_from_slice(&reply);
+                } else {
+                    self.large_output.push(Splice { at: self.output.len(), bytes: reply.into_vec().into() });
+                }
             }
         }
         self.trim_prefixes();

@@ -1,4 +1,4 @@
-//! Large values (256 KiB or more) of replies, which are kept outside the output buffer.
+//! Large values of replies, and long replies that have waited for earlier ones. Both are kept outside the output buffer.
 
 use ringdove_commands::op::Splice;
 use ringdove_core::pubsub::{Delivery, HeldBytes};

@@ -208,6 +208,7 @@ impl Pipeline {
     /// EXEC: runs all commands as one operation.
     pub(super) fn exec(&mut self, wants_reply: bool, host: &mut impl Host) -> Result<(), CommandError> {
         let transaction = transaction::exec(&mut self.session)?;
+        self.last_exec = (self.session.info.commands, transaction.commands.bytes());
         let Transaction { flags, runs_as_script, .. } = transaction;
         let slot: Option<Slot> = match self.destination(&transaction, host)? {
             None => {

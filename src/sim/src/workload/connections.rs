@@ -1,6 +1,6 @@
 //! Redis clients that each have their own connection, as client-side caching, MONITOR and CLIENT UNBLOCK need.
 
-use super::redis::{Node, encode};
+use super::redis::{Node, encode, write_output};
 use super::requests::PendingRequests;
 use super::tracked_engine::TrackedEngine;
 use crate::cluster::{Cluster, Step};
@@ -47,7 +47,7 @@ impl Client {
             let count: usize = if connection.wants_input() { self.socket.len().min(READ_BYTES) } else { 0 };
             connection.receive(&self.socket.drain(..count).collect::<Vec<u8>>(), host);
             let has_moved: bool = count > 0 || connection.output_len() > 0;
-            self.write_output();
+            write_output(connection, &mut self.received);
             let (holdings, meter) = (self.connection.holdings(), self.connection.meter());
             let mut update =
                 |demand: Demand| ledger.update(now_us, id, demand, &mut |other| called.push_back(other));
@@ -56,14 +56,6 @@ impl Client {
             }
             meter.offer(ledger.free_bytes());
         }
-    }
-
-    fn write_output(&mut self) {
-        let start: usize = self.received.len();
-        while self.received.len() - start < self.connection.output_len() {
-            self.received.extend_from_slice(self.connection.output_chunk(self.received.len() - start));
-        }
-        self.connection.output_written();
     }
 }
 
@@ -306,7 +298,7 @@ impl Connections {
             client.connection.put_pushes(&mut host);
             match ledger {
                 Some(ledger) => client.pump(AccountId(id.0), ledger, &mut self.called, &mut host),
-                None => client.write_output(),
+                None => write_output(&mut client.connection, &mut client.received),
             }
             result
         })

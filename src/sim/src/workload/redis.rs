@@ -57,8 +57,8 @@ impl RedisConnection {
     }
 
     fn answered(&mut self, now: Now) -> Vec<(u64, Reply)> {
-        let output = std::mem::take(self.connection.output());
-        self.connection.output_written();
+        let mut output: Vec<u8> = Vec::new();
+        write_output(&mut self.connection, &mut output);
         let (mut rest, mut answered) = (&output[..], Vec::new());
         while !rest.is_empty() {
             let length = match resp::Reply::parse(rest, &ReplyLimits::default()) {
@@ -79,6 +79,15 @@ impl RedisConnection {
         }
         answered
     }
+}
+
+/// Moves all output of a connection to the end of `received`.
+pub(super) fn write_output(connection: &mut Connection, received: &mut Vec<u8>) {
+    let start: usize = received.len();
+    while received.len() - start < connection.output_len() {
+        received.extend_from_slice(connection.output_chunk(received.len() - start));
+    }
+    connection.output_written();
 }
 
 /// Encodes a command as a Redis client does.

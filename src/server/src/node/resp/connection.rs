@@ -25,9 +25,11 @@ use tokio::time::Instant;
 const READ_BYTES_MIN: usize = 16 << 10;
 /// Maximum buffer space that is reserved for bytes that have not arrived yet.
 const READ_BYTES_MAX: usize = 1 << 20;
-/// Maximum bytes received at a time, and maximum bytes of a large value sent at a time. Other clients run between the
-/// chunks of a large value. Copying and hashing a chunk and faulting in its memory takes about 15 µs.
+/// Maximum bytes received at a time. Other clients run between the chunks of a large value. Copying and hashing a chunk and
+/// faulting in its memory takes about 15 µs.
 const TURN_BYTES: usize = 32 << 10;
+/// Maximum bytes of a long output that are sent at a time.
+const SENT_BYTES_MAX: usize = 128 << 10;
 /// Period of the checks on a client that doesn't read its replies.
 const STALL: Duration = Duration::from_secs(1);
 /// The time after which the commands of such a client no longer hold up other clients.
@@ -436,7 +438,7 @@ impl RespThread {
         whole: usize,
     ) -> std::io::Result<()> {
         let mut written = 0;
-        let turn_bytes = if whole < LARGE_BYTES_MIN { whole } else { TURN_BYTES };
+        let turn_bytes = if whole < LARGE_BYTES_MIN { whole } else { SENT_BYTES_MAX };
         let mut turn_ends = turn_bytes;
         let mut stalls = 0;
         // Usually the socket accepts everything at once.
