@@ -177,7 +177,7 @@ spec:
               exec: { command: [sh, /etc/ringdove/scripts/stop] }
           resources:
             limits:
-              memory: 1536Mi
+              memory: 2560Mi
             requests:
               cpu: "1"
               memory: 1536Mi
