@@ -538,7 +538,7 @@ impl Connection {
             input.clear();
         } else {
             input.drain(..at);
-            if at > 0 {
+            if at > 0 || pipeline.is_slowed() {
                 trim_input(input, pipeline.is_slowed());
             }
         }
