@@ -94,8 +94,11 @@ fn an_empty_cluster_joins_the_cluster_of_its_seed() {
 fn two_clusters_with_data_both_report_the_other() {
     let (_permit, root) = (permit(), tempfile::tempdir().unwrap());
     for (node, key) in two_clusters(&root, "SET own 1").iter().zip(["kept", "own"]) {
-        await_refusal(node, "/readyz?cluster=1", "belongs to another cluster");
-        assert!(run(node, &["status"]).1.contains("ringdove backup"));
+        // A node that is still starting mentions another cluster too, but in a message about its data directory.
+        await_route(node, "/readyz");
+        await_refusal(node, "/readyz?cluster=1", "clusters that both hold data never merge");
+        let (_, said) = run(node, &["status"]);
+        assert!(said.contains("ringdove backup"), "{said}");
         assert_eq!(node.connect().words(&format!("GET {key}")).unwrap(), Reply::Bulk(b"1".to_vec()));
     }
 }
