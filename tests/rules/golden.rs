@@ -321,10 +321,11 @@ fn without_empty_fields(said: &str) -> String {
     said.replace("history: h", "lossless_since: e").replace("(h", "(e")
 }
 
-const ADDED_AT_LEVEL_6: [&str; 6] = [
+const ADDED_AT_LEVEL_6: [&str; 7] = [
     ", encodings: {}, parameters: {}",
     ", histories: Histories({})",
     ", subscriber: None",
+    ", accepts_stubs: false",
     ", details: None",
     ", terms: None",
     ", findings: Findings { equal_ms: None, warnings: [] }",
