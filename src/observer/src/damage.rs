@@ -29,10 +29,18 @@ fn may_lack_records(status: &Status, digest: Option<u64>) -> bool {
     }
 }
 
-/// Whether a standby that no import changes any more may lack records. Waits until all partitions answer.
-pub(crate) async fn has_lost(link: &impl Link, host: &impl Host) -> Result<bool, Error> {
+/// Whether a standby that no import changes any more may lack records. `closed` is its status when it was closed. Waits until all
+/// partitions answer.
+pub(crate) async fn has_lost(link: &impl Link, host: &impl Host, closed: &Status) -> Result<bool, Error> {
+    let Some(progress) = &closed.progress else { return Ok(false) };
     let digest: Option<u64> = repeat(host, "the cluster", async || digest_of(link).await).await?;
-    Ok(may_lack_records(&status_of(link, host).await?, digest))
+    let status: Status = status_of(link, host).await?;
+    if status.progress.is_some() {
+        return Ok(may_lack_records(&status, digest));
+    }
+    // An import or another operator has opened the standby meanwhile, which removes the digest that could rule out a loss.
+    Ok(has_restarted(closed)
+        || (progress.moment.is_some() && matches!(progress.phase, Phase::Copying { .. })))
 }
 
 /// Whether a cluster is a standby that has restarted since its last cut, and cannot show that it has all its records.

@@ -65,7 +65,7 @@ async fn close_and_open(link: &impl Link, host: &impl Host) -> Result<Opened, Er
     };
     let (progress, lag_ms): (Option<&Progress>, Option<u64>) = (status.progress.as_ref(), status.lag_ms());
     finish_partitions(link, host, &status).await?;
-    let has_lost: bool = progress.is_some() && has_lost(link, host).await?;
+    let has_lost: bool = has_lost(link, host, &status).await?;
     status.findings.warnings.iter().for_each(|warning| host.report(Event::Warning(warning)));
     open(link, host, &status, false).await?;
     Ok(Opened {

@@ -137,6 +137,38 @@ fn a_forced_promotion_admits_a_power_cut() {
     assert!(losses > 0);
 }
 
+/// An import that finds a closed standby opens it, which removes the progress that the promotion examines.
+#[test]
+fn a_forced_promotion_admits_a_power_cut_although_an_import_opens_the_standby_first() {
+    let mut losses = 0;
+    for seed in 0..12 {
+        let (mut stage, ..) = synced(seed, Mutation::default(), (1, 3));
+        stage.write("late", 40);
+        stage.catch_up();
+        stage.import.kill();
+        let spared = stage.import.target.agreed().unwrap().partitions[HOME.index()].primary;
+        restart_with_power_cuts(&mut stage.import.target, |node| node != spared);
+        stage.until("the standby is back", |import, _| whole(&import.target));
+        stage.ask_target(HOME, Request::Wish(Wish::Close));
+        let before = role(&stage.import.target);
+        stage.import.start();
+        stage.until("the import has taken over", |import, _| role(&import.target) != before);
+        stage.pass(2 << (seed / 2));
+        stage.import.promote();
+        stage.pass(2_000);
+        let opened = match stage.import.take_opened().expect("the promotion ends") {
+            // The promotion has read the role of the earlier import.
+            Err(Error::Fenced) => continue,
+            opened => opened.unwrap(),
+        };
+        if opened.moment.is_some() && keys(&stage.import.target).len() < 60 {
+            assert!(opened.has_lost, "seed {seed}: {opened:?}");
+            losses += 1;
+        }
+    }
+    assert!(losses > 0);
+}
+
 #[test]
 fn an_import_stays_stopped_after_its_source_has_gone_back() {
     for seed in seeds_at_least(6, 0..24) {
