@@ -7,6 +7,7 @@ use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
 use ringdove_testkit::permits::{busy_permits, permit};
 use ringdove_testkit::process::{self, Process};
 use ringdove_testkit::resp::{Resp, encode};
+use ringdove_testkit::usage::resident_bytes;
 use ringdove_testkit::wait::eventually;
 use ringdove_testkit::{http, tools};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -29,12 +30,6 @@ pub fn files_max() -> usize {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("up to the hard limit");
     maximum.map_or(usize::MAX, |most| most as usize)
-}
-
-fn resident_bytes(node: &Process) -> u64 {
-    let memory = std::fs::read_to_string(format!("/proc/{}/statm", node.pid())).expect("it runs");
-    let pages: u64 = memory.split(' ').nth(1).and_then(|pages| pages.parse().ok()).expect("a number");
-    pages * rustix::param::page_size() as u64
 }
 
 /// A connection whose buffers are small at both ends. The kernel sizes the node's send buffer by the segment size. With
@@ -91,7 +86,7 @@ fn idle_and_slow_connections_hurt_nobody() {
             check(number);
         }
     }
-    let before = resident_bytes(&cluster.nodes[0]);
+    let before = resident_bytes(cluster.nodes[0].pid()).unwrap();
     // Without keepalive, connections of dead clients would never be closed. The last ones may not have been
     // accepted yet.
     eventually("connections that are kept alive", HEAL_DEADLINE, || match kept_alive(node.port()) {
@@ -119,7 +114,7 @@ fn idle_and_slow_connections_hurt_nobody() {
         let closed = closed_as_slow(&cluster);
         if closed >= some { Ok(()) } else { Err(format!("{closed} of {some}")) }
     });
-    let grown = resident_bytes(&cluster.nodes[0]).saturating_sub(before);
+    let grown = resident_bytes(cluster.nodes[0].pid()).unwrap().saturating_sub(before);
     println!("{} MiB with idle connections, {} MiB more with slow ones", before >> 20, grown >> 20);
     assert!(grown < (slow_count as u64) << 20, "{grown} bytes for what nobody reads");
     assert_eq!(cluster.nodes[0].lines.wait_for("don't read their replies").len(), 1);

@@ -6,6 +6,7 @@ use ringdove_core::resp::Reply;
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::permits::busy_permits;
 use ringdove_testkit::resp::{Resp, encode};
+use ringdove_testkit::usage::peak_bytes;
 
 const CLIENTS: usize = 40;
 const FLAGS: [&str; 2] = ["--max-work-memory", "8mb"];
@@ -13,12 +14,7 @@ const FLAGS: [&str; 2] = ["--max-work-memory", "8mb"];
 const GROWTH_MIB_MAX: u64 = 100;
 
 fn peak_mib(cluster: &Cluster) -> u64 {
-    let peaks = cluster.nodes.iter().map(|node| {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-        peak.trim_end_matches("kB").trim().parse::<u64>().unwrap() >> 10
-    });
-    peaks.max().unwrap()
+    cluster.nodes.iter().map(|node| peak_bytes(node.pid()).unwrap() >> 20).max().unwrap()
 }
 
 /// Sends the same pipeline on many connections at once, and checks that no reply is an error.

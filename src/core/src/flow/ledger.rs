@@ -6,8 +6,8 @@
 //! the budget, or if the active bytes of its class take less than one quarter.
 //!
 //! **Invariant:** a client waits only while its own class has active bytes. Every wait therefore ends, a command of any size
-//! gets its turn, and heavy clients never stop light ones. A command keeps its place until it has begun, so the node completes
-//! the commands that it has partly read before it admits further ones.
+//! gets a turn, and heavy clients never stop light clients. A command keeps the same place in the queue until the command has
+//! begun, so the node completes partly read commands before admitting new commands.
 
 use crate::hashed_map::HashedMap;
 use std::collections::BTreeSet;
