@@ -388,10 +388,10 @@ impl Backend for Access<'_> {
     fn publish(&mut self, op_id: OpId, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted {
         let reply_at = out.len();
         let submitted = self.with_sink(|sink| sink.publish(op_id, publication, out));
-        if self.lanes.is_none() || !matches!(submitted, Submitted::Done) || &out[reply_at..] == b":0\r\n" {
+        if !matches!(submitted, Submitted::Done) || &out[reply_at..] == b":0\r\n" {
             return submitted;
         }
-        // The flusher delivers the message, and may run on another thread. The reply must follow the message, or else a
+        // The flusher delivers the message, and other clients may run before it. The reply must follow the message, or else a
         // subscriber that was counted could unsubscribe before the message arrives.
         let (request_id, reply) =
             (RequestId { sink: self.sink, number: op_id.0 }, ReplyBytes::from_slice(&out[reply_at..]));
