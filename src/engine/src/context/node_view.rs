@@ -82,7 +82,11 @@ pub struct NodeView {
     pub subscribers: Arc<Subscribers>,
     replicas_min: usize,
     /// The fraction `1 / reserved_part` of the memory is kept free for rebuilding a lost node's replicas.
-    reserved_part: u64,
+    pub(crate) reserved_part: u64,
+    /// How far this node may exceed [`NodeView::bytes_writable`], because some of its replicas are about to be dropped.
+    pub(crate) allowance_bytes: u64,
+    /// The memory that this node keeps free for the replicas of an absent member.
+    pub(crate) rebuild_bytes: u64,
 }
 
 impl Default for NodeView {
@@ -126,6 +130,8 @@ impl NodeView {
             subscribers: Arc::default(),
             replicas_min: 1,
             reserved_part: u64::MAX,
+            allowance_bytes: 0,
+            rebuild_bytes: 0,
         }
     }
 
@@ -145,17 +151,13 @@ impl NodeView {
         self.out_of_service = self.table.catalog.out_of_service();
         self.token_incarnation = self.table.catalog.token_incarnation(self.table.incarnation);
         self.replicas_min = self.table.replicas_needed_by(self.me);
-        let owners = self.table.owners().count();
-        let takes_over = owners > usize::from(self.table.settings.replicas);
-        self.reserved_part = if takes_over { owners as u64 } else { u64::MAX };
         before
     }
 
     /// Updates this copy from `others`, the original that the node maintains, except for the time, the table and what
     /// follows from the table. Those are set separately.
     pub fn learn(&mut self, others: &NodeView) {
-        let NodeView { me, now, pause, is_read_only, token_incarnation, replicas_min, reserved_part, .. } =
-            *self;
+        let NodeView { me, now, pause, is_read_only, token_incarnation, replicas_min, .. } = *self;
         let table = self.table.clone();
         *self = NodeView {
             me,
@@ -166,7 +168,6 @@ impl NodeView {
             out_of_service: self.out_of_service,
             token_incarnation,
             replicas_min,
-            reserved_part,
             ..others.clone()
         };
         let is_disk_tight =
@@ -320,13 +321,19 @@ impl NodeView {
     ///
     /// With more members than replicas, each node reserves memory for its share of another node's data, because a
     /// lost node's replicas are rebuilt on the others. If any key may be evicted, nothing is reserved, because
-    /// eviction can free memory when it is needed.
+    /// eviction can free memory when it is needed. `interface/ceilings.rs` describes what applies while the cluster changes.
     #[inline]
     pub fn bytes_writable(&self, bytes_max: u64) -> u64 {
         if self.config.eviction.evicts_any_key() || self.config.mutation.is(Mutant::NoReserve) {
             return bytes_max;
         }
         bytes_max - bytes_max / self.reserved_part
+    }
+
+    /// How many bytes the writes on this node may fill at present.
+    #[inline]
+    pub fn own_bytes_writable(&self) -> u64 {
+        (self.bytes_writable(self.config.bytes_max) + self.allowance_bytes).saturating_sub(self.rebuild_bytes)
     }
 
     /// How many bytes a node with the limit `bytes_max` may hold once it has received a replica, without evicting.
@@ -348,11 +355,11 @@ impl NodeView {
         if self.config.eviction == EvictionPolicy::NoEviction { 0 } else { bytes_max / 16 }
     }
 
-    /// Whether a node that uses `bytes` of `bytes_max` is full, which means that it has more than its own writes may ever
-    /// take. The margin is for replicated writes that were in flight when the node reached that amount.
-    pub fn is_full(&self, bytes: u64, bytes_max: u64) -> bool {
+    /// Whether a node that uses `bytes` of `bytes_max` is full, which means that it has more than the `ceiling` for
+    /// its own writes. The margin is for replicated writes that were in flight when the node reached that amount.
+    pub fn is_full(&self, bytes: u64, bytes_max: u64, ceiling: u64) -> bool {
         let margin = self.overdraft_bytes_max(bytes_max) + bytes_max / 32;
-        bytes_max > 0 && bytes > self.bytes_writable(bytes_max).saturating_add(margin)
+        bytes_max > 0 && bytes > ceiling.saturating_add(margin)
     }
 
     /// Returns the error text, without the leading `-`, if a write of `bytes` does not fit on this node's disk or
@@ -392,6 +399,9 @@ impl NodeView {
                 " Writes may fill {}/{part} of the limit; the rest is reserved for a lost node's replicas.",
                 part - 1
             );
+        } else if self.rebuild_bytes > 0 {
+            let _ =
+                write!(error, " {} bytes are reserved for an absent node's replicas.", self.rebuild_bytes);
         }
         let spread = Spread { map, partitions: self.table.settings.partitions };
         if let Some(number) = self.table.places.number_of(map)

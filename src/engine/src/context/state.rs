@@ -246,14 +246,14 @@ impl LaneState {
         let (bytes, bytes_max) = (bytes as u64, self.view.config.bytes_max);
         (bytes_max == 0
             || self.memory.bytes_used() + self.reserved_bytes() + bytes
-                <= self.view.bytes_writable(bytes_max) + self.memory.overdraft_bytes)
+                <= self.view.own_bytes_writable() + self.memory.overdraft_bytes)
             && self.memory.arena.bytes_left() > bytes
     }
 
     /// The bytes that this lane's arena may use after an operation whose result is larger than its arguments. With
     /// eviction, the result only has to fit by itself, because the next writes evict other entries.
     pub fn arena_bytes_max(&self) -> u64 {
-        let writable = self.view.bytes_writable(self.view.config.bytes_max);
+        let writable = self.view.own_bytes_writable();
         match self.view.config.eviction {
             _ if self.view.config.bytes_max == 0 => u64::MAX,
             EvictionPolicy::NoEviction => writable.saturating_sub(self.memory.elsewhere_bytes),
@@ -273,7 +273,8 @@ impl LaneState {
     /// eviction is off, or if `bytes` could never fit.
     pub fn eviction_goal(&self, bytes: usize) -> u64 {
         let bytes_max = self.view.config.bytes_max;
-        let target = self.view.bytes_writable(bytes_max) + self.memory.overdraft_bytes - bytes_max / 64;
+        let target =
+            (self.view.own_bytes_writable() + self.memory.overdraft_bytes).saturating_sub(bytes_max / 64);
         if bytes as u64 >= target || self.view.config.eviction == EvictionPolicy::NoEviction {
             return 0;
         }

@@ -95,14 +95,15 @@ impl Engine {
     pub(super) fn update_full_peers(&mut self) {
         let view = &self.node.cx.view;
         let stays_full = |node: NodeId, Load { bytes, bytes_max, .. }: Load| {
-            if view.config.eviction.evicts_any_key() || !view.is_full(bytes, bytes_max) {
+            let ceiling: u64 = self.ceilings.bytes_of(view, node, bytes_max);
+            if view.config.eviction.evicts_any_key() || !view.is_full(bytes, bytes_max, ceiling) {
                 return false;
             }
             let led_bytes = self.lanes.sum(|lane| lane.led_bytes(held_by(node, view.me))).max(1);
             let evictable =
                 self.lanes.sum(|lane| lane.evictable_bytes(held_by(node, view.me))).min(led_bytes);
             let freed = u128::from(bytes) * u128::from(evictable) / u128::from(led_bytes);
-            view.is_full(bytes - freed as u64, bytes_max)
+            view.is_full(bytes - freed as u64, bytes_max, ceiling)
         };
         let full = self.node.cx.peers.iter().filter(|(node, peer)| stays_full(*node, peer.load));
         let full: SmallVec<[NodeId; 4]> = full.map(|(node, _)| node).collect();
@@ -168,7 +169,7 @@ impl Engine {
         for node in table.live_members().map(|member| member.node) {
             let Load { bytes, bytes_max, .. } =
                 if node == me { self.node.cx.peers.load } else { self.node.cx.peers.load_of(node) };
-            let limit = self.node.cx.view.bytes_writable(bytes_max);
+            let limit = self.ceilings.bytes_of(&self.node.cx.view, node, bytes_max);
             // Offers begin well below the limit, so that they have usually arrived when eviction begins.
             if bytes_max == 0 || bytes < limit - limit / 4 {
                 continue;
@@ -214,8 +215,10 @@ impl Engine {
     pub(super) fn evict_share(&mut self, node: NodeId, bytes: u64, bytes_max: u64) {
         let view = &self.node.cx.view;
         let (me, now_us, policy) = (view.me, view.now.mono_us, view.config.eviction);
-        let goal = view.bytes_writable(bytes_max) - bytes_max / 32;
+        let goal = self.ceilings.bytes_of(view, node, bytes_max) - bytes_max / 32;
         if bytes_max == 0 || bytes <= goal || policy == EvictionPolicy::NoEviction {
+            // The node's ceiling may fall while its load stays the same.
+            self.offers.needs.entry(node).and_modify(|need| need.is_deferred = true);
             return;
         }
         if node == me {

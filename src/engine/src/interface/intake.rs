@@ -1,18 +1,23 @@
 //! Decides whether this node has room for a snapshot, and tells the controller about sizes and memory limits.
 //!
 //! **Invariant:** a snapshot begins only if the node's entries, all snapshots that have begun, and the new one together stay
-//! within [`NodeView::replica_bytes_max`](crate::context::NodeView::replica_bytes_max). A replica that is needed may also use the memory that
+//! within the node's limit, and below the usage at which eviction begins. A replica that is needed may also use the memory that
 //! eviction can free. An old replica is kept until its successor is complete, so a full node could never replace one. The node
 //! therefore goes beyond that limit for one such replica at a time.
 //!
 //! A node that cannot evict counts the reserved memory as used, so that the writes of clients do not take it.
+//!
+//! A cache does not evict keys for the replica of a member that may return with its data directory. It leaves the primary's requests
+//! unanswered until `rebuild_after_us` has passed, and acknowledges new writes meanwhile.
 
 use super::Engine;
 use crate::controller::Report;
+use crate::node::Node;
 use crate::partition::Partition;
 use crate::partition::snapshot::Growth;
 use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::table::Assignment;
 use ringdove_store::EvictionPolicy;
 
 /// The reservations are added up at most this often, because that takes a pass over the partitions.
@@ -23,6 +28,8 @@ const MEASURE_US: u64 = 500_000;
 const REPORT_US_MAX: u64 = 10_000_000;
 /// A size has changed once it differs by this fraction.
 const CHANGE_PART: u64 = 32;
+/// The controller gives a member its partitions back within this time after its return.
+const GIVEN_BACK_WITHIN_US: u64 = 10_000_000;
 /// A node logs at most this often that it has no room.
 const WARN_US: u64 = 60_000_000;
 
@@ -36,6 +43,8 @@ pub(super) struct Intake {
     evictable_bytes: u64,
     /// The sum over the snapshots that have begun.
     growth: Growth,
+    /// Since when snapshots have waited for a member whose replicas the table does not list, and when it was last absent.
+    awaited_us: Option<(u64, u64)>,
     warns_at_us: u64,
 }
 
@@ -61,20 +70,43 @@ impl Engine {
         };
         let (bytes_max, now_us) = (view.config.bytes_max, view.now.mono_us);
         let is_needed: bool = view.table.needs_replica(held, view.me, view.config.eviction.evicts_any_key());
-        let (own, limit) = (partition.growth_for(lane, bytes), view.replica_bytes_max(bytes_max, is_needed));
+        let limit: u64 = match view.config.eviction {
+            _ if is_needed || bytes_max == 0 => view.replica_bytes_max(bytes_max, true),
+            EvictionPolicy::NoEviction => bytes_max,
+            _ => view.bytes_writable(bytes_max) - bytes_max / 32,
+        };
+        let own: Growth = partition.growth_for(lane, bytes);
         let all: Growth = intake.growth.plus(own);
         let peak: u64 = intake.used_bytes + all.added;
         let fits: bool = peak.saturating_sub(all.freed + if is_needed { intake.evictable_bytes } else { 0 })
             <= limit
-            || (is_needed && own.added <= own.freed)
+            || own.added <= own.freed
             || view.config.mutation.is(Mutant::ReserveWithoutRoom);
         if fits && peak > limit && intake.growth.freed > 0 && partition.reservation().is_none() {
             // Wait until the earlier old replicas have been freed.
             return;
         }
+        let is_new: bool = own.added > 0 && partition.replica.is_none() && partition.reservation().is_none();
+        // A cache that is filled to the brim would evict keys for the next writes.
+        let would_evict: bool = view.config.eviction.evicts_any_key()
+            && bytes_max > 0
+            && peak.saturating_sub(all.freed) > bytes_max - bytes_max / 16;
+        if is_needed && is_new && would_evict && self.awaits_return(id) {
+            if now_us >= self.intake.warns_at_us {
+                self.intake.warns_at_us = now_us + WARN_US;
+                tracing::warn!(
+                    "this node would have to evict keys to rebuild the replicas of an absent member, so it waits up to \
+                     --rebuild-after for that member; some partitions may have a single copy meanwhile"
+                );
+            }
+            return;
+        }
         if self.enter(id).is_some_and(|(partition, lane)| partition.reserve(lane, from, attempt, bytes, fits))
         {
             self.intake.growth = all;
+            if own.freed > 0 && self.replaced_bytes() > 0 {
+                self.node.cx.view.edit().allowance_bytes += own.freed;
+            }
         } else if !fits && is_needed && now_us >= self.intake.warns_at_us {
             self.intake.warns_at_us = now_us + WARN_US;
             tracing::warn!(
@@ -83,6 +115,70 @@ impl Engine {
                  maxmemory or delete keys"
             );
         }
+    }
+
+    /// Whether the replica that a partition lacks may still come back with another member's data directory.
+    fn awaits_return(&mut self, id: PartitionId) -> bool {
+        let Node { cx, controller, directories, .. } = &self.node;
+        let (table, now_us) = (&cx.view.table, cx.view.now.mono_us);
+        let is_recent = |since_us: u64| now_us < since_us + cx.view.config.rebuild_after_us;
+        let may_return = |node: &NodeId| {
+            (table.has_store(*node) || directories.may_return(&cx.peers, *node))
+                && !cx.view.is_own(*node)
+                && !controller.is_lost(cx.view.now, *node)
+        };
+        if let Some(held) = table.assignment(id).filter(|held| !held.eligible.is_empty()) {
+            let since_us: Option<u64> = self.lanes.get(id.index()).and_then(Partition::absent_since_us);
+            return since_us.is_some_and(is_recent) && held.eligible.iter().any(|it| may_return(&it.node));
+        }
+        // The table forgets who held a replica if writes can do without that replica, so any absent member counts.
+        let is_absent = |&node: &NodeId| match table.is_live(node) {
+            true => !cx.peers.linked(node),
+            false => is_recent(cx.view.live_since_us),
+        };
+        let awaited_us: &mut Option<(u64, u64)> = &mut self.intake.awaited_us;
+        awaited_us.take_if(|(_, last_us)| now_us >= *last_us + GIVEN_BACK_WITHIN_US);
+        if table.members.keys().any(|node| is_absent(node) && may_return(node)) {
+            let since_us: u64 = Some(cx.view.live_since_us).filter(|&us| is_recent(us)).unwrap_or(now_us);
+            awaited_us.get_or_insert((since_us, now_us)).1 = now_us;
+        }
+        awaited_us.is_some_and(|(first_us, _)| is_recent(first_us))
+    }
+
+    /// Estimates the memory that this node has to keep free for missing replicas whose snapshots have not begun.
+    pub(super) fn bytes_to_rebuild(&self) -> u64 {
+        let (view, table) = (&self.node.cx.view, &self.node.cx.view.table);
+        let mut sizes: Vec<u64> =
+            self.lanes.figures().filter(|it| it.has_replica).map(|it| it.bytes).collect();
+        if sizes.is_empty() || view.config.eviction.evicts_any_key() {
+            return 0;
+        }
+        // Unlike the mean, the median ignores a database that is kept in one partition.
+        let middle: usize = (sizes.len() - 1) / 2;
+        let size: u64 = *sizes.select_nth_unstable(middle).1;
+        let (owners, wanted) = (table.owners().count(), table.replicas_wanted());
+        let share_of = |id: PartitionId, held: &Assignment| -> Option<u64> {
+            let (partition, lane) = self.lanes.get_with_state(id)?;
+            if held.holds(view.me) {
+                let Growth { added, freed } = partition.growth_for(lane, size);
+                return partition.awaits_reservation().then_some(added.saturating_sub(freed));
+            }
+            // Each of the other owners is equally likely to receive a replica that has no learner yet.
+            let holders: usize = held.ack_set().filter(|&node| table.is_live(node)).count();
+            (size * wanted.checked_sub(holders)? as u64).checked_div((owners - holders) as u64)
+        };
+        let bytes: u64 =
+            table.partition_ids().zip(&table.partitions).filter_map(|(id, held)| share_of(id, held)).sum();
+        let margin: u64 =
+            view.replica_bytes_max(view.config.bytes_max, true).saturating_sub(view.config.bytes_max);
+        bytes.saturating_sub(margin + self.lanes.sum(|lane| lane.evictable_bytes(|_| true)))
+    }
+
+    /// The size of the old replicas that snapshots are replacing, if this node would otherwise evict keys on their account.
+    pub(super) fn replaced_bytes(&self) -> u64 {
+        let evicts: bool =
+            self.config().eviction != EvictionPolicy::NoEviction && self.config().bytes_max > 0;
+        if evicts { self.intake.growth.freed } else { 0 }
     }
 
     fn count_reservations(&mut self) {
@@ -102,15 +198,17 @@ impl Engine {
             Intake { counts_at_us: now_us + COUNT_US, used_bytes, evictable_bytes, growth, ..self.intake };
     }
 
-    /// Updates and returns the memory that is kept from clients for the snapshots that have begun.
-    pub(super) fn update_reserved_bytes(&mut self) -> u64 {
-        if self.intake.growth.added > 0 {
+    /// Updates the memory that is kept from clients for the snapshots that have begun. Returns the usage that this node
+    /// reports if its entries take `used` bytes. That usage leaves out what an old replica and its successor both hold.
+    pub(super) fn update_reserved_bytes(&mut self, used: u64) -> u64 {
+        if self.intake.growth.added + self.intake.growth.freed > 0 {
+            self.intake.counts_at_us = 0;
             self.count_reservations();
         }
         let (Growth { added, freed }, evicts) =
             (self.intake.growth, self.config().eviction != EvictionPolicy::NoEviction);
         self.lanes.incoming_bytes = if evicts { 0 } else { added.saturating_sub(freed) };
-        self.lanes.incoming_bytes
+        (used + self.lanes.incoming_bytes).saturating_sub(freed.saturating_sub(added))
     }
 
     /// Tells the controller the members' memory, and the sizes of the partitions of which this node is the primary.

@@ -159,6 +159,7 @@ impl Engine {
             self.node.report_foreign_members(now);
         }
         self.survey_partitions();
+        self.update_ceilings();
         self.measure_databases();
         self.report_sizes();
         self.update_outages();
@@ -227,7 +228,7 @@ impl Engine {
         self.lanes.lanes_mut().for_each(|lane| lane.state.snapshots.sending_lanes = sending_lanes);
         self.plan_ticks(&surveys);
         let stats = self.view().stats();
-        let reserved: u64 = self.update_reserved_bytes();
-        self.node.update_load(&all, used + reserved, &stats);
+        let bytes: u64 = self.update_reserved_bytes(used);
+        self.node.update_load(&all, bytes, &stats);
     }
 }

@@ -32,6 +32,7 @@ use std::sync::Arc;
 pub struct EngineView<'a> {
     pub(super) node: &'a Node,
     pub(super) lanes: &'a Lanes,
+    pub(super) ceilings: &'a super::ceilings::Ceilings,
     pub(super) installation: &'a Option<Installation>,
     pub(super) journal_state: &'a JournalState,
     pub(super) observers: &'a super::observers::ObserverLimits,
@@ -118,6 +119,17 @@ impl<'a> EngineView<'a> {
     /// The memory usage in bytes up to which a node with the limit `bytes_max` accepts new writes.
     pub fn bytes_writable(&self, bytes_max: u64) -> u64 {
         self.node.cx.view.bytes_writable(bytes_max)
+    }
+    /// The memory usage in bytes up to which `node` accepts new writes at present. It differs from
+    /// [`EngineView::bytes_writable`] while replicas are missing or moving.
+    pub fn bytes_writable_on(&self, node: NodeId) -> u64 {
+        let view = &self.node.cx.view;
+        if node == view.me {
+            return view.own_bytes_writable();
+        }
+        let Load { bytes, bytes_max, .. } = self.node.cx.peers.load_of(node);
+        // The ceiling of a peer that had no limit a moment ago has not come down to its usage yet.
+        self.ceilings.bytes_of(view, node, bytes_max).min(bytes_max.max(bytes.saturating_mul(2)))
     }
     /// Limits and timeouts in force.
     pub fn config(&self) -> &'a EngineConfig {

@@ -29,7 +29,7 @@ impl Lanes {
             (self.bytes_used() + self.incoming_bytes, self.bytes_held(), self.count() as u64);
         for Lane { state, .. } in self.lanes_mut() {
             let (view, memory) = (&state.view, &mut state.memory);
-            let writable = view.bytes_writable(view.config.bytes_max) + memory.overdraft_bytes;
+            let writable = view.own_bytes_writable() + memory.overdraft_bytes;
             let room = writable.saturating_sub(used).min(view.config.bytes_max.saturating_sub(held));
             memory.set_elsewhere(used, held);
             memory.reserved_bytes = room - room / count;

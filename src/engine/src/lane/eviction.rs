@@ -53,7 +53,7 @@ impl Lanes {
         }
         // Without this check, a large value could evict everything and still be refused.
         let excess =
-            (state.memory.bytes_used() + bytes as u64).saturating_sub(state.view.bytes_writable(bytes_max));
+            (state.memory.bytes_used() + bytes as u64).saturating_sub(state.view.own_bytes_writable());
         if bytes as u64 <= bytes_max / 64 || excess <= self.sum(|lane| lane.led_bytes(Partition::is_primary))
         {
             self.evict_from(goal, Coldness::default(), Partition::is_primary);

@@ -94,8 +94,9 @@ impl Partition {
 
     /// Replaces the local replica with one received from another node, and queues it to be written to the journal.
     pub(super) fn take_replica(&mut self, lane: &mut LaneState, mut replica: Replica) {
-        // If the old replica that supplied the reused entries is gone, the whole new replica must be written.
-        replica.kept.take_if(|_| self.replica.as_ref().is_none_or(|old| !old.is_consumed));
+        // If the old replica that supplied the reused entries is gone, the whole new replica must be written. The same goes for an
+        // old replica that was not read from the journal, because a replay might not yield exactly its entries.
+        replica.kept.take_if(|_| self.replica.as_ref().is_none_or(|old| !(old.is_consumed && old.is_back)));
         // After `Replaced`, a replay falls back to the old replica if the journal ends before the new one does.
         let keeps_old: bool = self.replica.is_some() && lane.view.table.level >= Level::JOURNALED_COMMITS;
         if let Some(old) = self.replica.take() {

@@ -7,7 +7,8 @@
 //! **Invariant.** A snapshot is deferred only while the absent replica is known to hold a prefix of the history, and the
 //! learner has every committed record after that prefix. Four rules maintain this:
 //!
-//! 1. No rebuild waits for a former primary that did not hand over ([`Assignment::awaited`]).
+//! 1. No rebuild waits for a former primary that did not hand over ([`Assignment::awaited`]). A full cache waits
+//!    nevertheless (`interface/intake.rs`), and its partitions count as having a single copy meanwhile.
 //! 2. A new attempt to attach the learner continues from the records that the learner has (`attachment.rs`).
 //! 3. While there are eligible replicas, the primary commits nothing without a learner that it is attaching again.
 //!    So the attempt never begins beyond the learner's last record (`Followers::commit_limit`).

@@ -273,7 +273,7 @@ fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates)
                 uptime_s: engine.uptime_s_of(member.node),
                 rtt_us: peer.filter(|peer| peer.linked && peer.rtt_us > 0).map(|peer| peer.rtt_us),
                 replication_lag_records: lag(engine, member.node),
-                bytes_writable: engine.bytes_writable(load.bytes_max),
+                bytes_writable: engine.bytes_writable_on(member.node),
             }
         })
         .collect();

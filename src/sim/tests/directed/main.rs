@@ -54,6 +54,7 @@ mod refusal;
 mod repeats;
 mod replica_count;
 mod replica_reads;
+mod reserve;
 mod resizing;
 mod reuse;
 mod script;

@@ -32,13 +32,13 @@ fn started(
 }
 
 /// The memory of each live node in percent of its limit.
-fn fills(cluster: &Cluster) -> Vec<u64> {
+pub(super) fn fills(cluster: &Cluster) -> Vec<u64> {
     let engines = cluster.live().into_iter().map(|node| cluster.engine(node));
     engines.map(|engine| 100 * engine.bytes_used() / engine.config().bytes_max).collect()
 }
 
 /// Lets the replicas move, and returns the highest percentage of a limit that was in use meanwhile.
-fn watch(cluster: &mut Cluster, seconds: u64) -> u64 {
+pub(super) fn watch(cluster: &mut Cluster, seconds: u64) -> u64 {
     let mut fullest = 0;
     cluster.run_until(seconds * SECOND_US, |cluster| {
         fullest = fills(cluster).into_iter().fold(fullest, u64::max);
@@ -47,7 +47,7 @@ fn watch(cluster: &mut Cluster, seconds: u64) -> u64 {
     fullest
 }
 
-fn settle(cluster: &mut Cluster) -> u64 {
+pub(super) fn settle(cluster: &mut Cluster) -> u64 {
     let fullest = watch(cluster, 10);
     assert!(cluster.run_until(10 * SECOND_US, whole), "{:?}", fills(cluster));
     fullest

@@ -5,10 +5,22 @@
 //! learner moves matching entries from its old replica to the staging replica, and asks for the others. At the end,
 //! the entry count and digest are compared as for any snapshot. If they differ, the old replica is not used again.
 //!
-//! The leftovers of interrupted snapshots (`context/leftovers.rs`) are used in the same way. An old replica that has not come
-//! from a data directory is copied instead of moved, because no journal could restore it.
+//! The leftovers of interrupted snapshots (`context/leftovers.rs`) are used in the same way.
 //!
 //! **Invariant:** data is reused only if its digest matches.
+//!
+//! # Why moving entries loses no acknowledged write
+//!
+//! Moving leaves the old replica incomplete, so the learner copies the entries unless one of these conditions holds:
+//!
+//! - The old replica has come from the data directory. The journal keeps all of it until the new replica is on disk.
+//! - The table lists no process of this node as an in-sync replica, an eligible replica or a former learner. A recovery without loss
+//!   uses only such copies, and the learner's new replica. A later table cannot list the old replica again: a replica
+//!   becomes eligible only by leaving the in-sync set, and this node enters that set only with its new replica. The learner's table
+//!   is recent enough, because the primary sends nothing before the learner has the table that added it.
+//!
+//! An incomplete old replica is never reported to a recovery. An unlisted one can still limit an accepted loss, so the learner tries to move
+//! the entries back when a recovery begins. While a single in-sync replica is left, the learner also copies as long as it has room.
 
 use super::source::Reader;
 use super::staging::Staging;
@@ -17,6 +29,7 @@ use crate::message::Message;
 use crate::partition::{Partition, Replica};
 use ringdove_core::ids::{Level, NodeId, PartitionId, Version};
 use ringdove_core::key::KeyRef;
+use ringdove_core::table::Assignment;
 use ringdove_store::differences::{decode_listed, encode_listed};
 use ringdove_store::{Arena, EntryView, ScanLimit, Shard};
 use std::collections::VecDeque;
@@ -104,12 +117,19 @@ impl ManifestSender {
 impl Replica {
     /// Whether a learner may reuse the entries of this old replica.
     pub(super) fn is_base(&self, level: Level) -> bool {
-        (self.lends_entries() || level >= Level::OUTLINES) && !self.is_inconsistent
+        ((self.is_back && self.is_saved) || level >= Level::OUTLINES) && !self.is_inconsistent
     }
 
     /// Whether reused entries are moved out of this old replica, instead of being copied.
-    pub(super) fn lends_entries(&self) -> bool {
-        self.is_back && self.is_saved
+    fn lends_entries(&self, lane: &LaneState, partition: PartitionId) -> bool {
+        let is_dispensable = |held: &Assignment| {
+            let eligible = held.eligible.iter().map(|eligible| eligible.node);
+            let former = held.past.learners.iter().map(|&(node, _)| node);
+            let is_short_of_room = || (1..lane.memory.bytes_used()).contains(&lane.view.config.bytes_max);
+            !held.isr.iter().copied().chain(eligible).chain(former).any(|node| lane.view.is_own(node))
+                && (held.isr.len() > 1 || self.is_consumed || is_short_of_room())
+        };
+        self.is_saved && (self.is_back || lane.view.table.assignment(partition).is_some_and(is_dispensable))
     }
 }
 
@@ -252,6 +272,7 @@ impl Staging {
         fingerprint: Fingerprint,
         manifest: &[u8],
     ) {
+        let moves: bool = base.as_ref().is_some_and(|base| base.lends_entries(lane, partition));
         let Memory { arena, leftovers, .. } = &mut lane.memory;
         let (leftovers, mut lacking): (&mut [Shard], Vec<u8>) = (leftovers.of_mut(partition), Vec::new());
         let (entries, _) = manifest.as_chunks();
@@ -268,9 +289,8 @@ impl Staging {
                 && let Some((map, key, version)) = find(&base.shard)
             {
                 self.replica.hlc.observe(version);
-                if base.lends_entries() {
+                if moves {
                     self.replica.shard.adopt(arena, &mut base.shard, &KeyRef::new(map, &key));
-                    // The journal keeps the whole old replica until the new one is complete.
                     base.is_consumed = true;
                     self.adopted.push(hash);
                 } else {

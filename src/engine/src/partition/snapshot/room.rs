@@ -103,6 +103,16 @@ impl Partition {
         self.staging.as_ref().filter(|staging| self.follows(staging.primary()))?.reserved_bytes
     }
 
+    /// Whether this learner has neither reserved nor refused the memory for its snapshot.
+    pub(crate) fn awaits_reservation(&self) -> bool {
+        self.staging.as_ref().is_some_and(|staging| staging.reserved_bytes.is_none() && !staging.has_refused)
+    }
+
+    /// The time from which the delay before a rebuild is measured; `None` if there is no delay.
+    pub(crate) fn absent_since_us(&self) -> Option<u64> {
+        self.absences.first_us()
+    }
+
     /// Answers the primary's request for memory, and returns whether a reservation was added. A complete replica needs none.
     pub(crate) fn reserve(
         &mut self,
@@ -128,6 +138,7 @@ impl Partition {
         }
         let is_new: bool = fits && staging.reserved_bytes.is_none();
         staging.reserved_bytes = staging.reserved_bytes.or(fits.then_some(bytes));
+        staging.has_refused = !fits;
         let share: u64 =
             lane.view.config.bytes_max / OVERRIDES_PART / lane.view.table.partitions.len().max(1) as u64;
         staging.starts_over =

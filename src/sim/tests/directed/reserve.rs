@@ -1,0 +1,247 @@
+//! Tests that routine work on a nearly full cluster refuses no writes and evicts no keys.
+
+use crate::disks::node_spec;
+use crate::memory::{fills, settle, watch};
+use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, call, seeds, whole};
+use ringdove_store::EvictionPolicy::{self, AllKeysLru, NoEviction, VolatileLru};
+
+const LIMIT: u64 = 4 << 20;
+const REBUILD_AFTER_S: u64 = 20;
+
+/// The shape of a cluster.
+#[derive(Clone, Copy, Debug)]
+struct Case {
+    eviction: EvictionPolicy,
+    nodes: u16,
+    replicas: u8,
+    partitions: u16,
+    /// The usage of the fullest node, in percent of its limit.
+    percent: u64,
+    zones: &'static str,
+    lanes: usize,
+    has_disks: bool,
+    level: Level,
+}
+
+const STORE: Case = Case {
+    eviction: NoEviction,
+    nodes: 4,
+    replicas: 2,
+    partitions: 64,
+    percent: 70,
+    zones: "",
+    lanes: 1,
+    has_disks: true,
+    level: Level::NEWEST,
+};
+const VOLATILE: Case = Case { eviction: VolatileLru, percent: 69, ..STORE };
+const CACHE: Case = Case { eviction: AllKeysLru, nodes: 3, percent: 94, ..STORE };
+
+/// Runs `test` on a filled cluster of each shape.
+fn for_each(cases: &[Case], test: impl Fn(&mut Cluster, &[NodeId], Case)) {
+    for (seed, &case) in seeds(0..5).flat_map(|seed| cases.iter().map(move |case| (seed, case))) {
+        println!("seed {seed}, {case:?}");
+        let Case { eviction, lanes, partitions, replicas, .. } = case;
+        let rebuild_after_us: u64 = REBUILD_AFTER_S * SECOND_US;
+        let config =
+            EngineConfig { bytes_max: LIMIT, eviction, lanes, rebuild_after_us, ..EngineConfig::default() };
+        let settings = ClusterSettings { partitions, replicas, min_copies: 2, survival: Survival::Auto };
+        let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
+        (cluster.zones, cluster.level_max, cluster.shares_lanes) = (case.zones, case.level, lanes > 1);
+        (cluster.sync_us, cluster.proves_deaths) = (case.has_disks.then_some(SECOND_US), true);
+        let nodes: Vec<NodeId> =
+            (0..case.nodes).map(|machine| cluster.start_on(node_spec(machine))).collect();
+        settle(&mut cluster);
+        let mut number: u64 = 0;
+        while fullest(&cluster) < case.percent {
+            assert!(set(&mut cluster, &format!("k{number}"), 8_000));
+            number += 1;
+        }
+        cluster.run(2 * SECOND_US);
+        test(&mut cluster, &nodes, case);
+    }
+}
+
+fn fullest(cluster: &Cluster) -> u64 {
+    fills(cluster).into_iter().max().unwrap()
+}
+
+/// Writes a key with an expiry, and returns false if memory is full.
+fn set(cluster: &mut Cluster, key: &str, bytes: usize) -> bool {
+    let node: NodeId = cluster.live()[0];
+    let reply = call(cluster, node, 1, &[b"SET", key.as_bytes(), &vec![0; bytes], b"EX", b"9999"]);
+    assert!(reply == b"+OK\r\n" || reply.starts_with(b"-OOM"), "{}", reply.escape_ascii());
+    reply == b"+OK\r\n"
+}
+
+fn evicted(cluster: &Cluster) -> u64 {
+    cluster.nodes.values().map(|sim| sim.engine.view().stats().evicted).sum()
+}
+
+/// Writes small keys for some time, and checks that memory causes neither refusals nor evictions.
+#[track_caller]
+fn serves(cluster: &mut Cluster, seconds: u64) {
+    for step in 0..4 * seconds {
+        cluster.run(SECOND_US / 4);
+        assert!(set(cluster, &format!("w{}", step % 20), 1), "step {step}: {:?}", fills(cluster));
+        assert_eq!(evicted(cluster), 0, "step {step}: {:?}", fills(cluster));
+    }
+}
+
+/// Crashes `node`, and waits for the failover.
+fn crash(cluster: &mut Cluster, node: NodeId) {
+    cluster.crash(node);
+    cluster.run(6 * SECOND_US);
+}
+
+#[test]
+fn the_reserve_is_spent_on_a_rebuild_and_restored_after_the_return() {
+    let earlier = Case { level: Level(5), lanes: 4, ..STORE };
+    for_each(
+        &[STORE, VOLATILE, earlier, Case { nodes: 5, replicas: 3, percent: 76, ..STORE }],
+        |cluster, nodes, case| {
+            if case.lanes > 1 {
+                crash(cluster, nodes[3])
+            } else {
+                cluster.stop(nodes[3])
+            }
+            serves(cluster, REBUILD_AFTER_S + 8);
+            assert!(whole(cluster) && fullest(cluster) > 85, "{:?}", fills(cluster));
+            cluster.start_on(node_spec(3));
+            serves(cluster, 25);
+            assert_eq!(
+                cluster.engine(nodes[0]).bytes_writable_on(nodes[0]),
+                LIMIT - LIMIT / u64::from(case.nodes)
+            );
+        },
+    );
+}
+
+#[test]
+fn writes_leave_room_for_a_deferred_rebuild() {
+    for_each(&[STORE, Case { replicas: 3, ..STORE }], |cluster, nodes, _| {
+        cluster.stop(nodes[3]);
+        serves(cluster, 3);
+        let accepted = (0..400).take_while(|number| set(cluster, &format!("more{number}"), 8_000)).count();
+        assert!(accepted > 0 && fullest(cluster) < 85, "{accepted}: {:?}", fills(cluster));
+    });
+}
+
+#[test]
+fn a_cluster_that_has_shrunk_keeps_accepting_writes() {
+    for_each(
+        &[STORE, VOLATILE].map(|case| Case { has_disks: false, percent: 60, ..case }),
+        |cluster, nodes, _| {
+            cluster.leave(nodes[3]);
+            serves(cluster, 25);
+            assert_eq!(cluster.engine(nodes[0]).table().members.len(), 3);
+        },
+    );
+}
+
+#[test]
+fn a_rolling_restart_evicts_nothing() {
+    let zoned = Case { nodes: 4, zones: "abab", lanes: 4, ..CACHE };
+    for_each(&[CACHE, VOLATILE, zoned, Case { nodes: 4, replicas: 3, ..CACHE }], |cluster, nodes, _| {
+        for (machine, &node) in (0..).zip(nodes) {
+            cluster.stop(node);
+            serves(cluster, 3);
+            cluster.start_on(node_spec(machine));
+            cluster.run(2 * SECOND_US);
+            assert!(cluster.run_until(15 * SECOND_US, whole), "{:?}", fills(cluster));
+        }
+        serves(cluster, 12);
+    });
+}
+
+/// The third member of a cluster brings a reserve with it, which the first two members have filled.
+#[test]
+fn a_join_evicts_nothing() {
+    let pair = |case: Case| Case { nodes: 2, percent: 85, ..case };
+    for_each(&[CACHE, pair(VOLATILE), pair(STORE)], |cluster, _, case| {
+        cluster.start_on(node_spec(case.nodes));
+        serves(cluster, 20);
+        assert!(fullest(cluster) < 80, "{:?}", fills(cluster));
+    });
+}
+
+#[test]
+fn a_lower_limit_evicts_only_if_no_other_node_has_room() {
+    for_each(
+        &[Case { nodes: 4, percent: 60, ..CACHE }, Case { percent: 45, ..VOLATILE }],
+        |cluster, nodes, _| {
+            cluster.input(nodes[1], |engine, now| engine.admin(now).configure(|it| it.bytes_max = LIMIT / 3));
+            serves(cluster, 20);
+            assert!(fullest(cluster) < 97, "{:?}", fills(cluster));
+            cluster.set_memory(LIMIT / 4);
+            cluster.run(4 * SECOND_US);
+            assert!(evicted(cluster) > 0 && fullest(cluster) <= 100, "{:?}", fills(cluster));
+        },
+    );
+}
+
+#[test]
+fn a_cache_waits_for_crashed_members() {
+    let zoned = Case { nodes: 4, zones: "abab", lanes: 4, level: Level(5), ..CACHE };
+    for_each(&[CACHE, zoned, Case { nodes: 5, replicas: 3, ..CACHE }], |cluster, nodes, case| {
+        let machines = 1..u16::from(case.replicas);
+        machines.clone().for_each(|machine| crash(cluster, nodes[usize::from(machine)]));
+        serves(cluster, 2);
+        let engine = cluster.engine(nodes[0]);
+        assert!(engine.table().partition_ids().any(|id| engine.table().has_single_copy(id)));
+        assert!(engine.stop_obstacles().iter().any(|obstacle| obstacle.contains("fewer than 2 replicas")));
+        machines.for_each(|machine| _ = cluster.start_on(node_spec(machine)));
+        serves(cluster, 15);
+        assert!(whole(cluster), "{:?}", fills(cluster));
+    });
+}
+
+#[test]
+fn a_cache_evicts_for_a_member_that_does_not_return() {
+    let cases = [CACHE, Case { has_disks: false, ..CACHE }, Case { nodes: 4, replicas: 3, ..CACHE }];
+    for_each(&cases, |cluster, nodes, case| {
+        crash(cluster, nodes[1]);
+        if case.has_disks {
+            serves(cluster, REBUILD_AFTER_S - 7);
+        }
+        assert!(cluster.run_until(12 * SECOND_US, whole) && evicted(cluster) > 0);
+    });
+}
+
+#[test]
+fn a_paused_backup_moves_its_entries_unless_a_recovery_may_need_them() {
+    let single = Case { partitions: 1, replicas: 3, ..CACHE };
+    for_each(&[single, Case { has_disks: false, ..single }], |cluster, nodes, case| {
+        let primary: NodeId = cluster.agreed().unwrap().partitions[0].primary;
+        let backups: Vec<NodeId> = nodes.iter().copied().filter(|&node| node != primary).collect();
+        let keys: u64 = cluster.engine(primary).load().keys;
+        cluster.pause(backups[0], 8 * SECOND_US);
+        cluster.run(7 * SECOND_US);
+        assert_eq!(cluster.engine(primary).table().partitions[0].isr.len(), 2);
+        assert!(settle(cluster) <= 100 && evicted(cluster) == 0);
+        if case.has_disks {
+            nodes.iter().for_each(|&node| cluster.crash(node));
+            let machine: u16 = cluster.nodes[&backups[0]].disk.unwrap();
+            let restarted: NodeId = cluster.start_on(node_spec(machine));
+            cluster.run(2 * SECOND_US);
+            assert_eq!(
+                cluster.engine(restarted).partitions()[0].replica.as_ref().unwrap().shard.len() as u64,
+                keys
+            );
+        }
+    });
+    // With two replicas, the table lists the old replica as eligible. No key is evicted for the copy.
+    for_each(&[Case { replicas: 2, nodes: 2, ..single }], |cluster, nodes, _| {
+        cluster.start_on(ringdove_sim::cluster::NodeSpec { weight: 0, ..node_spec(2) });
+        settle(cluster);
+        let primary: NodeId = cluster.agreed().unwrap().partitions[0].primary;
+        cluster.pause(nodes[usize::from(nodes[0] == primary)], 8 * SECOND_US);
+        assert!(watch(cluster, 15) > 150 && whole(cluster));
+        assert_eq!(evicted(cluster), 0);
+    });
+}
