@@ -20,30 +20,31 @@
 //!
 //! - `feeds.rs` sends this node's feed, and `subscriptions.rs` receives the feeds of other nodes.
 //! - `tracking.rs` decides which clients to invalidate. It uses `key_table.rs` and `reads.rs`.
-//! - `inboxes.rs` holds the messages until their connections take them.
+//! - `inboxes.rs` holds the invalidations until their connections take them, and `monitors.rs` the lines of MONITOR.
 
 mod feeds;
 mod inboxes;
 mod key_table;
+mod monitors;
 mod reads;
 mod subscriptions;
 mod tracking;
 
 use super::quorum::{learns_of_changes, may_be_left_behind};
-use super::{Context, Output, Surveys, Then, WorkQueues};
+use super::{Context, Output, Surveys, Then};
 use crate::context::{Activity, Deadline};
 use crate::message::{FeedHeader, Interest, Message};
 use crate::router::Router;
 use crate::waiting::ReplyTo;
 use feeds::{Feeds, Item};
 use inboxes::Inboxes;
+use monitors::Monitors;
 use ringdove_core::clients::{ConnectionId, Pushes, TrackingCounts};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_session::{ClientRequest, OpId};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use subscriptions::Subscriptions;
 use tracking::{Recipient, Tracking};
 
@@ -54,7 +55,7 @@ pub(crate) struct Clients {
     subscriptions: Subscriptions,
     tracking: Tracking,
     /// The local connections that have sent MONITOR.
-    monitors: BTreeSet<ConnectionId>,
+    monitors: Monitors,
     /// The local connections with a command that CLIENT PAUSE holds back.
     paused: BTreeSet<ConnectionId>,
     inboxes: Inboxes,
@@ -72,9 +73,9 @@ impl Clients {
         self.tracking.counts()
     }
 
-    /// The approximate memory of the tracking state and the inboxes.
+    /// The approximate memory of the tracking state and the unsent messages.
     pub(crate) fn bytes(&self) -> usize {
-        self.tracking.bytes() + self.inboxes.bytes()
+        self.tracking.bytes() + self.inboxes.bytes() + self.monitors.bytes()
     }
 
     /// Handles a connection's request that concerns tracking, MONITOR or a pause.
@@ -93,7 +94,7 @@ impl Clients {
                 self.deliver_invalidations(cx);
             }
             ClientRequest::StopTracking => self.tracking.stop(connection),
-            ClientRequest::StopMonitoring => drop(self.monitors.remove(&connection)),
+            ClientRequest::StopMonitoring => self.monitors.stop(connection),
             ClientRequest::ShowCommand(line) => self.report_activity(cx, &[Activity::Command(line)]),
             ClientRequest::AwaitEndOfPause => drop(self.paused.insert(connection)),
             // `EngineSink` passes these to other parts.
@@ -112,13 +113,6 @@ impl Clients {
     pub(crate) fn await_reads(&mut self, reply_to: ReplyTo) {
         if let Some(script) = local_command(reply_to).and_then(|command| self.tracking.scripts_mut(command)) {
             script.is_awaited = true;
-        }
-    }
-
-    fn show_command(&mut self, queues: &mut WorkQueues, line: &[u8]) {
-        if !self.monitors.is_empty() {
-            let line: Arc<[u8]> = line.into();
-            self.monitors.iter().for_each(|&monitor| self.inboxes.add_command(queues, monitor, line.clone()));
         }
     }
 
@@ -143,7 +137,7 @@ impl Clients {
                     (None, _) => {}
                 },
                 Activity::Cleared => self.tracking.invalidate_all(),
-                Activity::Command(line) => self.show_command(&mut cx.queues, line),
+                Activity::Command(line) => self.monitors.show(&mut cx.queues, line),
             }
         }
         self.feeds.send_activities(cx, activities);
@@ -170,7 +164,9 @@ impl Clients {
         let is_early = cx.view.config.mutation.is(Mutant::InvalidateBeforeReply);
         self.tracking.end_reads(connection, if is_early { u64::MAX } else { replied_before });
         self.deliver_invalidations(cx);
-        self.inboxes.take(connection)
+        let mut pushes: Pushes = self.inboxes.take(connection);
+        self.monitors.take(&mut cx.queues, connection, &mut pushes);
+        pushes
     }
 
     /// Starts tracking or MONITOR once all nodes have answered. `found_at` has the connection to redirect to.
@@ -188,7 +184,7 @@ impl Clients {
                 self.tracking.start(connection, options, recipient);
                 self.update_coverage(cx);
             }
-            Then::Monitor => drop(self.monitors.insert(connection)),
+            Then::Monitor => self.monitors.start(connection),
             Then::Track(_) | Then::Reply => {}
         }
     }
@@ -201,7 +197,7 @@ impl Clients {
     /// Forgets a connection that has been closed.
     pub(crate) fn close_connection(&mut self, cx: &mut Context, connection: ConnectionId) {
         self.tracking.stop(connection);
-        self.monitors.remove(&connection);
+        self.monitors.stop(connection);
         self.paused.remove(&connection);
         self.inboxes.take(connection);
         for node in self.tracking.remove_target(connection) {
@@ -273,7 +269,7 @@ impl Clients {
                     self.tracking.invalidate_except(partition, key, Some(writer))
                 }
                 Item::Cleared => self.tracking.invalidate_all(),
-                Item::Command(line) => self.show_command(&mut cx.queues, line),
+                Item::Command(line) => self.monitors.show(&mut cx.queues, line),
                 Item::Redirected(target, key) => self.tracking.pass_to_target(target, key),
             }
         }

@@ -1,4 +1,4 @@
-//! Holds invalidations and lines of MONITOR until their connections can take them.
+//! Holds invalidations until their connections can take them.
 
 use crate::node::Output;
 use crate::node::queues::WorkQueues;
@@ -8,23 +8,22 @@ use std::sync::Arc;
 
 /// Above this size, a connection's invalidations are replaced by one invalidation of all keys.
 const KEYS_BYTES_MAX: usize = 4 << 20;
-/// Above this size of its lines of MONITOR, a connection is closed, like a subscriber that does not read.
-const COMMANDS_BYTES_MAX: usize = 32 << 20;
-/// The bytes that each key or line counts in addition to its text.
+/// Above this size of all inboxes, the limit of each falls to [`SCARCE_KEYS_BYTES_MAX`].
+const TOTAL_BYTES_MAX: usize = 32 << 20;
+const SCARCE_KEYS_BYTES_MAX: usize = 16 << 10;
+/// The bytes that each key counts in addition to its text.
 const OVERHEAD_BYTES: usize = 48;
 
 #[derive(Default)]
 struct Inbox {
     pushes: Pushes,
     keys_bytes: usize,
-    commands_bytes: usize,
 }
 
 impl Inbox {
-    /// A key or a line that several inboxes share counts in each of them.
+    /// A key that several inboxes share counts in each of them.
     fn bytes(&self) -> usize {
-        let keys: usize = if self.pushes.invalidates_all { 0 } else { self.keys_bytes };
-        keys + if self.pushes.has_overflowed { 0 } else { self.commands_bytes }
+        if self.pushes.invalidates_all { 0 } else { self.keys_bytes }
     }
 }
 
@@ -58,9 +57,11 @@ impl Inboxes {
         connection: ConnectionId,
         key: Option<Arc<[u8]>>,
     ) {
-        self.edit(queues, connection, |Inbox { pushes, keys_bytes, .. }| {
+        let bytes_max: usize =
+            if self.bytes > TOTAL_BYTES_MAX { SCARCE_KEYS_BYTES_MAX } else { KEYS_BYTES_MAX };
+        self.edit(queues, connection, |Inbox { pushes, keys_bytes }| {
             *keys_bytes += key.as_ref().map_or(0, |key| key.len() + OVERHEAD_BYTES);
-            match key.filter(|_| !pushes.invalidates_all && *keys_bytes <= KEYS_BYTES_MAX) {
+            match key.filter(|_| !pushes.invalidates_all && *keys_bytes <= bytes_max) {
                 // One operation may log many records of the same key.
                 Some(key) if pushes.keys.last() == Some(&key) => {}
                 Some(key) => pushes.keys.push(key),
@@ -73,19 +74,27 @@ impl Inboxes {
         self.edit(queues, connection, |inbox| inbox.pushes.is_redirect_broken = true);
     }
 
-    pub fn add_command(&mut self, queues: &mut WorkQueues, connection: ConnectionId, line: Arc<[u8]>) {
-        self.edit(queues, connection, |Inbox { pushes, commands_bytes, .. }| {
-            *commands_bytes = commands_bytes.saturating_add(line.len() + OVERHEAD_BYTES);
-            match *commands_bytes <= COMMANDS_BYTES_MAX {
-                true => pushes.commands.push(line),
-                false => (pushes.has_overflowed, pushes.commands) = (true, Vec::new()),
-            }
-        });
-    }
-
     pub fn take(&mut self, connection: ConnectionId) -> Pushes {
         let inbox: Inbox = self.by_connection.remove(&connection).unwrap_or_default();
         self.bytes -= inbox.bytes();
         inbox.pushes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_clients_that_do_not_read_share_one_limit() {
+        let (mut inboxes, mut queues) = (Inboxes::default(), WorkQueues::default());
+        let key: Arc<[u8]> = vec![0; 1 << 20].into();
+        (0..100).for_each(|id| inboxes.add_invalidation(&mut queues, ConnectionId(id), Some(key.clone())));
+        inboxes.add_invalidation(&mut queues, ConnectionId(100), Some(key[..8].into()));
+        assert!(inboxes.bytes() <= TOTAL_BYTES_MAX + key.len());
+        assert_eq!(
+            [0, 99, 100].map(|id| inboxes.take(ConnectionId(id)).invalidates_all),
+            [false, true, false]
+        );
     }
 }
