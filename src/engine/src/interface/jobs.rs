@@ -43,7 +43,8 @@ const RESEND_US: u64 = 2_000;
 /// The longest round trip that this delay allows for. A measured round trip can include a pause of either process, and is
 /// only corrected when this node sends further records to that peer.
 const ROUND_TRIP_US_MAX: u64 = 100_000;
-/// The engine runs the operations of other nodes and parked operations for at most this long per input.
+/// The engine runs the operations of other nodes and parked operations for at most this long per input. The inputs
+/// that arrive while a tick is overdue share that time, so the wait of timers and links does not grow with the number of peers.
 const INPUT_US_MAX: u64 = 50_000;
 /// A primary of an earlier build needs 400 ms to resend refused records, and restarts the snapshot of a learner that
 /// refuses any. While a cluster may have such nodes, only records that take this many times longer go to a job.
@@ -60,7 +61,7 @@ pub(super) struct Jobs {
     none_until_us: u64,
     /// For each lane, its total delay when other nodes were last told about it.
     announced_us: SmallMap<LaneId, u64>,
-    /// The time of the current input, and the stopwatch when its first operation ran.
+    /// The time of the current input, and the stopwatch when its [`INPUT_US_MAX`] began.
     input: (u64, u64),
 }
 
@@ -88,8 +89,13 @@ impl Engine {
             return false;
         }
         let stopwatch_us = view.stopwatch.now_us();
-        if self.jobs.input.0 != view.now.mono_us {
-            self.jobs.input = (view.now.mono_us, stopwatch_us);
+        let previous_us: u64 = self.jobs.input.0;
+        if previous_us != view.now.mono_us {
+            self.jobs.input.0 = view.now.mono_us;
+            if previous_us < self.next_wake_us() {
+                self.jobs.input.1 = stopwatch_us;
+                return false;
+            }
         }
         stopwatch_us > self.jobs.input.1 + INPUT_US_MAX
     }
