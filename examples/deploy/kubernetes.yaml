@@ -177,7 +177,7 @@ spec:
               exec: { command: [sh, /etc/ringdove/scripts/stop] }
           resources:
             limits:
-              memory: 2560Mi
+              memory: 3072Mi
             requests:
               cpu: "1"
               memory: 1536Mi

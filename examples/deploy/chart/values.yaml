@@ -26,10 +26,10 @@ zones: machine
 maxMemory: 1gb
 
 # The request covers a full node under ordinary load. The limit follows the formula in docs/deploy.md, which also covers overload:
-# 4/3 of maxMemory, plus 860 MiB, plus max-pipeline-size, which is an eighth of the limit by default.
+# 4/3 of maxMemory, plus 1,300 MiB, plus max-pipeline-size, which is an eighth of the limit by default.
 resources:
   requests: { cpu: "1", memory: 1536Mi }
-  limits: { memory: 2560Mi }
+  limits: { memory: 3072Mi }
 
 # Without volumes, the data is lost when all pods stop. Kubernetes cannot change these values in an existing StatefulSet.
 persistence:

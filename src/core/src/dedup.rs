@@ -42,6 +42,8 @@ pub const REPLY_BYTES_MAX: usize = 64 << 10;
 pub const NODE_REQUESTS_FROM: u64 = 1 << 63;
 /// The memory for the requests of nodes, as a multiple of [`DedupLimits::bytes_max`].
 const NODE_BYTES_FACTOR: usize = 4;
+/// The length of a [`RequestTag::name`].
+pub const NAME_BYTES: usize = 16;
 /// The bytes of an encoded update that precede its reply.
 const UPDATE_HEAD_BYTES: usize = 36;
 
@@ -63,6 +65,11 @@ impl RequestTag {
     #[inline]
     pub fn is_of_node(&self) -> bool {
         self.request >= NODE_REQUESTS_FROM
+    }
+
+    /// Names the request for [`DedupTable::release`]: the client and the number, both little-endian.
+    pub fn name(&self) -> [u8; NAME_BYTES] {
+        (u128::from(self.request) << u64::BITS | u128::from(self.client.0)).to_le_bytes()
     }
 }
 
@@ -186,6 +193,16 @@ impl DedupTable {
     /// Drops the replies to a client's requests below `below`: the client has received them.
     pub fn acknowledge(&mut self, client: ClientId, below: u64) {
         self.ledger_mut(below).acknowledge(client, below);
+    }
+
+    /// Drops replies that a node has received, but remembers that their requests ran. `requests` consists of
+    /// [names](RequestTag::name). Returns whether any of the replies was still kept.
+    pub fn release(&mut self, requests: &[u8]) -> bool {
+        let (mut rest, before) = (Rest(requests), self.bytes());
+        while let (Ok(client), Ok(request)) = (rest.u64(), rest.u64()) {
+            self.of_nodes.release(ClientId(client), request);
+        }
+        self.bytes() < before
     }
 
     /// Forgets up to `count_max` clients that have exceeded the idle time at `now_ms`, and returns how many. Each

@@ -42,6 +42,8 @@ use ringdove_store::record::{RecordError, take, take_slice};
 use serde::{Deserialize, Serialize, Serializer};
 use std::net::SocketAddr;
 
+/// The maximum length of the `requests` in a [`Message::RepliesReceived`].
+pub(crate) const RECEIVED_BYTES_MAX: usize = 1_024 * ringdove_core::dedup::NAME_BYTES;
 /// The maximum number of addresses in a [`Message::ClaimSeeds`].
 pub(crate) const CLAIMED_SEEDS_MAX: usize = 2_048;
 
@@ -500,6 +502,14 @@ pub enum Message<'a> {
     ClaimSeeds(Vec<SocketAddr>),
     /// A step of a cut.
     Cut(CutId, Box<CutStep>),
+    /// The sender has received the replies to these writes, so the replicas need not keep those replies any longer.
+    RepliesReceived {
+        /// The partition.
+        partition: PartitionId,
+        /// The [names](ringdove_core::dedup::RequestTag::name) of the writes.
+        #[serde(serialize_with = "at_once")]
+        requests: &'a [u8],
+    },
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -538,6 +548,7 @@ impl Message<'_> {
             Message::Reserve { .. } | Message::Reserved { .. } => Level::PLACEMENT_BY_BYTES,
             Message::Uses(_) | Message::Grants(_) | Message::SubscribeForBroadcast(_) => Level::REPLICA_READS,
             Message::Observed { .. } => Level::OBSERVERS,
+            Message::RepliesReceived { .. } => Level::FORWARD_TAGS,
             Message::Cut(..) => Level::NODE_CUTS,
             Message::ClaimSeeds(_) => Level::SEED_CLAIMS,
             Message::KillScripts { .. } => Level::SCRIPTS,

@@ -12,6 +12,7 @@
 mod blocking;
 mod departures;
 pub(crate) mod lines;
+mod received;
 mod relays;
 mod routes;
 pub(crate) mod tags;
@@ -19,10 +20,11 @@ pub(crate) mod tags;
 use crate::router::blocking::Blocking;
 use crate::router::departures::Departures;
 use crate::router::lines::Claim;
+use crate::router::received::{ReceivedReplies, SHORT_BYTES_MAX};
 use crate::router::relays::Relays;
 use crate::router::routes::Routes;
 use crate::router::tags::{ReplyLengths, Tagging};
-use crate::waiting::{Gone, ReplyTo, Ticket};
+use crate::waiting::{Gone, Queue, ReplyTo, Ticket, Waiting};
 use ringdove_commands::op::{EncodedOp, OwnedOp};
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{NodeId, PartitionId};
@@ -82,6 +84,11 @@ impl Forwarded {
         self.op.encoded().partition()
     }
 
+    /// The node for which the operation is relayed.
+    fn origin(&self) -> Option<NodeId> {
+        if let ReplyTo::Node(origin, _) = self.reply_to { Some(origin) } else { None }
+    }
+
     fn overdue_us(&self) -> u64 {
         self.deadline_us + self.extension_us + ANSWER_US
     }
@@ -95,6 +102,7 @@ pub struct Router {
     /// The order of the operations that are forwarded for local clients.
     pub(crate) routes: Routes,
     pub(crate) reply_lengths: ReplyLengths,
+    pub(crate) received: ReceivedReplies,
     pub(crate) departures: Departures,
     /// For each partition with relayed operations in flight: the relaying member, and the number of operations.
     relayed: BTreeMap<PartitionId, (NodeId, usize)>,
@@ -118,7 +126,11 @@ impl Router {
     }
 
     /// Forgets the closed connections that have no operation here or among the `waiting` ones.
-    pub(crate) fn forget_departures(&mut self, waiting: impl Iterator<Item = ReplyTo>) {
+    pub(crate) fn forget_departures(&mut self, waiting: &Waiting) {
+        if !self.departures.is_search_due(self.pending() - self.blocking.len() + waiting.len()) {
+            return;
+        }
+        let waiting = waiting.queues().flat_map(Queue::iter).map(|parked| parked.reply_to);
         let in_flight = self.forwarded.values().map(|forwarded| forwarded.reply_to);
         let deferred = self.routes.deferred().map(|parked| parked.reply_to);
         for sink in self.departures.finished(&mut in_flight.chain(deferred).chain(waiting)) {
@@ -132,13 +144,18 @@ impl Router {
     #[inline]
     pub(crate) fn conclude(&mut self, forwarded: &Forwarded, reply_bytes: Option<usize>) {
         match (forwarded.tagging, reply_bytes) {
-            (Tagging::Window(write), Some(bytes)) => self.reply_lengths.note(write.reply, bytes),
-            (Tagging::Slot, _) => forwarded
-                .op
-                .encoded()
-                .tag()
-                .into_iter()
-                .for_each(|tag| self.routes.route(forwarded.partition()).slots.free(tag)),
+            (Tagging::Window(write), Some(bytes @ ..=SHORT_BYTES_MAX)) => {
+                self.reply_lengths.note(write.reply, bytes)
+            }
+            (Tagging::Window(write), Some(bytes)) => {
+                self.reply_lengths.note(write.reply, bytes);
+                self.received.note(forwarded.op.encoded(), bytes);
+            }
+            (Tagging::Slot, _) => {
+                let op: EncodedOp<'_> = forwarded.op.encoded();
+                op.tag().into_iter().for_each(|tag| self.routes.route(op.partition()).slots.free(tag));
+                self.received.note(op, reply_bytes.unwrap_or(0));
+            }
             _ => {}
         }
     }
@@ -254,15 +271,12 @@ impl Router {
         by_us: u64,
         extension_us_max: u64,
     ) -> BTreeSet<NodeId> {
-        let mut origins = BTreeSet::new();
-        let all = self.forwarded.values_mut().chain(self.blocking.values_mut());
-        for forwarded in all.filter(|forwarded| forwarded.to == from) {
+        let mut origins = self.blocking.extend(now_us, from, partitions, by_us, extension_us_max);
+        for forwarded in self.forwarded.values_mut().filter(|forwarded| forwarded.to == from) {
             if partitions.binary_search(&forwarded.partition()).is_ok() {
                 let age_us: u64 = now_us.saturating_sub(forwarded.sent_us);
                 forwarded.extension_us = (forwarded.extension_us + by_us).min(age_us).min(extension_us_max);
-                if let ReplyTo::Node(origin, _) = forwarded.reply_to {
-                    origins.insert(origin);
-                }
+                origins.extend(forwarded.origin());
             }
         }
         origins

@@ -17,21 +17,24 @@
 //! Operations in progress wait elsewhere: forwarded operations in the router, and paused scripts, blocked commands,
 //! held-back replies and the attempts of transactions at their primary.
 
+mod queue;
 mod reason;
 mod reply_to;
 mod returned;
 mod swapped;
 
+pub(crate) use queue::Queue;
 pub use reason::WaitReason;
 pub(crate) use reply_to::{ByReceiver, Gone};
 pub use reply_to::{ReplyTo, StepId};
 pub(crate) use swapped::Swapped;
 
+use queue::Place;
 use returned::Returned;
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::small_map::SmallMap;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 /// An operation that cannot run yet.
 #[derive(Clone, Debug)]
@@ -51,6 +54,11 @@ impl Parked {
     pub fn partition(&self) -> PartitionId {
         self.op.encoded().partition()
     }
+
+    /// Whether this is the operation of a blocking command whose requester is gone.
+    pub(crate) fn is_cancelled_by(&self, gone: &Gone) -> bool {
+        self.op.encoded().waits() && gone.includes(self.reply_to)
+    }
 }
 
 /// The position of a forwarded operation in the order of sending.
@@ -65,10 +73,8 @@ impl Ticket {
 /// The queues of one node. No map contains an empty queue.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
-    parked: BTreeMap<PartitionId, VecDeque<Parked>>,
-    /// The partitions at which an operation of another node has been parked since the last [`Waiting::unpark`].
-    parked_for_others: BTreeSet<PartitionId>,
-    held: SmallMap<NodeId, VecDeque<Parked>>,
+    parked: BTreeMap<PartitionId, Queue>,
+    held: SmallMap<NodeId, Queue>,
     returned: BTreeMap<PartitionId, Returned>,
     pub swapped: Swapped,
     recalled: VecDeque<Parked>,
@@ -83,10 +89,10 @@ impl Waiting {
         self.len + self.swapped.len()
     }
 
-    /// All operations that wait beyond the current input.
-    pub fn iter(&self) -> impl Iterator<Item = &Parked> {
-        let queues = self.parked.values().chain(self.held.values()).flatten().chain(self.swapped.iter());
-        queues.chain(self.returned.values().flat_map(|returned| returned.operations.values()))
+    /// The queues of the operations that wait beyond the current input.
+    pub fn queues(&self) -> impl Iterator<Item = &Queue> {
+        let returned = self.returned.values().map(|returned| &returned.operations);
+        self.parked.values().chain(self.held.values()).chain(returned).chain([self.swapped.queue()])
     }
 
     /// Whether operations wait only for the end of the current input.
@@ -96,24 +102,15 @@ impl Waiting {
     }
 
     /// Removes the operations of blocking commands whose requesters are gone.
-    pub fn take_cancelled(&mut self, is_gone: &dyn Fn(ReplyTo) -> bool) -> Vec<Parked> {
-        let mut taken: Vec<Parked> = Vec::new();
-        let is_cancelled = |parked: &Parked| parked.op.encoded().waits() && is_gone(parked.reply_to);
-        for returned in self.returned.values_mut() {
-            let cancelled = returned.operations.extract_if(.., |_, parked| is_cancelled(parked));
-            taken.extend(cancelled.map(|(_, parked)| parked));
-        }
+    pub fn take_cancelled(&mut self, gone: &Gone) -> Vec<Parked> {
+        let returned = self.returned.values_mut().map(|returned| &mut returned.operations);
+        let counted = returned.chain(self.parked.values_mut()).chain(self.held.values_mut());
+        let mut taken: Vec<Parked> = counted.flat_map(|queue| queue.take_cancelled(gone)).collect();
         self.len -= taken.len();
-        taken.extend(self.swapped.take_if(&is_cancelled));
-        let mut take = |queue: &mut VecDeque<Parked>| -> usize {
-            let (cancelled, rest): (Vec<Parked>, Vec<Parked>) = queue.drain(..).partition(is_cancelled);
-            let count: usize = cancelled.len();
-            queue.extend(rest);
-            taken.extend(cancelled);
-            count
-        };
-        take(&mut self.recalled);
-        self.len -= self.parked.values_mut().chain(self.held.values_mut()).map(take).sum::<usize>();
+        taken.extend(self.swapped.take_cancelled(gone));
+        for parked in std::mem::take(&mut self.recalled) {
+            if parked.is_cancelled_by(gone) { taken.push(parked) } else { self.recalled.push_back(parked) }
+        }
         self.parked.retain(|_, queue| !queue.is_empty());
         self.held.retain(|_, queue| !queue.is_empty());
         taken
@@ -132,10 +129,7 @@ impl Waiting {
     }
 
     /// Counts an operation that is about to be parked, and returns its queue.
-    fn queue_for(&mut self, parked: &Parked) -> &mut VecDeque<Parked> {
-        if let ReplyTo::Node(..) = parked.reply_to {
-            self.parked_for_others.insert(parked.partition());
-        }
+    fn queue_for(&mut self, parked: &Parked) -> &mut Queue {
         self.len += 1;
         self.parked.entry(parked.partition()).or_default()
     }
@@ -148,12 +142,12 @@ impl Waiting {
 
     /// The operations that are parked at a partition.
     pub fn at(&self, partition: PartitionId) -> impl Iterator<Item = &Parked> {
-        self.parked.get(&partition).into_iter().flatten()
+        self.parked.get(&partition).into_iter().flat_map(Queue::iter)
     }
 
-    /// Whether an operation of another node may be among those that are parked at a partition.
+    /// Whether an operation of another node is among those that are parked at a partition.
     pub fn parks_for_others(&self, partition: PartitionId) -> bool {
-        self.parked_for_others.contains(&partition)
+        self.parked.get(&partition).is_some_and(Queue::has_forwarded)
     }
 
     /// The partitions with parked operations.
@@ -162,11 +156,20 @@ impl Waiting {
     }
 
     /// Takes everything that is parked at a partition, in order.
-    pub fn unpark(&mut self, partition: PartitionId) -> VecDeque<Parked> {
-        self.parked_for_others.remove(&partition);
-        let queue: VecDeque<Parked> = self.parked.remove(&partition).unwrap_or_default();
+    pub fn unpark(&mut self, partition: PartitionId) -> Queue {
+        let queue: Queue = self.parked.remove(&partition).unwrap_or_default();
         self.len -= queue.len();
         queue
+    }
+
+    /// Parks the rest of an [unparked](Waiting::unpark) queue again, behind the operations that were parked meanwhile.
+    pub fn park_rest(&mut self, partition: PartitionId, mut rest: Queue) {
+        if !rest.is_empty() {
+            let earlier = self.unpark(partition).into_operations();
+            earlier.into_values().rev().for_each(|parked| rest.push_front(parked));
+            self.len += rest.len();
+            self.parked.insert(partition, rest);
+        }
     }
 
     // ---- Held operations ----
@@ -205,7 +208,7 @@ impl Waiting {
     /// Keeps an operation that another node has returned, until [`Waiting::park_returned`].
     pub fn give_back(&mut self, ticket: Ticket, parked: Parked) {
         self.len += 1;
-        self.returned.entry(parked.partition()).or_default().operations.insert(ticket, parked);
+        self.returned.entry(parked.partition()).or_default().operations.insert(Place(ticket.0), parked);
     }
 
     /// Notes that a forwarded write of the connection `sink` may have run, and is not repeated.

@@ -208,6 +208,11 @@ impl Ledger {
         }
     }
 
+    pub(super) fn release(&mut self, client: ClientId, request: u64) {
+        self.bytes -=
+            reply_of(&mut self.clients, client, request).map_or(0, |reply| std::mem::take(reply).len());
+    }
+
     pub(super) fn acknowledge(&mut self, client: ClientId, below: u64) {
         if let Some(window) = self.clients.get_mut(&client) {
             self.bytes -= window.raise_floor(below);

@@ -34,6 +34,7 @@ impl Engine {
             | Message::DigestMismatch { partition, .. }
             | Message::Resume { partition }
             | Message::Observed { partition }
+            | Message::RepliesReceived { partition, .. }
             | Message::Delta { partition, .. }
             | Message::DeltaAck { partition, .. } => self.partition_message(from, partition, message),
             Message::Reserve { partition, attempt, bytes } => self.reserve(from, partition, attempt, bytes),

@@ -2,7 +2,7 @@
 
 use super::Engine;
 use crate::context::HELD_BACK_BYTES_MIN;
-use crate::message::{ForwardOutcome, Interest};
+use crate::message::{ForwardOutcome, Interest, Message, RECEIVED_BYTES_MAX};
 use crate::node::{MISDIRECTED, Node};
 use crate::partition::Partition;
 use crate::partition::primary::Executed;
@@ -124,6 +124,22 @@ impl Engine {
             }
         } else if let Some(reason) = self.run_encoded(op, reply_to, deadline_us) {
             self.park_or_refuse(parked(reason));
+        }
+    }
+
+    /// Tells the replicas which replies they need not keep any longer (`router/received.rs`).
+    pub(super) fn report_received_replies(&mut self, is_slow_tick: bool) {
+        for (partition, requests) in self.node.ops.router.received.take_due(is_slow_tick) {
+            let table = self.table().clone();
+            for node in table.assignment(partition).into_iter().flat_map(|held| held.copies()) {
+                for requests in requests.chunks(RECEIVED_BYTES_MAX) {
+                    let message = Message::RepliesReceived { partition, requests };
+                    match node == self.me() {
+                        true => self.message(node, message),
+                        false => self.node.cx.peers.send_control(node, &message),
+                    }
+                }
+            }
         }
     }
 

@@ -104,6 +104,7 @@ impl Engine {
             engine.journal().write_notes();
             engine.lanes().lanes_mut().for_each(|lane| lane.tick());
             engine.tick_observers();
+            engine.report_received_replies(is_slow);
             let node = &mut engine.node;
             node.tick_parked();
             node.ops.doubts.tick(&mut node.cx);

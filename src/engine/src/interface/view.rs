@@ -417,8 +417,10 @@ impl<'a> EngineView<'a> {
     pub fn waiting_by_reason(&self) -> Vec<(WaitReason, usize)> {
         let mut counts: Vec<(WaitReason, usize)> =
             WaitReason::ALL.iter().map(|&reason| (reason, 0)).collect();
-        let waiting = self.node.ops.waiting.iter().chain(self.node.ops.router.routes.deferred());
-        waiting.for_each(|parked| counts[parked.reason as usize].1 += 1);
+        counts[WaitReason::Order as usize].1 = self.node.ops.router.routes.deferred_count();
+        for queue in self.node.ops.waiting.queues() {
+            counts.iter_mut().for_each(|(reason, count)| *count += queue.count(*reason));
+        }
         counts
     }
 }

@@ -124,13 +124,21 @@ impl Engine {
         }
     }
 
-    /// Retries the operations that are parked at a partition.
+    /// Retries the operations that are parked at a partition. Once all further operations would have to queue again, they
+    /// stay in their queue unvisited.
     pub(super) fn run_parked(&mut self, id: PartitionId) {
         let mut queue = self.node.ops.waiting.unpark(id);
         if queue.len() > 1 && self.node.cx.view.config.mutation.is(Mutant::LoseLastQueued) {
             queue.pop_back();
         }
-        queue.into_iter().for_each(|parked| self.resume_waiting(parked));
+        // Whatever holds back the operation of another node also holds back a local one.
+        while let Some(parked) = match self.reason_to_queue(id, !queue.has_forwarded()) {
+            Some(_) => queue.pop_out_of_turn(self.node.cx.view.now.mono_us),
+            None => queue.pop_front(),
+        } {
+            self.resume_waiting(parked);
+        }
+        self.node.ops.waiting.park_rest(id, queue);
     }
 
     /// Retries the operations that are parked for a lane, beginning with the partition that has waited longest.

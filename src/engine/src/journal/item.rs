@@ -33,6 +33,7 @@
 //! | 34 completed | `partition u16`; from level 5 on |
 //! | 35 reverted | `partition u16`; from level 5 on |
 //! | 36 epoch | `partition u16, epoch u64`; from level 5 on |
+//! | 37 released | `partition u16`, `client u64, request u64` of each reply; from level 6 on |
 
 use super::Position;
 use super::marks::{OwnNote, PeerNote};
@@ -68,6 +69,7 @@ const UNCOMMITTED: u8 = 33;
 const COMPLETED: u8 = 34;
 const REVERTED: u8 = 35;
 const EPOCH: u8 = 36;
+const RELEASED: u8 = 37;
 
 /// Bytes before the fields of an item.
 const HEAD_BYTES: usize = 5;
@@ -117,6 +119,13 @@ pub enum Item<'a> {
         partition: PartitionId,
         /// The state, encoded.
         state: &'a [u8],
+    },
+    /// Stored replies that are no longer needed, because their node has received them.
+    Released {
+        /// The partition.
+        partition: PartitionId,
+        /// The [names](ringdove_core::dedup::RequestTag::name) of the writes.
+        requests: &'a [u8],
     },
     /// Compaction has finished rewriting the partition. Replay checks its result against the entry count and the
     /// digest.
@@ -311,6 +320,7 @@ impl<'a> Item<'a> {
             Item::Entries { partition, as_of, records } => {
                 put(out, ENTRIES, Some(partition), &[as_of.0], records)
             }
+            Item::Released { partition, requests } => put(out, RELEASED, Some(partition), &[], requests),
             Item::Replies { partition, state } => put(out, REPLIES, Some(partition), &[], state),
             Item::Ends { partition, last, entries, digest, clock } => {
                 put(out, ENDS, Some(partition), &[last.0, entries, digest, clock.0], &[])
@@ -388,6 +398,7 @@ impl<'a> Item<'a> {
             ENTRIES => {
                 Item::Entries { partition: partition()?, as_of: Sequence(number(rest)?), records: rest }
             }
+            RELEASED => Item::Released { partition: partition()?, requests: rest },
             REPLIES => Item::Replies { partition: partition()?, state: rest },
             ENDS => Item::Ends {
                 partition: partition()?,

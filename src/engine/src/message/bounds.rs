@@ -5,7 +5,7 @@
 
 use super::{Ack, AppendError, Batch, CutStep, DatabaseLoad, Load, Message, USE_BYTES, USES_MAX};
 use crate::controller::{Held, Order, Report, Sealed, Taken};
-use crate::message::{CLAIMED_SEEDS_MAX, DirectoryMessage, PROCESSES_MAX};
+use crate::message::{CLAIMED_SEEDS_MAX, DirectoryMessage, PROCESSES_MAX, RECEIVED_BYTES_MAX};
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{PARTITION_COUNT_MAX, Sequence, Version};
 use ringdove_core::limits::NUMBER_MAX;
@@ -43,6 +43,7 @@ impl Message<'_> {
             Message::Cut(_, step) => {
                 !matches!(&**step, CutStep::Shares(shares) if shares.len() > PARTITION_COUNT_MAX.into())
             }
+            Message::RepliesReceived { requests, .. } => requests.len() <= RECEIVED_BYTES_MAX,
             Message::ClaimSeeds(seeds) => seeds.len() <= CLAIMED_SEEDS_MAX,
             Message::TableStepWithPasts(step, pasts) => step.partitions.len() == pasts.len(),
             Message::Sealed(Sealed { partitions, .. }) => {

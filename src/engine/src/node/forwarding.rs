@@ -127,7 +127,7 @@ impl Operations {
 
     /// Parks the deferred operations of a route that has been closed, ahead of the later operations.
     pub(crate) fn park_deferred(&mut self, cx: &Context, partition: PartitionId) {
-        for parked in self.router.routes.take_deferred(partition, &|_| true).into_iter().rev() {
+        for parked in self.router.routes.take_deferred(partition).into_iter().rev() {
             let deadline_us: u64 = self.router.routes.deadline_of(&parked, cx.view.config.op_timeout_us);
             self.waiting.park_first(Parked { deadline_us, reason: WaitReason::Rerouting, ..parked });
         }

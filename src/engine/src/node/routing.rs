@@ -35,7 +35,7 @@ fn has_tag_of_node(forwarded: &Forwarded) -> bool {
 impl Operations {
     /// Gives up forwarded operations whose answer is overdue.
     pub(crate) fn tick_forwarded(&mut self, cx: &mut Context) {
-        self.router.forget_departures(self.waiting.iter().map(|parked| parked.reply_to));
+        self.router.forget_departures(&self.waiting);
         for forwarded in self.router.expired(cx.view.now.mono_us) {
             if let ReplyTo::Local(_) = forwarded.reply_to {
                 cx.stats.expired_patience += 1;
@@ -141,17 +141,11 @@ impl Operations {
     /// Cancels the blocking operations whose clients are gone, both here and on the primaries that they were forwarded
     /// to.
     pub(crate) fn unblock(&mut self, cx: &mut Context, gone: &Gone) {
-        let is_gone = &|reply_to: ReplyTo| gone.includes(reply_to);
         for (to, id) in self.router.cancel_waiting(gone) {
             cx.peers.send(to, &Message::Cancel { id });
         }
-        let is_cancelled = |parked: &Parked| parked.op.encoded().waits() && is_gone(parked.reply_to);
-        let deferring: Vec<PartitionId> = self.router.routes.deferring().collect();
-        let deferred: Vec<Parked> = deferring
-            .into_iter()
-            .flat_map(|id| self.router.routes.take_deferred(id, &is_cancelled))
-            .collect();
-        for Parked { reply_to, op, .. } in self.waiting.take_cancelled(is_gone).into_iter().chain(deferred) {
+        let deferred: Vec<Parked> = self.router.routes.take_cancelled(gone);
+        for Parked { reply_to, op, .. } in self.waiting.take_cancelled(gone).into_iter().chain(deferred) {
             // The sender takes the cancellation of a tagged operation as proof that no attempt has run.
             match reply_to {
                 ReplyTo::Node(..) if op.encoded().may_have_run() && op.encoded().tag().is_some() => {

@@ -330,8 +330,8 @@ impl Node {
     pub(super) fn refuse_pending_requests(&mut self) {
         self.requests.drop_all();
         for partition in self.ops.waiting.partitions().collect::<Vec<_>>() {
-            for parked in self.ops.waiting.unpark(partition) {
-                self.ops.expire_parked(&mut self.cx, &parked, WaitReason::NoPrimary);
+            for parked in self.ops.waiting.unpark(partition).iter() {
+                self.ops.expire_parked(&mut self.cx, parked, WaitReason::NoPrimary);
             }
         }
     }

@@ -47,6 +47,7 @@ impl Partition {
             Message::Delta { epoch, number, crc, records, end, .. } => {
                 self.delta(lane, from, epoch, DeltaPart { number, crc, records, end });
             }
+            Message::RepliesReceived { requests, .. } => self.release_replies(lane, requests),
             Message::DeltaAck { epoch, number, .. } => self.delta_acked(lane, from, epoch, number),
             Message::Digest { .. } if !self.follows(from) => lane.stats.refused.sender += 1,
             Message::Digest { epoch, .. } if epoch != self.epoch => lane.stats.refused.epoch += 1,

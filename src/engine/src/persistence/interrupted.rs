@@ -96,6 +96,7 @@ impl OpenRewrite {
             Item::Begins { .. }
             | Item::Records { .. }
             | Item::Replies { .. }
+            | Item::Released { .. }
             | Item::Commit { .. }
             | Item::Epoch { .. }
             | Item::Uncommitted { .. }

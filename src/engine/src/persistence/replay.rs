@@ -350,6 +350,9 @@ impl ReplayState {
                 let state = DedupTable::decode(state, DedupLimits::default());
                 self.partition(partition)?.replica.dedup = state.map_err(|_| ItemError::Truncated)?;
             }
+            Item::Released { partition, requests } => {
+                self.partition(partition)?.replica.dedup.release(requests);
+            }
             Item::Reached { partition, last, clock } => {
                 let epoch: Epoch = self.epoch_of(partition);
                 let Restored { replica, tail, .. } = self.partition(partition)?;

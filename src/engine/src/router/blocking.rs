@@ -4,18 +4,44 @@
 use super::Forwarded;
 use crate::waiting::{ByReceiver, Gone, ReplyTo};
 use ringdove_core::hashed_map::HashedMap;
-use ringdove_core::ids::NodeId;
-use ringdove_core::small_map::SmallMap;
-use std::collections::BTreeSet;
+use ringdove_core::ids::{NodeId, PartitionId};
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The operations by their ids. The indexes rely on `reply_to`, `to` and `deadline_us`, which never change.
+/// The node that operations were sent to, their partition, and the node for which they are relayed.
+type GroupKey = (NodeId, PartitionId, Option<NodeId>);
+
+fn key_of(forwarded: &Forwarded) -> GroupKey {
+    (forwarded.to, forwarded.partition(), forwarded.origin())
+}
+
+/// The operations that the same reports of delays concern.
+#[derive(Debug, Default)]
+struct Group {
+    /// The id of each operation, with the value that `delay_us` had when the operation was sent.
+    ops: BTreeMap<u64, u64>,
+    /// The sum of the reported delays.
+    delay_us: u64,
+    /// The time of the last report, and the limit on extensions at that time.
+    reported_us: u64,
+    extension_us_max: u64,
+}
+
+impl Group {
+    fn extension_us(&self, id: u64, forwarded: &Forwarded) -> u64 {
+        let age_us: u64 = self.reported_us.saturating_sub(forwarded.sent_us);
+        (self.delay_us - self.ops[&id]).min(age_us).min(self.extension_us_max)
+    }
+}
+
+/// The operations by their ids. The indexes rely on `reply_to`, `to` and `deadline_us`, which never change. An operation
+/// gets its `extension_us` when it is removed.
 #[derive(Debug, Default)]
 pub(super) struct Blocking {
     ops: HashedMap<Forwarded>,
     by_receiver: ByReceiver<u64>,
     deadlines: BTreeSet<(u64, u64)>,
-    /// The operations that were sent to each node. No set is empty.
-    by_node: SmallMap<NodeId, BTreeSet<u64>>,
+    /// No group is empty.
+    groups: BTreeMap<GroupKey, Group>,
 }
 
 impl Blocking {
@@ -27,16 +53,21 @@ impl Blocking {
     pub fn insert(&mut self, id: u64, forwarded: Forwarded) -> &Forwarded {
         self.by_receiver.insert(forwarded.reply_to, id);
         self.deadlines.insert((forwarded.deadline_us, id));
-        self.by_node.entry(forwarded.to).or_default().insert(id);
+        let group: &mut Group = self.groups.entry(key_of(&forwarded)).or_default();
+        group.ops.insert(id, group.delay_us);
         self.ops.entry(id).or_insert(forwarded)
     }
 
     pub fn remove(&mut self, id: u64) -> Option<Forwarded> {
-        let forwarded: Forwarded = self.ops.remove(&id)?;
+        let mut forwarded: Forwarded = self.ops.remove(&id)?;
         self.by_receiver.remove(forwarded.reply_to, id);
         self.deadlines.remove(&(forwarded.deadline_us, id));
-        if self.by_node.get_mut(&forwarded.to).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
-            self.by_node.remove(&forwarded.to);
+        if let Some(group) = self.groups.get_mut(&key_of(&forwarded)) {
+            forwarded.extension_us = group.extension_us(id, &forwarded);
+            group.ops.remove(&id);
+            if group.ops.is_empty() {
+                self.groups.remove(&key_of(&forwarded));
+            }
         }
         Some(forwarded)
     }
@@ -45,22 +76,43 @@ impl Blocking {
         self.ops.get(&id)
     }
 
-    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Forwarded> {
-        self.ops.values_mut()
+    /// See [`Router::extend`](super::Router::extend).
+    pub fn extend(
+        &mut self,
+        now_us: u64,
+        from: NodeId,
+        partitions: &[PartitionId],
+        by_us: u64,
+        extension_us_max: u64,
+    ) -> BTreeSet<NodeId> {
+        let mut origins = BTreeSet::new();
+        for (&(to, partition, origin), group) in &mut self.groups {
+            if to == from && partitions.binary_search(&partition).is_ok() {
+                group.delay_us = group.delay_us.saturating_add(by_us);
+                (group.reported_us, group.extension_us_max) = (now_us, extension_us_max);
+                origins.extend(origin);
+            }
+        }
+        origins
     }
 
-    /// The nodes that have yet to answer.
+    /// The nodes that have yet to answer, with repetitions.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.by_node.keys().copied()
+        self.groups.keys().map(|&(to, ..)| to)
     }
 
     pub fn sent_to(&self, node: NodeId) -> Vec<u64> {
-        self.by_node.get(&node).into_iter().flatten().copied().collect()
+        let groups = self.groups.iter().filter(|&(&(to, ..), _)| to == node);
+        groups.flat_map(|(_, group)| group.ops.keys().copied()).collect()
     }
 
     pub fn overdue(&self, now_us: u64) -> Vec<u64> {
         let timed_out = self.deadlines.range(..(now_us, 0)).map(|&(_, id)| id);
-        timed_out.filter(|id| self.ops[id].overdue_us() <= now_us).collect()
+        let is_overdue = |&id: &u64| {
+            let forwarded: &Forwarded = &self.ops[&id];
+            forwarded.overdue_us() + self.groups[&key_of(forwarded)].extension_us(id, forwarded) <= now_us
+        };
+        timed_out.filter(is_overdue).collect()
     }
 
     /// Whether an operation belongs to the local connection `sink`.
@@ -105,6 +157,11 @@ mod tests {
         assert_eq!(blocking.cancel(&Gone::Node(origin)), [(a, 3)]);
         assert!(blocking.has_any_of(8) && !blocking.has_any_of(6));
         assert_eq!((blocking.sent_to(a), blocking.overdue(ANSWER_US + 98)), (vec![0, 2, 3], vec![3, 2]));
+        assert_eq!(blocking.extend(50, a, &[PartitionId(0)], 70, u64::MAX), BTreeSet::from([origin]));
+        assert_eq!(blocking.overdue(ANSWER_US + 147), [3, 1]);
+        blocking.insert(4, Forwarded::new(local(9, 0), EncodedOp(&[0; 16]).to_owned(), a, 60..100));
+        blocking.extend(90, a, &[PartitionId(0)], 5, u64::MAX);
+        assert_eq!(blocking.remove(4).map(|forwarded| forwarded.extension_us), Some(5));
         assert!((0..4).all(|id| blocking.remove(id).is_some()));
         assert!(blocking.nodes().count() == 0 && blocking.deadlines.is_empty() && !blocking.has_any_of(8));
     }

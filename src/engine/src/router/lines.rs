@@ -11,7 +11,7 @@
 //! such a connection therefore do not wait for its reads, which are then not repeated. If they find the window full, the whole
 //! route waits with them.
 
-use crate::waiting::Parked;
+use crate::waiting::{Gone, Parked};
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::Op;
 use ringdove_core::hashed_map::HashedMap;
@@ -168,21 +168,30 @@ impl Lines {
         deferred
     }
 
-    /// Takes the deferred operations for which `is_taken` is true. Those of each connection keep their order.
-    pub(super) fn take_if(&mut self, is_taken: &dyn Fn(&Parked) -> bool, taken: &mut Vec<Parked>) {
-        self.all.retain(|_, line| {
-            if line.deferred.iter().any(|deferred| is_taken(&deferred.parked)) {
-                let (gone, rest): (VecDeque<Deferred>, _) =
-                    line.deferred.drain(..).partition(|deferred| is_taken(&deferred.parked));
-                taken.extend(gone.into_iter().map(|deferred| deferred.parked));
-                self.deferring -= usize::from(rest.is_empty());
-                line.deferred = rest;
-            }
-            !line.claims.is_empty() || !line.deferred.is_empty()
-        });
-        if self.deferring == 0 {
-            self.answered.clear();
-            self.at_window.clear();
+    /// Takes the deferred operations of the connection `sink` that `gone` cancels.
+    pub(super) fn take_cancelled(&mut self, sink: u64, gone: &Gone) -> Vec<Parked> {
+        let is_cancelled = |deferred: &Deferred| deferred.parked.is_cancelled_by(gone);
+        let Some(line) = self.all.get_mut(&sink) else { return Vec::new() };
+        let cancelled: VecDeque<Deferred>;
+        if line.deferred.iter().all(is_cancelled) {
+            cancelled = self.take(sink);
+        } else {
+            (cancelled, line.deferred) =
+                std::mem::take(&mut line.deferred).into_iter().partition(is_cancelled);
         }
+        cancelled.into_iter().map(|deferred| deferred.parked).collect()
+    }
+
+    /// Takes all deferred operations. Those of each connection keep their order.
+    pub(super) fn take_all(&mut self) -> Vec<Parked> {
+        let mut taken: Vec<Parked> = Vec::new();
+        self.all.retain(|_, line| {
+            taken.extend(line.deferred.drain(..).map(|deferred| deferred.parked));
+            !line.claims.is_empty()
+        });
+        self.deferring = 0;
+        self.answered.clear();
+        self.at_window.clear();
+        taken
     }
 }

@@ -15,7 +15,7 @@
 use super::Forwarded;
 use super::lines::{Awaited, Deferred, Lines};
 use super::tags::{Slots, Tagging, Window};
-use crate::waiting::{Parked, ReplyTo, Ticket};
+use crate::waiting::{Gone, Parked, ReplyTo, Ticket};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::table::Table;
 use std::collections::{BTreeMap, VecDeque};
@@ -176,14 +176,18 @@ impl Routes {
         deferred
     }
 
-    /// Takes the deferred operations of a route for which `is_taken` is true.
-    pub fn take_deferred(
-        &mut self,
-        partition: PartitionId,
-        is_taken: &dyn Fn(&Parked) -> bool,
-    ) -> Vec<Parked> {
-        let mut taken: Vec<Parked> = Vec::new();
-        self.route(partition).lines.take_if(is_taken, &mut taken);
+    /// Takes the deferred operations of a route.
+    pub fn take_deferred(&mut self, partition: PartitionId) -> Vec<Parked> {
+        let taken: Vec<Parked> = self.route(partition).lines.take_all();
+        self.deferred_count -= taken.len();
+        taken
+    }
+
+    /// Takes the deferred operations of blocking commands whose requesters are gone.
+    pub fn take_cancelled(&mut self, gone: &Gone) -> Vec<Parked> {
+        let (&Gone::Local { sink, .. }, 1..) = (gone, self.deferred_count) else { return Vec::new() };
+        let taken: Vec<Parked> =
+            self.all.iter_mut().flat_map(|route| route.lines.take_cancelled(sink, gone)).collect();
         self.deferred_count -= taken.len();
         taken
     }

@@ -9,14 +9,15 @@
 //! promises no order. Below level 6, the primary only keeps the order among the scripts that this node has tagged and that
 //! may have run. Any other write is then refused if a later write of its connection may have run.
 
-use super::{Parked, ReplyTo, Ticket};
+use super::{Parked, Queue, ReplyTo, Ticket};
 use ringdove_core::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The operations of one partition that are to be sent again, and the writes that they must not follow.
 #[derive(Debug, Default)]
 pub(super) struct Returned {
-    pub operations: BTreeMap<Ticket, Parked>,
+    /// The place of an operation is its ticket.
+    pub operations: Queue,
     /// For each connection, its last write that may have run and is not repeated.
     pub writes: BTreeMap<u64, Ticket>,
 }
@@ -30,7 +31,8 @@ impl Returned {
     ) -> (Vec<Parked>, Vec<Parked>) {
         let (mut repeated, mut overtaken) = (Vec::new(), Vec::new());
         let mut with_later_script: BTreeSet<u64> = BTreeSet::new();
-        for (ticket, parked) in self.operations.into_iter().rev() {
+        for (place, parked) in self.operations.into_operations().into_iter().rev() {
+            let ticket = Ticket(place.0);
             let (op, ReplyTo::Local(request_id)) = (parked.op.encoded(), parked.reply_to) else { continue };
             let sink: u64 = request_id.sink;
             let has_later_write: bool = self.writes.get(&sink).is_some_and(|&write| write > ticket);
@@ -56,7 +58,7 @@ impl Returned {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::waiting::WaitReason;
+    use crate::waiting::{Place, WaitReason};
     use ringdove_commands::command::distributed::SPEC;
     use ringdove_commands::op::{Op, OwnedOp};
     use ringdove_core::dedup::RequestTag;
@@ -79,7 +81,7 @@ mod tests {
                 }
                 let reply_to = ReplyTo::Local(RequestId { sink: 1, number: request });
                 let parked = Parked { reply_to, op, deadline_us: 0, reason: WaitReason::Rerouting };
-                returned.operations.insert(Ticket(request), parked);
+                returned.operations.insert(Place(request), parked);
             }
             let (repeated, overtaken) = returned.divide(NodeId(1), &|_| false);
             assert_eq!((repeated.len(), overtaken.len()), (repeated_count, 2 - repeated_count));

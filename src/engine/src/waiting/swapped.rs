@@ -9,10 +9,11 @@
 //! **Invariant:** a tag belongs to one partition. A write that may have run is therefore *settled* at its old partition, which
 //! either has its reply, or promises that the write will never run there.
 
-use super::{Parked, ReplyTo, StepId};
+use super::{Gone, Parked, Place, Queue, ReplyTo, StepId};
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::table::Table;
+use std::collections::BTreeMap;
 
 /// The operations of the databases that have just moved.
 #[derive(Debug, Default)]
@@ -21,8 +22,9 @@ pub(crate) struct Swapped {
     databases: Vec<MapId>,
     /// Their old and new partitions.
     partitions: Vec<PartitionId>,
-    /// The operations that have not run, each with the step that settles it if that is not yet known for certain.
-    operations: Vec<(Parked, Option<StepId>)>,
+    operations: Queue,
+    /// The writes that may have run, by the steps that settle them.
+    unsettled: BTreeMap<StepId, Place>,
     steps: u64,
 }
 
@@ -60,41 +62,45 @@ impl Swapped {
         self.operations.len()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Parked> {
-        self.operations.iter().map(|(parked, _)| parked)
+    pub(super) fn queue(&self) -> &Queue {
+        &self.operations
     }
 
     /// Keeps an operation that has not run.
     pub fn keep(&mut self, parked: Parked) {
-        self.operations.push((parked, None));
+        self.operations.push_back(parked);
     }
 
     /// Keeps a write that may have run, and returns the id for the step that settles it.
     pub fn keep_unsettled(&mut self, parked: Parked) -> StepId {
         self.steps += 1;
         let step = StepId::of_node(self.steps);
-        self.operations.push((parked, Some(step)));
+        self.unsettled.insert(step, self.operations.push_back(parked));
         step
     }
 
     /// Takes the write that `step` has settled.
     pub fn take_settled(&mut self, step: StepId) -> Option<Parked> {
-        let at: usize = self.operations.iter().position(|&(_, other)| other == Some(step))?;
-        Some(self.operations.remove(at).0)
+        self.operations.remove(self.unsettled.remove(&step)?)
     }
 
-    pub(super) fn take_if(&mut self, is_taken: &dyn Fn(&Parked) -> bool) -> Vec<Parked> {
-        self.operations.extract_if(.., |(parked, _)| is_taken(parked)).map(|(parked, _)| parked).collect()
+    pub(super) fn take_cancelled(&mut self, gone: &Gone) -> Vec<Parked> {
+        let taken: Vec<Parked> = self.operations.take_cancelled(gone);
+        if !taken.is_empty() {
+            self.unsettled.retain(|_, place| self.operations.contains(*place));
+        }
+        taken
     }
 
     /// Stops collecting, unless a write is still being settled. Returns the operations in the order of their submission.
     pub fn end(&mut self) -> Vec<Parked> {
-        if self.operations.iter().any(|(_, step)| step.is_some()) {
+        if !self.unsettled.is_empty() {
             return Vec::new();
         }
         self.databases.clear();
         self.partitions.clear();
-        let mut operations: Vec<Parked> = self.take_if(&|_| true);
+        let mut operations: Vec<Parked> =
+            std::mem::take(&mut self.operations).into_operations().into_values().collect();
         operations.sort_by_key(|parked| match parked.reply_to {
             ReplyTo::Local(request_id) => request_id.number,
             _ => 0,

@@ -1,9 +1,16 @@
 //! A node slows its clients down when its budget for work in progress is spent, and every command still gets its reply.
 
+use crate::disks::node_spec;
 use crate::repeats::Stage;
+use ringdove_commands::op::OwnedOp;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::flow::{OPERATION_BYTES, cost_of};
 use ringdove_core::mutants::Mutation;
+use ringdove_core::script::CountingStopwatch;
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::message::{self, Message};
+use ringdove_engine::waiting::WaitReason;
+use ringdove_sim::testing::{SECOND_US, call, op_of, whole};
 use ringdove_sim::workload::Connections;
 
 const BUDGET_BYTES: usize = 1 << 20;
@@ -91,4 +98,44 @@ fn blocked_commands_leave_room_for_the_write_that_wakes_them() {
     let jobs = format!(" {}", "v".repeat(10_000)).repeat(10);
     assert_eq!(stage.ask(stage.outsider, &format!("RPUSH ${jobs}")), [":10"]);
     assert!(workers.iter().all(|&worker| stage.wait(worker, 1)[0].ends_with('v')));
+}
+
+/// Each frame takes 10 ms, as if twenty peers had sent one each.
+#[test]
+fn frames_that_are_each_short_cannot_postpone_the_tick() {
+    let config = EngineConfig { short_steps_max: EngineConfig::SHORT_STEPS_MAX, ..EngineConfig::default() };
+    let Stage { mut cluster, primary, outsider, key, .. } = Stage::configured(1, config, node_spec);
+    cluster.input(primary, |engine, mut now| {
+        engine.set_stopwatch(CountingStopwatch::shared(10_000));
+        let op = OwnedOp::new(&op_of(engine, &[b"INCR", key.as_bytes()], None), &engine.table().places);
+        now.mono_us = engine.next_wake_us();
+        for id in 1_000..1_020 {
+            let mut frame: Vec<u8> = engine.table().incarnation.0.to_le_bytes().to_vec();
+            message::append(&Message::Forward { id, patience_ms: 5_000, op: op.encoded().0 }, &mut frame);
+            now.mono_us += 10_000;
+            engine.frame(now, outsider, &frame.into());
+        }
+        assert!(engine.view().waiting_by_reason().contains(&(WaitReason::Overload, 14)));
+        engine.set_stopwatch(CountingStopwatch::shared(1));
+        now.mono_us += 1;
+        engine.tick(now);
+        assert_eq!(engine.view().waiting(), 0);
+    });
+}
+
+#[test]
+fn a_restart_does_not_restore_the_replies_that_have_arrived() {
+    let (mut cluster, nodes) = crate::disks::cluster(1, 2);
+    for number in 0..4 {
+        call(&mut cluster, nodes[number % 2], (1 << 40) + number as u64, &[b"GETSET", b"key", &[0; 60_000]]);
+    }
+    cluster.run(SECOND_US);
+    nodes.iter().for_each(|&node| cluster.crash(node));
+    let nodes = [0, 1].map(|machine| cluster.start_on(node_spec(machine)));
+    assert!(cluster.run_until(40 * SECOND_US, whole));
+    for node in nodes {
+        let replicas = cluster.engine(node).partitions().iter().filter_map(|it| it.replica.as_ref());
+        let bytes: usize = replicas.map(|replica| replica.dedup.bytes()).sum();
+        assert!((1..60_000).contains(&bytes), "{bytes}");
+    }
 }

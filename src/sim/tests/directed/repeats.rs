@@ -29,7 +29,7 @@ pub(crate) struct Stage {
     follower: NodeId,
     pub outsider: NodeId,
     /// A key of database 0 in that partition.
-    key: String,
+    pub key: String,
 }
 
 impl Stage {
@@ -37,7 +37,7 @@ impl Stage {
         Stage::configured(seed, EngineConfig { mutation, ..EngineConfig::default() }, node_spec)
     }
 
-    fn configured(seed: u64, config: EngineConfig, spec_of: fn(u16) -> NodeSpec) -> Stage {
+    pub fn configured(seed: u64, config: EngineConfig, spec_of: fn(u16) -> NodeSpec) -> Stage {
         Stage::of(3, seed, config, spec_of)
     }
 
@@ -450,6 +450,32 @@ fn a_node_sends_no_more_long_replies_than_the_primary_keeps() {
         let reply = stage.wait(client, 1).concat();
         assert!(reply.contains(&format!(" {number}x")), "{number}: {}", &reply[..reply.len().min(60)]);
     }
+}
+
+#[test]
+fn replicas_drop_the_replies_that_have_arrived() {
+    let mut stage = Stage::new(1, Mutation::default());
+    let partition = partition_of(&stage.cluster, 1);
+    let kept = |stage: &Stage| {
+        [stage.primary, stage.follower].map(|node| {
+            let replica = stage.cluster.engine(node).partitions()[partition.index()].replica.as_ref();
+            replica.unwrap().dedup.bytes() / 10_000
+        })
+    };
+    stage.ask(stage.primary, &format!("RPUSH ${}", format!(" {}", "v".repeat(10_000)).repeat(8)));
+    for node in [stage.outsider, stage.follower] {
+        stage.ask(node, "LPOP $; LPOP $; BLPOP $ 0");
+        stage.pass(SECOND_US / 5);
+        assert_eq!(kept(&stage), [0, 0]);
+    }
+    // The report of one reply leaves the next one alone, which has not arrived.
+    stage.ask(stage.outsider, "BLPOP $ 0");
+    stage.lose_replies();
+    let client = stage.send(stage.outsider, "LPOP $");
+    stage.pass(SECOND_US / 5);
+    assert_eq!(kept(&stage), [1, 1]);
+    stage.kill_primary();
+    assert!(stage.wait(client, 1)[0].ends_with('v'));
 }
 
 #[test]

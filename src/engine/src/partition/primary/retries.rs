@@ -8,12 +8,13 @@
 
 use super::{Asked, Context, Executed, Primary};
 use crate::context::{LaneState, Refusal, Release, ReleaseCondition};
+use crate::journal::Item;
 use crate::partition::{Partition, Role};
 use crate::waiting::ReplyTo;
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::{FORGOTTEN, Op, ReplyBytes};
 use ringdove_core::dedup::{DedupTable, DedupUpdate, RequestTag, Verdict};
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_store::record::{Effect, RecordLog};
 
@@ -27,6 +28,22 @@ fn now_ms(cx: &Context<'_>) -> u64 {
 }
 
 impl Partition {
+    /// Drops the replies that a node has received. The journal notes that, because a replay would restore them.
+    pub(crate) fn release_replies(&mut self, lane: &mut LaneState, requests: &[u8]) {
+        let was_kept: bool = self.replica.as_mut().is_some_and(|replica| replica.dedup.release(requests));
+        if was_kept && lane.view.table.level >= Level::FORWARD_TAGS {
+            lane.journal_item(&Item::Released { partition: self.id, requests });
+        }
+        if let Some(staging) = &mut self.staging {
+            staging.replica.dedup.release(requests);
+        }
+        if let Role::Primary(primary) = &mut self.role
+            && let Some(unrecorded) = &mut primary.unrecorded.0
+        {
+            unrecorded.release(requests);
+        }
+    }
+
     /// Forgets the replies of some clients that have been idle for long.
     pub(crate) fn forget_idle_clients(&mut self, lane: &LaneState) {
         let Some(replica) = &mut self.replica else { return };

@@ -1,0 +1,146 @@
+//! A queue of waiting operations with its indexes. A failover can leave a million operations waiting, so timers,
+//! cancellations and statistics visit only the operations that they concern.
+
+use super::{ByReceiver, Gone, Parked, ReplyTo, WaitReason};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The place of an operation in its queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Place(pub u64);
+
+impl Place {
+    /// The first operation of a queue leaves room on both sides.
+    const MIDDLE: Place = Place(1 << 63);
+}
+
+/// Operations in their order. Only `insert` and `remove` change the fields.
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    operations: BTreeMap<Place, Parked>,
+    deadlines: BTreeSet<(u64, Place)>,
+    /// The operations of blocking commands, which can be cancelled.
+    blocking: ByReceiver<Place>,
+    /// The steps of transactions that release locks.
+    releasing: BTreeSet<Place>,
+    by_reason: [u32; WaitReason::ALL.len()],
+    of_other_nodes: usize,
+}
+
+impl Queue {
+    pub fn len(&self) -> usize {
+        self.operations.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.operations.is_empty()
+    }
+
+    pub fn count(&self, reason: WaitReason) -> usize {
+        self.by_reason[reason as usize] as usize
+    }
+
+    /// Whether another node has forwarded any of the operations.
+    pub fn has_forwarded(&self) -> bool {
+        self.of_other_nodes > 0
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &Parked> {
+        self.operations.values()
+    }
+
+    pub fn front(&self) -> Option<&Parked> {
+        self.iter().next()
+    }
+
+    pub(super) fn contains(&self, place: Place) -> bool {
+        self.operations.contains_key(&place)
+    }
+
+    /// Adds an operation at a free place.
+    pub(super) fn insert(&mut self, place: Place, parked: Parked) {
+        self.deadlines.insert((parked.deadline_us, place));
+        if parked.op.encoded().waits() {
+            self.blocking.insert(parked.reply_to, place);
+        }
+        if parked.op.encoded().releases_locks() {
+            self.releasing.insert(place);
+        }
+        self.by_reason[parked.reason as usize] += 1;
+        self.of_other_nodes += usize::from(matches!(parked.reply_to, ReplyTo::Node(..)));
+        let replaced: Option<Parked> = self.operations.insert(place, parked);
+        debug_assert!(replaced.is_none());
+    }
+
+    pub(super) fn remove(&mut self, place: Place) -> Option<Parked> {
+        let parked: Parked = self.operations.remove(&place)?;
+        self.deadlines.remove(&(parked.deadline_us, place));
+        self.blocking.remove(parked.reply_to, place);
+        self.releasing.remove(&place);
+        self.by_reason[parked.reason as usize] -= 1;
+        self.of_other_nodes -= usize::from(matches!(parked.reply_to, ReplyTo::Node(..)));
+        Some(parked)
+    }
+
+    pub(super) fn push_back(&mut self, parked: Parked) -> Place {
+        let place = self.operations.last_key_value().map_or(Place::MIDDLE, |(last, _)| Place(last.0 + 1));
+        self.insert(place, parked);
+        place
+    }
+
+    pub(super) fn push_front(&mut self, parked: Parked) {
+        let place = self.operations.first_key_value().map_or(Place::MIDDLE, |(first, _)| Place(first.0 - 1));
+        self.insert(place, parked);
+    }
+
+    pub fn pop_front(&mut self) -> Option<Parked> {
+        self.remove(*self.operations.first_key_value()?.0)
+    }
+
+    pub fn pop_back(&mut self) -> Option<Parked> {
+        self.remove(*self.operations.last_key_value()?.0)
+    }
+
+    /// Removes an operation that does not wait for its turn, because it has timed out or releases locks.
+    pub fn pop_out_of_turn(&mut self, now_us: u64) -> Option<Parked> {
+        let expired = self.deadlines.first().filter(|&&(deadline_us, _)| deadline_us <= now_us);
+        let place: Place = *expired.map(|(_, place)| place).or(self.releasing.first())?;
+        self.remove(place)
+    }
+
+    /// Removes the operations of blocking commands whose requesters are gone.
+    pub(super) fn take_cancelled(&mut self, gone: &Gone) -> Vec<Parked> {
+        self.blocking.select(gone).into_iter().filter_map(|place| self.remove(place)).collect()
+    }
+
+    pub(super) fn into_operations(self) -> BTreeMap<Place, Parked> {
+        self.operations
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringdove_commands::command::distributed::SPEC;
+    use ringdove_commands::op::{Op, OwnedOp};
+    use ringdove_core::ids::{MapId, NodeId, PartitionId};
+    use ringdove_core::resp::Proto;
+
+    #[test]
+    fn each_index_finds_only_its_operations_and_forgets_them() {
+        let (mut queue, node) = (Queue::default(), NodeId(1));
+        let args: &[&[u8]] = &[b"RD.TX", b"RUN"];
+        for deadline_us in [50, 10, 40, 20, 30] {
+            let map: MapId = if deadline_us == 40 { MapId::TRANSACTIONS } else { MapId(0) };
+            let op = Op::new(SPEC, PartitionId(0), map, Proto::Resp3, args);
+            let op = OwnedOp::new(&Op { is_cancellable: deadline_us <= 20, ..op }, &Default::default());
+            let reply_to = ReplyTo::Node(node, deadline_us);
+            queue.push_front(Parked { reply_to, op, deadline_us, reason: WaitReason::Lock });
+        }
+        let deadline = |parked: Parked| parked.deadline_us;
+        assert_eq!([(); 3].map(|()| queue.pop_out_of_turn(10).map(deadline)), [Some(10), Some(40), None]);
+        assert!(queue.take_cancelled(&Gone::Node(node)).into_iter().map(deadline).eq([20_u64]));
+        assert!(queue.has_forwarded() && queue.count(WaitReason::Lock) == 2);
+        assert_eq!([queue.pop_back().map(deadline), queue.pop_front().map(deadline)], [Some(50), Some(30)]);
+        assert_eq!(format!("{queue:?}"), format!("{:?}", Queue::default()));
+    }
+}
