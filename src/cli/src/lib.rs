@@ -9,6 +9,7 @@ mod backup;
 mod bench;
 mod certs;
 mod client;
+mod columns;
 mod console;
 mod dev;
 mod export;
@@ -100,6 +101,9 @@ enum Command {
     /// The node at --quic hands over its partitions, leaves the cluster permanently and stops. A node without a data
     /// directory also does this on a normal stop. A node with a data directory stays a member after a normal stop, and
     /// returns with its data.
+    ///
+    /// The leave is refused if the remaining members would lack memory for their data and their reserve. A cache with an
+    /// allkeys policy evicts keys instead. Interrupting this command does not stop the leave; use --cancel.
     ///
     /// Exits with 0 only if the node confirms that it has left and that no partition is offline. Otherwise keep its data
     /// directory.

@@ -80,11 +80,11 @@ impl OneNode {
         }
     }
 
-    /// Sends a command without arguments. A lost connection is reported by the next call to [`OneNode::reply`].
-    pub async fn send(&mut self, id: u64, command: &[u8]) {
+    /// Sends a command. A lost connection is reported by the next call to [`OneNode::reply`].
+    pub async fn send(&mut self, id: u64, args: &[&[u8]]) {
         let mut request = Vec::new();
         let head = RequestHead { id, map: MapId(0), partition: None, exactly_once: None };
-        frame::encode_request(&mut request, &head, &[command]);
+        frame::encode_request(&mut request, &head, args);
         let _lost = self.link.send.write_all(&request).await;
     }
 

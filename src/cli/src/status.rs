@@ -4,7 +4,7 @@ mod roles;
 
 use crate::client::Connection;
 use crate::one_node::OneNode;
-use crate::{Failure, Outcome, block_on, http};
+use crate::{Failure, Outcome, block_on, columns, http};
 use ringdove_core::resp::Reply;
 use ringdove_core::text::visible;
 use ringdove_server::admin_http::{ClusterStatus, DatabaseView, Health, MemberView};
@@ -71,7 +71,7 @@ async fn fetch(args: &StatusArgs) -> Result<Vec<u8>, Failure> {
         return Ok(http::get(&args.admin.to_string(), "/v1/cluster").await?);
     }
     let mut node = OneNode::connect_any(&args.connection).await?;
-    node.send(0, STATUS).await;
+    node.send(0, &[STATUS]).await;
     let reply = tokio::time::timeout(args.connection.timeout(), node.reply()).await;
     node.close().await;
     match reply.map_err(|_| Failure("the node does not answer".to_owned()))??.1 {
@@ -124,11 +124,36 @@ fn remedy(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     status.remedy.iter().try_for_each(|remedy| writeln!(text, "the cluster cannot continue: {remedy}"))
 }
 
+/// Names the members on which a lack of memory has this consequence.
+fn shortage(
+    status: &ClusterStatus,
+    consequence: &str,
+    applies: fn(&&MemberView) -> bool,
+    text: &mut String,
+) -> std::fmt::Result {
+    let mut names: Vec<&str> =
+        status.members.iter().filter(applies).map(|member| member.name.as_str()).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    names.sort_unstable();
+    writeln!(
+        text,
+        "{consequence} for lack of memory on {}: add nodes, raise maxmemory or delete keys",
+        names.join(", ")
+    )
+}
+
 fn headline(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     let is_out_of_service: bool = status.standby.as_ref().is_some_and(|standby| standby.is_out_of_service);
     let verdict = match status.health {
         Health::Healthy | Health::FewerCopies | Health::Balancing | Health::Healing if is_out_of_service => {
             "out of service: all partitions are online, but the cluster sends its clients away"
+        }
+        Health::Healthy | Health::FewerCopies | Health::Balancing | Health::Healing
+            if status.members.iter().any(|member| member.refuses_writes) =>
+        {
+            "out of memory: all partitions serve reads and deletes, but other writes may fail"
         }
         Health::Healthy => "healthy",
         Health::FewerCopies => "serving with fewer replicas than configured: too few members",
@@ -143,6 +168,8 @@ fn headline(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     let leader = status.leader.as_deref().map_or("none", |leader| name(status, leader));
     writeln!(text, "{verdict}")?;
     remedy(status, text)?;
+    shortage(status, "writes are refused", |member| member.refuses_writes, text)?;
+    shortage(status, "missing replicas are not built", |member| member.refuses_replicas, text)?;
     writeln!(
         text,
         "{} partitions × {}, level {}, incarnation {:016x}, table {}, leader {leader}\n",
@@ -189,21 +216,7 @@ fn members(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     ];
     let mut rows = vec![header.map(str::to_owned)];
     rows.extend(status.members.iter().map(|member| row(status, member)));
-    let widths: Vec<usize> = (0..header.len())
-        .map(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0))
-        .collect();
-    for row in rows {
-        let mut line = String::new();
-        for (column, (cell, width)) in row.iter().zip(&widths).enumerate() {
-            // Align text to the left, and numbers to the right.
-            match column {
-                3..=9 => write!(line, "{cell:>width$}  ")?,
-                _ => write!(line, "{cell:<width$}  ")?,
-            }
-        }
-        writeln!(text, "{}", line.trim_end())?;
-    }
-    Ok(())
+    columns::write(&rows, 3..=9, text)
 }
 
 fn row(status: &ClusterStatus, member: &MemberView) -> [String; 12] {

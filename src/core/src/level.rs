@@ -108,6 +108,10 @@ impl Level {
     pub const FIRST_COPY_MARK: Level = Level(6);
     /// Between nodes that support this level, a member names its seeds to a node without a cluster.
     pub const SEED_CLAIMS: Level = Level(6);
+    /// Between nodes that support this level, the leader checks whether a change fits, and members report a lack of memory.
+    pub const CAPACITY_CHECKS: Level = Level(6);
+    /// From this level on, a leaving member can become `Up` again.
+    pub const CANCELLED_LEAVES: Level = Level(6);
     /// From this level on, the catalog records the encodings of named maps.
     pub const MAP_ENCODINGS: Level = Level(6);
     /// From this level on, a client can reserve a missing key while it loads the value, and can wait for a key to change.

@@ -47,6 +47,7 @@ pub mod outcome;
 pub mod pubsub;
 pub mod quorum;
 pub mod random;
+pub mod resize;
 pub mod resp;
 pub mod role;
 pub mod script;

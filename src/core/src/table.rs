@@ -257,7 +257,7 @@ pub struct MapDefaults {
 pub enum TableChange {
     /// Updates the description of a member, status included. Below level 3, it also adds members.
     PutMember(Member),
-    /// Sets a member's status. A `Leaving` member doesn't become `Up` again.
+    /// Sets a member's status. Below level 6, a `Leaving` member doesn't become `Up` again.
     SetStatus(NodeId, MemberStatus),
     /// Removes a member that no partition's assignment refers to. A leaving member that still has replicas is also
     /// removed if no other member can take them over.

@@ -510,6 +510,8 @@ pub enum Message<'a> {
         #[serde(serialize_with = "at_once")]
         requests: &'a [u8],
     },
+    /// What the sender refuses for lack of memory. The message is repeated while the sender refuses anything.
+    Shortage(Shortage),
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -550,6 +552,9 @@ impl Message<'_> {
             Message::Observed { .. } => Level::OBSERVERS,
             Message::RepliesReceived { .. } => Level::FORWARD_TAGS,
             Message::Cut(..) => Level::NODE_CUTS,
+            Message::Shortage(_) | Message::Order { order: Order::Forecast(..), .. } => {
+                Level::CAPACITY_CHECKS
+            }
             Message::ClaimSeeds(_) => Level::SEED_CLAIMS,
             Message::KillScripts { .. } => Level::SCRIPTS,
             Message::Resume { .. } | Message::Delayed { .. } => Level::JOBS,
@@ -570,6 +575,15 @@ impl Message<'_> {
 
 /// `Message` values are moved in memory for every write, so the type must stay small.
 const _: () = assert!(size_of::<Message<'_>>() <= 88);
+
+/// What a member refuses for lack of memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shortage {
+    /// Writes that need memory fail with `OOM`.
+    pub refuses_writes: bool,
+    /// The member has no room for a replica that a partition needs.
+    pub refuses_replicas: bool,
+}
 
 /// The changes from one version of a node's channels and patterns to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,6 +15,7 @@
 //! | Raft and the partition table | `Voting`, `Quorum`, [`Controller`], `ControllerRequests` |
 //! | entering a cluster | `Joining`, `Directories`, `Recovery`, `Takeover` |
 //! | leaving a cluster | `Departure`, `Shutdown`, `Rivals` |
+//! | the memory of the members | `CapacityChecks`, `Shortages` |
 
 mod abandoned;
 mod addresses;
@@ -47,9 +48,11 @@ mod quorum;
 mod reading;
 pub mod recovery;
 mod reports;
+mod resizing;
 mod rivals;
 mod routing;
 mod settings;
+mod shortages;
 mod shutdown;
 mod strain;
 mod succession;
@@ -104,8 +107,10 @@ use recovery::Recovery;
 use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::table::Member;
 
+use resizing::CapacityChecks;
 use rivals::Rivals;
 use settings::ControllerRequests;
+use shortages::Shortages;
 use shutdown::Shutdown;
 use takeover::Takeover;
 use voter::Voting;
@@ -157,6 +162,10 @@ pub struct Node {
     pub(crate) takeover: Takeover,
     /// Leaves the cluster permanently.
     pub(crate) departure: Departure,
+    /// Asks the leader whether a change fits.
+    pub(crate) capacity_checks: CapacityChecks,
+    /// The members that lack memory.
+    pub(crate) shortages: Shortages,
     /// Stops a node that will return with its data.
     pub(crate) shutdown: Shutdown,
     /// Detects a second cluster, to which an empty cluster gives way.
@@ -207,6 +216,8 @@ impl Node {
             recovery: Recovery::default(),
             takeover: Takeover::default(),
             departure: Departure::default(),
+            capacity_checks: CapacityChecks::default(),
+            shortages: Shortages::default(),
             shutdown: Shutdown::default(),
             rivals: Rivals::default(),
         }
@@ -302,6 +313,7 @@ impl Node {
             voting,
             controller,
             departure,
+            capacity_checks,
             shutdown,
             // `deadline_of_requests` covers these parts.
             ops: _,
@@ -322,6 +334,7 @@ impl Node {
             recovery: _,
             takeover: _,
             rivals: _,
+            shortages: _,
         } = self;
         let (table, heartbeat_us) = (&cx.view.table, cx.view.now.mono_us + cx.view.config.peers.heartbeat_us);
         let is_alone: bool = table.members.len() == 1 && addresses.maintains_none();
@@ -341,7 +354,7 @@ impl Node {
                 || !table.maps.is_empty()
                 || !(is_alone || is_in_touch()),
         );
-        [requests, departure.deadline(), shutdown.deadline(), cluster].into_iter()
+        [requests, departure.deadline(), capacity_checks.deadline(), shutdown.deadline(), cluster].into_iter()
     }
 
     /// Whether there is output for the driver, or queued work.

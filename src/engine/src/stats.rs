@@ -29,6 +29,8 @@ ringdove_core::counters! {
         fields_expired,
         /// Entries evicted to free memory.
         evicted as "keys_evicted",
+        /// Writes, scripts and transactions that found the memory of this node full.
+        writes_without_memory,
         /// Messages published through this node.
         published as "messages_published",
         /// Messages delivered to subscribers here, once for each subscription.

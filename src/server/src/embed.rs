@@ -379,6 +379,8 @@ impl Node {
     /// cluster. A node with a data directory only hands over its primary roles, and stays a member so that it can
     /// return with its data. Calls that are still blocked then fail with [`Error::ShutDown`], and consume nothing.
     ///
+    /// The node stops even if the other members lack memory for its replicas, and then logs the number of missing bytes.
+    ///
     /// If the last node of a cluster has keys but no data directory, and had peers within the last minute, it waits 10 s
     /// for a new node to take over those keys. Drop the node to stop it at once.
     ///

@@ -16,6 +16,7 @@ use ringdove_core::database::{DATABASES, DatabaseMaps};
 use ringdove_core::ids::Slot;
 use ringdove_core::number::parse_integer;
 use ringdove_core::pubsub::Kind;
+use ringdove_core::resize::Resize;
 use ringdove_core::resp::ReplyWriter;
 
 /// The longest DEBUG SLEEP, in seconds.
@@ -53,6 +54,10 @@ pub(crate) enum Answer {
     AwaitTable,
     /// The node performs this task, and then replies.
     Task(NodeTask),
+    /// Pass this request to the engine, which replies.
+    Resize(Resize),
+    /// Check that the members have room for this number of replicas, and then run the CONFIG SET again.
+    AddReplicas(u8),
     /// Swap these databases. The reply comes when that is done.
     Swap([u8; 2]),
     /// Run this subcommand of SCRIPT or FUNCTION, whose reply may depend on other nodes.
@@ -146,10 +151,7 @@ pub(crate) fn answer(
         | Op::ClientUnpause
         | Op::ClientTrackingInfo => return client::client(cx, op, args),
         Op::ConfigGet => config::get(cx, &args[2..]),
-        Op::ConfigSet => {
-            let answer = config::set(cx, &args[2..])?;
-            return Ok(acl::after_config_set(cx, answer, &args[2..]));
-        }
+        Op::ConfigSet => return config::set(cx, &args[2..], false),
         Op::ConfigRewrite => return config::rewrite(cx),
         Op::ConfigStored => config::list_stored(cx.host, &mut cx.reply),
         Op::ConfigUnset => return config::unset(cx, &args[2..]),
@@ -204,7 +206,7 @@ pub(crate) fn answer(
             ));
         }
         Op::AcceptLoss => drop(calls::accept_loss(args, cx.host.backend(), &mut cx.reply)?),
-        Op::Leave => drop(calls::leave(cx.host.backend(), &mut cx.reply)?),
+        Op::Leave => return Resize::of(args).map(Answer::Resize).ok_or(CommandError::Syntax),
         Op::Forget => drop(calls::forget(args, cx.host.backend(), &mut cx.reply)),
         Op::DebugSleep => return debug_delay_us(args[2], cx.host).map(Answer::Sleep),
         Op::DebugStallJob => {

@@ -12,6 +12,7 @@ use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::observer::{CutRequest, NodePull};
 use ringdove_core::pubsub::Publication;
+use ringdove_core::resize::Resize;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::script::ScriptHash;
 use ringdove_core::table::Table;
@@ -192,10 +193,8 @@ pub trait Backend {
     /// # Errors
     /// If this node may not accept the loss now.
     fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError>;
-    /// Starts to hand over this node's partitions, so that the node leaves the cluster permanently. Returns the number
-    /// of partitions that are still assigned to it. Returns `None`, and changes nothing, if no other member can take
-    /// them.
-    fn leave(&mut self) -> Option<usize>;
+    /// Handles a request to leave the cluster or to check for room. The reply arrives as for [`Backend::submit`].
+    fn resize(&mut self, op_id: OpId, resize: Resize, out: &mut Vec<u8>) -> Submitted;
     /// Asks the cluster to remove a member that is down. `member` is its name or node id.
     ///
     /// # Errors

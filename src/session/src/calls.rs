@@ -204,25 +204,6 @@ pub(crate) fn publication<'a>(kind: Kind, args: &[&'a [u8]]) -> Publication<'a> 
     Publication { sharded: kind == Kind::Shard, channel: args[1], payload: args[2] }
 }
 
-/// Runs RD.LEAVE and writes its reply.
-///
-/// # Errors
-/// No other member can take this node's partitions over.
-pub(crate) fn leave(
-    backend: &mut impl Backend,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<OpOutcome, CommandError> {
-    match backend.leave() {
-        Some(held) => reply.count(held as u64),
-        None => {
-            return Err(CommandError::err(
-                "no other member is up and can take this node's partitions over: stop it instead, or add a node first",
-            ));
-        }
-    }
-    Ok(OpOutcome::Answered)
-}
-
 /// Runs RD.FORGET and writes its reply.
 pub(crate) fn forget(args: &[&[u8]], backend: &mut impl Backend, reply: &mut ReplyWriter<'_>) -> OpOutcome {
     match backend.forget(args[1]) {

@@ -6,6 +6,7 @@ mod stored;
 pub use stored::StoredParameters;
 pub(crate) use stored::{list as list_stored, rewrite, unset};
 
+use super::acl::after_config_set;
 use super::answer::{Answer, Context};
 use super::host::{ConfigSetError, Host, NodeInfo};
 use super::telemetry::Telemetry;
@@ -13,6 +14,8 @@ use ringdove_commands::command::CommandError;
 use ringdove_core::glob::glob_matches_any_case;
 use ringdove_core::ids::Level;
 use ringdove_core::number::parse_integer;
+use ringdove_core::table::REPLICAS_MAX;
+use ringdove_core::text::cleaned;
 
 const SLOWER_THAN: &str = "slowlog-log-slower-than";
 const SLOW_LEN_MAX: &str = "slowlog-max-len";
@@ -81,7 +84,12 @@ fn slow_setting(name: &str, value: &str) -> Result<Option<i64>, CommandError> {
     Ok(Some(number))
 }
 
-pub(crate) fn set(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<Answer, CommandError> {
+/// CONFIG SET. `has_room` says that the members have been found to have room for the requested replicas.
+pub(crate) fn set(
+    cx: &mut Context<'_, impl Host>,
+    args: &[&[u8]],
+    has_room: bool,
+) -> Result<Answer, CommandError> {
     if !args.len().is_multiple_of(2) {
         return Err(CommandError::Arity("config|set"));
     }
@@ -94,19 +102,38 @@ pub(crate) fn set(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<Ans
         names.push(name);
     }
     let values: Vec<_> = args.chunks_exact(2).map(|pair| String::from_utf8_lossy(pair[1])).collect();
-    let parameters = names.iter().map(String::as_str).zip(values.iter().map(|value| &**value)).collect();
+    let mut parameters = names.iter().map(String::as_str).zip(values.iter().map(|value| &**value)).collect();
+    if let Some(count) = replicas_to_check(&mut parameters)?
+        && count > cx.host.table().settings.replicas
+        && !has_room
+    {
+        return Ok(Answer::AddReplicas(count));
+    }
     let answer = apply(parameters, cx.telemetry, cx.host)?;
     // Any node may be the primary of a stream, so all nodes need the same size of blocks.
     if let Some(at) = names.iter().position(|name| name == STREAM_BLOCK_LEN)
         && cx.host.table().level >= Level::STREAMS
     {
         let change = (names.swap_remove(at), Some(values[at].to_string()));
-        return Ok(stored::configure([change].into_iter(), &mut cx.reply));
+        let answer = stored::configure([change].into_iter(), &mut cx.reply);
+        return Ok(after_config_set(cx, answer, args));
     }
     if answer == Answer::Written {
         cx.reply.ok();
     }
-    Ok(answer)
+    Ok(after_config_set(cx, answer, args))
+}
+
+/// Removes the option `force`, which may accompany `replicas`. Returns the number of replicas if it is valid and not forced.
+fn replicas_to_check(parameters: &mut Vec<(&str, &str)>) -> Result<Option<u8>, CommandError> {
+    let Some(&(_, count)) = parameters.iter().find(|(name, _)| *name == "replicas") else { return Ok(None) };
+    let force =
+        parameters.iter().position(|(name, _)| *name == "force").map_or("no", |at| parameters.remove(at).1);
+    match force.to_ascii_lowercase().as_str() {
+        "yes" => Ok(None),
+        "no" => Ok(cleaned(count).parse::<u8>().ok().filter(|&count| count <= REPLICAS_MAX)),
+        _ => Err(failed("force", "argument must be 'yes' or 'no'")),
+    }
 }
 
 /// Sets all of the parameters, or none of them. Writes no reply.

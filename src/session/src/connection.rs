@@ -12,6 +12,7 @@ mod messages;
 mod oversight;
 mod overtaking;
 mod publications;
+mod resizing;
 mod scripts;
 mod stages;
 mod supervision;

@@ -15,6 +15,7 @@ use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::pubsub::{Delivery, Publication, Registry};
+use ringdove_core::resize::Resize;
 use ringdove_core::resp::Proto;
 use ringdove_core::script::CountingStopwatch;
 use ringdove_core::script::ScriptHash;
@@ -452,8 +453,9 @@ impl Backend for TestNode {
         Err(ForgetError::Unknown)
     }
 
-    fn leave(&mut self) -> Option<usize> {
-        Some(0)
+    fn resize(&mut self, _: OpId, resize: Resize, out: &mut Vec<u8>) -> Submitted {
+        out.extend_from_slice(if let Resize::CheckReplicas(_) = resize { b"+OK\r\n" } else { b":0\r\n" });
+        Submitted::Done
     }
 }
 

@@ -322,7 +322,7 @@ impl Fleet {
             }
             // These orders are never given here. No member stops gracefully, and none dies while a partition lacks
             // replicas.
-            Order::SealEligible { .. } | Order::Merge { .. } | Order::Stop(_) => {}
+            Order::SealEligible { .. } | Order::Merge { .. } | Order::Stop(_) | Order::Forecast(..) => {}
         }
     }
 

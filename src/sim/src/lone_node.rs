@@ -8,6 +8,7 @@ use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::pubsub::{Publication, Registry};
+use ringdove_core::resize::Resize;
 use ringdove_core::script::ScriptHash;
 use ringdove_core::table::{Assignment, ClusterSettings, Member, Survival, Table};
 use ringdove_core::time::Now;
@@ -253,8 +254,9 @@ impl Backend for Node {
         Err(ForgetError::Unknown)
     }
 
-    fn leave(&mut self) -> Option<usize> {
-        None
+    fn resize(&mut self, _: OpId, _: Resize, out: &mut Vec<u8>) -> Submitted {
+        out.extend_from_slice(b"-ERR no other member is up\r\n");
+        Submitted::Done
     }
 }
 

@@ -8,6 +8,7 @@ use ringdove_commands::command;
 use ringdove_commands::op::{LargeArgs, Op, Submitted};
 use ringdove_core::ids::{MapId, NodeId, Slot};
 use ringdove_core::outcome::RequestId;
+use ringdove_core::resize::Resize;
 use ringdove_core::resp::Proto;
 use ringdove_core::table::ClusterSettings;
 use ringdove_engine::config::EngineConfig;
@@ -151,6 +152,16 @@ pub fn call(cluster: &mut Cluster, node: NodeId, number: u64, args: &[&[u8]]) ->
         Some(out) => out,
         None => arrived(cluster, number).unwrap_or_else(|| panic!("no answer to {args:?}")),
     }
+}
+
+/// Passes an operator's request to a node, and waits for the RESP reply. The result is empty if the node ends first.
+pub fn resize(cluster: &mut Cluster, node: NodeId, resize: Resize) -> String {
+    let (request_id, mut out) = (RequestId { sink: 1, number: u64::MAX }, Vec::new());
+    cluster.input(node, |engine, now| _ = engine.admin(now).resize(Some(request_id), resize, &mut out));
+    if out.is_empty() {
+        out = arrived(cluster, request_id.number).unwrap_or_default();
+    }
+    String::from_utf8_lossy(&out).into_owned()
 }
 
 /// Waits up to 15 s for the reply to request `number`, and takes it.

@@ -13,12 +13,12 @@ const REQUESTS: [(&str, &str); 9] = [
         "/readyz",
         "200 if this node can take traffic. Use it as a readiness probe. A node that has just started becomes ready \
          only after the cluster has restored any lost replicas, except those of a member that is expected to return \
-         with its data directory. A node that is ready stays ready while it rebuilds replicas.",
+         with its data directory, and those for which no member has room. A node that is ready stays ready while it rebuilds replicas.",
     ),
     (
         "/readyz?caught-up=1",
         "200 once this node is ready, and has all the replicas that it is going to receive. Use it as a startup probe. \
-         It does not wait for replicas whose rebuild depends on a member that is away. Once it has succeeded, later \
+         It does not wait for replicas whose rebuild depends on free memory or on a member that is away. Once it has succeeded, later \
          moves of replicas do not make it fail.",
     ),
     (

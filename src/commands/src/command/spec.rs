@@ -263,7 +263,7 @@ pub enum Gathering {
 #[allow(missing_docs, reason = "each is the command of its name")]
 pub enum SessionOp {
     AcceptLoss,
-    /// RD.LEAVE
+    /// RD.LEAVE and RD.LEAVING
     Leave,
     /// RD.FORGET
     Forget,

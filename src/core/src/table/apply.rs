@@ -213,7 +213,8 @@ impl Table {
         // At most one live member may use a data directory.
         let is_superseded = status != MemberStatus::Down && self.has_successor(node);
         let Some(member) = self.members.get_mut(&node) else { return false };
-        let applies = member.status != status && may_become(member.status, status) && !is_superseded;
+        let is_allowed = may_become(member.status, status) || self.level >= Level::CANCELLED_LEAVES;
+        let applies = member.status != status && is_allowed && !is_superseded;
         if applies {
             member.status = status;
             self.update_ever_three();
@@ -480,7 +481,7 @@ impl Table {
     }
 }
 
-/// Whether a member's status may change in this way. Only the change from `Leaving` to `Up` is forbidden.
+/// Whether a member's status may change in this way without cancelling a leave.
 fn may_become(from: MemberStatus, to: MemberStatus) -> bool {
     !(from == MemberStatus::Leaving && to == MemberStatus::Up)
 }

@@ -1,13 +1,14 @@
 //! The controller's state during one term as Raft leader, and the loop that turns observations and reports into log
 //! entries and orders.
 
+use super::capacity::Permits;
 use super::catalog::CatalogRequests;
 use super::draft::Draft;
 use super::failover::Seals;
 use super::goal::Goal;
 use super::handover::{Handovers, successor};
 use super::memory::Fitting;
-use super::message::{Order, Report, Sealed};
+use super::message::{CapacityQuestion, Forecast, Order, Report, Sealed};
 use super::observed::Observed;
 use super::pace::Pace;
 use super::probation::Probations;
@@ -58,6 +59,7 @@ pub(super) struct LeaderState {
     recovery: OfflineRecovery,
     handovers: Handovers,
     requests: Requests,
+    permits: Permits,
     /// Members that are about to stop, and that will restart with their data.
     stopping: BTreeSet<NodeId>,
     /// The stopping members that are waiting for [`Order::Stop`].
@@ -99,6 +101,7 @@ impl LeaderState {
             recovery: OfflineRecovery::default(),
             handovers: Handovers::default(),
             requests: Requests::default(),
+            permits: Permits::default(),
             stopping: BTreeSet::new(),
             unconfirmed: BTreeSet::new(),
             pauses: Pauses::default(),
@@ -176,6 +179,7 @@ impl LeaderState {
         self.stopping.retain(|&node| self.table.is_live(node));
         self.note_members(now);
         self.requests.settle(&self.table);
+        self.permits.settle(&self.table);
         self.wake(now, if self.catalog.is_empty() { COALESCE_US } else { 0 });
     }
 
@@ -252,6 +256,26 @@ impl LeaderState {
                 Urgency::Now => self.wake(now, URGENT_US),
             },
         }
+    }
+
+    /// Plans the change about which `from` asks, and returns how full each member would be.
+    pub(super) fn forecast(
+        &mut self,
+        now: Now,
+        observed: &Observed,
+        from: NodeId,
+        question: CapacityQuestion,
+    ) -> Forecast {
+        self.permits.answer(now, &self.table, (from, question), |table| {
+            let mut goal = Goal::default();
+            goal.update(table, observed);
+            Forecast::new(
+                table,
+                &observed.memories,
+                |id| self.fitting.sizes.get(&id).copied(),
+                |id| goal.of(id),
+            )
+        })
     }
 
     pub(super) fn sealed(&mut self, now: Now, from: NodeId, sealed: &Sealed) {

@@ -64,7 +64,7 @@ pub(super) fn weighted(table: &Table, memories: &Memories) -> Vec<Candidate> {
 #[derive(Debug, Default)]
 pub(super) struct Fitting {
     /// The size of each partition, as far as its primary has reported it.
-    sizes: BTreeMap<PartitionId, u64>,
+    pub(super) sizes: BTreeMap<PartitionId, u64>,
     /// The learners that have no room, each with the time until which its refusal counts.
     refusals: BTreeMap<(PartitionId, NodeId), u64>,
     /// When the goal is computed again, if it contains a compromise.

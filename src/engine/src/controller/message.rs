@@ -102,6 +102,10 @@ pub enum Report {
         /// The learner.
         node: NodeId,
     },
+    /// Asks for an [`Order::Forecast`] with this number. The leader must support level 6, but the cluster need not be at that level.
+    CheckCapacity(u64, CapacityQuestion),
+    /// The sender no longer wants to leave. From level 6 on.
+    Stay,
 }
 
 impl Report {
@@ -116,6 +120,8 @@ impl Report {
             Report::Forget(_) => Level::FORGET,
             Report::Gap { .. } => Level::RETAINED_COPIES,
             Report::Sizes(_) | Report::NoRoom { .. } => Level::PLACEMENT_BY_BYTES,
+            Report::CheckCapacity(..) => Level::CAPACITY_CHECKS,
+            Report::Stay => Level::CANCELLED_LEAVES,
             _ => Level::FIRST,
         }
     }
@@ -196,6 +202,8 @@ pub enum Order {
     /// The answer to [`Report::Stop`]. From this table version on, the member is only the primary of partitions that no
     /// other member can take, and no more partitions are handed to it. From level 3 on.
     Stop(TableVersion),
+    /// The answer to the [`Report::CheckCapacity`] with this number. It is sent once for each report.
+    Forecast(u64, Box<Forecast>),
 }
 
 /// The answer to [`Order::Seal`]. It may be split across several messages.
@@ -216,4 +224,43 @@ pub struct SealedPartition {
     pub epoch: Epoch,
     /// The last sequence that this replica holds.
     pub last: Sequence,
+}
+
+/// A change for which the members may lack memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CapacityQuestion {
+    /// The sender leaves if that fits.
+    Leave,
+    /// The sender only wants to know the result of its leave.
+    DryRun,
+    /// The sender requests this number of replicas if that fits.
+    Replicas(u8),
+}
+
+/// The memory of the members before and after a change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Forecast {
+    /// The live members, except for witnesses.
+    pub members: Vec<MemberForecast>,
+    /// Whether the members may evict any key.
+    pub evicts: bool,
+}
+
+/// One member in a [`Forecast`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberForecast {
+    /// The member.
+    pub node: NodeId,
+    /// The number of replicas that the member would receive.
+    pub replicas_received: u64,
+    /// The size of those replicas.
+    pub bytes_received: u64,
+    /// The memory that the member's entries use now.
+    pub bytes: u64,
+    /// The memory that they would use after the change, without eviction.
+    pub bytes_after: u64,
+    /// The memory that writes could fill after the change.
+    pub bytes_writable: u64,
+    /// The member's limit; 0 is no limit.
+    pub bytes_max: u64,
 }

@@ -28,6 +28,7 @@
 //! marked as down. The node answers no seal for the duration of a lease, because other nodes may still serve reads
 //! under leases from its earlier process.
 
+mod capacity;
 mod catalog;
 mod draft;
 mod exchange;
@@ -52,7 +53,9 @@ mod tests;
 mod voters;
 
 pub use memory::NodeMemory;
-pub use message::{Held, Order, Report, Sealed, SealedPartition, Taken};
+pub use message::{
+    CapacityQuestion, Forecast, Held, MemberForecast, Order, Report, Sealed, SealedPartition, Taken,
+};
 pub use removal::check_removal;
 pub use voters::{pending_voters, voters};
 
@@ -346,6 +349,13 @@ impl Controller {
 
     /// Handles a member's report.
     pub fn report(&mut self, now: Now, from: NodeId, report: Report) {
+        if let (Report::CheckCapacity(number, question), Some(leading)) = (&report, &mut self.leading) {
+            let forecast: Forecast = leading.forecast(now, &self.observed, from, *question);
+            self.outputs.push_back(ControllerOutput::Send {
+                to: from,
+                order: Order::Forecast(*number, Box::new(forecast)),
+            });
+        }
         self.input(now, |leading| leading.report(now, from, report));
     }
 

@@ -26,6 +26,8 @@ const MAPS_MAX: usize = 64;
 pub(super) struct Requests {
     pub(super) joins: SmallMap<NodeId, Member>,
     leaves: BTreeSet<NodeId>,
+    /// The leaving members that want to stay.
+    stays: BTreeSet<NodeId>,
     /// The members that an operator wants removed.
     removals: BTreeSet<NodeId>,
     completed: BTreeMap<(PartitionId, NodeId), (Epoch, TableVersion)>,
@@ -92,7 +94,13 @@ impl Requests {
                 Urgency::Soon
             }
             Report::Leave if table.members.contains_key(&from) => {
+                self.stays.remove(&from);
                 self.leaves.insert(from);
+                Urgency::Soon
+            }
+            Report::Stay if table.is_live(from) => {
+                self.leaves.remove(&from);
+                self.stays.insert(from);
                 Urgency::Soon
             }
             Report::Forget(node) if table.is_live(from) && table.members.contains_key(&node) => {
@@ -133,6 +141,8 @@ impl Requests {
             | Report::Lagging { .. }
             | Report::Gap { .. }
             | Report::Leave
+            | Report::Stay
+            | Report::CheckCapacity(..)
             | Report::Forget(_)
             | Report::DefineMap(_)
             | Report::Map(_)
@@ -166,6 +176,7 @@ impl Requests {
             !table.is_retired(node) && table.members.get(&node).is_none_or(|known| differs(known, member))
         });
         self.leaves.retain(|&node| matches!(status(node), Some(MemberStatus::Up | MemberStatus::Down)));
+        self.stays.retain(|&node| status(node) == Some(MemberStatus::Leaving));
         self.completed.retain(|&(partition, node), &mut (epoch, since)| {
             at(partition, epoch).is_some_and(|assignment| assignment.attachment(node) == Some(since))
         });
@@ -178,7 +189,7 @@ impl Requests {
         self.maps.retain(|map| changes_table(map, table));
     }
 
-    /// Adds new members, records the data directories that `stores` names, and marks the members that leave.
+    /// Adds new members, records the data directories that `stores` names, and marks the members that leave or stay.
     pub(super) fn change_members(&self, stores: &SmallMap<NodeId, VoterId>, draft: &mut Draft) {
         for member in self.joins.values() {
             let (known, level) = (draft.table.members.get(&member.node), draft.table.level);
@@ -199,10 +210,12 @@ impl Requests {
                 draft.push(TableChange::Enter(member, voter));
             }
         }
-        for &node in &self.leaves {
-            let status = draft.table.members.get(&node).map(|member| member.status);
-            if status == Some(MemberStatus::Up) {
-                draft.push(TableChange::SetStatus(node, MemberStatus::Leaving));
+        let (up, leaving) = (MemberStatus::Up, MemberStatus::Leaving);
+        for (nodes, from, to) in [(&self.leaves, up, leaving), (&self.stays, leaving, up)] {
+            for &node in nodes {
+                if draft.table.members.get(&node).is_some_and(|member| member.status == from) {
+                    draft.push(TableChange::SetStatus(node, to));
+                }
             }
         }
     }

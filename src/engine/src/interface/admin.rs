@@ -4,13 +4,17 @@ use super::Engine;
 use crate::config::EngineConfig;
 use crate::message::Message;
 use crate::node::{Node, SwapError};
+use ringdove_commands::op::Submitted;
 use ringdove_core::acl::User;
 use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::NodeId;
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::notifications::Classes;
+use ringdove_core::outcome::RequestId;
+use ringdove_core::resize::Resize;
+use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::role::ClusterRole;
-use ringdove_core::table::{CopyCounts, MapChange, MapDefaults, MapDefinition, Member};
+use ringdove_core::table::{CopyCounts, MapChange, MapDefaults, MapDefinition};
 use ringdove_core::time::Now;
 use std::sync::Arc;
 
@@ -47,7 +51,7 @@ impl Admin<'_> {
     }
 
     /// Requests new replica counts, which appear in the partition table once they are committed. Returns false if some
-    /// member doesn't support this yet, or if there is currently no Raft leader.
+    /// member doesn't support this yet, or if there is currently no Raft leader. [`Resize::CheckReplicas`] says whether they fit.
     pub fn set_replicas(&mut self, replicas: CopyCounts) -> bool {
         let can_commit = self.engine.node.can_commit();
         self.engine.node.requests.set_replicas(&mut self.engine.node.cx, replicas, can_commit)
@@ -86,11 +90,13 @@ impl Admin<'_> {
         self.engine.node.requests.drop_swap(number);
     }
 
-    /// Starts to leave the cluster. The node hands over its partitions, and then emits
+    /// Starts to leave the cluster because the process has to end, so the leave is neither refused nor cancellable. The
+    /// node hands over its partitions, and then emits
     /// [`Output::Left`](crate::node::Output::Left).
     pub fn leave(&mut self) {
         let now: Now = self.engine.node.cx.view.now;
-        self.engine.node.departure.begin(now);
+        self.engine.node.capacity_checks.warn_if_short(&self.engine.node.cx);
+        self.engine.node.departure.begin_final(now);
         self.engine.node.requests.repeat_soon();
         self.engine.tick_membership(now);
     }
@@ -113,19 +119,14 @@ impl Admin<'_> {
         self.engine.node.drain_membership();
     }
 
-    /// Like [`Admin::leave`], but only if another member is up. Returns the number of partitions that are still
-    /// assigned to this node, or `None` if the node cannot leave.
-    pub fn leave_for_good(&mut self) -> Option<usize> {
-        let (me, peers) = (self.engine.me(), &self.engine.node.cx.peers);
-        if !self.engine.node.departure.is_leaving() {
-            let is_other = |member: &Member| member.node != me && peers.linked(member.node);
-            if !self.engine.table().owners().any(is_other) {
-                return None;
-            }
-            tracing::info!("asked to leave the cluster for good: handing partitions over");
-            self.leave();
+    /// Handles an operator's request. The RESP reply is appended to `out`, or else completes `request_id` within five seconds.
+    pub fn resize(&mut self, request_id: Option<RequestId>, resize: Resize, out: &mut Vec<u8>) -> Submitted {
+        let is_done: bool =
+            self.engine.node.resize(request_id, resize, &mut ReplyWriter::new(out, Proto::default()));
+        if self.engine.node.departure.is_leaving() {
+            self.engine.tick_membership(self.engine.node.cx.view.now);
         }
-        Some(self.engine.view().held())
+        if is_done { Submitted::Done } else { Submitted::Pending(0) }
     }
 
     /// Handles an operator's decision to accept a loss. Returns the number of partitions or members that are lost.

@@ -99,7 +99,10 @@ impl Engine {
                      --rebuild-after for that member; some partitions may have a single copy meanwhile"
                 );
             }
-            return;
+            return self.node.shortages.note_refused_replica(now_us);
+        }
+        if !fits && is_needed {
+            self.node.shortages.note_refused_replica(now_us);
         }
         if self.enter(id).is_some_and(|(partition, lane)| partition.reserve(lane, from, attempt, bytes, fits))
         {

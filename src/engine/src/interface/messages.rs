@@ -150,6 +150,7 @@ impl Engine {
             Message::ReceivingBulk => cx.peers.note_receiving(from, Class::Bulk, now.mono_us),
             Message::VotersChanging => cx.peers.set_changing_voters(from, true),
             Message::DiskFull(is_full) => self.journal().handle_disk_full(from, is_full),
+            Message::Shortage(shortage) => self.node.shortages.note(cx, from, shortage),
             Message::DiskLate(is_late) => self.node.directories.record_disk_late(from, is_late),
             Message::Build { version, holds_level } => {
                 cx.peers.builds.record_version(from, version, holds_level);

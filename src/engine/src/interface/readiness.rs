@@ -100,7 +100,7 @@ impl EngineView<'_> {
     }
 
     /// The number of replicas that this node is receiving, or is going to receive. Replicas whose rebuild waits for an
-    /// absent member don't count, because that member may never return.
+    /// absent member don't count, because that member may never return. Neither do replicas that wait for memory.
     pub fn pending_replicas(&self) -> usize {
         let Node { cx, controller, directories, joining, .. } = &self.node;
         let (me, table) = (cx.view.me, &cx.view.table);
@@ -109,13 +109,16 @@ impl EngineView<'_> {
             false => Some(&cx.peers.get(leader)?.load),
         });
         // Only the leader knows its plan, which this node can merely compute again. The leader's word ends the wait.
-        let is_balanced = leader.is_some_and(|load| load.moves_wanted == 0)
+        // The leader wants moves for as long as any member lacks room.
+        let is_stuck = table.members.keys().any(|&node| self.shortage_of(node).refuses_replicas);
+        let is_balanced = (is_stuck || leader.is_some_and(|load| load.moves_wanted == 0))
             && cx.view.now.mono_us >= joining.entered_us() + PLANNED_WITHIN_US;
         let planned: Vec<PartitionId> =
             if is_balanced { Vec::new() } else { controller.planned_partitions(table) };
         let is_member_away = table.members.keys().any(|&node| directories.is_away(cx, controller, node));
         let is_deferred = |held: &Assignment| {
             self.awaits_member(held)
+                || self.shortage_of(me).refuses_replicas
                 || (is_member_away && !held.holds(me) && held.isr.len() < table.replicas_wanted())
         };
         let is_pending = |&(id, held): &(PartitionId, &Assignment)| {

@@ -66,6 +66,7 @@ impl Engine {
                 Some((partition, lane)) => partition.send_delta(lane, epoch, to),
                 None => self.node.cx.stats.refused.partition += 1,
             },
+            Order::Forecast(number, forecast) => self.node.take_forecast(number, &forecast),
             Order::Stop(version) => self.node.shutdown.confirm(&self.node.cx, from, version),
             Order::Handover { partition, epoch, to } => match self.enter(partition) {
                 Some((partition, lane)) => partition.begin_handover(lane, epoch, to),

@@ -10,6 +10,7 @@ use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::Publication;
+use ringdove_core::resize::Resize;
 use ringdove_core::resp::Proto;
 use ringdove_core::script::ScriptHash;
 use ringdove_core::time::Now;
@@ -222,8 +223,9 @@ impl Backend for EngineSink<'_> {
         self.engine.admin(self.now).forget(member)
     }
 
-    fn leave(&mut self) -> Option<usize> {
-        self.engine.admin(self.now).leave_for_good()
+    fn resize(&mut self, op_id: OpId, resize: Resize, out: &mut Vec<u8>) -> Submitted {
+        let request_id = self.request_id(op_id);
+        self.engine.admin(self.now).resize(Some(request_id), resize, out)
     }
 
     fn mutation(&self) -> Mutation {

@@ -7,7 +7,7 @@ use crate::context::ScriptInProgress;
 use crate::controller::ControllerStatus;
 use crate::lane::{BusyLane, Lane, Lanes};
 use crate::membership::MembershipCounters;
-use crate::message::{Load, Rival};
+use crate::message::{Load, Rival, Shortage};
 use crate::node::bootstrap::Reason;
 use crate::node::{LevelObstacle, Node, UnreplicatedData, unreplicated};
 use crate::partition::Partition;
@@ -242,7 +242,8 @@ impl<'a> EngineView<'a> {
         unreplicated(&self.node.cx, &self.node.membership, self.lanes)
     }
 
-    /// Whether every replica that this node should hold is in sync. Just after a cluster has restarted, this is also
+    /// Whether every replica that this node should hold is in sync, unless the node has no room for some.
+    /// Just after a cluster has restarted, this is also
     /// false while any partition is offline, because that partition may still be waiting for its replicas.
     pub fn is_ready(&self) -> bool {
         let (me, table) = (self.me(), self.table());
@@ -253,7 +254,9 @@ impl<'a> EngineView<'a> {
             && table.is_live(me)
             && table.partitions.iter().zip(self.lanes.figures()).all(|(assignment, figures)| {
                 assignment.epoch == Epoch(0)
-                    || ((!assignment.learners.contains(&me) || self.awaits_member(assignment))
+                    || ((!assignment.learners.contains(&me)
+                        || self.awaits_member(assignment)
+                        || self.shortage_of(me).refuses_replicas)
                         && (!assignment.isr.contains(&me) || figures.has_replica))
             })
             && table.partitions.iter().all(|assignment| assignment.epoch.0 > 0)
@@ -261,9 +264,15 @@ impl<'a> EngineView<'a> {
 
     /// Whether learners are rebuilding missing replicas of a partition that is being served. Learners that only receive
     /// new writes until an absent member returns with its data directory don't count, because their snapshots are
-    /// deferred for a long time.
+    /// deferred for a long time. Neither do learners without room.
     pub fn restores_replicas(&self) -> bool {
-        self.table().restoring().any(|held| !self.awaits_member(held))
+        let has_room = |&learner: &NodeId| !self.shortage_of(learner).refuses_replicas;
+        self.table().restoring().any(|held| !self.awaits_member(held) && held.learners.iter().any(has_room))
+    }
+
+    /// What a member refuses for lack of memory.
+    pub fn shortage_of(&self, node: NodeId) -> Shortage {
+        self.node.shortages.of(node)
     }
 
     pub(super) fn awaits_member(&self, held: &Assignment) -> bool {

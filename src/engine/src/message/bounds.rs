@@ -4,12 +4,12 @@
 //! maximum. A message with a larger number is rejected, because incrementing that number could overflow.
 
 use super::{Ack, AppendError, Batch, CutStep, DatabaseLoad, Load, Message, USE_BYTES, USES_MAX};
-use crate::controller::{Held, Order, Report, Sealed, Taken};
+use crate::controller::{CapacityQuestion, Held, Order, Report, Sealed, Taken};
 use crate::message::{CLAIMED_SEEDS_MAX, DirectoryMessage, PROCESSES_MAX, RECEIVED_BYTES_MAX};
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{PARTITION_COUNT_MAX, Sequence, Version};
 use ringdove_core::limits::NUMBER_MAX;
-use ringdove_core::table::MEMBER_COUNT_MAX;
+use ringdove_core::table::{MEMBER_COUNT_MAX, REPLICAS_MAX};
 
 /// The upper limit for each figure in a node's load. It keeps sums over all members from overflowing.
 const LOAD_MAX: u64 = 1 << 48;
@@ -37,6 +37,7 @@ impl Message<'_> {
             Message::Order { term, order } => all_in_range(&[*term]) && is_possible_order(order),
             Message::Report { report, .. } => match &**report {
                 Report::Held(held) => held.iter().all(is_possible_held),
+                Report::CheckCapacity(_, CapacityQuestion::Replicas(count)) => *count <= REPLICAS_MAX,
                 Report::Sizes(sizes) => sizes.iter().all(|&(_, bytes)| bytes <= LOAD_MAX),
                 _ => true,
             },
@@ -74,7 +75,11 @@ impl Message<'_> {
             Message::Returned(returned) => returned.processes.len() <= PROCESSES_MAX,
             Message::Store(DirectoryMessage::Descends(ancestry)) => ancestry.is_bounded(),
             Message::Store(DirectoryMessage::Witnessed(peer_ancestry)) => peer_ancestry.ancestry.is_bounded(),
-            Message::Build { .. } | Message::DiskLate(_) | Message::DiskFull(_) | Message::Store(_) => true,
+            Message::Build { .. }
+            | Message::DiskLate(_)
+            | Message::DiskFull(_)
+            | Message::Shortage(_)
+            | Message::Store(_) => true,
             Message::Attestation(attestation) => {
                 attestation.reports.len() <= MEMBER_COUNT_MAX
                     && all_in_range(&[attestation.asked_us, attestation.majority_us, attestation.latest.0])
@@ -154,6 +159,7 @@ fn is_possible_order(order: &Order) -> bool {
             partitions.iter().all(|(_, epoch)| all_in_range(&[epoch.0]))
         }
         Order::Handover { epoch, .. } | Order::Merge { epoch, .. } => all_in_range(&[epoch.0]),
+        Order::Forecast(_, forecast) => forecast.members.len() <= MEMBER_COUNT_MAX,
         Order::Stop(version) => all_in_range(&[version.0]),
     }
 }

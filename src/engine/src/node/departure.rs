@@ -1,12 +1,15 @@
 //! Removes this node from its cluster gracefully. If the node holds the only replica of some keys, it first waits for
 //! another node to take them over, provided that one can be expected.
+//!
+//! The node alone decides whether it leaves, and repeats that decision while the table differs. A delayed request therefore
+//! cannot outlast a later one.
 
 use super::{Context, Output, Voting};
 use crate::context::{Deadline, NodeView};
-use crate::controller::Controller;
+use crate::controller::{Controller, Report};
 use crate::lane::Lanes;
 use crate::membership::Membership;
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{MemberStatus, Table};
 use ringdove_core::time::Now;
@@ -42,6 +45,8 @@ enum Stage {
     #[default]
     Staying,
     Leaving,
+    /// The leave is cancelled, but the node counts as leaving until the table lists it as up, because it may still be removed.
+    Cancelling,
     Left,
 }
 
@@ -49,6 +54,8 @@ enum Stage {
 #[derive(Debug, Default)]
 pub(crate) struct Departure {
     stage: Stage,
+    /// Whether the process is going to end, so that the leave cannot be cancelled.
+    is_final: bool,
     /// When this node was asked to leave.
     began_us: u64,
     /// The members that were leaving at the same time. They never return, even if the table lists them as down later.
@@ -64,11 +71,58 @@ pub(crate) struct Departure {
 }
 
 impl Departure {
-    /// Starts to leave. Does nothing if this node was asked to leave before.
+    /// Starts to leave. Does nothing if this node is leaving or has left.
     pub(crate) fn begin(&mut self, now: Now) {
-        if self.stage == Stage::Staying {
+        if matches!(self.stage, Stage::Staying | Stage::Cancelling) {
             self.stage = Stage::Leaving;
             self.began_us = now.mono_us;
+        }
+    }
+
+    /// Like [`Departure::begin`], for a process that is going to end.
+    pub(crate) fn begin_final(&mut self, now: Now) {
+        self.is_final = true;
+        self.begin(now);
+    }
+
+    /// Starts to cancel the leave.
+    ///
+    /// # Errors
+    /// The RESP error, if the leave cannot be cancelled now.
+    pub(crate) fn cancel(&mut self, view: &NodeView) -> Result<(), &'static str> {
+        match self.stage {
+            Stage::Staying => Err("ERR This node is not leaving"),
+            Stage::Cancelling => Ok(()),
+            Stage::Left => Err("ERR This node has already left"),
+            _ if self.is_final => {
+                Err("ERR This node leaves because it is being stopped: start it again afterwards")
+            }
+            _ if view.table.level < Level::CANCELLED_LEAVES => Err(
+                "ERR A leave can only be cancelled from level 6 on. A node with a data directory stays a member if you \
+                 restart it",
+            ),
+            // The status `Up` confirms a cancellation only if the leave has been committed before.
+            _ if own_status(view) != Some(MemberStatus::Leaving) => {
+                Err("TRYAGAIN The leader has not recorded the leave yet")
+            }
+            Stage::Leaving => {
+                self.stage = Stage::Cancelling;
+                Ok(())
+            }
+        }
+    }
+
+    /// Whether this node waits for the table to show that its leave is cancelled.
+    pub(crate) fn is_cancelling(&self) -> bool {
+        self.stage == Stage::Cancelling
+    }
+
+    /// The request to leave or to stay that the controller needs from this node.
+    pub(crate) fn report(&self, view: &NodeView) -> Option<Report> {
+        match (self.stage, own_status(view)?) {
+            (Stage::Leaving | Stage::Left, _) => Some(Report::Leave),
+            (_, MemberStatus::Leaving) if view.table.level >= Level::CANCELLED_LEAVES => Some(Report::Stay),
+            _ => None,
         }
     }
 
@@ -90,7 +144,7 @@ impl Departure {
 
     /// Whether this node was asked to leave and has not left yet.
     pub(crate) fn is_leaving(&self) -> bool {
-        self.stage == Stage::Leaving
+        matches!(self.stage, Stage::Leaving | Stage::Cancelling)
     }
 
     /// When all members are leaving, decides whether to keep waiting for a new node that could take over their data.
@@ -187,18 +241,24 @@ impl Departure {
         controller: &Controller,
         lanes: &Lanes,
     ) {
-        if !self.is_leaving() {
+        if self.is_cancelling() && own_status(&cx.view) == Some(MemberStatus::Up) {
+            tracing::info!("the leave is cancelled: this node stays a member, and gets partitions back");
+            *self = Departure { had_peers_us: self.had_peers_us, ..Departure::default() };
+        }
+        if !self.is_leaving() || (self.is_cancelling() && cx.view.is_member()) {
             return;
         }
         let (me, table) = (cx.view.me, &cx.view.table);
         let leavers = table.members.values().filter(|member| member.status == MemberStatus::Leaving);
         self.also_leaving.extend(leavers.map(|member| member.node));
+        self.also_leaving
+            .retain(|node| table.members.get(node).is_none_or(|member| member.status != MemberStatus::Up));
         let reached = || {
             let is_reached = |node: NodeId| membership.is_alive(node) || cx.peers.linked(node);
             table.members.values().filter(move |member| member.node != me && is_reached(member.node))
         };
         // If this node ended before the table records that it leaves, the other members would wait for its return.
-        let is_expected = table.members.get(&me).is_some_and(|member| member.status == MemberStatus::Up);
+        let is_expected = own_status(&cx.view) == Some(MemberStatus::Up);
         let has_time = cx.view.now.mono_us < self.began_us + ANNOUNCE_US;
         if is_expected && has_time && reached().next().is_some() {
             return;
@@ -221,6 +281,10 @@ impl Departure {
     pub(crate) fn deadline(&self) -> Deadline {
         Deadline::Soon.when(self.is_requested())
     }
+}
+
+fn own_status(view: &NodeView) -> Option<MemberStatus> {
+    view.table.members.get(&view.me).map(|member| member.status)
 }
 
 /// Whether any member is known to hold keys.

@@ -169,15 +169,15 @@ impl ControllerRequests {
         can
     }
 
-    /// Sends the pending requests again if that is due. If `wants_to_leave`, a request to leave is sent first.
-    pub(crate) fn repeat(&mut self, cx: &mut Context, wants_to_leave: bool) {
+    /// Sends the pending requests again if that is due. `departure`, a request to leave or to stay, is sent first.
+    pub(crate) fn repeat(&mut self, cx: &mut Context, departure: Option<Report>) {
         let (table, now_us) = (&cx.view.table, cx.view.now.mono_us);
         if now_us < self.last_report_us + REPEAT_US {
             return;
         }
         self.last_report_us = now_us;
-        if wants_to_leave {
-            cx.queues.report(Report::Leave);
+        if let Some(report) = departure {
+            cx.queues.report(report);
         }
         // A node that is cut off drops the request, which would be outdated by the time the node is reconnected.
         self.pending_replicas = self.pending_replicas.filter(|_| cx.view.sees_majority());

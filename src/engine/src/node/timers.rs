@@ -32,7 +32,9 @@ impl Node {
                 false => self.cx.send_to_leader(&Message::Join { member: Box::new(member), relayed: false }),
             }
         }
-        self.requests.repeat(&mut self.cx, is_leaving && is_listed);
+        self.capacity_checks.tick(&mut self.cx);
+        let departure = self.departure.report(&self.cx.view);
+        self.requests.repeat(&mut self.cx, departure);
     }
 
     /// Tells the controller when each linked node last answered, and sends a heartbeat to the nodes that have not

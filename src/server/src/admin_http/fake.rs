@@ -40,6 +40,8 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
                 bytes: if down(n) { 0 } else { (96 << 20) + (n as u64) * (7 << 20) + tick * 9_000 },
                 bytes_max: if n == 1 { 128 << 20 } else { 0 },
                 bytes_writable: if n == 1 { 96 << 20 } else { 0 },
+                refuses_writes: false,
+                refuses_replicas: false,
                 ops_per_s: if down(n) { 0.0 } else { 38_000.0 + 9_000.0 * wave },
                 clients: 12 + n as u32,
                 uptime_s: 4_000 + tick,

@@ -345,6 +345,12 @@ pub struct MemberView {
     /// replicas of a failed node.
     #[serde(default)]
     pub bytes_writable: u64,
+    /// Whether the member refuses writes for lack of memory.
+    #[serde(default)]
+    pub refuses_writes: bool,
+    /// Whether the member has no room for a replica that a partition needs.
+    #[serde(default)]
+    pub refuses_replicas: bool,
 }
 
 /// One of the numbered Redis databases.

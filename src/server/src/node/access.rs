@@ -25,6 +25,7 @@ use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
 use ringdove_core::pubsub::{Publication, Registry};
+use ringdove_core::resize::Resize;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::script::{RunningScript, ScriptHash};
 use ringdove_core::table::Table;
@@ -484,8 +485,8 @@ impl Backend for Access<'_> {
         self.with_sink(|sink| sink.forget(member))
     }
 
-    fn leave(&mut self) -> Option<usize> {
-        self.with_sink(|sink| sink.leave())
+    fn resize(&mut self, op_id: OpId, resize: Resize, out: &mut Vec<u8>) -> Submitted {
+        self.with_sink(|sink| sink.resize(op_id, resize, out))
     }
 
     #[inline]

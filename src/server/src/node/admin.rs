@@ -274,6 +274,8 @@ fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates)
                 rtt_us: peer.filter(|peer| peer.linked && peer.rtt_us > 0).map(|peer| peer.rtt_us),
                 replication_lag_records: lag(engine, member.node),
                 bytes_writable: engine.bytes_writable_on(member.node),
+                refuses_writes: engine.shortage_of(member.node).refuses_writes,
+                refuses_replicas: engine.shortage_of(member.node).refuses_replicas,
             }
         })
         .collect();

@@ -16,6 +16,7 @@ use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::Registry;
+use ringdove_core::resize::Resize;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::table::Table;
 
@@ -224,7 +225,9 @@ impl Calls {
             Dispatch::Session(SessionOp::Forget) => {
                 super::forget(args, backend, &mut ReplyWriter::new(out, PROTO))
             }
-            Dispatch::Session(SessionOp::Leave) => super::leave(backend, &mut ReplyWriter::new(out, PROTO))?,
+            Dispatch::Session(SessionOp::Leave) => {
+                return Ok(backend.resize(op_id, Resize::of(args).ok_or(CommandError::Syntax)?, out));
+            }
             Dispatch::Session(_) => {
                 return Err(CommandError::err(format_args!("'{}' is for RESP connections only", spec.name)));
             }

@@ -271,6 +271,11 @@ impl Pipeline {
             Answer::AwaitTable => self.await_host(wants_reply, |op_id| host.await_agreement(op_id)),
             Answer::Task(task) => self.await_host(wants_reply, |op_id| host.perform(op_id, task)),
             Answer::Swap(databases) => self.await_host(wants_reply, |op_id| host.swap(op_id, databases)),
+            Answer::Resize(resize) => {
+                let submitted = host.backend().resize(op_id(self.next, 0), resize, &mut self.scratch);
+                self.follow(Some(Task::Exclusive), submitted, wants_reply);
+            }
+            Answer::AddReplicas(count) => self.add_replicas(count, args, wants_reply, host),
             Answer::Scripting(op) => self.begin_scripting(op, args, wants_reply, host),
             Answer::Catalog(change) => self.change_catalog(change, wants_reply, host),
             Answer::AskNodes(request) => self.ask_nodes(request, wants_reply, host),

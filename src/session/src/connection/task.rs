@@ -10,6 +10,7 @@ use crate::backend::{Backend, ClusterRequest};
 use crate::calls::{FanOut, take_written};
 use crate::host::{Host, OpId};
 use crate::olric::Translation;
+use ringdove_commands::command::CommandList;
 use ringdove_commands::op::Submitted;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
@@ -31,6 +32,8 @@ pub(super) enum Task {
     Ask(ClusterRequest),
     /// Runs a transaction, or a change of scripts, in stages.
     Stages(Stages),
+    /// Waits for the check that more replicas fit, and then runs this CONFIG SET.
+    AddReplicas(CommandList),
 }
 
 /// How a task is ordered among the commands of its connection.
@@ -52,9 +55,12 @@ impl Task {
             Task::FanOut(fan_out) if !fan_out.has_more() => Order::Free,
             Task::Olric(translation) if !translation.has_later_steps => Order::Free,
             Task::Confirm(_) => Order::Free,
-            Task::Exclusive | Task::FanOut(_) | Task::Watch(..) | Task::Olric(_) | Task::Ask(_) => {
-                Order::HoldsBack
-            }
+            Task::Exclusive
+            | Task::FanOut(_)
+            | Task::Watch(..)
+            | Task::Olric(_)
+            | Task::AddReplicas(_)
+            | Task::Ask(_) => Order::HoldsBack,
         }
     }
 }
@@ -166,6 +172,12 @@ impl Pipeline {
                 }
             }
             Task::Olric(translation) => return translation.take(answer, host, out),
+            Task::AddReplicas(command) => {
+                out.extend_from_slice(reply);
+                let progress: Submitted = self.set_if_fitting(command, op_id, host, out);
+                *task = Task::Exclusive;
+                return progress;
+            }
             Task::Confirm(confirmations) => out.append(confirmations),
             Task::Ask(request) => {
                 self.end_request(request, !reply.starts_with(b"-"));

@@ -11,6 +11,7 @@ use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::Publication;
+use ringdove_core::resize::Resize;
 use ringdove_core::resp::Proto;
 use ringdove_core::script::ScriptHash;
 use ringdove_engine::interface::EngineSink;
@@ -155,8 +156,9 @@ impl Backend for TrackedEngine<'_> {
         self.sink.forget(member)
     }
 
-    fn leave(&mut self) -> Option<usize> {
-        self.sink.leave()
+    fn resize(&mut self, op_id: OpId, resize: Resize, out: &mut Vec<u8>) -> Submitted {
+        let submitted = self.sink.resize(op_id, resize, out);
+        self.note(op_id, submitted)
     }
 
     fn users_state(&self) -> ringdove_session::UsersState {

@@ -4,6 +4,7 @@
 
 mod blocking;
 mod bootstrap;
+mod capacity;
 mod catalog;
 mod clients;
 mod clocks;

@@ -54,7 +54,7 @@ pub(super) fn settle(cluster: &mut Cluster) -> u64 {
 }
 
 /// Writes up to `count` values of 2,000 bytes, and returns how many were accepted before the first refusal.
-fn fill(cluster: &mut Cluster, node: NodeId, prefix: &str, count: u64) -> u64 {
+pub(super) fn fill(cluster: &mut Cluster, node: NodeId, prefix: &str, count: u64) -> u64 {
     let is_accepted = |&number: &u64| {
         call(cluster, node, number, &[b"SET", format!("{prefix}{number}").as_bytes(), &[0; 2_000]])
             == b"+OK\r\n"
@@ -62,7 +62,7 @@ fn fill(cluster: &mut Cluster, node: NodeId, prefix: &str, count: u64) -> u64 {
     (0..count).take_while(is_accepted).count() as u64
 }
 
-fn keys(cluster: &Cluster) -> u64 {
+pub(super) fn keys(cluster: &Cluster) -> u64 {
     cluster.live().into_iter().map(|node| cluster.engine(node).load().keys).sum()
 }
 

@@ -299,6 +299,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("rd.getv", 2).keys(1, 1, 1),
     command("rd.getwait", 4).keys(1, 1, 1).timeout(Timeout::Millis(3)),
     command("rd.leave", 1),
+    command("rd.leaving", 2),
     command("rd.limits", 2).keys(1, 1, 1),
     command("rd.load", 5).keys(1, 1, 1).effects().idempotent().timeout(Timeout::Millis(4)),
     command("rd.loadcancel", 3).keys(1, 1, 1).effects(),

@@ -58,7 +58,8 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     ]),
     CommandSpec::session(S, "rd.acceptloss", -1, ADMIN, Op::AcceptLoss, "0.1.0", "Resume each partition that has no complete replica from its best eligible replica, or empty; with MEMBERS, let the remaining members continue without a quorum"),
     CommandSpec::session(S, "rd.forget", 2, ADMIN, Op::Forget, "0.3.0", "Remove a member that is down for good, by name or node id; returns its node id, and OK when repeated with that id after the removal"),
-    CommandSpec::session(S, "rd.leave", 1, ADMIN, Op::Leave, "0.1.1", "Hand over this node's partitions and leave the cluster permanently; returns the number of partitions that the node still holds"),
+    CommandSpec::session(S, "rd.leave", 1, ADMIN, Op::Leave, "0.1.1", "Hand over this node's partitions and leave the cluster permanently, if the other members have room; returns the number of partitions that the node still holds"),
+    CommandSpec::session(S, "rd.leaving", 2, ADMIN, Op::Leave, "0.4.0", "Forecast this node's leave, begin it although memory is missing, cancel it, or return the number of partitions that remain (STAYING if the node is not leaving)"),
     CommandSpec::session(S, "info", -1, STALE, Op::Info, "1.0.0", "Report this node's state and counters as text, in sections")
         .with_categories(&["dangerous"]),
     CommandSpec::session(S, "monitor", 1, ADMIN, Op::Monitor, "1.0.0", "Show the commands that the clients of all nodes send"),

@@ -267,7 +267,7 @@ impl Cluster {
             return;
         }
         match order {
-            Order::Stop(_) => {}
+            Order::Stop(_) | Order::Forecast(..) => {}
             Order::Seal { deposed, partitions } => {
                 let fake = self.nodes.get_mut(&to).expect("it works");
                 let mut answers = Vec::new();

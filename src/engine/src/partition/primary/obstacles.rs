@@ -130,9 +130,10 @@ impl Followers {
             && !lane.view.outgrown.contains(&op.map)
     }
 
-    /// The error for a write that does not fit.
+    /// Counts a write that does not fit, and returns its error.
     #[cold]
-    pub(super) fn capacity_error(&self, lane: &LaneState, op: &Op<'_>) -> String {
+    pub(super) fn capacity_error(&self, lane: &mut LaneState, op: &Op<'_>) -> String {
+        lane.stats.writes_without_memory += u64::from(!lane.fits_in_memory(op.bytes()));
         self.out_of_disk(lane, op.bytes()).map_or_else(|| lane.view.out_of_memory(op.map), str::to_owned)
     }
 

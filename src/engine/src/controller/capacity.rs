@@ -1,0 +1,153 @@
+//! Decides whether the members have room for a leave or for more replicas, before that change begins.
+//!
+//! A change *fits* if every member keeps its reserve for a failed node once the replicas have moved, because writes may not
+//! fill that reserve. The check itself changes nothing: the member that has asked requests the change afterwards.
+//!
+//! **Invariant:** a forecast includes the changes that this leader has found to fit, until the table shows them. Two members
+//! that ask at the same time are therefore not promised the same memory.
+
+use super::NodeMemory;
+use super::message::{CapacityQuestion, Forecast, MemberForecast};
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::small_map::SmallMap;
+use ringdove_core::table::{Assignment, MemberStatus, Table, TableChange};
+use ringdove_core::time::Now;
+
+/// A change that fits is assumed to be abandoned if the table does not show it within this time.
+const PERMIT_US: u64 = 5_000_000;
+
+/// The changes that fit and that the table does not show yet, each with its member and its expiry.
+#[derive(Debug, Default)]
+pub(super) struct Permits(Vec<(NodeId, CapacityQuestion, u64)>);
+
+impl Permits {
+    /// Answers the question of `from`. `forecast` receives the table as it would be after the change.
+    pub(super) fn answer(
+        &mut self,
+        now: Now,
+        table: &Table,
+        (from, question): (NodeId, CapacityQuestion),
+        forecast: impl FnOnce(&Table) -> Forecast,
+    ) -> Forecast {
+        self.0.retain(|&(node, other, until_us)| now.mono_us < until_us && (node, other) != (from, question));
+        let mut changed: Table = table.clone();
+        for (node, question) in self.0.iter().map(|&(node, other, _)| (node, other)).chain([(from, question)])
+        {
+            match question {
+                CapacityQuestion::Replicas(count) => {
+                    changed.settings.replicas = changed.settings.replicas.max(count)
+                }
+                _ => _ = changed.apply_change(&TableChange::SetStatus(node, MemberStatus::Leaving)),
+            }
+        }
+        let forecast: Forecast = forecast(&changed);
+        if forecast.fits() && question != CapacityQuestion::DryRun {
+            self.0.push((from, question, now.mono_us + PERMIT_US));
+        }
+        forecast
+    }
+
+    /// Drops the permits whose changes `table` shows.
+    pub(super) fn settle(&mut self, table: &Table) {
+        self.0.retain(|&(node, question, _)| match question {
+            CapacityQuestion::Replicas(count) => table.settings.replicas < count,
+            _ => table.members.get(&node).is_some_and(|member| member.status == MemberStatus::Up),
+        });
+    }
+}
+
+impl Forecast {
+    /// Computes the memory of the live members once each partition is on its planned `owners`.
+    pub(super) fn new<'a>(
+        table: &Table,
+        memories: &SmallMap<NodeId, NodeMemory>,
+        reported_size: impl Fn(PartitionId) -> Option<u64>,
+        owners: impl Fn(PartitionId) -> &'a [NodeId],
+    ) -> Forecast {
+        let owner_count: u64 = table.owners().count() as u64;
+        let evicts: bool = memories.values().any(|memory| memory.evicts);
+        let has_reserve: bool = !evicts && owner_count > u64::from(table.settings.replicas);
+        let mut members: SmallMap<NodeId, MemberForecast> = SmallMap::new();
+        for node in table.live_members().filter(|member| member.weight > 0).map(|member| member.node) {
+            let (bytes, bytes_max) =
+                memories.get(&node).map_or((0, 0), |memory| (memory.bytes, memory.bytes_max));
+            let bytes_writable: u64 = bytes_max - if has_reserve { bytes_max / owner_count } else { 0 };
+            let stays: bool = table.members.get(&node).is_some_and(|member| member.is_owner());
+            let bytes_after: u64 = if stays { bytes } else { 0 };
+            members.insert(
+                node,
+                MemberForecast {
+                    node,
+                    bytes,
+                    bytes_after,
+                    bytes_max,
+                    bytes_writable,
+                    ..MemberForecast::default()
+                },
+            );
+        }
+        let sizes: Vec<u64> = sizes(table, memories, reported_size);
+        // The memory that remains after this loop belongs to no replica, and is assumed to stay.
+        for (held, &size) in table.partitions.iter().zip(&sizes) {
+            for node in held.ack_set() {
+                members
+                    .get_mut(&node)
+                    .into_iter()
+                    .for_each(|it| it.bytes_after = it.bytes_after.saturating_sub(size));
+            }
+        }
+        for ((id, held), &size) in table.partition_ids().zip(&table.partitions).zip(&sizes) {
+            for node in owners(id) {
+                let Some(member) = members.get_mut(node) else { continue };
+                member.bytes_after = member.bytes_after.saturating_add(size);
+                if !held.isr.contains(node) {
+                    member.replicas_received += 1;
+                    member.bytes_received = member.bytes_received.saturating_add(size);
+                }
+            }
+        }
+        Forecast { members: members.values().copied().collect(), evicts }
+    }
+
+    /// The sum of the bytes by which the members would exceed the memory that writes may fill. A change that moves no data lacks nothing.
+    pub fn missing_bytes(&self) -> u64 {
+        let moves_data: bool = self.members.iter().any(|member| member.bytes_received > 0);
+        let limited = self.members.iter().filter(|member| moves_data && member.bytes_max > 0);
+        limited
+            .map(|member| member.bytes_after.saturating_sub(member.bytes_writable))
+            .fold(0, u64::saturating_add)
+    }
+
+    /// Whether the change fits. It always fits a cache, which evicts the missing bytes.
+    pub fn fits(&self) -> bool {
+        self.evicts || self.missing_bytes() == 0
+    }
+}
+
+/// The size of each partition. A new leader has no reports yet, and neither has a cluster below level 5. An unreported partition
+/// therefore gets an equal share of the memory on its primary that the reported ones do not explain.
+fn sizes(
+    table: &Table,
+    memories: &SmallMap<NodeId, NodeMemory>,
+    reported_size: impl Fn(PartitionId) -> Option<u64>,
+) -> Vec<u64> {
+    let mut unexplained: SmallMap<NodeId, (u64, u64)> =
+        memories.iter().map(|(&node, memory)| (node, (memory.bytes, 0))).collect();
+    for (id, held) in table.partition_ids().zip(&table.partitions) {
+        for node in &held.isr {
+            let (bytes, replicas) = unexplained.entry(*node).or_default();
+            match reported_size(id) {
+                Some(size) => *bytes = bytes.saturating_sub(size),
+                None => *replicas += 1,
+            }
+        }
+    }
+    let share = |held: &Assignment| {
+        unexplained.get(&held.primary).map_or(0, |&(bytes, replicas)| bytes / replicas.max(1))
+    };
+    table
+        .partition_ids()
+        .zip(&table.partitions)
+        .map(|(id, held)| reported_size(id).unwrap_or_else(|| share(held)))
+        .collect()
+}
