@@ -13,6 +13,7 @@
 //! - `--operations` simulates only operator actions such as restarts, without clients.
 //! - `--outages` runs only the seeds that include outages of nodes with data directories.
 //! - `--imports` runs only the seeds in which a standby follows the cluster.
+//! - `--full` runs only the seeds whose clusters are nearly full, which are the multiples of 3.
 //! - `--drills` simulates only small pairs of a source and a standby, which lose power, directories and memory.
 //! - `--mutant NAME` injects a deliberate bug. A release build needs the feature `mutants` for that.
 //! - `--threads N` sets the number of threads (default: one per core).
@@ -32,7 +33,7 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: simulate [--seeds N] [--start S] [--seed S] [--seconds T] [--threads N] [--trace] [--operations] [--outages] [--imports] [--drills] [--members N]";
+const USAGE: &str = "usage: simulate [--seeds N] [--start S] [--seed S] [--seconds T] [--threads N] [--trace] [--operations] [--outages] [--imports] [--full] [--drills] [--members N]";
 
 fn main() -> ExitCode {
     let mut campaign = Campaign { progress: true, ..Campaign::default() };
@@ -55,6 +56,10 @@ fn main() -> ExitCode {
             }
             "--imports" => {
                 campaign.only_imports = true;
+                Some(())
+            }
+            "--full" => {
+                campaign.only_full = true;
                 Some(())
             }
             "--drills" => {

@@ -1,5 +1,6 @@
 //! Runs many seeds in parallel, reports progress and totals, and prints how to replay each failure.
 
+use crate::capacity;
 use crate::checks::Violation;
 use crate::import::drill;
 use crate::operations::{self, OperationCounts};
@@ -39,11 +40,13 @@ pub struct Campaign {
     pub progress: bool,
     /// Only simulate supervisors and operators, without clients: many more seeds per second.
     pub only_operations: bool,
-    /// Skip the seeds whose runs have no [outages](FaultMode::Outages), which is about five in six seeds. Runs with
+    /// Skip the seeds whose runs have no [outages](FaultMode::Outages), which is about eight in nine seeds. Runs with
     /// outages find the most bugs.
     pub only_outages: bool,
-    /// Skip the seeds whose runs have no [standby](Scenario::has_import), which is three in four seeds.
+    /// Skip the seeds whose runs have no [standby](Scenario::has_import), which is five in six seeds.
     pub only_imports: bool,
+    /// Skip the seeds whose runs are not [nearly full](Scenario::is_nearly_full), which is two in three seeds.
+    pub only_full: bool,
     /// Only run the [drills](drill), in which a standby and its source lose data: many more seeds per second.
     pub only_drills: bool,
     /// Seeds that are multiples of this number run twice, and must produce the same trace. 0 disables the check.
@@ -63,6 +66,7 @@ impl Default for Campaign {
             only_operations: false,
             only_outages: false,
             only_imports: false,
+            only_full: false,
             only_drills: false,
             twice_every: 100,
         }
@@ -131,6 +135,7 @@ impl fmt::Display for Report {
             "  histories: {} keys, {} too hard to decide; unique keys: {}; transactions: {}",
             totals.keys, totals.undecided, totals.unique, totals.transactions
         )?;
+        writeln!(f, "  nearly full: {}", totals.capacity)?;
         writeln!(f, "  supervisors: {operations}")?;
         writeln!(f, "  standby drills: {}", totals.drills)?;
         writeln!(f, "  run twice with the same trace: {compared}")?;
@@ -197,7 +202,11 @@ impl Campaign {
     }
 
     fn skips(&self, scenario: &Scenario) -> bool {
-        (self.only_imports && !scenario.has_import())
+        if scenario.is_nearly_full() {
+            return self.only_imports || self.only_outages;
+        }
+        self.only_full
+            || (self.only_imports && !scenario.has_import())
             || (self.only_outages && scenario.fault_mode() != FaultMode::Outages)
     }
 
@@ -216,15 +225,20 @@ impl Campaign {
         })
     }
 
-    /// Runs those simulations of a seed that the campaign selects: the scenario with its clients, the drill of a standby, and
-    /// the simulation of supervisors and operators.
+    /// Runs those simulations of a seed that the campaign selects: the scenario with its clients or a nearly full cluster,
+    /// the drill of a standby, and the simulation of supervisors and operators.
     ///
     /// # Errors
     /// Returns the first violated invariant.
     pub fn simulate(&self, scenario: &Scenario) -> Result<(Summary, OperationCounts), Violation> {
         let Scenario { seed, mutation, .. } = *scenario;
-        let mut summary =
-            if self.only_operations || self.only_drills { Summary::default() } else { scenario.run()? };
+        let mut summary = if self.only_operations || self.only_drills {
+            Summary::default()
+        } else if scenario.is_nearly_full() {
+            capacity::run(scenario)?
+        } else {
+            scenario.run()?
+        };
         if !self.only_operations {
             summary.drills = drill::run(seed, mutation)?;
         }

@@ -9,6 +9,7 @@
 //! - [`scenario`] performs one run from a seed, with its parameters ([`terms`]), [`faults`], clients ([`workload`])
 //!   and, optionally, a [`rogue`] member that sends invalid messages. [`operations`] simulates supervisors, name
 //!   servers and operators. [`branches`] tracks which acknowledged operations each side of a split cluster must keep.
+//! - [`capacity`] simulates routine work on clusters that are nearly full.
 //! - [`import`] makes a second cluster the standby of the first, and checks its cuts.
 //! - [`testing`] has helpers for tests, and [`tally`] counts their work.
 //! - [`campaign`] runs many seeds on all cores. [`fleet`] simulates a thousand nodes without data. [`trace`] adds the
@@ -23,6 +24,7 @@
 
 pub mod branches;
 pub mod campaign;
+pub mod capacity;
 pub mod checks;
 pub mod clock;
 pub mod cluster;

@@ -1,7 +1,9 @@
 //! One simulation run. It derives a cluster, faults and clients from a seed, and checks the invariants.
 
+use crate::capacity::CapacityCounts;
 use crate::checks::{
-    Checks, Pauses, Violation, crowded_zone, locked_partitions, lost, unfinished_transaction, unsettled,
+    Checks, Pauses, Reserve, Room, Violation, crowded_zone, describe_memory, locked_partitions, lost,
+    unfinished_transaction, unsettled,
 };
 use crate::cluster::{Cluster, Step};
 use crate::faults::{FaultCounts, Faults};
@@ -57,6 +59,8 @@ pub struct Summary {
     pub work: Work,
     /// What has happened in the seed's [drill](crate::import::drill), which a campaign adds.
     pub drills: DrillCounts,
+    /// What has happened in a run that is [nearly full](crate::capacity).
+    pub capacity: CapacityCounts,
     /// The number of invalid messages that the rogue member sent, all of which were refused.
     pub rogue: u64,
     /// Transactions on several keys that were acknowledged and checked.
@@ -100,6 +104,28 @@ ringdove_core::counters! {
         cuts,
         /// Outages of more than a second during which no client was allowed to get an error.
         pauses,
+    }
+}
+
+impl Work {
+    /// Adds up the counters that the engines keep themselves.
+    pub(crate) fn of(cluster: &Cluster) -> Work {
+        let mut work = Work::default();
+        for sim in cluster.nodes.values() {
+            let stats = sim.engine.view().stats();
+            work.operations += stats.operations;
+            work.records += stats.records_applied;
+            work.promotions += stats.promotions;
+            work.snapshots += stats.snapshots_sent;
+            work.digests += stats.digests_equal;
+            work.fenced += stats.fenced;
+            work.parked += stats.parked;
+            work.expired += stats.expired;
+            work.evicted += stats.evicted;
+            work.recovered += stats.recovered;
+            work.divergent += stats.divergent;
+        }
+        work
     }
 }
 
@@ -156,6 +182,7 @@ impl AddAssign for Summary {
         self.unique += other.unique;
         self.work += other.work;
         self.drills += other.drills;
+        self.capacity += other.capacity;
         self.rogue += other.rogue;
         self.transactions += other.transactions;
         self.keys += other.keys;
@@ -175,6 +202,11 @@ impl Scenario {
     /// Returns the first violated invariant.
     pub fn run(&self) -> Result<Summary, Violation> {
         Run::new(self).go(self)
+    }
+
+    /// Whether a campaign runs a [nearly full cluster](crate::capacity) for this seed, instead of [`Scenario::run`].
+    pub fn is_nearly_full(&self) -> bool {
+        self.seed.is_multiple_of(3)
     }
 
     /// Whether a standby follows the cluster, provided that the cluster's level allows it.
@@ -347,9 +379,11 @@ impl Run {
         let healed_us = self.cluster.now().mono_us;
         self.drive(CALM_US)?;
         self.workload.stop();
-        // Full nodes may have no room for missing replicas, or none in the right zone. The smallest node may be alone in its
+        // The clients may have written more than the remaining nodes can hold. The smallest node may be alone in its
         // zone, and then needs room for everything that nodes of four times its size hold.
-        self.cluster.add_memory(16);
+        if !Room::of(&self.cluster).fits(Reserve::Kept) {
+            self.cluster.add_memory(16);
+        }
         self.settle(healed_us)?;
         if self.excused_partitions().is_empty() {
             self.await_transactions()?;
@@ -394,6 +428,7 @@ impl Run {
             unique: self.workload.unique_count(),
             work: self.work(),
             drills: DrillCounts::default(),
+            capacity: CapacityCounts::default(),
             rogue: self.rogue.refused,
             transactions: self.workload.transactions.committed(),
             keys,
@@ -441,23 +476,13 @@ impl Run {
 
     fn work(&self) -> Work {
         let cuts: u64 = self.import.as_ref().map_or(0, |run| run.import.cuts);
-        let mut work = Work { cuts, dead: self.dead, losses_checked: self.losses_checked, ..Work::default() };
-        work.pauses = self.pauses.covered;
-        for sim in self.cluster.nodes.values() {
-            let stats = sim.engine.view().stats();
-            work.operations += stats.operations;
-            work.records += stats.records_applied;
-            work.promotions += stats.promotions;
-            work.snapshots += stats.snapshots_sent;
-            work.digests += stats.digests_equal;
-            work.fenced += stats.fenced;
-            work.parked += stats.parked;
-            work.expired += stats.expired;
-            work.evicted += stats.evicted;
-            work.recovered += stats.recovered;
-            work.divergent += stats.divergent;
+        Work {
+            cuts,
+            dead: self.dead,
+            losses_checked: self.losses_checked,
+            pauses: self.pauses.covered,
+            ..Work::of(&self.cluster)
         }
-        work
     }
 
     fn broken(&self, invariant: &'static str, detail: String) -> Violation {
@@ -526,7 +551,10 @@ impl Run {
             let FaultCounts { power_cuts, emptied, restored, .. } = self.faults.counts;
             let waiting_us = if power_cuts > 0 && emptied + restored > 0 { ABSENT_US } else { 0 };
             if self.cluster.now().mono_us >= healed_us + WHOLE_US + waiting_us {
-                return Err(self.broken("liveness: all copies complete within 30 s", reason));
+                return Err(self.broken(
+                    "liveness: all copies complete within 30 s",
+                    reason + &describe_memory(&self.cluster),
+                ));
             }
         }
     }

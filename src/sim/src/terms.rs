@@ -11,10 +11,10 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_store::EvictionPolicy;
 
 /// The policies that may evict any key.
-const ANY_KEY: [EvictionPolicy; 3] =
+pub(crate) const ANY_KEY: [EvictionPolicy; 3] =
     [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu, EvictionPolicy::AllKeysRandom];
 /// The policies that evict only keys with an expiry.
-const VOLATILE: [EvictionPolicy; 4] = [
+pub(crate) const VOLATILE: [EvictionPolicy; 4] = [
     EvictionPolicy::VolatileTtl,
     EvictionPolicy::VolatileLru,
     EvictionPolicy::VolatileLfu,

@@ -22,6 +22,7 @@ mod primaries;
 mod promises;
 mod readers;
 mod replicas;
+mod room;
 pub(crate) mod settled;
 mod stand_ins;
 mod transactions;
@@ -29,6 +30,8 @@ mod zones;
 
 pub use monitor::Monitor;
 pub(crate) use pauses::Pauses;
+pub(crate) use room::describe_memory;
+pub use room::{Change, Reserve, Room, uneven_memory, uneven_primaries};
 pub use settled::{lost, unsettled};
 pub use transactions::{locked_partitions, unfinished_transaction};
 pub use zones::crowded_zone;

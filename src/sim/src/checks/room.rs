@@ -1,0 +1,198 @@
+//! Decides whether the data of a cluster fits its nodes, and whether it is spread evenly.
+//!
+//! The arithmetic is that of an operator who follows the manual. It uses only the limits, the zones and the sizes of the
+//! partitions, and nothing that the engine has planned or estimated.
+
+use crate::cluster::Cluster;
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::table::{Assignment, Table};
+use std::collections::BTreeMap;
+
+/// The part of its limit that a node may keep free for the next writes.
+const HEADROOM_PART: u64 = 32;
+/// The part of its limit by which a node may exceed an even share, in addition to one partition.
+const UNEVEN_PART: u64 = 16;
+/// By how many primaries a node may miss its share.
+const UNEVEN_PRIMARIES: u64 = 2;
+
+/// Whether the nodes of a store keep memory free for the loss of one of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reserve {
+    /// Each of `n` nodes keeps one part in `n` free, unless every node holds all the data.
+    Kept,
+    /// The nodes may use their whole limits.
+    Spent,
+}
+
+/// A difference between a cluster and the cluster that an operator has in mind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// The node is gone.
+    Without(NodeId),
+    /// The node has this memory limit.
+    Limit(NodeId, u64),
+    /// Each partition has this many replicas.
+    Replicas(u8),
+}
+
+/// The memory of the nodes that may hold data, and the data.
+#[derive(Clone, Debug)]
+pub struct Room {
+    /// The size of one replica of all partitions.
+    pub data_bytes: u64,
+    largest_partition_bytes: u64,
+    /// The zone and the memory limit of each node.
+    nodes: BTreeMap<NodeId, (Option<String>, u64)>,
+    replicas: u8,
+    is_cache: bool,
+}
+
+impl Room {
+    /// Measures the live nodes that are not leaving.
+    pub fn of(cluster: &Cluster) -> Room {
+        let live: Vec<NodeId> = cluster.live();
+        let settings = cluster.agreed().map_or(*cluster.settings(), |table| table.settings);
+        let size = |id: PartitionId| {
+            let replicas = live.iter().filter_map(|node| cluster.nodes[node].partition(id)?.replica.as_ref());
+            replicas.map(|replica| replica.shard.bytes()).max().unwrap_or(0)
+        };
+        let sizes: Vec<u64> = (0..settings.partitions).map(PartitionId).map(size).collect();
+        let engines = live.iter().map(|&node| cluster.engine(node));
+        Room {
+            data_bytes: sizes.iter().sum(),
+            largest_partition_bytes: sizes.into_iter().max().unwrap_or(0),
+            nodes: engines
+                .filter(|engine| engine.member().weight > 0 && !engine.is_leaving())
+                .map(|engine| (engine.me(), (engine.member().zone.clone(), engine.config().bytes_max)))
+                .collect(),
+            replicas: settings.replicas,
+            is_cache: cluster.config().eviction.evicts_any_key(),
+        }
+    }
+
+    /// The room after a change.
+    pub fn after(mut self, change: Change) -> Room {
+        match change {
+            Change::Without(node) => _ = self.nodes.remove(&node),
+            Change::Limit(node, limit) => _ = self.nodes.entry(node).and_modify(|it| it.1 = limit),
+            Change::Replicas(replicas) => self.replicas = replicas,
+        }
+        self
+    }
+
+    /// Whether the data clearly fits. A cluster then has no need to refuse a write or to evict a key.
+    pub fn fits(&self, reserve: Reserve) -> bool {
+        self.data_bytes <= self.fitting_bytes(reserve)
+    }
+
+    /// The most data that leaves each node its headroom, and space for the largest partition.
+    pub fn fitting_bytes(&self, reserve: Reserve) -> u64 {
+        let spare = |limit: u64| limit / HEADROOM_PART + self.largest_partition_bytes;
+        self.capacity(&|limit| self.usable(limit, reserve).saturating_sub(spare(limit)))
+    }
+
+    /// The data that fills the nodes up to their reserves.
+    pub fn brimful_bytes(&self) -> u64 {
+        self.capacity(&|limit| self.usable(limit, Reserve::Kept))
+    }
+
+    /// Whether the data clearly does not fit, in whichever zones its replicas are.
+    pub fn overflows(&self) -> bool {
+        let usable = |&(_, limit): &(_, u64)| self.usable(limit, Reserve::Kept) + limit / HEADROOM_PART;
+        self.data_bytes * self.copies() > self.nodes.values().map(usable).sum()
+    }
+
+    fn copies(&self) -> u64 {
+        u64::from(self.replicas).min(self.nodes.len() as u64)
+    }
+
+    fn usable(&self, limit: u64, reserve: Reserve) -> u64 {
+        let count = self.nodes.len() as u64;
+        let reserves: bool = reserve == Reserve::Kept && !self.is_cache && count > self.copies();
+        if reserves { limit - limit / count } else { limit }
+    }
+
+    /// The most data whose replicas fit on different nodes and in as many zones as possible, if partitions could be divided.
+    /// `budget` turns the limit of a node into the bytes that the node takes.
+    fn capacity(&self, budget: &dyn Fn(u64) -> u64) -> u64 {
+        let holds = |data: u64| {
+            let mut zones: BTreeMap<Option<&str>, u64> = BTreeMap::new();
+            for (zone, limit) in self.nodes.values() {
+                *zones.entry(zone.as_deref()).or_default() += budget(*limit).min(data);
+            }
+            let zone_max: u64 = data * (1 + self.copies().saturating_sub(zones.len() as u64));
+            zones.values().map(|&bytes| bytes.min(zone_max)).sum::<u64>() >= data * self.copies()
+        };
+        // A binary search, from the highest bit to the lowest.
+        (0..40).rev().fold(0, |data, bit| if holds(data + (1 << bit)) { data + (1 << bit) } else { data })
+    }
+}
+
+/// Describes a node that is clearly fuller than the fullest node has to be. All nodes must have limits and equal weights.
+pub fn uneven_memory(cluster: &Cluster) -> Option<String> {
+    let room = Room::of(cluster);
+    let capacity: u64 = room.capacity(&|limit| limit).max(1);
+    room.nodes.iter().find_map(|(&node, &(_, limit))| {
+        let (bytes, even) = (cluster.engine(node).bytes_used(), limit * room.data_bytes / capacity);
+        (bytes > even + limit / UNEVEN_PART + room.largest_partition_bytes)
+            .then(|| format!("{node} holds {bytes} bytes, although {even} would be even"))
+    })
+}
+
+/// Describes a node whose share of the primaries clearly differs from its share of the memory. All nodes must have limits and
+/// equal weights.
+pub fn uneven_primaries(cluster: &Cluster) -> Option<String> {
+    let (room, table) = (Room::of(cluster), cluster.agreed()?);
+    let total: u64 = room.nodes.values().map(|(_, limit)| limit).sum();
+    room.nodes.iter().find_map(|(&node, &(_, limit))| {
+        let led: u64 = count(table, &|held| held.primary == node);
+        let share: u64 = (table.partitions.len() as u64 * limit + total / 2) / total;
+        (led.abs_diff(share) > UNEVEN_PRIMARIES)
+            .then(|| format!("{node} has {led} primaries, although {share} would be even"))
+    })
+}
+
+fn count(table: &Table, is_counted: &dyn Fn(&Assignment) -> bool) -> u64 {
+    table.partitions.iter().filter(|held| is_counted(held)).count() as u64
+}
+
+/// Describes the data, and the memory and the replicas of each member, for the message of a violation.
+pub(crate) fn describe_memory(cluster: &Cluster) -> String {
+    let Some(table) = cluster.agreed() else { return String::new() };
+    let room = Room::of(cluster);
+    let mut text: String = format!(
+        "\n  table {}: {} replicas of {} bytes, largest partition {}; {} bytes fit, or {} without a reserve",
+        table.version,
+        room.replicas,
+        room.data_bytes,
+        room.largest_partition_bytes,
+        room.fitting_bytes(Reserve::Kept),
+        room.fitting_bytes(Reserve::Spent),
+    );
+    for (&node, member) in &table.members {
+        text += &format!(
+            "\n  {} {node} {:?} in zone {}: {} primaries, {} in sync, {} learners",
+            member.name,
+            member.status,
+            member.zone.as_deref().unwrap_or("-"),
+            count(table, &|held| held.primary == node),
+            count(table, &|held| held.isr.contains(&node)),
+            count(table, &|held| held.learners.contains(&node)),
+        );
+        if cluster.lives(node) {
+            let engine = cluster.engine(node);
+            text += &format!(
+                "; {} replicas, {} bytes, writable {}, limit {}, {} evicted",
+                engine.partitions().iter().filter(|it| it.replica.is_some()).count(),
+                engine.bytes_used(),
+                engine.bytes_writable_on(node),
+                engine.config().bytes_max,
+                engine.stats().evicted,
+            );
+            if engine.is_leading() {
+                text += &format!("; leads, and wants {} moves", engine.load().moves_wanted);
+            }
+        }
+    }
+    text
+}
