@@ -17,14 +17,15 @@
 //!
 //! If a replica's lane is busy with other work for 4 s, its primary reports the replica as lagging, and the controller
 //! replaces it. The primary waits without limit only while that lane applies a large result of the same partition. Once
-//! an operation has started, the time that its reply waits for jobs does not count towards its timeout.
+//! an operation has started, the time that its reply waits for jobs does not count towards its timeout. The same holds
+//! for an undecided transaction, and for the jobs in any of its partitions.
 
 use super::Engine;
 use crate::context::ScriptInProgress;
 use crate::lane::{Absence, BusyLane, Job, LaneId, LaneInput, Work};
 use crate::message::{self, AppendError, Message, Records};
 use crate::partition::Partition;
-use crate::partition::primary::{CutOrder, CutReport, Executed};
+use crate::partition::primary::{CutOrder, CutReport, Delay, Executed};
 use crate::waiting::{Parked, ReplyTo, WaitReason};
 use bytes::Bytes;
 use ringdove_commands::command::Flags;
@@ -63,6 +64,10 @@ pub(super) struct Jobs {
     announced_us: SmallMap<LaneId, u64>,
     /// The time of the current input, and the stopwatch when its [`INPUT_US_MAX`] began.
     input: (u64, u64),
+}
+
+fn delayed(partitions: Vec<PartitionId>, by_us: u64) -> Message<'static> {
+    Message::Delayed { partitions, by_ms: (by_us / 1_000).try_into().unwrap_or(u32::MAX) }
 }
 
 impl Engine {
@@ -235,6 +240,15 @@ impl Engine {
                     self.node.cuts.take_report(&mut self.node.cx, cut, report);
                 }
             }
+            LaneInput::Delayed(delay) => {
+                let mut reports: Vec<(NodeId, Message<'static>)> = Vec::new();
+                lane.each(|partition, state| {
+                    for (&origin, &by_us) in partition.delay_transactions(state, &delay).iter() {
+                        reports.push((origin, delayed(vec![partition.id], by_us)));
+                    }
+                });
+                reports.iter().for_each(|(origin, report)| self.node.cx.peers.send_control(*origin, report));
+            }
             LaneInput::KillScripts => drop(self.kill_scripts_of(id)),
         }
     }
@@ -253,9 +267,9 @@ impl Engine {
         true
     }
 
-    /// Tells the other members to keep waiting for the operations that they have forwarded to delayed lanes.
+    /// Tells the other members and this node's transactions to keep waiting for delayed lanes.
     pub(super) fn announce_delays(&mut self) {
-        let (now_us, cx) = (self.node.cx.view.now.mono_us, &mut self.node.cx);
+        let (now_us, cx) = (self.node.cx.view.now.mono_us, &self.node.cx);
         let delay_us_min = cx.view.config.op_timeout_us / 8;
         let busy = self
             .lanes
@@ -263,20 +277,37 @@ impl Engine {
             .map(|(id, absence)| (id, absence.delayed_us + now_us.saturating_sub(absence.job.since_us)));
         let available =
             self.lanes.available().filter_map(|id| Some((id, self.lanes.lane(id)?.state.delayed_us)));
+        let mut delays: Vec<(LaneId, u64)> = Vec::new();
         for (id, delayed_us) in busy.chain(available) {
             let announced_us = self.jobs.announced_us.entry(id).or_default();
             if delayed_us < *announced_us + delay_us_min {
                 continue;
             }
-            let by_us = delayed_us - std::mem::replace(announced_us, delayed_us);
-            let in_lane =
-                cx.view.table.partition_ids().filter(|&partition| self.lanes.lane_id(partition) == Some(id));
-            let message = Message::Delayed {
-                partitions: in_lane.collect(),
-                by_ms: (by_us / 1_000).try_into().unwrap_or(u32::MAX),
-            };
-            cx.tell_members(&message);
+            delays.push((id, delayed_us - std::mem::replace(announced_us, delayed_us)));
         }
+        for (id, by_us) in delays {
+            let partitions: Vec<PartitionId> = self.partitions_in(id);
+            self.node.cx.tell_members(&delayed(partitions.clone(), by_us));
+            self.delay_transactions(self.node.cx.view.me, partitions, by_us);
+        }
+    }
+
+    fn partitions_in(&self, id: LaneId) -> Vec<PartitionId> {
+        self.node
+            .cx
+            .view
+            .table
+            .partition_ids()
+            .filter(|&partition| self.lanes.lane_id(partition) == Some(id))
+            .collect()
+    }
+
+    /// Gives undecided transactions the time for which jobs have just held up the replicas that `node` has of these partitions.
+    pub(super) fn delay_transactions(&mut self, node: NodeId, mut partitions: Vec<PartitionId>, by_us: u64) {
+        let view = &self.node.cx.view;
+        partitions.retain(|&id| view.table.assignment(id).is_some_and(|held| held.holds(node)));
+        let during_us = view.now.mono_us.saturating_sub(by_us)..view.now.mono_us;
+        self.tell_lanes(&LaneInput::Delayed(Arc::new(Delay { partitions, during_us })));
     }
 
     // ---- Returning ----
@@ -308,6 +339,9 @@ impl Engine {
                 }
                 executed => self.conclude(parked.reply_to, executed, &reply),
             }
+        }
+        if duration_us >= Delay::us_min(&self.node.cx.view.config) {
+            self.delay_transactions(self.node.cx.view.me, self.partitions_in(id), duration_us);
         }
         absence.inputs.into_iter().for_each(|input| self.tell_lane(id, input));
         self.tick_seals();

@@ -57,7 +57,10 @@ impl Engine {
                 }
             }
             Message::Cancel { id } => self.unblock(Gone::Forwarded(from, id)),
-            Message::Delayed { partitions, by_ms } => ops.handle_delay(cx, from, partitions, by_ms),
+            Message::Delayed { partitions, by_ms } => {
+                ops.handle_delay(cx, from, partitions.clone(), by_ms);
+                self.delay_transactions(from, partitions, u64::from(by_ms) * 1_000);
+            }
             Message::Wake { id } => ops.wake(cx, from, id),
             Message::Claim { partition, id } if self.lanes.is_busy(partition) => {
                 ops.relay_claim(cx, from, id);

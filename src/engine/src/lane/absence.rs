@@ -6,7 +6,7 @@ use crate::controller::Order;
 use crate::message::AppendError;
 use crate::message::CutId;
 use crate::partition::Partition;
-use crate::partition::primary::CutOrder;
+use crate::partition::primary::{CutOrder, Delay};
 use crate::peers::Mark;
 use crate::stats::Stats;
 use crate::waiting::Gone;
@@ -15,6 +15,7 @@ use ringdove_core::ids::{NodeId, PartitionId, Sequence};
 use ringdove_script::KillSwitch;
 use ringdove_session::MemoryPurposes;
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
 /// The most bytes of messages that wait for one lane. Further messages are dropped, as if the network had lost them.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -71,6 +72,8 @@ pub(crate) enum LaneInput {
     KillScripts,
     /// The coordinator of a cut has given an order.
     Cut(CutId, CutOrder),
+    /// Jobs of this node or another have held up some partitions.
+    Delayed(Arc<Delay>),
     /// A step of a distributed transaction has been answered.
     StepAnswered(crate::waiting::StepId, ringdove_commands::op::ReplyBytes),
 }

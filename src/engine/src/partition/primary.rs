@@ -44,8 +44,8 @@ pub use follower::{Follower, Stage};
 pub use followers::Followers;
 pub(crate) use observers::{CutOrder, CutReport, FREEZE_US_MAX, freeze_us, pulled_bytes_max, write_reply};
 pub(super) use old_leases::OldLease;
+pub(crate) use transactions::{Delay, NEVER_RUNS, settling_step};
 pub use transactions::{LockFigures, PendingTransactions, TransactionId, is_transaction_entry};
-pub(crate) use transactions::{NEVER_RUNS, settling_step};
 
 use super::handover::Handover;
 use super::persistence::shared_keys;

@@ -7,6 +7,7 @@
 //!
 //! An attempt also fails if its executor turns out to be a bad choice, or if a flush has reached only some of its partitions.
 
+use super::delays::{Delay, Extension};
 use super::entries::{self, Kind, Participants};
 use super::rounds::{Round, Rounds};
 use super::step::{self, Pass, Sender, Step, Terms, TransactionId, Vote};
@@ -14,21 +15,25 @@ use super::{AGAIN_US, Awaited, Coordinator, PATIENCE_US, error_reply};
 use crate::context::{LaneState, Refusal};
 use crate::partition::primary::replies::deliver;
 use crate::partition::primary::{Asked, Context, Executed, Primary};
-use crate::waiting::{Gone, Parked, StepId, WaitReason};
+use crate::waiting::{Gone, Parked, ReplyTo, StepId, WaitReason};
 use ringdove_commands::command::CommandError;
 use ringdove_commands::command::distributed::{Executor, Form, Plan, Request, too_large};
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::{Level, MapId, PartitionId};
+use ringdove_core::ids::{Level, MapId, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::small_map::SmallMap;
 
 /// An undecided transaction.
 pub(super) struct Attempt {
     /// The client's operation, which starts again at the next primary if this term ends.
     client: Parked,
+    extension: Extension,
+    /// The deadline that the latest probe was given.
+    probed_until_us: u64,
     exactly_once: Option<RequestTag>,
     form: Form,
     proto: Proto,
@@ -172,8 +177,12 @@ impl Coordinator {
     ) -> Executed {
         let Asked { op, reply_to, deadline_us, .. } = asked;
         let table = &cx.lane.view.table;
-        let client =
-            Parked { reply_to, op: OwnedOp::new(op, &table.places), deadline_us, reason: WaitReason::Lock };
+        let client = Parked {
+            reply_to,
+            op: OwnedOp::new(op, &table.places),
+            deadline_us,
+            reason: WaitReason::Unspecified,
+        };
         if let Some(running) = self.attempt_of(op.exactly_once) {
             // The client has given up on its earlier request, whose attempt now answers the retry.
             let earlier: Parked = std::mem::replace(&mut running.client, client);
@@ -190,6 +199,8 @@ impl Coordinator {
         };
         let attempt = Attempt {
             client,
+            extension: Extension::new(cx.lane.view.now.mono_us),
+            probed_until_us: 0,
             exactly_once: op.exactly_once,
             form,
             proto: op.proto,
@@ -358,6 +369,9 @@ impl Coordinator {
         cx.lane.stats.transaction_conflicts += 1;
         attempt.abort(cx.lane, id);
         let was_parallel: bool = !std::mem::replace(&mut attempt.is_sequential, true);
+        if let OpOutcome::NotRun(kind) = reply.outcome() {
+            attempt.client.reason = WaitReason::decode(kind, reply);
+        }
         match reply.outcome() {
             OpOutcome::NotRun(Unavailable::TryAgain) if was_parallel => {
                 return self.start_attempt(cx, attempt);
@@ -366,11 +380,11 @@ impl Coordinator {
             OpOutcome::NotRun(Unavailable::NoReplicas) if attempt.is_read() => {
                 return give_up(cx, id, attempt, WaitReason::NoReplicas);
             }
-            OpOutcome::NotRun(kind) => attempt.client.reason = WaitReason::decode(kind, reply),
             _ => {}
         }
         let id: TransactionId = self.new_transaction(cx);
         let call = attempt.sender(id, index).probe(cx, attempt.time_left_us(cx.lane));
+        attempt.probed_until_us = attempt.client.deadline_us;
         self.calls.insert(call, (id, Awaited::Probe));
         self.keep(id, attempt);
     }
@@ -378,11 +392,35 @@ impl Coordinator {
     /// Begins the next attempt, unless the partition that made the last one fail is still unavailable.
     pub(super) fn probe_answered(&mut self, cx: &mut Context<'_>, id: TransactionId, reply: &ReplyBytes) {
         let Some(attempt) = self.attempts.remove(&id) else { return };
+        let has_gained_time: bool = attempt.client.deadline_us > attempt.probed_until_us;
         match (reply.outcome(), attempt.client.reason) {
-            (OpOutcome::NotRun(kind), _) => give_up(cx, id, attempt, WaitReason::decode(kind, reply)),
+            (OpOutcome::NotRun(kind), _) if kind != Unavailable::TryAgain || !has_gained_time => {
+                give_up(cx, id, attempt, WaitReason::decode(kind, reply))
+            }
             (_, reason) if attempt.time_left_us(cx.lane) == 0 => give_up(cx, id, attempt, reason),
             _ => self.start_attempt(cx, attempt),
         }
+    }
+
+    /// See [`Partition::delay_transactions`](crate::partition::Partition::delay_transactions).
+    pub(super) fn delay(&mut self, cx: &Context<'_>, delay: &Delay) -> SmallMap<NodeId, u64> {
+        let mut origins: SmallMap<NodeId, u64> = SmallMap::default();
+        for Attempt { client, extension, plan, .. } in self.attempts.values_mut() {
+            let mut partitions = plan.fragments.iter().map(|fragment| fragment.partition).chain([cx.id]);
+            if partitions.any(|id| delay.partitions.binary_search(&id).is_ok())
+                && let Some(by_us) = extension.count(delay, &cx.lane.view.config)
+            {
+                client.deadline_us = client.deadline_us.saturating_add(by_us);
+                if client.reason == WaitReason::Unspecified {
+                    client.reason = WaitReason::Job;
+                }
+                if let ReplyTo::Node(origin, _) = client.reply_to {
+                    let longest_us: &mut u64 = origins.entry(origin).or_default();
+                    *longest_us = by_us.max(*longest_us);
+                }
+            }
+        }
+        origins
     }
 
     fn take_attempts(&mut self, is_taken: impl Fn(&Attempt) -> bool) -> Vec<(TransactionId, Attempt)> {

@@ -27,10 +27,12 @@
 //! - `trials.rs`: running a participant's commands without changing anything.
 //! - `rounds.rs`: the order in which one attempt asks the participants, and the evaluation of their votes.
 //! - `attempts.rs`: the coordinator until it decides.
+//! - `delays.rs`: the time that jobs add to the timeout.
 //! - `decisions.rs`: the coordinator from its decision on.
 
 mod attempts;
 mod decisions;
+mod delays;
 mod entries;
 mod locks;
 mod participant;
@@ -38,6 +40,7 @@ mod rounds;
 mod step;
 mod trials;
 
+pub(crate) use delays::Delay;
 pub(super) use entries::{APPLIED_KEY, PROGRESS_KEY, RESUME_KEY, SINGLE_KEYS};
 pub use entries::{PendingTransactions, is_transaction_entry};
 pub use locks::LockFigures;
@@ -58,10 +61,11 @@ use entries::Entry;
 use ringdove_commands::command::distributed::LockSet;
 use ringdove_commands::command::{CommandError, Flags};
 use ringdove_commands::op::{Op, ReplyBytes};
-use ringdove_core::ids::{Level, MapId, PartitionId};
+use ringdove_core::ids::{Level, MapId, NodeId, PartitionId};
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::small_map::SmallMap;
 use std::collections::BTreeMap;
 use step::{Sender, Step};
 
@@ -140,6 +144,16 @@ impl Partition {
             Some((id, awaited)) => coordinator.decision_step_answered(&mut cx, id, awaited, reply),
             None => primary.participant.outcome_answered(&mut cx, call, reply),
         }
+    }
+
+    /// Extends the timeouts of the undecided transactions that a delay concerns. Returns how much longer the nodes of their clients
+    /// have to wait.
+    pub(crate) fn delay_transactions(
+        &mut self,
+        lane: &mut LaneState,
+        delay: &Delay,
+    ) -> SmallMap<NodeId, u64> {
+        self.as_primary(lane).map(|(primary, cx)| primary.coordinator.delay(&cx, delay)).unwrap_or_default()
     }
 
     /// Runs the timers of the transactions that this partition coordinates or has prepared.
