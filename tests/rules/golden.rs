@@ -325,7 +325,7 @@ const ADDED_AT_LEVEL_6: [&str; 7] = [
     ", encodings: {}, parameters: {}",
     ", histories: Histories({})",
     ", subscriber: None",
-    ", accepts_stubs: false",
+    ", stubs: None",
     ", details: None",
     ", terms: None",
     ", findings: Findings { equal_ms: None, warnings: [] }",

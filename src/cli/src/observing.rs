@@ -1,4 +1,4 @@
-//! Connects the observer of a backup or an import to the QUIC client, the clock and the terminal.
+//! Connects the observer of a backup, an export or an import to the QUIC client, the clock and the terminal.
 
 use crate::progress::Progress;
 use ringdove_client::{Client, Error as ClientError};
@@ -6,11 +6,26 @@ use ringdove_core::ids::PartitionId;
 use ringdove_core::observer::Request;
 use ringdove_core::resp::Reply;
 use ringdove_core::text::visible;
-use ringdove_observer::{Error, Event, Host, Link};
+use ringdove_observer::{Error, Event, Host, Link, Observer};
 use ringdove_server::config::ByteSize;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 use time::UtcDateTime;
+
+pub const DAMAGED_STANDBY: &str =
+    "warning: the standby may have lost data in a restart, and no import has repaired it yet";
+
+/// Contacts the source of a backup or an export, and refuses a standby that lacks keys.
+pub async fn observe<'a>(
+    link: &'a ClientLink,
+    terminal: &'a Terminal,
+) -> Result<Observer<'a, ClientLink, Terminal>, Error> {
+    let observer = Observer::new(link, terminal).await?;
+    match observer.is_source_incomplete().await? {
+        true => Err(Error::Failed("the standby's first copy is incomplete, so keys are missing".to_owned())),
+        false => Ok(observer),
+    }
+}
 
 /// A cluster that is reached through the Rust client.
 pub struct ClientLink(pub Client);

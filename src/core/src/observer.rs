@@ -14,7 +14,7 @@ mod standby;
 pub use cut::{Cut, CutDetails, CutMode, CutRequest, Definitions, Freeze, Mark, Subscriber, Totals};
 pub use source::{
     KeyRange, KeysPart, LargeValue, LogRange, NodePull, NodePulled, Part, Position, Pull, Pulled,
-    RangeDigest, ValuePart, ValueRange, Wanted,
+    RangeDigest, Stubs, ValuePart, ValueRange, Wanted,
 };
 pub use standby::{
     Applied, AppliedLogs, Apply, ApplyTerms, Elements, Findings, Held, Listing, Moment, Phase, Progress,

@@ -38,8 +38,9 @@ pub(crate) async fn has_lost(link: &impl Link, host: &impl Host, closed: &Status
     if status.progress.is_some() {
         return Ok(may_lack_records(&status, digest));
     }
-    // An import or another operator has opened the standby meanwhile, which removes the digest that could rule out a loss.
-    Ok(has_restarted(closed)
+    // An import or another operator has opened the standby meanwhile, which removes the digest that could rule out a loss. The
+    // standby may also have restarted since it was closed.
+    Ok(progress.history != status.history
         || (progress.moment.is_some() && matches!(progress.phase, Phase::Copying { .. })))
 }
 

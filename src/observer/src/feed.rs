@@ -4,7 +4,7 @@ use crate::copy::{Copy, Piece, Sink};
 use crate::host::{Error, Host, Link};
 use crate::source::Source;
 use ringdove_core::ids::{NodeId, PartitionId, Sequence};
-use ringdove_core::observer::{Blob, Part, Position, Pull, Pulled, Wanted};
+use ringdove_core::observer::{Blob, Part, Position, Pull, Pulled, Stubs, Wanted};
 use ringdove_engine::partition::primary::PendingTransactions;
 use ringdove_store::Shard;
 use ringdove_store::record;
@@ -57,7 +57,7 @@ fn records_after(after: Option<Position>, until: Sequence, bytes_max: u32) -> Pu
         bytes_max,
         wanted: Wanted::Nothing,
         wants_transactions: false,
-        accepts_stubs: false,
+        stubs: Stubs::None,
     }
 }
 

@@ -13,9 +13,10 @@
 use crate::admission::{self, Options, REPLACED};
 use crate::comparison::{Comparison, Verdict, early_expiry, missing_definitions};
 use crate::cuts::Cuts;
-use crate::damage::is_damaged_standby;
+use crate::damage::{has_lost, is_damaged_standby};
 use crate::host::{Error, Event, Host, Link, RETRY_US, ask};
 use crate::observer::Observer;
+use crate::pace::THAWED_FACTOR;
 use crate::pause::Pause;
 use crate::promotion;
 use crate::reports::{News, Reports, Resume};
@@ -32,14 +33,14 @@ use std::task::Poll;
 
 /// The shortest time between two cuts.
 const CUT_US_MIN: u64 = 250_000;
-/// The time between two cuts is at least this multiple of the time for which the last cut has frozen the source.
-const THAWED_FACTOR: u64 = 20;
 /// A switch waits for a cut that was quick enough, but only for this many cuts.
 const SLOW_CUTS_MAX: u32 = 4;
 const TOO_SLOW: &str = "the standby has not caught up in time";
 const STANDBY_LOST: &str = "the standby may have lost data, so the import compares all keys";
 const UNPROVEN: &str = "the source is below level 6, so the import may not notice if the source loses writes in a power cut. \
     Upgrade all its nodes to ringdove 0.4.0 or later";
+const OPENED_DAMAGED: &str =
+    "completing `ringdove promote --force`, although this standby may have lost data that it had received";
 const SOURCE_DAMAGED: &str =
     "the source is a standby that may have lost data in a restart, so this cluster may lack that data too";
 const DIFFERS: &str = "the contents differ, so the import compares all keys";
@@ -141,6 +142,10 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         let (target, status) = (self.standby.link, &self.reports.status);
         if status.progress.as_ref().is_some_and(|progress| progress.is_closed) {
             promotion::finish_partitions(target, self.host, status).await?;
+            // The promotion that has closed the standby may have been interrupted, and opening removes the evidence.
+            if has_lost(target, self.host, status).await? {
+                self.host.report(Event::Warning(OPENED_DAMAGED));
+            }
             return promotion::open(target, self.host, status, false).await.map(|()| Ending::Completed);
         }
         if self.observer.latest().0.details.is_none() && self.options.follows {

@@ -13,6 +13,8 @@
 //! | `pulls.rs` | The records of many partitions, with one request for each node |
 //! | `cuts.rs` | The requests for cuts, and the catalog that comes with them |
 //! | `observer.rs` | The copy of all partitions, and the cuts |
+//! | `pace.rs` | The rounds of an export, and the turns of large values |
+//! | `entries.rs` | A copy in memory, for the sink of an export |
 //! | `standby.rs` | The sink that writes to a cluster with any number of partitions |
 //! | `admission.rs` | Whether an import may make a cluster its standby |
 //! | `reports.rs` | What an import stores in the standby for operators and for its successor |
@@ -33,10 +35,12 @@ mod comparison;
 mod copy;
 mod cuts;
 mod damage;
+mod entries;
 mod feed;
 mod follower;
 mod host;
 mod observer;
+mod pace;
 mod pause;
 mod promotion;
 mod pulls;
@@ -47,8 +51,10 @@ mod standby;
 pub use admission::Options;
 pub use copy::{Piece, Sink};
 pub use damage::is_damaged_standby;
+pub use entries::Entries;
 pub use follower::{Ending, Follower};
 pub use host::{Error, Event, HELD_BYTES_MAX, Host, Link, ask};
 pub use observer::Observer;
+pub use pace::{Pace, ROUND_US};
 pub use pause::Pause;
 pub use promotion::{Opened, promote, request_switch};

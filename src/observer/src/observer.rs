@@ -9,7 +9,9 @@ use crate::source::Source;
 use futures_util::future::join;
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::observer::{self, Cut, CutMode, Definitions, HOME, Position, Request, Status, Subscriber};
+use ringdove_core::observer::{
+    self, Cut, CutMode, Definitions, HOME, Position, Request, Status, Stubs, Subscriber,
+};
 use ringdove_core::role::ImportId;
 use ringdove_core::table::Schema;
 use std::cell::Cell;
@@ -156,12 +158,6 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
         Ok(status.role.standby_id().is_some() && status.lag_ms().is_none())
     }
 
-    /// Lets the source leave out the large values that later records replace. The sink is still exact at each cut, but between two
-    /// cuts it may have only a part of an operation.
-    pub fn skip_replaced_values(&mut self) {
-        self.source.accepts_stubs = true;
-    }
-
     /// Lets the source's status show this observer's copy, under this address and with this lag.
     pub fn introduce(&mut self, id: ImportId, name: &str, lag_ms: Option<u64>) {
         self.known.subscriber = Some(Subscriber { id, name: name.to_owned(), lag_ms });
@@ -187,9 +183,17 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
         self.feeds.len() as u16
     }
 
-    /// Whether the sink lacks some keys.
+    /// Whether the sink lacks some keys, apart from those that a [`Pace`](crate::Pace) postpones.
     pub fn is_copying(&self) -> bool {
-        self.feeds.iter().any(Feed::is_copying)
+        match self.source.stubs {
+            Stubs::Busy => !self.feeds.iter().all(Feed::has_begun),
+            _ => !self.is_complete(),
+        }
+    }
+
+    /// Whether the sink lacks no key.
+    pub(crate) fn is_complete(&self) -> bool {
+        !self.feeds.iter().any(Feed::is_copying)
     }
 
     /// How much of the copy is done.
@@ -230,13 +234,18 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
     /// # Errors
     /// If a request to the source has failed, or the sink has.
     pub async fn copy(&mut self, sink: &impl Sink) -> Result<(), Error> {
+        self.copy_within(sink, ROUND_US_MAX).await
+    }
+
+    /// Like [`Observer::copy`], but asks for no further part after `us_max`.
+    pub(crate) async fn copy_within(&mut self, sink: &impl Sink, us_max: u64) -> Result<(), Error> {
         self.check_source().await?;
         self.deliver(sink).await?;
         self.largest_total = self.largest_total.max(self.latest.totals.bytes);
         let Observer { source, feeds, known, latest, latest_us, .. } = self;
         let (source, began_us): (&Source<'_, L, H>, u64) = (source, source.host.now_us());
         // A round is long enough for its cut to cost little.
-        let end_us: Cell<u64> = Cell::new(began_us + ROUND_US_MAX);
+        let end_us: Cell<u64> = Cell::new(began_us + us_max);
         let at_a_time: usize = source.copies_at_a_time(latest.totals.largest_bytes);
         let (mut copying, complete): (Vec<&mut Feed>, Vec<&mut Feed>) =
             feeds.iter_mut().partition(|feed| feed.is_copying());
@@ -253,7 +262,7 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
         let keep_up = async {
             let cut: Result<Cut, Error> = known.take(source.link, CutMode::Keep).await;
             let round_us: u64 = 10 * (source.host.now_us() - began_us);
-            end_us.set(began_us + round_us.clamp(ROUND_US_MIN, ROUND_US_MAX));
+            end_us.set(began_us + round_us.clamp(ROUND_US_MIN, us_max));
             (*latest, *latest_us) = (cut?, began_us);
             Pulls::up_to(source, latest).run(complete).await
         };
@@ -325,16 +334,13 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
     }
 
     /// Like [`advance`](Observer::advance), but freezes no partition, so the received records end at no consistent cut.
-    ///
-    /// # Errors
-    /// If a request to the source has failed.
-    pub async fn advance_without_cut(&mut self) -> Result<bool, Error> {
+    pub(crate) async fn advance_without_cut(&mut self) -> Result<(), Error> {
         self.check_source().await?;
         let asked_us: u64 = self.source.host.now_us();
         (self.latest, self.latest_us) = (self.known.take(self.source.link, CutMode::Keep).await?, asked_us);
         Pulls::up_to(&self.source, &self.latest).run(self.feeds.iter_mut().collect()).await?;
         self.failing_since_us = None;
-        Ok(!self.is_copying())
+        Ok(())
     }
 
     /// Writes the received records to the sink.

@@ -5,7 +5,9 @@
 
 use crate::host::{Error, Host, Link, ask};
 use ringdove_core::ids::PartitionId;
-use ringdove_core::observer::{self, HOME, LogRange, NodePull, NodePulled, Pull, Pulled, Request, Status};
+use ringdove_core::observer::{
+    self, HOME, LogRange, NodePull, NodePulled, Pull, Pulled, Request, Status, Stubs,
+};
 use serde::de::DeserializeOwned;
 use std::cell::Cell;
 
@@ -35,8 +37,8 @@ fn resized(asked_bytes: u32, bytes: usize, elapsed_us: u64, round_trip_us: u64) 
 pub(crate) struct Source<'a, L, H> {
     pub link: &'a L,
     pub host: &'a H,
-    /// Applies to all pulls; see [`Pull::accepts_stubs`].
-    pub accepts_stubs: bool,
+    /// Applies to all pulls.
+    pub stubs: Stubs,
     /// The shortest round trip so far.
     round_trip_us: Cell<u64>,
     part_bytes: Cell<u32>,
@@ -56,7 +58,7 @@ impl<'a, L: Link, H: Host> Source<'a, L, H> {
             Source {
                 link,
                 host,
-                accepts_stubs: false,
+                stubs: Stubs::None,
                 round_trip_us,
                 part_bytes,
                 received_bytes: Cell::new(0),
@@ -85,7 +87,7 @@ impl<'a, L: Link, H: Host> Source<'a, L, H> {
 
     /// Sends a pull, and waits out the source's rate limit.
     pub async fn pull(&self, partition: PartitionId, pull: Pull) -> Result<Pulled, Error> {
-        let pull = Pull { accepts_stubs: self.accepts_stubs, ..pull };
+        let pull = Pull { stubs: self.stubs, ..pull };
         let pulled: Pulled = self.call(partition, &Request::Pull(pull)).await?;
         self.wait_if_busy(&pulled).await;
         Ok(pulled)
@@ -96,11 +98,7 @@ impl<'a, L: Link, H: Host> Source<'a, L, H> {
         let bytes_min: u32 =
             if self.round_trip_us() <= SHORT_US_MAX { NODE_BYTES_MIN } else { 4 * NODE_BYTES_MIN };
         let (first, count) = (ranges.first().map_or(HOME, |range| range.partition), ranges.len());
-        let pull = NodePull {
-            ranges,
-            bytes_max: bytes_min.max(4 * self.part_bytes()),
-            accepts_stubs: self.accepts_stubs,
-        };
+        let pull = NodePull { ranges, bytes_max: bytes_min.max(4 * self.part_bytes()), stubs: self.stubs };
         let answers: Vec<NodePulled> = self.call(first, &Request::NodePull(pull)).await?;
         if let Some(NodePulled::Pulled(last)) = answers.last() {
             self.wait_if_busy(last).await;

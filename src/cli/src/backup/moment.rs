@@ -6,7 +6,7 @@ use super::save::{Saved, begin_file, end_file};
 use super::source::temporary_file_in;
 use super::spool::Spool;
 use crate::Failure;
-use crate::observing::{ClientLink, Terminal, utc};
+use crate::observing::{ClientLink, DAMAGED_STANDBY, Terminal, observe, utc};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::observer::{Definitions, HOME, Request, Status, Totals};
 use ringdove_core::role::ClusterRole;
@@ -14,7 +14,7 @@ use ringdove_core::table::Table;
 use ringdove_core::text::visible_path;
 use ringdove_core::time::Now;
 use ringdove_families::rdb::ShardWriter;
-use ringdove_observer::{Error, Host, Observer, ask, is_damaged_standby};
+use ringdove_observer::{Error, Host, ask, is_damaged_standby};
 use ringdove_server::config::ByteSize;
 use ringdove_server::journal::disk;
 use ringdove_store::{Arena, Shard};
@@ -111,11 +111,7 @@ pub async fn warn_of_missing_writes(link: &ClientLink, terminal: &Terminal) -> R
         ClusterRole::Retired { .. } => {
             terminal.say("warning: the cluster is retired, so it lacks the writes of its successor");
         }
-        ClusterRole::Standby { .. } if is_damaged_standby(link).await? => {
-            terminal.say(
-                "warning: the standby may have lost data in a restart, and no import has repaired it yet",
-            );
-        }
+        ClusterRole::Standby { .. } if is_damaged_standby(link).await? => terminal.say(DAMAGED_STANDBY),
         _ => {}
     }
     Ok(())
@@ -128,12 +124,7 @@ impl Moment {
         place: &SpoolPlace<'_>,
         terminal: &Terminal,
     ) -> Result<Moment, Error> {
-        let mut observer = with_patience(terminal, async || Observer::new(link, terminal).await).await?;
-        if with_patience(terminal, async || observer.is_source_incomplete().await).await? {
-            return Err(Error::Failed(
-                "the standby's first copy is incomplete, so keys are missing".to_owned(),
-            ));
-        }
+        let mut observer = with_patience(terminal, async || observe(link, terminal).await).await?;
         check_room(observer.latest().0.totals, observer.value_bytes_max(), place, terminal)?;
         let file = temporary_file_in(place.directory).map_err(|error| {
             Error::Failed(format!(

@@ -244,11 +244,13 @@ impl<'a> Exporter<'a> {
         let Exporter { reader, sender, marker, .. } = self;
         let (table, libraries) = (reader.table.clone(), reader.libraries.clone());
         reader.checkpoint(marker);
+        // The pause of a switch has no time for postponed values.
+        let is_finishing: bool =
+            sender.as_ref().and_then(|it| it.request).is_some_and(|it| it.id != marker.failed);
         let is_over: Cell<bool> = Cell::new(false);
         let read = async {
             let result: Result<(), Error> = if self.options.follows {
-                tokio::time::sleep_until(reader.due).await;
-                reader.follow().await
+                reader.follow(!is_finishing).await
             } else {
                 tokio::time::sleep(ROUND).await;
                 Ok(())

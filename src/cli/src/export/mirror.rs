@@ -3,34 +3,22 @@
 use super::backlog::Backlog;
 use super::refuse;
 use ringdove_core::database::Spread;
-use ringdove_core::ids::{MapId, PartitionId, SLOT_COUNT, Slot};
+use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::observer::{Elements, Listing, Position};
-use ringdove_core::time::Now;
-use ringdove_observer::{Error, Piece, Sink};
+use ringdove_observer::{Entries, Error, Piece, Sink};
 use ringdove_store::record::{self, Effect};
-use ringdove_store::{Arena, EntryView, KeyRef, ScanLimit, Shard};
+use ringdove_store::{EntryView, KeyRef, ScanLimit, Shard};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// The mirror neither expires nor evicts keys, so it needs no time.
-const NO_TIME: Now = Now { mono_us: 0, wall_ms: 0 };
-/// How many entries are listed or freed at a time.
-const STEP: usize = 4_096;
-
 /// The entries of all partitions.
+#[derive(Default)]
 pub struct Contents {
-    arena: Arena,
-    pub shards: Vec<Shard>,
+    pub entries: Entries,
     /// The entries include every write that was acknowledged before this time of the cluster.
     pub moment_ms: u64,
     /// The positions of the partitions that have changed since the latest checkpoint.
     pub reached: BTreeMap<PartitionId, Position>,
-}
-
-impl Default for Contents {
-    fn default() -> Contents {
-        Contents { arena: Arena::new(), shards: Vec::new(), moment_ms: 0, reached: BTreeMap::new() }
-    }
 }
 
 /// A position among the entries of all partitions.
@@ -42,16 +30,17 @@ pub struct Cursor {
 
 impl Contents {
     pub fn get(&self, map: MapId, key: &[u8]) -> Option<EntryView<'_>> {
-        let partition: PartitionId = Spread { map, partitions: self.shards.len() as u16 }.partition(key);
-        self.shards[partition.index()].get(&self.arena, KeyRef::new(map, key))
+        let partition: PartitionId =
+            Spread { map, partitions: self.entries.shards.len() as u16 }.partition(key);
+        self.entries.shards[partition.index()].get(&self.entries.arena, KeyRef::new(map, key))
     }
 
     pub fn len_of(&self, map: MapId) -> usize {
-        self.shards.iter().map(|shard| shard.len_of(map)).sum()
+        self.entries.shards.iter().map(|shard| shard.len_of(map)).sum()
     }
 
     pub fn bytes(&self) -> u64 {
-        self.shards.iter().map(Shard::bytes).sum()
+        self.entries.shards.iter().map(Shard::bytes).sum()
     }
 
     /// Visits about `count` entries. Returns the next cursor, or `None` at the end.
@@ -62,11 +51,13 @@ impl Contents {
         mut visit: impl FnMut(&EntryView<'_>),
     ) -> Option<Cursor> {
         while count > 0 {
-            let (shard, limit) = (self.shards.get(cursor.shard)?, ScanLimit { count, bytes: usize::MAX });
-            cursor.within = shard.scan_range(&self.arena, cursor.within..Shard::CURSOR_END, limit, |entry| {
-                count = count.saturating_sub(1);
-                visit(entry);
-            });
+            let (shard, limit) =
+                (self.entries.shards.get(cursor.shard)?, ScanLimit { count, bytes: usize::MAX });
+            cursor.within =
+                shard.scan_range(&self.entries.arena, cursor.within..Shard::CURSOR_END, limit, |entry| {
+                    count = count.saturating_sub(1);
+                    visit(entry);
+                });
             if cursor.within >= Shard::CURSOR_END {
                 cursor = Cursor { shard: cursor.shard + 1, within: 0 };
             }
@@ -76,7 +67,7 @@ impl Contents {
 
     /// The share of the entries before a cursor.
     pub fn percent(&self, cursor: Cursor) -> u64 {
-        ((((cursor.shard as u64) << 32) + cursor.within) * 100 / self.shards.len() as u64) >> 32
+        ((((cursor.shard as u64) << 32) + cursor.within) * 100 / self.entries.shards.len() as u64) >> 32
     }
 
     /// Tells the backlog of an effect that is about to be applied. `next` is the effect after it.
@@ -84,7 +75,7 @@ impl Contents {
         let Some(key) = effect.key_ref() else {
             let all = ScanLimit { count: usize::MAX, bytes: usize::MAX };
             if matches!(effect, Effect::Clear { map, .. } if shard.len_of(*map) > 0) {
-                shard.scan_range(&self.arena, 0..Shard::CURSOR_END, all, |entry| {
+                shard.scan_range(&self.entries.arena, 0..Shard::CURSOR_END, all, |entry| {
                     if entry.map == effect.map() {
                         backlog.replace(entry.map, entry.key, self.moment_ms);
                     }
@@ -92,7 +83,7 @@ impl Contents {
             }
             return;
         };
-        let value = |key: KeyRef<'_>| shard.get(&self.arena, key).map(|entry| entry.value);
+        let value = |key: KeyRef<'_>| shard.get(&self.entries.arena, key).map(|entry| entry.value);
         match (*effect, next) {
             (
                 Effect::Share { map, source_map, source, .. },
@@ -109,19 +100,17 @@ impl Contents {
     }
 
     fn apply(&mut self, partition: PartitionId, records: &[u8], backlog: &mut Backlog) -> Result<(), Error> {
-        if self.arena.bytes_left() < records.len() as u64 {
+        if self.entries.arena.bytes_left() < records.len() as u64 {
             return refuse("the cluster has more data than one process can hold");
         }
         let mut effects = record::effects(records).peekable();
         while let Some(effect) = effects.next() {
             if backlog.database_of(effect.map()).is_some() {
-                self.announce(&self.shards[partition.index()], &effect, effects.peek(), backlog);
+                self.announce(&self.entries.shards[partition.index()], &effect, effects.peek(), backlog);
             }
-            self.shards[partition.index()].apply(&mut self.arena, &effect, NO_TIME);
+            self.entries.apply(partition, &effect);
         }
-        let (shard, arena) = (&mut self.shards[partition.index()], &mut self.arena);
-        while shard.lazy_free_step(arena) || arena.free_some(STEP) {}
-        shard.free_some(arena, usize::MAX);
+        self.entries.free(partition);
         Ok(())
     }
 }
@@ -135,15 +124,11 @@ pub struct Mirror {
 
 impl Sink for Mirror {
     async fn list(&self, partition: PartitionId, from: u64) -> Result<Listing, Error> {
-        let Contents { arena, shards, .. } = &*self.contents.borrow();
-        Ok(shards[partition.index()].list_slots(arena, (Slot(0), Slot(SLOT_COUNT - 1)), from, STEP))
+        Ok(self.contents.borrow().entries.list(partition, from))
     }
 
     async fn read_staged(&self, key: &[u8], from: &[u8]) -> Result<Elements, Error> {
-        let (Contents { arena, shards, .. }, key) =
-            (&*self.contents.borrow(), KeyRef::new(MapId::TRANSACTIONS, key));
-        let shard: Option<&Shard> = shards.iter().find(|shard| shard.get(arena, key).is_some());
-        Ok(shard.map(|shard| shard.elements_from(arena, key, from)).unwrap_or_default())
+        Ok(self.contents.borrow().entries.read_staged(key, from))
     }
 
     async fn write(&self, partition: PartitionId, pieces: Vec<Piece>) -> Result<(), Error> {

@@ -87,7 +87,9 @@ impl Unsupported {
     /// Adds the skipped keys, and the maps that are no database of the target.
     pub fn add_keys(&mut self, contents: &Contents, table: &Table, databases: u16, skipped: &Skipped) {
         let keys = |count: usize| format!("{count} {}", if count == 1 { "key" } else { "keys" });
-        for map in contents.shards.iter().flat_map(|shard| shard.named_maps()).collect::<BTreeSet<MapId>>() {
+        for map in
+            contents.entries.shards.iter().flat_map(|shard| shard.named_maps()).collect::<BTreeSet<MapId>>()
+        {
             let what: String = match (table.places.number_of(map), table.map_definition(map)) {
                 (Some(number), _) if number >= databases => {
                     format!("database {number}, because the target's setting `databases` is {databases}")

@@ -3,11 +3,11 @@
 use super::marker::Marker;
 use super::mirror::Mirror;
 use super::refuse;
-use crate::observing::{ClientLink, Terminal};
+use crate::observing::{ClientLink, DAMAGED_STANDBY, Terminal, observe};
 use ringdove_core::observer::{Blob, Cut, HOME, Request, Status};
 use ringdove_core::role::ClusterRole;
 use ringdove_core::table::Table;
-use ringdove_observer::{Error, Observer, ask};
+use ringdove_observer::{Error, Observer, Pace, ROUND_US, ask, is_damaged_standby};
 use ringdove_server::config::ByteSize;
 use ringdove_store::Shard;
 use std::collections::BTreeMap;
@@ -17,9 +17,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The time between two steps.
-pub const ROUND: Duration = Duration::from_millis(250);
-/// The time between two cuts is at least this multiple of the time for which the last cut has frozen the cluster.
-const THAWED_FACTOR: u32 = 20;
+pub const ROUND: Duration = Duration::from_micros(ROUND_US);
 /// The memory that an export needs besides that of the data.
 const MEMORY_BYTES_MIN: u64 = 64 << 20;
 
@@ -51,10 +49,9 @@ pub struct Reader<'a> {
     /// The table and the libraries of the mirror's latest cut. Later ones may stem from a cluster that has lost data.
     pub table: Rc<Table>,
     pub libraries: Vec<Blob>,
-    /// When the next step is due.
-    pub due: Instant,
-    /// When the next cut is due.
-    cut_due: Instant,
+    pace: Pace,
+    /// Whether the cluster was a damaged standby at the latest cut.
+    is_damaged: bool,
     /// The addresses of the members that are up.
     members: Vec<SocketAddr>,
 }
@@ -66,15 +63,14 @@ impl<'a> Reader<'a> {
         earlier: Option<&Marker>,
         terminal: &'a Terminal,
     ) -> Result<Reader<'a>, Error> {
-        let mut observer = Observer::new(link, terminal).await?;
-        observer.skip_replaced_values();
+        let mut observer = observe(link, terminal).await?;
         if let Some(earlier) = earlier {
             if !earlier.cluster.same_lineage(observer.latest().0.incarnation) {
                 return Err(Error::Lost);
             }
             observer.copy_again_after(&earlier.checkpoint, &earlier.condition.reached)?;
         }
-        mirror.contents.borrow_mut().shards.resize_with(observer.partitions().into(), Shard::new);
+        mirror.contents.borrow_mut().entries.shards.resize_with(observer.partitions().into(), Shard::new);
         let table: Rc<Table> = Rc::new(observer.schema().to_table());
         Ok(Reader {
             observer,
@@ -84,8 +80,8 @@ impl<'a> Reader<'a> {
             mirror,
             terminal,
             is_at_cut: false,
-            due: Instant::now(),
-            cut_due: Instant::now(),
+            pace: Pace::default(),
+            is_damaged: false,
             members: Vec::new(),
         })
     }
@@ -148,57 +144,43 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Like [`Reader::step`], but reads the latest records without a cut if the cut fails or is not due yet. Large writes make cuts
-    /// slow or let them fail, and the other keys must not wait for that reason.
-    pub async fn follow(&mut self) -> Result<(), Error> {
-        let began: Instant = Instant::now();
-        let mut outcome: Result<(), Error> = Ok(());
-        if began >= self.cut_due || self.observer.is_copying() {
-            outcome = self.step().await;
-            if !matches!(outcome, Err(Error::Unavailable(_))) || self.observer.is_copying() {
-                return outcome;
-            }
-        }
-        (self.is_at_cut, self.due) = (false, began + ROUND);
-        match self.observer.advance_without_cut().await? {
-            true => self.observer.deliver(self.mirror).await?,
-            false => self.due = began,
-        }
-        outcome
+    /// Waits for the next [round](Pace::round), and runs it.
+    pub async fn follow(&mut self, may_postpone: bool) -> Result<(), Error> {
+        self.pace.wait(self.terminal).await;
+        self.leave_cut().await;
+        let is_at_cut: bool = self.pace.round(&mut self.observer, self.mirror, may_postpone).await?;
+        if is_at_cut { self.adopt_cut().await } else { Ok(()) }
     }
 
     /// Copies some keys, or advances to a new cut.
     pub async fn step(&mut self) -> Result<(), Error> {
-        let began: Instant = Instant::now();
-        (self.is_at_cut, self.due) = (false, began + ROUND);
+        self.leave_cut().await;
+        let is_at_cut: bool = self.pace.step(&mut self.observer, self.mirror).await?;
+        if is_at_cut { self.adopt_cut().await } else { Ok(()) }
+    }
+
+    async fn leave_cut(&mut self) {
+        self.is_at_cut = false;
         if let Ok(view) = self.link.0.view().await {
             self.members = view.members().iter().map(|member| member.quic).collect();
         }
-        if self.observer.is_copying() {
-            return self.observer.copy(self.mirror).await.map(|()| self.due = began);
-        }
-        if !self.observer.advance().await? {
-            self.due = began;
-            return Ok(());
-        }
-        self.observer.deliver(self.mirror).await?;
-        self.cut_due = began + THAWED_FACTOR * Duration::from_micros(self.cut().frozen_us);
-        if !self.has_same_digests() {
+    }
+
+    /// Verifies the cut that the mirror has reached.
+    async fn adopt_cut(&mut self) -> Result<(), Error> {
+        if !self.mirror.contents.borrow().entries.matches(self.cut()) {
             self.terminal.say("the export's copy differs from the cluster, so all keys are compared again");
             return self.observer.copy_again_after(&self.observer.checkpoint(), &BTreeMap::new());
+        }
+        let is_damaged: bool =
+            self.cut().role.standby_id().is_some() && is_damaged_standby(self.link).await?;
+        if !std::mem::replace(&mut self.is_damaged, is_damaged) && is_damaged {
+            self.terminal.say(DAMAGED_STANDBY);
         }
         self.mirror.contents.borrow_mut().moment_ms = self.cut().source_ms();
         self.table = Rc::new(self.observer.schema().to_table());
         self.libraries.clone_from(&self.observer.definitions().libraries);
         self.is_at_cut = true;
         Ok(())
-    }
-
-    /// A partition has no digest while it takes part in a transaction. Below level 6, a cut only has the sum of the digests.
-    fn has_same_digests(&self) -> bool {
-        let contents = self.mirror.contents.borrow();
-        let digests = contents.shards.iter().map(Shard::digest);
-        self.cut().totals.digest.is_none_or(|all| all == digests.clone().fold(0, u64::wrapping_add))
-            && digests.enumerate().all(|(index, own)| self.cut().digest_of(index).is_none_or(|it| it == own))
     }
 }

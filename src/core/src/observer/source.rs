@@ -30,10 +30,22 @@ pub struct Pull {
     pub wanted: Wanted,
     /// Whether such a reply also includes the prepared transactions and the decisions.
     pub wants_transactions: bool,
-    /// Whether the node may send a *stub* in place of a large record. A stub says that the key's value is unknown, until a later
-    /// record replaces the value or the observer asks for it.
+    /// The records that the node may leave out.
     #[serde(with = "appended")]
-    pub accepts_stubs: bool,
+    pub stubs: Stubs,
+}
+
+/// The records in place of which an observer accepts a *stub*. A stub says that the key's value is unknown, until a later record
+/// replaces the value or the observer asks for it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stubs {
+    /// The observer needs every record.
+    #[default]
+    None,
+    /// Large values that later records replace.
+    Replaced,
+    /// Also the latest value of a key whose replacements would fill the reply.
+    Busy,
 }
 
 /// A request for the committed records of several partitions. The node answers at once, with what it has at hand.
@@ -43,8 +55,8 @@ pub struct NodePull {
     pub ranges: Vec<LogRange>,
     /// The approximate limit of the reply's size.
     pub bytes_max: u32,
-    /// See [`Pull::accepts_stubs`].
-    pub accepts_stubs: bool,
+    /// The records that the node may leave out.
+    pub stubs: Stubs,
 }
 
 /// Consecutive records of a partition.

@@ -53,7 +53,7 @@ impl Engine {
                 Some(primary) if primary != me => NodePulled::Elsewhere(primary),
                 Some(_) => match self.enter(range.partition) {
                     Some((partition, lane)) => partition
-                        .committed_records(lane, range, pull.accepts_stubs, &mut bytes_left)
+                        .committed_records(lane, range, pull.stubs, &mut bytes_left)
                         .map_or(NodePulled::Unknown, NodePulled::Pulled),
                     None => NodePulled::Occupied,
                 },

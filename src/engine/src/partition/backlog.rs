@@ -13,7 +13,7 @@ use super::{Partition, Replica};
 use crate::context::{LaneState, NodeView, Observed};
 use large::{LargeRecords, Omissions};
 use ringdove_core::ids::{NodeId, Sequence};
-use ringdove_core::observer::{Blob, Wanted};
+use ringdove_core::observer::{Blob, Stubs, Wanted};
 use ringdove_store::record;
 use std::collections::VecDeque;
 
@@ -147,24 +147,29 @@ impl Backlog {
         }));
     }
 
+    /// Whether the records after `after` replace the large value of which an observer wants a part.
+    pub(super) fn replaces(&self, after: Sequence, wanted: &Wanted) -> bool {
+        matches!(wanted, Wanted::Value(value) if self.large.is_replaced(after, value.map, &value.key))
+    }
+
     /// Reads about `bytes_max` bytes of the records in `(after, until]`. Returns them with the sequence of the last one, or
-    /// `None` if the first is no longer kept. If the observer accepts stubs, `stubs_for` is the part that it wants.
+    /// `None` if the first is no longer kept. `wanted` is the part that the observer has asked for.
     pub(super) fn read(
         &self,
         after: Sequence,
         until: Sequence,
         bytes_max: usize,
-        stubs_for: Option<&Wanted>,
+        stubs: Stubs,
+        wanted: &Wanted,
     ) -> Option<(Vec<Blob>, Sequence)> {
         let (mut groups, mut reached, mut bytes): (Vec<Blob>, Sequence, usize) = (Vec::new(), after, 0);
         if after >= until {
             return Some((groups, reached));
         }
-        let omissions: Omissions = match stubs_for {
-            Some(wanted) => self.large.omissions((after, until), wanted, bytes_max),
-            None if after < self.stripped => return None,
-            None => Omissions::default(),
-        };
+        if stubs == Stubs::None && after < self.stripped {
+            return None;
+        }
+        let omissions: Omissions = self.large.omissions((after, until), stubs, wanted, bytes_max);
         let first: usize = self.segments.partition_point(|segment| segment.after <= after).checked_sub(1)?;
         for (index, segment) in self.segments.iter().enumerate().skip(first) {
             if reached >= until || bytes >= bytes_max {

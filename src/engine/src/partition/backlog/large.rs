@@ -6,9 +6,9 @@
 //!
 //! **Invariant:** a stub is correct in place of any record of a key. The choice of the records only affects the cost.
 
-use ringdove_core::ids::{MapId, Sequence};
+use ringdove_core::ids::{MapId, Sequence, Version};
 use ringdove_core::key::KeyRef;
-use ringdove_core::observer::Wanted;
+use ringdove_core::observer::{Stubs, Wanted};
 use ringdove_store::record::{self, Effect};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
@@ -42,7 +42,7 @@ struct Large {
 pub(super) struct Omissions {
     /// Those that have been replaced up to this record.
     replaced_until: Sequence,
-    /// All large records of these keys.
+    /// All large records and all deletes of these keys.
     keys: BTreeSet<KeyHash>,
 }
 
@@ -50,6 +50,26 @@ impl Omissions {
     fn contains(&self, large: &Large) -> bool {
         large.replaced_at.is_some_and(|at| at <= self.replaced_until) || self.keys.contains(&large.key)
     }
+
+    /// A new collection follows a delete. The observer must keep the old collection until it has the new one.
+    fn without_deletes(&self, records: Vec<u8>) -> Vec<u8> {
+        if self.keys.is_empty() {
+            return records;
+        }
+        let mut out: Vec<u8> = Vec::with_capacity(records.len());
+        record::effects(&records).for_each(|effect| match effect {
+            Effect::Delete { map, key, version } if self.keys.contains(&KeyHash::of(map, key)) => {
+                encode_stub(map, key, version, &mut out)
+            }
+            _ => record::encode(&effect, &mut out),
+        });
+        out
+    }
+}
+
+fn encode_stub(map: MapId, key: &[u8], version: Version, out: &mut Vec<u8>) {
+    let source_map: MapId = MapId::TRANSACTIONS;
+    record::encode(&Effect::Share { map, key, source_map, source: &[], expire_at_ms: 0, version }, out);
 }
 
 /// The records after the first sequence, up to the second.
@@ -98,10 +118,8 @@ impl LargeRecords {
             Effect::Put { value, .. } | Effect::Change { changes: value, .. }
                 if value.len() >= LARGE_BYTES =>
             {
-                let (source_map, mut stub) = (MapId::TRANSACTIONS, Vec::new());
-                let share =
-                    Effect::Share { map, key: name, source_map, source: &[], expire_at_ms: 0, version };
-                record::encode(&share, &mut stub);
+                let mut stub: Vec<u8> = Vec::new();
+                encode_stub(map, name, version, &mut stub);
                 self.all.insert(sequence, Large { bytes, stub, key, replaces, replaced_at: None });
                 self.current.entry(key).or_default().push(sequence);
             }
@@ -129,15 +147,22 @@ impl LargeRecords {
     ///
     /// A part of a copy only comes with a reply that reaches the end of the log. A key that fills every reply with a new value is
     /// therefore left out altogether, until the observer asks for that key at the end of its copy.
-    pub fn omissions(&self, span: Span, wanted: &Wanted, bytes_max: usize) -> Omissions {
+    pub fn omissions(&self, span: Span, stubs: Stubs, wanted: &Wanted, bytes_max: usize) -> Omissions {
         let keys: BTreeSet<KeyHash> = match wanted {
-            Wanted::Nothing => BTreeSet::new(),
-            Wanted::Keys(_) => self.busy_keys(span.0, bytes_max),
+            _ if stubs == Stubs::None => return Omissions::default(),
+            Wanted::Nothing if stubs == Stubs::Replaced => BTreeSet::new(),
+            Wanted::Nothing | Wanted::Keys(_) => self.busy_keys(span.0, bytes_max),
             Wanted::Value(value) => Some(self.busy_keys(span.0, bytes_max))
                 .filter(|keys| !keys.contains(&KeyHash::of(value.map, &value.key)))
                 .unwrap_or_default(),
         };
         Omissions { replaced_until: span.1, keys }
+    }
+
+    /// Whether a record after `after` has replaced a large value of this key.
+    pub fn is_replaced(&self, after: Sequence, map: MapId, key: &[u8]) -> bool {
+        let key = KeyHash::of(map, key);
+        self.all.values().any(|large| large.key == key && large.replaced_at > Some(after))
     }
 
     /// The keys whose large values the records after `after` replace, with at least `bytes_min` bytes.
@@ -168,7 +193,7 @@ impl LargeRecords {
             bytes.start = large.bytes.end;
         }
         parts.push(&segment[bytes]);
-        parts.concat()
+        omissions.without_deletes(parts.concat())
     }
 
     /// The size of the replaced records in a span.

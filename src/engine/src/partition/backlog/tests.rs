@@ -44,7 +44,8 @@ fn read(
     bytes_max: usize,
     wanted: Option<&Wanted>,
 ) -> Option<String> {
-    let (groups, reached) = backlog.read(Sequence(after), Sequence(until), bytes_max, wanted)?;
+    let (stubs, wanted) = wanted.map_or((Stubs::None, &Wanted::Nothing), |wanted| (Stubs::Replaced, wanted));
+    let (groups, reached) = backlog.read(Sequence(after), Sequence(until), bytes_max, stubs, wanted)?;
     let signs = groups.iter().flat_map(|group| record::effects(group)).map(|effect| match effect {
         Effect::Share { source_map: MapId::TRANSACTIONS, .. } => '?',
         Effect::Put { value, .. } if value.len() == LARGE => 'L',

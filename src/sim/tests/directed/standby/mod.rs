@@ -12,7 +12,7 @@ use ringdove_core::key::KeyRef;
 use ringdove_core::loss::Loss;
 use ringdove_core::observer::{
     Apply, Blob, Change, CutMode, CutRequest, Freeze, HOME, KeyRange, Position, Pull, RangeDigest, Request,
-    ValueRange, Wanted, Wish,
+    Stubs, ValueRange, Wanted, Wish,
 };
 use ringdove_core::outcome::RequestId;
 use ringdove_core::role::{ClusterRole, ImportId, RoleChange};
@@ -640,7 +640,7 @@ fn damaged_requests_stop_no_node() {
             bytes_max: 4_096,
             wanted,
             wants_transactions: true,
-            accepts_stubs: true,
+            stubs: Stubs::Busy,
         })
     };
     let mut requests = vec![

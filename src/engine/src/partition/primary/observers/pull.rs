@@ -10,7 +10,7 @@ use crate::context::LaneState;
 use crate::partition::Partition;
 use ringdove_core::ids::{MapId, Sequence};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::observer::{Blob, LogRange, Part, Position, Pull, Pulled, Wanted};
+use ringdove_core::observer::{Blob, LogRange, Part, Position, Pull, Pulled, Stubs, Wanted};
 use ringdove_store::record;
 
 /// The bounds of the size of a part.
@@ -41,19 +41,23 @@ impl Partition {
         &mut self,
         lane: &mut LaneState,
         range: &LogRange,
-        accepts_stubs: bool,
+        stubs: Stubs,
         bytes_left: &mut usize,
     ) -> Option<Pulled> {
         let (primary, mut cx) = self.as_primary(lane).filter(|(_, cx)| cx.obstacle(range.after).is_none())?;
         primary.observers.keep_log(&mut cx, &primary.followers, primary.has_paused_script());
-        cx.lane.observed.needs_whole_records |= !accepts_stubs;
+        cx.lane.observed.needs_whole_records |= stubs == Stubs::None;
         if let Some(busy) = cx.rate_limit() {
             return Some(busy);
         }
         let until: Sequence = range.until.min(cx.replica.commit);
-        let stubs_for: Option<&Wanted> = accepts_stubs.then_some(&Wanted::Nothing);
-        let (groups, reached) =
-            cx.replica.backlog.as_ref()?.read(range.after.sequence, until, *bytes_left, stubs_for)?;
+        let (groups, reached) = cx.replica.backlog.as_ref()?.read(
+            range.after.sequence,
+            until,
+            *bytes_left,
+            stubs,
+            &Wanted::Nothing,
+        )?;
         let bytes: usize = groups.iter().map(|group| group.len()).sum();
         *bytes_left = bytes_left.saturating_sub(bytes);
         cx.lane.observed.sent_bytes += bytes as u64;
@@ -64,7 +68,7 @@ impl Partition {
 impl Primary {
     pub(super) fn pull(&mut self, cx: &mut Context<'_>, asked: Asked<'_>, pull: &Pull) -> Executed {
         self.observers.keep_log(cx, &self.followers, self.has_paused_script());
-        cx.lane.observed.needs_whole_records |= !pull.accepts_stubs;
+        cx.lane.observed.needs_whole_records |= pull.stubs == Stubs::None;
         let reads_entries: bool = pull.wants_transactions || !matches!(pull.wanted, Wanted::Nothing);
         let last: Sequence = self.observable_end(cx.replica, reads_entries);
         if let Some(busy) = cx.rate_limit() {
@@ -81,9 +85,8 @@ impl Primary {
             Some(refusal) if !pull.begins => Err(refusal),
             _ => {
                 let backlog = cx.replica.keep_backlog(cx.lane);
-                let stubs_for: Option<&Wanted> = pull.accepts_stubs.then_some(&pull.wanted);
                 backlog
-                    .read(after, pull.until.min(last), 4 * bytes_max as usize, stubs_for)
+                    .read(after, pull.until.min(last), 4 * bytes_max as usize, pull.stubs, &pull.wanted)
                     .ok_or(Pulled::Behind)
             }
         };
@@ -94,7 +97,11 @@ impl Primary {
         // A reply has at most one value that exceeds its limit.
         let is_full: bool = groups.iter().map(|group| group.len() as u64).sum::<u64>() > 4 * PART_BYTES.1;
         let is_at_end: bool = reached == last && !is_full;
-        let part: Option<Part> = is_at_end.then(|| cx.part(&pull.wanted, bytes_max as usize)).flatten();
+        // The observer would drop the part of a value that these records replace.
+        let is_replaced: bool =
+            cx.replica.backlog.as_ref().is_some_and(|it| it.replaces(after, &pull.wanted));
+        let part: Option<Part> =
+            (is_at_end && !is_replaced).then(|| cx.part(&pull.wanted, bytes_max as usize)).flatten();
         let transactions: Option<Blob> = (is_at_end && pull.wants_transactions).then(|| cx.transactions());
         let pulled = Pulled::Log { groups, position: cx.position(reached), transactions, part };
         let executed = self.reply(cx, Asked { out: asked.out, ..asked }, reached, &pulled);
