@@ -110,6 +110,9 @@ fn an_incomplete_standby_stays_out_of_service_through_a_restart() {
     let standby = node(&flags);
     expect_out_of_service(&standby, "first copy is incomplete");
     expect(&["backup", "/dev/null"], &standby, true, "so keys are missing");
+    if let Some(target) = crate::redis_source::Source::start("redis-server", &[]) {
+        expect(&["export", &target.url()], &standby, false, "so keys are missing");
+    }
 
     let fast = node(&["--partitions", "1"]);
     ask(&fast, "SET k v");

@@ -4,21 +4,23 @@
 //! ([`contents`]) are compared with the source's digest, and with the history of two clients (`witnesses.rs`).
 //!
 //! Two random simulations use this module. `random_run.rs` adds a standby to a [scenario](crate::scenario), whose source must keep
-//! its data. In a [`drill`], both clusters lose data.
+//! its data. In a [`drill`], both clusters lose data. The [`mirror`] of an export can follow the source over the same link.
 
 pub mod contents;
 pub mod drill;
+pub mod mirror;
 mod random_run;
 mod wire;
 mod witnesses;
 
-pub(crate) use random_run::RandomImport;
+pub use random_run::RandomImport;
 
 use crate::checks::Violation;
 use crate::cluster::{Cluster, Step};
 use crate::random::Random;
 use crate::testing::SECOND_US;
 use contents::Contents;
+use mirror::Mirror;
 use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::observer::{self, Change, Cut, CutMode, CutRequest, HOME, Request};
@@ -114,6 +116,7 @@ pub struct Import {
     wire: Rc<RefCell<Wire>>,
     random: Random,
     follower: Task<Ending>,
+    export: Task<()>,
     switch: Task<()>,
     promotion: Task<Opened>,
     due: BTreeMap<(u64, u64), Due>,
@@ -205,6 +208,7 @@ impl Import {
             wire: Rc::new(RefCell::new(wire)),
             random,
             follower: Task::NONE,
+            export: Task::NONE,
             switch: Task::NONE,
             promotion: Task::NONE,
             due: BTreeMap::new(),
@@ -227,6 +231,14 @@ impl Import {
         self.follower = Task::new(async move {
             Follower::start(&source, &target, &source, options).await?.run_until(source.signal()).await
         });
+    }
+
+    /// Starts an export from the source, and returns its mirror.
+    pub fn start_export(&mut self) -> Rc<Mirror> {
+        let (source, mirror) = (self.port(Side::Source), Rc::new(Mirror::default()));
+        let own: Rc<Mirror> = mirror.clone();
+        self.export = Task::new(async move { own.follow(&source).await });
+        mirror
     }
 
     /// Limits the bytes of records that the import pulls without a cut.
@@ -351,6 +363,7 @@ impl Import {
         loop {
             self.serve_links(source);
             self.follower.poll();
+            self.export.poll();
             self.switch.poll();
             self.promotion.poll();
             self.check_reports(source).map_err(|detail| Violation {
@@ -494,6 +507,9 @@ impl Import {
 
     /// Checks what the import has reported since the last call.
     fn check_reports(&mut self, source: &Cluster) -> Result<(), String> {
+        if let Some(Err(error)) = &self.export.1 {
+            return Err(format!("the export has ended: {error}"));
+        }
         let warnings: Vec<String> = std::mem::take(&mut self.wire.borrow_mut().warnings);
         // The import repairs any difference, which would hide the bug that has caused it.
         if self.checks_cuts

@@ -8,8 +8,11 @@
 //! - The import stops only if the source has lost records that the import could have received.
 //! - A forced promotion claims no write that the cluster lacks.
 //! - A planned switch loses no write, and never leaves both clusters open.
+//!
+//! One seed in five has the drill of an export instead (`export.rs`).
 
 mod client;
+mod export;
 mod faults;
 mod verdicts;
 
@@ -57,6 +60,8 @@ ringdove_core::counters! {
         switches,
         /// Forced promotions.
         promotions,
+        /// Cuts at which the mirror of an export had the digests of its source.
+        exported_cuts,
         /// The events of both clusters.
         events,
     }
@@ -89,6 +94,9 @@ struct Drill {
 /// # Errors
 /// Returns the first violated property.
 pub fn run(seed: u64, mutation: Mutation) -> Result<DrillCounts, Violation> {
+    if seed % 5 == 4 {
+        return export::run(seed, mutation);
+    }
     let mut drill = Drill::new(seed, mutation);
     drill.write_for(SECOND_US)?;
     drill.begin_standby()?;
@@ -103,7 +111,7 @@ pub fn run(seed: u64, mutation: Mutation) -> Result<DrillCounts, Violation> {
     } else {
         drill.switch()?
     }
-    Ok(DrillCounts { events: drill.source.events_count + drill.import.target.events_count, ..drill.counts })
+    Ok(drill.counts())
 }
 
 fn draw_cluster(random: &mut Random, mutation: Mutation) -> Cluster {
@@ -149,6 +157,10 @@ impl Drill {
             may_both_be_open: true,
             counts: DrillCounts::default(),
         }
+    }
+
+    fn counts(self) -> DrillCounts {
+        DrillCounts { events: self.source.events_count + self.import.target.events_count, ..self.counts }
     }
 
     fn cluster(&mut self, side: Side) -> &mut Cluster {

@@ -22,7 +22,8 @@ const AHEAD_MS_MAX: u64 = 700;
 const SCARCE_BYTES: u64 = 16 << 10;
 
 /// An import that follows the cluster of a random run, with faults of its own.
-pub(crate) struct RandomImport {
+pub struct RandomImport {
+    /// The import itself.
     pub import: Import,
     random: Random,
     /// Whether the source may lose writes, or report a loss because its level cannot rule one out.
@@ -90,6 +91,9 @@ impl RandomImport {
     }
 
     /// Restarts an import that has ended, as an operator would, and injects a fault now and then if `has_faults`.
+    ///
+    /// # Errors
+    /// If the import has ended without a reason, or a cut is inconsistent.
     pub fn supervise(&mut self, source: &mut Cluster, has_faults: bool) -> Result<(), Violation> {
         let now_us: u64 = source.now().mono_us;
         if source.committed.guessed > 0 {
@@ -182,7 +186,7 @@ impl RandomImport {
     }
 
     /// Asks for a planned switch, and again after each failure. Returns true once the switch has succeeded, or was rightly refused.
-    pub fn switch(&mut self, source: &Cluster) -> Result<bool, Violation> {
+    pub(crate) fn switch(&mut self, source: &Cluster) -> Result<bool, Violation> {
         let (import, at_us) = (&mut self.import, source.now().mono_us);
         let broken = |invariant, detail: String| Err(Violation { invariant, detail, at_us });
         let began_us: u64 = *self.switch_began_us.get_or_insert_with(|| {

@@ -7,6 +7,8 @@ use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_sim::cluster::Directories;
 use ringdove_sim::disk::Disk;
 use ringdove_sim::faults::sever;
+use ringdove_sim::import::RandomImport;
+use ringdove_sim::terms::{FaultMode, Terms};
 
 /// The ways in which a cluster returns to the moment of a copy, at which its journals were last synced.
 const REWINDS: [fn(&Directories) -> Blackout<'_>; 3] =
@@ -118,17 +120,22 @@ fn an_import_continues_with_a_standby_that_has_forgotten_it() {
     assert_eq!(keys(&stage.import.target), keys(&stage.source));
 }
 
-/// Only the machines without the import's progress lose their last writes.
+/// A standby that had 60 keys. Only the machines without the import's progress lose their last writes.
+fn after_a_partial_power_cut(seed: u64) -> Stage {
+    let (mut stage, ..) = synced(seed, Mutation::default(), (1, 3));
+    stage.write("late", 40);
+    stage.catch_up();
+    stage.import.kill();
+    let spared = stage.import.target.agreed().unwrap().partitions[HOME.index()].primary;
+    restart_with_power_cuts(&mut stage.import.target, |node| node != spared);
+    stage
+}
+
 #[test]
 fn a_forced_promotion_admits_a_power_cut() {
     let mut losses = 0;
     for seed in seeds_at_least(3, 0..6) {
-        let (mut stage, ..) = synced(seed, Mutation::default(), (1, 3));
-        stage.write("late", 40);
-        stage.catch_up();
-        stage.import.kill();
-        let spared = stage.import.target.agreed().unwrap().partitions[HOME.index()].primary;
-        restart_with_power_cuts(&mut stage.import.target, |node| node != spared);
+        let mut stage = after_a_partial_power_cut(seed);
         let opened = stage.promote();
         // The spared machine may have a replica of everything that the others have lost.
         assert_eq!(opened.has_lost, keys(&stage.import.target).len() < 60, "seed {seed}: {opened:?}");
@@ -142,12 +149,7 @@ fn a_forced_promotion_admits_a_power_cut() {
 fn a_forced_promotion_admits_a_power_cut_although_an_import_opens_the_standby_first() {
     let mut losses = 0;
     for seed in 0..12 {
-        let (mut stage, ..) = synced(seed, Mutation::default(), (1, 3));
-        stage.write("late", 40);
-        stage.catch_up();
-        stage.import.kill();
-        let spared = stage.import.target.agreed().unwrap().partitions[HOME.index()].primary;
-        restart_with_power_cuts(&mut stage.import.target, |node| node != spared);
+        let mut stage = after_a_partial_power_cut(seed);
         stage.until("the standby is back", |import, _| whole(&import.target));
         stage.ask_target(HOME, Request::Wish(Wish::Close));
         let before = role(&stage.import.target);
@@ -167,6 +169,56 @@ fn a_forced_promotion_admits_a_power_cut_although_an_import_opens_the_standby_fi
         }
     }
     assert!(losses > 0);
+}
+
+/// The promotion is interrupted after it has closed the standby, so only the import can tell the operator.
+#[test]
+fn an_import_that_completes_a_forced_promotion_admits_a_power_cut() {
+    let mut losses = 0;
+    for seed in seeds_at_least(3, 0..6) {
+        let mut stage = after_a_partial_power_cut(seed);
+        stage.until("the standby is back", |import, _| whole(&import.target));
+        stage.ask_target(HOME, Request::Wish(Wish::Close));
+        stage.import.start();
+        stage.until("the import ends", |import, _| import.ending() == Some(&Ok(Ending::Completed)));
+        let has_warned: bool = stage.import.warnings.iter().any(|it| it.contains("may have lost data"));
+        assert_eq!(has_warned, keys(&stage.import.target).len() < 60, "seed {seed}");
+        losses += u32::from(has_warned);
+    }
+    assert!(losses > 0);
+}
+
+/// The source loses its Raft logs but no write, and `accept-loss` gives it a new cluster id. The operator of the random runs must
+/// expect the import to stop.
+#[test]
+fn an_import_stops_when_its_source_has_split_off_without_a_loss() {
+    for seed in seeds(0..4) {
+        let mut source = Stage::with_disks(seed, EngineConfig::default(), (4, 1), (3, 1)).source;
+        let terms = Terms { fault_mode: FaultMode::Outages, ..Terms::draw(&mut Random::new(seed)) };
+        let mut run = RandomImport::new(seed, &terms, &source);
+        let mut follow = |source: &mut Cluster| {
+            let followed = (0..120).find_map(|_| {
+                for node in source.live() {
+                    if source.engine(node).remedy().is_some() {
+                        source
+                            .input(node, |engine, now| engine.admin(now).accept_loss(Loss::Members).is_ok());
+                    }
+                }
+                run.supervise(source, false).unwrap();
+                let cuts: u64 = run.import.cuts;
+                let has_cuts =
+                    run.import.run_until(source, 2 * SECOND_US, |import, _| import.cuts > cuts + 1);
+                has_cuts.unwrap().then(|| role(&run.import.target).standby_id())
+            });
+            followed.expect("the standby catches up")
+        };
+        let before = follow(&mut source);
+        source.live().into_iter().for_each(|node| source.crash(node));
+        source.disks.values_mut().for_each(|disk| disk.voter_state = None);
+        (0..3).for_each(|machine| _ = source.start_on(crate::disks::node_spec(machine)));
+        assert_ne!(follow(&mut source), before, "the import has not stopped");
+        assert_eq!(source.committed.guessed, 0);
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! A cluster that follows another: the copy, the cuts, the faults of both clusters and of the import, and the promotion.
 
 mod cuts;
+mod exports;
 mod histories;
 mod pace;
 mod stage;
