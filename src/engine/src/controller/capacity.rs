@@ -65,7 +65,7 @@ impl Forecast {
         owners: impl Fn(PartitionId) -> &'a [NodeId],
     ) -> Forecast {
         let owner_count: u64 = table.owners().count() as u64;
-        let evicts: bool = memories.values().any(|memory| memory.evicts);
+        let evicts: bool = memories.values().any(|memory| memory.eviction.evicts_any_key());
         let has_reserve: bool = !evicts && owner_count > u64::from(table.settings.replicas);
         let mut members: SmallMap<NodeId, MemberForecast> = SmallMap::new();
         for node in table.live_members().filter(|member| member.weight > 0).map(|member| member.node) {

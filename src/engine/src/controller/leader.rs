@@ -7,14 +7,14 @@ use super::draft::Draft;
 use super::failover::Seals;
 use super::goal::Goal;
 use super::handover::{Handovers, successor};
-use super::memory::Fitting;
 use super::message::{CapacityQuestion, Forecast, Order, Report, Sealed};
 use super::observed::Observed;
 use super::pace::Pace;
 use super::probation::Probations;
 use super::reconcile::{assign, attach, complete_replicas, prune, retire, trim};
 use super::recovery::OfflineRecovery;
-use super::requests::{Pauses, Requests, Urgency};
+use super::requests::{Requests, Urgency};
+use super::setbacks::Setback;
 use super::swaps::Swaps;
 use super::{ControllerConfig, ControllerOutput, ControllerStatus, FORGET_DOWN_US};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence};
@@ -33,9 +33,6 @@ const URGENT_US: u64 = 4_000;
 const SIZES_US: u64 = 300_000;
 /// A proposal is repeated if it has not been applied to the table within this time.
 const PROPOSE_TIMEOUT_US: u64 = 2_000_000;
-/// How long a node whose replica was removed for lagging must wait before it becomes a learner of that partition again.
-/// If no other node can hold the replica, the wait is a fifth of this time.
-const LAGGING_PAUSE_US: u64 = 10_000_000;
 /// How long a down member's replica stays in the in-sync set while the partition's primary is suspect too.
 const PRUNE_DELAY_US: u64 = 3_000_000;
 /// Before it removes a surplus replica, the leader waits for answers from the remaining owners. It checks for those
@@ -52,7 +49,6 @@ const DECLARED_DOWN_WITHIN_US: u64 = 20_000_000;
 pub(super) struct LeaderState {
     table: Arc<Table>,
     goal: Goal,
-    fitting: Fitting,
     seals: Seals,
     swaps: Swaps,
     catalog: CatalogRequests,
@@ -64,7 +60,6 @@ pub(super) struct LeaderState {
     stopping: BTreeSet<NodeId>,
     /// The stopping members that are waiting for [`Order::Stop`].
     unconfirmed: BTreeSet<NodeId>,
-    pauses: Pauses,
     probations: Probations,
     copying: Pace,
     /// Partitions with surplus in-sync replicas, and since when. A surplus replica is only removed once all remaining
@@ -94,7 +89,6 @@ impl LeaderState {
         let mut leading = LeaderState {
             table,
             goal: Goal::default(),
-            fitting: Fitting::default(),
             seals: Seals::default(),
             swaps: Swaps::default(),
             catalog: CatalogRequests::default(),
@@ -104,7 +98,6 @@ impl LeaderState {
             permits: Permits::default(),
             stopping: BTreeSet::new(),
             unconfirmed: BTreeSet::new(),
-            pauses: Pauses::default(),
             probations: Probations::default(),
             copying: Pace::default(),
             surplus_us: BTreeMap::new(),
@@ -215,7 +208,7 @@ impl LeaderState {
                 self.reconsider(now);
             }
             Report::Sizes(sizes) => {
-                self.fitting.note_sizes(&self.table, from, sizes);
+                self.goal.note_sizes(&self.table, from, sizes);
                 self.wake(now, SIZES_US);
             }
             Report::NoRoom { partition, epoch, node } => {
@@ -223,7 +216,7 @@ impl LeaderState {
                     (held.epoch, held.primary) == (epoch, from) && held.learners.contains(&node)
                 };
                 if self.table.assignment(partition).is_some_and(is_current)
-                    && self.fitting.note_refusal(now, partition, node)
+                    && self.goal.note_setback(now, Setback::Refused, partition, node)
                 {
                     self.wake(now, COALESCE_US);
                 }
@@ -267,13 +260,12 @@ impl LeaderState {
         question: CapacityQuestion,
     ) -> Forecast {
         self.permits.answer(now, &self.table, (from, question), |table| {
-            let mut goal = Goal::default();
-            goal.update(table, observed);
+            let owners: Vec<Vec<NodeId>> = self.goal.forecast(table, observed);
             Forecast::new(
                 table,
                 &observed.memories,
-                |id| self.fitting.sizes.get(&id).copied(),
-                |id| goal.of(id),
+                |id| self.goal.size(id),
+                |id| owners[id.index()].as_slice(),
             )
         })
     }
@@ -351,28 +343,23 @@ impl LeaderState {
     /// 1. Mark members as down or up and add new ones, since all other steps choose among live members.
     /// 2. Conclude failovers, recoveries and accepted losses. Partitions without a primary are the most urgent.
     /// 3. Remove dead replicas from the in-sync sets, so that writes no longer wait for them.
-    /// 4. Apply the primaries' reports: complete learners, handovers and lagging replicas.
+    /// 4. Apply the primaries' reports: complete learners, handovers and lagging replicas. The goal is updated before step 2 and
+    ///    after this step.
     /// 5. Assign partitions that have never had owners.
-    /// 6. Correct the goal by the sizes of the partitions. Remove surplus replicas, whose replacements step 4 may have completed.
+    /// 6. Remove surplus replicas, whose replacements step 4 may have completed.
     /// 7. Add learners for missing replicas, within the limits on copying.
     /// 8. Remove members that have left or are to be forgotten, once no partition depends on them.
     /// 9. Mark the cluster as small again, raise its level, or record new voters.
     /// 10. Change the catalog.
     fn decide(&mut self, now: Now, config: &ControllerConfig, observed: &Observed) -> TableEntry {
         let mut draft = Draft::new(&self.table);
-        self.pauses.expire(now, &self.table, &mut self.goal);
         self.update_member_statuses(now, config.me, observed, &mut draft);
         let may_run = |node: NodeId| !observed.returned.contains_key(&node) || observed.has_link(node);
         self.requests.joins.retain(|&node, member| {
             may_run(node) && !observed.may_replace_one_of_two(now, &draft.table, member)
         });
         self.requests.change_members(&observed.stores, &mut draft);
-        if self.fitting.take_review_due(now) {
-            self.goal.invalidate();
-        }
-        if self.goal.update(&draft.table, observed) {
-            self.pauses.correct_goal(&mut self.goal, &draft);
-        }
+        self.goal.update(now, &draft.table, observed);
         self.status.take();
         self.seals.conclude(now, config, &self.goal, &mut draft);
         self.swaps.conclude(&mut draft);
@@ -389,19 +376,11 @@ impl LeaderState {
             primary != config.me && observed.is_suspect(primary) && now.mono_us < since_us + PRUNE_DELAY_US
         };
         prune(config, should_delay, &mut draft);
-        let (goal, pauses) = (&mut self.goal, &mut self.pauses);
-        self.requests.change_partitions(now, LAGGING_PAUSE_US, goal, pauses, &self.stopping, &mut draft);
+        self.requests.change_partitions(now, &mut self.goal, &self.stopping, &mut draft);
+        self.goal.update(now, &draft.table, observed);
         if !observed.holds_back {
             assign(&self.goal, &mut draft);
         }
-        self.fitting.correct(
-            now,
-            &draft.table,
-            &observed.memories,
-            &observed.returned,
-            &self.pauses,
-            &mut self.goal,
-        );
         let known = std::mem::take(&mut self.surplus_us);
         let have_all_answered = |partition: PartitionId, owners: &[NodeId]| {
             let since_us = known.get(&partition).copied().unwrap_or(now.mono_us);
@@ -413,22 +392,19 @@ impl LeaderState {
             owners.iter().all(answers) || now.mono_us >= since_us + DECLARED_DOWN_WITHIN_US
         };
         trim(&self.goal, have_all_answered, &mut draft);
-        let awaits_return =
-            self.awaited_until_us(now, config, observed).is_some_and(|until_us| now.mono_us < until_us);
-        let may_move = |table: &Table, held: &Assignment, to: NodeId| {
+        let awaits_return = self
+            .awaited_until_us(now, config, observed, &draft.table)
+            .is_some_and(|until_us| now.mono_us < until_us);
+        let admitted: Vec<bool> = self.goal.admit_moves(now, &draft.table, observed);
+        let may_move = |table: &Table, id: PartitionId, to: NodeId| {
             // The probation of a member that this entry marks as up has not begun yet.
             let has_returned: bool = self.table.members.contains_key(&to) && !self.table.is_live(to);
-            !has_returned && !self.probations.delays(now, table, held, to) && self.copying.take(now, table)
+            admitted[id.index()]
+                && !has_returned
+                && !self.probations.delays(now, table, &table.partitions[id.index()], to)
         };
-        attach(
-            config,
-            &self.goal,
-            (&self.pauses, &self.fitting),
-            &observed.returned,
-            awaits_return,
-            may_move,
-            &mut draft,
-        );
+        let take_turn = |table: &Table| self.copying.take(now, table);
+        attach(config, &self.goal, &observed.returned, awaits_return, may_move, take_turn, &mut draft);
         self.retire(now, observed, &mut draft);
         self.requests.remove_members(|node| node == config.me || !observed.is_suspect(node), &mut draft);
         // A rolling restart also reduces the cluster to two members for a moment, so wait `FORGET_DOWN_US` before
@@ -497,12 +473,18 @@ impl LeaderState {
         }
     }
 
-    /// Until when members that are down are expected to return with their data.
-    fn awaited_until_us(&self, now: Now, config: &ControllerConfig, observed: &Observed) -> Option<u64> {
-        let is_awaited =
-            |node: NodeId, status| status == MemberStatus::Down && observed.may_return(now, node);
-        let down = self.since_us.iter().filter(|&(&node, &(status, _))| is_awaited(node, status));
-        let since_us = down.map(|(node, &(_, since_us))| {
+    /// Until when the members that are down in `table` are expected to return with their data.
+    fn awaited_until_us(
+        &self,
+        now: Now,
+        config: &ControllerConfig,
+        observed: &Observed,
+        table: &Table,
+    ) -> Option<u64> {
+        let down =
+            table.members.keys().filter(|&&node| !table.is_live(node) && observed.may_return(now, node));
+        let since_us = down.map(|node| {
+            let since_us: u64 = self.since_us(now, *node, MemberStatus::Down);
             observed.down_us.get(node).map_or(since_us, |&us| us.min(since_us))
         });
         since_us.max().map(|since_us| since_us + config.rebuild_after_ms * 1_000)
@@ -549,11 +531,10 @@ impl LeaderState {
             .chain(self.recovery.alarms_us())
             .chain(self.swaps.alarms_us())
             .chain(self.handovers.alarms_us())
-            .chain(self.pauses.alarms_us())
             .chain(self.copying.alarm_us())
             .chain(self.probations.alarms_us())
-            .chain(self.fitting.alarm_us())
-            .chain(self.awaited_until_us(now, config, observed))
+            .chain(self.goal.alarms_us())
+            .chain(self.awaited_until_us(now, config, observed, &self.table))
             .chain(self.shrunk_us.map(|since_us| since_us + FORGET_DOWN_US))
             .chain(self.awaits_answers().then(|| now.mono_us + ANSWERS_EVERY_US))
             .filter(|&at_us| at_us > now.mono_us)

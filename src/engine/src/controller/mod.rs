@@ -31,7 +31,6 @@
 mod capacity;
 mod catalog;
 mod draft;
-mod exchange;
 mod failover;
 mod goal;
 mod handover;
@@ -47,6 +46,7 @@ mod recovery;
 mod removal;
 mod requests;
 mod resender;
+mod setbacks;
 mod swaps;
 #[cfg(test)]
 mod tests;
@@ -260,7 +260,9 @@ impl Controller {
     /// Records the memory of a member, or of a node that asks to join.
     pub fn set_memory(&mut self, now: Now, node: NodeId, memory: NodeMemory) {
         let before: Option<NodeMemory> = self.observed.memories.insert(node, memory);
-        if before.map_or(0, |before| before.bytes_max) != memory.bytes_max {
+        if before.map_or((0, false), |it| (it.bytes_max, it.has_reserve))
+            != (memory.bytes_max, memory.has_reserve)
+        {
             self.leading.iter_mut().for_each(|leading| leading.reconsider(now));
         }
     }
@@ -393,9 +395,8 @@ impl Controller {
 
     /// The partitions that a new leader would place on this node, in ascending order.
     pub fn planned_partitions(&self, table: &Table) -> Vec<PartitionId> {
-        let mut goal = Goal::default();
-        goal.update(table, &self.observed);
-        table.partition_ids().filter(|&id| goal.of(id).contains(&self.config.me)).collect()
+        let owners: Vec<Vec<NodeId>> = Goal::default().forecast(table, &self.observed);
+        table.partition_ids().filter(|&id| owners[id.index()].contains(&self.config.me)).collect()
     }
 
     /// Progress of re-replication and balancing; empty while not leading.

@@ -5,9 +5,9 @@
 use super::ControllerConfig;
 use super::draft::Draft;
 use super::goal::Goal;
-use super::memory::Fitting;
 use super::observed::Observed;
-use super::requests::{Pauses, is_served};
+use super::requests::is_served;
+use super::setbacks::Setback;
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
@@ -65,7 +65,7 @@ pub(super) fn prune(
 }
 
 /// The number of live members among the partition's in-sync replicas and learners.
-pub(super) fn live_replicas(table: &Table, assignment: &Assignment) -> usize {
+fn live_replicas(table: &Table, assignment: &Assignment) -> usize {
     assignment.ack_set().filter(|&node| table.is_live(node)).count()
 }
 
@@ -80,10 +80,10 @@ pub(super) fn complete_replicas(table: &Table, assignment: &Assignment) -> usize
 pub(super) fn attach(
     config: &ControllerConfig,
     goal: &Goal,
-    (pauses, fitting): (&Pauses, &Fitting),
     returned: &SmallMap<NodeId, NodeId>,
     awaits_return: bool,
-    mut may_move: impl FnMut(&Table, &Assignment, NodeId) -> bool,
+    may_move: impl Fn(&Table, PartitionId, NodeId) -> bool,
+    mut take_turn: impl FnMut(&Table) -> bool,
     draft: &mut Draft,
 ) {
     // The replicas that each primary needs and wants. Computing these numbers takes a pass over all members.
@@ -96,7 +96,7 @@ pub(super) fn attach(
             continue;
         }
         // A learner without room receives no snapshot, and is no substitute for another learner.
-        let is_starved = |learner: &&NodeId| fitting.has_refused(partition, **learner);
+        let is_starved = |learner: &&NodeId| goal.setbacks().has(Setback::Refused, partition, **learner);
         let starved: usize = assignment.learners.iter().filter(is_starved).count();
         for &learner in assignment.learners.iter().filter(|learner| !is_starved(learner)) {
             *receiving.entry(learner).or_default() += 1;
@@ -118,7 +118,9 @@ pub(super) fn attach(
             live >= wanted && assignment.past.learners.iter().any(is_holder)
         };
         let absent = goal.of(partition).iter().filter(|&&node| {
-            !assignment.holds(node) && !pauses.is_paused(partition, node) && !keeps_records(node)
+            !assignment.holds(node)
+                && !goal.setbacks().has(Setback::Barred, partition, node)
+                && !keeps_records(node)
         });
         for (index, &node) in absent.enumerate() {
             // A node that has returned with its replica is added back without the rate limit, because the current
@@ -129,17 +131,16 @@ pub(super) fn attach(
         }
     }
     missing.sort_unstable();
-    for (for_balance, _, partition, node) in missing {
+    for (for_balance, complete, partition, node) in missing {
         let Some(assignment) = draft.table.assignment(partition) else { continue };
         let (epoch, primary) = (assignment.epoch, assignment.primary);
         let busy = |counts: &SmallMap<NodeId, usize>, node| {
             counts.get(&node).is_some_and(|&count| count >= config.migrations_per_node_max)
         };
-        if for_balance
-            && (busy(&receiving, node)
-                || busy(&sending, primary)
-                || !may_move(&draft.table, assignment, node))
-        {
+        // A learner that replaces another one at an incomplete partition saves that learner's copy, so it needs no turn.
+        let is_missing: bool = counts.get(&primary).is_some_and(|&(_, wanted)| complete < wanted);
+        let mut has_turn = || !busy(&receiving, node) && !busy(&sending, primary) && take_turn(&draft.table);
+        if for_balance && !(may_move(&draft.table, partition, node) && (is_missing || has_turn())) {
             continue;
         }
         if draft.push(TableChange::AddLearner { partition, epoch, node }) {

@@ -5,8 +5,8 @@
 use super::draft::Draft;
 use super::goal::Goal;
 use super::message::Report;
-use super::reconcile::live_replicas;
 use super::removal::check_removal;
+use super::setbacks::Setback;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion, VoterId};
 use ringdove_core::notifications::Classes;
 use ringdove_core::small_map::SmallMap;
@@ -237,9 +237,7 @@ impl Requests {
     pub(super) fn change_partitions(
         &mut self,
         now: Now,
-        pause_us: u64,
         goal: &mut Goal,
-        pauses: &mut Pauses,
         stopping: &BTreeSet<NodeId>,
         draft: &mut Draft,
     ) {
@@ -256,24 +254,13 @@ impl Requests {
         for (&partition, &epoch) in &self.cancelled {
             draft.push(TableChange::CancelHandover { partition, epoch });
         }
-        // A lagging replica may be unable to reach its primary, so avoid such pairs of nodes when choosing
-        // replacements.
-        let link = |a: NodeId, b: NodeId| (a.min(b), a.max(b));
-        let lagged = self.lagging.keys().chain(pauses.until_us.keys().filter(|_| !self.lagging.is_empty()));
-        let doubtful: BTreeSet<(NodeId, NodeId)> =
-            lagged.filter_map(|&(id, node)| Some(link(draft.table.assignment(id)?.primary, node))).collect();
         for (&(partition, node), &(epoch, sound)) in &self.lagging {
             let removed = draft.push(TableChange::RemoveLagging { partition, epoch, node, sound })
                 || draft.push(TableChange::RemoveLearner { partition, epoch, node });
             if removed {
-                let primary = draft.table.assignment(partition).map_or(node, |held| held.primary);
-                let is_paused = |other| pauses.is_paused(partition, other);
-                let is_doubtful = |other| is_paused(other) || doubtful.contains(&link(primary, other));
-                let replaced = goal.replace(draft, partition, node, is_doubtful)
-                    || goal.replace(draft, partition, node, is_paused);
-                // No other candidate: try the same node again soon.
-                let pause_us = if replaced { pause_us } else { pause_us / 5 };
-                pauses.pause(partition, node, now.mono_us.saturating_add(pause_us));
+                for kind in [Setback::Barred, Setback::Paused, Setback::Lagged] {
+                    goal.note_setback(now, kind, partition, node);
+                }
             }
         }
         for map in &self.maps {
@@ -313,60 +300,6 @@ fn changes_table(definition: &MapDefinition, table: &Table) -> bool {
 /// Whether a node's description of itself differs from the table's in anything but the status.
 fn differs(known: &Member, member: &Member) -> bool {
     *known != Member { status: known.status, ..member.clone() }
-}
-
-/// Replicas that were removed for lagging and are not added back as learners for a while.
-#[derive(Debug, Default)]
-pub(super) struct Pauses {
-    until_us: BTreeMap<(PartitionId, NodeId), u64>,
-    /// The pauses that have ended while their partitions were still being rebuilt.
-    ended: BTreeSet<(PartitionId, NodeId)>,
-}
-
-impl Pauses {
-    fn pause(&mut self, partition: PartitionId, node: NodeId, until_us: u64) {
-        self.until_us.insert((partition, node), until_us);
-    }
-
-    pub(super) fn is_paused(&self, partition: PartitionId, node: NodeId) -> bool {
-        self.until_us.contains_key(&(partition, node))
-    }
-
-    /// Corrects a goal that has just been computed, so that no partition that lacks a replica waits for a paused node.
-    /// Another node takes the paused node's place. If there is no other node, the pause ends.
-    pub(super) fn correct_goal(&mut self, goal: &mut Goal, draft: &Draft) {
-        let table: &Table = &draft.table;
-        let lacks_replica = |held: &Assignment| live_replicas(table, held) < table.replicas_wanted();
-        let paused: Vec<(PartitionId, NodeId)> = self.until_us.keys().copied().collect();
-        for (partition, node) in paused {
-            if goal.of(partition).contains(&node)
-                && table.assignment(partition).is_some_and(lacks_replica)
-                && !goal.replace(draft, partition, node, |other| self.is_paused(partition, other))
-            {
-                self.until_us.remove(&(partition, node));
-            }
-        }
-    }
-
-    /// Ends the pauses that are over, and gives their nodes the places back that their zones need. A rebuild that has begun
-    /// in such a place finishes first.
-    pub(super) fn expire(&mut self, now: Now, table: &Table, goal: &mut Goal) {
-        self.ended.extend(
-            self.until_us.extract_if(.., |_, until_us| now.mono_us >= *until_us).map(|(pause, _)| pause),
-        );
-        self.ended.retain(|&(partition, node)| {
-            let is_rebuilding: bool =
-                table.assignment(partition).is_some_and(|held| !held.learners.is_empty());
-            if !is_rebuilding && !self.until_us.contains_key(&(partition, node)) {
-                goal.restore(partition, node);
-            }
-            is_rebuilding
-        });
-    }
-
-    pub(super) fn alarms_us(&self) -> impl Iterator<Item = u64> {
-        self.until_us.values().copied()
-    }
 }
 
 /// Whether the partition has a live primary, which a new learner needs.

@@ -45,15 +45,7 @@ impl Node {
         else {
             return;
         };
-        let (for_balance, for_needed) =
-            (view.replica_bytes_max(bytes_max, false), view.replica_bytes_max(bytes_max, true));
-        let evicts: bool = view.config.eviction.evicts_any_key();
-        // Such a node would evict keys to restore its reserve, so another node with room is the better choice.
-        let for_needed: u64 = if evicts { for_balance } else { for_needed };
-        self.controller.set_memory(
-            view.now,
-            node,
-            NodeMemory { bytes, bytes_max, for_balance, for_needed, evicts },
-        );
+        let (has_reserve, eviction) = (view.bytes_writable(bytes_max) < bytes_max, view.config.eviction);
+        self.controller.set_memory(view.now, node, NodeMemory { bytes, bytes_max, has_reserve, eviction });
     }
 }

@@ -1,56 +1,51 @@
-//! The consistent hash ring. Each node has many points on it, and a partition prefers the nodes whose points follow the
-//! partition's own hash.
+//! The consistent hash ring. Each member has many points on it, and a partition prefers the members in the order in which their
+//! points follow the partition's own position.
 
 use super::Candidate;
+use super::layout::Node;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The number of points on the ring for a node of weight 100.
-const POINTS: usize = 64;
-/// Maximum points of a node, whatever its weight.
-const POINTS_MAX: usize = 1_024;
-/// The hash seed for the points of nodes. It differs from `PARTITION_SEED` so that the two kinds of hash are unrelated.
-const NODE_SEED: u64 = 0x72d0_7e5e_0000_0001;
+/// The number of points of a member of average weight.
+const POINTS: u64 = 128;
 /// The hash seed for the positions of partitions.
 const PARTITION_SEED: u64 = 0x72d0_7e5e_0000_0002;
 
-/// Points by hash, with the index of their node.
 pub(super) struct Ring {
-    points: Vec<(u64, u32)>,
-    node_count: usize,
+    /// All points in ascending order.
+    points: Vec<(u64, Node)>,
+    /// The points of each member in ascending order.
+    by_node: Vec<Vec<u64>>,
+}
+
+fn hash(number: u64, seed: u64) -> u64 {
+    xxh3_64_with_seed(&number.to_le_bytes(), seed)
 }
 
 impl Ring {
-    pub(super) fn new(nodes: &[&Candidate]) -> Ring {
-        let mut points = Vec::new();
-        for (index, member) in nodes.iter().enumerate() {
-            let count = (POINTS * usize::from(member.weight) / 100).clamp(1, POINTS_MAX);
-            for point in 0..count as u64 {
-                let mut bytes = [0; 16];
-                bytes[..8].copy_from_slice(&member.node.0.to_le_bytes());
-                bytes[8..].copy_from_slice(&point.to_le_bytes());
-                points.push((xxh3_64_with_seed(&bytes, NODE_SEED), index as u32));
-            }
+    pub(super) fn new(members: &[&Candidate]) -> Ring {
+        let weight: u64 = members.iter().map(|member| u64::from(member.weight)).sum();
+        let mut points: Vec<(u64, Node)> = Vec::new();
+        for (node, member) in members.iter().enumerate() {
+            let count: u64 = (POINTS * members.len() as u64 * u64::from(member.weight)).div_ceil(weight);
+            let seed: u64 = hash(member.node.0, 0);
+            points.extend((0..count).map(|point| (hash(point, seed), node)));
         }
         points.sort_unstable();
-        Ring { points, node_count: nodes.len() }
+        let mut by_node: Vec<Vec<u64>> = vec![Vec::new(); members.len()];
+        points.iter().for_each(|&(point, node)| by_node[node].push(point));
+        Ring { points, by_node }
     }
 
-    /// The first `count_max` distinct nodes, at most, whose points follow the partition's position on the ring.
-    pub(super) fn walk(&self, partition: usize, count_max: usize) -> Vec<usize> {
-        let place = xxh3_64_with_seed(&(partition as u64).to_le_bytes(), PARTITION_SEED);
-        let start = self.points.partition_point(|&(hash, _)| hash < place);
-        let wanted = count_max.min(self.node_count);
-        let mut met = Vec::with_capacity(wanted);
-        let around = self.points[start..].iter().chain(&self.points[..start]);
-        for &(_, node) in around {
-            let node = node as usize;
-            if !met.contains(&node) {
-                met.push(node);
-                if met.len() == wanted {
-                    break;
-                }
-            }
-        }
-        met
+    /// The members of the points that follow the partition's position.
+    pub(super) fn walk(&self, partition: usize) -> impl Iterator<Item = Node> {
+        let position: u64 = hash(partition as u64, PARTITION_SEED);
+        let (before, after) = self.points.split_at(self.points.partition_point(|it| it.0 < position));
+        after.iter().chain(before).map(|&(_, node)| node)
+    }
+
+    /// The distance from the partition's position to the next point of `node`.
+    pub(super) fn distance(&self, partition: usize, node: Node) -> u64 {
+        let (position, points) = (hash(partition as u64, PARTITION_SEED), &self.by_node[node]);
+        points[points.partition_point(|&point| point < position) % points.len()].wrapping_sub(position)
     }
 }

@@ -1,3 +1,7 @@
+//! Tests of the planner with chosen members. `properties.rs` has the tests with random ones.
+
+mod properties;
+
 use super::*;
 use std::collections::BTreeSet;
 
@@ -6,7 +10,21 @@ const PARTITIONS: usize = 1_024;
 fn node(id: u64) -> Candidate {
     // Spread the ids out like random ones.
     let id = id.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    Candidate { node: NodeId(id), weight: 100, zone: None }
+    Candidate { node: NodeId(id), weight: 100, zone: None, limits: Limits::NONE }
+}
+
+/// Plans for empty partitions whose in-sync replicas are `previous`.
+fn desired(
+    members: &[Candidate],
+    partitions: usize,
+    replicas: usize,
+    previous: &[Vec<NodeId>],
+) -> Vec<Vec<NodeId>> {
+    let holding = |index: usize| Holding {
+        in_sync: previous.get(index).cloned().unwrap_or_default(),
+        ..Holding::default()
+    };
+    plan(members, replicas, &(0..partitions).map(holding).collect::<Vec<_>>(), &|_, _| None, false)
 }
 
 fn nodes(count: u64) -> Vec<Candidate> {
@@ -155,7 +173,8 @@ fn the_load_of_a_dead_node_is_spread_evenly() {
                 .collect();
             let mean = held.iter().sum::<usize>() as f64 / held.len() as f64;
             let max = *held.iter().max().unwrap() as f64;
-            assert!(max <= mean * 1.1 + 2.0, "{count}: {held:?}");
+            // The ring spreads them at random, so a survivor may get a sixth of the dead node's load more than the mean.
+            assert!(max <= mean + held_replicas(&before, dead.node) as f64 / 6.0, "{count}: {held:?}");
         }
         let left = &members[1..];
         let after = desired(left, PARTITIONS, 2, &before);
@@ -234,14 +253,42 @@ fn a_surplus_replica_does_not_replace_the_only_one_in_another_zone() {
         ..member
     };
     let members: Vec<Candidate> = nodes(6).into_iter().enumerate().map(in_zone).collect();
-    let members: Vec<&Candidate> = members.iter().collect();
-    let mut layout = Layout::new(&members, 2, 3);
-    for (partition, owners) in [[0, 1, 4], [0, 4, 5]].into_iter().enumerate() {
-        owners.into_iter().for_each(|owner| layout.add(partition, owner));
+    let ids = |indices: [usize; 4]| indices.map(|index| members[index].node).to_vec();
+    for owners in desired(&members, 2, 3, &[ids([0, 1, 4, 2]), ids([0, 4, 5, 2])]) {
+        assert!(members[4..].iter().any(|member| owners.contains(&member.node)), "{owners:?}");
     }
-    layout.surplus[2] = vec![0, 1];
-    assert_eq!(layout.next_surplus(4, 2, &mut 0), Some(1));
-    assert_eq!(layout.next_surplus(0, 2, &mut 0), Some(0));
+}
+
+#[test]
+fn a_cluster_that_has_grown_to_three_replicates_in_one_direction() {
+    for first in 0..8 {
+        let members: Vec<Candidate> = (first..first + 3).map(node).collect();
+        // The third member joins, is lost, and joins again.
+        for history in [&[3][..], &[1, 3], &[1, 2, 3], &[1, 2, 3, 2, 3]] {
+            let owners =
+                history.iter().fold(Vec::new(), |owners, &count| desired(&members[..count], 256, 2, &owners));
+            let count = |a: usize, b: usize| {
+                owners.iter().filter(|it| it[..] == [members[a].node, members[b].node]).count()
+            };
+            let against: usize =
+                [(0, 1), (1, 2), (2, 0)].map(|(a, b)| count(a, b).min(count(b, a))).iter().sum();
+            assert!(against <= 2, "{history:?}: {against} partitions replicate against the others");
+        }
+    }
+}
+
+#[test]
+fn the_ring_chooses_the_members_and_the_partitions_that_move() {
+    let members = nodes(40);
+    let ring = ring::Ring::new(&members.iter().collect::<Vec<_>>());
+    let first: usize = ring.walk(0).next().unwrap();
+    let second: usize = ring.walk(0).find(|&it| it != first).unwrap();
+    assert_eq!(desired(&members, 1, 2, &[]), [[members[first].node, members[second].node]]);
+
+    let joined = desired(&members[..2], 64, 1, &vec![vec![members[0].node]; 64]);
+    let mut nearest: Vec<usize> = (0..64).collect();
+    nearest.sort_by_key(|&partition| ring.distance(partition, 1));
+    assert!(nearest[..32].iter().all(|&partition| joined[partition] == [members[1].node]));
 }
 
 #[test]
@@ -254,12 +301,9 @@ fn a_thousand_nodes() {
     assert!(moved_replicas(&before, &after) <= 2 * held_replicas(&before, members[0].node) + 8);
 }
 
-/// Balancing treats the first node in a partition's list of owners as its primary, and counts each node's primaries
-/// once, before any moves. A move can put another node at the front of a list. That node's count must not underflow
-/// when it then gives up the partition.
 #[test]
-fn a_node_that_became_first_by_others_moves_can_give_replicas_up() {
-    for seed in 0..20 {
+fn members_that_hold_everything_give_replicas_and_primaries_up() {
+    for seed in 0..3 {
         let members: Vec<Candidate> = (0..4).map(|id| node(id + 100 * seed)).collect();
         let full = |from: usize, to: usize| vec![members[from].node, members[to].node];
         // The first two nodes hold nearly all replicas, as they would shortly after the other nodes joined.

@@ -1,0 +1,239 @@
+//! Moves replicas until no move improves the draft.
+//!
+//! **Invariant:** each move or exchange improves one of these measures, and worsens no earlier one. Planning therefore ends,
+//! and the next plan finds nothing to move.
+//!
+//! 1. The number of replicas that share a zone. With fewer zones than replicas, this measure follows the third.
+//! 2. The fill of the members that are above [`Bounds::full`], from the fullest down.
+//! 3. The number of replicas by which members miss their shares.
+//! 4. The members' bytes relative to [`Bounds::fair`], from the fullest down.
+
+use super::bounds::{Bounds, ROUNDS};
+use super::chain::shortest;
+use super::layout::{Layout, Move, Node, ratio};
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+/// A member looks for a trade with this many of the emptiest members whose zones allow one.
+const PARTNERS_MAX: usize = 16;
+
+/// A condition on a member of the draft.
+type Condition<'a> = &'a dyn Fn(&Layout<'_>, Node) -> bool;
+
+/// Takes the first step that changes the draft, and returns whether there was one.
+pub(super) fn improve(layout: &mut Layout<'_>) -> bool {
+    separate_zones(layout) || even_counts(layout) || spread_large(layout) || relieve_full(layout)
+}
+
+/// Moves replicas out of the zones that they share.
+fn separate_zones(layout: &mut Layout<'_>) -> bool {
+    let (all, has_enough): (Vec<Node>, bool) = (layout.nodes().collect(), layout.has_enough_zones());
+    let mut has_moved: bool = false;
+    // A failed search for an exchange is not repeated if the other member had no partition to return.
+    let mut is_futile: Vec<Vec<bool>> = vec![Vec::new(); all.len()];
+    for partition in 0..layout.owners.len() {
+        if layout.zones_of(partition) >= layout.zone_count.min(layout.replicas) {
+            continue;
+        }
+        let mut crowded: Vec<Node> = layout.owners[partition].clone();
+        crowded.retain(|&node| layout.shares_zone(partition, node, node));
+        crowded.sort_by_key(|&it| {
+            Reverse((layout.presence(partition, it), layout.load(it, 0), !layout.leads(partition, it)))
+        });
+        let is_apart = |to: Node| !layout.shares_zone(partition, to, to);
+        let bytes_max =
+            |it: Node| if has_enough { layout.bounds[it].for_zone } else { layout.bounds[it].room };
+        let fits = |to: Node| layout.fits(partition, to, bytes_max(to));
+        let choices: [&dyn Fn(Node) -> bool; 3] = [
+            &|to| fits(to) && layout.is_below(to, layout.bounds[to].count.max),
+            &|to| has_enough && fits(to),
+            &|to| has_enough && layout.members[to].limits.evicts,
+        ];
+        let single = crowded
+            .iter()
+            .find(|&&it| has_enough || layout.held[it].len() > layout.bounds[it].count.min)
+            .and_then(|&from| {
+                let to = choices
+                    .iter()
+                    .find_map(|it| layout.first(partition, &all, &|to| is_apart(to) && it(to)))?;
+                Some(vec![Move { partition, from, to }])
+            });
+        let mut exchange = |from: Node, to: Node| {
+            is_futile[from].resize(all.len(), false);
+            let backs: Vec<Move> = (!is_futile[from][to]).then(|| moves(layout, to, from).collect())?;
+            is_futile[from][to] = backs.is_empty();
+            let out = Move { partition, from, to };
+            let can_begin =
+                |it: Move| layout.fits(it.partition, it.to, layout.members[it.to].limits.for_balance);
+            let ends_within = |it: Move, other: Move| {
+                layout.fits(
+                    it.partition,
+                    it.to,
+                    bytes_max(it.to).max(layout.bytes[it.to]) + layout.size(other.partition),
+                )
+            };
+            let suits = |&back: &Move| {
+                (can_begin(out) || can_begin(back)) && ends_within(out, back) && ends_within(back, out)
+            };
+            backs.into_iter().find(suits).map(|back| vec![out, back])
+        };
+        let mut partners = layout.nodes().filter(|&to| is_apart(to) && layout.is_open(partition, to));
+        let steps =
+            single.or_else(|| partners.find_map(|to| crowded.iter().find_map(|&from| exchange(from, to))));
+        has_moved |= apply(layout, steps);
+    }
+    has_moved
+}
+
+/// Brings the members' numbers of replicas within their shares.
+fn even_counts(layout: &mut Layout<'_>) -> bool {
+    let mut has_moved: bool = false;
+    for (upper, lower) in ROUNDS {
+        let gives: Condition<'_> = &|layout, node| layout.held[node].len() > upper(layout.bounds[node].count);
+        let takes: Condition<'_> = &|layout, node| layout.is_below(node, lower(layout.bounds[node].count));
+        let chain = |layout: &Layout<'_>| {
+            let mut by_room: Vec<Node> = layout.nodes().collect();
+            by_room.sort_by_key(|&node| layout.room(node));
+            let targets =
+                |it: usize| &by_room[by_room.partition_point(|&to| layout.room(to) < layout.size(it))..];
+            let allows = |step: Move| has_room(layout, step) && layout.is_open(step.partition, step.to);
+            shortest(&layout.held, &|it| gives(layout, it), &|it| takes(layout, it), &targets, &allows)
+        };
+        while shed(layout, &|layout, node, _| gives(layout, node), takes) || apply(layout, chain(layout)) {
+            has_moved = true;
+        }
+    }
+    has_moved
+}
+
+/// Lets members that are a fifth above their share of the bytes exchange a large partition for a small one.
+fn spread_large(layout: &mut Layout<'_>) -> bool {
+    layout.nodes().fold(false, |has_moved, from| {
+        let (bytes, fair) = (layout.bytes[from], layout.bounds[from].fair);
+        let is_uneven: bool = bytes > (fair + fair / 5).max(layout.members[from].limits.negligible());
+        let gain_min = |out: Move, is_exchange: bool| {
+            (is_exchange && has_room(layout, out)).then(|| (bytes / 16).max(layout.size(out.partition) / 2))
+        };
+        let steps = is_uneven.then(|| trade(layout, from, |it| it.fair, &gain_min)).flatten();
+        apply(layout, steps) || has_moved
+    })
+}
+
+/// Moves partitions from full members to members with room, or else to members that are less full.
+fn relieve_full(layout: &mut Layout<'_>) -> bool {
+    let is_writable: Condition<'_> =
+        &|layout, node| layout.bytes[node] <= layout.members[node].limits.writable;
+    // A member that still accepts writes keeps the partitions that together make up less than a 64th of its bytes.
+    let gives = |layout: &Layout<'_>, node: Node, partition: usize| {
+        let tiny: u64 = layout.bytes[node] / 64 / layout.bounds[node].count.max.max(1) as u64;
+        layout.bytes[node] > layout.bounds[node].full
+            && layout.size(partition) > if is_writable(layout, node) { tiny } else { 0 }
+    };
+    let mut has_moved: bool = false;
+    while shed(layout, &gives, &|layout, node| layout.room(node) > 0) {
+        has_moved = true;
+    }
+    layout.nodes().fold(has_moved, |has_moved, from| {
+        let gain_min = |Move { partition, to, .. }: Move, _| {
+            let limits = layout.members[to].limits;
+            let bytes_max: u64 = if is_writable(layout, from) { limits.writable } else { limits.for_balance };
+            (gives(layout, from, partition) && layout.fits(partition, to, bytes_max))
+                .then(|| layout.size(partition) / 8)
+        };
+        let is_full: bool = layout.bytes[from] > layout.bounds[from].full;
+        let steps = is_full.then(|| trade(layout, from, |it| it.full, &gain_min)).flatten();
+        apply(layout, steps) || has_moved
+    })
+}
+
+/// Moves the replicas that a member `gives` to members that have room and take them. The moves that waste the least copying come
+/// first, and among them those whose target is nearest on the ring.
+fn shed(
+    layout: &mut Layout<'_>,
+    gives: &dyn Fn(&Layout<'_>, Node, usize) -> bool,
+    takes: Condition<'_>,
+) -> bool {
+    let takers: Vec<Node> = layout.nodes().filter(|&node| takes(layout, node)).collect();
+    let room_max: Option<u64> = takers.iter().map(|&node| layout.room(node)).max();
+    let offer = |layout: &Layout<'_>, partition: usize, from: Node| {
+        let accepts = |to: Node| takes(layout, to) && has_room(layout, Move { partition, from, to });
+        let is_offered: bool = Some(layout.size(partition)) <= room_max && gives(layout, from, partition);
+        let to: Node = is_offered.then(|| layout.first(partition, &takers, &accepts))??;
+        let step = Move { partition, from, to };
+        let copying = (layout.presence(partition, to), Reverse(layout.presence(partition, from)));
+        let handovers = layout.direction.map(|direction| direction.cost(layout, step));
+        let distance: u64 = layout.ring().distance(partition, to);
+        Some(Reverse((
+            layout.zones_lost(step),
+            copying,
+            handovers,
+            distance,
+            layout.leads(partition, from),
+            step,
+        )))
+    };
+    let replicas = layout.nodes().flat_map(|from| layout.held[from].iter().map(move |&it| (it, from)));
+    let mut offers: BinaryHeap<_> = replicas.filter_map(|(it, from)| offer(layout, it, from)).collect();
+    let has_offers: bool = !offers.is_empty();
+    while let Some(best @ Reverse((.., step))) = offers.pop() {
+        match offer(layout, step.partition, step.from) {
+            Some(current) if current == best => layout.apply(step),
+            changed => offers.extend(changed),
+        }
+    }
+    has_offers
+}
+
+/// Finds the move or the exchange that best evens out `from` and an emptier member, relative to `scale`. Both must end emptier
+/// than `from` is now, by more than `gain_min` bytes. That function is told whether a partition returns, and may forbid the move.
+fn trade(
+    layout: &Layout<'_>,
+    from: Node,
+    scale: fn(&Bounds) -> u64,
+    gain_min: &dyn Fn(Move, bool) -> Option<u64>,
+) -> Option<Vec<Move>> {
+    let (level, bytes) =
+        (|node: Node, bytes: u64| ratio(bytes, scale(&layout.bounds[node])), layout.bytes[from]);
+    let level_max: u128 = level(from, bytes - layout.members[from].limits.tolerance(bytes));
+    let levels = layout.nodes().map(|to| (level(to, layout.bytes[to]), to));
+    let mut emptier: Vec<(u128, Node)> = levels.filter(|it| it.0 < level_max).collect();
+    emptier.sort_unstable();
+    let outs = |to: Node| moves(layout, from, to);
+    emptier.into_iter().filter(|it| outs(it.1).next().is_some()).take(PARTNERS_MAX).find_map(|(_, to)| {
+        let mut backs: Vec<Move> = moves(layout, to, from).collect();
+        backs.sort_by_key(|back| layout.size(back.partition));
+        let after = |out: Move, back: Option<&Move>| {
+            let moved: u64 =
+                layout.size(out.partition).saturating_sub(back.map_or(0, |it| layout.size(it.partition)));
+            (level(from, bytes - moved), level(to, layout.bytes[to] + moved))
+        };
+        let trades = outs(to).filter(|&out| gain_min(out, true).is_some()).flat_map(|out| {
+            // The best partition to return is one of the two between which the fuller member changes.
+            let at: usize =
+                backs.partition_point(|it| matches!(after(out, Some(it)), (own, other) if own < other));
+            [None, backs[..at].last(), backs.get(at)].map(|back| (out, back))
+        });
+        let rated = trades.filter_map(|(out, back)| {
+            let ((own, other), gain) = (after(out, back), gain_min(out, back.is_some())?);
+            (own.max(other) < level(from, bytes - gain)).then_some((own.max(other), back.copied(), out))
+        });
+        rated.min().map(|(_, back, out)| [out].into_iter().chain(back).collect())
+    })
+}
+
+/// The moves between two members that cost no partition a zone.
+fn moves(layout: &Layout<'_>, from: Node, to: Node) -> impl Iterator<Item = Move> {
+    let all = layout.held[from].iter().map(move |&partition| Move { partition, from, to });
+    all.filter(|&step| layout.zones_lost(step) <= 0 && layout.is_open(step.partition, step.to))
+}
+
+/// Whether the target's memory and zone allow a move.
+fn has_room(layout: &Layout<'_>, step: Move) -> bool {
+    layout.size(step.partition) <= layout.room(step.to)
+        && (!layout.has_enough_zones() || layout.zones_lost(step) <= 0)
+}
+
+fn apply(layout: &mut Layout<'_>, steps: Option<Vec<Move>>) -> bool {
+    steps.iter().flatten().for_each(|&step| layout.apply(step));
+    steps.is_some()
+}

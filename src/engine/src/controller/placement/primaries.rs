@@ -1,0 +1,81 @@
+//! Appoints each partition's primary among its owners. A handover needs no memory, so sizes play no part.
+
+use super::bounds::{ROUNDS, Share, shares};
+use super::chain;
+use super::layout::{Layout, Move, Node, Presence};
+use ringdove_core::ids::NodeId;
+use std::collections::BTreeSet;
+
+/// A direction around three members with two replicas. If all partitions replicate in one direction, each primary has a single
+/// follower, and its records share datagrams. The direction only decides between changes that are due anyway.
+#[derive(Clone, Copy)]
+pub(super) struct Direction(usize);
+
+impl Direction {
+    /// The direction in which most partitions replicate now.
+    pub(super) fn prevailing(present: &[Vec<(Node, Presence)>]) -> Direction {
+        let count = |step: usize| {
+            present
+                .iter()
+                .filter(|it| matches!(it[..], [(a, _), (b, Presence::InSync), ..] if (a + step) % 3 == b))
+                .count()
+        };
+        Direction(if count(1) >= count(2) { 1 } else { 2 })
+    }
+
+    fn suits(self, owners: &[Node], primary: Node) -> bool {
+        owners.contains(&((primary + self.0) % 3))
+    }
+
+    /// Orders moves so that the partitions that replicate against the direction move first, and keep their primaries.
+    pub(super) fn cost(self, layout: &Layout<'_>, Move { partition, from, .. }: Move) -> (bool, bool) {
+        let leads: bool = layout.leads(partition, from);
+        (leads == self.suits(&layout.owners[partition], from), leads)
+    }
+}
+
+/// Returns the owners of each partition with the primary first. Primaries stay unless a member misses its share.
+pub(super) fn appoint(layout: &Layout<'_>) -> Vec<Vec<NodeId>> {
+    let weights: Vec<u64> = layout.members.iter().map(|member| member.weight.into()).collect();
+    let due: Vec<Share> = shares(layout.owners.len(), &weights, &|node| layout.held[node].len());
+    let kept = |node: Node| layout.held[node].iter().copied().filter(|&it| layout.leads(it, node)).collect();
+    let mut led: Vec<BTreeSet<usize>> = layout.nodes().map(kept).collect();
+    let suits =
+        |partition: usize, node: Node| layout.direction.map(|it| it.suits(&layout.owners[partition], node));
+    let is_able = |partition: usize, node: Node| layout.obstacle(partition, node).is_none();
+    for (partition, owners) in layout.owners.iter().enumerate() {
+        let rank = |&&node: &&Node| {
+            let drawbacks = [
+                !is_able(partition, node),
+                suits(partition, node) == Some(false),
+                led[node].len() >= due[node].max,
+            ];
+            (!layout.leads(partition, node), drawbacks, layout.presence(partition, node))
+        };
+        if let Some(&node) = owners.iter().min_by_key(rank) {
+            led[node].insert(partition);
+        }
+    }
+    // A partition whose primary changes anyway needs no further handover.
+    let is_preferred = |it: Move| suits(it.partition, it.to).unwrap_or(!layout.leads(it.partition, it.from));
+    for ((upper, lower), takes_any) in ROUNDS.into_iter().flat_map(|round| [(round, false), (round, true)]) {
+        while let Some(steps) = chain::shortest(
+            &led,
+            &|node| led[node].len() > upper(due[node]),
+            &|node| led[node].len() < lower(due[node]),
+            &|partition| &layout.owners[partition],
+            &|step| (takes_any || is_preferred(step)) && is_able(step.partition, step.to),
+        ) {
+            for Move { partition, from, to } in steps {
+                led[from].remove(&partition);
+                led[to].insert(partition);
+            }
+        }
+    }
+    let ordered = |(partition, owners): (usize, &Vec<Node>)| {
+        let (primary, followers): (Vec<Node>, Vec<Node>) =
+            owners.iter().partition(|&&it| led[it].contains(&partition));
+        primary.into_iter().chain(followers).map(|node| layout.members[node].node).collect()
+    };
+    layout.owners.iter().enumerate().map(ordered).collect()
+}

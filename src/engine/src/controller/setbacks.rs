@@ -1,0 +1,79 @@
+//! Remembers the replicas that lagged and the learners that had no room, so that the planner avoids their nodes for a while.
+
+use super::placement::Obstacle;
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::small_map::SmallMap;
+use ringdove_core::table::Table;
+use ringdove_core::time::Now;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A setback of one replica. It counts for the number of microseconds that is its value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Setback {
+    /// The replica lagged, and the node does not become its learner even if no other node can.
+    Barred = 2_000_000,
+    /// The learner had no room. It repeats that report while it waits.
+    Refused = 5_000_000,
+    /// The replica lagged, and goes to another node if possible.
+    Paused = 10_000_000,
+    /// The replica lagged, and the node gets no other in its place, because a slow node would delay writes again.
+    Lagged = 300_000_000,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Setbacks {
+    until_us: BTreeMap<(Setback, PartitionId, NodeId), u64>,
+}
+
+impl Setbacks {
+    /// Records a setback, and returns whether it is new.
+    pub(super) fn note(&mut self, now: Now, kind: Setback, partition: PartitionId, node: NodeId) -> bool {
+        self.until_us.insert((kind, partition, node), now.mono_us + kind as u64).is_none()
+    }
+
+    pub(super) fn has(&self, kind: Setback, partition: PartitionId, node: NodeId) -> bool {
+        self.until_us.contains_key(&(kind, partition, node))
+    }
+
+    pub(super) fn all(&self, kind: Setback) -> impl Iterator<Item = (PartitionId, NodeId)> {
+        self.until_us.keys().filter(move |it| it.0 == kind).map(|it| (it.1, it.2))
+    }
+
+    /// Forgets the setbacks that are over, and returns whether there were any. A change of the members makes all shares due again.
+    pub(super) fn expire(&mut self, now: Now, have_members_changed: bool) -> bool {
+        let is_void =
+            |kind: Setback| have_members_changed && matches!(kind, Setback::Barred | Setback::Lagged);
+        self.until_us.extract_if(.., |it, until_us| now.mono_us >= *until_us || is_void(it.0)).count() > 0
+    }
+
+    pub(super) fn alarm_us(&self) -> Option<u64> {
+        self.until_us.values().copied().min()
+    }
+
+    /// The obstacles for the planner. A node that has refused a partition is assumed to refuse all of half that size or more, and
+    /// a node that has lagged may be unable to reach that partition's primary.
+    pub(super) fn obstacles(
+        &self,
+        table: &Table,
+        size: impl Fn(PartitionId) -> u64,
+    ) -> impl Fn(usize, NodeId) -> Option<Obstacle> {
+        let link = move |id: PartitionId, node: NodeId| {
+            let primary: NodeId = table.partitions[id.index()].primary;
+            (primary.min(node), primary.max(node))
+        };
+        let doubtful: BTreeSet<(NodeId, NodeId)> =
+            self.all(Setback::Paused).map(|(id, node)| link(id, node)).collect();
+        let mut refused: SmallMap<NodeId, u64> = SmallMap::new();
+        for (id, node) in self.all(Setback::Refused) {
+            let bytes: &mut u64 = refused.entry(node).or_insert(u64::MAX);
+            *bytes = size(id).min(*bytes);
+        }
+        move |index: usize, node: NodeId| match (PartitionId(index as u16), &table.partitions[index]) {
+            (_, held) if self.until_us.is_empty() || held.isr.contains(&node) => None,
+            (id, held) if held.holds(node) => self.has(Setback::Refused, id, node).then_some(Obstacle::Full),
+            (id, _) if self.has(Setback::Paused, id, node) => Some(Obstacle::Paused),
+            (id, _) if refused.get(&node).is_some_and(|&bytes| size(id) >= bytes / 2) => Some(Obstacle::Full),
+            (id, _) => doubtful.contains(&link(id, node)).then_some(Obstacle::Doubtful),
+        }
+    }
+}
