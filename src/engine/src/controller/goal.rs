@@ -97,7 +97,6 @@ impl Goal {
         self.is_outdated |= members != self.candidates || self.replicas != table.settings.replicas;
         if self.is_outdated || (self.needs_review && now.mono_us >= self.review_us) {
             let is_partial: bool = self.is_stalled && !self.is_outdated;
-
             let owners: Vec<Vec<NodeId>> = plan(
                 &members,
                 table.settings.replicas.into(),

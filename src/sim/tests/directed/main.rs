@@ -48,6 +48,7 @@ mod pair;
 mod partial;
 mod pause;
 mod pipelines;
+mod placement;
 mod pop;
 mod pubsub;
 mod recovery;

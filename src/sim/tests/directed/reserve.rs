@@ -15,20 +15,20 @@ const REBUILD_AFTER_S: u64 = 20;
 
 /// The shape of a cluster.
 #[derive(Clone, Copy, Debug)]
-struct Case {
-    eviction: EvictionPolicy,
-    nodes: u16,
-    replicas: u8,
-    partitions: u16,
+pub(super) struct Case {
+    pub eviction: EvictionPolicy,
+    pub nodes: u16,
+    pub replicas: u8,
+    pub partitions: u16,
     /// The usage of the fullest node, in percent of its limit.
-    percent: u64,
-    zones: &'static str,
-    lanes: usize,
-    has_disks: bool,
-    level: Level,
+    pub percent: u64,
+    pub zones: &'static str,
+    pub lanes: usize,
+    pub has_disks: bool,
+    pub level: Level,
 }
 
-const STORE: Case = Case {
+pub(super) const STORE: Case = Case {
     eviction: NoEviction,
     nodes: 4,
     replicas: 2,
@@ -40,10 +40,10 @@ const STORE: Case = Case {
     level: Level::NEWEST,
 };
 const VOLATILE: Case = Case { eviction: VolatileLru, percent: 69, ..STORE };
-const CACHE: Case = Case { eviction: AllKeysLru, nodes: 3, percent: 94, ..STORE };
+pub(super) const CACHE: Case = Case { eviction: AllKeysLru, nodes: 3, percent: 94, ..STORE };
 
 /// Runs `test` on a filled cluster of each shape.
-fn for_each(cases: &[Case], test: impl Fn(&mut Cluster, &[NodeId], Case)) {
+pub(super) fn for_each(cases: &[Case], test: impl Fn(&mut Cluster, &[NodeId], Case)) {
     for (seed, &case) in seeds(0..5).flat_map(|seed| cases.iter().map(move |case| (seed, case))) {
         println!("seed {seed}, {case:?}");
         let Case { eviction, lanes, partitions, replicas, .. } = case;
@@ -72,7 +72,7 @@ fn fullest(cluster: &Cluster) -> u64 {
 }
 
 /// Writes a key with an expiry, and returns false if memory is full.
-fn set(cluster: &mut Cluster, key: &str, bytes: usize) -> bool {
+pub(super) fn set(cluster: &mut Cluster, key: &str, bytes: usize) -> bool {
     let node: NodeId = cluster.live()[0];
     let reply = call(cluster, node, 1, &[b"SET", key.as_bytes(), &vec![0; bytes], b"EX", b"9999"]);
     assert!(reply == b"+OK\r\n" || reply.starts_with(b"-OOM"), "{}", reply.escape_ascii());
@@ -85,7 +85,7 @@ fn evicted(cluster: &Cluster) -> u64 {
 
 /// Writes small keys for some time, and checks that memory causes neither refusals nor evictions.
 #[track_caller]
-fn serves(cluster: &mut Cluster, seconds: u64) {
+pub(super) fn serves(cluster: &mut Cluster, seconds: u64) {
     for step in 0..4 * seconds {
         cluster.run(SECOND_US / 4);
         assert!(set(cluster, &format!("w{}", step % 20), 1), "step {step}: {:?}", fills(cluster));

@@ -1,0 +1,74 @@
+//! Tests that nearly full clusters become even again, and make no needless copies.
+
+use crate::disks::node_spec;
+use crate::memory::{fills, settle};
+use crate::reserve::{CACHE, Case, STORE, for_each, serves, set};
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::SECOND_US;
+
+/// Asserts that the nodes differ by at most one primary, and by at most `percent` of their memory.
+#[track_caller]
+fn assert_even(cluster: &Cluster, percent: u64) {
+    let partitions = &cluster.agreed().unwrap().partitions;
+    let count = |node| partitions.iter().filter(|held| held.primary == node).count() as u64;
+    let (led, fills): (Vec<u64>, Vec<u64>) =
+        (cluster.live().into_iter().map(count).collect(), fills(cluster));
+    let range = |values: &[u64]| values.iter().max().unwrap() - values.iter().min().unwrap();
+    assert!(range(&led) <= 1 && range(&fills) <= percent, "{led:?} {fills:?}");
+}
+
+#[test]
+fn a_full_store_is_even_again_after_a_restart_without_a_directory() {
+    let store = Case { nodes: 3, partitions: 128, percent: 65, has_disks: false, ..STORE };
+    for_each(&[store, Case { nodes: 4, replicas: 3, percent: 73, ..store }], |cluster, nodes, _| {
+        cluster.crash(nodes[1]);
+        settle(cluster);
+        cluster.start_on(node_spec(1));
+        settle(cluster);
+        assert_even(cluster, 5);
+        serves(cluster, 12);
+    });
+}
+
+#[test]
+fn a_full_cache_returns_its_primaries_after_a_join_and_a_restart() {
+    for_each(&[CACHE], |cluster, _, _| {
+        cluster.start_on(node_spec(3));
+        (0..800).for_each(|number| assert!(set(cluster, &format!("new{number}"), 8_000)));
+        settle(cluster);
+        assert_even(cluster, 12);
+        cluster.live().into_iter().for_each(|node| cluster.stop(node));
+        (0..4).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
+        settle(cluster);
+        assert_even(cluster, 12);
+    });
+}
+
+#[test]
+fn three_replicas_wait_for_a_stopped_member_from_the_first_entry_on() {
+    for_each(&[Case { nodes: 4, replicas: 3, percent: 10, ..CACHE }], |cluster, nodes, _| {
+        let completed: u64 = cluster.committed.completed;
+        cluster.stop(nodes[3]);
+        serves(cluster, 12);
+        assert!(cluster.agreed().unwrap().partitions.iter().all(|held| held.learners.is_empty()));
+        assert_eq!(cluster.committed.completed, completed);
+        settle(cluster);
+    });
+}
+
+/// No exchange helps here, so the members must end with different numbers of replicas.
+#[test]
+fn a_growing_partition_pushes_the_others_away_and_a_new_leader_keeps_that() {
+    for_each(&[Case { percent: 40, has_disks: false, ..STORE }], |cluster, _, _| {
+        for number in 0..250 {
+            assert!(set(cluster, &format!("{{large}}{number}"), 8_000), "{number}: {:?}", fills(cluster));
+            cluster.run(if number < 130 { 0 } else { SECOND_US / 5 });
+        }
+        settle(cluster);
+        settle(cluster);
+        let completed: u64 = cluster.committed.completed;
+        cluster.depose_leader();
+        settle(cluster);
+        assert_eq!(cluster.committed.completed, completed);
+    });
+}
