@@ -336,16 +336,17 @@ impl NodeView {
         (self.bytes_writable(self.config.bytes_max) + self.allowance_bytes).saturating_sub(self.rebuild_bytes)
     }
 
-    /// How many bytes a node with the limit `bytes_max` may hold once it has received a replica, without evicting.
+    /// How many bytes this node may hold once it has received a replica, without evicting.
     ///
-    /// A move for balance leaves room for writes, and stays below the level at which eviction begins. A replica that
+    /// A move for balance stays within the limit, and below the level at which eviction begins. A replica that
     /// `is_needed` may use the reserve for a lost node. A margin allows for the partitions that do not fit exactly.
-    pub fn replica_bytes_max(&self, bytes_max: u64, is_needed: bool) -> u64 {
+    pub fn replica_bytes_max(&self, is_needed: bool) -> u64 {
+        let bytes_max: u64 = self.config.bytes_max;
         match is_needed {
             _ if bytes_max == 0 => u64::MAX,
-
             true => bytes_max + bytes_max / 32,
-            false => self.bytes_writable(bytes_max).saturating_sub(bytes_max / 16),
+            false if self.config.eviction == EvictionPolicy::NoEviction => bytes_max,
+            false => self.bytes_writable(bytes_max) - bytes_max / 32,
         }
     }
 

@@ -80,10 +80,10 @@ impl Ceilings {
         self.of.get(&node).map_or(0, |ceiling| ceiling.bytes - ceiling.target_bytes)
     }
 
-    /// The ceiling of `node`, whose limit is `bytes_max`. A lower limit counts from the next update on.
+    /// The ceiling of `node`, whose limit is `bytes_max`. A lower limit, and the reserve of a new member, count from the next update on.
     pub(super) fn bytes_of(&self, view: &NodeView, node: NodeId, bytes_max: u64) -> u64 {
         let known: Option<&Ceiling> = self.of.get(&node).filter(|_| bytes_max > 0);
-        known.map_or(0, |ceiling| ceiling.bytes).max(view.bytes_writable(bytes_max))
+        known.map_or(bytes_max, |ceiling| ceiling.bytes).max(view.bytes_writable(bytes_max))
     }
 
     /// Updates the ceilings from the `loads` of the live members. `owners` is the present number of owners.
@@ -115,7 +115,9 @@ impl Ceilings {
                 since_us: now_us,
                 progress_us: now_us,
             };
-            let ceiling: &mut Ceiling = self.of.entry(member.node).or_insert(reached);
+            // A member that is new to this node may have spent its reserve.
+            let first = Ceiling { bytes: target_bytes.max(bytes_max), ..reached };
+            let ceiling: &mut Ceiling = self.of.entry(member.node).or_insert(first);
             if target_bytes >= ceiling.bytes || (bytes_max != ceiling.bytes_max && !may_shed) {
                 *ceiling = reached;
                 continue;

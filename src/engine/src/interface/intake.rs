@@ -70,11 +70,7 @@ impl Engine {
         };
         let (bytes_max, now_us) = (view.config.bytes_max, view.now.mono_us);
         let is_needed: bool = view.table.needs_replica(held, view.me, view.config.eviction.evicts_any_key());
-        let limit: u64 = match view.config.eviction {
-            _ if is_needed || bytes_max == 0 => view.replica_bytes_max(bytes_max, true),
-            EvictionPolicy::NoEviction => bytes_max,
-            _ => view.bytes_writable(bytes_max) - bytes_max / 32,
-        };
+        let limit: u64 = view.replica_bytes_max(is_needed);
         let own: Growth = partition.growth_for(lane, bytes);
         let all: Growth = intake.growth.plus(own);
         let peak: u64 = intake.used_bytes + all.added;
@@ -172,8 +168,7 @@ impl Engine {
         };
         let bytes: u64 =
             table.partition_ids().zip(&table.partitions).filter_map(|(id, held)| share_of(id, held)).sum();
-        let margin: u64 =
-            view.replica_bytes_max(view.config.bytes_max, true).saturating_sub(view.config.bytes_max);
+        let margin: u64 = view.replica_bytes_max(true).saturating_sub(view.config.bytes_max);
         bytes.saturating_sub(margin + self.lanes.sum(|lane| lane.evictable_bytes(|_| true)))
     }
 

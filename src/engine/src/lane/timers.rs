@@ -238,7 +238,7 @@ impl Lane {
             // Unused leftovers must not make this node look full, or other primaries would evict entries for it.
             let (view, used) = (&state.view, state.memory.bytes_used());
             let is_tight: bool =
-                view.config.bytes_max > 0 && used > view.replica_bytes_max(view.config.bytes_max, false);
+                view.config.bytes_max > 0 && used + view.config.bytes_max / 16 > view.own_bytes_writable();
             state.memory.drop_leftovers(|id, until_us| {
                 let partition: &Partition = &partitions[id.index() / view.config.lanes];
                 let has_replica: bool =

@@ -226,13 +226,11 @@ fn a_paused_backup_moves_its_entries_unless_a_recovery_may_need_them() {
         assert!(settle(cluster) <= 100 && evicted(cluster) == 0);
         if case.has_disks {
             nodes.iter().for_each(|&node| cluster.crash(node));
-            let machine: u16 = cluster.nodes[&backups[0]].disk.unwrap();
-            let restarted: NodeId = cluster.start_on(node_spec(machine));
-            cluster.run(2 * SECOND_US);
-            assert_eq!(
-                cluster.engine(restarted).partitions()[0].replica.as_ref().unwrap().shard.len() as u64,
-                keys
-            );
+            let restarted = [0, 1, 2].map(|machine| cluster.start_on(node_spec(machine)));
+            settle(cluster);
+            let engines = restarted.map(|node| cluster.engine(node));
+            assert!(engines.iter().all(|engine| engine.stats().snapshot_bytes_received < LIMIT / 10));
+            assert_eq!(engines.iter().map(|engine| engine.load().keys).sum::<u64>(), keys);
         }
     });
     // With two replicas, the table lists the old replica as eligible. No key is evicted for the copy.
