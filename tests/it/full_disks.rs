@@ -6,6 +6,7 @@ use ringdove_core::resp::Reply;
 use ringdove_testkit::permits::{busy_permits, permit};
 use ringdove_testkit::process::{Process, start};
 use ringdove_testkit::resp::{Resp, number};
+use ringdove_testkit::usage::peak_bytes;
 use ringdove_testkit::wait::eventually;
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -349,12 +350,6 @@ fn a_value_that_is_longer_than_the_free_space_is_refused() {
     accepts_writes(&mut client);
 }
 
-/// Returns the peak resident memory of a process, in KiB.
-fn peak_kib(node: &Process) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).ok()?;
-    status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse().ok())
-}
-
 #[test]
 fn a_start_needs_little_more_memory_than_the_running_node() {
     let _permits = busy_permits();
@@ -368,11 +363,11 @@ fn a_start_needs_little_more_memory_than_the_running_node() {
             assert_eq!(run(&mut client, &["FLUSHALL"]), Ok(()));
         }
     }
-    let Some(running_kib) = peak_kib(&node) else { return };
+    let Ok(running_bytes) = peak_bytes(node.pid()) else { return };
     node.kill();
-    let starting_kib = peak_kib(&serve(root.path(), &flags)).expect("as before");
+    let starting_bytes = peak_bytes(serve(root.path(), &flags).pid()).expect("as before");
     assert!(
-        starting_kib < running_kib + (16 << 10),
-        "{starting_kib} KiB, and {running_kib} KiB while it ran"
+        starting_bytes < running_bytes + (16 << 20),
+        "{starting_bytes} bytes, and {running_bytes} bytes while it ran"
     );
 }

@@ -1,12 +1,13 @@
 //! Clients of every kind offer a cluster far more than fits into its budget for work in progress.
 
 use futures_util::future::try_join_all;
-use ringdove::{Client, ClientConfig, Node};
+use ringdove::{Client, ClientConfig, Event, Node};
 use ringdove_core::resp::Reply;
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::permits::busy_permits;
 use ringdove_testkit::resp::{Resp, encode};
 use ringdove_testkit::usage::peak_bytes;
+use std::time::Duration;
 
 const CLIENTS: usize = 40;
 const FLAGS: [&str; 2] = ["--max-work-memory", "8mb"];
@@ -51,8 +52,7 @@ async fn quic_clients_keep_to_the_budget() {
     let _busy = busy_permits();
     let cluster = Cluster::with_flags(2, &FLAGS);
     let (before, value) = (peak_mib(&cluster), vec![b'v'; 100_000]);
-    let config =
-        ClientConfig::new([cluster.nodes[0].quic.to_string()]).deadline(std::time::Duration::from_secs(60));
+    let config = ClientConfig::new([cluster.nodes[0].quic.to_string()]).deadline(Duration::from_secs(60));
     let mut clients = Vec::new();
     for _ in 0..CLIENTS {
         clients.push(Client::connect(config.clone()).await.unwrap());
@@ -114,4 +114,58 @@ fn subscribers_share_their_unread_messages_up_to_a_raised_limit() {
     assert_eq!(publisher.words("PUBLISH news last").unwrap(), Reply::Integer(CLIENTS as i64));
     assert!((0..7).all(|_| subscribers[0].reply_bytes().unwrap().len() > message.len()));
     assert!(peak_mib(&cluster) - before < 56 + GROWTH_MIB_MAX);
+}
+
+#[tokio::test]
+async fn quic_subscribers_share_a_message() {
+    let _busy = busy_permits();
+    let cluster = Cluster::with_flags(1, &[]);
+    let (before, message) = (peak_mib(&cluster), "message ".repeat(1 << 20));
+    let client = Client::connect(ClientConfig::new([cluster.nodes[0].quic.to_string()])).await.unwrap();
+    let mut subscriptions = try_join_all((0..20).map(|_| client.subscribe(["news"]))).await.unwrap();
+    let payloads: [&str; 3] = [&message, "short", &message[..5_000]];
+    for payload in payloads {
+        assert_eq!(cluster.connect(0).call(&["PUBLISH", "news", payload]).unwrap(), Reply::Integer(20));
+    }
+    for payload in payloads {
+        let event = subscriptions[0].next().await;
+        assert!(matches!(event, Some(Event::Message(message)) if message.payload == payload));
+    }
+    let grown = peak_mib(&cluster) - before;
+    assert!(grown < GROWTH_MIB_MAX, "{grown} MiB");
+}
+
+#[test]
+fn replies_that_are_far_longer_than_predicted_are_bounded() {
+    let _busy = busy_permits();
+    let cluster =
+        Cluster::with_flags(2, &["--replicas", "1", "--max-pipeline-size", "1mb", "--op-timeout", "60s"]);
+    let (before, reads) = (peak_mib(&cluster), encode(&["GET", "k"]).repeat(1_000));
+    let mut clients = [0, 1].map(|node| cluster.connect(node));
+    for client in &mut clients {
+        client.send(&reads).unwrap();
+        (0..1_000).for_each(|_| drop(client.reply().unwrap()));
+    }
+    clients[0].call(&["SET", "k", &"v".repeat(1 << 20)]).unwrap();
+    clients.iter_mut().for_each(|client| client.send(&reads).unwrap());
+    // Both clients read slowly, until the node that has forwarded the reads closes its client.
+    while clients.iter_mut().all(|client| client.reply().is_ok()) {
+        std::thread::sleep(Duration::from_millis(100));
+        let grown = peak_mib(&cluster) - before;
+        assert!(grown < 128 + GROWTH_MIB_MAX, "{grown} MiB");
+    }
+}
+
+#[test]
+fn many_connections_are_listed_and_killed() {
+    let cluster = Cluster::with_flags(1, &[]);
+    let mut operator = cluster.connect(0);
+    for filter in ["TYPE normal", "USER default"] {
+        let mut clients: Vec<Resp> = (0..300).map(|_| cluster.connect(0)).collect();
+        clients.iter_mut().for_each(|client| drop(client.words("CLIENT SETNAME many").unwrap()));
+        let Ok(Reply::Bulk(list)) = operator.words("CLIENT LIST") else { panic!("no list") };
+        assert!(String::from_utf8_lossy(&list).matches("name=many").count() >= 300);
+        assert!(matches!(operator.words(&format!("CLIENT KILL {filter}")), Ok(Reply::Integer(300..))));
+        assert!(clients.iter_mut().all(|client| client.reply().is_err()));
+    }
 }

@@ -4,12 +4,12 @@
 //! queue an operation or to forward it to another node. This module also defines the types for replies and outcomes.
 
 use crate::command::{self, CommandSpec, Flags};
-use bytes::Bytes;
 use ringdove_core::database::{DatabaseMaps, Spread};
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ClientId, Epoch, MapId, PartitionId};
 use ringdove_core::key::KeyRef;
 use ringdove_core::large::LargeValue;
+pub use ringdove_core::large::Splice;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::resp::{LARGE_BYTES_MIN, Proto};
 use ringdove_core::table::Table;
@@ -103,15 +103,6 @@ impl std::fmt::Debug for LargeArgs {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("LargeArgs").field("args", &self.args).finish_non_exhaustive()
     }
-}
-
-/// A large value that is to be inserted into a buffer of replies when the buffer is sent.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Splice {
-    /// The offset in the buffer at which the value belongs.
-    pub at: usize,
-    /// The value.
-    pub bytes: Bytes,
 }
 
 impl<'a> Op<'a> {

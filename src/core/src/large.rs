@@ -1,5 +1,9 @@
 //! Large values, which are reference-counted instead of copied, and are hashed while they are received.
 
+mod output;
+
+pub use output::{LargeOutput, Splice};
+
 use bytes::Bytes;
 use std::collections::TryReserveError;
 use xxhash_rust::xxh3::Xxh3;

@@ -2,6 +2,7 @@
 //! server or the cluster. The resulting `Answer` tells `connection.rs` what remains to be done.
 
 use super::backend::ClusterRequest;
+use super::client::Walk;
 use super::host::{Host, NodeTask};
 use super::state::Session;
 use super::telemetry::Telemetry;
@@ -58,6 +59,8 @@ pub(crate) enum Answer {
     Resize(Resize),
     /// Check that the members have room for this number of replicas, and then run the CONFIG SET again.
     AddReplicas(u8),
+    /// Visit the node's connections, and then reply.
+    Walk(Box<Walk>),
     /// Swap these databases. The reply comes when that is done.
     Swap([u8; 2]),
     /// Run this subcommand of SCRIPT or FUNCTION, whose reply may depend on other nodes.

@@ -31,6 +31,7 @@ use ringdove_commands::command::{
 };
 use ringdove_commands::op::{LargeArgs, NO_CLUSTER};
 use ringdove_core::database::Spread;
+use ringdove_core::flow::Work;
 use ringdove_core::forget::Forgetting;
 use ringdove_core::ids::{Incarnation, Level, MapId, NodeId, PartitionId, Slot};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -193,10 +194,13 @@ pub(crate) fn leaves_database(
     })
 }
 
-/// Whether the reply to a command may be as long as a value. Commands that add data or publish rarely return any.
-#[inline]
-pub fn may_return_data(spec: &CommandSpec) -> bool {
-    matches!(spec.route, Route::Script(_)) || !spec.flags.has_any(Flags::DENYOOM.and(Flags::PUBSUB))
+/// Describes a pending command with this many `args` to the node's budget.
+#[inline(always)]
+pub(crate) fn work_of(spec: &CommandSpec, args: usize, is_split: bool) -> Work {
+    // Commands that add data or publish rarely return any.
+    let returns_data: bool =
+        matches!(spec.route, Route::Script(_)) || !spec.flags.has_any(Flags::DENYOOM.and(Flags::PUBSUB));
+    Work { name: spec.name, parts: if is_split { args } else { 0 }, held_bytes: 0, returns_data }
 }
 
 /// The message of PUBLISH or SPUBLISH.

@@ -2,8 +2,10 @@
 
 mod kill;
 mod states;
+mod walk;
 
 pub use states::{ClientCounts, ClientState, ClientStates};
+pub(crate) use walk::Walk;
 
 use super::answer::{Answer, Context};
 use super::backend::{Backend, ClientRequest, ClusterRequest};
@@ -19,6 +21,7 @@ use ringdove_core::resp::Proto;
 use ringdove_core::time::Now;
 use std::collections::BTreeSet;
 use std::fmt::Write;
+use walk::{Listing, Purpose};
 
 pub(crate) fn client(
     cx: &mut Context<'_, impl Host>,
@@ -59,7 +62,7 @@ pub(crate) fn client(
             write_line(&mut text, &cx.session.info, cx.host.now());
             cx.reply.verbatim(text.as_bytes());
         }
-        SessionOp::ClientList => list(cx, &args[2..])?,
+        SessionOp::ClientList => return list(cx, &args[2..]),
         SessionOp::ClientKill => return kill::kill(cx, &args[2..]),
         SessionOp::ClientNoTouch => {
             cx.session.info.no_touch = on_or_off(args[2])?;
@@ -149,28 +152,19 @@ fn parse_id(text: &[u8]) -> Option<ConnectionId> {
     parse_integer(text).and_then(|id| u64::try_from(id).ok()).filter(|&id| id > 0).map(ConnectionId)
 }
 
-fn list(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<(), CommandError> {
-    let (mut ids, mut wanted) = (None::<BTreeSet<ConnectionId>>, None);
+fn list(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<Answer, CommandError> {
+    let mut listing = Listing::default();
     match args {
         [] => {}
-        [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => wanted = Some(parse_type(kind)?),
+        [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => listing.kind = Some(parse_type(kind)?),
         [option, list @ ..] if option.eq_ignore_ascii_case(b"ID") && !list.is_empty() => {
             let parsed: Option<BTreeSet<_>> = list.iter().map(|id| parse_id(id)).collect();
-            ids = Some(parsed.ok_or_else(|| CommandError::err("Invalid client ID"))?);
+            listing.ids = Some(parsed.ok_or_else(|| CommandError::err("Invalid client ID"))?);
         }
         _ => return Err(CommandError::Syntax),
     }
-    let (mut text, now) = (String::new(), cx.host.now());
-    let mut show = |info: &ClientInfo| {
-        let is_wanted = wanted.is_none_or(|wanted| wanted == type_of(info));
-        if is_wanted && ids.as_ref().is_none_or(|ids| ids.contains(&info.id)) {
-            write_line(&mut text, info, now);
-        }
-    };
-    show(&cx.session.info);
-    cx.host.clients(&mut show);
-    cx.reply.verbatim(text.as_bytes());
-    Ok(())
+    listing.show(&cx.session.info, cx.host.now());
+    Ok(Answer::Walk(Walk::new(Purpose::List(listing))))
 }
 
 /// CLIENT PAUSE: `timeout-ms [WRITE|ALL]`.

@@ -1,6 +1,7 @@
 //! Tests of CLIENT subcommands, and of commands about the server inside transactions.
 
 use super::testing::{TestNode, script, script_on, sent};
+use super::{ClientInfo, ConnectionId};
 
 #[test]
 fn tracking_options_are_checked_as_in_redis() {
@@ -93,4 +94,20 @@ fn a_transaction_selects_and_scans_if_one_partition_holds_all_databases() {
         RD.EXEC READ 0 0 2 SELECT 2 => -ERR SELECT of another database is not allowed inside a transaction
         ",
     );
+}
+
+#[test]
+fn many_connections_are_listed_and_killed_in_steps() {
+    let mut node = TestNode::new(1);
+    let mut connection = node.connect();
+    node.others.extend((10..15).map(|id| ClientInfo { id: ConnectionId(id), ..connection.info() }));
+    connection.receive(b"MULTI\r\nCLIENT LIST\r\nEXEC\r\nCLIENT KILL SKIPME no\r\nPING\r\n", &mut node);
+    for killed in [0, 0, 2, 4] {
+        assert_eq!(node.killed.len(), killed);
+        let (op_id, _) = node.slept.pop().expect("a pause between two steps");
+        connection.complete(op_id, b"+OK\r\n", &mut node);
+    }
+    let replies = sent(&mut connection);
+    assert!(replies.matches("laddr=").count() == 6 && replies.ends_with(":6"), "{replies}");
+    assert!(connection.is_closed());
 }

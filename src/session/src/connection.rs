@@ -7,7 +7,6 @@
 mod blocked;
 mod completion;
 mod dispatch;
-mod large;
 mod messages;
 mod oversight;
 mod overtaking;
@@ -21,7 +20,6 @@ mod timing;
 mod transactions;
 mod users;
 
-use large::LargeOutput;
 use overtaking::Awaited;
 use publications::Publications;
 use ringdove_core::database::Spread;
@@ -29,16 +27,16 @@ use task::{Running, Task};
 use timing::{CommandPrefixes, Lap, PrefixRange, is_measured_alone};
 
 use super::batch::{Batch, COMMANDS_MAX, Lookups, Stop};
-use super::calls::ScriptSender;
+use super::calls::{ScriptSender, work_of};
 use super::host::{ClientInfo, ConnectionId, Host, OpId};
 use super::olric::is_olric_command;
 use super::state::Session;
 use super::telemetry::Telemetry;
 use ringdove_commands::command::{CommandError, CommandSpec, resolve};
 use ringdove_commands::op::LargeArgs;
-use ringdove_core::flow::{Charge, Holdings, Meter, OPERATION_BYTES, cost_of, trim_input};
+use ringdove_core::flow::{Charge, Holdings, Meter, cost_of, trim_input};
 use ringdove_core::ids::{MapId, PartitionId};
-use ringdove_core::large::LargeInput;
+use ringdove_core::large::{LargeInput, LargeOutput};
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Decoder, DecoderLimits, Excess, ProtocolError, ReplyWriter, Trust};
 use ringdove_core::time::{Now, TURN_US};
@@ -251,6 +249,7 @@ impl Connection {
     }
 
     /// The total length of the output, including large values.
+    #[inline]
     pub fn output_len(&self) -> usize {
         self.pipeline.output_len()
     }
@@ -267,6 +266,7 @@ impl Connection {
         self.pipeline.is_due = false;
         self.pipeline.large_output.clear();
         self.pipeline.output.clear();
+        self.pipeline.meter.note_sent(self.pipeline.pending_bytes);
     }
 
     /// Makes the output due without waiting for more replies.
@@ -494,10 +494,11 @@ impl Connection {
                     }
                     if !args.is_empty() {
                         pipeline.large = LargeArgs::of(decoder.large().to_vec());
-                        if let Some(has_reply) = pipeline.begin(&args, None, None, host) {
+                        let spec: Option<&'static CommandSpec> = resolve(&args).ok();
+                        if let Some(has_reply) = pipeline.begin(&args, spec, None, host) {
                             if !has_reply {
                                 pipeline.save_prefix_of_args(&args);
-                                pipeline.charge(length, resolve(&args).ok(), args.len());
+                                pipeline.charge(length, spec, args.len());
                             }
                             pipeline.end_call(&args, has_reply, host);
                         }
@@ -717,26 +718,17 @@ impl Pipeline {
         let (exec, transaction_bytes): (u64, usize) = self.last_exec;
         let length: usize =
             if exec == self.session.info.commands { length + transaction_bytes } else { length };
-        let parts: usize = match &pending.state {
-            State::Waiting(0) => 0,
-            State::Waiting(_) => return pending.charge = self.meter.charge(cost_of(length)),
-            State::Task(running) if running.waits_for_key() => return,
-            State::Task(running) => {
-                if matches!(running.task, Task::FanOut(_)) {
-                    args
-                } else {
-                    0
-                }
+        pending.charge = match (&pending.state, spec) {
+            (State::Ready(_), _) => return,
+            (State::Task(running), _) if running.waits_for_key() => return,
+            // A reply that the node holds already is part of `pending_bytes`.
+            (State::Waiting(1..), _) | (_, None) => self.meter.charge(cost_of(length)),
+            (state, Some(spec)) => {
+                let is_split: bool =
+                    matches!(state, State::Task(running) if matches!(running.task, Task::FanOut(_)));
+                self.meter.charge_work(length, work_of(spec, args, is_split), self.limits.unknown_reply_bytes)
             }
-            State::Ready(_) => return,
         };
-        let returns_data: bool = spec.is_some_and(crate::calls::may_return_data);
-        let assumed_bytes: usize = if returns_data { self.limits.unknown_reply_bytes } else { 0 };
-        pending.charge = self.meter.charge_with_reply(
-            cost_of(length) + parts * OPERATION_BYTES,
-            pending.name,
-            assumed_bytes,
-        );
     }
 
     /// The bytes of unsent replies. Messages that subscribers share are counted elsewhere.
@@ -750,6 +742,7 @@ impl Pipeline {
         host.redirect(partition).filter(|_| self.session.info.map == MapId(0))
     }
 
+    #[inline]
     fn output_len(&self) -> usize {
         self.output.len() + self.large_output.bytes()
     }

@@ -14,6 +14,7 @@ use ringdove_core::resp::Proto;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// Identifies an operation in progress between a front end and its [`Backend`].
@@ -98,8 +99,15 @@ pub trait NodeInfo {
     fn password(&self) -> Option<&[u8]>;
     /// Calls `visit` with the CONFIG name and the value of every parameter.
     fn config(&self, _visit: &mut dyn FnMut(&str, &str)) {}
-    /// Calls `visit` for every *other* connection.
-    fn clients(&self, _visit: &mut dyn FnMut(&ClientInfo)) {}
+    /// Calls `visit` for the *other* connections whose IDs are in a range that is not empty. If there are too many for one turn,
+    /// returns the range of the remaining ones.
+    fn clients(
+        &self,
+        _ids: RangeInclusive<u64>,
+        _visit: &mut dyn FnMut(&ClientInfo),
+    ) -> Option<RangeInclusive<u64>> {
+        None
+    }
     /// Calls `visit` for every link to another node.
     fn links(&self, _visit: &mut dyn FnMut(&LinkInfo)) {}
     /// The approximate wall-clock time at which a member's process started; `None` if the local node has not heard from

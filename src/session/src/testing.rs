@@ -28,6 +28,7 @@ use ringdove_store::record::{Limits, RecordLog};
 use ringdove_store::{Arena, Keyspace, KeyspaceContext, Shard};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The wall time at which tests start, in milliseconds.
@@ -316,8 +317,14 @@ impl NodeInfo for TestNode {
     fn config(&self, visit: &mut dyn FnMut(&str, &str)) {
         self.config.iter().for_each(|(name, value)| visit(name, value));
     }
-    fn clients(&self, visit: &mut dyn FnMut(&ClientInfo)) {
-        self.others.iter().for_each(visit);
+    fn clients(
+        &self,
+        ids: RangeInclusive<u64>,
+        visit: &mut dyn FnMut(&ClientInfo),
+    ) -> Option<RangeInclusive<u64>> {
+        let mut others = self.others.iter().filter(|info| ids.contains(&info.id.0));
+        others.by_ref().take(2).for_each(visit);
+        others.next().map(|next| next.id.0..=*ids.end())
     }
     fn announces_replicas(&self) -> bool {
         self.announces_replicas

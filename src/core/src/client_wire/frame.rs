@@ -437,6 +437,19 @@ impl FromNode<'_> {
     }
 }
 
+/// Appends a [`FromNode::Message`] without its payload, which has to follow on the stream.
+pub(super) fn encode_message_head(
+    out: &mut Vec<u8>,
+    pattern: Option<&[u8]>,
+    channel: &[u8],
+    payload_bytes: usize,
+) {
+    let start = out.len();
+    FromNode::Message { pattern, channel, payload: &[] }.encode(out);
+    let length = (out.len() - start - LENGTH_BYTES + payload_bytes) as u32;
+    out[start..start + LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
+}
+
 impl Outcome {
     fn to_wire(self) -> (u8, u64) {
         match self {

@@ -15,9 +15,10 @@
 //! When `wants_input` returns false and the driver stops reading, QUIC's flow control stops the client.
 
 use super::frame::{self, FromNode, Outcome, Refusal, Request, ToNode, WireError};
-use crate::flow::{Charge, Holdings, Meter, cost_of, trim_input};
+use crate::flow::{Charge, Holdings, Meter, Work, cost_of, trim_input};
 use crate::hashed_map::HashedMap;
 use crate::ids::{MapId, PartitionId};
+use crate::large::LargeOutput;
 use crate::pubsub::Delivery;
 use crate::table::MapDefaults;
 use arrayvec::ArrayVec;
@@ -27,6 +28,8 @@ use std::task::Poll;
 
 /// A buffer that has grown beyond this many bytes is freed once it is empty.
 const RETAINED_BYTES_MAX: usize = 256 << 10;
+/// A published message of this length is not copied into the output.
+const SHARED_BYTES_MIN: usize = 4 << 10;
 /// The maximum number of requests whose keys are prefetched together, before they run.
 const REQUESTS_AHEAD: usize = 64;
 /// This many blocking commands of a client do not count towards [`SessionLimits::in_flight_max`].
@@ -77,13 +80,9 @@ pub trait ClientHost {
     fn is_turn_over(&self) -> bool {
         false
     }
-    /// Whether a command that is in progress may wait for a key.
-    fn blocks(&self, _request: &Request<'_>) -> bool {
-        false
-    }
-    /// The memory that the command which has just been submitted holds beyond its request.
-    fn held_bytes(&self) -> usize {
-        0
+    /// The work of the command that has just become pending; `None` if that command may wait for a key.
+    fn pending_work(&self) -> Option<Work> {
+        Some(Work::default())
     }
     /// Ends the wait of a blocking command, which still has to be completed.
     fn cancel(&mut self, _call_id: CallId) {}
@@ -108,6 +107,8 @@ pub struct ClientSession {
     /// Received bytes that are not handled yet: an incomplete frame, or frames that a limit has held back.
     input: Vec<u8>,
     output: Vec<u8>,
+    /// The payloads of messages to insert into `output`.
+    shared: LargeOutput,
     /// The cluster view to send with the next output; a newer one replaces it.
     view: Option<Arc<[u8]>>,
     /// The operations in progress, by call id.
@@ -141,6 +142,7 @@ impl ClientSession {
             limits,
             input: Vec::new(),
             output: Vec::new(),
+            shared: LargeOutput::default(),
             view: Some(view),
             in_flight: HashedMap::default(),
             blocked: BTreeMap::new(),
@@ -190,28 +192,33 @@ impl ClientSession {
     /// Answers the operation `call_id`. For [`Outcome::Ok`], `reply` is the RESP3 reply; otherwise it is empty or an
     /// explanation. An unknown id is ignored.
     pub fn complete(&mut self, call_id: CallId, outcome: Outcome, reply: &[u8]) {
-        if let Some(id) = self.finish(call_id) {
+        if let Some(id) = self.finish(call_id, reply.len()) {
             FromNode::Response { id, outcome, reply }.encode(&mut self.output);
         }
     }
 
     /// Answers [`ClientHost::open_map`]. An unknown call id is ignored.
     pub fn map_opened(&mut self, call_id: CallId, map: MapId) {
-        if let Some(id) = self.finish(call_id) {
+        if let Some(id) = self.finish(call_id, 0) {
             FromNode::MapOpened { id, map }.encode(&mut self.output);
         }
     }
 
     /// Whether a published message may be sent now. That needs room in the output, and no unconfirmed subscription.
     pub fn takes_messages(&self) -> bool {
-        self.output.len() < RETAINED_BYTES_MAX
+        self.output.len() + self.shared.bytes() < RETAINED_BYTES_MAX
             && self.last_unconfirmed.is_none_or(|call_id| !self.in_flight.contains_key(&call_id.0))
     }
 
     /// Sends the client a message that it subscribed to.
     pub fn put_message(&mut self, message: &Delivery) {
         let Delivery { pattern, channel, payload, .. } = message;
-        FromNode::Message { pattern: pattern.as_deref(), channel, payload }.encode(&mut self.output);
+        frame::encode_message_head(&mut self.output, pattern.as_deref(), channel, payload.len());
+        if payload.len() < SHARED_BYTES_MIN {
+            self.output.extend_from_slice(payload);
+        } else {
+            self.shared.push_message(self.output.len(), message);
+        }
     }
 
     /// Notifies the client that messages it subscribed to may have been lost until now.
@@ -225,8 +232,9 @@ impl ClientSession {
     }
 
     /// Moves the output for the client into `out`, which is cleared first. The two buffers are
-    /// swapped, so that a driver that passes the same one again allocates nothing.
-    pub fn take_output(&mut self, out: &mut Vec<u8>) {
+    /// swapped, so that a driver that passes the same one again allocates nothing. The result has the payloads of messages,
+    /// which the driver [inserts](LargeOutput::piece) while it sends `out`.
+    pub fn take_output(&mut self, out: &mut Vec<u8>) -> LargeOutput {
         if let Some(view) = self.view.take() {
             FromNode::Table(&view).encode(&mut self.output);
         }
@@ -235,6 +243,7 @@ impl ClientSession {
             *out = Vec::new();
         }
         std::mem::swap(out, &mut self.output);
+        std::mem::take(&mut self.shared)
     }
 
     /// The number of operations submitted and not yet complete.
@@ -326,19 +335,18 @@ impl ClientSession {
                     let (id, call_id) = (request.head.id, self.call_id());
                     let run = |reply: &mut Vec<u8>| host.submit(call_id, &request, reply);
                     if frame::respond(&mut self.output, id, run).is_none() {
-                        let blocks: bool = host.blocks(&request);
-                        self.begin(
-                            call_id,
-                            id,
-                            bytes,
-                            if blocks { 0 } else { cost_of(bytes) + host.held_bytes() },
-                        );
-                        self.blocked.extend(blocks.then_some((id, call_id)));
+                        let work: Option<Work> = host.pending_work();
+                        // No length is assumed for a reply. A pending read usually waits for a failover, and a few such reads
+                        // would then stop the client's calls to all other partitions.
+                        self.begin(call_id, id, bytes, |meter| {
+                            work.map_or_else(Charge::default, |work| meter.charge_work(bytes, work, 0))
+                        });
+                        self.blocked.extend(work.is_none().then_some((id, call_id)));
                     }
                 }
                 ToNode::OpenMap { id, name, defaults } => {
                     let call_id = self.call_id();
-                    self.begin(call_id, id, bytes, cost_of(bytes));
+                    self.begin(call_id, id, bytes, |meter| meter.charge(cost_of(bytes)));
                     host.open_map(call_id, name, defaults);
                 }
                 ToNode::TableRequest => self.view = Some(host.view()),
@@ -349,7 +357,7 @@ impl ClientSession {
                         Poll::Ready(Ok(())) => "+OK\r\n".to_owned(),
                         Poll::Ready(Err(error)) => format!("-{error}\r\n"),
                         Poll::Pending => {
-                            self.begin(call_id, id, bytes, cost_of(bytes));
+                            self.begin(call_id, id, bytes, |meter| meter.charge(cost_of(bytes)));
                             self.last_unconfirmed = Some(call_id);
                             continue;
                         }
@@ -409,15 +417,15 @@ impl ClientSession {
     }
 
     /// Notes an operation in progress.
-    fn begin(&mut self, call_id: CallId, id: u64, bytes: usize, cost: usize) {
-        self.in_flight.insert(call_id.0, InFlight { id, bytes, charge: self.meter.charge(cost) });
+    fn begin(&mut self, call_id: CallId, id: u64, bytes: usize, charge: impl FnOnce(&mut Meter) -> Charge) {
+        self.in_flight.insert(call_id.0, InFlight { id, bytes, charge: charge(&mut self.meter) });
         self.in_flight_bytes += bytes;
     }
 
-    fn finish(&mut self, call_id: CallId) -> Option<u64> {
+    fn finish(&mut self, call_id: CallId, reply_bytes: usize) -> Option<u64> {
         let done = self.in_flight.remove(&call_id.0)?;
         self.in_flight_bytes -= done.bytes;
-        self.meter.release(done.charge, 0);
+        self.meter.release(done.charge, reply_bytes);
         self.blocked.remove(&done.id);
         Some(done.id)
     }
@@ -453,8 +461,8 @@ mod tests {
         fn is_turn_over(&self) -> bool {
             self.is_turn_over
         }
-        fn blocks(&self, request: &Request<'_>) -> bool {
-            request.args[0] == b"BLPOP"
+        fn pending_work(&self) -> Option<Work> {
+            (self.submitted.last()?.1[0] != b"BLPOP").then(Work::default)
         }
         fn cancel(&mut self, call_id: CallId) {
             self.cancelled.push(call_id);

@@ -30,6 +30,8 @@ pub struct Demand {
     pub(super) running: usize,
     /// The bytes of commands that have not begun, and of replies that the client does not read.
     pub(super) buffered: usize,
+    /// The bytes by which the unsent replies exceed their charges.
+    pub(super) surplus: usize,
     /// The cost of the next command, as far as it is known. That cost includes the command's buffered bytes.
     pub(super) next: usize,
     /// The number of the next command.
@@ -48,6 +50,8 @@ pub struct Verdict {
     pub(super) is_set_aside: bool,
     /// Whether the client is slow, and slow clients hold more than [`SET_ASIDE_BYTES_MAX`].
     pub(super) is_excessive: bool,
+    /// See [`Meter::overdraft_bytes`](super::Meter::overdraft_bytes).
+    pub(super) overdraft: usize,
     /// Whether any client waits.
     pub(super) is_contended: bool,
 }
@@ -113,6 +117,11 @@ pub struct Ledger {
     /// The buffered bytes of the clients that wait.
     waiting: usize,
     set_aside: usize,
+    /// The surplus of all clients, and the number of clients that have any.
+    surplus: usize,
+    surplus_clients: usize,
+    /// The part of `set_aside` that is no surplus.
+    predicted_aside: usize,
     slowdowns: u64,
     slowed_us: u64,
     updated_us: u64,
@@ -155,7 +164,7 @@ impl Ledger {
         (self.slowed_us, self.updated_us) = (self.usage(now_us).slowed_us, now_us.max(self.updated_us));
         let old: Account = self.remove(id);
         let is_excessive: bool = demand.is_slow && self.set_aside + demand.buffered > SET_ASIDE_BYTES_MAX;
-        if demand.running + demand.buffered + demand.next > 0 {
+        if demand.running + demand.buffered + demand.surplus + demand.next > 0 {
             self.insert(id, self.successor(old, demand));
         }
         while let Some(called) = self.call_next() {
@@ -164,6 +173,7 @@ impl Ledger {
             }
         }
         let is_contended: bool = self.slowed_clients() > 0;
+        let overdraft: usize = self.overdraft(demand.surplus);
         let Some(account) = self.accounts.get_mut(&id.0) else { return Verdict::default() };
         match account.stage {
             Stage::Called => account.stage = Stage::Running,
@@ -174,8 +184,15 @@ impl Ledger {
             grant: account.grant,
             is_set_aside: account.stage == Stage::SetAside,
             is_excessive,
+            overdraft,
             is_contended,
         }
+    }
+
+    /// The overdraft for a client with this surplus. A client with less than half the average is spared.
+    fn overdraft(&self, surplus: usize) -> usize {
+        let room: usize = SET_ASIDE_BYTES_MAX.saturating_sub(self.predicted_aside);
+        if 2 * surplus * self.surplus_clients < self.surplus { 0 } else { self.surplus.saturating_sub(room) }
     }
 
     /// The state of an account after its demand has changed.
@@ -242,7 +259,13 @@ impl Ledger {
             Stage::Waiting => &mut self.waiting,
             Stage::SetAside => &mut self.set_aside,
         };
-        apply(sum, account.demand.buffered.max(account.grant));
+        let Demand { buffered, surplus, .. } = account.demand;
+        apply(sum, buffered.max(account.grant));
+        apply(&mut self.surplus, surplus);
+        apply(&mut self.surplus_clients, usize::from(surplus > 0));
+        if account.stage == Stage::SetAside {
+            apply(&mut self.predicted_aside, buffered.saturating_sub(surplus));
+        }
     }
 
     fn used_bytes(&self) -> usize {

@@ -1,14 +1,16 @@
 //! One client's side of flow control.
 
-use super::cost_of;
 use super::ledger::{Demand, Verdict};
 use super::reply_sizes::{CommandIndex, ReplySize, ReplySizes};
+use super::{OPERATION_BYTES, cost_of};
 
 /// A client may always have work of this cost in progress. The ledger does not hear of it, so clients with short commands
 /// neither wait nor write to memory that threads share.
 const FREE_BYTES: usize = 8 << 10;
 /// The input that a connection may always buffer.
 const INPUT_BYTES: usize = 32 << 10;
+/// The surplus that a connection may always hold.
+const SURPLUS_BYTES: usize = 32 << 10;
 /// The most that a client takes in one turn without asking the ledger.
 const OFFER_BYTES_MAX: usize = 1 << 20;
 /// The copies of another node's reply: in the frame, and on the way to the client.
@@ -17,6 +19,19 @@ const REPLY_COPIES: usize = 2;
 const SLOW_US: u64 = 250_000;
 /// A slow client that keeps other clients waiting may make no progress for this long.
 pub const SILENT_US_MAX: u64 = 5_000_000;
+
+/// What determines the charge of a pending command, apart from the length of its request.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Work {
+    /// The command's name in the command table.
+    pub name: &'static str,
+    /// An upper bound on the operations into which the command has been split; 0 for a single operation.
+    pub parts: usize,
+    /// The length of the reply, if the node holds that reply already; otherwise 0.
+    pub held_bytes: usize,
+    /// Whether the reply may be as long as a value.
+    pub returns_data: bool,
+}
 
 /// What a command in flight has been charged.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,6 +48,8 @@ pub struct Holdings {
     pub input: usize,
     /// The bytes of replies that have not been sent.
     pub output: usize,
+    /// The bytes of the replies that have arrived and whose commands are still charged, without the longest reply.
+    pub arrived: usize,
     /// A number that changes whenever a command or a transaction has begun.
     pub command: u64,
     /// Whether the output waits because the client does not read.
@@ -62,6 +79,10 @@ pub struct Meter {
     in_flight: usize,
     /// The predicted lengths of the replies in flight.
     expected: usize,
+    /// The bytes by which unsent replies exceed their charges. The longest reply is left out, because it may have any length.
+    surplus: usize,
+    /// The bytes that `surplus` leaves out.
+    longest: usize,
     /// The cost of the next command, if that command has been refused, or is long and incomplete.
     next: usize,
     is_next_complete: bool,
@@ -83,6 +104,8 @@ impl Default for Meter {
         Meter {
             in_flight: 0,
             expected: 0,
+            surplus: 0,
+            longest: 0,
             next: 0,
             is_next_complete: false,
             reply_cost_max: 0,
@@ -177,11 +200,16 @@ impl Meter {
         Charge { bytes, ..Charge::default() }
     }
 
-    /// Like [`Meter::charge`], for a command whose reply has an unknown length. `name` comes from the command table. Until that
-    /// command has replied a few times, each reply in a pipeline is assumed to have `assumed_bytes`.
-    #[inline]
-    pub fn charge_with_reply(&mut self, cost: usize, name: &'static str, assumed_bytes: usize) -> Charge {
-        let (command, size) = self.reply_sizes.of(name, assumed_bytes);
+    /// Charges a pending command with its parts and its reply. Until a command that returns data has replied a few times, each of
+    /// its replies in a pipeline is assumed to have `unknown_bytes`.
+    #[inline(always)]
+    pub fn charge_work(&mut self, request_bytes: usize, work: Work, unknown_bytes: usize) -> Charge {
+        let cost: usize = cost_of(request_bytes) + work.parts * OPERATION_BYTES;
+        if work.held_bytes > 0 {
+            return self.charge(cost + work.held_bytes);
+        }
+        let (command, size) =
+            self.reply_sizes.of(work.name, if work.returns_data { unknown_bytes } else { 0 });
         let reply: usize = self.predict(size);
         self.reply_cost_max = self.reply_cost_max.max(REPLY_COPIES * size.assumed);
         self.expected += reply;
@@ -200,11 +228,34 @@ impl Meter {
             self.expected -= charge.reply_bytes as usize;
             self.reply_sizes.note(command, reply_bytes);
             self.reply_cost_max = self.reply_cost_max.max(REPLY_COPIES * reply_bytes);
+            if reply_bytes > charge.bytes as usize {
+                self.add_surplus(reply_bytes - charge.bytes as usize);
+            }
         }
         if self.in_flight == 0 && self.is_next_complete {
             // A refused command is priced again, because the reply may have been shorter than predicted.
             self.next = 0;
         }
+    }
+
+    #[cold]
+    fn add_surplus(&mut self, bytes: usize) {
+        self.surplus += bytes.min(self.longest);
+        self.longest = bytes.max(self.longest);
+    }
+
+    /// Notes that the released replies have left the node, except for `unsent_bytes`.
+    #[inline]
+    pub fn note_sent(&mut self, unsent_bytes: usize) {
+        if self.longest > 0 {
+            (self.surplus, self.longest) = (self.surplus.min(unsent_bytes), self.longest.min(unsent_bytes));
+        }
+    }
+
+    /// The surplus of all clients that does not fit into the memory for slow clients, or 0 if this client has little of it.
+    #[inline]
+    pub fn overdraft_bytes(&self) -> usize {
+        self.verdict.overdraft
     }
 
     /// The predicted lengths of the replies in flight.
@@ -227,7 +278,8 @@ impl Meter {
 
     #[inline(always)]
     fn is_small(&self, holdings: &Holdings) -> bool {
-        self.in_flight + holdings.output + self.next <= FREE_BYTES && holdings.input <= INPUT_BYTES
+        self.in_flight + holdings.output + holdings.arrived + self.next <= FREE_BYTES
+            && holdings.input <= INPUT_BYTES
     }
 
     /// Reports the client's demand through `update`, which calls [`Ledger::update`](super::Ledger::update). Returns true if the
@@ -256,9 +308,18 @@ impl Meter {
     fn demand(&self, holdings: &Holdings) -> Demand {
         let &Holdings { output, command, .. } = holdings;
         let input: usize = holdings.input.saturating_sub(INPUT_BYTES);
+        let surplus: usize =
+            (self.surplus + holdings.arrived.saturating_sub(self.in_flight)).saturating_sub(SURPLUS_BYTES);
         if holdings.is_unread {
             let running: usize = if holdings.is_answered { 0 } else { self.in_flight };
-            return Demand { running, buffered: input + output, command, is_slow: true, ..Demand::default() };
+            return Demand {
+                running,
+                buffered: input + output,
+                surplus,
+                command,
+                is_slow: true,
+                ..Demand::default()
+            };
         }
         let running: usize = self.in_flight + output;
         let is_slow: bool = !(self.next > 0 && self.is_next_complete)
@@ -266,6 +327,7 @@ impl Meter {
         Demand {
             running,
             buffered: input,
+            surplus,
             next: self.next,
             command,
             has_room: running + self.next <= self.window,

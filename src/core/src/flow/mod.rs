@@ -7,6 +7,10 @@
 //! Each client has a [`Meter`], which adds up its charges and says whether its next command may begin. The node has one
 //! [`Ledger`], which adds up the meters, and decides whose turn it is once the budget is spent. A driver calls
 //! [`Meter::offer`] before it lets a client run, and [`Meter::settle`] afterwards.
+//!
+//! The charge for another node's reply is a prediction, and that reply cannot be refused once its command has begun. The bytes by
+//! which a client's unsent replies exceed their charges are its *surplus*. The ledger adds up the surplus of all clients, and a
+//! driver closes the clients with the most if the sum [cannot be held](Meter::overdraft_bytes).
 
 mod ledger;
 mod meter;
@@ -15,7 +19,7 @@ mod reply_sizes;
 mod tests;
 
 pub use ledger::{AccountId, Demand, Ledger, SET_ASIDE_BYTES_MAX, Usage, Verdict};
-pub use meter::{Charge, Holdings, Meter, SILENT_US_MAX};
+pub use meter::{Charge, Holdings, Meter, SILENT_US_MAX, Work};
 pub use reply_sizes::UNKNOWN_REPLY_BYTES;
 
 /// The charge for the bookkeeping of one operation, in bytes.

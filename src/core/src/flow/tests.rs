@@ -136,18 +136,41 @@ fn clients_that_stop_sending_are_set_aside_up_to_a_limit() {
     assert!((0..2).any(|_| stop_after_50_mib(&mut node) == (true, false)));
 }
 
+fn read(meter: &mut Meter, name: &'static str) -> Charge {
+    meter.charge_work(1, Work { name, returns_data: true, ..Work::default() }, UNKNOWN_REPLY_BYTES)
+}
+
+#[test]
+fn only_clients_with_many_unpredicted_replies_are_overdrawn() {
+    let mut node = Node::new();
+    for (count, reply_bytes) in [(1, 500 << 20), (3, 1 << 20), (400, 1 << 20)] {
+        let at = node.connect(&[]);
+        let Client { meter, holdings, .. } = &mut node.clients[at];
+        let charges: Vec<Charge> = (0..count).map(|_| read(meter, "get")).collect();
+        charges.into_iter().for_each(|charge| meter.release(charge, reply_bytes));
+        holdings.output = count * reply_bytes;
+    }
+    let overdrawn = |node: &mut Node| {
+        node.pass_ms(2);
+        [0, 1, 2].map(|at| node.clients[at].meter.overdraft_bytes() > 0)
+    };
+    assert_eq!(overdrawn(&mut node), [false, false, true]);
+    node.clients[2].meter.note_sent(100 << 20);
+    assert_eq!(overdrawn(&mut node), [false; 3]);
+}
+
 #[test]
 fn replies_are_predicted_for_each_command() {
     let (mut meter, get, exists) = (Meter::default(), "get", "exists");
     for _ in 0..30 {
-        let charge = meter.charge_with_reply(1, exists, UNKNOWN_REPLY_BYTES);
+        let charge = read(&mut meter, exists);
         meter.release(charge, 4);
     }
-    meter.charge_with_reply(1, exists, UNKNOWN_REPLY_BYTES);
-    let first = meter.charge_with_reply(1, get, UNKNOWN_REPLY_BYTES);
+    read(&mut meter, exists);
+    let first = read(&mut meter, get);
     assert_eq!(meter.expected_bytes(), 4 + UNKNOWN_REPLY_BYTES);
     meter.release(first, 1_000_000);
-    meter.charge_with_reply(1, get, UNKNOWN_REPLY_BYTES);
+    read(&mut meter, get);
     assert_eq!(meter.expected_bytes(), 1_000_004);
 }
 
@@ -155,7 +178,7 @@ fn replies_are_predicted_for_each_command() {
 fn a_spent_budget_stops_only_the_commands_with_long_replies() {
     let (mut meter, get, expire) = (Meter::default(), "get", "expire");
     for (name, reply_bytes) in [(get, 1 << 20), (expire, 4)] {
-        let charge = meter.charge_with_reply(1, name, UNKNOWN_REPLY_BYTES);
+        let charge = read(&mut meter, name);
         meter.release(charge, reply_bytes);
     }
     meter.offer(0);

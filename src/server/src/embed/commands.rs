@@ -4,15 +4,15 @@
 use super::queue_space::Taken;
 use crate::node::access::Access;
 use crate::node::budget::Account;
-use ringdove_commands::command::{Route, lookup, resolve, wait_ms};
+use ringdove_commands::command::{lookup, resolve, wait_ms};
 use ringdove_commands::op::{ReplyBytes, Submitted};
 use ringdove_core::clients::PauseMode;
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::flow::{Charge, Holdings, Meter, OPERATION_BYTES, UNKNOWN_REPLY_BYTES, cost_of};
+use ringdove_core::flow::{Charge, Holdings, Meter, UNKNOWN_REPLY_BYTES};
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::MapId;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
-use ringdove_session::{Backend, Call, Calls, ClientRequest, may_return_data};
+use ringdove_session::{Backend, Call, Calls, ClientRequest};
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
@@ -112,6 +112,7 @@ impl Commands {
             && let Some(command) = self.in_flight.remove(&number)
         {
             self.meter.release(command.charge, reply.len());
+            self.meter.note_sent(0);
             self.replies.extend(command.reply.map(|caller| (caller, reply)));
         }
     }
@@ -134,7 +135,7 @@ impl Commands {
         while let Some(command) =
             self.queue.pop_front_if(|command| self.meter.admits(length(command), 0, || name(command)))
         {
-            self.begin(cost_of(length(&command)), command, backend);
+            self.begin(length(&command), command, backend);
         }
         if !self.paused.commands.is_empty() {
             backend.request(ClientRequest::AwaitEndOfPause);
@@ -142,7 +143,7 @@ impl Commands {
         self.account.settle(&mut self.meter, Holdings { command: self.begun, ..Holdings::default() })
     }
 
-    fn begin(&mut self, cost: usize, command: Command, backend: &mut Access<'_>) {
+    fn begin(&mut self, length: usize, command: Command, backend: &mut Access<'_>) {
         self.begun += 1;
         let (args, mut bytes): (Vec<&[u8]>, Vec<u8>) =
             (command.args.iter().map(Vec::as_slice).collect(), Vec::new());
@@ -159,7 +160,9 @@ impl Commands {
             }
             Some(outcome) => self.replies.push((command.reply, ReplyBytes::of(outcome, bytes))),
             None => {
-                let charge: Charge = self.charge(cost, &args);
+                let charge: Charge = self.calls.pending_work().map_or_else(Charge::default, |work| {
+                    self.meter.charge_work(length, work, UNKNOWN_REPLY_BYTES)
+                });
                 let reply = Some(command.reply).filter(|reply| !reply.is_closed());
                 if reply.is_none() {
                     self.calls.cancel(self.begun, backend);
@@ -167,14 +170,5 @@ impl Commands {
                 self.in_flight.insert(self.begun, InFlight { reply, charge });
             }
         }
-    }
-
-    fn charge(&mut self, cost: usize, args: &[&[u8]]) -> Charge {
-        let Some(spec) = resolve(args).ok().filter(|spec| wait_ms(spec, args) == 0) else {
-            return Charge::default();
-        };
-        let parts: usize = if matches!(spec.route, Route::PerKey(_)) { args.len() } else { 0 };
-        let assumed_bytes: usize = if may_return_data(spec) { UNKNOWN_REPLY_BYTES } else { 0 };
-        self.meter.charge_with_reply(cost + parts * OPERATION_BYTES, spec.name, assumed_bytes)
     }
 }

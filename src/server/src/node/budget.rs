@@ -1,6 +1,7 @@
 //! Shares a node's [budget for work in progress](ringdove_core::flow) between its threads, and wakes the clients whose turn has
 //! come.
 
+use super::requests::ReadAhead;
 use crate::clock::Clock;
 use crate::handoff::Padded;
 use crate::log_throttle::LogThrottle;
@@ -19,7 +20,9 @@ pub struct Budget {
     /// A copy of [`Ledger::free_bytes`].
     free_bytes: AtomicUsize,
     clock: Clock,
+    pub(super) read_ahead: ReadAhead,
     obstructions: LogThrottle,
+    overdrafts: LogThrottle,
 }
 
 struct State {
@@ -29,14 +32,16 @@ struct State {
 }
 
 impl Budget {
-    /// An unused budget of this size.
-    pub fn new(limit_bytes: usize, clock: Clock) -> Budget {
+    /// An unused budget of this size. `pipeline_bytes_max` is the setting `--max-pipeline-size`.
+    pub fn new(limit_bytes: usize, pipeline_bytes_max: Option<u64>, clock: Clock) -> Budget {
         let ledger = Ledger::new(limit_bytes);
         Budget {
             free_bytes: AtomicUsize::new(ledger.free_bytes()),
             state: Padded(Mutex::new(State { ledger, wakers: HashedMap::default(), opened: 0 })),
             clock,
+            read_ahead: ReadAhead::new(pipeline_bytes_max),
             obstructions: LogThrottle::default(),
+            overdrafts: LogThrottle::default(),
         }
     }
 
@@ -70,6 +75,17 @@ impl Budget {
         }
     }
 
+    /// Logs, at most once a minute, that a client is closed because it [is overdrawn](Account::is_overdrawn).
+    pub fn note_overdraft(&self, last_from: SocketAddr) {
+        if let Some(closed) = self.overdrafts.note(self.clock.mono_us()) {
+            tracing::warn!(
+                closed, %last_from,
+                "closed clients whose unread replies from other nodes exceed --max-pipeline-size: request fewer long values \
+                 at a time, or raise that limit"
+            );
+        }
+    }
+
     fn update(&self, now_us: u64, id: AccountId, demand: Demand) -> Verdict {
         let State { ledger, wakers, .. } = &mut *self.state.0.lock();
         let verdict: Verdict = ledger.update(now_us, id, demand, &mut |called| wakers[&called.0]());
@@ -95,6 +111,13 @@ impl Account {
     #[inline(always)]
     pub fn settle(&self, meter: &mut Meter, holdings: Holdings) -> bool {
         !meter.is_settled(&holdings) && self.report(meter, holdings)
+    }
+
+    /// Whether the client has to be closed, because replies that are longer than predicted have filled both the memory for slow
+    /// clients and the memory for pipelines.
+    #[inline]
+    pub fn is_overdrawn(&self, meter: &Meter) -> bool {
+        meter.overdraft_bytes() > 0 && meter.overdraft_bytes() > self.budget.read_ahead.free_bytes()
     }
 
     #[inline(never)]

@@ -2,22 +2,21 @@
 //! read.
 
 use super::budget::{Account, Budget};
+use super::outlet::Stall;
 use super::reply_queue::ReplyQueue;
 use quinn::{Connection, SendStream};
 use ringdove_client::quic::transport::widen_for_client;
 use ringdove_core::client_wire::ClientSession;
 use ringdove_core::flow::{Holdings, SILENT_US_MAX};
+use ringdove_core::large::LargeOutput;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// The windows are fitted to the round trip each time that a client has moved this many bytes.
 const FIT_BYTES: usize = 512 << 10;
-/// How often the budget hears of a client that does not read.
-const REPORT_PERIOD: Duration = Duration::from_millis(250);
 
 /// Widens the windows of a client that is both busy and distant.
 pub(super) struct ClientWindows {
@@ -52,38 +51,50 @@ pub(super) enum Unsent {
     Overflow,
     /// The client has stopped reading, and slow clients hold too much memory.
     Stalled,
+    /// See [`Account::is_overdrawn`].
+    Overdrawn,
 }
 
-/// Sends the output of a session. The budget counts the output as unread while the stream is full.
+/// Sends the output of a session. The budget counts the output as unread while the stream is full. An observer limits its own
+/// replies, and is never overdrawn.
 pub(super) async fn send_all(
     stream: &mut SendStream,
-    mut rest: &[u8],
+    (out, shared): (&[u8], LargeOutput),
     sink: &ReplyQueue,
     session: &mut ClientSession,
     account: &Account,
+    is_observer: bool,
 ) -> Result<(), Unsent> {
-    if let Poll::Ready(written) =
-        poll_fn(|context| Poll::Ready(Pin::new(&mut *stream).poll_write(context, rest))).await
-    {
-        rest = &rest[written.map_err(|_| Unsent::Lost)?..];
+    let (mut sent, whole): (usize, usize) = (0, out.len() + shared.bytes());
+    let mut stall: Option<Stall<'_>> = None;
+    while sent < whole {
+        let piece: &[u8] = shared.piece(out, sent);
+        let attempt = poll_fn(|context| Poll::Ready(Pin::new(&mut *stream).poll_write(context, piece))).await;
+        let written = match attempt {
+            Poll::Ready(written) => written,
+            Poll::Pending => {
+                let stall = stall
+                    .get_or_insert_with(|| sink.outlet(account).stall(Duration::from_micros(SILENT_US_MAX)));
+                let (own, running) = (
+                    Holdings { output: out.len().min(whole - sent), ..session.holdings() },
+                    session.running(),
+                );
+                if stall.check(session.meter(), own, running) {
+                    return Err(Unsent::Stalled);
+                }
+                if !is_observer && account.is_overdrawn(session.meter()) {
+                    return Err(Unsent::Overdrawn);
+                }
+                tokio::select! {
+                    written = stream.write(piece) => written,
+                    () = sink.overflow() => return Err(Unsent::Overflow),
+                    () = stall.check_due() => continue,
+                }
+            }
+        };
+        sent += written.map_err(|_| Unsent::Lost)?;
+        stall.iter_mut().for_each(Stall::restart);
     }
-    let mut stalled_at: Option<Instant> = None;
-    while !rest.is_empty() {
-        let silence: Duration = stalled_at.get_or_insert_with(Instant::now).elapsed();
-        let own =
-            Holdings { output: rest.len(), is_answered: silence >= REPORT_PERIOD, ..session.holdings() };
-        let holdings: Holdings = sink.replies.unread_with(own, session.running());
-        account.settle(session.meter(), holdings);
-        if silence >= Duration::from_micros(SILENT_US_MAX)
-            && (session.meter().is_excessive() || sink.messages().holds_scarce_memory())
-        {
-            return Err(Unsent::Stalled);
-        }
-        tokio::select! {
-            written = stream.write(rest) => (rest, stalled_at) = (&rest[written.map_err(|_| Unsent::Lost)?..], None),
-            () = sink.overflow() => return Err(Unsent::Overflow),
-            () = tokio::time::sleep(REPORT_PERIOD) => {}
-        }
-    }
+    session.meter().note_sent(0);
     Ok(())
 }

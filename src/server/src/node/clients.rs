@@ -7,19 +7,18 @@ use super::budget::Account;
 use super::client_stream::{ClientWindows, Unsent, send_all};
 use super::closing::Closing;
 use super::leave_waiter::LeaveWaiter;
-use super::reply_queue::ReplyQueue;
+use super::reply_queue::{ReplyQueue, TAKEN_BYTES_MAX};
 use super::status_requests::StatusRequests;
 use crate::admin_http::AdminSource;
 use futures_util::future::OptionFuture;
 use ringdove_client::quic::ClientConnection;
-use ringdove_commands::command::{Flags, Route, resolve};
 use ringdove_commands::op::Submitted;
 use ringdove_core::client_wire::frame::OFFLINE;
 use ringdove_core::client_wire::view::ZONE_REQUEST;
 use ringdove_core::client_wire::{
     CallId, ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, RequestHead, SessionLimits,
 };
-use ringdove_core::flow::{Holdings, OPERATION_BYTES};
+use ringdove_core::flow::{Holdings, Work};
 use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::Kind;
@@ -68,7 +67,7 @@ async fn serve(
     let account: Account = core.budget().open(move || woken.wake.notify());
     let settle = |session: &mut ClientSession| {
         let holdings: Holdings = session.holdings();
-        account.settle(session.meter(), holdings);
+        sink.outlet(&account).settle(session.meter(), holdings);
     };
     let mut windows = ClientWindows::new(connection.clone(), core.budget().clone());
     let mut tables = core.tables();
@@ -90,16 +89,22 @@ async fn serve(
         if status_requests.is_awaited() {
             status_requests.answer_one(&mut session).await;
         }
-        session.take_output(&mut out);
+        let shared = session.take_output(&mut out);
         if !out.is_empty() {
             if core.commit(std::mem::take(&mut has_changed)).await.is_err() {
                 break Ok(());
             }
-            windows.note(out.len(), calls.is_observer());
-            match send_all(&mut send, &out, &sink, &mut session, &account).await {
+            windows.note(out.len() + shared.bytes(), calls.is_observer());
+            match send_all(&mut send, (&out[..], shared), &sink, &mut session, &account, calls.is_observer())
+                .await
+            {
                 Ok(()) => settle(&mut session),
                 Err(Unsent::Overflow) => continue,
                 Err(Unsent::Lost) => break Ok(()),
+                Err(Unsent::Overdrawn) => {
+                    core.budget().note_overdraft(addr);
+                    break Ok(());
+                }
                 Err(Unsent::Stalled) => {
                     core.budget().note_obstruction(addr);
                     break Ok(());
@@ -184,18 +189,24 @@ async fn serve(
                 status_requests: &mut status_requests,
                 zone: &mut zone,
                 denied: Vec::new(),
-                held_bytes: 0,
+                work: None,
                 core: &core,
                 access: core.access(&mut summary, number),
             };
             if !host.follow_users() {
                 break Ok(());
             }
+            let mut taken_bytes: usize = 0;
             while let Some((operation, reply)) = sink.next() {
                 has_changed = true;
+                taken_bytes += reply.len();
                 if let Some((request_id, reply)) = host.calls.reply(operation, reply, &mut host.access) {
                     let outcome = outcome_of(reply.outcome(), host.calls);
                     session.complete(CallId(request_id), outcome, host.payload(outcome, &reply));
+                }
+                if taken_bytes >= TAKEN_BYTES_MAX {
+                    sink.wake.notify();
+                    break;
                 }
             }
             let received = session.receive(input, &mut host);
@@ -230,14 +241,9 @@ async fn serve(
         tracing::warn!(%addr, %error, "closed a client after a protocol error");
     }
     ClientConnection::hang_up(&connection, if result.is_ok() { "done" } else { "protocol error" });
-    drop((closing, leave_waiter));
-    session.meter().awaits(0);
-    account.settle(session.meter(), Holdings::default());
-    if session.meter().is_reported() {
-        core.end_connection(number);
-        sink.replies.outlast(&sink.wake, session.running()).await;
-    }
-    core.close_sink(number);
+    let (meter, running) = (std::mem::take(session.meter()), session.running());
+    drop((closing, leave_waiter, session, out));
+    sink.outlet(&account).close(&core, number, meter, running).await;
 }
 
 const ZONE_BYTES_MAX: usize = 1_024;
@@ -296,8 +302,8 @@ struct Host<'a> {
     zone: &'a mut Option<String>,
     /// The requests for new maps that the client's user may not make, with their error replies.
     denied: Vec<(CallId, String)>,
-    /// See [`ClientHost::held_bytes`].
-    held_bytes: usize,
+    /// See [`ClientHost::pending_work`].
+    work: Option<Work>,
     core: &'a NodeCore,
     access: Access<'a>,
 }
@@ -341,6 +347,7 @@ impl ClientHost for Host<'_> {
             && (self.leave_waiter.takes(request_id, &request.args)
                 || self.status_requests.takes(request_id, &request.args))
         {
+            self.work = Some(Work::default());
             return None;
         }
         if let [ZONE_REQUEST, zone] = request.args[..] {
@@ -364,12 +371,10 @@ impl ClientHost for Host<'_> {
         let reply_at = reply.len();
         let call = Call { number: request_id.0, map, exactly_once, args: &request.args };
         let submitted: Submitted = self.calls.submit(&call, &mut self.access, reply);
-        if let Submitted::Pending(bytes) = submitted {
-            let has_parts: bool =
-                bytes == 0 && resolve(call.args).is_ok_and(|spec| matches!(spec.route, Route::PerKey(_)));
-            self.held_bytes = if has_parts { call.args.len() * OPERATION_BYTES } else { bytes };
-        }
-        let op_outcome = submitted.outcome()?;
+        let Some(op_outcome) = submitted.outcome() else {
+            self.work = self.calls.pending_work();
+            return None;
+        };
         let outcome = outcome_of(op_outcome, self.calls);
         if outcome != Outcome::Ok {
             let text = self.payload(outcome, &reply[reply_at..]).to_vec();
@@ -383,12 +388,8 @@ impl ClientHost for Host<'_> {
         crate::scheduler::is_turn_over()
     }
 
-    fn blocks(&self, request: &Request<'_>) -> bool {
-        resolve(&request.args).is_ok_and(|spec| spec.flags.has(Flags::BLOCKING))
-    }
-
-    fn held_bytes(&self) -> usize {
-        self.held_bytes
+    fn pending_work(&self) -> Option<Work> {
+        self.work
     }
 
     fn cancel(&mut self, call_id: CallId) {

@@ -50,6 +50,7 @@ mod lock;
 pub mod maps;
 mod messages;
 mod offline;
+mod outlet;
 mod parameters;
 mod password;
 pub mod persistence;

@@ -2,17 +2,21 @@
 //! an embedded node use it.
 
 use super::ReplySink;
+use super::budget::Account;
 use super::messages::Messages;
+use super::outlet::Outlet;
 use crate::handoff::Wake;
 use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
-use ringdove_core::flow::Holdings;
 use ringdove_core::pubsub::Delivery;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+
+/// A client takes replies of about this total length at a time. Further replies stay in their own buffers, so that their memory is
+/// freed as the client reads.
+pub(super) const TAKEN_BYTES_MAX: usize = 1 << 20;
 
 /// The replies that wait for one client, each with the number of its operation. A reader that finds none takes no lock,
 /// so it may miss a reply that has just arrived. The writer must therefore wake the reader afterwards.
@@ -35,37 +39,26 @@ impl Replies {
         !self.has_some.load(Relaxed)
     }
 
-    fn next(&self) -> Option<(u64, ReplyBytes)> {
+    pub(super) fn next(&self) -> Option<(u64, ReplyBytes)> {
         let mut waiting = (!self.is_empty()).then(|| self.waiting.lock())?;
         self.has_some.store(waiting.len() > 1, Relaxed);
         waiting.pop_front()
     }
 
-    /// Adds these replies to the holdings of a client that does not read, and has `running` commands.
-    pub(super) fn unread_with(&self, holdings: Holdings, running: usize) -> Holdings {
+    /// The number of replies, their total length, and the length of the longest.
+    pub(super) fn measure(&self) -> (usize, usize, usize) {
         let waiting = self.waiting.lock();
-        let output: usize = holdings.output + waiting.iter().map(|(_, reply)| reply.len()).sum::<usize>();
-        Holdings {
-            output,
-            is_unread: true,
-            is_answered: holdings.is_answered || waiting.len() >= running,
-            ..holdings
-        }
+        let lengths = || waiting.iter().map(|(_, reply)| reply.len());
+        (waiting.len(), lengths().sum(), lengths().max().unwrap_or(0))
     }
 
-    /// Waits for the replies to the `running` commands of a client that has gone, and drops those replies. The commands stay
-    /// charged meanwhile, or clients could exceed the budget by giving up and connecting again.
-    pub(super) async fn outlast(&self, wake: &Wake, running: usize) {
-        /// Longer than the default timeout of operations.
-        const WAIT_MAX: Duration = Duration::from_secs(10);
-        let replied = async {
-            for _ in 0..running {
-                while self.next().is_none() {
-                    wake.notified().await;
-                }
-            }
-        };
-        let _still_running = tokio::time::timeout(WAIT_MAX, replied).await;
+    /// Returns the `rest` of the replies that were taken to the front of the queue.
+    #[cold]
+    pub(super) fn put_back(&self, rest: &mut VecDeque<(u64, ReplyBytes)>) {
+        let mut waiting = self.waiting.lock();
+        std::mem::swap(&mut *waiting, rest);
+        waiting.append(rest);
+        self.has_some.store(!waiting.is_empty(), Relaxed);
     }
 
     /// Moves all replies to `empty`.
@@ -90,6 +83,10 @@ impl ReplyQueue {
     /// An empty queue.
     pub fn new() -> Arc<ReplyQueue> {
         Arc::new(ReplyQueue::default())
+    }
+
+    pub(super) fn outlet<'a>(&'a self, account: &'a Account) -> Outlet<'a> {
+        Outlet { account, replies: &self.replies, messages: &self.messages, wake: &self.wake }
     }
 
     /// Returns when there are replies or messages to take.

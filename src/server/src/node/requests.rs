@@ -46,6 +46,11 @@ impl ReadAhead {
         self.bytes.load(Relaxed)
     }
 
+    /// The part of the limit that is not in use.
+    pub fn free_bytes(&self) -> usize {
+        self.bytes_max.saturating_sub(self.bytes())
+    }
+
     /// The error for a client whose pipeline exceeds the limit.
     pub fn refusal(&self) -> String {
         format!(
@@ -119,15 +124,11 @@ impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
         self.has_ended
     }
 
-    /// Like [`Requests::read_ahead`], but reads only so little that a long pipeline stays in the socket.
-    pub fn watch_for_end(&mut self, context: &mut Context<'_>) -> bool {
-        self.has_ended || (self.ahead_bytes.own < CHUNK_BYTES.1 && self.read_ahead(context))
-    }
-
-    /// Like [`Requests::watch_for_end`], for a client that the node slows down. There may be thousands of those, and they must
-    /// leave the memory for reading ahead to the clients that need it.
-    pub fn ends_soon(&mut self, context: &mut Context<'_>) -> bool {
-        self.ahead_bytes.own < CHUNK_BYTES.0 && self.read_ahead(context)
+    /// Like [`Requests::read_ahead`], but reads only so little that a long pipeline stays in the socket. A client that `is_slowed`
+    /// gets even less, because there may be thousands of those.
+    pub fn watch_for_end(&mut self, context: &mut Context<'_>, is_slowed: bool) -> bool {
+        let bytes_max: usize = if is_slowed { CHUNK_BYTES.0 } else { CHUNK_BYTES.1 };
+        self.has_ended || (self.ahead_bytes.own < bytes_max && self.read_ahead(context))
     }
 
     /// Returns true, and begins to discard the client's requests, if the client is still sending although the limit has

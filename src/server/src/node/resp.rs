@@ -23,7 +23,6 @@ pub use unix_socket::UnixSocket;
 use super::NodeCore;
 use super::closing::CLOSE_TIMEOUT;
 use super::handshakes::Handshakes;
-use super::requests::ReadAhead;
 use super::threads::ThreadId;
 use crate::buffers::SpareBuffer;
 use crate::config::tuning::Tuning;
@@ -76,7 +75,6 @@ pub struct RespServer {
     lacks_first_copy: AtomicBool,
     saves: Mutex<SaveStats>,
     process: process::Sampler,
-    read_ahead: ReadAhead,
     clients_max: u32,
     password: Published<Option<Password>>,
     redirect: AtomicBool,
@@ -161,7 +159,6 @@ impl RespServer {
             core.with(|engine, _| engine.registry_mut().note_sentinel_client());
         }
         let server = Arc::new(RespServer {
-            read_ahead: ReadAhead::new(config.pipeline_bytes_max),
             tuning: Mutex::default(),
             stored: Mutex::default(),
             has_temporary_password: AtomicBool::new(false),
@@ -237,13 +234,15 @@ impl RespServer {
     }
 
     /// Runs `ask` on every thread, and returns the results.
-    async fn ask_threads<R: Send + 'static>(
+    async fn ask_threads<R: Send + 'static, F: Future<Output = R> + 'static>(
         &self,
-        ask: impl FnOnce(&RespThread) -> R + Clone + Send + 'static,
+        ask: impl FnOnce(Rc<RespThread>) -> F + Clone + Send + 'static,
     ) -> Vec<R> {
         let asked = self.core.threads().ids().map(|id| {
             let ((answer, answered), ask) = (oneshot::channel(), ask.clone());
-            self.order(id, move |thread| drop(answer.send(ask(thread))));
+            self.spawn(id, Priority::Established, move |thread| async move {
+                drop(answer.send(ask(thread).await))
+            });
             answered
         });
         futures_util::future::join_all(asked).await.into_iter().flatten().collect()
@@ -254,9 +253,9 @@ impl RespServer {
     pub async fn close(&self) {
         let ends_at = Instant::now() + CLOSE_TIMEOUT;
         let closed = async {
-            self.ask_threads(move |thread| {
+            self.ask_threads(move |thread| async move {
                 thread.ends_at.set(Some(ends_at));
-                thread.clients.borrow().values().for_each(|client| thread.end_by(client, ends_at));
+                thread.visit_clients(0..=u64::MAX, &mut |client| thread.end_by(client, ends_at)).await;
             })
             .await;
             while !self.sinks.lock().is_empty() {

@@ -226,7 +226,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
     }
     let directory = directory.map(|directory| (directory, engine.begin_replay()));
     engine.registry_mut().memory = Arc::new(MessageMemory::new(config.subscriber_bytes_max as usize));
-    let budget = Budget::new(config.work_bytes_max as usize, clock.clone());
+    let budget = Budget::new(config.work_bytes_max as usize, config.pipeline_bytes_max, clock.clone());
     let (core, orders) = NodeCore::new(engine, clock, threads, budget, is_embedded || thread_count > 1);
     let (clients, client_connections) = mpsc::unbounded_channel();
     late.set(NodeLinks::new(core.clone(), mesh.clone(), log.clone(), clients));

@@ -3,15 +3,18 @@
 //! *parts*.
 
 use super::user::{CallUser, LoginChange};
-use super::{Command, Dispatch, FanOut, Followed, ScriptRequest, ScriptSender, is_cancellation};
+use super::{Command, Dispatch, FanOut, Followed, ScriptRequest, ScriptSender, is_cancellation, work_of};
 use crate::acl::RunAs;
 use crate::backend::{Backend, ClientRequest, Oversight};
 use crate::catalog;
 use crate::host::OpId;
-use ringdove_commands::command::{CommandError, CommandSpec, Flags, SessionOp, monitor_line, resolve};
+use ringdove_commands::command::{
+    CommandError, CommandSpec, Flags, SessionOp, monitor_line, resolve, wait_ms,
+};
 use ringdove_commands::op::{Failure, Op, ReplyBytes, Submitted, append_error};
 use ringdove_core::clients::PauseMode;
 use ringdove_core::dedup::RequestTag;
+use ringdove_core::flow::Work;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
@@ -63,6 +66,7 @@ pub struct Calls {
     connected_us: u64,
     is_closing: bool,
     is_observer: bool,
+    pending_work: Option<Work>,
     /// The user as whom the client has logged in. A client without a login may do everything.
     user: Option<CallUser>,
 }
@@ -143,14 +147,33 @@ impl Calls {
             append_error(out, STOPPING.error);
             return Submitted::Failed(STOPPING.outcome);
         }
-        self.try_submit(call, backend, out).unwrap_or_else(|error| {
+        let fanned_out: u64 = self.fanned_out;
+        let submitted = resolve(call.args).and_then(|spec| {
+            let submitted: Submitted = self.try_submit(spec, call, backend, out)?;
+            if let Submitted::Pending(held_bytes) = submitted {
+                let blocks: bool = spec.flags.has(Flags::BLOCKING) && wait_ms(spec, call.args) > 0;
+                let work: Work = work_of(spec, call.args.len(), self.fanned_out != fanned_out);
+                // An observer limits its own replies, so the budget reserves no room for them.
+                let held_bytes: usize = held_bytes.max(self.is_observer.into());
+                self.pending_work = (!blocks).then_some(Work { held_bytes, ..work });
+            }
+            Ok(submitted)
+        });
+        submitted.unwrap_or_else(|error| {
             ReplyWriter::new(out, PROTO).error(&error.to_string());
             Submitted::Done
         })
     }
 
+    /// The work of the latest call that has become pending; `None` if that call may wait for a key.
+    #[inline]
+    pub fn pending_work(&self) -> Option<Work> {
+        self.pending_work
+    }
+
     fn try_submit(
         &mut self,
+        spec: &'static CommandSpec,
         call: &Call<'_>,
         backend: &mut impl Backend,
         out: &mut Vec<u8>,
@@ -161,7 +184,6 @@ impl Calls {
             |tag: &RequestTag| backend.partition_table().members.contains_key(&NodeId(tag.client.0));
         let exactly_once: Option<RequestTag> =
             exactly_once.filter(|tag| !(tag.is_of_node() || (self.user.is_some() && is_member(tag))));
-        let spec = resolve(args)?;
         if let Some(user) = &self.user {
             user.check(map, args, backend.partition_table())?;
         }

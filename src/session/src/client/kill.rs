@@ -1,5 +1,6 @@
 //! CLIENT KILL.
 
+use super::walk::{Purpose, Walk};
 use super::{parse_id, parse_type, type_of};
 use crate::acl::find_user;
 use crate::answer::{Answer, Context};
@@ -81,13 +82,6 @@ pub(super) fn kill(cx: &mut Context<'_, impl Host>, args: &[&[u8]]) -> Result<An
     if filter.id.is_some() || filter.user.is_some() {
         return Ok(Answer::AskNodes(ClusterRequest::Ask(Question::Kill(filter))));
     }
-    let mut ids = Vec::new();
-    cx.host.clients(&mut |info| ids.extend(info.is_killed_by(&filter, now).then_some(info.id)));
-    ids.iter().for_each(|&id| cx.host.kill(id));
-    match (args.len(), ids.len() + usize::from(filter.counts_sender)) {
-        (1, 0) => return Err(CommandError::err("No such client")),
-        (1, _) => cx.reply.ok(),
-        (_, count) => cx.reply.integer(count as i64),
-    }
-    Ok(if filter.counts_sender { Answer::Close } else { Answer::Written })
+    let (count, is_old_form): (u64, bool) = (filter.counts_sender.into(), args.len() == 1);
+    Ok(Answer::Walk(Walk::new(Purpose::Kill { filter, count, is_old_form })))
 }

@@ -270,6 +270,7 @@ impl Pipeline {
             Answer::Sleep(us) => self.await_host(wants_reply, |op_id| host.sleep(op_id, us)),
             Answer::AwaitTable => self.await_host(wants_reply, |op_id| host.await_agreement(op_id)),
             Answer::Task(task) => self.await_host(wants_reply, |op_id| host.perform(op_id, task)),
+            Answer::Walk(walk) => self.begin_task(Task::Walk(walk), wants_reply, host),
             Answer::Swap(databases) => self.await_host(wants_reply, |op_id| host.swap(op_id, databases)),
             Answer::Resize(resize) => {
                 let submitted = host.backend().resize(op_id(self.next, 0), resize, &mut self.scratch);

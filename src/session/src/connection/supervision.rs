@@ -19,6 +19,13 @@ impl Connection {
         self.pipeline.next - (self.pipeline.pending.len() as u64) < op_id.0 >> PART_BITS
     }
 
+    /// Frees the replies of a connection that has ended. Its pending commands stay charged.
+    pub fn discard_replies(&mut self) {
+        let pipeline = &mut self.pipeline;
+        (pipeline.output, pipeline.large_output, pipeline.pending, pipeline.pending_bytes) =
+            Default::default();
+    }
+
     /// Drops the input that has not begun to run. The connection closes after the replies to all earlier commands, and
     /// an error with this text. Does nothing if the connection is closing already.
     pub fn refuse_rest(&mut self, reason: &str) {

@@ -8,12 +8,14 @@ use super::stages::Stages;
 use super::{Pending, Pipeline, State, op_id};
 use crate::backend::{Backend, ClusterRequest};
 use crate::calls::{FanOut, take_written};
+use crate::client::Walk;
 use crate::host::{Host, OpId};
 use crate::olric::Translation;
 use ringdove_commands::command::CommandList;
 use ringdove_commands::op::Submitted;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
+use ringdove_core::resp::ReplyWriter;
 
 /// The work of a pending command.
 #[derive(Debug)]
@@ -34,6 +36,8 @@ pub(super) enum Task {
     Stages(Stages),
     /// Waits for the check that more replicas fit, and then runs this CONFIG SET.
     AddReplicas(CommandList),
+    /// Visits the node's connections.
+    Walk(Box<Walk>),
 }
 
 /// How a task is ordered among the commands of its connection.
@@ -60,7 +64,8 @@ impl Task {
             | Task::Watch(..)
             | Task::Olric(_)
             | Task::AddReplicas(_)
-            | Task::Ask(_) => Order::HoldsBack,
+            | Task::Ask(_)
+            | Task::Walk(_) => Order::HoldsBack,
         }
     }
 }
@@ -142,6 +147,7 @@ impl Pipeline {
         let progress: Submitted = match task {
             Task::FanOut(fan_out) => progress_of(fan_out.start(host.backend(), out)),
             Task::Stages(stages) => self.run_stages(stages, op_id, wants_reply, host, out),
+            Task::Walk(walk) => self.continue_walk(walk, op_id, host, out),
             // The other tasks are created when their first operation has been submitted.
             _ => Submitted::Pending(0),
         };
@@ -178,6 +184,7 @@ impl Pipeline {
                 *task = Task::Exclusive;
                 return progress;
             }
+            Task::Walk(walk) => return self.continue_walk(walk, op_id, host, out),
             Task::Confirm(confirmations) => out.append(confirmations),
             Task::Ask(request) => {
                 self.end_request(request, !reply.starts_with(b"-"));
@@ -190,6 +197,21 @@ impl Pipeline {
             }
         }
         Submitted::of(outcome)
+    }
+
+    fn continue_walk(
+        &mut self,
+        walk: &mut Walk,
+        op_id: OpId,
+        host: &mut impl Host,
+        out: &mut Vec<u8>,
+    ) -> Submitted {
+        if let Some(bytes) = walk.step(host, &mut ReplyWriter::new(out, self.session.proto())) {
+            host.sleep(op_id, 0);
+            return Submitted::Pending(bytes);
+        }
+        self.closing |= walk.kills_sender();
+        Submitted::Done
     }
 
     /// Starts the first pending command, if it is a task that has waited for the earlier ones.

@@ -5,7 +5,9 @@
 
 use super::RespThread;
 use super::sink::Client;
+use crate::scheduler;
 use ringdove_session::{ClientCounts, ClientState, ClientStates, Connection};
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -33,6 +35,17 @@ impl RespThread {
         self.server.sinks.lock().insert(client.number, client.sink.clone());
         self.count_as(client, ClientStates::of(client.connection.borrow().session(), false));
         Registration { thread: self, client: client.clone() }
+    }
+
+    /// Calls `visit` for this thread's current connections with these numbers, and lets other work run in between.
+    pub(super) async fn visit_clients(&self, numbers: RangeInclusive<u64>, visit: &mut dyn FnMut(&Client)) {
+        let numbers: Vec<u64> = self.clients.borrow().range(numbers).map(|(&number, _)| number).collect();
+        for number in numbers {
+            if let Some(client) = self.clients.borrow().get(&number) {
+                visit(client);
+            }
+            scheduler::yield_if_due().await;
+        }
     }
 
     /// Updates the counters after a turn of a connection, unless its registration has ended.

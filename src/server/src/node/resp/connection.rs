@@ -3,9 +3,11 @@
 
 use super::sink::{Client, RespSink};
 use super::{CLOSE_TIMEOUT, RespThread};
+use crate::node::outlet::Stall;
+use crate::node::reply_queue::TAKEN_BYTES_MAX;
 use crate::node::requests::Requests;
 use bytes::BufMut;
-use ringdove_core::flow::{Holdings, UNKNOWN_REPLY_BYTES};
+use ringdove_core::flow::UNKNOWN_REPLY_BYTES;
 use ringdove_core::pubsub::Registry;
 use ringdove_core::resp::{DecoderLimits, LARGE_BYTES_MIN, ProtocolError};
 use ringdove_session::{Connection, ConnectionId, ConnectionLimits, Host, OpId};
@@ -30,16 +32,13 @@ const READ_BYTES_MAX: usize = 1 << 20;
 const TURN_BYTES: usize = 32 << 10;
 /// Maximum bytes of a long output that are sent at a time.
 const SENT_BYTES_MAX: usize = 128 << 10;
-/// Period of the checks on a client that doesn't read its replies.
-const STALL: Duration = Duration::from_secs(1);
-/// The time after which the commands of such a client no longer hold up other clients.
-const STALL_NOTICED: Duration = Duration::from_millis(100);
-/// A client that reads none of its replies for this many [`STALL`] periods is disconnected. If [too many
-/// bytes](ringdove_core::flow::SET_ASIDE_BYTES_MAX) are pending on the node, one period is enough.
-const STALLS_MAX: u32 = 60;
-/// A client that has read nothing for this many [`STALL`] periods, and has more to send than the node may hold, is
-/// waiting for the node while the node waits for it.
-const DEADLOCK_STALLS: u32 = 3;
+/// A client that reads none of its replies for this long is disconnected.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The same if the client has been killed, or if slow clients hold [too much](ringdove_core::flow::SET_ASIDE_BYTES_MAX).
+const SHORT_SILENCE_MAX: Duration = Duration::from_secs(1);
+/// A client that has read nothing for this long, and has more to send than the node may hold, is waiting for the node while the
+/// node waits for it.
+const DEADLOCK_SILENCE: Duration = Duration::from_secs(3);
 /// Maximum time that output is held back to be batched with later replies. Timer resolution may add a millisecond.
 const OUTPUT_HELD_MAX: Duration = Duration::from_millis(1);
 /// The same while the connection has commands to run. That time includes the turns of the other connections.
@@ -90,13 +89,11 @@ impl RespThread {
         });
         self.report(&client, &client.connection.borrow());
         let registration = self.register(&client);
-        let mut read = Requests::new(read, &self.server.read_ahead);
+        let mut read = Requests::new(read, &self.server.core.budget().read_ahead);
         let served = self.run_connection(&mut read, write, &client).await;
         // The client may have disconnected while it still had commands waiting for the connection's next time slice.
         // Run them anyway.
-        if client.connection.borrow().is_slowed() && !client.sink.is_killed() {
-            self.finish_input(&client);
-        }
+        self.finish_input(&client);
         while client.connection.borrow().turn_is_over() && !client.sink.is_killed() {
             self.yield_and_resume(&client).await;
         }
@@ -106,11 +103,13 @@ impl RespThread {
             self.with_host(number, |host| client.connection.borrow_mut().publish_held(host));
         }
         drop(registration);
-        self.outlast_commands(&client).await;
-        self.server.core.close_sink(number);
         if client.sink.messages.has_overflowed() {
             self.note_slow(client.connection.borrow().output_len());
         }
+        let running: usize = client.connection.borrow().running();
+        let meter = std::mem::take(client.connection.borrow_mut().meter());
+        client.connection.borrow_mut().discard_replies();
+        client.outlet().close(&self.server.core, number, meter, running).await;
         if let Err(error) = &served {
             tracing::debug!(%remote, %error, "RESP connection ended");
         }
@@ -183,21 +182,27 @@ impl RespThread {
                 continue;
             }
             let ends = ends_at.or(client.ends_at.get());
-            if ends.is_some() && client.connection.borrow().is_slowed() && !client.sink.is_killed() {
-                self.finish_input(client);
+            if (ends.is_some() || has_departed.get()) && self.finish_input(client) {
                 continue;
             }
-            let (wants_input, runs_long, receives_large, holds_output) = {
-                let connection = client.connection.borrow();
+            let (wants_input, runs_long, receives_large, holds_output, patience_us) = {
+                let connection: &mut Connection = &mut client.connection.borrow_mut();
+                self.check_overdraft(client, connection)?;
                 let is_over = |at| !connection.is_waiting() || Instant::now() >= at;
                 if connection.is_closed() || client.sink.is_killed() || ends.is_some_and(is_over) {
                     break;
                 }
                 let wants_input = connection.wants_input() && ends.is_none();
                 let runs_long = !wants_input && connection.runs_long();
-                (wants_input, runs_long, connection.receives_large(), connection.output_len() > 0)
+                let patience_us: Option<u64> = connection.meter().patience_us();
+                (
+                    wants_input,
+                    runs_long,
+                    connection.receives_large(),
+                    connection.output_len() > 0,
+                    patience_us,
+                )
             };
-            let patience_us: Option<u64> = client.connection.borrow_mut().meter().patience_us();
             if patience_us.is_some() && wants_input && client.connection.borrow_mut().meter().is_obstructive()
             {
                 self.server.core.budget().note_obstruction(client.connection.borrow().info().remote);
@@ -224,7 +229,7 @@ impl RespThread {
                 }
                 let mut has_given_up = || match client.connection.borrow().session().is_authenticated() {
                     true => read.read_ahead(context),
-                    false => read.watch_for_end(context),
+                    false => read.watch_for_end(context, false),
                 };
                 if client.connection.borrow().is_held() && has_given_up() {
                     // The client may retry on a new connection, so the commands that were held back must not run too.
@@ -234,15 +239,12 @@ impl RespThread {
                 if runs_long && read.read_ahead(context) {
                     // The client has disconnected. Cancel its long-running commands; its other commands still run.
                     self.cancel_waiting(client);
-                } else if !wants_input && client.connection.borrow().is_slowed() {
-                    if read.ends_soon(context) {
-                        // The client may retry on a new connection, so its last commands must not run much later.
+                } else if !wants_input && !has_departed.get() {
+                    let is_slowed: bool = client.connection.borrow().is_slowed();
+                    if read.watch_for_end(context, is_slowed) {
                         depart();
-                        client.connection.borrow_mut().meter().exempt();
                         return Poll::Ready(None);
                     }
-                } else if !wants_input && !runs_long && read.watch_for_end(context) {
-                    depart();
                 }
                 let event = woken.as_mut().poll(context).map(|()| None);
                 if event.is_pending() {
@@ -319,22 +321,27 @@ impl RespThread {
         client.sink.wake.notify();
     }
 
-    /// Continues with the commands that have been read from a connection that is ending, without waiting for the budget.
-    fn finish_input(&self, client: &Client) {
-        client.connection.borrow_mut().meter().exempt();
-        self.advance(client);
+    /// Ends the wait for the budget of a connection that is ending, and returns whether there was such a wait. The client may retry
+    /// on a new connection, so its last commands must not run much later.
+    fn finish_input(&self, client: &Client) -> bool {
+        let is_slowed: bool = client.connection.borrow().is_slowed() && !client.sink.is_killed();
+        if is_slowed {
+            client.connection.borrow_mut().meter().exempt();
+            self.advance(client);
+        }
+        is_slowed
     }
 
-    /// Keeps the running commands of a connection that has ended in the budget until they have replied.
-    async fn outlast_commands(&self, client: &Client) {
-        let running: usize = {
-            let connection: &mut Connection = &mut client.connection.borrow_mut();
-            connection.meter().awaits(0);
-            client.account.settle(connection.meter(), Holdings::default());
-            if connection.meter().is_reported() { connection.running() } else { return }
-        };
-        self.server.core.end_connection(client.number);
-        client.sink.replies.outlast(&client.sink.wake, running).await;
+    /// Fails, and kills the client, if the node cannot hold the replies that other nodes have sent for the client.
+    #[inline(always)]
+    fn check_overdraft(&self, client: &Client, connection: &mut Connection) -> std::io::Result<()> {
+        if !client.account.is_overdrawn(connection.meter()) {
+            return Ok(());
+        }
+        client.sink.kill();
+        self.server.counters.slow_closed.add(1);
+        self.server.core.budget().note_overdraft(connection.info().remote);
+        Err(ErrorKind::OutOfMemory.into())
     }
 
     /// Lets other clients run, then continues with the commands that have been read.
@@ -420,9 +427,10 @@ impl RespThread {
         }
         if connection.meter().is_reported() || connection.is_slowed() {
             client.settle(&mut connection);
+            self.check_overdraft(client, &mut connection)?;
         }
         if read.is_discarding() {
-            connection.refuse_rest(&self.server.read_ahead.refusal());
+            connection.refuse_rest(&self.server.core.budget().read_ahead.refusal());
         }
         self.spare_output.take_back(connection.output());
         Ok(())
@@ -440,11 +448,10 @@ impl RespThread {
         let mut written = 0;
         let turn_bytes = if whole < LARGE_BYTES_MIN { whole } else { SENT_BYTES_MAX };
         let mut turn_ends = turn_bytes;
-        let mut stalls = 0;
         // Usually the socket accepts everything at once.
-        let mut is_unread: bool = false;
+        let mut stall: Option<Stall<'_>> = None;
         loop {
-            let mut step = pin!(poll_fn(|context| {
+            let mut step = |context: &mut Context<'_>| {
                 let connection = client.connection.borrow();
                 let piece = connection.output_chunk(written);
                 let piece = &piece[..piece.len().min(turn_bytes)];
@@ -453,60 +460,49 @@ impl RespThread {
                     read.read_ahead(context);
                 }
                 delivered
-            }));
-            let done = match is_unread {
-                false => match poll_fn(|context| Poll::Ready(step.as_mut().poll(context))).await {
-                    Poll::Ready(done) => Ok(done),
-                    Poll::Pending => {
-                        is_unread = true;
-                        client.settle_unread(written, false);
-                        continue;
-                    }
-                },
-                true => match tokio::time::timeout(STALL_NOTICED, &mut step).await {
-                    Ok(done) => Ok(done),
-                    Err(_) => {
-                        client.settle_unread(written, true);
-                        tokio::time::timeout(STALL - STALL_NOTICED, step).await
-                    }
+            };
+            let delivered = match &mut stall {
+                None => poll_fn(|context| Poll::Ready(step(context))).await,
+                Some(stall) => tokio::select! {
+                    biased;
+                    delivered = poll_fn(step) => Poll::Ready(delivered),
+                    () = stall.check_due() => Poll::Pending,
                 },
             };
-            match done {
-                Ok(Ok(None)) => return Ok(()),
-                Ok(Ok(Some(0))) => return Err(ErrorKind::WriteZero.into()),
-                Ok(Ok(Some(count))) => {
+            match delivered? {
+                Poll::Ready(None) => return Ok(()),
+                Poll::Ready(Some(0)) => return Err(ErrorKind::WriteZero.into()),
+                Poll::Ready(Some(count)) => {
                     written += count;
-                    stalls = 0;
-                    if is_unread {
-                        client.busy_at_us.set(self.server.core.mono_us());
-                        client.settle_unread(written, false);
-                    }
                     if written >= turn_ends && written < whole {
                         turn_ends = written + turn_bytes;
                         tokio::task::yield_now().await;
+                        if stall.is_none() && !client.sink.replies.is_empty() {
+                            let connection: &mut Connection = &mut client.connection.borrow_mut();
+                            client.settle(connection);
+                            self.check_overdraft(client, connection)?;
+                        }
                     }
+                    let Some(stall) = &mut stall else { continue };
+                    stall.restart();
+                    client.busy_at_us.set(self.server.core.mono_us());
                 }
-                Ok(Err(error)) => return Err(error),
-                Err(_) => {
-                    if client.sink.is_killed() {
-                        return Err(ErrorKind::ConnectionAborted.into());
-                    }
-                    stalls += 1;
-                    if stalls >= DEADLOCK_STALLS
-                        && poll_fn(|context| Poll::Ready(read.overflows(context))).await
-                    {
-                        stalls = 0;
-                        self.refuse_pipeline(client);
-                    }
-                    client.settle_unread(written, true);
-                    let is_too_much: bool = client.connection.borrow_mut().meter().is_excessive()
-                        || client.sink.messages.holds_scarce_memory();
-                    if stalls >= STALLS_MAX || is_too_much {
-                        self.note_slow(whole - written);
-                        return Err(ErrorKind::TimedOut.into());
-                    }
-                }
+                Poll::Pending => {}
             }
+            let stall = stall.get_or_insert_with(|| client.outlet().stall(SHORT_SILENCE_MAX));
+            let silence: Duration = stall.silence();
+            if silence >= SHORT_SILENCE_MAX && client.sink.is_killed() {
+                return Err(ErrorKind::ConnectionAborted.into());
+            }
+            if silence >= DEADLOCK_SILENCE && poll_fn(|context| Poll::Ready(read.overflows(context))).await {
+                stall.restart();
+                self.refuse_pipeline(client);
+            }
+            if client.check_stall(stall, written) || silence >= SILENCE_MAX {
+                self.note_slow(whole - written);
+                return Err(ErrorKind::TimedOut.into());
+            }
+            self.check_overdraft(client, &mut client.connection.borrow_mut())?;
         }
     }
 
@@ -515,7 +511,7 @@ impl RespThread {
         self.server.counters.slow_closed.add(1);
         if let Some(closed) = self.server.counters.overflowing.note(self.server.core.now().mono_us) {
             let last_from = client.connection.borrow().info().remote;
-            tracing::warn!(closed, %last_from, "closed Redis connections: {}", self.server.read_ahead.refusal());
+            tracing::warn!(closed, %last_from, "closed Redis connections: {}", self.server.core.budget().read_ahead.refusal());
         }
     }
 
@@ -551,8 +547,12 @@ impl RespThread {
                 client.busy_at_us.set(host.access.now().mono_us);
                 let mut replies = self.replies.borrow_mut();
                 client.sink.replies.take_all(&mut replies);
-                for (request_id, reply) in replies.drain(..) {
+                while let Some((request_id, reply)) = replies.pop_front() {
                     connection.complete_as(OpId(request_id), reply.outcome(), &reply, host);
+                    if connection.output_len() >= TAKEN_BYTES_MAX && !replies.is_empty() {
+                        client.sink.replies.put_back(&mut replies);
+                        client.sink.wake.notify();
+                    }
                 }
             }
             if client.sink.messages.bytes() > 0 {

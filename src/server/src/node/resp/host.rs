@@ -24,9 +24,13 @@ use ringdove_session::{
     NodeInfo, NodeTask, OpId, STREAM_BLOCK_LEN, Stats, StoredParameters,
 };
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+
+/// The connections that CLIENT LIST or CLIENT KILL visits in one turn.
+const VISITED_MAX: usize = 256;
 
 /// Gives one connection's commands access to the engine and the RESP server.
 pub(super) struct RespHost<'a> {
@@ -207,11 +211,19 @@ impl NodeInfo for RespHost<'_> {
         visit(EVENTS, &self.access.engine().view().notifications().to_string());
     }
 
-    fn clients(&self, visit: &mut dyn FnMut(&ClientInfo)) {
+    fn clients(
+        &self,
+        ids: RangeInclusive<u64>,
+        visit: &mut dyn FnMut(&ClientInfo),
+    ) -> Option<RangeInclusive<u64>> {
         // There may be many connections, and other threads should not wait for the engine meanwhile.
         self.access.unlock();
-        let sinks: Vec<(u64, Arc<RespSink>)> =
-            self.front.sinks.lock().iter().map(|(&number, sink)| (number, sink.clone())).collect();
+        let all = self.front.sinks.lock();
+        let mut selected = all.range(ids).map(|(&number, sink)| (number, sink.clone()));
+        let sinks: Vec<(u64, Arc<RespSink>)> = selected.by_ref().take(VISITED_MAX).collect();
+        let rest =
+            selected.next().map(|(first, _)| first..=selected.next_back().map_or(first, |(last, _)| last));
+        drop(all);
         let clients = self.thread.clients.borrow();
         // The current connection is mutably borrowed while its commands run.
         for (number, sink) in sinks.iter().filter(|(number, _)| *number != self.access.sink()) {
@@ -220,6 +232,7 @@ impl NodeInfo for RespHost<'_> {
                 None => sink.report.lock().iter().for_each(&mut *visit),
             }
         }
+        rest
     }
 
     fn links(&self, visit: &mut dyn FnMut(&LinkInfo)) {

@@ -7,8 +7,7 @@
 use super::sink::Client;
 use ringdove_session::ClientState;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::collections::BTreeSet;
 
 /// The connections of one thread, as pairs of `Client::listed_us` and the connection's number.
 #[derive(Default)]
@@ -28,28 +27,23 @@ impl IdleQueue {
         }
     }
 
-    /// Takes the connections that have been idle for longer than `timeout_us`.
-    pub(super) fn take_idle(
-        &self,
-        clients: &BTreeMap<u64, Rc<Client>>,
-        now_us: u64,
-        timeout_us: u64,
-    ) -> Vec<Rc<Client>> {
-        let limit_us: u64 = now_us.saturating_sub(timeout_us);
-        let due: Vec<u64> = self.0.borrow().range(..(limit_us, 0)).map(|&(_, number)| number).collect();
-        let mut idle: Vec<Rc<Client>> = Vec::new();
-        for client in due.iter().filter_map(|number| clients.get(number)) {
-            self.remove(client);
-            let states = client.counted.get();
-            if states.has(ClientState::Waiting) || states.has(ClientState::Subscribed) {
-                continue;
-            }
-            let since_us: Option<u64> = client.connection.borrow().idle_since_us();
-            match since_us.unwrap_or(now_us).max(client.busy_at_us.get()) {
-                active_us if active_us < limit_us => idle.push(client.clone()),
-                active_us => self.insert(client, active_us),
-            }
+    /// The numbers of the connections that may have been idle since before `limit_us`.
+    pub(super) fn due(&self, limit_us: u64) -> Vec<u64> {
+        self.0.borrow().range(..(limit_us, 0)).map(|&(_, number)| number).collect()
+    }
+
+    /// Returns whether a connection has been idle since before `limit_us`, and queues an active connection again.
+    pub(super) fn take_if_idle(&self, client: &Client, now_us: u64, limit_us: u64) -> bool {
+        self.remove(client);
+        let states = client.counted.get();
+        if states.has(ClientState::Waiting) || states.has(ClientState::Subscribed) {
+            return false;
         }
-        idle
+        let active_us: u64 =
+            client.connection.borrow().idle_since_us().unwrap_or(now_us).max(client.busy_at_us.get());
+        if active_us >= limit_us {
+            self.insert(client, active_us);
+        }
+        active_us < limit_us
     }
 }

@@ -19,7 +19,7 @@ impl RespServer {
         let each: usize = if self.tls.lock().is_some() { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES };
         let mut purposes: MemoryPurposes = engine.memory_purposes();
         purposes += MemoryPurposes {
-            read_ahead: self.read_ahead.bytes() as u64,
+            read_ahead: self.core.budget().read_ahead.bytes() as u64,
             journal_buffers: self.core.0.unwritten.bytes() as u64,
             connections: (self.counters.connections.load(Relaxed) * each) as u64,
             program: process.mapped_bytes,

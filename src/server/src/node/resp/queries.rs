@@ -19,7 +19,7 @@ impl RespServer {
                 });
                 continue;
             }
-            let counts = self.ask_threads(move |thread| thread.apply(&asked)).await;
+            let counts = self.ask_threads(move |thread| async move { thread.apply(&asked).await }).await;
             if let Some(count) = counts.into_iter().sum() {
                 self.core.with(|engine, now| engine.answer_query(now, &query, count));
             }
@@ -30,16 +30,15 @@ impl RespServer {
 impl RespThread {
     /// Applies a query to this thread's connections, and returns how many of them the query counts. Returns `None` if a
     /// connection answers the query itself.
-    fn apply(&self, query: &Arc<Query>) -> Option<u64> {
-        let clients = self.clients.borrow();
+    async fn apply(&self, query: &Arc<Query>) -> Option<u64> {
         let ids = match query.question {
             Question::Kill(KillFilter { id: Some(id), .. })
             | Question::Unblock { connection: id, .. }
             | Question::Redirect(id) => id.0..=id.0,
             _ => 0..=u64::MAX,
         };
-        let counts: Vec<Option<bool>> =
-            clients.range(ids).map(|(_, client)| self.apply_to(client, query)).collect();
+        let mut counts: Vec<Option<bool>> = Vec::new();
+        self.visit_clients(ids, &mut |client| counts.push(self.apply_to(client, query))).await;
         counts.into_iter().map(|counts| counts.map(u64::from)).sum()
     }
 

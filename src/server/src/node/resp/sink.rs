@@ -5,6 +5,7 @@ use crate::handoff::Wake;
 use crate::node::ReplySink;
 use crate::node::budget::Account;
 use crate::node::messages::Messages;
+use crate::node::outlet::{Outlet, Stall};
 use crate::node::reply_queue::Replies;
 use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
@@ -105,19 +106,22 @@ impl Client {
     #[inline(always)]
     pub(super) fn settle(&self, connection: &mut Connection) {
         let holdings: Holdings = connection.holdings();
-        if self.account.settle(connection.meter(), holdings) {
+        if !connection.meter().is_settled(&holdings) && self.outlet().settle(connection.meter(), holdings) {
             self.sink.wake.notify();
         }
     }
 
-    /// Reports the memory of a connection whose socket has accepted only `written` bytes of the output. The commands of a client
-    /// that `has_stalled` no longer count as running.
-    pub(super) fn settle_unread(&self, written: usize, has_stalled: bool) {
+    pub(super) fn outlet(&self) -> Outlet<'_> {
+        let RespSink { replies, messages, wake, .. } = &*self.sink;
+        Outlet { account: &self.account, replies, messages, wake }
+    }
+
+    /// Calls [`Stall::check`] for a connection whose socket has accepted only `written` bytes of the output.
+    pub(super) fn check_stall(&self, stall: &mut Stall<'_>, written: usize) -> bool {
         let connection: &mut Connection = &mut self.connection.borrow_mut();
-        let mut holdings = Holdings { is_answered: has_stalled, ..connection.holdings() };
-        holdings.output = holdings.output.saturating_sub(written);
-        let holdings: Holdings = self.sink.replies.unread_with(holdings, connection.running());
-        self.account.settle(connection.meter(), holdings);
+        let (mut own, running): (Holdings, usize) = (connection.holdings(), connection.running());
+        own.output = own.output.saturating_sub(written);
+        stall.check(connection.meter(), own, running)
     }
 
     /// Whether replies or messages have arrived that the connection hasn't processed yet.

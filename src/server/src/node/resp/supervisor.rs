@@ -1,10 +1,10 @@
 //! The background task of the RESP server. It applies the parameters that the cluster has stored, keeps clients of
 //! Sentinel on a working node, and closes idle connections.
 
-use super::sink::Client;
 use super::{RespServer, RespThread};
 use crate::config::ServerMode;
 use crate::node::{ReplySink, parameters};
+use crate::scheduler;
 use ringdove_core::ids::Level;
 use ringdove_core::pubsub::Publication;
 use ringdove_core::role::{ClusterRole, OutOfService};
@@ -123,7 +123,9 @@ impl RespThread {
                     idle_check_at = Instant::now() + IDLE_PERIOD;
                     let timeout = self.server.config.lock().idle_timeout;
                     if !timeout.is_zero() {
-                        self.server.ask_threads(move |thread| thread.close_idle(timeout)).await;
+                        self.server
+                            .ask_threads(move |thread| async move { thread.close_idle(timeout).await })
+                            .await;
                     }
                 }
             }
@@ -187,11 +189,17 @@ impl RespThread {
         watch.dismisses_at = Some(now + DISMISS_AFTER);
         // Commands that have begun still get their replies, unless they are blocked.
         let ends_at = now + Duration::from_millis(self.server.config.lock().limits.op_timeout_ms.into());
-        let dismiss = move |thread: &RespThread| {
-            let is_settled = |client: &&Rc<Client>| client.opened_at.elapsed() >= DISMISS_AFTER / 2;
-            let clients = thread.clients.borrow();
-            clients.values().filter(is_settled).for_each(|client| thread.end_by(client, ends_at));
-            clients.values().any(|client| is_settled(&client))
+        let dismiss = move |thread: Rc<RespThread>| async move {
+            let mut has_dismissed: bool = false;
+            thread
+                .visit_clients(0..=u64::MAX, &mut |client| {
+                    if client.opened_at.elapsed() >= DISMISS_AFTER / 2 {
+                        thread.end_by(client, ends_at);
+                        has_dismissed = true;
+                    }
+                })
+                .await;
+            has_dismissed
         };
         if self.server.ask_threads(dismiss).await.contains(&true)
             && !std::mem::replace(&mut watch.has_logged, true)
@@ -203,9 +211,17 @@ impl RespThread {
     }
 
     /// Closes this thread's connections that have been idle for longer than the `timeout` parameter.
-    fn close_idle(&self, timeout: Duration) {
+    async fn close_idle(&self, timeout: Duration) {
         let timeout_us: u64 = timeout.as_micros().try_into().unwrap_or(u64::MAX);
-        let idle = self.idle.take_idle(&self.clients.borrow(), self.server.core.mono_us(), timeout_us);
-        idle.iter().for_each(|client| self.end_by(client, Instant::now()));
+        let now_us: u64 = self.server.core.mono_us();
+        let limit_us: u64 = now_us.saturating_sub(timeout_us);
+        for number in self.idle.due(limit_us) {
+            if let Some(client) = self.clients.borrow().get(&number)
+                && self.idle.take_if_idle(client, now_us, limit_us)
+            {
+                self.end_by(client, Instant::now());
+            }
+            scheduler::yield_if_due().await;
+        }
     }
 }

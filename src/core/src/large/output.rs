@@ -1,12 +1,22 @@
-//! Large values of replies, and long replies that have waited for earlier ones. Both are kept outside the output buffer.
+//! The parts of a client's output that stay outside its buffer: large values, shared messages, and long replies that have waited
+//! for earlier ones.
 
-use ringdove_commands::op::Splice;
-use ringdove_core::pubsub::{Delivery, HeldBytes};
+use crate::pubsub::{Delivery, HeldBytes};
+use bytes::Bytes;
 use std::sync::Arc;
+
+/// A large value that is to be inserted into a buffer of replies when the buffer is sent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Splice {
+    /// The offset in the buffer at which the value belongs.
+    pub at: usize,
+    /// The value.
+    pub bytes: Bytes,
+}
 
 /// Large values of replies, each with its offset in the output.
 #[derive(Debug, Default)]
-pub(super) struct LargeOutput {
+pub struct LargeOutput {
     splices: Vec<Splice>,
     bytes: usize,
     /// The part of `bytes` that belongs to published messages.
@@ -16,37 +26,41 @@ pub(super) struct LargeOutput {
 
 impl LargeOutput {
     /// The total length of the values.
-    pub(super) fn bytes(&self) -> usize {
+    #[inline]
+    pub fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Adds a value after the others.
-    pub(super) fn push(&mut self, splice: Splice) {
+    pub fn push(&mut self, splice: Splice) {
         self.bytes += splice.bytes.len();
         self.splices.push(splice);
     }
 
     /// Adds the payload of a message, which all subscribers share while it is being sent.
-    pub(super) fn push_message(&mut self, at: usize, message: &Delivery) {
+    pub fn push_message(&mut self, at: usize, message: &Delivery) {
         self.push(Splice { at, bytes: message.payload.clone() });
         self.message_bytes += message.payload.len();
         self.messages.push(message.held.clone());
     }
 
+    /// The total length of the messages among the values.
     #[inline]
-    pub(super) fn message_bytes(&self) -> usize {
+    pub fn message_bytes(&self) -> usize {
         self.message_bytes
     }
 
     /// Removes all values.
-    pub(super) fn clear(&mut self) {
+    #[inline]
+    pub fn clear(&mut self) {
         if !self.splices.is_empty() {
             *self = LargeOutput::default();
         }
     }
 
     /// The contiguous bytes from offset `at` on, in `output` with these values inserted. Empty only at the end.
-    pub(super) fn piece<'a>(&'a self, output: &'a [u8], mut at: usize) -> &'a [u8] {
+    #[inline]
+    pub fn piece<'a>(&'a self, output: &'a [u8], mut at: usize) -> &'a [u8] {
         let mut start = 0;
         for splice in &self.splices {
             let before = splice.at - start;
