@@ -1,11 +1,12 @@
 //! The drill of an export, whose source keeps replacing, changing, copying and renaming large values.
 //!
-//! The export's mirror must equal each cut that it reaches, through restarts and broken links. It must equal the source
+//! The export's mirror must equal each cut that it reaches, through failovers, restarts and broken links. It must equal the source
 //! once the writes have ended.
 
 use super::{Drill, DrillCounts};
 use crate::checks::Violation;
-use crate::cluster::Blackout;
+use crate::clock::Clock;
+use crate::cluster::{Blackout, NodeSpec};
 use crate::import::contents::Contents;
 use crate::import::mirror::Mirror;
 use crate::random::Random;
@@ -83,6 +84,13 @@ impl Drill {
                 self.import.is_cut_off = false;
             }
             2 | 3 => mirror.is_finishing.set(!mirror.is_finishing.get()),
+            4..8 if whole(&self.source) && self.source.live().len() == 3 => {
+                let node = self.source.live()[self.random.below(3) as usize];
+                let machine: u16 = self.source.nodes[&node].disk.expect("the nodes of a drill have disks");
+                self.source.crash(node);
+                self.write_for(8 * SECOND_US)?;
+                self.source.start_on(NodeSpec { machine, weight: 100, clock: Clock::TRUE });
+            }
             _ => {}
         }
         Ok(())
