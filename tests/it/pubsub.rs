@@ -250,18 +250,21 @@ fn a_message_is_delivered_while_another_subscription_waits_for_a_silent_node() {
     assert_eq!(kinds, ["subscribe", "message"]);
 }
 
-/// Another client's pipeline keeps the thread busy, so the subscriber gets a turn before the flusher does.
+/// The pipelines of other clients keep the thread busy, so the subscriber gets a turn before the flusher does.
 #[test]
 fn a_counted_subscriber_receives_the_message_although_it_unsubscribes_at_once() {
     let cluster = Cluster::with_flags(1, &["--threads", "1"]);
-    let (mut publisher, mut busy) = (cluster.connect(0), cluster.connect(0));
-    let pings: Vec<u8> = encode(&["PING"]).repeat(2_000);
-    for _ in 0..200 {
+    let mut publisher = cluster.connect(0);
+    let mut busy: Vec<Resp> = (0..32).map(|_| cluster.connect(0)).collect();
+    let pings: Vec<u8> = encode(&["PING"]).repeat(200);
+    for _ in 0..30 {
         let mut subscriber = subscribed(&cluster, 0);
-        busy.send(&pings).expect("sent");
+        busy.iter_mut().for_each(|client| client.send(&pings).expect("sent"));
         assert_eq!(publisher.words("PUBLISH news last").expect("a count"), Reply::Integer(1));
         assert_eq!(texts(subscriber.words("UNSUBSCRIBE").expect("a reply"))[0], "message");
         subscriber.reply().expect("a confirmation");
-        (0..2_000).for_each(|_| drop(busy.reply().expect("a reply")));
+        for client in &mut busy {
+            (0..200).for_each(|_| drop(client.reply().expect("a reply")));
+        }
     }
 }
