@@ -83,7 +83,14 @@ impl Goal {
         let members: Vec<Candidate> = candidates(table, &observed.memories);
         let have_changed: bool =
             members.iter().map(|it| it.node).ne(self.candidates.iter().map(|it| it.node));
-        self.needs_review |= self.setbacks.expire(now, have_changed);
+        // A member may use more memory than the sizes explain, so a refused move waits until the member reports room.
+        let lacks_room = |id: PartitionId, node: NodeId| {
+            let bytes: u64 =
+                observed.memories.get(&node).map_or(0, |it| it.bytes) + self.sizes.get(&id).unwrap_or(&0);
+            members.iter().any(|it| it.node == node && bytes > it.limits.for_balance)
+                && !table.is_short_of_replicas()
+        };
+        self.needs_review |= self.setbacks.expire(now, have_changed, &lacks_room);
         let is_moving = |id: PartitionId| {
             let held: &Assignment = &table.partitions[id.index()];
             let is_filling = |&node: &NodeId| !self.setbacks.has(Refused, id, node);
@@ -158,6 +165,7 @@ impl Goal {
 
     /// Describes the partitions to the planner. A member that returns with its data takes the place of the learners that stood in
     /// for it. The table lists only eligible replicas, so a member that has just returned is offered all incomplete partitions.
+    /// Later plans start from that result.
     fn holdings(&self, table: &Table, observed: &Observed) -> Vec<Holding> {
         let is_new = |node: &NodeId| {
             !self.candidates.is_empty() && self.candidates.binary_search_by_key(node, |it| it.node).is_err()
@@ -171,7 +179,7 @@ impl Goal {
             let mut learners: Vec<NodeId> =
                 held.eligible.iter().filter_map(|it| successor(it.node)).collect();
             if learners.is_empty() && complete_replicas(table, held) < usize::from(table.settings.replicas) {
-                learners.clone_from(&arrived);
+                learners.extend(if arrived.is_empty() { self.of(id) } else { &arrived[..] });
             }
             let has_failed =
                 |node: NodeId| [Refused, Paused].iter().any(|&it| self.setbacks.has(it, id, node));

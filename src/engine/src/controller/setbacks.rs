@@ -39,11 +39,20 @@ impl Setbacks {
         self.until_us.keys().filter(move |it| it.0 == kind).map(|it| (it.1, it.2))
     }
 
-    /// Forgets the setbacks that are over, and returns whether there were any. A change of the members makes all shares due again.
-    pub(super) fn expire(&mut self, now: Now, have_members_changed: bool) -> bool {
-        let is_void =
-            |kind: Setback| have_members_changed && matches!(kind, Setback::Barred | Setback::Lagged);
-        self.until_us.extract_if(.., |it, until_us| now.mono_us >= *until_us || is_void(it.0)).count() > 0
+    /// Forgets the setbacks that are over, and returns whether there were any. Only a pause outlasts a change of the members.
+    pub(super) fn expire(
+        &mut self,
+        now: Now,
+        has_other_members: bool,
+        lacks_room: &dyn Fn(PartitionId, NodeId) -> bool,
+    ) -> bool {
+        let over = self.until_us.extract_if(.., |&(kind, id, node), until_us| {
+            if kind == Setback::Refused && now.mono_us >= *until_us && lacks_room(id, node) {
+                *until_us = now.mono_us + kind as u64;
+            }
+            now.mono_us >= *until_us || (has_other_members && kind != Setback::Paused)
+        });
+        over.count() > 0
     }
 
     pub(super) fn alarm_us(&self) -> Option<u64> {

@@ -12,7 +12,7 @@ use super::bounds::{Bounds, ROUNDS};
 use super::chain::shortest;
 use super::layout::{Layout, Move, Node, ratio};
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeSet, BinaryHeap};
 
 /// A member looks for a trade with this many of the emptiest members whose zones allow one.
 const PARTNERS_MAX: usize = 16;
@@ -27,62 +27,52 @@ pub(super) fn improve(layout: &mut Layout<'_>) -> bool {
 
 /// Moves replicas out of the zones that they share.
 fn separate_zones(layout: &mut Layout<'_>) -> bool {
-    let (all, has_enough): (Vec<Node>, bool) = (layout.nodes().collect(), layout.has_enough_zones());
     let mut has_moved: bool = false;
-    // A failed search for an exchange is not repeated if the other member had no partition to return.
-    let mut is_futile: Vec<Vec<bool>> = vec![Vec::new(); all.len()];
+    // The pairs of members of which the second has no partition that it could return to the first.
+    let mut futile: BTreeSet<(Node, Node)> = BTreeSet::new();
     for partition in 0..layout.owners.len() {
-        if layout.zones_of(partition) >= layout.zone_count.min(layout.replicas) {
-            continue;
+        if layout.zones_of(partition) < layout.zone_count.min(layout.replicas) {
+            has_moved |= apply(layout, separation(layout, partition, &mut futile));
         }
-        let mut crowded: Vec<Node> = layout.owners[partition].clone();
-        crowded.retain(|&node| layout.shares_zone(partition, node, node));
-        crowded.sort_by_key(|&it| {
-            Reverse((layout.presence(partition, it), layout.load(it, 0), !layout.leads(partition, it)))
-        });
-        let is_apart = |to: Node| !layout.shares_zone(partition, to, to);
-        let bytes_max =
-            |it: Node| if has_enough { layout.bounds[it].for_zone } else { layout.bounds[it].room };
-        let fits = |to: Node| layout.fits(partition, to, bytes_max(to));
-        let choices: [&dyn Fn(Node) -> bool; 3] = [
-            &|to| fits(to) && layout.is_below(to, layout.bounds[to].count.max),
-            &|to| has_enough && fits(to),
-            &|to| has_enough && layout.members[to].limits.evicts,
-        ];
-        let single = crowded
-            .iter()
-            .find(|&&it| has_enough || layout.held[it].len() > layout.bounds[it].count.min)
-            .and_then(|&from| {
-                let to = choices
-                    .iter()
-                    .find_map(|it| layout.first(partition, &all, &|to| is_apart(to) && it(to)))?;
-                Some(vec![Move { partition, from, to }])
-            });
-        let mut exchange = |from: Node, to: Node| {
-            is_futile[from].resize(all.len(), false);
-            let backs: Vec<Move> = (!is_futile[from][to]).then(|| moves(layout, to, from).collect())?;
-            is_futile[from][to] = backs.is_empty();
-            let out = Move { partition, from, to };
-            let can_begin =
-                |it: Move| layout.fits(it.partition, it.to, layout.members[it.to].limits.for_balance);
-            let ends_within = |it: Move, other: Move| {
-                layout.fits(
-                    it.partition,
-                    it.to,
-                    bytes_max(it.to).max(layout.bytes[it.to]) + layout.size(other.partition),
-                )
-            };
-            let suits = |&back: &Move| {
-                (can_begin(out) || can_begin(back)) && ends_within(out, back) && ends_within(back, out)
-            };
-            backs.into_iter().find(suits).map(|back| vec![out, back])
-        };
-        let mut partners = layout.nodes().filter(|&to| is_apart(to) && layout.is_open(partition, to));
-        let steps =
-            single.or_else(|| partners.find_map(|to| crowded.iter().find_map(|&from| exchange(from, to))));
-        has_moved |= apply(layout, steps);
     }
     has_moved
+}
+
+/// A move, or else an exchange, that brings the partition into one more zone.
+fn separation(
+    layout: &Layout<'_>,
+    partition: usize,
+    futile: &mut BTreeSet<(Node, Node)>,
+) -> Option<Vec<Move>> {
+    let (bounds, has_enough) = (&layout.bounds, layout.has_enough_zones());
+    let mut crowded: Vec<Node> = layout.owners[partition].clone();
+    crowded.retain(|&node| layout.shares_zone(partition, node, node));
+    crowded.sort_by_key(|&it| {
+        Reverse((layout.presence(partition, it), layout.load(it, 0), !layout.leads(partition, it)))
+    });
+    let is_apart = |to: Node| !layout.shares_zone(partition, to, to) && layout.is_open(partition, to);
+    let apart: Vec<Node> = layout.nodes().filter(|&to| is_apart(to)).collect();
+    let bytes_max = |node: Node| if has_enough { bounds[node].for_zone } else { bounds[node].room };
+    let choices: [&dyn Fn(Node) -> bool; 3] = [
+        &|to| layout.fits(partition, to, bytes_max(to)) && layout.is_below(to, bounds[to].count.max),
+        &|to| has_enough && layout.fits(partition, to, bytes_max(to)),
+        &|to| has_enough && layout.members[to].limits.evicts,
+    ];
+    let from = crowded.iter().find(|&&it| has_enough || layout.held[it].len() > bounds[it].count.min);
+    let to = choices.iter().find_map(|it| layout.first(partition, &apart, &|to| is_apart(to) && it(to)));
+    if let (Some(&from), Some(to)) = (from, to) {
+        return Some(vec![Move { partition, from, to }]);
+    }
+    let begins = |it: Move| layout.fits(it.partition, it.to, layout.members[it.to].limits.for_balance);
+    let ends = |Move { partition, to, .. }: Move, other: Move| {
+        layout.fits(partition, to, bytes_max(to).max(layout.bytes[to]) + layout.size(other.partition))
+    };
+    apart.iter().flat_map(|&to| crowded.iter().map(move |&from| (from, to))).find_map(|(from, to)| {
+        let mut backs = (!futile.contains(&(from, to))).then(|| moves(layout, to, from).peekable())?;
+        futile.extend(backs.peek().is_none().then_some((from, to)));
+        let out = Move { partition, from, to };
+        Some(vec![out, backs.find(|&it| (begins(out) || begins(it)) && ends(out, it) && ends(it, out))?])
+    })
 }
 
 /// Brings the members' numbers of replicas within their shares.
@@ -161,16 +151,11 @@ fn shed(
         let to: Node = is_offered.then(|| layout.first(partition, &takers, &accepts))??;
         let step = Move { partition, from, to };
         let copying = (layout.presence(partition, to), Reverse(layout.presence(partition, from)));
-        let handovers = layout.direction.map(|direction| direction.cost(layout, step));
-        let distance: u64 = layout.ring().distance(partition, to);
-        Some(Reverse((
-            layout.zones_lost(step),
-            copying,
-            handovers,
-            distance,
-            layout.leads(partition, from),
-            step,
-        )))
+        let partners = layout
+            .direction
+            .map_or((!layout.spreads(partition, to, from), false), |it| it.cost(layout, step));
+        let nearness = (layout.ring().distance(partition, to), layout.leads(partition, from));
+        Some(Reverse((layout.zones_lost(step), copying, partners, nearness, step)))
     };
     let replicas = layout.nodes().flat_map(|from| layout.held[from].iter().map(move |&it| (it, from)));
     let mut offers: BinaryHeap<_> = replicas.filter_map(|(it, from)| offer(layout, it, from)).collect();

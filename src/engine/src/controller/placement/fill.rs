@@ -32,7 +32,11 @@ pub(super) fn fill(layout: &mut Layout<'_>) {
                     && layout.size(partition) <= layout.room(node)
                     && (is_in_all_zones || !layout.shares_zone(partition, node, node))
             };
-            let chosen: Option<Node> = layout.first(partition, &all, &allows);
+            let spreads = |it: Node| {
+                layout.presence(partition, it) < Presence::Absent || layout.spreads(partition, it, it)
+            };
+            let best: Option<Node> = layout.first(partition, &all, &|node| allows(node) && spreads(node));
+            let chosen: Option<Node> = best.or_else(|| layout.first(partition, &all, &allows));
             let Some(node) = chosen.or_else(|| least_harmful(layout, partition)) else { break };
             layout.add(partition, node);
         }
@@ -46,8 +50,8 @@ fn least_harmful(layout: &Layout<'_>, partition: usize) -> Option<Node> {
         let (limits, obstacle) = (layout.members[node].limits, layout.obstacle(partition, node));
         let has_refused: bool = obstacle == Some(Obstacle::Full);
         let exceeds = |bytes_max: u64| has_refused || !layout.fits(partition, node, bytes_max);
-        let starves: bool = has_refused || (!limits.evicts && exceeds(limits.for_needed));
         let is_new: bool = layout.presence(partition, node) > Presence::Learner;
+        let starves: bool = if limits.evicts { has_refused } else { exceeds(limits.for_needed) };
         let shares_zone: bool = layout.shares_zone(partition, node, node);
         let harms = [
             obstacle == Some(Obstacle::Paused),

@@ -51,6 +51,8 @@ pub(super) struct Layout<'a> {
     zone: Vec<Node>,
     /// The number of replicas that each member has lost for lagging.
     lagged: Vec<usize>,
+    /// The number of partitions that each pair of members has in common.
+    common: Vec<u16>,
     /// A plan that moves nothing needs no ring.
     ring: OnceCell<Ring>,
 }
@@ -58,6 +60,11 @@ pub(super) struct Layout<'a> {
 /// `amount` relative to `scale`, as an integer that can be compared.
 pub(super) fn ratio(amount: u64, scale: u64) -> u128 {
     (u128::from(amount) << 56) / u128::from(scale.max(1))
+}
+
+/// The index of two members in [`Layout::common`].
+fn pair(a: Node, b: Node) -> usize {
+    a.max(b) * (a.max(b) + 1) / 2 + a.min(b)
 }
 
 impl<'a> Layout<'a> {
@@ -102,12 +109,14 @@ impl<'a> Layout<'a> {
             obstacle,
             zone,
             lagged,
+            common: vec![0; pair(members.len(), 0)],
             ring: OnceCell::new(),
         }
     }
 
     pub(super) fn add(&mut self, partition: usize, node: Node) {
         if self.held[node].insert(partition) {
+            self.owners[partition].iter().for_each(|&owner| self.common[pair(owner, node)] += 1);
             self.owners[partition].push(node);
             self.bytes[node] += self.size(partition);
         }
@@ -116,6 +125,7 @@ impl<'a> Layout<'a> {
     pub(super) fn remove(&mut self, partition: usize, node: Node) {
         self.held[node].remove(&partition);
         self.owners[partition].retain(|&owner| owner != node);
+        self.owners[partition].iter().for_each(|&owner| self.common[pair(owner, node)] -= 1);
         self.bytes[node] -= self.size(partition);
     }
 
@@ -148,6 +158,15 @@ impl<'a> Layout<'a> {
     /// Whether `node` has fewer than `count` replicas, including those that it has lost for lagging.
     pub(super) fn is_below(&self, node: Node, count: usize) -> bool {
         self.held[node].len() + self.lagged[node] < count
+    }
+
+    /// Whether `node` has less than its share of the partitions of each owner but `except`. This bound spreads a dead member's load.
+    pub(super) fn spreads(&self, partition: usize, node: Node, except: Node) -> bool {
+        self.owners[partition].iter().filter(|&&owner| owner != except).all(|&owner| {
+            let (own, other) = (self.bounds[node].count.max, self.bounds[owner].count.max);
+            let rest: usize = self.owners.len() * self.replicas - other;
+            usize::from(self.common[pair(owner, node)]) * rest < other * (self.replicas - 1) * own
+        })
     }
 
     /// Whether `node` stays within `bytes_max` if it receives the partition. An empty partition always fits.

@@ -57,14 +57,17 @@ pub(super) fn appoint(layout: &Layout<'_>) -> Vec<Vec<NodeId>> {
         }
     }
     // A partition whose primary changes anyway needs no further handover.
-    let is_preferred = |it: Move| suits(it.partition, it.to).unwrap_or(!layout.leads(it.partition, it.from));
-    for ((upper, lower), takes_any) in ROUNDS.into_iter().flat_map(|round| [(round, false), (round, true)]) {
+    let choices: [&dyn Fn(Move) -> bool; 3] =
+        [&|it| !layout.leads(it.partition, it.from), &|it| suits(it.partition, it.to) == Some(true), &|_| {
+            true
+        }];
+    for ((upper, lower), allows) in ROUNDS.into_iter().flat_map(|round| choices.map(|it| (round, it))) {
         while let Some(steps) = chain::shortest(
             &led,
             &|node| led[node].len() > upper(due[node]),
             &|node| led[node].len() < lower(due[node]),
             &|partition| &layout.owners[partition],
-            &|step| (takes_any || is_preferred(step)) && is_able(step.partition, step.to),
+            &|step| allows(step) && is_able(step.partition, step.to),
         ) {
             for Move { partition, from, to } in steps {
                 led[from].remove(&partition);

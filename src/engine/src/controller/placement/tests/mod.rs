@@ -173,8 +173,7 @@ fn the_load_of_a_dead_node_is_spread_evenly() {
                 .collect();
             let mean = held.iter().sum::<usize>() as f64 / held.len() as f64;
             let max = *held.iter().max().unwrap() as f64;
-            // The ring spreads them at random, so a survivor may get a sixth of the dead node's load more than the mean.
-            assert!(max <= mean + held_replicas(&before, dead.node) as f64 / 6.0, "{count}: {held:?}");
+            assert!(max <= mean * 1.1 + 2.0, "{count}: {held:?}");
         }
         let left = &members[1..];
         let after = desired(left, PARTITIONS, 2, &before);
@@ -289,6 +288,49 @@ fn the_ring_chooses_the_members_and_the_partitions_that_move() {
     let mut nearest: Vec<usize> = (0..64).collect();
     nearest.sort_by_key(|&partition| ring.distance(partition, 1));
     assert!(nearest[..32].iter().all(|&partition| joined[partition] == [members[1].node]));
+}
+
+/// Each row has the members' zones and weights, and the owners that version 0.3.0 gave 32 partitions as the members joined.
+#[test]
+fn an_upgrade_moves_nothing() {
+    let recorded = [
+        ("abc", "222", "1212121212202020202010101010101021212121210202020202020101010101"),
+        ("abcde", "22222", "1314141212232342402013403030144024433124213243040202023131030101"),
+        ("aaabbc", "222222", "1451134141323242425251141451131325242523233030304050050404050503"),
+        (
+            "aabbccc",
+            "2222222",
+            "631341421421251530530304413513135135613136134134620206205205206316316315402502602025026024024024",
+        ),
+        ("abcde", "14232", "3431411221212142323243411413131342141213131313303021213130040401"),
+        ("ababab", "312245", "5454525443541410435252252525254534343030454550500303414105050505"),
+        (
+            "abcd",
+            "1119",
+            "321321310310310302302302302302302302302103103103320203203301301312312312312312312312312013013013",
+        ),
+    ];
+    for ((zones, weights, digits), evicts) in recorded.into_iter().flat_map(|row| [(row, false), (row, true)])
+    {
+        let ids: Vec<NodeId> = digits.bytes().map(|digit| NodeId((digit - b'0').into())).collect();
+        let owners: Vec<Vec<NodeId>> = ids.chunks(ids.len() / 32).map(<[NodeId]>::to_vec).collect();
+        let member = |((zone, weight), id): ((char, u8), u64)| {
+            // A cache is completely full, and a store has room for two more replicas.
+            let limit: u64 = (held_replicas(&owners, NodeId(id)) as u64 + u64::from(!evicts) * 2) << 30;
+            let limits = Limits { writable: limit, for_balance: limit, for_needed: limit, evicts };
+            Candidate {
+                node: NodeId(id),
+                weight: u16::from(weight - b'0') * 50,
+                zone: Some(zone.into()),
+                limits,
+            }
+        };
+        let members: Vec<Candidate> = zones.chars().zip(weights.bytes()).zip(0..).map(member).collect();
+        let holding =
+            |it: &Vec<NodeId>| Holding { bytes: 1 << 30, in_sync: it.clone(), ..Holding::default() };
+        let partitions: Vec<Holding> = owners.iter().map(holding).collect();
+        assert_eq!(plan(&members, owners[0].len(), &partitions, &|_, _| None, false), owners, "{zones}");
+    }
 }
 
 #[test]
