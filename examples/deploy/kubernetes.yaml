@@ -43,7 +43,8 @@ data:
 
     # With no replicas, the whole cluster is being stopped, and no node could take over the data.
     if [ "${wanted:-0}" -eq 0 ]; then exit 0; fi
-    if [ "${POD_NAME##*-}" -ge "$wanted" ]; then exec ringdove leave; fi
+    # Kubernetes ends the pod even if its leave is refused, so the node hands over as much as fits.
+    if [ "${POD_NAME##*-}" -ge "$wanted" ]; then ringdove leave || ringdove leave --force; exit; fi
 
     # A single node would wait in vain.
     if [ "$wanted" -eq 1 ]; then exit 0; fi

@@ -121,7 +121,7 @@ impl Leaver {
         let (status, forced): (&[&[u8]], &[&[u8]]) = (&[LEAVING, b"STATUS"], &[LEAVING, b"FORCE"]);
         // Before 0.4.0, a node neither refuses nor cancels a leave, and a repeated request reports the progress.
         let is_outdated: bool =
-            self.call(status, self.reply_timeout).await.map_err(unconfirmed)?.error().is_some();
+            self.call(status, self.reply_timeout).await.map_err(unconfirmed)?.error().is_some_and(is_unknown);
         let (status, forced) = if is_outdated { (LEAVE, LEAVE) } else { (status, forced) };
         self.node.send(LEFT_REQUEST_ID, &[LEFT]).await;
         let mut reply: Reply = self.request(if force { forced } else { LEAVE }).await.map_err(unconfirmed)?;
@@ -154,12 +154,15 @@ impl Leaver {
     }
 }
 
+/// Whether an error says that the node does not have the command.
+fn is_unknown(error: &str) -> bool {
+    error.contains("unknown command")
+}
+
 /// The failure for a reply that is an error, or has an unexpected type.
 fn refusal(reply: &Reply) -> Failure {
     let reason: &str = match reply.error() {
-        Some(error) if error.contains("unknown command") => {
-            "this option needs a node that runs ringdove 0.4.0 or later"
-        }
+        Some(error) if is_unknown(error) => "this option needs a node that runs ringdove 0.4.0 or later",
         Some(error) => error,
         None => "the node has sent an unexpected reply",
     };

@@ -7,7 +7,7 @@ use crate::one_node::OneNode;
 use crate::{Failure, Outcome, block_on, columns, http};
 use ringdove_core::resp::Reply;
 use ringdove_core::text::visible;
-use ringdove_server::admin_http::{ClusterStatus, DatabaseView, Health, MemberView};
+use ringdove_server::admin_http::{ClusterStatus, DatabaseView, Health, MemberView, Standing};
 use ringdove_server::config::{ByteSize, HostPort};
 use ringdove_server::node::status_requests::STATUS;
 use ringdove_server::terminal;
@@ -137,9 +137,11 @@ fn shortage(
         return Ok(());
     }
     names.sort_unstable();
+    let is_any_down: bool = status.members.iter().any(|member| member.status == Standing::Down);
+    let restart: &str = if is_any_down { "start the members that are down, " } else { "" };
     writeln!(
         text,
-        "{consequence} for lack of memory on {}: add nodes, raise maxmemory or delete keys",
+        "{consequence} for lack of memory on {}: {restart}add nodes, raise maxmemory or delete keys",
         names.join(", ")
     )
 }
@@ -547,7 +549,7 @@ mod tests {
     use super::*;
     use ringdove_server::admin_http::{
         CopyingStatus, DataDirectoryView, HotPartitionView, LocksView, LongCommandView, MigrationStatus,
-        ReplayView, SettingsStatus, Standing, ThreadView,
+        ReplayView, SettingsStatus, ThreadView,
     };
 
     fn sample() -> ClusterStatus {

@@ -581,7 +581,7 @@ const _: () = assert!(size_of::<Message<'_>>() <= 88);
 pub struct Shortage {
     /// Writes that need memory fail with `OOM`.
     pub refuses_writes: bool,
-    /// The member has no room for a replica that a partition needs.
+    /// The member has no room for a replica that a partition needs, and has received all those that fit.
     pub refuses_replicas: bool,
 }
 

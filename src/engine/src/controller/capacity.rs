@@ -66,12 +66,14 @@ impl Forecast {
     ) -> Forecast {
         let owner_count: u64 = table.owners().count() as u64;
         let evicts: bool = memories.values().any(|memory| memory.eviction.evicts_any_key());
-        let has_reserve: bool = !evicts && owner_count > u64::from(table.settings.replicas);
+        let sharers: Option<u64> = (owner_count > u64::from(table.settings.replicas)).then_some(owner_count);
         let mut members: SmallMap<NodeId, MemberForecast> = SmallMap::new();
         for node in table.live_members().filter(|member| member.weight > 0).map(|member| member.node) {
-            let (bytes, bytes_max) =
-                memories.get(&node).map_or((0, 0), |memory| (memory.bytes, memory.bytes_max));
-            let bytes_writable: u64 = bytes_max - if has_reserve { bytes_max / owner_count } else { 0 };
+            // A reserve that is spent at present applies again after the change.
+            let memory =
+                NodeMemory { has_reserve: !evicts, ..memories.get(&node).copied().unwrap_or_default() };
+            let NodeMemory { bytes, bytes_max, .. } = memory;
+            let bytes_writable: u64 = memory.limits(sharers).writable.min(bytes_max);
             let stays: bool = table.members.get(&node).is_some_and(|member| member.is_owner());
             let bytes_after: u64 = if stays { bytes } else { 0 };
             members.insert(

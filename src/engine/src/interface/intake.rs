@@ -48,6 +48,13 @@ pub(super) struct Intake {
     warns_at_us: u64,
 }
 
+impl Intake {
+    /// Whether a snapshot that has begun is incomplete.
+    pub(super) fn is_receiving(&self) -> bool {
+        self.growth.added > 0
+    }
+}
+
 /// The sizes that this node has last reported as a primary.
 #[derive(Default)]
 pub(super) struct ReportedSizes {

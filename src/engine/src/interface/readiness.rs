@@ -109,8 +109,10 @@ impl EngineView<'_> {
             false => Some(&cx.peers.get(leader)?.load),
         });
         // Only the leader knows its plan, which this node can merely compute again. The leader's word ends the wait.
-        // The leader wants moves for as long as any member lacks room.
-        let is_stuck = table.members.keys().any(|&node| self.shortage_of(node).refuses_replicas);
+        // That word never comes if all learners wait for memory.
+        let mut learners = table.partitions.iter().flat_map(|held| &held.learners).peekable();
+        let is_stuck =
+            learners.peek().is_some() && learners.all(|&node| self.shortage_of(node).refuses_replicas);
         let is_balanced = (is_stuck || leader.is_some_and(|load| load.moves_wanted == 0))
             && cx.view.now.mono_us >= joining.entered_us() + PLANNED_WITHIN_US;
         let planned: Vec<PartitionId> =

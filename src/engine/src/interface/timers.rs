@@ -232,6 +232,11 @@ impl Engine {
         let bytes: u64 = self.update_reserved_bytes(used);
         self.node.update_load(&all, bytes, &stats);
         let evictable_bytes = || self.lanes.sum(|lane| lane.evictable_bytes(|_| true));
-        self.node.shortages.update(&mut self.node.cx, stats.writes_without_memory, evictable_bytes);
+        self.node.shortages.update(
+            &mut self.node.cx,
+            stats.writes_without_memory,
+            self.intake.is_receiving(),
+            evictable_bytes,
+        );
     }
 }

@@ -26,6 +26,7 @@ pub(crate) struct Shortages {
     /// The number of writes that this node had refused at the last update.
     refused_writes: u64,
     /// With at most this much room, this node is as full as at its last refusal, even if its clients have stopped trying.
+    /// It returns to 0 as soon as the node has more room.
     full_room_bytes: u64,
 }
 
@@ -50,19 +51,25 @@ impl Shortages {
     }
 
     /// Judges this node, which has refused `refused_writes` since its start, and tells the members when that is due.
+    /// `is_receiving` says whether any snapshot is arriving.
     pub(crate) fn update(
         &mut self,
         cx: &mut Context,
         refused_writes: u64,
+        is_receiving: bool,
         evictable_bytes: impl FnOnce() -> u64,
     ) {
         let (me, now_us, bytes_max) = (cx.view.me, cx.view.now.mono_us, cx.view.config.bytes_max);
         self.reports.retain(|&node, (_, until_us)| now_us < *until_us && cx.view.table.is_live(node));
         let (writable, used) = (cx.view.own_bytes_writable(), cx.peers.load.bytes);
         let room: u64 = writable.saturating_sub(used);
-        if refused_writes > self.refused_writes {
-            (self.refused_writes, self.refuses_writes_until_us) = (refused_writes, now_us + REFUSAL_US);
+        // A node that is half empty has refused a write for its size.
+        if std::mem::replace(&mut self.refused_writes, refused_writes) < refused_writes && room < used {
+            self.refuses_writes_until_us = now_us + REFUSAL_US;
             self.full_room_bytes = room.saturating_add(NOISE_BYTES).min(bytes_max / ROOM_PART);
+        }
+        if room > self.full_room_bytes {
+            self.full_room_bytes = 0;
         }
         let is_full: bool = bytes_max > 0
             && room <= self.full_room_bytes
@@ -70,7 +77,8 @@ impl Shortages {
             && writable.saturating_sub(used.saturating_sub(evictable_bytes())) <= self.full_room_bytes;
         let own = Shortage {
             refuses_writes: is_full || now_us < self.refuses_writes_until_us,
-            refuses_replicas: now_us < self.refuses_replicas_until_us,
+            // Readiness must still wait for the replicas that do fit.
+            refuses_replicas: !is_receiving && now_us < self.refuses_replicas_until_us,
         };
         let is_due: bool = own != self.of(me) || (own != Shortage::default() && now_us >= self.repeats_at_us);
         if is_due && cx.view.table.is_live(me) {

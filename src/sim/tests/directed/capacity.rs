@@ -145,6 +145,21 @@ fn nodes_become_ready_although_a_forced_third_replica_does_not_fit() {
 }
 
 #[test]
+fn a_refused_replica_does_not_excuse_those_that_are_still_arriving() {
+    let (mut cluster, nodes) = filled(1, EngineConfig::default(), 2, 400);
+    let three = CopyCounts { replicas: 3, min_copies: 2 };
+    assert!(cluster.input(nodes[0], |engine, now| engine.admin(now).set_replicas(three)));
+    cluster.set_snapshot_rate(LIMIT / 32);
+    cluster.memory_percents = &[100, 100, 50];
+    let small: NodeId = cluster.start_on(node_spec(2));
+    assert!(
+        cluster.run_until(60 * SECOND_US, |it| it.engine(small).held() > 0 && it.engine(small).is_ready())
+    );
+    let used: u64 = cluster.engine(small).bytes_used();
+    assert!((LIMIT * 4 / 10..LIMIT * 6 / 10).contains(&used), "{used}");
+}
+
+#[test]
 fn all_members_know_of_a_full_node_until_it_has_room() {
     for eviction in [EvictionPolicy::NoEviction, EvictionPolicy::VolatileLru] {
         let (mut cluster, nodes) = filled(1, EngineConfig { eviction, ..EngineConfig::default() }, 2, 0);
@@ -154,6 +169,11 @@ fn all_members_know_of_a_full_node_until_it_has_room() {
             };
             nodes.iter().filter(knows).count()
         };
+        // An empty node that refuses one oversized write is not full.
+        assert!(
+            call(&mut cluster, nodes[0], 0, &[b"SET", b"k", &vec![0; LIMIT as usize]]).starts_with(b"-OOM")
+        );
+        cluster.run(SECOND_US);
         assert!(knowing(&cluster) == 0 && fill(&mut cluster, nodes[0], "k", 1_000) < 1_000);
         cluster.run(5 * SECOND_US);
         assert_eq!(knowing(&cluster), 2, "{eviction:?}");
