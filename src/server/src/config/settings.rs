@@ -312,7 +312,8 @@ settings! {
         /// 300s]
         #[arg(long, value_name = "TIME", help_heading = "Clients")]
         tcp_keepalive: Millis,
-        /// Memory for the pipelined commands of all Redis clients that don't read their replies yet [default: an eighth
+        /// Memory for the pipelined commands of all Redis clients that don't read their replies yet, and for
+        /// unexpectedly long replies from other nodes [default: an eighth
         /// of the machine's or container's memory, from 64mb to 1gb]
         #[arg(long, value_name = "SIZE", help_heading = "Clients")]
         max_pipeline_size: ByteSize,
