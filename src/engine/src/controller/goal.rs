@@ -7,14 +7,14 @@
 use super::memory::candidates;
 use super::observed::Observed;
 use super::placement::{Candidate, Holding, plan, startable};
-use super::reconcile::complete_replicas;
-use super::requests::is_served;
+use super::reconcile::{complete_replicas, served};
 use super::setbacks::Setback::{self, Lagged, Paused, Refused};
 use super::setbacks::Setbacks;
-use ringdove_core::ids::{Level, NodeId, PartitionId};
-use ringdove_core::table::{Assignment, Table};
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::table::{Assignment, Member, Table};
 use ringdove_core::time::Now;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 
 /// A review follows the last plan and the last move by this time.
 const REVIEW_US: u64 = 1_000_000;
@@ -26,8 +26,6 @@ pub(super) struct Goal {
     owners: Vec<Vec<NodeId>>,
     candidates: Vec<Candidate>,
     replicas: u8,
-    /// The members that were down at the last plan.
-    down: Vec<NodeId>,
     /// The size of each partition, as far as its primary has reported it.
     sizes: BTreeMap<PartitionId, u64>,
     setbacks: Setbacks,
@@ -38,13 +36,18 @@ pub(super) struct Goal {
     is_stalled: bool,
     /// The earliest time of the next review.
     review_us: u64,
-    first_plan_us: Option<u64>,
+    sizes_due_us: Option<u64>,
 }
 
 impl Goal {
     /// The desired owners of a partition, the primary first. Empty while no member can hold partitions.
     pub(super) fn of(&self, partition: PartitionId) -> &[NodeId] {
         self.owners.get(partition.index()).map_or(&[], Vec::as_slice)
+    }
+
+    /// The owners that do not hold the partition yet.
+    pub(super) fn absent(&self, id: PartitionId, held: &Assignment) -> impl Iterator<Item = NodeId> {
+        self.of(id).iter().copied().filter(move |&node| !held.holds(node))
     }
 
     pub(super) fn size(&self, partition: PartitionId) -> Option<u64> {
@@ -65,57 +68,39 @@ impl Goal {
         }
     }
 
-    /// Records a setback, and returns whether it is new.
-    pub(super) fn note_setback(
-        &mut self,
-        now: Now,
-        kind: Setback,
-        partition: PartitionId,
-        node: NodeId,
-    ) -> bool {
-        let is_new: bool = self.setbacks.note(now, kind, partition, node);
-        self.is_outdated |= is_new;
-        is_new
+    /// Records a setback, and returns whether a new plan is due.
+    pub(super) fn note_setback(&mut self, now: Now, kind: Setback, id: PartitionId, node: NodeId) -> bool {
+        self.is_outdated |= self.setbacks.note(now, kind, id, node);
+        self.is_outdated
     }
 
     /// Plans again if that is due.
     pub(super) fn update(&mut self, now: Now, table: &Table, observed: &Observed) {
-        let members: Vec<Candidate> = candidates(table, &observed.memories);
-        let have_changed: bool =
-            members.iter().map(|it| it.node).ne(self.candidates.iter().map(|it| it.node));
+        let (members, replicas) = (candidates(table, &observed.memories), table.settings.replicas);
+        let have_changed = members.iter().map(|it| it.node).ne(self.candidates.iter().map(|it| it.node));
+        let size = |id: PartitionId| self.sizes.get(&id).copied().unwrap_or(0);
         // A member may use more memory than the sizes explain, so a refused move waits until the member reports room.
         let lacks_room = |id: PartitionId, node: NodeId| {
-            let bytes: u64 =
-                observed.memories.get(&node).map_or(0, |it| it.bytes) + self.sizes.get(&id).unwrap_or(&0);
+            let bytes: u64 = observed.bytes_of(node) + size(id);
             members.iter().any(|it| it.node == node && bytes > it.limits.for_balance)
                 && !table.is_short_of_replicas()
         };
         self.needs_review |= self.setbacks.expire(now, have_changed, &lacks_room);
-        let is_moving = |id: PartitionId| {
-            let held: &Assignment = &table.partitions[id.index()];
-            let is_filling = |&node: &NodeId| !self.setbacks.has(Refused, id, node);
-            let is_ending =
-                || held.isr.len() > self.of(id).len() && self.of(id).iter().all(|it| held.isr.contains(it));
-            (held.learners.iter().any(is_filling) || is_ending()) && is_served(table, held)
+        let is_moving = |(id, held): (PartitionId, &Assignment)| {
+            held.learners.iter().any(|&node| !self.setbacks.has(Refused, id, node))
+                || (held.isr.len() > self.of(id).len() && self.absent(id, held).next().is_none())
         };
-        if table.partition_ids().any(is_moving) {
+        if served(table).any(is_moving) {
             self.review_us = now.mono_us + REVIEW_US;
         }
-        self.is_outdated |= members != self.candidates || self.replicas != table.settings.replicas;
-        if self.is_outdated || (self.needs_review && now.mono_us >= self.review_us) {
-            let is_partial: bool = self.is_stalled && !self.is_outdated;
-            let owners: Vec<Vec<NodeId>> = plan(
-                &members,
-                table.settings.replicas.into(),
-                &self.holdings(table, observed),
-                &self.setbacks.obstacles(table, |id| self.size(id).unwrap_or(0)),
-                is_partial,
-            );
-            (self.owners, self.candidates, self.replicas) = (owners, members, table.settings.replicas);
-            (self.is_outdated, self.needs_review, self.review_us) =
-                (false, is_partial, now.mono_us + REVIEW_US);
-            self.down = table.members.keys().copied().filter(|&node| !table.is_live(node)).collect();
-            self.first_plan_us.get_or_insert(now.mono_us);
+        let is_due = take(&mut self.is_outdated) || members != self.candidates || replicas != self.replicas;
+        if is_due || (self.needs_review && now.mono_us >= self.review_us) {
+            let (holdings, is_partial) = (self.holdings(table, observed), self.is_stalled && !is_due);
+            let obstacles = self.setbacks.obstacles(table, size);
+            self.owners = plan(&members, replicas.into(), &holdings, &obstacles, is_partial);
+            self.needs_review = is_partial || holdings.iter().any(|it| it.is_pinned);
+            (self.candidates, self.replicas, self.review_us) = (members, replicas, now.mono_us + REVIEW_US);
+            self.sizes_due_us.get_or_insert(now.mono_us + SIZES_WITHIN_US);
         }
     }
 
@@ -125,37 +110,22 @@ impl Goal {
         plan(&members, table.settings.replicas.into(), &self.holdings(table, observed), &|_, _| None, false)
     }
 
-    /// Returns, for each partition, whether memory allows its move to begin. A new leader first waits for the sizes that matter.
-    pub(super) fn admit_moves(&mut self, now: Now, table: &Table, observed: &Observed) -> Vec<bool> {
-        let held = |id: PartitionId| &table.partitions[id.index()];
-        let waiting = table
-            .partition_ids()
-            .filter(|&id| self.of(id).iter().any(|&it| !held(id).holds(it)) && is_served(table, held(id)));
-        let waiting: Vec<PartitionId> = waiting.collect();
-        let is_large = |it: &Candidate| {
-            observed.memories.get(&it.node).is_some_and(|memory| memory.bytes > it.limits.negligible())
-        };
-        let awaits_sizes: bool =
-            self.first_plan_us.is_some_and(|at_us| now.mono_us < at_us + SIZES_WITHIN_US)
-                && self.sizes.len() < table.partitions.len()
-                && table.level >= Level::PLACEMENT_BY_BYTES
-                && self.candidates.iter().any(is_large);
-        let mut admitted: Vec<bool> = vec![false; table.partitions.len()];
-        if !waiting.is_empty() && !awaits_sizes {
-            startable(&self.candidates, &self.holdings(table, observed), &self.owners)
-                .into_iter()
-                .for_each(|index| admitted[index] = true);
-        }
+    /// Returns the partitions whose moves fit now. A new leader first waits for the sizes that matter.
+    pub(super) fn admit_moves(&mut self, now: Now, table: &Table, observed: &Observed) -> BTreeSet<usize> {
+        let is_waiting: bool = served(table).any(|(id, held)| self.absent(id, held).next().is_some());
+        let awaits_sizes: bool = Some(now.mono_us) < self.sizes_due_us
+            && self.sizes.len() < table.partitions.len()
+            && self.candidates.iter().any(|it| observed.bytes_of(it.node) > it.limits.negligible());
         // A replica that is needed never waits here. Its learner evicts, or refuses.
         let evicts: bool = self.candidates.iter().any(|it| it.limits.evicts);
-        for &id in &waiting {
-            admitted[id.index()] |= self
-                .of(id)
-                .iter()
-                .any(|&it| !held(id).holds(it) && table.needs_replica(held(id), it, evicts));
+        let needed = served(table)
+            .filter(|&(id, held)| self.absent(id, held).any(|it| table.needs_replica(held, it, evicts)));
+        let mut admitted: BTreeSet<usize> = needed.map(|(id, _)| id.index()).collect();
+        if is_waiting && !awaits_sizes {
+            admitted.extend(startable(&self.candidates, &self.holdings(table, observed), &self.owners));
         }
-        let is_blocked: bool = !waiting.is_empty() && waiting.iter().all(|id| !admitted[id.index()]);
-        (self.is_stalled, self.needs_review) = (is_blocked && !awaits_sizes, self.needs_review || is_blocked);
+        self.is_stalled = is_waiting && !awaits_sizes && admitted.is_empty();
+        self.needs_review |= self.is_stalled || (is_waiting && awaits_sizes);
         admitted
     }
 
@@ -164,42 +134,34 @@ impl Goal {
     }
 
     /// Describes the partitions to the planner. A member that returns with its data takes the place of the learners that stood in
-    /// for it. The table lists only eligible replicas, so a member that has just returned is offered all incomplete partitions.
-    /// Later plans start from that result.
+    /// for it. Otherwise, the missing replicas stay where the last plan has put them.
     fn holdings(&self, table: &Table, observed: &Observed) -> Vec<Holding> {
-        let is_new = |node: &NodeId| {
-            !self.candidates.is_empty() && self.candidates.binary_search_by_key(node, |it| it.node).is_err()
-        };
-        let has_data =
-            |node: &NodeId| self.down.contains(node) || observed.returned.values().any(|it| it == node);
-        let arrived: Vec<NodeId> = table.owners().map(|it| it.node).filter(is_new).filter(has_data).collect();
         let holding = |id: PartitionId| {
             let held: &Assignment = &table.partitions[id.index()];
             let successor = |node: NodeId| observed.returned.get(&node).copied();
-            let mut learners: Vec<NodeId> =
-                held.eligible.iter().filter_map(|it| successor(it.node)).collect();
-            if learners.is_empty() && complete_replicas(table, held) < usize::from(table.settings.replicas) {
-                learners.extend(if arrived.is_empty() { self.of(id) } else { &arrived[..] });
+            let may_learn = |node: &NodeId| {
+                !held.isr.contains(node)
+                    && table.members.get(node).is_some_and(Member::is_owner)
+                    && [Refused, Paused, Lagged].iter().all(|&it| !self.setbacks.has(it, id, *node))
+            };
+            let last = observed.last_complete.get(id.index()).into_iter().flatten();
+            let is_short: bool = complete_replicas(table, held) < usize::from(table.settings.replicas);
+            let last = last.filter(|_| is_short).map(|&it| successor(it).unwrap_or(it));
+            let back = held.eligible.iter().filter_map(|it| successor(it.node)).chain(last);
+            let mut learners: Vec<NodeId> = Vec::from_iter(BTreeSet::from_iter(back.filter(may_learn)));
+            let is_pinned: bool = !learners.is_empty();
+            if is_short && !is_pinned {
+                learners.extend(self.of(id).iter().copied().filter(may_learn));
             }
-            let has_failed =
-                |node: NodeId| [Refused, Paused].iter().any(|&it| self.setbacks.has(it, id, node));
-            learners.retain(|&node| table.is_live(node) && !held.isr.contains(&node) && !has_failed(node));
             if learners.is_empty() {
                 learners.clone_from(&held.learners);
             }
             let mut in_sync: Vec<NodeId> = held.isr.to_vec();
             in_sync.sort_by_key(|&node| node != held.primary);
-            let former: Vec<NodeId> = held
-                .copies()
-                .map(|it| successor(it).unwrap_or(it))
-                .filter(|it| !in_sync.contains(it))
-                .collect();
-            Holding { bytes: self.size(id).unwrap_or(0), in_sync, learners, former, lagged: Vec::new() }
+            let former: Vec<NodeId> = held.copies().map(|it| successor(it).unwrap_or(it)).collect();
+            let lagged: Vec<NodeId> = self.setbacks.of(Lagged, id).filter(|&it| !held.holds(it)).collect();
+            Holding { bytes: self.size(id).unwrap_or(0), in_sync, learners, is_pinned, former, lagged }
         };
-        let mut holdings: Vec<Holding> = table.partition_ids().map(holding).collect();
-        let lagged =
-            self.setbacks.all(Lagged).filter(|&(id, node)| !table.partitions[id.index()].holds(node));
-        lagged.for_each(|(id, node)| holdings[id.index()].lagged.push(node));
-        holdings
+        table.partition_ids().map(holding).collect()
     }
 }

@@ -395,11 +395,11 @@ impl LeaderState {
         let awaits_return = self
             .awaited_until_us(now, config, observed, &draft.table)
             .is_some_and(|until_us| now.mono_us < until_us);
-        let admitted: Vec<bool> = self.goal.admit_moves(now, &draft.table, observed);
+        let admitted: BTreeSet<usize> = self.goal.admit_moves(now, &draft.table, observed);
         let may_move = |table: &Table, id: PartitionId, to: NodeId| {
             // The probation of a member that this entry marks as up has not begun yet.
             let has_returned: bool = self.table.members.contains_key(&to) && !self.table.is_live(to);
-            admitted[id.index()]
+            admitted.contains(&id.index())
                 && !has_returned
                 && !self.probations.delays(now, table, &table.partitions[id.index()], to)
         };
@@ -567,7 +567,7 @@ impl LeaderState {
             }
             let owners = self.goal.of(partition);
             status.learners += assignment.learners.len();
-            status.migrations_wanted += owners.iter().filter(|&&node| !assignment.holds(node)).count();
+            status.migrations_wanted += self.goal.absent(partition, assignment).count();
             status.surplus += assignment.ack_set().filter(|node| !owners.contains(node)).count();
             let moves = owners.first().is_some_and(|node| *node != assignment.primary)
                 || successor(table, &self.goal, partition, &self.stopping).is_some();

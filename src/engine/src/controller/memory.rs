@@ -26,7 +26,7 @@ impl NodeMemory {
     /// The member's limits if `sharers` members keep a reserve for one of them. They are no higher than the limits that a learner
     /// enforces (`interface/intake.rs`).
     pub(super) fn limits(&self, sharers: Option<u64>) -> Limits {
-        let limit: u64 = self.bytes_max.min(Limits::BYTES_MAX);
+        let limit: u64 = self.bytes_max.min(Limits::NONE.writable);
         let writable: u64 = limit - sharers.filter(|_| self.has_reserve).map_or(0, |count| limit / count);
         let (kept, evicts) = (writable - limit / 32, self.eviction.evicts_any_key());
         match self.eviction {

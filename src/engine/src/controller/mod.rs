@@ -231,6 +231,7 @@ impl Controller {
     /// leader knows how long a member has been down.
     pub fn table_installed(&mut self, now: Now, table: &Table) {
         self.observed.memories.retain(|&node, _| !table.is_retired(node));
+        self.observed.note_replicas(table);
         let before = std::mem::take(&mut self.observed.down_us);
         let down = table.members.keys().filter(|&&node| !table.is_live(node));
         self.observed.down_us =

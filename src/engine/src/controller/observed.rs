@@ -42,6 +42,8 @@ pub(super) struct Observed {
     replaced_us: SmallMap<NodeId, u64>,
     /// Since when each member has been down in the tables that this node has installed.
     pub(super) down_us: SmallMap<NodeId, u64>,
+    /// The in-sync replicas of each partition when it last had enough of them. The table forgets most that it removes.
+    pub(super) last_complete: Vec<Vec<NodeId>>,
     /// Nodes that have been linked, and so have had the chance to announce a data directory.
     met: BTreeSet<NodeId>,
     /// Nodes that have data directories.
@@ -73,6 +75,22 @@ impl Observed {
             self.met.insert(node);
         } else {
             self.links_us.remove(&node);
+        }
+    }
+
+    /// The memory that a member has reported to use.
+    pub(super) fn bytes_of(&self, node: NodeId) -> u64 {
+        self.memories.get(&node).map_or(0, |memory| memory.bytes)
+    }
+
+    /// Updates [`Observed::last_complete`], in which a node that has returned replaces its earlier process.
+    pub(super) fn note_replicas(&mut self, table: &Table) {
+        self.last_complete.resize(table.partitions.len(), Vec::new());
+        for (nodes, held) in self.last_complete.iter_mut().zip(&table.partitions) {
+            match held.isr.len() >= usize::from(table.settings.replicas) {
+                true => nodes.clone_from(&held.isr),
+                false => nodes.iter_mut().for_each(|it| *it = self.returned.get(it).copied().unwrap_or(*it)),
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use super::draft::Draft;
 use super::goal::Goal;
 use super::observed::Observed;
 use super::requests::is_served;
-use super::setbacks::Setback;
+use super::setbacks::Setback::{Barred, Refused};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
@@ -64,6 +64,14 @@ pub(super) fn prune(
     }
 }
 
+/// The partitions that have a live primary.
+pub(super) fn served(table: &Table) -> impl Iterator<Item = (PartitionId, &Assignment)> {
+    table
+        .partition_ids()
+        .zip(table.partitions.iter().map(|it| &**it))
+        .filter(move |it| is_served(table, it.1))
+}
+
 /// The number of live members among the partition's in-sync replicas and learners.
 fn live_replicas(table: &Table, assignment: &Assignment) -> usize {
     assignment.ack_set().filter(|&node| table.is_live(node)).count()
@@ -91,12 +99,9 @@ pub(super) fn attach(
     let mut receiving: SmallMap<NodeId, usize> = SmallMap::new();
     let mut sending: SmallMap<NodeId, usize> = SmallMap::new();
     let mut missing: Vec<(bool, usize, PartitionId, NodeId)> = Vec::new();
-    for (partition, assignment) in draft.table.partition_ids().zip(&draft.table.partitions) {
-        if !is_served(&draft.table, assignment) {
-            continue;
-        }
+    for (partition, assignment) in served(&draft.table) {
         // A learner without room receives no snapshot, and is no substitute for another learner.
-        let is_starved = |learner: &&NodeId| goal.setbacks().has(Setback::Refused, partition, **learner);
+        let is_starved = |learner: &&NodeId| goal.setbacks().has(Refused, partition, **learner);
         let starved: usize = assignment.learners.iter().filter(is_starved).count();
         for &learner in assignment.learners.iter().filter(|learner| !is_starved(learner)) {
             *receiving.entry(learner).or_default() += 1;
@@ -117,12 +122,8 @@ pub(super) fn attach(
                 |&(former, _): &(NodeId, _)| former == node || returned.get(&former) == Some(&node);
             live >= wanted && assignment.past.learners.iter().any(is_holder)
         };
-        let absent = goal.of(partition).iter().filter(|&&node| {
-            !assignment.holds(node)
-                && !goal.setbacks().has(Setback::Barred, partition, node)
-                && !keeps_records(node)
-        });
-        for (index, &node) in absent.enumerate() {
+        let may_learn = |&it: &NodeId| !goal.setbacks().has(Barred, partition, it) && !keeps_records(it);
+        for (index, node) in goal.absent(partition, assignment).filter(may_learn).enumerate() {
             // A node that has returned with its replica is added back without the rate limit, because the current
             // learners were only added to receive writes in its absence.
             let is_back =

@@ -35,7 +35,11 @@ impl Setbacks {
         self.until_us.contains_key(&(kind, partition, node))
     }
 
-    pub(super) fn all(&self, kind: Setback) -> impl Iterator<Item = (PartitionId, NodeId)> {
+    pub(super) fn of(&self, kind: Setback, id: PartitionId) -> impl Iterator<Item = NodeId> {
+        self.until_us.range((kind, id, NodeId(0))..=(kind, id, NodeId(u64::MAX))).map(|(it, _)| it.2)
+    }
+
+    fn all(&self, kind: Setback) -> impl Iterator<Item = (PartitionId, NodeId)> {
         self.until_us.keys().filter(move |it| it.0 == kind).map(|it| (it.1, it.2))
     }
 
@@ -70,8 +74,7 @@ impl Setbacks {
             let primary: NodeId = table.partitions[id.index()].primary;
             (primary.min(node), primary.max(node))
         };
-        let doubtful: BTreeSet<(NodeId, NodeId)> =
-            self.all(Setback::Paused).map(|(id, node)| link(id, node)).collect();
+        let doubtful: BTreeSet<_> = self.all(Setback::Paused).map(|(id, node)| link(id, node)).collect();
         let mut refused: SmallMap<NodeId, u64> = SmallMap::new();
         for (id, node) in self.all(Setback::Refused) {
             let bytes: &mut u64 = refused.entry(node).or_insert(u64::MAX);
@@ -81,7 +84,7 @@ impl Setbacks {
             (_, held) if self.until_us.is_empty() || held.isr.contains(&node) => None,
             (id, held) if held.holds(node) => self.has(Setback::Refused, id, node).then_some(Obstacle::Full),
             (id, _) if self.has(Setback::Paused, id, node) => Some(Obstacle::Paused),
-            (id, _) if refused.get(&node).is_some_and(|&bytes| size(id) >= bytes / 2) => Some(Obstacle::Full),
+            (id, _) if refused.get(&node).is_some_and(|it| size(id) >= it / 2) => Some(Obstacle::Full),
             (id, _) => doubtful.contains(&link(id, node)).then_some(Obstacle::Doubtful),
         }
     }

@@ -190,13 +190,14 @@ fn a_missing_replica_evicts_nothing_while_another_node_has_room() {
 #[test]
 fn a_learner_without_room_forgets_deleted_keys() {
     let (mut cluster, nodes) = started(1, EngineConfig::default(), 2, "", &[200, 200, 50], 3);
-    fill(&mut cluster, nodes[0], "k", 2_000);
-    cluster.crash(nodes[1]);
-    cluster.run(10 * SECOND_US);
     let table = cluster.agreed().unwrap().clone();
     let partition_of = |tag: &String| table.partition_of(Slot::of(tag.as_bytes())).index();
     let mut tags = (0..100).map(|number| format!("{{{number}}}"));
-    let tag = tags.find(|tag| table.partitions[partition_of(tag)].learners == [nodes[2]]).unwrap();
+    let tag = tags.find(|tag| !table.partitions[partition_of(tag)].holds(nodes[2])).unwrap();
+    // This partition alone exceeds the small node's limit, so that node stays empty and refuses no writes.
+    fill(&mut cluster, nodes[0], &format!("{tag}large"), 2_000);
+    cluster.crash(nodes[1]);
+    cluster.run(10 * SECOND_US);
     let attached = |cluster: &Cluster| {
         cluster.engine(nodes[2]).partitions()[partition_of(&tag)].staging.as_ref().unwrap().after()
     };

@@ -72,3 +72,24 @@ fn a_growing_partition_pushes_the_others_away_and_a_new_leader_keeps_that() {
         assert_eq!(cluster.committed.completed, completed);
     });
 }
+
+/// A join leaves the member that returns above its share. Any other learner of its partitions would wait for it as a stand-in.
+#[test]
+fn a_member_that_returns_catches_up_before_its_replicas_move() {
+    for_each(&[Case { percent: 30, ..CACHE }], |cluster, nodes, _| {
+        let before = cluster.agreed().unwrap().clone();
+        cluster.stop(nodes[2]);
+        cluster.start_on(node_spec(3));
+        cluster.run(3 * SECOND_US);
+        let again = cluster.start_on(node_spec(2));
+        let mut missing: Vec<usize> = (0..before.partitions.len()).collect();
+        missing.retain(|&index| before.partitions[index].holds(nodes[2]));
+        let has_caught_up = cluster.run_until(8 * SECOND_US, |cluster| {
+            missing.retain(|&index| cluster.engine(nodes[0]).table().partitions[index].isr.len() < 2);
+            missing.is_empty()
+        });
+        assert!(has_caught_up && cluster.engine(again).held() > 0, "{missing:?}");
+        settle(cluster);
+        assert_even(cluster, 5);
+    });
+}

@@ -3,6 +3,9 @@
 use super::layout::Node;
 use super::{Candidate, Holding};
 
+/// More memory than any machine has, but little enough that the sum over all members cannot overflow.
+const BYTES_MAX: u64 = 1 << 50;
+
 /// The memory that a member has for replicas, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
@@ -17,15 +20,9 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// More memory than any machine has, but little enough that the sum over all members cannot overflow.
-    pub const BYTES_MAX: u64 = 1 << 50;
     /// The limits of a member without a memory limit.
-    pub const NONE: Limits = Limits {
-        writable: Limits::BYTES_MAX,
-        for_balance: Limits::BYTES_MAX,
-        for_needed: Limits::BYTES_MAX,
-        evicts: false,
-    };
+    pub const NONE: Limits =
+        Limits { writable: BYTES_MAX, for_balance: BYTES_MAX, for_needed: BYTES_MAX, evicts: false };
 
     /// The sizes of its partitions don't matter while the member holds less than this.
     pub fn negligible(&self) -> u64 {
@@ -94,7 +91,7 @@ pub(super) fn bounds(
     partitions: &[Holding],
 ) -> Vec<Bounds> {
     let scale = |bytes: u64, by: u64, over: u64| {
-        (u128::from(bytes) * u128::from(by) / u128::from(over.max(1))).min(Limits::BYTES_MAX.into()) as u64
+        (u128::from(bytes) * u128::from(by) / u128::from(over.max(1))).min(BYTES_MAX.into()) as u64
     };
     let weights =
         |nodes: &[Node]| -> Vec<u64> { nodes.iter().map(|&it| members[it].weight.into()).collect() };

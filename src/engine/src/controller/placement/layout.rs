@@ -209,7 +209,8 @@ impl<'a> Layout<'a> {
 
     /// Whether `node` may become an owner, apart from its zone and its bounds.
     pub(super) fn is_open(&self, partition: usize, node: Node) -> bool {
-        !self.owners[partition].contains(&node) && self.obstacle(partition, node).is_none()
+        let is_pinned = self.partitions[partition].is_pinned && self.owners[partition].len() == self.replicas;
+        !is_pinned && !self.owners[partition].contains(&node) && self.obstacle(partition, node).is_none()
     }
 
     pub(super) fn ring(&self) -> &Ring {

@@ -2,7 +2,7 @@
 
 use super::bounds::{ROUNDS, Share, shares};
 use super::chain;
-use super::layout::{Layout, Move, Node, Presence};
+use super::layout::{Layout, Move, Node, Presence, Presence::InSync};
 use ringdove_core::ids::NodeId;
 use std::collections::BTreeSet;
 
@@ -14,12 +14,8 @@ pub(super) struct Direction(usize);
 impl Direction {
     /// The direction in which most partitions replicate now.
     pub(super) fn prevailing(present: &[Vec<(Node, Presence)>]) -> Direction {
-        let count = |step: usize| {
-            present
-                .iter()
-                .filter(|it| matches!(it[..], [(a, _), (b, Presence::InSync), ..] if (a + step) % 3 == b))
-                .count()
-        };
+        let follows = |pair: &[(Node, Presence)], step: usize| pair[1] == ((pair[0].0 + step) % 3, InSync);
+        let count = |step: usize| present.iter().filter(|it| it.len() > 1 && follows(it, step)).count();
         Direction(if count(1) >= count(2) { 1 } else { 2 })
     }
 
@@ -45,11 +41,8 @@ pub(super) fn appoint(layout: &Layout<'_>) -> Vec<Vec<NodeId>> {
     let is_able = |partition: usize, node: Node| layout.obstacle(partition, node).is_none();
     for (partition, owners) in layout.owners.iter().enumerate() {
         let rank = |&&node: &&Node| {
-            let drawbacks = [
-                !is_able(partition, node),
-                suits(partition, node) == Some(false),
-                led[node].len() >= due[node].max,
-            ];
+            let is_against: bool = suits(partition, node) == Some(false);
+            let drawbacks = [!is_able(partition, node), is_against, led[node].len() >= due[node].max];
             (!layout.leads(partition, node), drawbacks, layout.presence(partition, node))
         };
         if let Some(&node) = owners.iter().min_by_key(rank) {
