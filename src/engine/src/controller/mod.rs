@@ -294,6 +294,11 @@ impl Controller {
         self.observed.is_lost(now, node)
     }
 
+    /// The in-sync replicas of a partition when this node last saw enough of them.
+    pub(crate) fn last_complete(&self, partition: PartitionId) -> &[NodeId] {
+        self.observed.last_complete.get(partition.index()).map_or(&[], Vec::as_slice)
+    }
+
     /// Records that a node with a different data directory has moved to the address of member `node`. The member's own
     /// directory may return elsewhere.
     pub fn displaced(&mut self, now: Now, node: NodeId) {

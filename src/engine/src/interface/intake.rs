@@ -28,8 +28,6 @@ const MEASURE_US: u64 = 500_000;
 const REPORT_US_MAX: u64 = 10_000_000;
 /// A size has changed once it differs by this fraction.
 const CHANGE_PART: u64 = 32;
-/// The controller gives a member its partitions back within this time after its return.
-const GIVEN_BACK_WITHIN_US: u64 = 10_000_000;
 /// A node logs at most this often that it has no room.
 const WARN_US: u64 = 60_000_000;
 
@@ -43,8 +41,6 @@ pub(super) struct Intake {
     evictable_bytes: u64,
     /// The sum over the snapshots that have begun.
     growth: Growth,
-    /// Since when snapshots have waited for a member whose replicas the table does not list, and when it was last absent.
-    awaited_us: Option<(u64, u64)>,
     warns_at_us: u64,
 }
 
@@ -94,7 +90,7 @@ impl Engine {
         let would_evict: bool = view.config.eviction.evicts_any_key()
             && bytes_max > 0
             && peak.saturating_sub(all.freed) > bytes_max - bytes_max / 16;
-        if is_needed && is_new && would_evict && self.awaits_return(id) {
+        if is_needed && is_new && would_evict && self.awaits_return(partition, held) {
             if now_us >= self.intake.warns_at_us {
                 self.intake.warns_at_us = now_us + WARN_US;
                 tracing::warn!(
@@ -124,31 +120,18 @@ impl Engine {
     }
 
     /// Whether the replica that a partition lacks may still come back with another member's data directory.
-    fn awaits_return(&mut self, id: PartitionId) -> bool {
+    fn awaits_return(&self, partition: &Partition, held: &Assignment) -> bool {
         let Node { cx, controller, directories, .. } = &self.node;
-        let (table, now_us) = (&cx.view.table, cx.view.now.mono_us);
-        let is_recent = |since_us: u64| now_us < since_us + cx.view.config.rebuild_after_us;
-        let may_return = |node: &NodeId| {
-            (table.has_store(*node) || directories.may_return(&cx.peers, *node))
-                && !cx.view.is_own(*node)
-                && !controller.is_lost(cx.view.now, *node)
+        let is_recent = |since_us: u64| cx.view.now.mono_us < since_us + cx.view.config.rebuild_after_us;
+        let may_return = |node: NodeId| {
+            (cx.view.table.has_store(node) || directories.may_return(&cx.peers, node))
+                && !held.isr.contains(&node)
+                && !cx.view.is_own(node)
+                && !controller.is_lost(cx.view.now, node)
         };
-        if let Some(held) = table.assignment(id).filter(|held| !held.eligible.is_empty()) {
-            let since_us: Option<u64> = self.lanes.get(id.index()).and_then(Partition::absent_since_us);
-            return since_us.is_some_and(is_recent) && held.eligible.iter().any(|it| may_return(&it.node));
-        }
-        // The table forgets who held a replica if writes can do without that replica, so any absent member counts.
-        let is_absent = |&node: &NodeId| match table.is_live(node) {
-            true => !cx.peers.linked(node),
-            false => is_recent(cx.view.live_since_us),
-        };
-        let awaited_us: &mut Option<(u64, u64)> = &mut self.intake.awaited_us;
-        awaited_us.take_if(|(_, last_us)| now_us >= *last_us + GIVEN_BACK_WITHIN_US);
-        if table.members.keys().any(|node| is_absent(node) && may_return(node)) {
-            let since_us: u64 = Some(cx.view.live_since_us).filter(|&us| is_recent(us)).unwrap_or(now_us);
-            awaited_us.get_or_insert((since_us, now_us)).1 = now_us;
-        }
-        awaited_us.is_some_and(|(first_us, _)| is_recent(first_us))
+        let eligible = held.eligible.iter().map(|eligible| eligible.node);
+        partition.absent_since_us().is_some_and(is_recent)
+            && eligible.chain(controller.last_complete(partition.id).iter().copied()).any(may_return)
     }
 
     /// Estimates the memory that this node has to keep free for missing replicas whose snapshots have not begun.

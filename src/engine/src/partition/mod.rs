@@ -380,6 +380,8 @@ impl Partition {
             && self.promised == self.epoch
             && matches!(self.role, Role::Follower { in_sync: true, .. });
         self.absences.update(assignment, lane.view.now.mono_us, has_restarted);
+        let is_short: bool = assignment.isr.len() < usize::from(lane.view.table.settings.replicas);
+        self.absences.note_shortage(is_short, lane.view.now.mono_us);
         self.follow_attachment(lane, assignment);
         if new_epoch {
             self.enter_epoch(lane, assignment);

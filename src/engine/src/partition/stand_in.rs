@@ -24,6 +24,8 @@ use ringdove_core::table::Assignment;
 pub(super) struct Absences {
     /// The time is `None` for a replica that is not worth waiting for.
     since_us: Vec<(NodeId, Option<u64>)>,
+    /// Since when the partition has lacked an in-sync replica, whether or not the table lists that replica as eligible.
+    pub(super) short_since_us: Option<u64>,
 }
 
 impl Absences {
@@ -38,6 +40,11 @@ impl Absences {
         };
         self.since_us =
             assignment.eligible.iter().map(|eligible| (eligible.node, since_us(eligible.node))).collect();
+    }
+
+    /// Notes whether the partition has fewer in-sync replicas than it should.
+    pub(super) fn note_shortage(&mut self, is_short: bool, now_us: u64) {
+        self.short_since_us = is_short.then_some(self.short_since_us.unwrap_or(now_us));
     }
 
     /// The time from which the delay before a rebuild is measured; `None` if there is no delay.

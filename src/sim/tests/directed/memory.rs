@@ -38,7 +38,7 @@ pub(super) fn fills(cluster: &Cluster) -> Vec<u64> {
 }
 
 /// Lets the replicas move, and returns the highest percentage of a limit that was in use meanwhile.
-pub(super) fn watch(cluster: &mut Cluster, seconds: u64) -> u64 {
+fn watch(cluster: &mut Cluster, seconds: u64) -> u64 {
     let mut fullest = 0;
     cluster.run_until(seconds * SECOND_US, |cluster| {
         fullest = fills(cluster).into_iter().fold(fullest, u64::max);

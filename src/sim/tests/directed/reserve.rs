@@ -1,7 +1,7 @@
 //! Tests that routine work on a nearly full cluster refuses no writes and evicts no keys.
 
 use crate::disks::node_spec;
-use crate::memory::{fills, settle, watch};
+use crate::memory::{fills, settle};
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -159,6 +159,26 @@ fn a_rolling_restart_evicts_nothing() {
     });
 }
 
+#[test]
+fn a_cache_that_has_been_evicting_loses_no_further_key_to_restarts() {
+    for_each(&[CACHE], |cluster, nodes, _| {
+        (0..100).for_each(|number| assert!(set(cluster, &format!("more{number}"), 8_000)));
+        cluster.run(3 * SECOND_US);
+        let before: u64 = evicted(cluster);
+        for (machine, &node) in (0..).zip(nodes) {
+            if machine == 1 {
+                crash(cluster, node)
+            } else {
+                cluster.stop(node)
+            }
+            cluster.run(3 * SECOND_US);
+            cluster.start_on(node_spec(machine));
+            settle(cluster);
+            assert!(before > 0 && evicted(cluster) == before, "{machine}: {before}, {}", evicted(cluster));
+        }
+    });
+}
+
 /// The third member of a cluster brings a reserve with it, which the first two members have filled.
 #[test]
 fn a_join_evicts_nothing() {
@@ -239,7 +259,13 @@ fn a_paused_backup_moves_its_entries_unless_a_recovery_may_need_them() {
         settle(cluster);
         let primary: NodeId = cluster.agreed().unwrap().partitions[0].primary;
         cluster.pause(nodes[usize::from(nodes[0] == primary)], 8 * SECOND_US);
-        assert!(watch(cluster, 15) > 150 && whole(cluster));
+        cluster.run(8 * SECOND_US);
+        let has_copied = (0..20_000).any(|_| {
+            cluster.run(200);
+            fullest(cluster) > 150
+        });
+        assert!(has_copied, "{:?}", cluster.agreed());
+        settle(cluster);
         assert_eq!(evicted(cluster), 0);
     });
 }

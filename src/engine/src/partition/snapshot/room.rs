@@ -110,7 +110,7 @@ impl Partition {
 
     /// The time from which the delay before a rebuild is measured; `None` if there is no delay.
     pub(crate) fn absent_since_us(&self) -> Option<u64> {
-        self.absences.first_us()
+        self.absences.first_us().or(self.absences.short_since_us)
     }
 
     /// Answers the primary's request for memory, and returns whether a reservation was added. A complete replica needs none.
