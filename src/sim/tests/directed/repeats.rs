@@ -580,10 +580,13 @@ fn a_pipeline_keeps_its_order_across_a_swap() {
         let mut stage = Stage::new(seed, mutation);
         let (other, client) = (stage.database_of(stage.outsider), stage.send(stage.outsider, "SELECT 1"));
         stage.cluster.network.slow_down(stage.primary, 10 * HOP_US);
-        stage.swap(other);
         let mut sent = 0;
         for _ in 0..400 {
             sent += 1;
+            // Some writes precede the swap, whichever node is the leader.
+            if sent == 20 {
+                stage.swap(other);
+            }
             stage.send_on(client, &format!("RPUSH list {sent}"));
             stage.pass(HOP_US);
         }
