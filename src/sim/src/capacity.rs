@@ -80,7 +80,7 @@ pub fn run(scenario: &Scenario) -> Result<Summary, Violation> {
         ..EngineConfig::default()
     };
     let settings = ClusterSettings {
-        partitions: [32, 64, 64, 128][random.below(4) as usize],
+        partitions: [32, 64, 64, 128, 32, 64, 64, 32][random.below(8) as usize],
         replicas: random.between(2, 3) as u8,
         min_copies: 2,
         survival: Survival::Auto,

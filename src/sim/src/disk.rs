@@ -67,6 +67,9 @@ pub struct Disk {
     /// True if a sync has failed since the current process started. The process must then exit.
     #[serde(skip)]
     pub has_failed: bool,
+    /// A journal of up to this size is not compacted. By default, compaction begins after a few segments.
+    #[serde(skip)]
+    pub uncompacted_bytes: usize,
 }
 
 impl Disk {
@@ -99,7 +102,10 @@ impl Disk {
     /// Does the driver's periodic work: saves replicas received from other nodes, compacts the journal, starts and
     /// deletes segments, and syncs once every `sync_us`.
     pub fn tick(&mut self, engine: &mut Engine, now: Now, sync_us: u64) {
-        if !self.is_behind && (engine.view().has_unsaved() || self.bytes.len() > 4 * SEGMENT_BYTES) {
+        if !self.is_behind
+            && (engine.view().has_unsaved()
+                || self.bytes.len() > self.uncompacted_bytes.max(4 * SEGMENT_BYTES))
+        {
             engine.journal().rewrite(Position(self.end() as u64), STEP_BYTES);
             self.write(engine);
         }

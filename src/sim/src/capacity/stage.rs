@@ -217,6 +217,9 @@ impl Stage {
     /// This ends the promise, because the data arrives faster than replicas can move.
     pub fn fill(&mut self, fill: Fill, planned: Option<Change>) -> Result<(), Violation> {
         self.promise(Promise::default());
+        // With this much data, the disks would otherwise compact their journals all the time.
+        let journal_bytes: usize = 2 * self.cluster.config().bytes_max as usize;
+        self.cluster.disks.values_mut().for_each(|disk| disk.uncompacted_bytes = journal_bytes);
         let goal_of = |room: &Room| match fill {
             Fill::Fitting => room.fitting_bytes(Reserve::Kept),
             Fill::Brimful => room.brimful_bytes(),

@@ -58,8 +58,15 @@ impl Room {
         };
         let sizes: Vec<u64> = (0..settings.partitions).map(PartitionId).map(size).collect();
         let engines = live.iter().map(|&node| cluster.engine(node));
+        // The size of a partition leaves out some bookkeeping. A node that receives no snapshot shows how much that is.
+        let overheads = engines.clone().filter_map(|engine| {
+            let replicas = engine.partitions().iter().filter_map(|it| it.replica.as_ref());
+            let held: Vec<u64> = replicas.map(|replica| replica.shard.bytes()).collect();
+            engine.bytes_used().saturating_sub(held.iter().sum()).checked_div(held.len() as u64)
+        });
+        let overhead_bytes: u64 = overheads.min().unwrap_or(0);
         Room {
-            data_bytes: sizes.iter().sum(),
+            data_bytes: sizes.iter().map(|bytes| bytes + overhead_bytes).sum(),
             largest_partition_bytes: sizes.into_iter().max().unwrap_or(0),
             nodes: engines
                 .filter(|engine| engine.member().weight > 0 && !engine.is_leaving())
