@@ -1,19 +1,24 @@
 //! Transactions that long commands hold up.
 
-use super::{HOP_US, Stage};
+use super::{HOP_US, Place, Stage, place_of};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::testing::{SECOND_US, seeds};
 
 /// Returns the reply to a transaction, during whose first round a job of 12 s begins at the primary of `key`.
 fn reply_beside_a_job(seed: u64, key: &str, job_us_max: u64) -> String {
-    let config = EngineConfig { lanes: 16, short_steps_max: 200_000, job_us_max, ..EngineConfig::default() };
+    let config = EngineConfig { lanes: 1, short_steps_max: 200_000, job_us_max, ..EngineConfig::default() };
     let mut stage = Stage::configured(seed, config, |_| {});
-    assert_eq!(stage.ask(&format!("RPUSH {{{key}}}list{}", " 1".repeat(3_000))), ":3000");
+    let held: Place = if key == "$a" { stage.a.clone() } else { stage.b.clone() };
+    // In the transaction's own partition, the long command could wait for a lock.
+    let list: Place = (0..200)
+        .map(|number| place_of(&stage.cluster, format!("list{number}")))
+        .find(|list| list.primary == held.primary && list.partition != held.partition)
+        .expect("the node is the primary of another partition");
+    assert_eq!(stage.ask(&format!("RPUSH {}{}", list.key, " 1".repeat(3_000))), ":3000");
     stage.cluster.job_us = Some(12 * SECOND_US);
     let transaction = stage.send(stage.entry, "MULTI; INCR $a; INCR $b; EXEC");
     stage.pass(3 * HOP_US / 2);
-    let primary = if key == "$a" { stage.a.primary } else { stage.b.primary };
-    stage.send(primary, &format!("SORT_RO {{{key}}}list LIMIT 0 1"));
+    stage.send(list.primary, &format!("SORT_RO {} LIMIT 0 1", list.key));
     stage.pass(7 * SECOND_US);
     assert_eq!(stage.reply(transaction), None, "the job holds up nothing");
     let reply: String = stage.wait(transaction);

@@ -188,12 +188,13 @@ fn an_import_that_completes_a_forced_promotion_admits_a_power_cut() {
     assert!(losses > 0);
 }
 
-/// The source loses its Raft logs but no write, and `accept-loss` gives it a new cluster id. The operator of the random runs must
+/// Two of three nodes lose their Raft logs but no write, and `accept-loss` gives the source a new cluster id. The operator of the random runs must
 /// expect the import to stop.
 #[test]
 fn an_import_stops_when_its_source_has_split_off_without_a_loss() {
     for seed in seeds(0..4) {
         let mut source = Stage::with_disks(seed, EngineConfig::default(), (4, 1), (3, 1)).source;
+        source.run(5 * SECOND_US);
         let terms = Terms { fault_mode: FaultMode::Outages, ..Terms::draw(&mut Random::new(seed)) };
         let mut run = RandomImport::new(seed, &terms, &source);
         let mut follow = |source: &mut Cluster| {
@@ -213,9 +214,13 @@ fn an_import_stops_when_its_source_has_split_off_without_a_loss() {
             followed.expect("the standby catches up")
         };
         let before = follow(&mut source);
-        source.live().into_iter().for_each(|node| source.crash(node));
-        source.disks.values_mut().for_each(|disk| disk.voter_state = None);
-        (0..3).for_each(|machine| _ = source.start_on(crate::disks::node_spec(machine)));
+        assert_eq!(source.latest_log().map(|log| log.voters.len()), Some(3));
+        for node in source.live().into_iter().take(2) {
+            let machine: u16 = source.nodes[&node].disk.expect("a disk");
+            source.crash(node);
+            source.disks.get_mut(&machine).expect("a disk").voter_state = None;
+            source.start_on(crate::disks::node_spec(machine));
+        }
         assert_ne!(follow(&mut source), before, "the import has not stopped");
         assert_eq!(source.committed.guessed, 0);
     }

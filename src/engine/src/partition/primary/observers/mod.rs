@@ -65,11 +65,13 @@ impl Observers {
             cx.replica.keep_backlog(cx.lane);
         }
         let now_us: u64 = cx.lane.view.now.mono_us;
-        let is_due: bool = now_us >= self.tell_at_us;
-        if is_due {
-            self.tell_at_us = now_us + TELL_US;
+        let has_learner: bool = followers.iter().any(|follower| !follower.is_in_sync());
+        if now_us < self.tell_at_us && !has_learner {
+            return;
         }
-        for follower in followers.iter().filter(|follower| is_due || !follower.is_in_sync()) {
+        // A learner ignores the message until its snapshot begins, so it is told once more when it is in sync.
+        self.tell_at_us = if has_learner { 0 } else { now_us + TELL_US };
+        for follower in followers {
             cx.lane.outbox.send(follower.node, &Message::Observed { partition: cx.id });
         }
     }
