@@ -128,7 +128,7 @@ impl Forecast {
 
 /// The size of each partition. A new leader has no reports yet, and neither has a cluster below level 5. An unreported partition
 /// therefore gets an equal share of the memory on its primary that the reported ones do not explain.
-fn sizes(
+pub(super) fn sizes(
     table: &Table,
     memories: &SmallMap<NodeId, NodeMemory>,
     reported_size: impl Fn(PartitionId) -> Option<u64>,

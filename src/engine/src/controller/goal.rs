@@ -4,7 +4,7 @@
 //! A change of the members, their limits or the replica count is planned at once, and so is a setback. Learners count as placed,
 //! so a replica that is being built is not started again elsewhere. New sizes wait for a review, when no replica is moving.
 
-use super::memory::candidates;
+use super::memory::{candidates, footprints};
 use super::observed::Observed;
 use super::placement::{Candidate, Holding, plan, startable};
 use super::reconcile::{complete_replicas, served};
@@ -85,12 +85,11 @@ impl Goal {
             members.iter().any(|it| it.node == node && bytes > it.limits.for_balance)
                 && !table.is_short_of_replicas()
         };
-        self.needs_review |= self.setbacks.expire(now, have_changed, &lacks_room);
-        let is_moving = |(id, held): (PartitionId, &Assignment)| {
-            held.learners.iter().any(|&node| !self.setbacks.has(Refused, id, node))
-                || (held.isr.len() > self.of(id).len() && self.absent(id, held).next().is_none())
-        };
-        if served(table).any(is_moving) {
+        if self.setbacks.expire(now, table, have_changed, &lacks_room) {
+            self.needs_review = true;
+            self.is_outdated |= served(table).any(|(_, held)| self.awaits_lagged(table, held));
+        }
+        if served(table).any(|it| self.is_moving(it)) {
             self.review_us = now.mono_us + REVIEW_US;
         }
         let is_due = take(&mut self.is_outdated) || members != self.candidates || replicas != self.replicas;
@@ -116,13 +115,20 @@ impl Goal {
         let awaits_sizes: bool = Some(now.mono_us) < self.sizes_due_us
             && self.sizes.len() < table.partitions.len()
             && self.candidates.iter().any(|it| observed.bytes_of(it.node) > it.limits.negligible());
-        // A replica that is needed never waits here. Its learner evicts, or refuses.
-        let evicts: bool = self.candidates.iter().any(|it| it.limits.evicts);
-        let needed = served(table)
-            .filter(|&(id, held)| self.absent(id, held).any(|it| table.needs_replica(held, it, evicts)));
-        let mut admitted: BTreeSet<usize> = needed.map(|(id, _)| id.index()).collect();
+        let mut admitted: BTreeSet<usize> = BTreeSet::new();
         if is_waiting && !awaits_sizes {
             admitted.extend(startable(&self.candidates, &self.holdings(table, observed), &self.owners));
+        }
+        // A replica that is needed waits only while moves are making room for it. Then its learner evicts, or refuses.
+        let mut shedding: BTreeSet<NodeId> = BTreeSet::new();
+        for (id, held) in served(table).filter(|it| admitted.contains(&it.0.index()) || self.is_moving(*it)) {
+            shedding.extend(held.isr.iter().filter(|it| !self.of(id).contains(it)));
+        }
+        let evicts: bool = self.candidates.iter().any(|it| it.limits.evicts);
+        for (id, held) in served(table) {
+            let is_short: bool = held.isr.len() < self.of(id).len();
+            let mut ready = self.absent(id, held).filter(|it| is_short || !shedding.contains(it));
+            admitted.extend(ready.any(|it| table.needs_replica(held, it, evicts)).then_some(id.index()));
         }
         self.is_stalled = is_waiting && !awaits_sizes && admitted.is_empty();
         self.needs_review |= self.is_stalled || (is_waiting && awaits_sizes);
@@ -133,16 +139,30 @@ impl Goal {
         self.needs_review.then_some(self.review_us).into_iter().chain(self.setbacks.alarm_us())
     }
 
+    /// Whether a learner of the partition is being filled, or a surplus replica is about to be removed.
+    fn is_moving(&self, (id, held): (PartitionId, &Assignment)) -> bool {
+        held.learners.iter().any(|&node| !self.setbacks.has(Refused, id, node))
+            || (held.isr.len() > self.of(id).len() && self.absent(id, held).next().is_none())
+    }
+
+    /// Whether a cache's learner may be waiting for a replica that lagged. That learner stays while the replica tries again.
+    fn awaits_lagged(&self, table: &Table, held: &Assignment) -> bool {
+        held.eligible.iter().any(|it| table.is_live(it.node))
+            && self.candidates.iter().any(|it| it.limits.evicts)
+    }
+
     /// Describes the partitions to the planner. A member that returns with its data takes the place of the learners that stood in
     /// for it. Otherwise, the missing replicas stay where the last plan has put them.
     fn holdings(&self, table: &Table, observed: &Observed) -> Vec<Holding> {
+        let bytes: Vec<u64> = footprints(table, &observed.memories, &self.sizes);
         let holding = |id: PartitionId| {
             let held: &Assignment = &table.partitions[id.index()];
             let successor = |node: NodeId| observed.returned.get(&node).copied();
             let may_learn = |node: &NodeId| {
                 !held.isr.contains(node)
                     && table.members.get(node).is_some_and(Member::is_owner)
-                    && [Refused, Paused, Lagged].iter().all(|&it| !self.setbacks.has(it, id, *node))
+                    && [Refused, Paused].iter().all(|&it| !self.setbacks.has(it, id, *node))
+                    && (!self.setbacks.has(Lagged, id, *node) || self.awaits_lagged(table, held))
             };
             let last = observed.last_complete.get(id.index()).into_iter().flatten();
             let is_short: bool = complete_replicas(table, held) < usize::from(table.settings.replicas);
@@ -160,7 +180,7 @@ impl Goal {
             in_sync.sort_by_key(|&node| node != held.primary);
             let former: Vec<NodeId> = held.copies().map(|it| successor(it).unwrap_or(it)).collect();
             let lagged: Vec<NodeId> = self.setbacks.of(Lagged, id).filter(|&it| !held.holds(it)).collect();
-            Holding { bytes: self.size(id).unwrap_or(0), in_sync, learners, is_pinned, former, lagged }
+            Holding { bytes: bytes[id.index()], in_sync, learners, is_pinned, former, lagged }
         };
         table.partition_ids().map(holding).collect()
     }

@@ -1,10 +1,12 @@
-//! Describes the members to the planner, with the weights and limits that follow from their memory.
+//! Derives the planner's weights, limits and sizes from the memory that the members report.
 
+use super::capacity::sizes;
 use super::placement::{Candidate, Limits};
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Member, Table};
 use ringdove_store::EvictionPolicy;
+use std::collections::BTreeMap;
 
 /// The weight of the member with the highest memory limit.
 const WEIGHT_MAX: u64 = 1_000;
@@ -67,4 +69,21 @@ pub(super) fn candidates(table: &Table, memories: &Memories) -> Vec<Candidate> {
         Candidate { node: member.node, weight, zone: member.zone.clone(), limits: memory.limits(sharers) }
     };
     owners.iter().map(candidate).collect()
+}
+
+/// The memory that a replica of each partition takes. The `reported` sizes leave out some bookkeeping, so they are raised by the
+/// fraction that every member uses beyond them, up to a sixteenth.
+pub(super) fn footprints(
+    table: &Table,
+    memories: &Memories,
+    reported: &BTreeMap<PartitionId, u64>,
+) -> Vec<u64> {
+    let sizes = sizes(table, memories, |id| reported.get(&id).copied().or(reported.is_empty().then_some(0)));
+    let mut sums: SmallMap<NodeId, u64> = SmallMap::new();
+    for (held, size) in table.partitions.iter().zip(&sizes) {
+        held.isr.iter().for_each(|&node| *sums.entry(node).or_default() += size);
+    }
+    let parts = sums.iter().filter_map(|(node, &sum)| (memories.get(node)?.bytes << 8).checked_div(sum));
+    let parts: u64 = parts.min().unwrap_or(0).clamp(256, 272);
+    sizes.iter().map(|size| size * parts / 256).collect()
 }

@@ -43,10 +43,11 @@ impl Setbacks {
         self.until_us.keys().filter(move |it| it.0 == kind).map(|it| (it.1, it.2))
     }
 
-    /// Forgets the setbacks that are over, and returns whether there were any. Only a pause outlasts a change of the members.
+    /// Forgets the setbacks that are over, and returns whether there were any. Only a live node's pause outlasts a change of the members.
     pub(super) fn expire(
         &mut self,
         now: Now,
+        table: &Table,
         has_other_members: bool,
         lacks_room: &dyn Fn(PartitionId, NodeId) -> bool,
     ) -> bool {
@@ -54,7 +55,7 @@ impl Setbacks {
             if kind == Setback::Refused && now.mono_us >= *until_us && lacks_room(id, node) {
                 *until_us = now.mono_us + kind as u64;
             }
-            now.mono_us >= *until_us || (has_other_members && kind != Setback::Paused)
+            now.mono_us >= *until_us || (has_other_members && kind != Setback::Paused) || !table.is_live(node)
         });
         over.count() > 0
     }

@@ -33,7 +33,8 @@ fn a_full_store_is_even_again_after_a_restart_without_a_directory() {
 #[test]
 fn a_full_cache_returns_its_primaries_after_a_join_and_a_restart() {
     for_each(&[CACHE], |cluster, _, _| {
-        cluster.start_on(node_spec(3));
+        let new = cluster.start_on(node_spec(3));
+        assert!(cluster.run_until(5 * SECOND_US, |cluster| cluster.engine(new).is_ready()));
         (0..800).for_each(|number| assert!(set(cluster, &format!("new{number}"), 8_000)));
         settle(cluster);
         assert_even(cluster, 12);
@@ -91,5 +92,30 @@ fn a_member_that_returns_catches_up_before_its_replicas_move() {
         assert!(has_caught_up && cluster.engine(again).held() > 0, "{missing:?}");
         settle(cluster);
         assert_even(cluster, 5);
+    });
+}
+
+/// The new leader gets no sizes for the partitions of the old one until they have failed over.
+#[test]
+fn a_new_leader_spreads_the_replicas_of_its_predecessor_evenly() {
+    for_each(
+        &[Case { nodes: 5, partitions: 128, percent: 75, has_disks: false, ..CACHE }],
+        |cluster, _, _| {
+            cluster.crash(cluster.latest_log().unwrap().leader.unwrap());
+            settle(cluster);
+            serves(cluster, 1);
+        },
+    );
+}
+
+/// The large member must end with every partition, so the small members pass replicas on before they receive others.
+#[test]
+fn a_leave_waits_for_the_moves_that_make_room() {
+    for_each(&[Case { nodes: 4, percent: 90, has_disks: false, ..CACHE }], |cluster, nodes, _| {
+        cluster.input(nodes[0], |engine, now| engine.admin(now).configure(|it| it.bytes_max *= 2));
+        settle(cluster);
+        cluster.leave(nodes[3]);
+        settle(cluster);
+        serves(cluster, 1);
     });
 }
