@@ -4,16 +4,16 @@
 //! A change of the members, their limits or the replica count is planned at once, and so is a setback. Learners count as placed,
 //! so a replica that is being built is not started again elsewhere. New sizes wait for a review, when no replica is moving.
 
-use super::memory::{candidates, footprints};
+use super::memory::{Sizes, candidates, footprints};
 use super::observed::Observed;
 use super::placement::{Candidate, Holding, plan, startable};
 use super::reconcile::{complete_replicas, served};
 use super::setbacks::Setback::{self, Lagged, Paused, Refused};
-use super::setbacks::Setbacks;
+use super::setbacks::{Key, Setbacks};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::table::{Assignment, Member, Table};
 use ringdove_core::time::Now;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::mem::take;
 
 /// A review follows the last plan and the last move by this time.
@@ -26,9 +26,8 @@ pub(super) struct Goal {
     owners: Vec<Vec<NodeId>>,
     candidates: Vec<Candidate>,
     replicas: u8,
-    /// The size of each partition, as far as its primary has reported it.
-    sizes: BTreeMap<PartitionId, u64>,
-    setbacks: Setbacks,
+    pub(super) sizes: Sizes,
+    pub(super) setbacks: Setbacks,
     /// Whether the next update must plan.
     is_outdated: bool,
     needs_review: bool,
@@ -48,14 +47,6 @@ impl Goal {
     /// The owners that do not hold the partition yet.
     pub(super) fn absent(&self, id: PartitionId, held: &Assignment) -> impl Iterator<Item = NodeId> {
         self.of(id).iter().copied().filter(move |&node| !held.holds(node))
-    }
-
-    pub(super) fn size(&self, partition: PartitionId) -> Option<u64> {
-        self.sizes.get(&partition).copied()
-    }
-
-    pub(super) fn setbacks(&self) -> &Setbacks {
-        &self.setbacks
     }
 
     /// Records the sizes that `from` reports for the partitions of which it is the primary.
@@ -78,14 +69,14 @@ impl Goal {
     pub(super) fn update(&mut self, now: Now, table: &Table, observed: &Observed) {
         let (members, replicas) = (candidates(table, &observed.memories), table.settings.replicas);
         let have_changed = members.iter().map(|it| it.node).ne(self.candidates.iter().map(|it| it.node));
-        let size = |id: PartitionId| self.sizes.get(&id).copied().unwrap_or(0);
         // A member may use more memory than the sizes explain, so a refused move waits until the member reports room.
-        let lacks_room = |id: PartitionId, node: NodeId| {
-            let bytes: u64 = observed.bytes_of(node) + size(id);
-            members.iter().any(|it| it.node == node && bytes > it.limits.for_balance)
-                && !table.is_short_of_replicas()
+        let lasts = |(kind, id, node): Key, is_over: bool| {
+            let Some(member) = members.iter().find(|it| it.node == node) else { return false };
+            let bytes: u64 = observed.bytes_of(node) + self.sizes.get(&id).unwrap_or(&0);
+            let is_full: bool = kind == Refused && bytes > member.limits.for_balance;
+            (kind == Paused || !have_changed) && (!is_over || (is_full && !table.is_short_of_replicas()))
         };
-        if self.setbacks.expire(now, table, have_changed, &lacks_room) {
+        if self.setbacks.expire(now, &lasts) {
             self.needs_review = true;
             self.is_outdated |= served(table).any(|(_, held)| self.awaits_lagged(table, held));
         }
@@ -95,7 +86,7 @@ impl Goal {
         let is_due = take(&mut self.is_outdated) || members != self.candidates || replicas != self.replicas;
         if is_due || (self.needs_review && now.mono_us >= self.review_us) {
             let (holdings, is_partial) = (self.holdings(table, observed), self.is_stalled && !is_due);
-            let obstacles = self.setbacks.obstacles(table, size);
+            let obstacles = self.setbacks.obstacles(table, &holdings);
             self.owners = plan(&members, replicas.into(), &holdings, &obstacles, is_partial);
             self.needs_review = is_partial || holdings.iter().any(|it| it.is_pinned);
             (self.candidates, self.replicas, self.review_us) = (members, replicas, now.mono_us + REVIEW_US);

@@ -264,7 +264,7 @@ impl LeaderState {
             Forecast::new(
                 table,
                 &observed.memories,
-                |id| self.goal.size(id),
+                |id| self.goal.sizes.get(&id).copied(),
                 |id| owners[id.index()].as_slice(),
             )
         })

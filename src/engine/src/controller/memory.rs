@@ -43,6 +43,8 @@ impl NodeMemory {
 
 /// The memory of the members that have reported it.
 pub(super) type Memories = SmallMap<NodeId, NodeMemory>;
+/// The size of each partition, as far as its primary has reported it.
+pub(super) type Sizes = BTreeMap<PartitionId, u64>;
 
 /// The members that are given partitions, sorted by id. If their weights are equal and all have a memory limit, the limits serve
 /// as weights. A member that has not reported its memory is assumed to have the median limit.
@@ -56,8 +58,7 @@ pub(super) fn candidates(table: &Table, memories: &Memories) -> Vec<Candidate> {
         && owners.iter().all(|member| member.weight == owners[0].weight)
         && table.level >= Level::PLACEMENT_BY_BYTES;
     // The members spend their reserve as soon as they see this table.
-    let is_rebuilding: bool =
-        table.live_members().count() < table.members.len() && table.is_short_of_replicas();
+    let is_rebuilding = table.live_members().count() < table.members.len() && table.is_short_of_replicas();
     let sharers = (owners.len() > usize::from(table.settings.replicas.max(1)) && !is_rebuilding)
         .then_some(owners.len() as u64);
     let candidate = |member: &&Member| {
@@ -73,11 +74,7 @@ pub(super) fn candidates(table: &Table, memories: &Memories) -> Vec<Candidate> {
 
 /// The memory that a replica of each partition takes. The `reported` sizes leave out some bookkeeping, so they are raised by the
 /// fraction that every member uses beyond them, up to a sixteenth.
-pub(super) fn footprints(
-    table: &Table,
-    memories: &Memories,
-    reported: &BTreeMap<PartitionId, u64>,
-) -> Vec<u64> {
+pub(super) fn footprints(table: &Table, memories: &Memories, reported: &Sizes) -> Vec<u64> {
     let sizes = sizes(table, memories, |id| reported.get(&id).copied().or(reported.is_empty().then_some(0)));
     let mut sums: SmallMap<NodeId, u64> = SmallMap::new();
     for (held, size) in table.partitions.iter().zip(&sizes) {

@@ -101,7 +101,7 @@ pub(super) fn attach(
     let mut missing: Vec<(bool, usize, PartitionId, NodeId)> = Vec::new();
     for (partition, assignment) in served(&draft.table) {
         // A learner without room receives no snapshot, and is no substitute for another learner.
-        let is_starved = |learner: &&NodeId| goal.setbacks().has(Refused, partition, **learner);
+        let is_starved = |learner: &&NodeId| goal.setbacks.has(Refused, partition, **learner);
         let starved: usize = assignment.learners.iter().filter(is_starved).count();
         for &learner in assignment.learners.iter().filter(|learner| !is_starved(learner)) {
             *receiving.entry(learner).or_default() += 1;
@@ -122,13 +122,9 @@ pub(super) fn attach(
                 |&(former, _): &(NodeId, _)| former == node || returned.get(&former) == Some(&node);
             live >= wanted && assignment.past.learners.iter().any(is_holder)
         };
-        let may_learn = |&it: &NodeId| !goal.setbacks().has(Barred, partition, it) && !keeps_records(it);
+        let may_learn = |&it: &NodeId| !goal.setbacks.has(Barred, partition, it) && !keeps_records(it);
         for (index, node) in goal.absent(partition, assignment).filter(may_learn).enumerate() {
-            // A node that has returned with its replica is added back without the rate limit, because the current
-            // learners were only added to receive writes in its absence.
-            let is_back =
-                assignment.eligible.iter().any(|eligible| returned.get(&eligible.node) == Some(&node));
-            missing.push((live + index >= wanted + starved && !is_back, complete, partition, node));
+            missing.push((live + index >= wanted + starved, complete, partition, node));
         }
     }
     missing.sort_unstable();

@@ -1,6 +1,6 @@
 //! Remembers the replicas that lagged and the learners that had no room, so that the planner avoids their nodes for a while.
 
-use super::placement::Obstacle;
+use super::placement::{Holding, Obstacle};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
@@ -20,9 +20,11 @@ pub(super) enum Setback {
     Lagged = 300_000_000,
 }
 
+pub(super) type Key = (Setback, PartitionId, NodeId);
+
 #[derive(Debug, Default)]
 pub(super) struct Setbacks {
-    until_us: BTreeMap<(Setback, PartitionId, NodeId), u64>,
+    until_us: BTreeMap<Key, u64>,
 }
 
 impl Setbacks {
@@ -43,21 +45,14 @@ impl Setbacks {
         self.until_us.keys().filter(move |it| it.0 == kind).map(|it| (it.1, it.2))
     }
 
-    /// Forgets the setbacks that are over, and returns whether there were any. Only a live node's pause outlasts a change of the members.
-    pub(super) fn expire(
-        &mut self,
-        now: Now,
-        table: &Table,
-        has_other_members: bool,
-        lacks_room: &dyn Fn(PartitionId, NodeId) -> bool,
-    ) -> bool {
-        let over = self.until_us.extract_if(.., |&(kind, id, node), until_us| {
-            if kind == Setback::Refused && now.mono_us >= *until_us && lacks_room(id, node) {
-                *until_us = now.mono_us + kind as u64;
-            }
-            now.mono_us >= *until_us || (has_other_members && kind != Setback::Paused) || !table.is_live(node)
-        });
-        over.count() > 0
+    /// Forgets the setbacks that are over, and returns whether there were any. `lasts` is told whether a setback's time is up, and
+    /// may end it early or extend it.
+    pub(super) fn expire(&mut self, now: Now, lasts: &dyn Fn(Key, bool) -> bool) -> bool {
+        let ended = self.until_us.extract_if(.., |&it, at_us| !lasts(it, now.mono_us >= *at_us)).count();
+        for (key, until_us) in self.until_us.iter_mut().filter(|it| now.mono_us >= *it.1) {
+            *until_us = now.mono_us + key.0 as u64;
+        }
+        ended > 0
     }
 
     pub(super) fn alarm_us(&self) -> Option<u64> {
@@ -69,8 +64,9 @@ impl Setbacks {
     pub(super) fn obstacles(
         &self,
         table: &Table,
-        size: impl Fn(PartitionId) -> u64,
+        all: &[Holding],
     ) -> impl Fn(usize, NodeId) -> Option<Obstacle> {
+        let size = move |id: PartitionId| all[id.index()].bytes;
         let link = move |id: PartitionId, node: NodeId| {
             let primary: NodeId = table.partitions[id.index()].primary;
             (primary.min(node), primary.max(node))

@@ -10,15 +10,17 @@
 
 use super::bounds::{Bounds, ROUNDS};
 use super::chain::shortest;
-use super::layout::{Layout, Move, Node, ratio};
+use super::layout::{Filter, Layout, Move, Node, ratio};
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
 /// A member looks for a trade with this many of the emptiest members whose zones allow one.
 const PARTNERS_MAX: usize = 16;
 
-/// A condition on a member of the draft.
-type Condition<'a> = &'a dyn Fn(&Layout<'_>, Node) -> bool;
+/// A condition on a member of the draft, or on a member and one of its partitions.
+type Condition<'a, T = Node> = &'a dyn Fn(&Layout<'_>, T) -> bool;
+/// Pairs of members of which the second has no partition that it could return to the first.
+type Futile = BTreeSet<(Node, Node)>;
 
 /// Takes the first step that changes the draft, and returns whether there was one.
 pub(super) fn improve(layout: &mut Layout<'_>) -> bool {
@@ -27,23 +29,14 @@ pub(super) fn improve(layout: &mut Layout<'_>) -> bool {
 
 /// Moves replicas out of the zones that they share.
 fn separate_zones(layout: &mut Layout<'_>) -> bool {
-    let mut has_moved: bool = false;
-    // The pairs of members of which the second has no partition that it could return to the first.
-    let mut futile: BTreeSet<(Node, Node)> = BTreeSet::new();
-    for partition in 0..layout.owners.len() {
-        if layout.zones_of(partition) < layout.zone_count.min(layout.replicas) {
-            has_moved |= apply(layout, separation(layout, partition, &mut futile));
-        }
-    }
-    has_moved
+    let (mut futile, wanted) = (Futile::new(), layout.zone_count.min(layout.replicas));
+    (0..layout.owners.len()).fold(false, |has_moved, it| {
+        (layout.zones_of(it) < wanted && apply(layout, separation(layout, it, &mut futile))) || has_moved
+    })
 }
 
 /// A move, or else an exchange, that brings the partition into one more zone.
-fn separation(
-    layout: &Layout<'_>,
-    partition: usize,
-    futile: &mut BTreeSet<(Node, Node)>,
-) -> Option<Vec<Move>> {
+fn separation(layout: &Layout<'_>, partition: usize, futile: &mut Futile) -> Option<Vec<Move>> {
     let (bounds, has_enough) = (&layout.bounds, layout.has_enough_zones());
     let mut crowded: Vec<Node> = layout.owners[partition].clone();
     crowded.retain(|&node| layout.shares_zone(partition, node, node));
@@ -53,7 +46,7 @@ fn separation(
     let is_apart = |to: Node| !layout.shares_zone(partition, to, to) && layout.is_open(partition, to);
     let apart: Vec<Node> = layout.nodes().filter(|&to| is_apart(to)).collect();
     let bytes_max = |node: Node| if has_enough { bounds[node].for_zone } else { bounds[node].room };
-    let choices: [&dyn Fn(Node) -> bool; 3] = [
+    let choices: [Filter<'_, Node>; 3] = [
         &|to| layout.fits(partition, to, bytes_max(to)) && layout.is_below(to, bounds[to].count.max),
         &|to| has_enough && layout.fits(partition, to, bytes_max(to)),
         &|to| has_enough && layout.members[to].limits.evicts,
@@ -84,12 +77,11 @@ fn even_counts(layout: &mut Layout<'_>) -> bool {
         let chain = |layout: &Layout<'_>| {
             let mut by_room: Vec<Node> = layout.nodes().collect();
             by_room.sort_by_key(|&node| layout.room(node));
-            let targets =
-                |it: usize| &by_room[by_room.partition_point(|&to| layout.room(to) < layout.size(it))..];
+            let targets = |it| &by_room[by_room.partition_point(|&to| layout.room(to) < layout.size(it))..];
             let allows = |step: Move| has_room(layout, step) && layout.is_open(step.partition, step.to);
             shortest(&layout.held, &|it| gives(layout, it), &|it| takes(layout, it), &targets, &allows)
         };
-        while shed(layout, &|layout, node, _| gives(layout, node), takes) || apply(layout, chain(layout)) {
+        while shed(layout, &|layout, (it, _)| gives(layout, it), takes) || apply(layout, chain(layout)) {
             has_moved = true;
         }
     }
@@ -111,23 +103,19 @@ fn spread_large(layout: &mut Layout<'_>) -> bool {
 
 /// Moves partitions from full members to members with room, or else to members that are less full.
 fn relieve_full(layout: &mut Layout<'_>) -> bool {
-    let is_writable: Condition<'_> =
-        &|layout, node| layout.bytes[node] <= layout.members[node].limits.writable;
+    let is_writable: Condition<'_> = &|layout, it| layout.bytes[it] <= layout.members[it].limits.writable;
     // A member that still accepts writes keeps the partitions that together make up less than a 64th of its bytes.
-    let gives = |layout: &Layout<'_>, node: Node, partition: usize| {
+    let gives = |layout: &Layout<'_>, (node, partition): (Node, usize)| {
         let tiny: u64 = layout.bytes[node] / 64 / layout.bounds[node].count.max.max(1) as u64;
         layout.bytes[node] > layout.bounds[node].full
             && layout.size(partition) > if is_writable(layout, node) { tiny } else { 0 }
     };
-    let mut has_moved: bool = false;
-    while shed(layout, &gives, &|layout, node| layout.room(node) > 0) {
-        has_moved = true;
-    }
+    let has_moved: bool = shed(layout, &gives, &|layout, node| layout.room(node) > 0);
     layout.nodes().fold(has_moved, |has_moved, from| {
         let gain_min = |Move { partition, to, .. }: Move, _| {
             let limits = layout.members[to].limits;
             let bytes_max: u64 = if is_writable(layout, from) { limits.writable } else { limits.for_balance };
-            (gives(layout, from, partition) && layout.fits(partition, to, bytes_max))
+            (gives(layout, (from, partition)) && layout.fits(partition, to, bytes_max))
                 .then(|| layout.size(partition) / 8)
         };
         let is_full: bool = layout.bytes[from] > layout.bounds[from].full;
@@ -138,16 +126,12 @@ fn relieve_full(layout: &mut Layout<'_>) -> bool {
 
 /// Moves the replicas that a member `gives` to members that have room and take them. The moves that waste the least copying come
 /// first, and among them those whose target is nearest on the ring.
-fn shed(
-    layout: &mut Layout<'_>,
-    gives: &dyn Fn(&Layout<'_>, Node, usize) -> bool,
-    takes: Condition<'_>,
-) -> bool {
+fn shed(layout: &mut Layout<'_>, gives: Condition<'_, (Node, usize)>, takes: Condition<'_>) -> bool {
     let takers: Vec<Node> = layout.nodes().filter(|&node| takes(layout, node)).collect();
     let room_max: Option<u64> = takers.iter().map(|&node| layout.room(node)).max();
     let offer = |layout: &Layout<'_>, partition: usize, from: Node| {
         let accepts = |to: Node| takes(layout, to) && has_room(layout, Move { partition, from, to });
-        let is_offered: bool = Some(layout.size(partition)) <= room_max && gives(layout, from, partition);
+        let is_offered: bool = Some(layout.size(partition)) <= room_max && gives(layout, (from, partition));
         let to: Node = is_offered.then(|| layout.first(partition, &takers, &accepts))??;
         let step = Move { partition, from, to };
         let copying = (layout.presence(partition, to), Reverse(layout.presence(partition, from)));
@@ -183,19 +167,17 @@ fn trade(
     let levels = layout.nodes().map(|to| (level(to, layout.bytes[to]), to));
     let mut emptier: Vec<(u128, Node)> = levels.filter(|it| it.0 < level_max).collect();
     emptier.sort_unstable();
-    let outs = |to: Node| moves(layout, from, to);
+    let (outs, size) = (|to: Node| moves(layout, from, to), |it: &Move| layout.size(it.partition));
     emptier.into_iter().filter(|it| outs(it.1).next().is_some()).take(PARTNERS_MAX).find_map(|(_, to)| {
         let mut backs: Vec<Move> = moves(layout, to, from).collect();
-        backs.sort_by_key(|back| layout.size(back.partition));
+        backs.sort_by_key(size);
         let after = |out: Move, back: Option<&Move>| {
-            let moved: u64 =
-                layout.size(out.partition).saturating_sub(back.map_or(0, |it| layout.size(it.partition)));
+            let moved: u64 = size(&out).saturating_sub(back.map_or(0, size));
             (level(from, bytes - moved), level(to, layout.bytes[to] + moved))
         };
         let trades = outs(to).filter(|&out| gain_min(out, true).is_some()).flat_map(|out| {
             // The best partition to return is one of the two between which the fuller member changes.
-            let at: usize =
-                backs.partition_point(|it| matches!(after(out, Some(it)), (own, other) if own < other));
+            let at = backs.partition_point(|it| matches!(after(out, Some(it)), (own, other) if own < other));
             [None, backs[..at].last(), backs.get(at)].map(|back| (out, back))
         });
         let rated = trades.filter_map(|(out, back)| {

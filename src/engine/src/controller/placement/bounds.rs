@@ -93,12 +93,10 @@ pub(super) fn bounds(
     let scale = |bytes: u64, by: u64, over: u64| {
         (u128::from(bytes) * u128::from(by) / u128::from(over.max(1))).min(BYTES_MAX.into()) as u64
     };
-    let weights =
-        |nodes: &[Node]| -> Vec<u64> { nodes.iter().map(|&it| members[it].weight.into()).collect() };
+    let weights = |nodes: &[Node]| Vec::from_iter(nodes.iter().map(|&it| u64::from(members[it].weight)));
     let writable = |nodes: &Vec<Node>| nodes.iter().map(|&it| members[it].limits.writable).sum::<u64>();
     let (count, copy): (usize, u64) = (partitions.len(), partitions.iter().map(|it| it.bytes).sum());
-    let (total, capacity): (u64, u64) =
-        (copy.saturating_mul(replicas as u64), domains.iter().map(writable).sum());
+    let (total, capacity) = (copy.saturating_mul(replicas as u64), domains.iter().map(writable).sum());
     let fits_apart: bool = domains.iter().map(|nodes| writable(nodes).min(copy)).sum::<u64>() >= total;
     let sums: Vec<u64> = domains.iter().map(|nodes| weights(nodes).iter().sum()).collect();
     let mut bounds: Vec<Bounds> = vec![Bounds::default(); members.len()];
@@ -108,8 +106,7 @@ pub(super) fn bounds(
             let even: u64 = scale(total, limits.writable, capacity);
             // The margin changes in steps, so that a join or a few deletes don't push many members over their bounds.
             let margin_max: u64 = limits.writable.saturating_sub(even) * 2 / 3;
-            let margin: u64 =
-                (4..8).map(|it| limits.writable >> it).find(|&it| it <= margin_max).unwrap_or(0);
+            let margin = (4..8).map(|it| limits.writable >> it).find(|&it| it <= margin_max).unwrap_or(0);
             let full: u64 = (limits.writable - margin).max(even + limits.tolerance(even));
             let (min, max) = (due.min as u64 * weight / sum, (due.max as u64 * weight).div_ceil(sum));
             bounds[node] = Bounds {

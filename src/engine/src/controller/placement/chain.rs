@@ -1,6 +1,6 @@
 //! Finds a chain of moves in which each member in the middle receives one partition and passes another on.
 
-use super::layout::{Move, Node};
+use super::layout::{Filter, Move, Node};
 use std::collections::{BTreeSet, VecDeque};
 
 /// A search ends after this many moves. Only the replicas of hundreds of members offer more.
@@ -10,10 +10,10 @@ const TRIES_MAX: usize = 1 << 19;
 /// `held` on to their `targets`. No partition moves twice.
 pub(super) fn shortest<'a>(
     held: &[BTreeSet<usize>],
-    gives: &dyn Fn(Node) -> bool,
-    takes: &dyn Fn(Node) -> bool,
+    gives: Filter<'_, Node>,
+    takes: Filter<'_, Node>,
     targets: &dyn Fn(usize) -> &'a [Node],
-    allows: &dyn Fn(Move) -> bool,
+    allows: Filter<'_, Move>,
 ) -> Option<Vec<Move>> {
     (0..held.len()).find(|&node| takes(node))?;
     let mut is_reached: Vec<bool> = (0..held.len()).map(gives).collect();

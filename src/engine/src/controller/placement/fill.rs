@@ -1,7 +1,7 @@
 //! Gives each partition the right number of owners.
 
 use super::Obstacle;
-use super::layout::{Layout, Node, Presence};
+use super::layout::{Layout, Node, Presence::Absent, Presence::Learner};
 use std::cmp::Reverse;
 
 /// Keeps the present replicas, drops the surplus ones, and places the missing ones.
@@ -9,7 +9,7 @@ pub(super) fn fill(layout: &mut Layout<'_>) {
     let mut partitions: Vec<usize> = (0..layout.owners.len()).collect();
     for &partition in &partitions {
         for (node, presence) in layout.present[partition].clone() {
-            if presence <= Presence::Learner && layout.obstacle(partition, node).is_none() {
+            if presence <= Learner && layout.obstacle(partition, node).is_none() {
                 layout.add(partition, node);
             }
         }
@@ -32,9 +32,7 @@ pub(super) fn fill(layout: &mut Layout<'_>) {
                     && layout.size(partition) <= layout.room(node)
                     && (is_in_all_zones || !layout.shares_zone(partition, node, node))
             };
-            let spreads = |it: Node| {
-                layout.presence(partition, it) < Presence::Absent || layout.spreads(partition, it, it)
-            };
+            let spreads = |it| layout.presence(partition, it) < Absent || layout.spreads(partition, it, it);
             let best: Option<Node> = layout.first(partition, &all, &|node| allows(node) && spreads(node));
             let chosen: Option<Node> = best.or_else(|| layout.first(partition, &all, &allows));
             let Some(node) = chosen.or_else(|| least_harmful(layout, partition)) else { break };
@@ -50,7 +48,7 @@ fn least_harmful(layout: &Layout<'_>, partition: usize) -> Option<Node> {
         let (limits, obstacle) = (layout.members[node].limits, layout.obstacle(partition, node));
         let has_refused: bool = obstacle == Some(Obstacle::Full);
         let exceeds = |bytes_max: u64| has_refused || !layout.fits(partition, node, bytes_max);
-        let is_new: bool = layout.presence(partition, node) > Presence::Learner;
+        let is_new: bool = layout.presence(partition, node) > Learner;
         let starves: bool = if limits.evicts { has_refused } else { exceeds(limits.for_needed) };
         let shares_zone: bool = layout.shares_zone(partition, node, node);
         let harms = [

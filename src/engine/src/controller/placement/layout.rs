@@ -8,11 +8,12 @@ use ringdove_core::ids::NodeId;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A search among more members than this first tries as many points of the ring, which usually saves the rest.
+/// A search first tries up to this many points of the ring, which usually saves a look at every member.
 const WALK_MAX: usize = 32;
 
 /// An index into [`Layout::members`].
 pub(super) type Node = usize;
+pub(super) type Filter<'a, T> = &'a dyn Fn(T) -> bool;
 
 /// The move of a replica, or of the role of primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,18 +76,16 @@ impl<'a> Layout<'a> {
         partitions: &'a [Holding],
         obstacle: ObstacleOf<'a>,
     ) -> Layout<'a> {
-        let mut firsts: BTreeMap<&str, Node> = BTreeMap::new();
-        let zone_of =
-            |node: Node| members[node].zone.as_ref().map_or(node, |it| *firsts.entry(it).or_insert(node));
-        let zone: Vec<Node> = (0..members.len()).map(zone_of).collect();
-        let zone_count: usize = (0..members.len()).filter(|&node| zone[node] == node).count();
-        let mut domains: Vec<Vec<Node>> = vec![Vec::new(); members.len()];
-        (0..members.len())
-            .for_each(|node| domains[if zone_count < replicas { node } else { zone[node] }].push(node));
+        let (count, mut firsts): (usize, BTreeMap<&str, Node>) = (members.len(), BTreeMap::new());
+        let zone_of = |at: Node| members[at].zone.as_ref().map_or(at, |it| *firsts.entry(it).or_insert(at));
+        let zone: Vec<Node> = (0..count).map(zone_of).collect();
+        let zone_count: usize = (0..count).filter(|&node| zone[node] == node).count();
+        let mut domains: Vec<Vec<Node>> = vec![Vec::new(); count];
+        (0..count).for_each(|node| domains[if zone_count < replicas { node } else { zone[node] }].push(node));
         domains.retain(|nodes| !nodes.is_empty());
 
         let index = |id: &NodeId| members.binary_search_by_key(id, |member| member.node).ok();
-        let mut lagged: Vec<usize> = vec![0; members.len()];
+        let mut lagged: Vec<usize> = vec![0; count];
         partitions.iter().flat_map(|it| &it.lagged).filter_map(index).for_each(|node| lagged[node] += 1);
         let present = |it: &Holding| {
             let lists = [&it.in_sync, &it.learners, &it.former].into_iter();
@@ -100,26 +99,24 @@ impl<'a> Layout<'a> {
             bounds: bounds(members, &domains, replicas, partitions),
             zone_count,
             owners: vec![Vec::new(); partitions.len()],
-            held: vec![BTreeSet::new(); members.len()],
-            bytes: vec![0; members.len()],
-            direction: (zone_count == 3 && members.len() == 3 && replicas == 2)
-                .then(|| Direction::prevailing(&present)),
+            held: vec![BTreeSet::new(); count],
+            bytes: vec![0; count],
+            direction: ((count, replicas) == (3, 2) && zone_count != 2).then(|| Direction::of(&present)),
             present,
             partitions,
             obstacle,
             zone,
             lagged,
-            common: vec![0; pair(members.len(), 0)],
+            common: vec![0; pair(count, 0)],
             ring: OnceCell::new(),
         }
     }
 
     pub(super) fn add(&mut self, partition: usize, node: Node) {
-        if self.held[node].insert(partition) {
-            self.owners[partition].iter().for_each(|&owner| self.common[pair(owner, node)] += 1);
-            self.owners[partition].push(node);
-            self.bytes[node] += self.size(partition);
-        }
+        self.held[node].insert(partition);
+        self.owners[partition].iter().for_each(|&owner| self.common[pair(owner, node)] += 1);
+        self.owners[partition].push(node);
+        self.bytes[node] += self.size(partition);
     }
 
     pub(super) fn remove(&mut self, partition: usize, node: Node) {
@@ -219,17 +216,11 @@ impl<'a> Layout<'a> {
 
     /// The first member in the ring's order that `accepts` the partition, unless such a member already has some of it. `among`
     /// must include all members that accept.
-    pub(super) fn first(
-        &self,
-        partition: usize,
-        among: &[Node],
-        accepts: &dyn Fn(Node) -> bool,
-    ) -> Option<Node> {
+    pub(super) fn first(&self, partition: usize, among: &[Node], accepts: Filter<'_, Node>) -> Option<Node> {
         let accepts = |&node: &Node| accepts(node) && self.is_open(partition, node);
         let distance = |&node: &Node| self.ring().distance(partition, node);
-        let near =
-            || (among.len() > WALK_MAX).then(|| self.ring().walk(partition).take(WALK_MAX))?.find(accepts);
-        let present: Option<Node> = self.present[partition].iter().map(|it| it.0).find(accepts);
-        present.or_else(near).or_else(|| among.iter().copied().filter(accepts).min_by_key(distance))
+        let near = self.ring().walk(partition).take(WALK_MAX.min(among.len()));
+        let found: Option<Node> = self.present[partition].iter().map(|it| it.0).chain(near).find(accepts);
+        found.or_else(|| among.iter().copied().filter(accepts).min_by_key(distance))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::bounds::{ROUNDS, Share, shares};
 use super::chain;
-use super::layout::{Layout, Move, Node, Presence, Presence::InSync};
+use super::layout::{Filter, Layout, Move, Node, Presence, Presence::InSync};
 use ringdove_core::ids::NodeId;
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ pub(super) struct Direction(usize);
 
 impl Direction {
     /// The direction in which most partitions replicate now.
-    pub(super) fn prevailing(present: &[Vec<(Node, Presence)>]) -> Direction {
+    pub(super) fn of(present: &[Vec<(Node, Presence)>]) -> Direction {
         let follows = |pair: &[(Node, Presence)], step: usize| pair[1] == ((pair[0].0 + step) % 3, InSync);
         let count = |step: usize| present.iter().filter(|it| it.len() > 1 && follows(it, step)).count();
         Direction(if count(1) >= count(2) { 1 } else { 2 })
@@ -36,13 +36,12 @@ pub(super) fn appoint(layout: &Layout<'_>) -> Vec<Vec<NodeId>> {
     let due: Vec<Share> = shares(layout.owners.len(), &weights, &|node| layout.held[node].len());
     let kept = |node: Node| layout.held[node].iter().copied().filter(|&it| layout.leads(it, node)).collect();
     let mut led: Vec<BTreeSet<usize>> = layout.nodes().map(kept).collect();
-    let suits =
-        |partition: usize, node: Node| layout.direction.map(|it| it.suits(&layout.owners[partition], node));
+    let suits = |at: usize, node: Node| layout.direction.is_none_or(|it| it.suits(&layout.owners[at], node));
     let is_able = |partition: usize, node: Node| layout.obstacle(partition, node).is_none();
     for (partition, owners) in layout.owners.iter().enumerate() {
         let rank = |&&node: &&Node| {
-            let is_against: bool = suits(partition, node) == Some(false);
-            let drawbacks = [!is_able(partition, node), is_against, led[node].len() >= due[node].max];
+            let is_full: bool = led[node].len() >= due[node].max;
+            let drawbacks = [!is_able(partition, node), !suits(partition, node), is_full];
             (!layout.leads(partition, node), drawbacks, layout.presence(partition, node))
         };
         if let Some(&node) = owners.iter().min_by_key(rank) {
@@ -50,10 +49,8 @@ pub(super) fn appoint(layout: &Layout<'_>) -> Vec<Vec<NodeId>> {
         }
     }
     // A partition whose primary changes anyway needs no further handover.
-    let choices: [&dyn Fn(Move) -> bool; 3] =
-        [&|it| !layout.leads(it.partition, it.from), &|it| suits(it.partition, it.to) == Some(true), &|_| {
-            true
-        }];
+    let is_free = |it: Move| !layout.leads(it.partition, it.from);
+    let choices: [Filter<'_, Move>; 3] = [&is_free, &|it| suits(it.partition, it.to), &|_| true];
     for ((upper, lower), allows) in ROUNDS.into_iter().flat_map(|round| choices.map(|it| (round, it))) {
         while let Some(steps) = chain::shortest(
             &led,
@@ -69,9 +66,8 @@ pub(super) fn appoint(layout: &Layout<'_>) -> Vec<Vec<NodeId>> {
         }
     }
     let ordered = |(partition, owners): (usize, &Vec<Node>)| {
-        let (primary, followers): (Vec<Node>, Vec<Node>) =
-            owners.iter().partition(|&&it| led[it].contains(&partition));
-        primary.into_iter().chain(followers).map(|node| layout.members[node].node).collect()
+        let (first, rest): (Vec<_>, Vec<_>) = owners.iter().partition(|&&it| led[it].contains(&partition));
+        first.into_iter().chain(rest).map(|node: Node| layout.members[node].node).collect()
     };
     layout.owners.iter().enumerate().map(ordered).collect()
 }
