@@ -7,7 +7,7 @@
 //! to move replicas away. Refusals and evictions therefore depend on a member's *ceiling*, which follows its usage down to
 //! the target. Every node derives the ceilings of all members from the partition table and from the loads in the heartbeats.
 //!
-//! **Invariant:** a ceiling rises only with its target, and falls below a member's usage only if no move relieves that member.
+//! **Invariant:** the reserve never takes a ceiling below a member's usage. Only a lower limit does, once no move relieves that member.
 
 use super::Engine;
 use crate::context::NodeView;
@@ -17,14 +17,15 @@ use ringdove_core::ids::NodeId;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Member, MemberStatus, Table};
 use ringdove_store::EvictionPolicy;
+use std::collections::BTreeSet;
 
 /// A ceiling stays this fraction of the limit above the lowest usage, which keeps that usage clear of eviction.
 const HEADROOM_PART: u64 = 16;
 /// A peer's load may be this old, and may lack the replicas that the peer has received since.
 const LOAD_AGE_US_MAX: u64 = 2_000_000;
-/// A ceiling drops to its target once the controller has wanted no move for this long.
+/// The moves have ended once the controller has wanted no move for this long.
 const REST_US: u64 = 10_000_000;
-/// A ceiling also drops once the member's usage has not fallen for this long, because the wanted moves may be impossible.
+/// They also count as ended once a member's usage has not fallen for this long, because the wanted moves may be impossible.
 const STALLED_US: u64 = 300_000_000;
 /// Stands for the target of a member without a limit. Margins can be added to it.
 const UNLIMITED_BYTES: u64 = u64::MAX / 2;
@@ -49,6 +50,9 @@ impl Reserve {
         self.usual_owners = self.usual_owners.max(owners);
         self.is_spent = (owners < self.usual_owners && away().next().is_some())
             || (self.is_spent && table.is_short_of_replicas());
+        if !self.is_spent {
+            self.usual_owners = owners;
+        }
     }
 }
 
@@ -101,10 +105,13 @@ impl Ceilings {
         let may_shed: bool = view.config.eviction != EvictionPolicy::NoEviction
             && owners > usize::from(view.table.settings.replicas)
             && used <= targets;
-        // No move can restore the reserve of a cluster that has lost a member for good. A node that has started since
-        // recognizes such a cluster by a usage that writes alone cannot reach.
-        let has_shrunk: bool =
-            owners < self.reserve.usual_owners || used > targets + sum(&|load| load.bytes_max / 8);
+        let mut learners: BTreeSet<NodeId> = BTreeSet::new();
+        if loads
+            .iter()
+            .any(|(member, load)| self.allowance_of(member.node) > 0 && load.bytes > target_of(load))
+        {
+            learners.extend(view.table.partitions.iter().flat_map(|held| &held.learners));
+        }
         self.of.retain(|&node, _| view.table.is_live(node));
         for (member, load) in loads {
             let (target_bytes, bytes_max) = (target_of(load), load.bytes_max);
@@ -118,6 +125,12 @@ impl Ceilings {
             // A member that is new to this node may have spent its reserve.
             let first = Ceiling { bytes: target_bytes.max(bytes_max), ..reached };
             let ceiling: &mut Ceiling = self.of.entry(member.node).or_insert(first);
+            if learners.contains(&member.node) && bytes_max == ceiling.bytes_max && ceiling.bytes <= bytes_max
+            {
+                // The replicas that relieve a member without a reserve may take the reserve of this one.
+                *ceiling = first;
+                continue;
+            }
             if target_bytes >= ceiling.bytes || (bytes_max != ceiling.bytes_max && !may_shed) {
                 *ceiling = reached;
                 continue;
@@ -134,12 +147,10 @@ impl Ceilings {
                 || now_us >= ceiling.progress_us + STALLED_US;
             // The other members' limits may have been lowered too. A replica that is moving counts twice in `used`.
             let is_hopeless: bool = used > targets + targets / u128::from(HEADROOM_PART);
-            if (is_over && !has_shrunk) || (ceiling.bytes > bytes_max && (is_over || is_hopeless)) {
+            let has_room: bool = load.bytes.saturating_add(bytes_max / 32) <= target_bytes;
+            if (is_over && has_room) || (ceiling.bytes > bytes_max && (is_over || is_hopeless)) {
                 *ceiling = reached;
             }
-        }
-        if !self.reserve.is_spent && self.of.values().all(|ceiling| ceiling.bytes == ceiling.target_bytes) {
-            self.reserve.usual_owners = owners;
         }
     }
 }

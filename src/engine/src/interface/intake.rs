@@ -41,6 +41,8 @@ pub(super) struct Intake {
     evictable_bytes: u64,
     /// The sum over the snapshots that have begun.
     growth: Growth,
+    /// The memory of the node's entries when the memory that is kept from clients was last updated.
+    reserved_at_bytes: u64,
     warns_at_us: u64,
 }
 
@@ -195,8 +197,23 @@ impl Engine {
         }
         let (Growth { added, freed }, evicts) =
             (self.intake.growth, self.config().eviction != EvictionPolicy::NoEviction);
+        // The count is old while a lane is busy, and does not know what has arrived since.
+        let added: u64 = added.saturating_sub(used.saturating_sub(self.intake.used_bytes));
+        self.intake.reserved_at_bytes = used;
         self.lanes.incoming_bytes = if evicts { 0 } else { added.saturating_sub(freed) };
         (used + self.lanes.incoming_bytes).saturating_sub(freed.saturating_sub(added))
+    }
+
+    /// Frees memory for a write of `bytes`. The parts of snapshots that have arrived since the last tick count both as used and
+    /// as reserved, so their reservations are released first.
+    pub(super) fn free_memory_for_write(&mut self, partition: PartitionId, bytes: usize) {
+        if self.lanes.incoming_bytes + self.node.cx.view.rebuild_bytes > 0
+            && self.lanes.bytes_used() > self.intake.reserved_at_bytes + self.config().bytes_max / 1_024
+        {
+            self.update_reserved_bytes(self.lanes.bytes_used());
+            self.update_ceilings();
+        }
+        self.lanes().free_memory_for_write(partition, bytes);
     }
 
     /// Tells the controller the members' memory, and the sizes of the partitions of which this node is the primary.

@@ -115,7 +115,7 @@ impl Engine {
             return Executed::NotNow(WaitReason::Job);
         }
         if op.spec.flags.has(Flags::DENYOOM) || op.spec.flags.has(Flags::SCRIPT | Flags::WRITE) {
-            self.lanes().free_memory_for_write(op.partition, op.bytes());
+            self.free_memory_for_write(op.partition, op.bytes());
         }
         let owned = OwnedOp::new(op, &self.node.cx.view.table.places);
         let parked = Parked { reply_to, op: owned, deadline_us, reason: WaitReason::Job };
@@ -133,7 +133,7 @@ impl Engine {
         }
         let script = self.lanes.get(partition.index()).and_then(Partition::script_in_progress).cloned();
         if script.as_ref().is_some_and(|script| script.spec.is_write()) {
-            self.lanes().free_memory_for_write(partition, 0);
+            self.free_memory_for_write(partition, 0);
         }
         let command = script.as_ref().map(|script| script.spec.name);
         let job = BusyLane { partition, command, since_us: self.node.cx.view.now.mono_us };

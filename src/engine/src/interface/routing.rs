@@ -83,7 +83,7 @@ impl Engine {
         out: &mut Vec<u8>,
     ) -> Executed {
         self.defragment();
-        self.lanes().free_memory_for_write(op.partition, op.bytes());
+        self.free_memory_for_write(op.partition, op.bytes());
         self.lanes.lane_of(op.partition).state.has_freed_memory = true;
         let attempt = self.attempt(op, reply_to, deadline_us, out);
         self.lanes.enter(op.partition).into_iter().for_each(|(_, lane)| lane.has_freed_memory = false);

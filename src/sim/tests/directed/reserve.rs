@@ -134,14 +134,39 @@ fn writes_leave_room_for_a_deferred_rebuild() {
 
 #[test]
 fn a_cluster_that_has_shrunk_keeps_accepting_writes() {
-    for_each(
-        &[STORE, VOLATILE].map(|case| Case { has_disks: false, percent: 60, ..case }),
-        |cluster, nodes, _| {
-            cluster.leave(nodes[3]);
-            serves(cluster, 25);
-            assert_eq!(cluster.engine(nodes[0]).table().members.len(), 3);
-        },
-    );
+    for_each(&[STORE, VOLATILE].map(|case| Case { percent: 55, ..case }), |cluster, nodes, _| {
+        cluster.leave(nodes[3]);
+        serves(cluster, 15);
+        assert_eq!(cluster.engine(nodes[0]).table().members.len(), 3);
+        for (machine, &node) in (0..3).zip(nodes) {
+            cluster.stop(node);
+            cluster.start_on(node_spec(machine));
+            settle(cluster);
+        }
+        serves(cluster, 8);
+    });
+}
+
+#[test]
+fn a_move_of_entries_survives_writes_and_a_failover() {
+    for_each(&[Case { partitions: 1, replicas: 3, has_disks: false, ..CACHE }], |cluster, nodes, _| {
+        let primary: NodeId = cluster.agreed().unwrap().partitions[0].primary;
+        let (backup, keys) = (nodes[usize::from(nodes[0] == primary)], cluster.engine(primary).load().keys);
+        cluster.set_snapshot_rate(2_000);
+        cluster.pause(backup, 8 * SECOND_US);
+        cluster.run(8 * SECOND_US);
+        let is_moving = (0..20_000).any(|_| {
+            cluster.run(200);
+            cluster.engine(backup).partitions()[0].replica.as_ref().is_some_and(|old| old.is_consumed)
+        });
+        assert!(is_moving);
+        assert_eq!(call(cluster, primary, 1, &[b"DEL", b"k0"]), b":1\r\n");
+        cluster.crash(primary);
+        cluster.set_snapshot_rate(LIMIT);
+        settle(cluster);
+        let engine = cluster.engine(backup);
+        assert_eq!(engine.partitions()[0].replica.as_ref().unwrap().shard.key_count() as u64, keys - 1);
+    });
 }
 
 #[test]
@@ -176,6 +201,15 @@ fn a_cache_that_has_been_evicting_loses_no_further_key_to_restarts() {
             settle(cluster);
             assert!(before > 0 && evicted(cluster) == before, "{machine}: {before}, {}", evicted(cluster));
         }
+    });
+}
+
+/// Two zones still have to hold everything, so no move makes room for their new reserve.
+#[test]
+fn a_join_that_relieves_only_one_zone_stops_no_writes() {
+    for_each(&[Case { nodes: 3, replicas: 3, zones: "abc", percent: 85, ..STORE }], |cluster, _, _| {
+        cluster.start_on(node_spec(3));
+        serves(cluster, 20);
     });
 }
 

@@ -17,10 +17,11 @@
 //! - The table lists no process of this node as an in-sync replica, an eligible replica or a former learner. A recovery without loss
 //!   uses only such copies, and the learner's new replica. A later table cannot list the old replica again: a replica
 //!   becomes eligible only by leaving the in-sync set, and this node enters that set only with its new replica. The learner's table
-//!   is recent enough, because the primary sends nothing before the learner has the table that added it.
+//!   is recent enough, because the primary sends no manifest before the learner has the table that added it.
 //!
 //! An incomplete old replica is never reported to a recovery. An unlisted one can still limit an accepted loss, so the learner tries to move
-//! the entries back when a recovery begins. While a single in-sync replica is left, the learner also copies as long as it has room.
+//! the entries back when a recovery begins. That can fail after an interrupted snapshot.
+//! While a single in-sync replica is left, the learner also copies as long as it has room.
 
 use super::source::Reader;
 use super::staging::Staging;
@@ -136,8 +137,8 @@ impl Replica {
 impl Partition {
     /// Moves reused entries back to the old replica. Call it before dropping the staging replica (the one being built).
     ///
-    /// If some entries cannot be returned, the partition cannot be recovered from the old replica until the next
-    /// restart, which restores the whole replica from the journal. A learner can still reuse the remaining entries.
+    /// If some entries cannot be returned, the partition cannot be recovered from the old replica, unless a
+    /// restart restores the whole replica from a journal. A learner can still reuse the remaining entries.
     pub(in crate::partition) fn save_base(&mut self, lane: &mut LaneState) {
         let Some(base) = self.replica.as_mut().filter(|base| base.is_consumed) else { return };
         let Some(staging) = self.staging.as_mut().filter(|_| !base.is_inconsistent) else { return };
