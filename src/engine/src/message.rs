@@ -42,6 +42,9 @@ use ringdove_store::record::{RecordError, take, take_slice};
 use serde::{Deserialize, Serialize, Serializer};
 use std::net::SocketAddr;
 
+/// A frame of operations and replies ends once it has this many bytes. In a longer frame, large values would be copied
+/// whenever a buffer grows, and would leave the processor's cache before they are used.
+pub(crate) const FULL_FRAME_BYTES: usize = 64 << 10;
 /// The maximum length of the `requests` in a [`Message::RepliesReceived`].
 pub(crate) const RECEIVED_BYTES_MAX: usize = 1_024 * ringdove_core::dedup::NAME_BYTES;
 /// The maximum number of addresses in a [`Message::ClaimSeeds`].

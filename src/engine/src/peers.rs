@@ -45,7 +45,6 @@ use bytes::Bytes;
 use ringdove_core::database::DATABASES;
 use ringdove_core::frame::{Class, empty};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, TableVersion};
-use ringdove_core::limits::BATCH_BYTES_MAX;
 use ringdove_core::small_map::SmallMap;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
@@ -425,7 +424,7 @@ impl Peers {
         {
             peer.enlist(node, &mut self.pending);
             message::append(message, &mut peer.urgent);
-            if peer.urgent.len() >= BATCH_BYTES_MAX {
+            if peer.urgent.len() >= message::FULL_FRAME_BYTES {
                 self.outgoing.push_back((node, Class::Hot, peer.urgent_frame(self.incarnation)));
             }
         }
@@ -465,11 +464,11 @@ impl Peers {
         peer.enlist(node, &mut self.pending);
         self.outgoing.extend(to.bulk.drain(..).map(|frame| (node, Class::Bulk, frame)));
         for urgent in to.full.iter_mut().chain([&mut to.urgent]) {
-            if !peer.urgent.is_empty() && peer.urgent.len() + urgent.len() > BATCH_BYTES_MAX {
+            if !peer.urgent.is_empty() && peer.urgent.len() + urgent.len() > message::FULL_FRAME_BYTES {
                 self.outgoing.push_back((node, Class::Hot, peer.urgent_frame(self.incarnation)));
             }
             move_bytes(urgent, &mut peer.urgent);
-            if peer.urgent.len() >= BATCH_BYTES_MAX {
+            if peer.urgent.len() >= message::FULL_FRAME_BYTES {
                 self.outgoing.push_back((node, Class::Hot, peer.urgent_frame(self.incarnation)));
             }
         }

@@ -8,7 +8,6 @@ use crate::waiting::{Parked, StepId};
 use ringdove_commands::command::CrossSlotScript;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
-use ringdove_core::limits::BATCH_BYTES_MAX;
 use ringdove_core::notifications::Notice;
 use ringdove_core::outcome::RequestId;
 use std::collections::{BTreeSet, VecDeque};
@@ -88,7 +87,7 @@ impl Outbox {
     pub fn send_urgent(&mut self, node: NodeId, message: &Message<'_>) {
         let to = self.to(node);
         message::append(message, &mut to.urgent);
-        if to.urgent.len() >= BATCH_BYTES_MAX {
+        if to.urgent.len() >= message::FULL_FRAME_BYTES {
             to.full.push(std::mem::take(&mut to.urgent));
         }
     }
