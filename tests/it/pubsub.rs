@@ -267,4 +267,22 @@ fn a_counted_subscriber_receives_the_message_although_it_unsubscribes_at_once() 
             (0..200).for_each(|_| drop(client.reply().expect("a reply")));
         }
     }
+
+    // The message arrives together with the reply for which UNSUBSCRIBE waits.
+    let mut subscriber = cluster.connect(0);
+    subscriber.send(b"HELLO 3\r\n").expect("sent");
+    subscriber.reply_bytes().expect("a greeting");
+    for _ in 0..10 {
+        subscriber.send(b"SUBSCRIBE news\r\nBLPOP jobs 0\r\nUNSUBSCRIBE\r\n").expect("sent");
+        subscriber.reply_bytes().expect("a confirmation");
+        eventually("the subscriber blocks", HEAL_DEADLINE, || match publisher.words("INFO clients") {
+            Ok(Reply::Bulk(text)) if String::from_utf8_lossy(&text).contains("blocked_clients:1") => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+        publisher.send(b"PUBLISH news last\r\nLPUSH jobs 1\r\n").expect("sent");
+        (0..2).for_each(|_| assert_eq!(publisher.reply().expect("a count"), Reply::Integer(1)));
+        let is_message = [(); 2].map(|()| subscriber.reply_bytes().expect("a reply").ends_with(b"last\r\n"));
+        assert!(is_message.contains(&true));
+        subscriber.reply_bytes().expect("a confirmation");
+    }
 }

@@ -554,9 +554,15 @@ impl Connection {
 
     /// As [`complete`](Connection::complete), for an operation that may not have run.
     pub fn complete_as(&mut self, op_id: OpId, outcome: OpOutcome, reply: &[u8], host: &mut impl Host) {
+        self.take_reply(op_id, outcome, reply, host);
+        self.process(host);
+    }
+
+    /// As [`complete_as`](Connection::complete_as), but the caller has to [`process`](Connection::process) the remaining input.
+    #[inline]
+    pub fn take_reply(&mut self, op_id: OpId, outcome: OpOutcome, reply: &[u8], host: &mut impl Host) {
         self.put_earlier_pushes(host);
         self.pipeline.complete(op_id, outcome, reply, host);
-        self.process(host);
     }
 }
 

@@ -548,7 +548,11 @@ impl RespThread {
                 let mut replies = self.replies.borrow_mut();
                 client.sink.replies.take_all(&mut replies);
                 while let Some((request_id, reply)) = replies.pop_front() {
-                    connection.complete_as(OpId(request_id), reply.outcome(), &reply, host);
+                    connection.take_reply(OpId(request_id), reply.outcome(), &reply, host);
+                    // Queued messages go before further commands, because an UNSUBSCRIBE would drop those messages.
+                    if client.sink.messages.bytes() == 0 {
+                        connection.process(host);
+                    }
                     if connection.output_len() >= TAKEN_BYTES_MAX && !replies.is_empty() {
                         client.sink.replies.put_back(&mut replies);
                         client.sink.wake.notify();
