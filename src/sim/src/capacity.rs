@@ -35,6 +35,8 @@ ringdove_core::counters! {
         absences,
         /// Restarts of all nodes, in turn or together.
         restarts,
+        /// Nodes that were killed and forgotten.
+        deaths,
         /// Nodes that were added.
         joins,
         /// Memory limits that were lowered.

@@ -57,6 +57,8 @@ pub(super) struct Client {
     version: u64,
     /// The cluster's evictions at the last call of [`Client::collect`].
     pub evictions: u64,
+    /// The latest error other than `OOM`.
+    pub error: Option<String>,
 }
 
 impl Client {
@@ -169,6 +171,9 @@ impl Client {
                 let Command::Write(Some(_)) = command else { return Err(refusal) };
                 written.push(Written { sent_us, refusal: Some(refusal) });
                 continue;
+            }
+            if reply.starts_with(b"-") {
+                self.error = Some(format!("{} at {node}: {}", key.name, reply.escape_ascii()));
             }
             match (command, reply.starts_with(b"-")) {
                 (Command::Get, true) => {}

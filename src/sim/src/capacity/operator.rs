@@ -9,6 +9,7 @@ use super::stage::{Fill, Promise, Stage};
 use crate::checks::{Change, Reserve, Room, Violation};
 use crate::clock::Clock;
 use crate::cluster::{NodeSpec, STOP_STEP_US, STOP_US_MAX, SimSeeds};
+use crate::operations::resizing::forget;
 use crate::random::Random;
 use crate::testing::{SECOND_US, reply};
 use ringdove_core::ids::NodeId;
@@ -43,6 +44,8 @@ pub(super) struct Operator<'s> {
     /// The latest process on each machine of the cluster.
     machines: BTreeMap<u16, NodeId>,
     next_machine: u16,
+    /// The reserve is spent after a cluster has lost a node for good, until the operator deletes keys.
+    reserve: Reserve,
     is_cache: bool,
     has_directories: bool,
 }
@@ -61,6 +64,7 @@ impl<'s> Operator<'s> {
         Operator {
             machines: (0..).zip(nodes.iter().copied()).collect(),
             next_machine: nodes.len() as u16,
+            reserve: Reserve::Kept,
             is_cache: stage.cluster.config().eviction.evicts_any_key(),
             has_directories: stage.cluster.sync_us.is_some(),
             stage,
@@ -80,20 +84,35 @@ impl<'s> Operator<'s> {
             4 => self.interrupt(machine, Absence::Pause)?,
             5 if self.has_directories => {
                 self.stage.fill(self.fill, None)?;
+                self.begin("restart of all nodes", self.promise_for(false, self.is_cache));
                 self.restart_together()?;
             }
-            5..8 => self.restart_in_turn()?,
+            5..8 => {
+                self.stage.fill(self.fill, None)?;
+                self.restart_in_turn()?;
+            }
             8 | 9 => self.change_replicas(node)?,
             10 => self.lower_limit(node)?,
             11..14 if machines.len() > NODES_MIN => self.leave(node)?,
+            14 if machines.len() > NODES_MIN => self.lose(machine)?,
             _ => self.join()?,
         }
+        self.finish_task()?;
+        if self.reserve == Reserve::Spent {
+            // The new processes have never seen the larger cluster.
+            self.restart_in_turn()?;
+            self.finish_task()?;
+            self.reserve = Reserve::Kept;
+        }
+        Ok(())
+    }
+
+    fn finish_task(&mut self) -> Result<(), Violation> {
         self.stage.settle()?;
         self.machines.retain(|_, node| !self.stage.cluster.nodes[node].left);
-        self.stage.audit()?;
         // Whatever the task was allowed to do, a cluster at rest serves the data that fits.
-        self.stage.promise(self.promise_if(self.room().fits(Reserve::Kept)));
-        self.stage.drive(2 * SECOND_US)
+        self.stage.promise(self.promise_if(self.room().fits(self.reserve)));
+        self.stage.audit()
     }
 
     fn room(&self) -> Room {
@@ -106,7 +125,7 @@ impl<'s> Operator<'s> {
 
     /// The promise for a task that begins now. `has_room` says whether the data fits during the task.
     fn promise_for(&self, has_room: bool, is_routine: bool) -> Promise {
-        let fits: bool = self.room().fits(Reserve::Kept);
+        let fits: bool = self.room().fits(self.reserve);
         let mut promise: Promise = self.promise_if(fits && has_room);
         if is_routine {
             promise.evicted_percent_max = fits.then_some(0).or(self.is_cache.then_some(BRIMFUL_PERCENT));
@@ -188,9 +207,35 @@ impl<'s> Operator<'s> {
         Ok(())
     }
 
+    /// Kills a node for good, if the others have room.
+    fn lose(&mut self, machine: u16) -> Result<(), Violation> {
+        self.stage.fill(Fill::Fitting, None)?;
+        let node: NodeId = self.machines[&machine];
+        if !self.spends_reserve_on(node) {
+            return self.join();
+        }
+        self.stage.counts.deaths += 1;
+        self.stage.cluster.crash(node);
+        self.machines.remove(&machine);
+        self.stage.await_replicas()?;
+        let asked: NodeId = self.stage.cluster.live()[0];
+        forget(&mut self.stage.cluster, asked, &node.to_string()).map_err(|refusal| {
+            self.stage.broken("a member that is down can be forgotten", &format!("{refusal:?}"))
+        })
+    }
+
+    /// Whether the data fits now, and fits the whole limits of the other nodes. The loss of `node` must then go unnoticed.
+    fn spends_reserve_on(&mut self, node: NodeId) -> bool {
+        let fits: bool = self.room().fits(Reserve::Kept) && self.fits_without(node);
+        if fits {
+            self.reserve = Reserve::Spent;
+            self.begin(&format!("{node} goes for good"), self.promise_if(true));
+        }
+        fits
+    }
+
     /// Restarts each node as soon as the previous one has its replicas, and says that a stop is safe.
     fn restart_in_turn(&mut self) -> Result<(), Violation> {
-        self.stage.fill(self.fill, None)?;
         self.stage.counts.restarts += 1;
         let has_room: bool = self.machines.values().all(|&node| self.fits_without(node));
         self.begin("rolling restart", self.promise_for(has_room, self.has_directories));
@@ -254,6 +299,7 @@ impl<'s> Operator<'s> {
             if !self.overrides() {
                 return Ok(());
             }
+            self.spends_reserve_on(node);
             self.request(node, Resize::ForceLeave)?;
         }
         let can_end: bool = is_accepted || self.fits_without(node);

@@ -3,8 +3,8 @@
 use super::CapacityCounts;
 use super::client::{Client, Written};
 use crate::checks::{
-    Change, Checks, Reserve, Room, Violation, crowded_zone, describe_memory, uneven_memory, uneven_primaries,
-    unsettled,
+    Change, Checks, Reserve, Room, Violation, crowded_zone, describe_memory, missing_reserve, uneven_memory,
+    uneven_primaries, unsettled,
 };
 use crate::cluster::{Cluster, Step};
 use crate::testing::SECOND_US;
@@ -204,19 +204,22 @@ impl Stage {
         Ok(())
     }
 
-    /// Checks the values of all keys.
+    /// Checks the values of all keys, and lets the client work for a while. The cluster must be at rest.
     pub fn audit(&mut self) -> Result<(), Violation> {
         self.await_replies()?;
+        self.client.error = None;
         self.client.read_all(&mut self.cluster);
-        self.await_replies()
+        self.await_replies()?;
+        self.drive(2 * SECOND_US)?;
+        self.await_replies()?;
+        self.client.error.as_ref().map_or(Ok(()), |error| Err(self.broken("a cluster at rest serves", error)))
     }
 
     /// Adds or deletes keys until the cluster is as full as `fill` says, and no fuller after a `planned` change. Without a
     /// planned change, the cluster must then be even.
     ///
-    /// This ends the promise, because the data arrives faster than replicas can move.
+    /// New keys end the promise, because they arrive faster than replicas can move.
     pub fn fill(&mut self, fill: Fill, planned: Option<Change>) -> Result<(), Violation> {
-        self.promise(Promise::default());
         // With this much data, the disks would otherwise compact their journals all the time.
         let journal_bytes: usize = 2 * self.cluster.config().bytes_max as usize;
         self.cluster.disks.values_mut().for_each(|disk| disk.uncompacted_bytes = journal_bytes);
@@ -232,7 +235,10 @@ impl Stage {
             match goal.checked_sub(bytes) {
                 None => self.client.delete(&mut self.cluster, bytes - goal),
                 Some(lack) if lack < goal / 100 => break,
-                Some(lack) => self.client.add(&mut self.cluster, (lack / 2).min(FILL_BATCHES.1)),
+                Some(lack) => {
+                    self.promise(Promise::default());
+                    self.client.add(&mut self.cluster, (lack / 2).min(FILL_BATCHES.1));
+                }
             }
             has_changed = true;
             self.await_replies()?;
@@ -244,9 +250,12 @@ impl Stage {
         if planned.is_some() { Ok(()) } else { self.check_evenness() }
     }
 
-    /// Checks the memory and the primaries of each node, and the zones if the data fits.
+    /// Checks the reserve, the memory and the primaries of each node, and the zones if the data fits.
     pub fn check_evenness(&self) -> Result<(), Violation> {
         let cluster: &Cluster = &self.cluster;
+        if let Some(detail) = missing_reserve(cluster) {
+            return Err(self.broken("the reserve returns", &detail));
+        }
         let crowded = || crowded_zone(cluster, &[]).filter(|_| Room::of(cluster).fits(Reserve::Kept));
         match uneven_memory(cluster).or_else(|| uneven_primaries(cluster)).or_else(crowded) {
             Some(detail) => Err(self.broken("a full cluster ends even", &detail)),

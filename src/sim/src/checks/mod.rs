@@ -30,8 +30,8 @@ mod zones;
 
 pub use monitor::Monitor;
 pub(crate) use pauses::Pauses;
-pub(crate) use room::describe_memory;
 pub use room::{Change, Reserve, Room, uneven_memory, uneven_primaries};
+pub(crate) use room::{describe_memory, missing_reserve};
 pub use settled::{lost, unsettled};
 pub use transactions::{locked_partitions, unfinished_transaction};
 pub use zones::crowded_zone;

@@ -146,6 +146,18 @@ pub fn uneven_memory(cluster: &Cluster) -> Option<String> {
     })
 }
 
+/// Describes a node that would let writes fill much of its reserve, although its data does not need that memory.
+pub(crate) fn missing_reserve(cluster: &Cluster) -> Option<String> {
+    let room = Room::of(cluster);
+    room.nodes.iter().find_map(|(&node, &(_, limit))| {
+        let engine = cluster.engine(node);
+        let needed: u64 = room.usable(limit, Reserve::Kept).max(engine.bytes_used());
+        let writable: u64 = engine.bytes_writable_on(node);
+        (writable > limit.min(needed + limit / UNEVEN_PART + limit / HEADROOM_PART))
+            .then(|| format!("{node} accepts writes up to {writable} bytes"))
+    })
+}
+
 /// Describes a node whose share of the primaries clearly differs from its share of the memory. All nodes must have limits and
 /// equal weights.
 pub fn uneven_primaries(cluster: &Cluster) -> Option<String> {

@@ -1,22 +1,35 @@
 //! Shows that the checks of the nearly full runs can fail. Each test interferes with a cluster behind the back of its stage.
 
+use crate::mutants::fails_with;
+use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::capacity::operator::wrong_answer;
 use ringdove_sim::capacity::stage::{Fill, Promise, Stage};
-use ringdove_sim::checks::{Change, Reserve, Room, uneven_memory, uneven_primaries};
+use ringdove_sim::checks::{Change, Reserve, Room, Violation, uneven_memory, uneven_primaries};
 use ringdove_sim::testing::{SECOND_US, call, formed_with};
 use ringdove_store::EvictionPolicy;
 
 const LIMIT: u64 = 300_000;
 
 /// Three nodes with two replicas of as much data as clearly fits.
-fn filled(eviction: EvictionPolicy) -> Stage {
-    let config = EngineConfig { bytes_max: LIMIT, eviction, ..EngineConfig::default() };
+fn filled_with(seed: u64, config: EngineConfig) -> Result<Stage, Violation> {
     let settings = ClusterSettings { partitions: 32, replicas: 2, min_copies: 2, survival: Survival::Auto };
-    let mut stage = Stage::new(formed_with(1, config, settings, 3).0, false).unwrap();
-    stage.fill(Fill::Fitting, None).unwrap();
-    stage
+    let (cluster, _) = formed_with(seed, EngineConfig { bytes_max: LIMIT, ..config }, settings, 3);
+    let mut stage = Stage::new(cluster, false)?;
+    stage.fill(Fill::Fitting, None)?;
+    Ok(stage)
+}
+
+fn filled(eviction: EvictionPolicy) -> Stage {
+    filled_with(1, EngineConfig { eviction, ..EngineConfig::default() }).unwrap()
+}
+
+#[test]
+fn a_missing_reserve_is_noticed() {
+    fails_with(Mutant::NoReserve, &["the reserve returns"], |seed, mutation| {
+        filled_with(seed, EngineConfig { mutation, ..EngineConfig::default() }).map_err(|it| it.to_string())
+    });
 }
 
 #[test]
@@ -55,9 +68,11 @@ fn wrong_answers_lost_keys_and_uneven_nodes_are_noticed() {
 }
 
 #[test]
-fn replicas_without_room_are_noticed() {
+fn replicas_without_room_and_errors_are_noticed() {
     let mut stage = filled(EvictionPolicy::NoEviction);
     stage.cluster.set_memory(LIMIT / 2);
     stage.cluster.crash(stage.cluster.live()[0]);
     assert_eq!(stage.settle().unwrap_err().invariant, "data that fits gets all its replicas");
+    stage.cluster.crash(stage.cluster.live()[0]);
+    assert_eq!(stage.audit().unwrap_err().invariant, "a cluster at rest serves");
 }
