@@ -41,7 +41,17 @@ fn pipelines_of_writes_reads_and_transactions_keep_to_the_budget() {
     let reads: Vec<_> = (0..120).map(|key| encode(&["GET", &(key % 40).to_string()])).collect();
     let transaction =
         [vec![encode(&["MULTI"])], vec![writes[0].clone(); 40], vec![encode(&["EXEC"])]].concat();
-    for (name, commands) in [("writes", writes), ("reads", reads), ("transactions", transaction)] {
+    let words: Vec<String> =
+        std::iter::once("MGET".to_owned()).chain((0..80).map(|key| (key % 40).to_string())).collect();
+    let wide_read = vec![encode(&words.iter().map(String::as_str).collect::<Vec<&str>>())];
+    let read_transaction = [vec![encode(&["MULTI"])], reads[..40].to_vec(), vec![encode(&["EXEC"])]].concat();
+    for (name, commands) in [
+        ("writes", writes),
+        ("reads", reads),
+        ("transactions", transaction),
+        ("MGET", wide_read),
+        ("transactions that read", read_transaction),
+    ] {
         flood(&cluster, &commands);
         let grown = peak_mib(&cluster) - before;
         assert!(grown < GROWTH_MIB_MAX, "{name}: {grown} MiB");

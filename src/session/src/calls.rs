@@ -203,6 +203,20 @@ pub(crate) fn work_of(spec: &CommandSpec, args: usize, is_split: bool) -> Work {
     Work { name: spec.name, parts: if is_split { args } else { 0 }, held_bytes: 0, returns_data }
 }
 
+/// Estimates the number of keys whose values a command with this many `args` reads.
+#[inline]
+pub(crate) fn values_of(spec: &CommandSpec, args: usize) -> usize {
+    match spec.route {
+        _ if spec.is_write() => 0,
+        Route::PerKey(Gathering::Concat) | Route::Copies => args - 1,
+        // An encoded transaction has at least three words for each command.
+        Route::Session(SessionOp::Distributed) => args / 3,
+        Route::Streams => args / 2,
+        Route::Key => 1,
+        _ => 0,
+    }
+}
+
 /// The message of PUBLISH or SPUBLISH.
 pub(crate) fn publication<'a>(kind: Kind, args: &[&'a [u8]]) -> Publication<'a> {
     Publication { sharded: kind == Kind::Shard, channel: args[1], payload: args[2] }

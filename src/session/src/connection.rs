@@ -27,14 +27,14 @@ use task::{Running, Task};
 use timing::{CommandPrefixes, Lap, PrefixRange, is_measured_alone};
 
 use super::batch::{Batch, COMMANDS_MAX, Lookups, Stop};
-use super::calls::{ScriptSender, work_of};
+use super::calls::{ScriptSender, values_of, work_of};
 use super::host::{ClientInfo, ConnectionId, Host, OpId};
 use super::olric::is_olric_command;
 use super::state::Session;
 use super::telemetry::Telemetry;
-use ringdove_commands::command::{CommandError, CommandSpec, resolve};
+use ringdove_commands::command::{CommandError, CommandSpec, Route, SessionOp, resolve};
 use ringdove_commands::op::LargeArgs;
-use ringdove_core::flow::{Charge, Holdings, Meter, cost_of, trim_input};
+use ringdove_core::flow::{Charge, FEW_VALUES_MAX, Holdings, Meter, cost_of, trim_input};
 use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::large::{LargeInput, LargeOutput};
 use ringdove_core::outcome::OpOutcome;
@@ -448,6 +448,11 @@ impl Connection {
                 let key = if is_selected { batch.key_of(command) } else { None };
                 let args = batch.args_of(command);
                 if !args.is_empty() {
+                    if key.is_none()
+                        && !pipeline.admits_values(at + command.end - start, command.spec, args.len())
+                    {
+                        break;
+                    }
                     let is_alone = is_measured_alone(command.spec, args, begun);
                     if is_alone {
                         pipeline.end_lap(&mut lap, begun, true, &batch, host);
@@ -487,14 +492,17 @@ impl Connection {
                 Stop::Unbatched(consumed) if pipeline.may_begin() => {
                     let args = decoder.args(&input[at..]);
                     let length: usize = consumed + decoder.large_bytes();
-                    if !pipeline.admits(length, &args) || pipeline.holds_back(&args, host) {
+                    let spec: Option<&'static CommandSpec> = args.first().and_then(|_| resolve(&args).ok());
+                    if !pipeline.admits(length, &args)
+                        || pipeline.holds_back(&args, host)
+                        || !pipeline.admits_values(length, spec, args.len())
+                    {
                         drop(args);
                         decoder.rewind();
                         break;
                     }
                     if !args.is_empty() {
                         pipeline.large = LargeArgs::of(decoder.large().to_vec());
-                        let spec: Option<&'static CommandSpec> = resolve(&args).ok();
                         if let Some(has_reply) = pipeline.begin(&args, spec, None, host) {
                             if !has_reply {
                                 pipeline.save_prefix_of_args(&args);
@@ -715,6 +723,24 @@ impl Pipeline {
     fn admits(&mut self, length: usize, args: &[&[u8]]) -> bool {
         let name = || Some(args.first().and_then(|_| resolve(args).ok())?.name);
         self.is_open() && self.meter.admits(length + self.session.queued_bytes(), self.reply_bytes(), name)
+    }
+
+    /// Whether the budget also has room for the values that a command with several keys, or a transaction, reads.
+    #[inline(never)]
+    fn admits_values(&mut self, length: usize, spec: Option<&'static CommandSpec>, args: usize) -> bool {
+        let Some(spec) = spec else { return true };
+        let values: usize = match spec.route {
+            Route::Session(SessionOp::Exec) => self.session.queued_values(),
+            _ if self.session.is_in_transaction() || !self.session.is_authenticated() => 0,
+            _ => values_of(spec, args),
+        };
+        values <= FEW_VALUES_MAX
+            || self.meter.admits_wide(
+                length + self.session.queued_bytes(),
+                self.reply_bytes(),
+                (spec.name, values),
+                self.limits.unknown_reply_bytes,
+            )
     }
 
     /// Charges the command that has just become pending. A command that may wait without a limit is free.

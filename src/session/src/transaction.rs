@@ -83,6 +83,8 @@ pub(crate) struct Transaction {
     /// list) are not known yet.
     pub watched: Vec<Watched>,
     pub commands: CommandList,
+    /// The number of values that the commands read.
+    values: usize,
     pub route: TransactionRoute,
     /// The first command that works on the whole cluster, such as DBSIZE.
     pub whole_cluster: Option<&'static str>,
@@ -191,6 +193,7 @@ impl Session {
             ));
         }
         transaction.commands.push(args);
+        transaction.values += crate::calls::values_of(spec, args.len());
         transaction.route = transaction.route.and(locality);
         transaction.flags = transaction.flags | spec.flags;
         transaction.uses_catalog |= matches!(spec.route, Route::Session(SessionOp::Scripting(_)));
@@ -247,6 +250,11 @@ impl Session {
     #[inline]
     pub(crate) fn queued_bytes(&self) -> usize {
         self.transaction.as_ref().map_or(0, |transaction| transaction.commands.bytes())
+    }
+
+    /// The number of values that EXEC would read.
+    pub(crate) fn queued_values(&self) -> usize {
+        self.transaction.as_ref().map_or(0, |transaction| transaction.values)
     }
 
     /// The commands that EXEC would run.

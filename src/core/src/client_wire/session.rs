@@ -15,7 +15,7 @@
 //! When `wants_input` returns false and the driver stops reading, QUIC's flow control stops the client.
 
 use super::frame::{self, FromNode, Outcome, Refusal, Request, ToNode, WireError};
-use crate::flow::{Charge, Holdings, Meter, Work, cost_of, trim_input};
+use crate::flow::{Charge, FEW_VALUES_MAX, Holdings, Meter, Work, cost_of, trim_input};
 use crate::hashed_map::HashedMap;
 use crate::ids::{MapId, PartitionId};
 use crate::large::LargeOutput;
@@ -83,6 +83,10 @@ pub trait ClientHost {
     /// The work of the command that has just become pending; `None` if that command may wait for a key.
     fn pending_work(&self) -> Option<Work> {
         Some(Work::default())
+    }
+    /// The name of a [wide](FEW_VALUES_MAX) command and the number of its values; `None` for other commands.
+    fn width(&self, _args: &[&[u8]]) -> Option<(&'static str, usize)> {
+        None
     }
     /// Ends the wait of a blocking command, which still has to be completed.
     fn cancel(&mut self, _call_id: CallId) {}
@@ -332,6 +336,13 @@ impl ClientSession {
                         .encode(&mut self.output);
                 }
                 ToNode::Request(request) => {
+                    if request.args.len() > FEW_VALUES_MAX
+                        && let Some(width) = host.width(&request.args)
+                        && !self.meter.admits_wide(bytes, self.output.len(), width, 0)
+                    {
+                        taken -= bytes;
+                        break;
+                    }
                     let (id, call_id) = (request.head.id, self.call_id());
                     let run = |reply: &mut Vec<u8>| host.submit(call_id, &request, reply);
                     if frame::respond(&mut self.output, id, run).is_none() {

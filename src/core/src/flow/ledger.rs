@@ -18,6 +18,8 @@ pub const SET_ASIDE_BYTES_MAX: usize = 128 << 20;
 const LIGHT_BYTES_MAX: usize = 128 << 10;
 /// A grant exceeds the next command by this much, so that a pipeline of short commands continues in batches.
 const HEADROOM_BYTES: usize = 32 << 10;
+/// A guessed cost is divided by this for its place in the queue, because the command is probably light.
+const GUESS_DISCOUNT: usize = 32;
 
 /// Identifies a client in a [`Ledger`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +36,8 @@ pub struct Demand {
     pub(super) surplus: usize,
     /// The cost of the next command, as far as it is known. That cost includes the command's buffered bytes.
     pub(super) next: usize,
+    /// Whether `next` is mostly a guess.
+    pub(super) is_guess: bool,
     /// The number of the next command.
     pub(super) command: u64,
     /// Whether the client has room for the next command already.
@@ -207,7 +211,8 @@ impl Ledger {
         } else if demand.next <= kept {
             new.grant = kept;
         } else {
-            new.place.get_or_insert(self.classes[new.class()].served + (demand.running + demand.next) as u64);
+            let next: usize = if demand.is_guess { demand.next / GUESS_DISCOUNT } else { demand.next };
+            new.place.get_or_insert(self.classes[new.class()].served + (demand.running + next) as u64);
             match demand.has_room {
                 true => new.grant = demand.next + HEADROOM_BYTES,
                 false => new.stage = Stage::Waiting,

@@ -38,6 +38,8 @@ pub struct Work {
 pub struct Charge {
     bytes: u32,
     reply_bytes: u32,
+    /// The values that a wide command reads; otherwise 0.
+    values: u32,
     command: Option<CommandIndex>,
 }
 
@@ -86,6 +88,7 @@ pub struct Meter {
     /// The cost of the next command, if that command has been refused, or is long and incomplete.
     next: usize,
     is_next_complete: bool,
+    is_next_guess: bool,
     /// An upper bound on the charge for any command's reply.
     reply_cost_max: usize,
     /// The limit on the sum of the charges, the output and the next command.
@@ -108,6 +111,7 @@ impl Default for Meter {
             longest: 0,
             next: 0,
             is_next_complete: false,
+            is_next_guess: false,
             reply_cost_max: 0,
             window: usize::MAX,
             granted: FREE_BYTES,
@@ -165,7 +169,34 @@ impl Meter {
         name: Option<&'static str>,
     ) -> bool {
         let size: Option<ReplySize> = name.and_then(|name| self.reply_sizes.get(name));
-        let cost: usize = cost_of(request_bytes) + REPLY_COPIES * size.map_or(0, |size| self.predict(size));
+        self.is_next_guess = false;
+        self.has_room(request_bytes, size.map_or(0, |size| self.predict(size)), output_bytes)
+    }
+
+    /// Whether a [wide](super::FEW_VALUES_MAX) command, which [`Meter::admits`] has accepted, also has room for its `values`. If
+    /// so, the caller has to begin the command. `unknown_bytes` is as for [`Meter::charge_work`].
+    pub fn admits_wide(
+        &mut self,
+        request_bytes: usize,
+        output_bytes: usize,
+        (name, values): (&'static str, usize),
+        unknown_bytes: usize,
+    ) -> bool {
+        let (command, size) = self.reply_sizes.of(name, unknown_bytes);
+        self.is_next_guess = size.value_bytes.is_none();
+        // No guess is needed while this node has all keys of the client's commands.
+        let is_local: bool = self.is_next_guess && size.uncharged_values > 0;
+        let fits: bool = is_local
+            || self.has_room(request_bytes, self.predict(size).max(size.of_values(values)), output_bytes);
+        if fits {
+            self.reply_sizes.set_uncharged(command, values);
+        }
+        fits
+    }
+
+    /// Whether the window has room for a complete command. If not, the client is slowed.
+    fn has_room(&mut self, request_bytes: usize, reply_bytes: usize, output_bytes: usize) -> bool {
+        let cost: usize = cost_of(request_bytes) + REPLY_COPIES * reply_bytes;
         let fits: bool = self.in_flight + output_bytes + cost <= self.window;
         (self.next, self.is_next_complete) = (if fits { 0 } else { cost }, true);
         fits
@@ -213,10 +244,16 @@ impl Meter {
         let reply: usize = self.predict(size);
         self.reply_cost_max = self.reply_cost_max.max(REPLY_COPIES * size.assumed);
         self.expected += reply;
+        let (values, mut charged): (u32, usize) = (size.uncharged_values, reply);
+        if values > 0 {
+            charged = reply.max(size.of_values(values as usize));
+            self.reply_sizes.set_uncharged(command, 0);
+        }
         Charge {
             reply_bytes: reply as u32,
+            values,
             command: Some(command),
-            ..self.charge(cost + REPLY_COPIES * reply)
+            ..self.charge(cost + REPLY_COPIES * charged)
         }
     }
 
@@ -226,7 +263,7 @@ impl Meter {
         self.in_flight -= charge.bytes as usize;
         if let Some(command) = charge.command {
             self.expected -= charge.reply_bytes as usize;
-            self.reply_sizes.note(command, reply_bytes);
+            self.reply_sizes.note(command, reply_bytes, charge.values);
             self.reply_cost_max = self.reply_cost_max.max(REPLY_COPIES * reply_bytes);
             if reply_bytes > charge.bytes as usize {
                 self.add_surplus(reply_bytes - charge.bytes as usize);
@@ -329,6 +366,7 @@ impl Meter {
             buffered: input,
             surplus,
             next: self.next,
+            is_guess: self.is_next_guess && self.is_next_complete,
             command,
             has_room: running + self.next <= self.window,
             is_slow,

@@ -20,7 +20,7 @@ mod tests;
 
 pub use ledger::{AccountId, Demand, Ledger, SET_ASIDE_BYTES_MAX, Usage, Verdict};
 pub use meter::{Charge, Holdings, Meter, SILENT_US_MAX, Work};
-pub use reply_sizes::UNKNOWN_REPLY_BYTES;
+pub use reply_sizes::{FEW_VALUES_MAX, UNKNOWN_REPLY_BYTES};
 
 /// The charge for the bookkeeping of one operation, in bytes.
 pub const OPERATION_BYTES: usize = 512;

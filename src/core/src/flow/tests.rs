@@ -184,3 +184,18 @@ fn a_spent_budget_stops_only_the_commands_with_long_replies() {
     meter.offer(0);
     assert_eq!([get, expire, "ping"].map(|name| meter.admits(30, 0, || Some(name))), [false, true, true]);
 }
+
+#[test]
+fn a_wide_command_is_predicted_from_its_values() {
+    let (mut meter, mget) = (Meter::default(), "mget");
+    meter.offer(0);
+    assert!(!meter.admits_wide(100, 0, (mget, 10), 0));
+    let (mut ledger, id) = (Ledger::new(LIMIT), AccountId(0));
+    let mut update = |demand: Demand| ledger.update(0, id, demand, &mut |_| {});
+    assert!(meter.settle(0, Holdings::default(), &mut update));
+    assert!(meter.admits_wide(100, 0, (mget, 10), 0));
+    let charge = read(&mut meter, mget);
+    meter.release(charge, 1_000);
+    meter.settle(0, Holdings::default(), &mut update);
+    assert_eq!([20, 1_000].map(|values| meter.admits_wide(100, 0, (mget, values), 0)), [true, false]);
+}

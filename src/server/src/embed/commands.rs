@@ -131,10 +131,14 @@ impl Commands {
         self.paused.follow(backend.oversight().pause, &mut self.queue);
         self.account.offer(&mut self.meter);
         let length = |command: &Command| command.args.iter().map(Vec::len).sum::<usize>();
+        let width = |command: &Command| Calls::width(command.args.first()?, command.args.len());
         let name = |command: &Command| Some(lookup(command.args.first()?)?.name);
-        while let Some(command) =
-            self.queue.pop_front_if(|command| self.meter.admits(length(command), 0, || name(command)))
-        {
+        while let Some(command) = self.queue.pop_front_if(|command| {
+            let bytes: usize = length(command);
+            self.meter.admits(bytes, 0, || name(command))
+                && width(command)
+                    .is_none_or(|width| self.meter.admits_wide(bytes, 0, width, UNKNOWN_REPLY_BYTES))
+        }) {
             self.begin(length(&command), command, backend);
         }
         if !self.paused.commands.is_empty() {

@@ -388,6 +388,10 @@ impl ClientHost for Host<'_> {
         crate::scheduler::is_turn_over()
     }
 
+    fn width(&self, args: &[&[u8]]) -> Option<(&'static str, usize)> {
+        Calls::width(args.first()?, args.len())
+    }
+
     fn pending_work(&self) -> Option<Work> {
         self.work
     }

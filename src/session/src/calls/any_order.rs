@@ -3,18 +3,20 @@
 //! *parts*.
 
 use super::user::{CallUser, LoginChange};
-use super::{Command, Dispatch, FanOut, Followed, ScriptRequest, ScriptSender, is_cancellation, work_of};
+use super::{
+    Command, Dispatch, FanOut, Followed, ScriptRequest, ScriptSender, is_cancellation, values_of, work_of,
+};
 use crate::acl::RunAs;
 use crate::backend::{Backend, ClientRequest, Oversight};
 use crate::catalog;
 use crate::host::OpId;
 use ringdove_commands::command::{
-    CommandError, CommandSpec, Flags, SessionOp, monitor_line, resolve, wait_ms,
+    CommandError, CommandSpec, Flags, SessionOp, lookup, monitor_line, resolve, wait_ms,
 };
 use ringdove_commands::op::{Failure, Op, ReplyBytes, Submitted, append_error};
 use ringdove_core::clients::PauseMode;
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::flow::Work;
+use ringdove_core::flow::{FEW_VALUES_MAX, Work};
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
@@ -163,6 +165,13 @@ impl Calls {
             ReplyWriter::new(out, PROTO).error(&error.to_string());
             Submitted::Done
         })
+    }
+
+    /// For a [wide](FEW_VALUES_MAX) command with this many `args`, its name in the command table and the number of its values.
+    #[inline]
+    pub fn width(name: &[u8], args: usize) -> Option<(&'static str, usize)> {
+        let spec: &CommandSpec = Some(name).filter(|_| args > FEW_VALUES_MAX).and_then(lookup)?;
+        Some((spec.name, values_of(spec, args))).filter(|&(_, values)| values > FEW_VALUES_MAX)
     }
 
     /// The work of the latest call that has become pending; `None` if that call may wait for a key.

@@ -68,6 +68,11 @@ impl FanOut {
         }
     }
 
+    /// The bytes that the command has gathered from its parts.
+    pub(crate) fn gathered_bytes(&self) -> usize {
+        if let FanOut::Scatter(scatter) = self { scatter.gathered_bytes } else { 0 }
+    }
+
     /// Whether the command may block until a key is written.
     pub(crate) fn blocks(&self) -> bool {
         matches!(self, FanOut::StreamRead(read) if read.blocks()) || matches!(self, FanOut::Pop(_))

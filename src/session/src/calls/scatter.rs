@@ -42,6 +42,8 @@ pub(crate) struct Scatter {
     /// Whether followers may answer the parts.
     may_use_replica: bool,
     connected_us: u64,
+    /// The total length of the replies to the parts.
+    pub gathered_bytes: usize,
 }
 
 impl Scatter {
@@ -60,6 +62,7 @@ impl Scatter {
             may_have_run: false,
             is_computing: false,
             primary: None,
+            gathered_bytes: 0,
             may_use_replica: false,
             connected_us: command.connected_us,
         }
@@ -151,6 +154,7 @@ impl Scatter {
             0 | 1 if backend.mutation().is(Mutant::SwapParts) => 1 - index,
             _ => index,
         };
+        self.gathered_bytes += reply.len();
         let had_error = self.gather.has_error();
         let step = self.gather.on_reply(index, reply);
         if self.gather.has_error() && !had_error {

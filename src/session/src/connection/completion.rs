@@ -46,6 +46,9 @@ impl Pipeline {
     pub(super) fn store_reply(&mut self, at: usize, reply: &[u8], now: Now) {
         self.end_wait(at, reply, now);
         self.meter.release(self.pending[at].charge, reply.len());
+        if !self.pending[at].wants_reply {
+            self.meter.note_sent(self.reply_bytes());
+        }
         if at > 0 {
             let pending = &mut self.pending[at];
             let kept = if pending.wants_reply { reply } else { b"" };

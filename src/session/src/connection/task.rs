@@ -168,7 +168,8 @@ impl Pipeline {
         match task {
             Task::Exclusive => out.extend_from_slice(reply),
             Task::FanOut(fan_out) => {
-                return progress_of(fan_out.take(op_id, outcome, reply, host.backend(), out));
+                let ended: Option<OpOutcome> = fan_out.take(op_id, outcome, reply, host.backend(), out);
+                return ended.map_or(Submitted::Pending(fan_out.gathered_bytes()), Submitted::of);
             }
             Task::Watch(count, None) => *out = self.session.take_versions(*count, reply),
             Task::Watch(count, Some(fan_out)) => {
