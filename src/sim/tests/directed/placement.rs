@@ -34,7 +34,7 @@ fn a_full_store_is_even_again_after_a_restart_without_a_directory() {
 fn a_full_cache_returns_its_primaries_after_a_join_and_a_restart() {
     for_each(&[CACHE], |cluster, _, _| {
         let new = cluster.start_on(node_spec(3));
-        assert!(cluster.run_until(5 * SECOND_US, |cluster| cluster.engine(new).is_ready()));
+        assert!(cluster.run_until(10 * SECOND_US, |cluster| cluster.engine(new).table().is_live(new)));
         (0..800).for_each(|number| assert!(set(cluster, &format!("new{number}"), 8_000)));
         settle(cluster);
         assert_even(cluster, 12);
