@@ -18,7 +18,7 @@ struct Cluster {
 
 /// A cluster at rest for each seed. The partitions are still empty.
 fn clusters() -> impl Iterator<Item = Cluster> {
-    let count: u64 = std::env::var("PROPTEST_CASES").map_or(32, |it| it.parse().expect("a number"));
+    let count: u64 = proptest::test_runner::Config::default().cases.into();
     (0..count / 2).map(Cluster::new)
 }
 
