@@ -143,7 +143,7 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     const STORE: u8 = 37;
     let level = Level::NEWEST.0 as u8;
     let messages: [Vec<_>; 4] = [
-        variants(&[], 23..69),
+        variants(&[], 23..71),
         variants(&[STORE], 4..8),
         variants(&[REPORT, 1], 0..26),
         vec![vec![TABLE, 0, level]],
@@ -173,7 +173,7 @@ fn lasting_beginnings() -> [(&'static str, Vec<Vec<u8>>); 9] {
         variants(&[CHANGE], 0..4),
     ];
     // The kind and the length of each item.
-    let items = [(18, 24), (32, 26), (33, 16), (34, 2), (35, 2), (36, 10)];
+    let items = [(18, 24), (32, 26), (33, 16), (34, 2), (35, 2), (36, 10), (37, 18)];
     // The fields of a `Status` between the role and the progress, and the progress's fields before the phase.
     let status = |role: &[u8]| variants(&[role, &[1, 2, 1, 3, 4, 5, 6, 7, 1, 8]].concat(), 0..3);
     [
@@ -190,9 +190,10 @@ fn lasting_beginnings() -> [(&'static str, Vec<Vec<u8>>); 9] {
 }
 
 /// The bytes that precede the number of a variant, for the enums within messages and changes.
-const INNER: [(&str, &[u8]); 10] = [
-    // `AppendError` in an `Ack`, `DirectoryMessage`, `Question`, `GrantMessage` and `CutStep`.
+const INNER: [(&str, &[u8]); 11] = [
+    // `AppendError` in an `Ack`, `Order`, `DirectoryMessage`, `Question`, `GrantMessage` and `CutStep`.
     ("message", &[1, 1, 1, 1, 1, 1, 1]),
+    ("message", &[18, 1]),
     ("message", &[37]),
     ("message", &[45, 1]),
     ("message", &[64]),
