@@ -62,7 +62,7 @@ pub struct Holding {
 /// A reason to give a partition to a member only if a replica is missing, and no other member can take it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// The member may be unable to reach the partition's primary.
+    /// The member may be unable to reach another replica of the partition.
     Doubtful,
     /// The member has reported that it has no room.
     Full,

@@ -17,7 +17,7 @@ pub(super) enum Setback {
     /// The replica lagged, and goes to another node if possible.
     Paused = 10_000_000,
     /// The replica lagged, and the node gets no other in its place, because a slow node would delay writes again.
-    Lagged = 300_000_000,
+    Lagged = 1_800_000_000,
 }
 
 pub(super) type Key = (Setback, PartitionId, NodeId);
@@ -67,11 +67,9 @@ impl Setbacks {
         all: &[Holding],
     ) -> impl Fn(usize, NodeId) -> Option<Obstacle> {
         let size = move |id: PartitionId| all[id.index()].bytes;
-        let link = move |id: PartitionId, node: NodeId| {
-            let primary: NodeId = table.partitions[id.index()].primary;
-            (primary.min(node), primary.max(node))
-        };
-        let doubtful: BTreeSet<_> = self.all(Setback::Paused).map(|(id, node)| link(id, node)).collect();
+        let link = |a: NodeId, b: NodeId| (a.min(b), a.max(b));
+        let links = self.all(Setback::Paused).map(|(id, it)| link(table.partitions[id.index()].primary, it));
+        let cut: BTreeSet<(NodeId, NodeId)> = links.collect();
         let mut refused: SmallMap<NodeId, u64> = SmallMap::new();
         for (id, node) in self.all(Setback::Refused) {
             let bytes: &mut u64 = refused.entry(node).or_insert(u64::MAX);
@@ -82,7 +80,9 @@ impl Setbacks {
             (id, held) if held.holds(node) => self.has(Setback::Refused, id, node).then_some(Obstacle::Full),
             (id, _) if self.has(Setback::Paused, id, node) => Some(Obstacle::Paused),
             (id, _) if refused.get(&node).is_some_and(|it| size(id) >= it / 2) => Some(Obstacle::Full),
-            (id, _) => doubtful.contains(&link(id, node)).then_some(Obstacle::Doubtful),
+            (_, held) => {
+                held.isr.iter().any(|&it| cut.contains(&link(it, node))).then_some(Obstacle::Doubtful)
+            }
         }
     }
 }

@@ -70,8 +70,9 @@ fn separation(layout: &Layout<'_>, partition: usize, futile: &mut Futile) -> Opt
 
 /// Brings the members' numbers of replicas within their shares.
 fn even_counts(layout: &mut Layout<'_>) -> bool {
-    let mut has_moved: bool = false;
-    for (upper, lower) in ROUNDS {
+    let (mut has_moved, has_lagged) = (false, layout.lagged.iter().any(|&count| count > 0));
+    // After a lag, any new pair of owners may lack a link. Skipping the second round then leaves a balanced cluster alone.
+    for (upper, lower) in ROUNDS.into_iter().step_by(1 + usize::from(has_lagged)) {
         let gives: Condition<'_> = &|layout, node| layout.held[node].len() > upper(layout.bounds[node].count);
         let takes: Condition<'_> = &|layout, node| layout.is_below(node, lower(layout.bounds[node].count));
         let chain = |layout: &Layout<'_>| {

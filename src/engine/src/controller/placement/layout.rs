@@ -51,7 +51,7 @@ pub(super) struct Layout<'a> {
     /// For each member, the first member of its zone.
     zone: Vec<Node>,
     /// The number of replicas that each member has lost for lagging.
-    lagged: Vec<usize>,
+    pub(super) lagged: Vec<usize>,
     /// The number of partitions that each pair of members has in common.
     common: Vec<u16>,
     /// A plan that moves nothing needs no ring.
