@@ -114,6 +114,10 @@ const IN_DOUBT: [&str; 4] = ["DEL s#", "RENAME {#}from {#}to", "ZADD z# XX 50 m"
 /// A primary dies with writes that no replica has received, and later replies prove that those writes never ran.
 fn a_former_primary_returns_with_dead_writes(seed: u64, mutation: Mutation) {
     let mut stage = Stage::new(seed, mutation, &[100; 3]);
+    let partitions = &stage.cluster.agreed().expect("a table").partitions;
+    let led = || partitions.iter().filter(|held| held.primary == stage.nodes[0]);
+    let follower: usize =
+        (1..3).max_by_key(|&it| led().filter(|held| held.holds(stage.nodes[it])).count()).unwrap();
     stage.run_in_vain(0, &IN_DOUBT);
     stage.kill([0]);
     stage.cluster.run(12 * SECOND_US);
@@ -121,11 +125,11 @@ fn a_former_primary_returns_with_dead_writes(seed: u64, mutation: Mutation) {
     stage.expect(1, "DEL {#}from", ":1");
     stage.expect(1, "ZREMRANGEBYSCORE z# 0 10", ":1");
     stage.expect(1, "XADD x# 3-1 f v", "$3 3-1");
-    stage.kill([1]);
+    stage.kill([follower]);
     stage.start([0]);
     stage.cluster.run(15 * SECOND_US);
     assert!(!stage.offline().is_empty());
-    stage.start([1]);
+    stage.start([follower]);
     stage.settle();
     stage.expect(2, "SCARD s#", ":2");
     stage.expect(2, "EXISTS {#}to", ":0");
