@@ -481,8 +481,10 @@ impl LeaderState {
         observed: &Observed,
         table: &Table,
     ) -> Option<u64> {
-        let down =
-            table.members.keys().filter(|&&node| !table.is_live(node) && observed.may_return(now, node));
+        let down = table
+            .members
+            .keys()
+            .filter(|&&node| !table.is_live(node) && observed.may_return(now, table, node));
         let since_us = down.map(|node| {
             let since_us: u64 = self.since_us(now, *node, MemberStatus::Down);
             observed.down_us.get(node).map_or(since_us, |&us| us.min(since_us))

@@ -111,9 +111,13 @@ impl Observed {
         self.with_directory.contains(&node)
     }
 
-    /// Whether a member that is down has a data directory, and may still return with it.
-    pub(super) fn may_return(&self, now: Now, node: NodeId) -> bool {
-        self.with_directory.contains(&node) && !self.returned.contains_key(&node) && !self.is_lost(now, node)
+    /// Whether a member that is down has a data directory, and may still return with it. A new process announces the
+    /// directory before it enters `table`, and can take no replica back until then.
+    pub(super) fn may_return(&self, now: Now, table: &Table, node: NodeId) -> bool {
+        let has_entered = |process: &NodeId| table.members.contains_key(process) || table.has_successor(node);
+        self.with_directory.contains(&node)
+            && !self.returned.get(&node).is_some_and(has_entered)
+            && !self.is_lost(now, node)
     }
 
     /// Records that `node` has returned with the data directory of the ended `processes`. Returns whether the
