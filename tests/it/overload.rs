@@ -42,9 +42,10 @@ fn pipelines_of_writes_reads_and_transactions_keep_to_the_budget() {
     let transaction =
         [vec![encode(&["MULTI"])], vec![writes[0].clone(); 40], vec![encode(&["EXEC"])]].concat();
     let words: Vec<String> =
-        std::iter::once("MGET".to_owned()).chain((0..80).map(|key| (key % 40).to_string())).collect();
+        std::iter::once("MGET".to_owned()).chain((0..40).map(|key| key.to_string())).collect();
     let wide_read = vec![encode(&words.iter().map(String::as_str).collect::<Vec<&str>>())];
     let read_transaction = [vec![encode(&["MULTI"])], reads[..40].to_vec(), vec![encode(&["EXEC"])]].concat();
+    let abandoned: Vec<u8> = wide_read.concat();
     for (name, commands) in [
         ("writes", writes),
         ("reads", reads),
@@ -56,6 +57,13 @@ fn pipelines_of_writes_reads_and_transactions_keep_to_the_budget() {
         let grown = peak_mib(&cluster) - before;
         assert!(grown < GROWTH_MIB_MAX, "{name}: {grown} MiB");
     }
+    // Clients that give up while they wait.
+    (0..CLIENTS).for_each(|_| cluster.connect(0).send(&abandoned).unwrap());
+    let mut last = cluster.connect(0);
+    last.send(&abandoned).unwrap();
+    assert_eq!(last.reply().unwrap().error(), None);
+    let grown = peak_mib(&cluster) - before;
+    assert!(grown < GROWTH_MIB_MAX, "abandoned reads: {grown} MiB");
 }
 
 #[tokio::test]

@@ -148,6 +148,7 @@ impl Connection {
                 pending_bytes: 0,
                 meter: Meter::default(),
                 last_exec: (0, 0),
+                refused_wide: None,
                 split: None,
                 scripts: ScriptSender::default(),
                 turn_us: 0,
@@ -323,6 +324,13 @@ impl Connection {
     #[inline]
     pub fn is_slowed(&self) -> bool {
         self.pipeline.is_slowed()
+    }
+
+    /// Whether the only remaining input is a wide command that waits for the budget and changes nothing.
+    pub fn is_slowed_at_last_read(&self) -> bool {
+        let reads = |args: &[&[u8]]| resolve(args).is_ok_and(|spec| values_of(spec, args.len()) > 0);
+        self.pipeline.refused_wide == Some((self.commands(), self.input.len()))
+            && self.pipeline.session.queued_commands().all(|args| reads(&args))
     }
 
     /// The number of commands that have submitted an operation, and do not wait for a key.
@@ -617,6 +625,8 @@ struct Pipeline {
     meter: Meter,
     /// The count of the connection's commands at its latest EXEC, and the bytes of that transaction.
     last_exec: (u64, usize),
+    /// The count of the connection's commands when the budget refused a wide command, and that command's length.
+    refused_wide: Option<(u64, usize)>,
     /// The number of the latest socket read. Commands with the same number were received together.
     read: u64,
     /// The number of the socket read whose command produced the last reply in `output`.
@@ -734,13 +744,15 @@ impl Pipeline {
             _ if self.session.is_in_transaction() || !self.session.is_authenticated() => 0,
             _ => values_of(spec, args),
         };
-        values <= FEW_VALUES_MAX
+        let fits: bool = values <= FEW_VALUES_MAX
             || self.meter.admits_wide(
                 length + self.session.queued_bytes(),
                 self.reply_bytes(),
                 (spec.name, values),
                 self.limits.unknown_reply_bytes,
-            )
+            );
+        self.refused_wide = (!fits).then_some((self.session.info.commands, length));
+        fits
     }
 
     /// Charges the command that has just become pending. A command that may wait without a limit is free.

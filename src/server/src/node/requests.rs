@@ -147,6 +147,11 @@ impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
         self.is_discarding
     }
 
+    /// Whether the client has ended its input, and all of that input has been taken.
+    pub fn is_exhausted(&self) -> bool {
+        self.has_ended && self.ahead_bytes.own == 0
+    }
+
     /// Whether requests have been discarded.
     pub fn is_discarding(&self) -> bool {
         self.is_discarding

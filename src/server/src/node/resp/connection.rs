@@ -181,14 +181,21 @@ impl RespThread {
                 self.yield_and_resume(client).await;
                 continue;
             }
+            // A read may run late or never, so clients that time out and retry cannot exceed the budget with reads.
+            let keeps_waiting: bool = has_departed.get()
+                && read.is_exhausted()
+                && client.connection.borrow().is_slowed_at_last_read();
+            if keeps_waiting {
+                ends_at.get_or_insert_with(|| Instant::now() + CLOSE_TIMEOUT);
+            }
             let ends = ends_at.or(client.ends_at.get());
-            if (ends.is_some() || has_departed.get()) && self.finish_input(client) {
+            if (ends.is_some() || has_departed.get()) && !keeps_waiting && self.finish_input(client) {
                 continue;
             }
             let (wants_input, runs_long, receives_large, holds_output, patience_us) = {
                 let connection: &mut Connection = &mut client.connection.borrow_mut();
                 self.check_overdraft(client, connection)?;
-                let is_over = |at| !connection.is_waiting() || Instant::now() >= at;
+                let is_over = |at| !(keeps_waiting || connection.is_waiting()) || Instant::now() >= at;
                 if connection.is_closed() || client.sink.is_killed() || ends.is_some_and(is_over) {
                     break;
                 }
