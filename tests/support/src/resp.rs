@@ -65,7 +65,8 @@ impl Resp {
                 Ok(None) => {}
                 Err(error) => return Err(Error::new(ErrorKind::InvalidData, error)),
             }
-            let mut chunk = [0; 16 << 10];
+            // Each attempt parses from the start, so the reads grow with the reply.
+            let mut chunk: Vec<u8> = vec![0; self.unread.len().clamp(16 << 10, 1 << 20)];
             match self.stream.read(&mut chunk)? {
                 0 => return Err(ErrorKind::UnexpectedEof.into()),
                 count => self.unread.extend_from_slice(&chunk[..count]),
