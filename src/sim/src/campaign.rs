@@ -199,7 +199,7 @@ impl Campaign {
             }
         });
         let mut report = report.into_inner().unwrap_or_else(|poisoned| poisoned.into_inner());
-        report.broken.sort_by_key(|broken| broken.scenario.seed);
+        report.broken.sort_unstable_by_key(|broken| broken.scenario.seed);
         report.elapsed = begin.elapsed();
         report
     }

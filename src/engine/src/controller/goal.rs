@@ -168,7 +168,10 @@ impl Goal {
                 learners.clone_from(&held.learners);
             }
             let mut in_sync: Vec<NodeId> = held.isr.to_vec();
-            in_sync.sort_by_key(|&node| node != held.primary);
+            if let Some(at) = in_sync.iter().position(|&node| node == held.primary) {
+                in_sync.copy_within(..at, 1);
+                in_sync[0] = held.primary;
+            }
             let former: Vec<NodeId> = held.copies().map(|it| successor(it).unwrap_or(it)).collect();
             let lagged: Vec<NodeId> = self.setbacks.of(Lagged, id).filter(|&it| !held.holds(it)).collect();
             Holding { bytes: bytes[id.index()], in_sync, learners, is_pinned, former, lagged }

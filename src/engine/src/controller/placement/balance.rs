@@ -11,6 +11,7 @@
 use super::bounds::{Bounds, ROUNDS};
 use super::chain::shortest;
 use super::layout::{Filter, Layout, Move, Node, ratio};
+use super::sort_indices;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
@@ -30,9 +31,11 @@ pub(super) fn improve(layout: &mut Layout<'_>) -> bool {
 /// Moves replicas out of the zones that they share.
 fn separate_zones(layout: &mut Layout<'_>) -> bool {
     let (mut futile, wanted) = (Futile::new(), layout.zone_count.min(layout.replicas));
-    (0..layout.owners.len()).fold(false, |has_moved, it| {
-        (layout.zones_of(it) < wanted && apply(layout, separation(layout, it, &mut futile))) || has_moved
-    })
+    let mut has_moved: bool = false;
+    for it in 0..layout.owners.len() {
+        has_moved |= layout.zones_of(it) < wanted && apply(layout, separation(layout, it, &mut futile));
+    }
+    has_moved
 }
 
 /// A move, or else an exchange, that brings the partition into one more zone.
@@ -40,9 +43,8 @@ fn separation(layout: &Layout<'_>, partition: usize, futile: &mut Futile) -> Opt
     let (bounds, has_enough) = (&layout.bounds, layout.has_enough_zones());
     let mut crowded: Vec<Node> = layout.owners[partition].clone();
     crowded.retain(|&node| layout.shares_zone(partition, node, node));
-    crowded.sort_by_key(|&it| {
-        Reverse((layout.presence(partition, it), layout.load(it, 0), !layout.leads(partition, it)))
-    });
+    let rank = |it: Node| (layout.presence(partition, it), layout.load(it, 0), !layout.leads(partition, it));
+    sort_indices(&mut crowded, &|a, b| rank(b).cmp(&rank(a)));
     let is_apart = |to: Node| !layout.shares_zone(partition, to, to) && layout.is_open(partition, to);
     let apart: Vec<Node> = layout.nodes().filter(|&to| is_apart(to)).collect();
     let bytes_max = |node: Node| if has_enough { bounds[node].for_zone } else { bounds[node].room };
@@ -77,7 +79,7 @@ fn even_counts(layout: &mut Layout<'_>) -> bool {
         let takes: Condition<'_> = &|layout, node| layout.is_below(node, lower(layout.bounds[node].count));
         let chain = |layout: &Layout<'_>| {
             let mut by_room: Vec<Node> = layout.nodes().collect();
-            by_room.sort_by_key(|&node| layout.room(node));
+            sort_indices(&mut by_room, &|a, b| layout.room(a).cmp(&layout.room(b)));
             let targets = |it| &by_room[by_room.partition_point(|&to| layout.room(to) < layout.size(it))..];
             let allows = |step: Move| has_room(layout, step) && layout.is_open(step.partition, step.to);
             shortest(&layout.held, &|it| gives(layout, it), &|it| takes(layout, it), &targets, &allows)

@@ -2,7 +2,6 @@
 
 use super::Obstacle;
 use super::layout::{Layout, Node, Presence::Absent, Presence::Learner};
-use std::cmp::Reverse;
 
 /// Keeps the present replicas, drops the surplus ones, and places the missing ones.
 pub(super) fn fill(layout: &mut Layout<'_>) {
@@ -15,7 +14,7 @@ pub(super) fn fill(layout: &mut Layout<'_>) {
         }
     }
     // Large partitions are the hardest to fit.
-    partitions.sort_by_key(|&partition| Reverse(layout.size(partition)));
+    super::sort_indices(&mut partitions, &|a, b| layout.size(b).cmp(&layout.size(a)));
     for &partition in &partitions {
         while layout.owners[partition].len() > layout.replicas {
             let rank = |&node: &Node| (layout.shares_zone(partition, node, node), layout.load(node, 0));
