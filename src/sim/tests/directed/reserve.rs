@@ -100,6 +100,7 @@ fn crash(cluster: &mut Cluster, node: NodeId) {
 }
 
 #[test]
+#[ignore = "it simulates many configurations; CI runs it"]
 fn the_reserve_is_spent_on_a_rebuild_and_restored_after_the_return() {
     let earlier = Case { level: Level(5), lanes: 4, ..STORE };
     for_each(
@@ -133,6 +134,7 @@ fn writes_leave_room_for_a_deferred_rebuild() {
 }
 
 #[test]
+#[ignore = "it simulates many configurations; CI runs it"]
 fn a_cluster_that_has_shrunk_keeps_accepting_writes() {
     for_each(&[STORE, VOLATILE].map(|case| Case { percent: 55, ..case }), |cluster, nodes, _| {
         cluster.leave(nodes[3]);
@@ -170,6 +172,7 @@ fn a_move_of_entries_survives_writes_and_a_failover() {
 }
 
 #[test]
+#[ignore = "it simulates many configurations; CI runs it"]
 fn a_rolling_restart_evicts_nothing() {
     let zoned = Case { nodes: 4, zones: "abab", lanes: 4, ..CACHE };
     for_each(&[CACHE, VOLATILE, zoned, Case { nodes: 4, replicas: 3, ..CACHE }], |cluster, nodes, _| {
@@ -240,6 +243,7 @@ fn a_lower_limit_evicts_only_if_no_other_node_has_room() {
 }
 
 #[test]
+#[ignore = "it simulates many configurations; CI runs it"]
 fn a_cache_waits_for_crashed_members() {
     let zoned = Case { nodes: 4, zones: "abab", lanes: 4, level: Level(5), ..CACHE };
     for_each(&[CACHE, zoned, Case { nodes: 5, replicas: 3, ..CACHE }], |cluster, nodes, case| {
