@@ -4,7 +4,7 @@ use futures_util::future::try_join_all;
 use ringdove::{Client, ClientConfig, Event, Node};
 use ringdove_core::resp::Reply;
 use ringdove_testkit::cluster::Cluster;
-use ringdove_testkit::permits::busy_permits;
+use ringdove_testkit::permits::{all_permits, busy_permits};
 use ringdove_testkit::resp::{Resp, encode};
 use ringdove_testkit::usage::peak_bytes;
 use std::io::ErrorKind;
@@ -137,11 +137,15 @@ fn subscribers_share_their_unread_messages_up_to_a_raised_limit() {
 
 #[tokio::test]
 async fn quic_subscribers_share_a_message() {
-    let _busy = busy_permits();
+    let _all = all_permits();
     let cluster = Cluster::with_flags(1, &[]);
     let (before, message) = (peak_mib(&cluster), "message ".repeat(1 << 20));
     let client = Client::connect(ClientConfig::new([cluster.nodes[0].quic.to_string()])).await.unwrap();
-    let mut subscriptions = try_join_all((0..20).map(|_| client.subscribe(["news"]))).await.unwrap();
+    // Simultaneous handshakes would lengthen the round trips, and a distant client gets a buffer of several megabytes.
+    let mut subscriptions = Vec::new();
+    for _ in 0..20 {
+        subscriptions.push(client.subscribe(["news"]).await.unwrap());
+    }
     let payloads: [&str; 3] = [&message, "short", &message[..5_000]];
     for payload in payloads {
         assert_eq!(cluster.connect(0).call(&["PUBLISH", "news", payload]).unwrap(), Reply::Integer(20));
