@@ -5,7 +5,7 @@
 
 use crate::disks::{KEYS, audit, empty_cluster_with, node_spec, write};
 use crate::mutants::panics_with_message;
-use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::ids::{NodeId, PartitionId, Slot};
 use ringdove_core::loss::Loss;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_engine::config::EngineConfig;
@@ -69,6 +69,14 @@ impl Stage {
         assert!(self.cluster.run_until(120 * SECOND_US, whole), "{:?}", self.cluster.agreed());
     }
 
+    /// The machine that follows most of the partitions of machine 0.
+    fn main_follower(&self) -> usize {
+        let partitions = &self.cluster.agreed().expect("a table").partitions;
+        let led = || partitions.iter().filter(|held| held.primary == self.nodes[0]);
+        let followed = |&machine: &usize| led().filter(|held| held.holds(self.nodes[machine])).count();
+        (1..self.nodes.len()).max_by_key(followed).expect("a follower")
+    }
+
     fn offline(&self) -> Vec<PartitionId> {
         let table = self.cluster.agreed().expect("a table");
         table.partition_ids().filter(|&id| table.is_dead(id)).collect()
@@ -114,10 +122,7 @@ const IN_DOUBT: [&str; 4] = ["DEL s#", "RENAME {#}from {#}to", "ZADD z# XX 50 m"
 /// A primary dies with writes that no replica has received, and later replies prove that those writes never ran.
 fn a_former_primary_returns_with_dead_writes(seed: u64, mutation: Mutation) {
     let mut stage = Stage::new(seed, mutation, &[100; 3]);
-    let partitions = &stage.cluster.agreed().expect("a table").partitions;
-    let led = || partitions.iter().filter(|held| held.primary == stage.nodes[0]);
-    let follower: usize =
-        (1..3).max_by_key(|&it| led().filter(|held| held.holds(stage.nodes[it])).count()).unwrap();
+    let follower: usize = stage.main_follower();
     stage.run_in_vain(0, &IN_DOUBT);
     stage.kill([0]);
     stage.cluster.run(12 * SECOND_US);
@@ -204,21 +209,27 @@ fn stand_ins_and_their_primaries_restart(seed: u64, mutation: Mutation) {
 fn late_nodes_find_their_addresses_taken(seed: u64, mutation: Mutation) {
     let mut stage = Stage::new(seed, mutation, &[100; 5]);
     stage.cluster.monitor = None;
+    // The late nodes have both replicas of a key.
+    let table = stage.cluster.agreed().expect("a table");
+    let held = &table.partitions[table.partition_of(Slot::of(b"k0")).index()];
+    let mut machines: [usize; 5] = [0, 1, 2, 3, 4];
+    machines.sort_by_key(|&machine| !held.holds(stage.nodes[machine]));
+    let [a, b, c, d, e] = machines;
     stage.kill(0..5);
-    for [one, other] in [[0, 2], [1, 3]] {
+    for [one, other] in [[a as u16, c as u16], [b as u16, d as u16]] {
         let [first, second] =
             [one, other].map(|machine| stage.cluster.disks.remove(&machine).expect("a disk"));
         stage.cluster.disks.extend([(other, first), (one, second)]);
     }
     for us in [15 * SECOND_US, 60 * SECOND_US] {
-        stage.kill([0, 1, 4]);
-        stage.start([0, 1, 4]);
+        stage.kill([a, b, e]);
+        stage.start([a, b, e]);
         stage.cluster.run(us);
     }
     let offline = stage.offline();
-    stage.start([2, 3]);
+    stage.start([c, d]);
     stage.settle();
-    audit(&mut stage.cluster, stage.nodes[4], 0);
+    audit(&mut stage.cluster, stage.nodes[e], 0);
     assert!(!offline.is_empty());
 }
 
@@ -288,15 +299,7 @@ fn replicas_that_return_after_an_accepted_loss_are_set_aside() {
 fn an_accepted_loss_uses_the_records_of_learners() {
     for seed in seeds(0..SEEDS) {
         let mut stage = Stage::new(seed, Mutation::default(), &[100; 3]);
-        let followed_by = |machine: &usize| {
-            let table = stage.cluster.agreed().expect("a table");
-            table
-                .partitions
-                .iter()
-                .filter(|held| held.primary == stage.nodes[0] && held.holds(stage.nodes[*machine]))
-                .count()
-        };
-        let follower: usize = [1, 2].into_iter().max_by_key(followed_by).expect("a follower");
+        let follower: usize = stage.main_follower();
         let learner: NodeId = stage.nodes[3 - follower];
         stage.run_in_vain(0, &["SET in-flight# 1"]);
         stage.kill([0]);
