@@ -123,7 +123,7 @@ impl Partition {
         }
     }
 
-    /// Withdraws a handover that takes too long. The controller answers the withdrawal by starting a new epoch, and
+    /// Withdraws a handover that takes too long or has lost its target. The controller answers by starting a new epoch, and
     /// writes resume only in that epoch. A late `HandoverReady` of the old epoch then has no effect.
     pub(super) fn tick_handover(&mut self, lane: &mut LaneState) {
         let (partition, epoch) = (self.id, self.epoch);
@@ -131,7 +131,8 @@ impl Partition {
         self.advance_handover(lane);
         let Role::Primary(primary) = &mut self.role else { return };
         let Some(handover) = &mut primary.handover else { return };
-        if now_us < handover.started_us + lane.view.config.handover_us_max {
+        let has_target: bool = primary.followers.iter().any(|it: &Follower| it.node == handover.to);
+        if has_target && now_us < handover.started_us + lane.view.config.handover_us_max {
             return;
         }
         if handover.last_report.is_none() {
