@@ -147,7 +147,9 @@ impl Ceilings {
                 || now_us >= ceiling.progress_us + STALLED_US;
             // The other members' limits may have been lowered too. A replica that is moving counts twice in `used`.
             let is_hopeless: bool = used > targets + targets / u128::from(HEADROOM_PART);
-            let has_room: bool = load.bytes.saturating_add(bytes_max / 32) <= target_bytes;
+            // Eviction begins a 32nd of the limit below the ceiling, whereas a store only needs room for its next writes.
+            let margin_part: u64 = if view.config.eviction == EvictionPolicy::NoEviction { 128 } else { 32 };
+            let has_room: bool = load.bytes.saturating_add(bytes_max / margin_part) <= target_bytes;
             if (is_over && has_room) || (ceiling.bytes > bytes_max && (is_over || is_hopeless)) {
                 *ceiling = reached;
             }
