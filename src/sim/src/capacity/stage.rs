@@ -253,13 +253,11 @@ impl Stage {
     /// Checks the reserve, the memory and the primaries of each node, and the zones if the data fits.
     pub fn check_evenness(&self) -> Result<(), Violation> {
         let cluster: &Cluster = &self.cluster;
-        if let Some(detail) = missing_reserve(cluster) {
-            return Err(self.broken("the reserve returns", &detail));
-        }
         let crowded = || crowded_zone(cluster, &[]).filter(|_| Room::of(cluster).fits(Reserve::Kept));
         match uneven_memory(cluster).or_else(|| uneven_primaries(cluster)).or_else(crowded) {
             Some(detail) => Err(self.broken("a full cluster ends even", &detail)),
-            None => Ok(()),
+            None => missing_reserve(cluster)
+                .map_or(Ok(()), |detail| Err(self.broken("the reserve returns", &detail))),
         }
     }
 }
