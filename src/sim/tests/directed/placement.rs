@@ -91,7 +91,12 @@ fn a_member_that_returns_catches_up_before_its_replicas_move() {
         });
         assert!(has_caught_up && cluster.engine(again).held() > 0, "{missing:?}");
         settle(cluster);
-        assert_even(cluster, 5);
+        // Far from their limits, the members even out the numbers of their replicas and not their bytes.
+        let partitions = &cluster.agreed().unwrap().partitions;
+        for node in cluster.live() {
+            assert_eq!(partitions.iter().filter(|held| held.holds(node)).count(), 32);
+            assert_eq!(partitions.iter().filter(|held| held.primary == node).count(), 16);
+        }
     });
 }
 

@@ -137,11 +137,12 @@ fn a_script_that_runs_out_of_time_is_never_told_to_retry() {
 fn a_long_script_delays_no_failover_in_its_lane() {
     for seed in seeds(0..3) {
         let mut stage = stage(seed, 3);
-        let (survivor, dead) = (stage.primary(), stage.other());
+        let survivor = stage.primary();
         let script = stage.send(survivor, &["EVAL", ENDLESS, "1", "{t}"]);
         stage.cluster.run(SECOND_US / 4);
         let table = stage.cluster.engine(survivor).table();
-        assert!(table.partitions.iter().any(|held| held.primary == dead && held.isr.contains(&survivor)));
+        let followed = table.partitions.iter().find(|it| it.primary != survivor && it.holds(survivor));
+        let dead = followed.expect("a partition that the survivor follows").primary;
         stage.cluster.crash(dead);
         let has_moved = |cluster: &Cluster| {
             cluster.engine(survivor).table().partitions.iter().all(|held| held.primary != dead)
