@@ -6,6 +6,7 @@ use crate::client::Connection;
 use crate::one_node::OneNode;
 use crate::{Failure, Outcome, block_on, columns, http};
 use ringdove_core::resp::Reply;
+use ringdove_core::sort;
 use ringdove_core::text::visible;
 use ringdove_server::admin_http::{ClusterStatus, DatabaseView, Health, MemberView, Standing};
 use ringdove_server::config::{ByteSize, HostPort};
@@ -136,7 +137,7 @@ fn shortage(
     if names.is_empty() {
         return Ok(());
     }
-    names.sort_unstable();
+    sort::by(&mut names, Ord::cmp);
     let is_any_down: bool = status.members.iter().any(|member| member.status == Standing::Down);
     let restart: &str = if is_any_down { "start the members that are down, " } else { "" };
     writeln!(

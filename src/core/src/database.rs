@@ -2,6 +2,7 @@
 //! spread over all partitions; each of the databases 1 to 15 is kept in a single partition.
 
 use crate::ids::{MapId, PartitionId, SLOT_COUNT, Slot};
+use crate::sort;
 use serde::{Deserialize, Serialize};
 
 /// How many databases there are. Number 0 is the unnamed map.
@@ -83,7 +84,7 @@ impl DatabaseMaps {
     /// Whether the assignment is valid: each database has its own map, and database 0 has the unnamed map.
     pub fn is_valid(&self) -> bool {
         let mut places = self.0;
-        places.sort_unstable();
+        sort::by(&mut places, Ord::cmp);
         self.0[0] == 0 && DatabaseMaps(places) == DatabaseMaps::default()
     }
 

@@ -53,6 +53,7 @@ pub mod role;
 pub mod script;
 mod shared_bytes;
 pub mod small_map;
+pub mod sort;
 pub mod table;
 pub mod text;
 pub mod time;

@@ -4,6 +4,7 @@
 //! are nodes or lanes. A sorted vector needs a fraction of that code, and iterates in the same order. Inserting and removing
 //! take linear time, so use a `BTreeMap` where clients or partitions determine the number of entries.
 
+use crate::sort;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde::ser::{Serialize, Serializer};
 use std::cmp::Ordering;
@@ -132,8 +133,7 @@ impl<K: Ord, V> SmallMap<K, V> {
 /// Sorts the indexes below `count` by `compare`, and keeps the highest of those that compare equal. This function is not
 /// generic, so that all maps share the code for sorting.
 fn last_of_each(count: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
-    let mut indexes: Vec<usize> = (0..count).collect();
-    indexes.sort_unstable_by(|&one, &other| compare(one, other).then(other.cmp(&one)));
+    let mut indexes: Vec<usize> = sort::order(count, &|one, other| compare(one, other).then(other.cmp(&one)));
     indexes.dedup_by(|one, other| compare(*one, *other).is_eq());
     indexes
 }

@@ -816,7 +816,7 @@ pub fn open(frame: &[u8]) -> Option<(Incarnation, &[u8])> {
 }
 
 /// Decodes the next message of a frame, advancing `rest`.
-#[inline]
+// With `#[inline]`, each crate that calls this function would compile the decoders of all messages again.
 pub fn next<'a>(rest: &mut &'a [u8]) -> Result<Message<'a>, postcard::Error> {
     if let Some((&mark @ (Records::MARK | Records::MARK_GOES_ON), mut behind)) = rest.split_first() {
         let records = Records::decode(mark == Records::MARK_GOES_ON, &mut behind)

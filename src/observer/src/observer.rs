@@ -13,6 +13,7 @@ use ringdove_core::observer::{
     self, Cut, CutMode, Definitions, HOME, Position, Request, Status, Stubs, Subscriber,
 };
 use ringdove_core::role::ImportId;
+use ringdove_core::sort;
 use ringdove_core::table::Schema;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -249,7 +250,7 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
         let at_a_time: usize = source.copies_at_a_time(latest.totals.largest_bytes);
         let (mut copying, complete): (Vec<&mut Feed>, Vec<&mut Feed>) =
             feeds.iter_mut().partition(|feed| feed.is_copying());
-        copying.sort_by_key(|feed| (!feed.has_begun(), feed.copies));
+        sort::by_key(&mut copying, |feed| (!feed.has_begun(), feed.copies));
         let copy = run_all(
             at_a_time,
             copying.into_iter().map(async |feed| {

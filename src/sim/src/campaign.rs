@@ -7,6 +7,7 @@ use crate::operations::{self, OperationCounts};
 use crate::scenario::{Scenario, Summary};
 use crate::terms::FaultMode;
 use ringdove_core::mutants::Mutation;
+use ringdove_core::sort;
 use std::fs::{self, File};
 use std::io::BufWriter;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -199,7 +200,7 @@ impl Campaign {
             }
         });
         let mut report = report.into_inner().unwrap_or_else(|poisoned| poisoned.into_inner());
-        report.broken.sort_unstable_by_key(|broken| broken.scenario.seed);
+        sort::by_key(&mut report.broken, |broken| broken.scenario.seed);
         report.elapsed = begin.elapsed();
         report
     }

@@ -9,6 +9,7 @@ use crate::random::Random;
 use bytes::Bytes;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, Sequence};
 use ringdove_core::small_map::SmallMap;
+use ringdove_core::sort;
 use ringdove_core::table::{ClusterSettings, Member, Survival, Table, TableEntry};
 use ringdove_core::time::Now;
 use ringdove_engine::controller::{
@@ -124,7 +125,7 @@ pub fn converge(members: usize, seed: u64) -> Convergence {
             false => result.false_alarms += 1,
         }
     }
-    result.known_ms.sort_unstable();
+    sort::by(&mut result.known_ms, Ord::cmp);
     let seconds = (fleet.now_us - killed_us) / SECOND_US;
     result.datagrams_per_s = (fleet.datagrams - sent) / seconds.max(1) / members as u64;
     result

@@ -7,6 +7,7 @@
 //! linearizable if and only if that of each key is, so keys are checked one by one.
 
 use bytes::Bytes;
+use ringdove_core::sort;
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use xxhash_rust::xxh3::Xxh3Builder;
@@ -308,8 +309,8 @@ impl<'h> Search<'h> {
                 doubtful.push(i);
             }
         }
-        timed.sort_by_key(|&(at_us, order, i, _)| (at_us, order, i));
-        doubtful.sort_by_key(|&i| operations[i].invoke_us);
+        sort::by_key(&mut timed, |&(at_us, order, i, _)| (at_us, order, i));
+        sort::by_key(&mut doubtful, |&i| operations[i].invoke_us);
         let events: Vec<Event> = timed.into_iter().map(|(.., event)| event).collect();
         let mut begins = vec![0; operations.len()];
         let mut bounds = vec![None; operations.len()];

@@ -2,6 +2,7 @@
 
 use crate::columns;
 use ringdove_core::resp::Reply;
+use ringdove_core::sort;
 use ringdove_core::text::visible;
 use ringdove_server::config::ByteSize;
 
@@ -35,7 +36,7 @@ pub fn render(reply: &Reply) -> Option<(String, bool)> {
         (all_replicas, all_bytes) =
             (all_replicas.saturating_add(replicas), all_bytes.saturating_add(received));
     }
-    rows[1..].sort();
+    sort::by(&mut rows[1..], Ord::cmp);
     let noun: &str = if all_replicas == 1 { "replica" } else { "replicas" };
     let mut text: String =
         format!("the leave would move {all_replicas} {noun} with {}\n\n", ByteSize(all_bytes));

@@ -20,6 +20,7 @@ use ringdove_commands::command::{Flags, resolve};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, Slot};
 use ringdove_core::resp::Reply;
+use ringdove_core::sort;
 use ringdove_core::text::visible;
 use ringdove_store::record::Limits;
 use std::cell::Cell;
@@ -256,7 +257,7 @@ impl Target {
     pub async fn take_refusals(&mut self) -> Result<Vec<Refusal>, Failure> {
         self.flush().await?;
         self.incomplete_steps.clear();
-        self.refusals.sort_by_key(|refusal| refusal.step);
+        sort::by_key(&mut self.refusals, |refusal| refusal.step);
         Ok(std::mem::take(&mut self.refusals))
     }
 

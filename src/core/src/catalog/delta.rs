@@ -7,6 +7,7 @@
 use super::{CATALOG_BYTES_MAX, Catalog, Entry, Header, Key, PERMANENT_BYTES_MAX};
 use crate::ids::TableVersion;
 use crate::limits::NUMBER_MAX;
+use crate::sort;
 use crate::table::{MEMBER_COUNT_MAX, Table};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -62,7 +63,7 @@ impl Catalog {
         let entries = || self.0.entries.values();
         let mut kept: Vec<_> =
             entries().filter(|entry| entry.version <= version).map(Entry::offsets).collect();
-        kept.sort_unstable_by_key(|range| range.start);
+        sort::by_key(&mut kept, |range| range.start);
         kept.dedup_by(|next, merged| {
             let is_adjacent = merged.end == next.start;
             if is_adjacent {

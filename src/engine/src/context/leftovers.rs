@@ -5,6 +5,7 @@
 //! their partition, and are not in the journal.
 
 use ringdove_core::ids::PartitionId;
+use ringdove_core::sort;
 use ringdove_store::Shard;
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ impl Leftovers {
         let (until_us, shards) = self.0.entry(partition).or_default();
         *until_us = now_us + KEPT_US;
         shards.push(shard);
-        shards.sort_by_key(|shard| std::cmp::Reverse(shard.bytes()));
+        sort::by_key(shards, |shard| std::cmp::Reverse(shard.bytes()));
         (shards.len() > SHARDS_MAX).then(|| shards.pop()).flatten()
     }
 

@@ -13,6 +13,7 @@ use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::quorum::{Leadership, Voters};
 use ringdove_core::small_map::SmallMap;
+use ringdove_core::sort;
 use ringdove_core::table::MemberStatus;
 use ringdove_core::time::Now;
 
@@ -261,7 +262,7 @@ impl Node {
         // Put the leader first, so that it is not the voter that gets dropped. The voters that a change in progress
         // adds precede those that it removes, or the next order would undo that change.
         let mut current = self.voting.raft_voters().reversed().all();
-        current.sort_by_key(|&node| node != me);
+        sort::by_key(&mut current, |&node| node != me);
         if current.len() == 1
             && !self.shutdown.is_requested()
             && !self.departure.is_requested()

@@ -12,6 +12,7 @@
 use super::{Gone, Parked, Place, Queue, ReplyTo, StepId};
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::sort;
 use ringdove_core::table::Table;
 use std::collections::BTreeMap;
 
@@ -38,9 +39,9 @@ impl Swapped {
                 self.partitions.extend(partitions.into_iter().flatten());
             }
         }
-        self.databases.sort_unstable();
+        sort::by(&mut self.databases, Ord::cmp);
         self.databases.dedup();
-        self.partitions.sort_unstable();
+        sort::by(&mut self.partitions, Ord::cmp);
         self.partitions.dedup();
     }
 
@@ -101,7 +102,7 @@ impl Swapped {
         self.partitions.clear();
         let mut operations: Vec<Parked> =
             std::mem::take(&mut self.operations).into_operations().into_values().collect();
-        operations.sort_by_key(|parked| match parked.reply_to {
+        sort::by_key(&mut operations, |parked| match parked.reply_to {
             ReplyTo::Local(request_id) => request_id.number,
             _ => 0,
         });

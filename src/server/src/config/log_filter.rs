@@ -6,6 +6,7 @@
 //! A log target is a module path, so it changes when a module moves. [`with_current_targets`] keeps filters working that
 //! were written for version 0.1, which was a single crate.
 
+use ringdove_core::sort;
 use tracing::level_filters::LevelFilter;
 
 /// The crate names that are known log targets.
@@ -58,7 +59,7 @@ pub fn with_current_targets(filter: &str) -> String {
         .collect();
     // If two directives have the same target, `EnvFilter` uses the last one. The more specific old target must win, and
     // a directive that already names the current target must win over both.
-    old_directives.sort_by_key(|(target, _)| target.len());
+    sort::by_key(&mut old_directives, |(target, _)| target.len());
     let added = old_directives
         .into_iter()
         .flat_map(|(target, rest)| current_targets(target).into_iter().map(move |current| current + rest));
@@ -75,7 +76,7 @@ fn current_targets(prefix: &str) -> Vec<String> {
         })
         .collect();
     // Drop a target if a shorter one covers it. The longer target would take precedence over other directives.
-    targets.sort();
+    sort::by(&mut targets, Ord::cmp);
     targets.dedup_by(|longer, shorter| longer.starts_with(shorter.as_str()));
     targets
 }

@@ -1,6 +1,7 @@
 //! The names of settings, and suggestions for misspelt ones.
 
 use super::{Settings, redis_conf};
+use ringdove_core::sort;
 
 /// The prefix of the environment variables.
 pub const PREFIX: &str = "RINGDOVE_";
@@ -32,7 +33,7 @@ pub fn misspelt(name: &str) -> Option<&'static str> {
     }
     let sorted = |name: &str| {
         let mut words: Vec<_> = name.split('_').map(str::to_owned).collect();
-        words.sort();
+        sort::by(&mut words, Ord::cmp);
         words
     };
     let distance_max = |key: &str| (key.len() / 4).clamp(1, 3);

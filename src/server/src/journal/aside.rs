@@ -12,6 +12,7 @@
 use super::directory::{DirectoryError, JOURNAL, failed};
 use super::reader::Source;
 use super::segments::{self, Segment};
+use ringdove_core::sort;
 use ringdove_engine::interface::DiscardedData;
 use ringdove_engine::journal::{Position, StoreId};
 use serde::{Deserialize, Serialize};
@@ -152,7 +153,7 @@ impl Aside {
                 }
             }
         }
-        sets.sort_by_key(|set| set.description.end);
+        sort::by_key(&mut sets, |set| set.description.end);
         // After a power cut, the journal may end before the newest set does.
         let end = end.min(Position(sets.last().map_or(0, |set| set.description.end)));
         Aside { data: data.to_owned(), sets: sets.into(), end }

@@ -3,6 +3,7 @@
 use super::directory::{DirectoryError, failed};
 use super::disk;
 use super::segment_file::SegmentFile;
+use ringdove_core::sort;
 use ringdove_engine::journal::Position;
 use std::fs::{self, File};
 use std::io;
@@ -46,7 +47,7 @@ pub fn numbers(journal: &Path) -> Result<Vec<u64>, DirectoryError> {
             let number = name.to_str().and_then(|name| name.strip_suffix(".log")?.parse::<u64>().ok());
             numbers.extend(number);
         }
-        numbers.sort_unstable();
+        sort::by(&mut numbers, Ord::cmp);
         Ok(numbers)
     };
     read().map_err(failed(journal, "read this directory"))

@@ -5,6 +5,7 @@ use crate::config::tuning::{Tuning, integer};
 use crate::config::{
     Bounded, ByteSize, Change, Conflict, MasterNames, NodeConfig, Password, Switch, change_of,
 };
+use ringdove_core::sort;
 use ringdove_core::table::REPLICAS_MAX;
 use ringdove_session::{ConfigSetError, STREAM_BLOCK_LEN};
 use std::collections::BTreeSet;
@@ -47,7 +48,7 @@ pub fn change(
 ) -> Result<(), (usize, ConfigSetError)> {
     let mut indices: Vec<usize> = (0..parameters.len()).collect();
     // Apply `min-copies` last, because setting `replicas` may adjust it, and an explicit value must win.
-    indices.sort_by_key(|&index| parameters[index].0.eq_ignore_ascii_case("min-copies"));
+    sort::by_key(&mut indices, |&index| parameters[index].0.eq_ignore_ascii_case("min-copies"));
     let mut conflict = None;
     for index in indices {
         let (name, value) = parameters[index];

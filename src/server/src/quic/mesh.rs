@@ -22,6 +22,7 @@ use ringdove_client::quic::transport::{self, Timeouts};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::small_map::SmallMap;
+use ringdove_core::sort;
 use ringdove_session::{CallUser, LoginError};
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -745,7 +746,7 @@ impl Shared {
             let mut peers = self.peers.borrow_mut();
             let links = peers.entry(peer).or_default();
             links.push(link.clone());
-            links.sort_by_key(|link| std::cmp::Reverse(link.rank));
+            sort::by_key(links, |link| std::cmp::Reverse(link.rank));
             let redundant: Vec<_> = links[1..].iter().filter(|l| l.dialled_by_us).cloned().collect();
             (links.len() == 1, redundant)
         };

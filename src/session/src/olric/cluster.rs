@@ -10,6 +10,7 @@ use crate::host::NodeInfo;
 use ringdove_commands::command::CommandError;
 use ringdove_core::ids::NodeId;
 use ringdove_core::resp::ReplyWriter;
+use ringdove_core::sort;
 use ringdove_core::table::{Assignment, Member};
 use xxhash_rust::xxh64::xxh64;
 
@@ -42,7 +43,7 @@ pub(super) fn member_id(name: &str, birth_ns: i64) -> u64 {
 pub(super) fn by_birth(node_info: &impl NodeInfo) -> Vec<(&Member, i64)> {
     let members = node_info.table().live_members().filter(|member| node_info.answers_olric(member.node));
     let mut members: Vec<_> = members.map(|member| (member, birth_ns(node_info, member.node))).collect();
-    members.sort_by_key(|(member, birth_ns)| (*birth_ns, member.node));
+    sort::by_key(&mut members, |(member, birth_ns)| (*birth_ns, member.node));
     members
 }
 

@@ -7,6 +7,7 @@
 use super::Finding;
 use crate::cluster::{Cluster, SimNode};
 use ringdove_core::ids::{Epoch, Incarnation, PartitionId, Sequence};
+use ringdove_core::sort;
 use ringdove_engine::partition::{Partition, Role};
 use std::collections::BTreeMap;
 
@@ -77,7 +78,7 @@ impl Histories {
             let mut earlier: Vec<&Partition> =
                 members.filter_map(|sim| sim.partition(partition.id)).collect();
             earlier.retain(|other| other.epoch < partition.epoch);
-            earlier.sort_by_key(|other| other.epoch);
+            sort::by_key(&mut earlier, |other| other.epoch);
             earlier.into_iter().try_for_each(|other| self.extend(incarnation, other))?;
         }
         self.extend(incarnation, partition)

@@ -1,6 +1,7 @@
 //! The results of a comparison. Each row holds the measurements of two sides (usually ringdove and Redis), and the
 //! target ([`Bar`]) for the ratio between them.
 
+use ringdove_core::sort;
 use serde_json::{Value, json};
 
 /// The results of one side's runs, in ascending order.
@@ -10,7 +11,7 @@ pub struct Samples(Vec<f64>);
 impl Samples {
     pub fn of(runs: impl IntoIterator<Item = f64>) -> Samples {
         let mut runs: Vec<f64> = runs.into_iter().collect();
-        runs.sort_by(f64::total_cmp);
+        sort::by(&mut runs, f64::total_cmp);
         Samples(runs)
     }
 

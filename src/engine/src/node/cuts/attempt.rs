@@ -6,6 +6,7 @@ use crate::partition::primary::{FREEZE_US_MAX, freeze_us, write_reply};
 use ringdove_core::ids::NodeId;
 use ringdove_core::observer::{Cut, CutMode, CutRequest, Mark};
 use ringdove_core::outcome::RequestId;
+use ringdove_core::sort;
 use ringdove_core::table::Table;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -110,7 +111,7 @@ impl Attempt {
 
     /// The cut, if each partition has exactly one share.
     fn cut(&mut self, cx: &Context) -> Option<Cut> {
-        self.shares.sort_unstable_by_key(|share| share.partition);
+        sort::by_key(&mut self.shares, |share| share.partition);
         let mark = |(index, share): (usize, &Share)| (share.partition.index() == index).then_some(share.mark);
         let marks: Vec<Mark> = self.shares.iter().enumerate().map(mark).collect::<Option<_>>()?;
         let origin = self.shares.iter().find_map(|share| share.origin);

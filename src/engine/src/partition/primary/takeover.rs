@@ -11,6 +11,7 @@ use crate::partition::{Partition, Replica, Role};
 use crate::waiting::{ReplyTo, WaitReason};
 use ringdove_core::ids::{Incarnation, MapId};
 use ringdove_core::outcome::RequestId;
+use ringdove_core::sort;
 use ringdove_store::record::Effect;
 use ringdove_store::value::Value;
 use ringdove_store::value::lock::Lock;
@@ -64,6 +65,6 @@ fn lock_grants(
             requests.push(request_id);
         }
     }
-    requests.sort_unstable();
+    sort::by(&mut requests, Ord::cmp);
     requests
 }

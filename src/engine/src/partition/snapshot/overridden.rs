@@ -3,6 +3,7 @@
 //! learner's changes (the *delta*) during recovery.
 
 use ringdove_core::ids::{MapId, Version};
+use ringdove_core::sort;
 use ringdove_store::EntryKind;
 use ringdove_store::elements::{Change, Element, Order, SortKey, packed};
 use ringdove_store::record::Effect;
@@ -98,7 +99,7 @@ impl Overridden {
         let is_gone = |name: &&[u8]| held.is_none_or(|held| held.get(name).is_none());
         // Sort, because hash order differs between processes, and simulations with the same seed must be identical.
         let mut names: Vec<_> = self.names.iter().map(Box::as_ref).filter(is_gone).collect();
-        names.sort_unstable();
+        sort::by(&mut names, Ord::cmp);
         names.iter().for_each(|name| packed::push(&Change::Remove(name), &mut changes));
         for changes in packed::parts(&changes, part_bytes.max(1)) {
             visit(&[Effect::Change { map, key, changes, kind, expire_at_ms, version }]);

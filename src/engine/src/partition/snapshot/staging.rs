@@ -11,6 +11,7 @@ use ringdove_core::dedup::{DedupLimits, DedupTable};
 use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
+use ringdove_core::sort;
 use ringdove_store::differences::{LISTED_BYTES, copy_elements};
 use ringdove_store::elements::Element;
 use ringdove_store::record::{self, Effect};
@@ -493,7 +494,7 @@ impl Staging {
             push(&[Effect::Clear { map, version }]);
         }
         let mut overrides: Vec<_> = self.overrides.iter().collect();
-        overrides.sort_unstable_by_key(|(key, _)| *key);
+        sort::by_key(&mut overrides, |(key, _)| *key);
         for ((map, key), change) in overrides {
             push(&[match *change {
                 Override::Deleted(version) => Effect::Delete { map: *map, key, version },
@@ -504,7 +505,7 @@ impl Staging {
         }
         // Sort, because hash order differs between processes, and simulations with the same seed must be identical.
         let mut removed: Vec<_> = self.removed.iter().collect();
-        removed.sort_unstable_by_key(|(key, _)| *key);
+        sort::by_key(&mut removed, |(key, _)| *key);
         for (key, removed) in removed {
             if let Some(&Override::Expires(version, expire_at_ms)) = self.overrides.get(key) {
                 let held = self.replica.shard.get(arena, KeyRef::new(key.0, &key.1));

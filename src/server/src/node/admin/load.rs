@@ -5,6 +5,7 @@ use crate::node::NodeCore;
 use crate::node::cpu::Account;
 use ringdove_commands::command::{Flags, distributed, lookup};
 use ringdove_core::database::{DATABASES, Spread};
+use ringdove_core::sort;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use ringdove_engine::interface::EngineView;
@@ -61,7 +62,7 @@ impl Load {
                 counts.push((count, partition));
             }
         }
-        counts.sort_unstable_by_key(|&(count, partition)| (Reverse(count), partition.id));
+        sort::by_key(&mut counts, |&(count, partition)| (Reverse(count), partition.id));
         let view = |(count, partition)| hot_partition(engine.table(), partition, count as f64 / elapsed_s);
         self.hottest = counts.into_iter().take(HOT_PARTITIONS_MAX).map(view).collect();
     }
@@ -110,7 +111,7 @@ fn hot_partition(table: &Table, partition: &Partition, ops_per_s: f64) -> HotPar
 /// The jobs that are running, oldest first.
 pub(super) fn long_commands(engine: EngineView<'_>, now: Now) -> Vec<LongCommandView> {
     let mut lanes = engine.busy_lanes();
-    lanes.sort_by_key(|lane| lane.since_us);
+    sort::by_key(&mut lanes, |lane| lane.since_us);
     let views = lanes.into_iter().map(|lane| LongCommandView {
         command: lane.command.map_or("replication", client_name).to_owned(),
         partition: lane.partition.0,

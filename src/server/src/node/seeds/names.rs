@@ -7,6 +7,7 @@ use crate::config::{HostPort, NodeConfig};
 use crate::quic::Mesh;
 use futures_util::future::join_all;
 use ringdove_core::ids::NodeId;
+use ringdove_core::sort;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -29,7 +30,7 @@ pub(super) struct Name {
 impl Name {
     /// Divides the addresses of a name. If both families have as many, the main one is that of `own`.
     fn new(mut found: Vec<SocketAddr>, own: SocketAddr, can_dial: impl Fn(SocketAddr) -> bool) -> Name {
-        found.sort();
+        sort::by(&mut found, Ord::cmp);
         found.dedup();
         // A name without a usable address still stands for nodes, which then never answer.
         if found.iter().any(|&addr| can_dial(addr)) {

@@ -2,6 +2,7 @@
 
 use super::model::Entry;
 use ringdove_core::resp::Reply;
+use ringdove_core::sort;
 use ringdove_families::stream::StreamId;
 
 pub(super) fn array(reply: &Reply) -> Option<&[Reply]> {
@@ -41,6 +42,6 @@ pub(super) fn pending(replies: &[Reply]) -> Option<Vec<(StreamId, &str)>> {
             pending.push((id(entry_id)?, text(owner)?));
         }
     }
-    pending.sort_unstable();
+    sort::by(&mut pending, Ord::cmp);
     Some(pending)
 }
