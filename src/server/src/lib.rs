@@ -31,6 +31,7 @@ pub mod process;
 pub mod quic;
 pub mod raft;
 pub mod scheduler;
+mod task;
 pub mod terminal;
 pub mod test_hooks;
 pub mod turn;

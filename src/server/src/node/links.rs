@@ -4,6 +4,7 @@
 use super::NodeCore;
 use crate::quic::{Links, LocalFuture, Mesh, Rejection};
 use crate::raft::{RaftLog, Route};
+use crate::task::spawn_local;
 use bytes::Bytes;
 use ringdove_client::quic::hello::Login;
 use ringdove_client::quic::{ClientConnection, DialError, DownReason, Hello};
@@ -119,7 +120,7 @@ impl Links for NodeLinks {
         // The node now at this address is probably a restarted process on the peer's machine, and may even be the local
         // node. Dial the address, because the new process may know no other node through which to join.
         let mesh = self.mesh.clone();
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             if matches!(mesh.dial(addr).await, Ok(_) | Err(DialError::Itself)) {
                 mesh.forget(peer);
             }

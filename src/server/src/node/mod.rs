@@ -75,6 +75,7 @@ use crate::journal::replay_progress::ReplayProgress;
 use crate::quic::Mesh;
 use crate::raft::Loaded;
 use crate::scheduler;
+use crate::task::spawn_local;
 use crate::turn::Turn;
 use budget::Budget;
 use lock::{Locked, Purpose};
@@ -486,7 +487,7 @@ impl NodeCore {
             Output::MessagesDropped(sink) => self.sink(sink).iter().for_each(|sink| sink.messages_dropped()),
             Output::Wake(connection) => self.sink(connection.0).iter().for_each(|sink| sink.wake()),
             Output::AskEarlierBuild(node, query) => {
-                tokio::task::spawn_local(self.clone().ask_earlier_build(mesh.clone(), node, query));
+                spawn_local(self.clone().ask_earlier_build(mesh.clone(), node, query));
             }
             Output::Found(id, finding) => self.0.inquiries.finish(id, *finding),
             Output::Query(query) => drop(self.0.queries.send(query)),
@@ -504,7 +505,7 @@ impl NodeCore {
                 // Keep dialling the address for a while. A new node there may know no other node, and would
                 // otherwise form its own cluster.
                 let (core, mesh) = (self.clone(), mesh.clone());
-                tokio::task::spawn_local(async move {
+                spawn_local(async move {
                     tokio::time::sleep(REDIAL_REMOVED_FOR).await;
                     // The peer may have become a member again in the meantime.
                     if !core.inspect(|engine, _| engine.maintains(peer)) {

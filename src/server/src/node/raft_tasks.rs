@@ -4,6 +4,7 @@
 use super::{LogOrder, NodeCore};
 use crate::quic::{Mesh, RequestError};
 use crate::raft::{FILE_NAME, OutgoingRpc, ProposeError, RaftLog, RpcFailure, Space, Synced};
+use crate::task::spawn_local;
 use ringdove_core::table::Table;
 use ringdove_engine::node::SwapError;
 use std::collections::BTreeMap;
@@ -87,7 +88,7 @@ pub async fn run(core: NodeCore, log: RaftLog, mut orders: mpsc::UnboundedReceiv
         match order {
             LogOrder::Propose(entry) => {
                 let log = log.clone();
-                tokio::task::spawn_local(async move {
+                spawn_local(async move {
                     // No need to report the result: either the change appears in the partition table, or the controller
                     // proposes it again.
                     match log.propose(entry).await {
@@ -114,8 +115,8 @@ pub async fn run(core: NodeCore, log: RaftLog, mut orders: mpsc::UnboundedReceiv
                 Err(error) => tracing::error!(%error, "cannot start a Raft group, so no cluster is formed"),
             },
             LogOrder::Keep(loaded) => {
-                tokio::task::spawn_local(watch_disk(core.clone(), loaded.disk().synced()));
-                tokio::task::spawn_local(watch_space(core.clone(), loaded.disk().space()));
+                spawn_local(watch_disk(core.clone(), loaded.disk().synced()));
+                spawn_local(watch_space(core.clone(), loaded.disk().space()));
                 log.persist_to(*loaded).await;
             }
             LogOrder::Join(voter, incarnation) => {
@@ -220,7 +221,7 @@ pub async fn send_rpcs(core: NodeCore, mesh: Mesh, mut requests: mpsc::Receiver<
     while let Some(OutgoingRpc { route, body, timeout, reply }) = requests.recv().await {
         let (me, to) = core.inspect(|engine, _| (engine.me(), engine.process_of(route.to)));
         let answer = mesh.request(to, route.seal(me, to, body), timeout);
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             let result = answer.await.map_err(|error| match error {
                 RequestError::Timeout => RpcFailure::Timeout,
                 RequestError::Refused(_) => RpcFailure::Refused,

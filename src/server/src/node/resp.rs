@@ -32,6 +32,7 @@ use crate::log_throttle::LogThrottle;
 use crate::process;
 use crate::quic::Mesh;
 use crate::scheduler::{self, Priority};
+use crate::task::spawn_local;
 use futures_util::future::LocalBoxFuture;
 use host::RespHost;
 use parking_lot::Mutex;
@@ -190,8 +191,8 @@ impl RespServer {
             if id == ThreadId::LINKS {
                 let thread =
                     RespThread::new(shared.clone(), id, Some(tasks::Tasks::new(shared, mesh.clone())));
-                tokio::task::spawn_local(thread.clone().supervise());
-                tokio::task::spawn_local(thread.follow_orders(queue));
+                spawn_local(thread.clone().supervise());
+                spawn_local(thread.follow_orders(queue));
             } else {
                 threads.spawn(id, move || RespThread::new(shared, id, None).follow_orders(queue));
             }

@@ -16,6 +16,7 @@ use crate::process::LISTEN_BACKLOG;
 use crate::quic::{Links, LocalFuture, Mesh, MeshConfig, Rejection};
 use crate::raft::{self, LogConfig, RaftLog};
 use crate::scheduler::{self, Priority};
+use crate::task::spawn_local;
 use crate::test_hooks::{self, LEVEL_AFTER_MS};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -239,22 +240,22 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         core.threads().spawn(thread, move || worker.run_worker(thread, delivers_replies));
     }
     let mut tasks = vec![
-        tokio::task::spawn_local(core.clone().run_worker(ThreadId::LINKS, delivers_replies)),
-        tokio::task::spawn_local(core.clone().run_flusher(mesh.clone())),
-        tokio::task::spawn_local(core.clone().run_ticker(mesh.clone())),
-        tokio::task::spawn_local(core.clone().run_chunks()),
-        tokio::task::spawn_local(core.clone().run_rests()),
-        tokio::task::spawn_local(core.clone().run_scripts()),
-        tokio::task::spawn_local(core.clone().run_publications()),
-        tokio::task::spawn_local(raft_tasks::run(core.clone(), log.clone(), orders.log)),
-        tokio::task::spawn_local(raft_tasks::watch(core.clone(), log.clone())),
-        tokio::task::spawn_local(raft_tasks::send_rpcs(core.clone(), mesh.clone(), requests)),
+        spawn_local(core.clone().run_worker(ThreadId::LINKS, delivers_replies)),
+        spawn_local(core.clone().run_flusher(mesh.clone())),
+        spawn_local(core.clone().run_ticker(mesh.clone())),
+        spawn_local(core.clone().run_chunks()),
+        spawn_local(core.clone().run_rests()),
+        spawn_local(core.clone().run_scripts()),
+        spawn_local(core.clone().run_publications()),
+        spawn_local(raft_tasks::run(core.clone(), log.clone(), orders.log)),
+        spawn_local(raft_tasks::watch(core.clone(), log.clone())),
+        spawn_local(raft_tasks::send_rpcs(core.clone(), mesh.clone(), requests)),
     ];
     let front = RespServer::start(core.clone(), mesh.clone(), config.clone(), resp);
     let certificates = Rc::new(Certificates::start(config.clone(), mesh.clone(), front.clone())?);
-    tasks.push(tokio::task::spawn_local(certificates.clone().run()));
-    tasks.push(tokio::task::spawn_local(front.clone().watch_users()));
-    tasks.push(tokio::task::spawn_local(front.clone().answer_queries(orders.queries)));
+    tasks.push(spawn_local(certificates.clone().run()));
+    tasks.push(spawn_local(front.clone().watch_users()));
+    tasks.push(spawn_local(front.clone().answer_queries(orders.queries)));
     let mut accepting = vec![spawn_for_clients(Priority::Connecting, front.clone().accept(resp_listener))];
     accepting.extend(
         unix_socket.map(|socket| spawn_for_clients(Priority::Connecting, front.clone().accept_unix(socket))),
@@ -280,19 +281,14 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         frame_bytes_max: frame::frame_bytes_max(config.limits.value_bytes_max),
         ..SessionLimits::default()
     };
-    tasks.push(tokio::task::spawn_local(clients::accept(
-        core.clone(),
-        session_limits,
-        admin_source,
-        client_connections,
-    )));
+    tasks.push(spawn_local(clients::accept(core.clone(), session_limits, admin_source, client_connections)));
     if !config.seeds.is_empty() {
         core.with(|engine, _| engine.has_seeds());
     }
     if directory.is_some() {
-        tasks.push(tokio::task::spawn_local(core.clone().run_journal()));
+        tasks.push(spawn_local(core.clone().run_journal()));
     }
-    tasks.push(tokio::task::spawn_local(begin(core.clone(), mesh.clone(), config.clone(), directory)));
+    tasks.push(spawn_local(begin(core.clone(), mesh.clone(), config.clone(), directory)));
     let drain_timeout = config.drain_timeout;
     Ok(RunningNode {
         core,
@@ -324,7 +320,7 @@ async fn begin(core: NodeCore, mesh: Mesh, config: NodeConfig, directory: Option
 
 /// Starts a task in the scheduler. Aborting the returned task ends it.
 fn spawn_for_clients(priority: Priority, task: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
-    tokio::task::spawn_local(scheduler::run(priority, Box::pin(task)))
+    spawn_local(scheduler::run(priority, Box::pin(task)))
 }
 
 fn bind(what: &'static str, addr: SocketAddr) -> Result<TcpListener, StartError> {

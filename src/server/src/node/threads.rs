@@ -2,6 +2,7 @@
 //! a `LocalRuntime` of its own. A connection stays on the thread that it was given to.
 
 use crate::scheduler;
+use crate::task::spawn_local;
 use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
@@ -69,7 +70,7 @@ impl Threads {
             let (stop, stopped) = oneshot::channel();
             running.stops.push(stop);
             if ThreadId(number) == ThreadId::LINKS {
-                tokio::task::spawn_local(run_tasks(queue, stopped));
+                spawn_local(run_tasks(queue, stopped));
                 continue;
             }
             let (started, start) = oneshot::channel();
@@ -104,7 +105,7 @@ impl Threads {
         thread: ThreadId,
         start: impl FnOnce() -> F + Send + 'static,
     ) {
-        let task = move || drop(tokio::task::spawn_local(async move { start().await }));
+        let task = move || drop(spawn_local(async move { start().await }));
         let _stopped = self.0[thread.0].tasks.send(Box::new(task));
     }
 

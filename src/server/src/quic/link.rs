@@ -2,6 +2,7 @@
 
 use super::mesh::{Rejection, RequestError, Shared};
 use crate::handoff::Wake;
+use crate::task::spawn_local;
 use crate::turn::Turn;
 use bytes::Bytes;
 use quinn::{Connection, RecvStream, SendStream, WriteError};
@@ -15,7 +16,6 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::task::spawn_local;
 
 /// Chunks taken from a stream in one read.
 const CHUNKS_PER_READ: usize = 64;

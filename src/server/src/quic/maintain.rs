@@ -1,6 +1,7 @@
 //! Keeps a link to a member, and dials it again with increasing delays.
 
 use super::mesh::Shared;
+use crate::task::spawn_local;
 use ringdove_client::quic::handshake::DialError;
 use ringdove_core::ids::NodeId;
 use std::cell::{Cell, OnceCell};
@@ -8,7 +9,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::task::{AbortHandle, spawn_local};
+use tokio::task::AbortHandle;
 
 /// How long the node with the higher id waits before its first dial. If two nodes learn of each other at the same time,
 /// the node with the lower id has usually connected by then, which avoids most duplicate links.

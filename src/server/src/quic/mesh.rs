@@ -11,6 +11,7 @@ use super::maintain::{self, Maintained};
 use super::probe::Prober;
 use super::refusals::{RefusalKind, Refusals};
 use crate::clock::Clock;
+use crate::task::spawn_local;
 use bytes::Bytes;
 use quinn::Endpoint;
 use ringdove_client::pki::{Role, TlsError, Trust};
@@ -275,8 +276,8 @@ impl Mesh {
             counters: Counters::default(),
             refusals: Refusals::default(),
         });
-        tokio::task::spawn_local(accept::run(shared.clone()));
-        tokio::task::spawn_local(liveness::watch(shared.clone()));
+        spawn_local(accept::run(shared.clone()));
+        spawn_local(liveness::watch(shared.clone()));
         Ok(Mesh(shared))
     }
 

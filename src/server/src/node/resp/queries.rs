@@ -2,6 +2,7 @@
 
 use super::sink::Client;
 use super::{RespServer, RespThread};
+use crate::task::spawn_local;
 use ringdove_core::clients::{KillFilter, Query, Question};
 use ringdove_engine::interface::EngineSink;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ impl RespServer {
         while let Some(query) = queries.recv().await {
             let (asked, core) = (query.clone(), self.core.clone());
             if query.question == Question::SyncJournal {
-                tokio::task::spawn_local(async move {
+                spawn_local(async move {
                     let is_synced: bool = core.sync_journal().await;
                     core.with(|engine, now| engine.answer_query(now, &query, is_synced.into()));
                 });

@@ -7,6 +7,7 @@ use crate::node::threads::ThreadId;
 use crate::node::{NodeCore, ReplySink};
 use crate::quic::Mesh;
 use crate::scheduler;
+use crate::task::spawn_local;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::ids::NodeId;
 use ringdove_engine::node::{Durability, Inquiry};
@@ -59,7 +60,7 @@ impl Tasks {
                 true => if_alive,
                 false => {
                     if self.stands_in_for.replace(Some(node)) != Some(node) {
-                        tokio::task::spawn_local(self.hand_clients_back(node));
+                        spawn_local(self.hand_clients_back(node));
                     }
                     otherwise
                 }
@@ -138,7 +139,7 @@ impl Tasks {
         if std::mem::replace(&mut self.server.saves.lock().is_running, true) {
             return "-ERR Background save already in progress\r\n";
         }
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             if let Err(reason) = self.save(&core).await {
                 tracing::warn!("BGSAVE has failed: {reason}");
             }
