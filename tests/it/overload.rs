@@ -158,22 +158,47 @@ async fn quic_subscribers_share_a_message() {
     assert!(grown < GROWTH_MIB_MAX, "{grown} MiB");
 }
 
-#[test]
-fn replies_that_are_far_longer_than_predicted_are_bounded() {
-    let _busy = busy_permits();
+/// Starts two nodes, and connects to the one that lacks the key `k`. The client has sent `pipeline`, which has 1,000 replies, once
+/// for a short value. The value then takes half a mebibyte.
+fn with_grown_value(pipeline: &[u8]) -> (Cluster, Resp) {
     let cluster =
         Cluster::with_flags(2, &["--replicas", "1", "--max-pipeline-size", "1mb", "--op-timeout", "60s"]);
-    let (before, reads) = (peak_mib(&cluster), encode(&["GET", "k"]).repeat(1_000));
     cluster.connect(0).words("SET k short").unwrap();
     let first_has_key: bool = matches!(
         cluster.connect(0).words("INFO keyspace"),
         Ok(Reply::Bulk(info)) if String::from_utf8_lossy(&info).contains("keys=1")
     );
     let mut client = cluster.connect(usize::from(first_has_key));
-    client.send(&reads).unwrap();
+    client.send(pipeline).unwrap();
     (0..1_000).for_each(|_| drop(client.reply().unwrap()));
     client.call(&["SET", "k", &"v".repeat(512 << 10)]).unwrap();
+    (cluster, client)
+}
+
+#[test]
+fn reads_whose_replies_are_far_longer_than_predicted_are_repeated() {
+    let _busy = busy_permits();
+    let reads = encode(&["GET", "k"]).repeat(1_000);
+    let (cluster, mut client) = with_grown_value(&reads);
+    let before = peak_mib(&cluster);
     client.send(&reads).unwrap();
+    for number in 0..1_000 {
+        assert!(matches!(client.reply().unwrap(), Reply::Bulk(value) if value.len() == 512 << 10));
+        // The client reads slowly at first.
+        std::thread::sleep(Duration::from_millis(if number < 60 { 50 } else { 0 }));
+    }
+    let grown = peak_mib(&cluster) - before;
+    assert!(grown < 128 + GROWTH_MIB_MAX, "{grown} MiB");
+}
+
+#[test]
+fn other_replies_that_are_far_longer_than_predicted_are_bounded() {
+    let _busy = busy_permits();
+    // Reads between other commands cannot be repeated.
+    let pipeline = [encode(&["GET", "k"]).repeat(19), encode(&["PING"])].concat().repeat(50);
+    let (cluster, mut client) = with_grown_value(&pipeline);
+    let before = peak_mib(&cluster);
+    client.send(&pipeline).unwrap();
     // The client reads slowly, until the node closes the connection.
     let error = loop {
         let grown = peak_mib(&cluster) - before;

@@ -43,6 +43,8 @@ pub struct Op<'a> {
     /// True if the client expects no order among the commands that it has in progress. This is not kept when the operation
     /// waits.
     pub is_unordered: bool,
+    /// True for a read whose reply may be [withheld](ringdove_core::flow::Withheld), because its connection can repeat the read.
+    pub is_tentative: bool,
     /// When the client connected. A follower only answers if it has all writes that were executed before then, because the
     /// client may have lost an earlier connection in the middle of a write.
     pub connected_us: u64,
@@ -126,6 +128,7 @@ impl<'a> Op<'a> {
             is_cancellable: false,
             may_use_replica: false,
             is_unordered: false,
+            is_tentative: false,
             connected_us: 0,
             key_hash,
             args,
@@ -322,7 +325,7 @@ const FLAG_MAY_HAVE_RUN: u8 = 8;
 const FLAG_RELAY: u8 = 16;
 /// The operation may block until a key is written, or is part of a command that may.
 const FLAG_WAITS: u8 = 32;
-/// The operation is idempotent: running it again has no further effect.
+/// A write with this flag is idempotent, and a read is [tentative](Op::is_tentative). Builds before 0.4.0 ignore the flag on a read.
 const FLAG_REPEATABLE: u8 = 64;
 /// Reads do not count as uses. Exists since level 4.
 const FLAG_NO_TOUCH: u8 = 128;
@@ -341,6 +344,7 @@ pub struct OpenedOp<'a> {
     may_have_run: bool,
     no_touch: bool,
     is_cancellable: bool,
+    is_tentative: bool,
     args: Args<'a>,
 }
 
@@ -361,6 +365,7 @@ impl OpenedOp<'_> {
             may_have_run: self.may_have_run,
             no_touch: self.no_touch,
             is_cancellable: self.is_cancellable,
+            is_tentative: self.is_tentative,
             ..Op::new(self.spec, self.partition, self.map, self.proto, &self.args)
         }
     }
@@ -385,7 +390,7 @@ impl OwnedOp {
         flags |= if op.spec.is_write() { FLAG_WRITES } else { 0 };
         flags |= if op.may_have_run { FLAG_MAY_HAVE_RUN } else { 0 };
         flags |= if op.waits() { FLAG_WAITS } else { 0 };
-        flags |= if op.spec.flags.has(Flags::REPEATABLE) { FLAG_REPEATABLE } else { 0 };
+        flags |= if op.is_tentative || op.spec.flags.has(Flags::REPEATABLE) { FLAG_REPEATABLE } else { 0 };
         flags |= if op.no_touch { FLAG_NO_TOUCH } else { 0 };
         let (partition, map) = (op.partition.0.to_le_bytes(), places.name_of(op.map).0.to_le_bytes());
         encoded.extend_from_slice(&[partition[0], partition[1], map[0], map[1], flags]);
@@ -468,6 +473,11 @@ impl<'a> EncodedOp<'a> {
     /// Whether the operation belongs to a blocking command, and is cancelled when its client has gone.
     pub fn waits(self) -> bool {
         self.has(FLAG_WAITS)
+    }
+
+    /// See [`Op::is_tentative`].
+    pub fn is_tentative(self) -> bool {
+        self.has(FLAG_REPEATABLE) && !self.writes()
     }
 
     /// Whether an earlier attempt may have run.
@@ -583,6 +593,7 @@ impl<'a> EncodedOp<'a> {
         let no_touch = flags & FLAG_NO_TOUCH != 0;
         Some(OpenedOp {
             spec,
+            is_tentative: self.is_tentative(),
             partition,
             map,
             proto,

@@ -16,6 +16,7 @@
 //! Urgent messages are never resent, so the bytes in flight must not exceed what a link can buffer. See
 //! [`Peer::has_capacity`].
 
+mod arrivals;
 mod backlog;
 mod batches;
 pub mod builds;
@@ -37,6 +38,7 @@ pub use views::{PeerView, PeerViews, Returns};
 
 use crate::config::PeerConfig;
 use crate::message::{self, Ack, Batch, DatabaseLoad, ForwardOutcome, Load, Message, forward_reply};
+use crate::peers::arrivals::Arrivals;
 use crate::peers::backlog::Backlog;
 use crate::peers::batches::Batches;
 use crate::peers::builds::Builds;
@@ -121,45 +123,6 @@ pub struct Peer {
     sealed: BTreeMap<PartitionId, Epoch>,
     /// The ids of the operations that the peer has forwarded. They keep a duplicated operation from running twice.
     forwards: Arrivals,
-}
-
-/// A sliding window of the message numbers received from a peer, as used for replay protection (RFC 6479).
-#[derive(Debug)]
-struct Arrivals {
-    latest: u64,
-    /// One bit for each of the last numbers, by number modulo the window.
-    seen: [u64; Arrivals::WORDS],
-}
-
-impl Default for Arrivals {
-    fn default() -> Arrivals {
-        Arrivals { latest: 0, seen: [0; Arrivals::WORDS] }
-    }
-}
-
-impl Arrivals {
-    const WORDS: usize = 64;
-    const WINDOW: u64 = 64 * Arrivals::WORDS as u64;
-
-    /// Records a number. Returns false if the number was seen before, or is older than the window.
-    fn note(&mut self, number: u64) -> bool {
-        let word_of = |number: u64| (number / 64) as usize % Arrivals::WORDS;
-        if number > self.latest {
-            let (first, last) = (self.latest / 64 + 1, number / 64);
-            for word in (first..=last).take(Arrivals::WORDS) {
-                self.seen[word_of(word * 64)] = 0;
-            }
-            self.latest = number;
-        } else if number / 64 + Arrivals::WORDS as u64 <= self.latest / 64
-            || self.latest - number >= Arrivals::WINDOW
-        {
-            return false;
-        }
-        let (word, bit) = (&mut self.seen[word_of(number)], 1 << (number % 64));
-        let fresh = *word & bit == 0;
-        *word |= bit;
-        fresh
-    }
 }
 
 /// The maximum bytes of operations and replies in flight to a peer; further ones wait. A link can buffer more than
@@ -792,7 +755,18 @@ impl Peer {
     /// operations forwarded by it may run.
     #[inline]
     pub fn has_capacity(&self) -> bool {
-        self.urgent.len() + self.backlog.bytes() + self.held_back < URGENT_BYTES_MAX
+        self.urgent_bytes() < URGENT_BYTES_MAX
+    }
+
+    /// Whether the link has room for the reply to a tentative read. Such replies leave a quarter of the capacity free, so that
+    /// they make no other operation wait.
+    pub(crate) fn takes_tentative(&self, reply_bytes: usize) -> bool {
+        self.urgent_bytes() + reply_bytes <= URGENT_BYTES_MAX / 4 * 3
+    }
+
+    #[inline]
+    fn urgent_bytes(&self) -> usize {
+        self.urgent.len() + self.backlog.bytes() + self.held_back
     }
 
     /// Bytes that wait to be sent or may not have arrived.
@@ -864,17 +838,5 @@ mod tests {
         }
         assert_eq!(sent.iter().filter(|&&bytes| bytes > value.len()).count(), 3);
         assert!(!peers.has_output_for(node));
-    }
-
-    #[test]
-    fn duplicate_numbers_are_detected() {
-        let mut arrivals = Arrivals::default();
-        for number in [1, 3, 2, 64, 63, 200, 5_000] {
-            assert!(arrivals.note(number), "{number}");
-            assert!(!arrivals.note(number), "{number}");
-        }
-        assert!(arrivals.note(4_999));
-        assert!(!arrivals.note(200), "too old to tell");
-        assert!(arrivals.note(1_000_000) && arrivals.note(999_999) && !arrivals.note(5_000));
     }
 }

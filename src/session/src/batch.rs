@@ -56,6 +56,8 @@ pub(crate) struct Batch<'a> {
     /// The bytes of the last key in `keys`.
     last_key: &'a [u8],
     writes: bool,
+    /// Whether all commands only read the keys that they name.
+    pub only_reads: bool,
     has_collections: bool,
     /// The last command that was looked up. The next one is usually the same.
     pub last: Option<&'static CommandSpec>,
@@ -72,6 +74,7 @@ impl<'a> Batch<'a> {
             keys: ArrayVec::new(),
             last_key: &[],
             writes: false,
+            only_reads: true,
             has_collections: false,
             last,
             has_one_key: false,
@@ -183,6 +186,8 @@ impl<'a> Batch<'a> {
         };
         self.has_one_key = spec.is_some_and(CommandSpec::has_one_key);
         self.writes |= spec.is_some_and(CommandSpec::is_write);
+        self.only_reads &= spec
+            .is_some_and(|spec| spec.suits_replicas() && matches!(spec.route, Route::Key | Route::PerKey(_)));
         self.has_collections |= spec.is_some_and(|spec| spec.group.element.is_some());
         spec
     }

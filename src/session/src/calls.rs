@@ -58,6 +58,8 @@ pub(crate) struct Command<'a> {
     pub may_use_replica: bool,
     /// See [`Op::connected_us`](ringdove_commands::op::Op::connected_us).
     pub connected_us: u64,
+    /// See [`Op::is_tentative`](ringdove_commands::op::Op::is_tentative).
+    pub is_tentative: bool,
 }
 
 /// The state of a command after [`begin`].

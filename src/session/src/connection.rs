@@ -10,39 +10,42 @@ mod dispatch;
 mod messages;
 mod oversight;
 mod overtaking;
+mod pipeline;
 mod publications;
 mod resizing;
 mod scripts;
 mod stages;
 mod supervision;
 mod task;
+mod tentative;
 mod timing;
 mod transactions;
 mod users;
 
 use overtaking::Awaited;
+use pipeline::{Pending, Pipeline, ReplyStart, State};
 use publications::Publications;
 use ringdove_core::database::Spread;
-use task::{Running, Task};
-use timing::{CommandPrefixes, Lap, PrefixRange, is_measured_alone};
+use tentative::TentativeReads;
+use timing::{CommandPrefixes, Lap, is_measured_alone};
 
 use super::batch::{Batch, COMMANDS_MAX, Lookups, Stop};
-use super::calls::{ScriptSender, values_of, work_of};
+use super::calls::{ScriptSender, values_of};
 use super::host::{ClientInfo, ConnectionId, Host, OpId};
 use super::olric::is_olric_command;
 use super::state::Session;
 use super::telemetry::Telemetry;
-use ringdove_commands::command::{CommandError, CommandSpec, Route, SessionOp, resolve};
+use ringdove_commands::command::{CommandSpec, resolve};
 use ringdove_commands::op::LargeArgs;
-use ringdove_core::flow::{Charge, FEW_VALUES_MAX, Holdings, Meter, cost_of, trim_input};
-use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::flow::{Holdings, Meter, trim_input};
+use ringdove_core::ids::MapId;
 use ringdove_core::large::{LargeInput, LargeOutput};
 use ringdove_core::outcome::OpOutcome;
-use ringdove_core::resp::{Decoder, DecoderLimits, Excess, ProtocolError, ReplyWriter, Trust};
+use ringdove_core::resp::{Decoder, DecoderLimits, Excess, ProtocolError, Trust};
 use ringdove_core::time::{Now, TURN_US};
-use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::rc::Rc;
 use transactions::Split;
 
@@ -53,8 +56,8 @@ const RETAINED_BYTES_MAX: usize = 16 << 10;
 /// Once the output has this many bytes, it is sent without waiting for more replies.
 const HELD_BYTES_MAX: usize = 16 << 10;
 
-/// No further command begins while replies of this total length are expected from other nodes.
-const EXPECTED_BYTES_MAX: usize = 2 << 20;
+/// A command of up to this length is decoded again when its rest has arrived, so that it joins a batch and can be tentative.
+const REDECODED_BYTES_MAX: usize = 2 << 10;
 
 /// The output is not held back for further turns once the connection itself has run for this long.
 const HELD_US_MAX: u64 = 1_000;
@@ -70,6 +73,8 @@ pub struct ConnectionLimits {
     pub output_bytes_max: usize,
     /// The length that is assumed for another node's reply with data, until the connection has seen such replies.
     pub unknown_reply_bytes: usize,
+    /// Whether the replies to reads may be [withheld](ringdove_core::flow::Withheld), in which case the connection repeats those reads.
+    pub repeats_reads: bool,
 }
 
 impl Default for ConnectionLimits {
@@ -80,6 +85,7 @@ impl Default for ConnectionLimits {
             pending_max: 1_024,
             output_bytes_max: 1 << 20,
             unknown_reply_bytes: 0,
+            repeats_reads: false,
         }
     }
 }
@@ -148,7 +154,9 @@ impl Connection {
                 pending_bytes: 0,
                 meter: Meter::default(),
                 last_exec: (0, 0),
-                refused_wide: None,
+                droppable: None,
+                tentative: TentativeReads::default(),
+                is_exhausted: false,
                 split: None,
                 scripts: ScriptSender::default(),
                 turn_us: 0,
@@ -326,10 +334,27 @@ impl Connection {
         self.pipeline.is_slowed()
     }
 
-    /// Whether the only remaining input is a wide command that waits for the budget and changes nothing.
+    /// Tells the connection whether the node's memory for replies [is exhausted](ringdove_core::flow::Ledger::is_exhausted). The
+    /// connection then withholds the long replies that it gets at once, and the driver those that arrive later.
+    #[inline]
+    pub fn set_exhausted(&mut self, is_exhausted: bool) {
+        self.pipeline.is_exhausted = is_exhausted;
+    }
+
+    /// Whether the driver may [withhold](ringdove_core::flow::Withheld) a reply of this length, because the command is tentative and its charge does
+    /// not cover the reply.
+    pub fn may_withhold(&self, op_id: OpId, reply_bytes: usize) -> bool {
+        let (pipeline, number) = (&self.pipeline, op_id.command_number());
+        let pending =
+            number.checked_sub(pipeline.first_pending()).and_then(|at| pipeline.pending.get(at as usize));
+        pipeline.tentative.includes(number)
+            && pending.is_some_and(|pending| !pending.charge.covers(reply_bytes))
+    }
+
+    /// Whether the remaining input only consists of wide or withheld reads that wait for the budget.
     pub fn is_slowed_at_last_read(&self) -> bool {
         let reads = |args: &[&[u8]]| resolve(args).is_ok_and(|spec| values_of(spec, args.len()) > 0);
-        self.pipeline.refused_wide == Some((self.commands(), self.input.len()))
+        self.pipeline.droppable == Some((self.commands(), self.input.len()))
             && self.pipeline.session.queued_commands().all(|args| reads(&args))
     }
 
@@ -387,6 +412,9 @@ impl Connection {
         if pipeline.split.is_some() && !pipeline.resume_split(host) {
             return;
         }
+        if pipeline.tentative.is_draining() && pipeline.return_withdrawn(input) {
+            decoder.rewind();
+        }
         if input.is_empty() {
             return;
         }
@@ -435,8 +463,22 @@ impl Connection {
             let map: MapId = host.table().places.named(pipeline.session.info.map);
             let spread = Spread { map, partitions: partition_count };
             let mut batch = Batch::new(pipeline.last);
-            let stop = batch.decode(decoder, &input[at..], trust, spread, pipeline.batch_len_max);
+            // While replies are being withheld, each command is judged by itself.
+            let reply_start: Option<ReplyStart> =
+                (pipeline.is_exhausted || pipeline.tentative.is_repeating()).then(|| pipeline.reply_start());
+            let len_max: usize = if reply_start.is_some() { 1 } else { pipeline.batch_len_max };
+            let stop = batch.decode(decoder, &input[at..], trust, spread, len_max);
             pipeline.last = batch.last;
+            let has_no_other: bool = match stop {
+                Stop::Full => true,
+                Stop::Incomplete(_) => decoder.awaits_large().is_none(),
+                Stop::Unbatched(_) | Stop::Invalid(_) => false,
+            };
+            if !pipeline.admits_batch(batch.only_reads && has_no_other) {
+                decoder.rewind();
+                break;
+            }
+            let first_number: u64 = pipeline.next;
             let mut lookups = Lookups::default();
             batch.prefetch(&mut lookups, host.backend());
             let (mut begun, mut start, mut lap) = (0, at, Lap::default());
@@ -481,6 +523,16 @@ impl Connection {
             }
             let has_more = start < input.len();
             pipeline.end_lap(&mut lap, begun, has_more, &batch, host);
+            if pipeline.next > first_number && pipeline.tentative.is_beginning() {
+                let queued: Range<usize> = begun - (pipeline.next - first_number) as usize..begun;
+                pipeline.keep_tentative(&input[at..start], &batch, queued);
+            }
+            if let Some(reply_start) = reply_start
+                && begun > 0
+                && pipeline.withholds_at_once(reply_start, start - at)
+            {
+                continue;
+            }
             let commands = &batch.commands;
             if pipeline.turn_us >= TURN_US || begun < commands.len() {
                 pipeline.batch_len_max = (begun + begun / 2).clamp(1, COMMANDS_MAX);
@@ -531,6 +583,9 @@ impl Connection {
                         let received: usize =
                             input.len() - at + decoder.large_bytes() + pipeline.session.queued_bytes();
                         pipeline.meter.awaits(received + missing);
+                        if received + missing <= REDECODED_BYTES_MAX {
+                            decoder.rewind();
+                        }
                     }
                     break;
                 }
@@ -602,276 +657,6 @@ fn begin_large_input(
     input.truncate(start);
     *needed = length - received;
     Some(large)
-}
-
-/// The state of a connection's commands, from their arrival until their replies are sent.
-#[derive(Debug)]
-struct Pipeline {
-    limits: ConnectionLimits,
-    session: Session,
-    /// The command that was decoded last.
-    last: Option<&'static CommandSpec>,
-    output: Vec<u8>,
-    /// Large values to insert into `output`.
-    large_output: LargeOutput,
-    /// The large values of the current command and of its reply.
-    large: LargeArgs,
-    /// The buffer for replies that don't go directly into `output`.
-    scratch: Vec<u8>,
-    /// Commands whose replies are not in `output` yet, in order. They have consecutive numbers, which end at
-    /// `next - 1`.
-    pending: VecDeque<Pending>,
-    next: u64,
-    meter: Meter,
-    /// The count of the connection's commands at its latest EXEC, and the bytes of that transaction.
-    last_exec: (u64, usize),
-    /// The count of the connection's commands when the budget refused a wide command, and that command's length.
-    refused_wide: Option<(u64, usize)>,
-    /// The number of the latest socket read. Commands with the same number were received together.
-    read: u64,
-    /// The number of the socket read whose command produced the last reply in `output`.
-    output_read: u64,
-    /// Whether the output must be sent now, without waiting for other replies.
-    is_due: bool,
-    /// The total size of the replies to the commands in `pending`. It includes replies that the engine holds until a
-    /// write is committed.
-    pending_bytes: usize,
-    /// A transaction whose remaining commands run one at a time. Its commands begin before any later command.
-    split: Option<Box<Split>>,
-    scripts: ScriptSender,
-    /// How long the connection has run in its current turn, in microseconds.
-    turn_us: u64,
-    /// How long the connection has run in earlier turns whose replies are still in `output`.
-    held_us: u64,
-    /// The most commands to decode ahead. Those that do not begin in the same turn have to be decoded again.
-    batch_len_max: usize,
-    /// Pub/sub messages are held back until all commands with a lower number than this have replied.
-    messages_after: u64,
-    publications: Publications,
-    /// Whether the oversized command that is being skipped is an Olric command, which needs an error in Olric's form.
-    translates_excess: bool,
-    closing: bool,
-    /// Whether the next command waits for the end of CLIENT PAUSE, or until the node knows its users.
-    is_held: bool,
-    /// Whether the node may have invalidations or lines of MONITOR for the connection.
-    has_pushes: bool,
-    /// Whether the node may know of reads of the connection that have not ended.
-    has_tracked_reads: bool,
-    /// Number of commands so far that didn't reply at once.
-    awaited: u64,
-    awaited_partitions: Awaited,
-    /// Whether the command that just returned an error had started to run. It then counts as failed, not rejected.
-    has_run: bool,
-    prefixes: CommandPrefixes,
-    telemetry: Rc<Telemetry>,
-}
-
-#[derive(Debug)]
-struct Pending {
-    state: State,
-    /// The number of the socket read in which the command was received.
-    read: u64,
-    /// Whether the client wants the reply (see CLIENT REPLY).
-    wants_reply: bool,
-    /// The command's name. `begun_us` is the time at which it began.
-    name: &'static str,
-    begun_us: u64,
-    prefix: PrefixRange,
-    charge: Charge,
-}
-
-#[derive(Debug)]
-enum State {
-    /// Waits for the reply to one operation, which later commands cannot overtake. The node already holds this many bytes
-    /// of the reply.
-    Waiting(usize),
-    /// Waits for anything else.
-    Task(Box<Running>),
-    /// The command has this reply, which is sent after the replies to all earlier commands.
-    Ready(SmallVec<[u8; 24]>),
-}
-
-impl Pipeline {
-    #[inline(always)]
-    fn may_begin(&self) -> bool {
-        self.is_open() && !self.is_slowed()
-    }
-
-    /// Whether the connection's own state and limits allow another command.
-    #[inline(always)]
-    fn is_open(&self) -> bool {
-        self.is_open_below(self.limits.output_bytes_max) && self.meter.expected_bytes() < EXPECTED_BYTES_MAX
-    }
-
-    /// The unsent replies below which no limit on memory stops a command of up to this length.
-    #[inline(always)]
-    fn spare_bytes(&self, length: usize) -> usize {
-        match self.meter.expected_bytes() < EXPECTED_BYTES_MAX {
-            true => self.meter.spare_bytes(length).min(self.limits.output_bytes_max),
-            false => 0,
-        }
-    }
-
-    #[inline(always)]
-    fn is_open_below(&self, reply_bytes_max: usize) -> bool {
-        !self.closing
-            && !self.is_barred()
-            && !self.is_held
-            && !self.publications.is_barring
-            && self.turn_us < TURN_US
-            && self.pending.len() < self.limits.pending_max
-            && self.output_len() + self.pending_bytes < reply_bytes_max
-    }
-
-    #[inline(always)]
-    fn is_slowed(&self) -> bool {
-        self.meter.is_slowed(self.reply_bytes())
-    }
-
-    /// Whether a command of this length may begin. The node's budget must also have room for the command's transaction so far.
-    #[inline(never)]
-    fn admits(&mut self, length: usize, args: &[&[u8]]) -> bool {
-        let name = || Some(args.first().and_then(|_| resolve(args).ok())?.name);
-        self.is_open() && self.meter.admits(length + self.session.queued_bytes(), self.reply_bytes(), name)
-    }
-
-    /// Whether the budget also has room for the values that a command with several keys, or a transaction, reads.
-    #[inline(never)]
-    fn admits_values(&mut self, length: usize, spec: Option<&'static CommandSpec>, args: usize) -> bool {
-        let Some(spec) = spec else { return true };
-        let values: usize = match spec.route {
-            Route::Session(SessionOp::Exec) => self.session.queued_values(),
-            _ if self.session.is_in_transaction() || !self.session.is_authenticated() => 0,
-            _ => values_of(spec, args),
-        };
-        let fits: bool = values <= FEW_VALUES_MAX
-            || self.meter.admits_wide(
-                length + self.session.queued_bytes(),
-                self.reply_bytes(),
-                (spec.name, values),
-                self.limits.unknown_reply_bytes,
-            );
-        self.refused_wide = (!fits).then_some((self.session.info.commands, length));
-        fits
-    }
-
-    /// Charges the command that has just become pending. A command that may wait without a limit is free.
-    #[inline(always)]
-    fn charge(&mut self, length: usize, spec: Option<&'static CommandSpec>, args: usize) {
-        let Some(pending) = self.pending.back_mut() else { return };
-        let (exec, transaction_bytes): (u64, usize) = self.last_exec;
-        let length: usize =
-            if exec == self.session.info.commands { length + transaction_bytes } else { length };
-        pending.charge = match (&pending.state, spec) {
-            (State::Ready(_), _) => return,
-            (State::Task(running), _) if running.waits_for_key() => return,
-            // A reply that the node holds already is part of `pending_bytes`.
-            (State::Waiting(1..), _) | (_, None) => self.meter.charge(cost_of(length)),
-            (state, Some(spec)) => {
-                let is_split: bool =
-                    matches!(state, State::Task(running) if matches!(running.task, Task::FanOut(_)));
-                self.meter.charge_work(length, work_of(spec, args, is_split), self.limits.unknown_reply_bytes)
-            }
-        };
-    }
-
-    /// The bytes of unsent replies. Messages that subscribers share are counted elsewhere.
-    #[inline(always)]
-    fn reply_bytes(&self) -> usize {
-        self.output_len() + self.pending_bytes - self.large_output.message_bytes()
-    }
-
-    /// The address to redirect the client to, if any. Only clients of database 0 are redirected.
-    fn redirect(&self, partition: PartitionId, host: &impl Host) -> Option<SocketAddr> {
-        host.redirect(partition).filter(|_| self.session.info.map == MapId(0))
-    }
-
-    #[inline]
-    fn output_len(&self) -> usize {
-        self.output.len() + self.large_output.bytes()
-    }
-
-    /// Must be called before the reply to a command from socket read number `read` is put into the output.
-    #[inline(always)]
-    fn reply_of(&mut self, read: u64) {
-        if read != self.output_read {
-            // If the output is ready to be sent, keep it so. It must not wait for commands from a later socket read.
-            self.is_due = self.is_due();
-            self.output_read = read;
-        }
-    }
-
-    fn is_due(&self) -> bool {
-        let ends_with_read = || self.pending.front().is_none_or(|pending| pending.read != self.output_read);
-        self.output_len() > 0
-            && (self.is_due || ends_with_read() || self.output_len() >= HELD_BYTES_MAX || !self.may_begin())
-    }
-
-    /// Replies with an error.
-    fn refuse(&mut self, error: &CommandError, wants_reply: bool) {
-        ReplyWriter::new(&mut self.scratch, self.session.proto()).error(&error.to_string());
-        self.enqueue_scratch(wants_reply);
-    }
-
-    /// Moves the reply in `scratch` to the output, or queues it behind the commands that are still pending.
-    fn push_scratch(&mut self, wants_reply: bool) {
-        if self.scratch.first() == Some(&b'-') {
-            self.telemetry.note_error(Some(self.session.info.command), true, &self.scratch);
-        }
-        self.enqueue_scratch(wants_reply);
-    }
-
-    fn enqueue_scratch(&mut self, wants_reply: bool) {
-        if !wants_reply {
-            self.scratch.clear();
-        }
-        if self.pending.is_empty() {
-            self.reply_of(self.read);
-            self.output.append(&mut self.scratch);
-        } else if wants_reply {
-            self.pending_bytes += self.scratch.len();
-            let reply = match self.scratch.len() > RETAINED_BYTES_MAX {
-                true => SmallVec::from_vec(std::mem::take(&mut self.scratch)),
-                false => SmallVec::from_slice(&self.scratch),
-            };
-            self.scratch.clear();
-            self.push(State::Ready(reply), wants_reply);
-        }
-        if self.scratch.capacity() > RETAINED_BYTES_MAX {
-            self.scratch = Vec::new();
-        }
-    }
-
-    /// Whether a follower may answer the next command, if that is a read of this partition.
-    #[inline(always)]
-    fn may_use_replica(&self, partition: PartitionId) -> bool {
-        self.session.info.tracking.is_none()
-            && (self.pending.is_empty()
-                || !self.awaited_partitions.concerns(partition, self.next, self.pending.len()))
-    }
-
-    fn push(&mut self, state: State, wants_reply: bool) {
-        self.push_for(state, wants_reply, None);
-    }
-
-    /// Queues a command. `partition` is its only partition.
-    fn push_for(&mut self, state: State, wants_reply: bool, partition: Option<PartitionId>) {
-        if !matches!(state, State::Ready(_)) {
-            self.awaited += 1;
-            self.awaited_partitions.note(self.next, partition);
-        }
-        let (name, begun_us) = (self.session.info.command, self.session.info.active_at_us);
-        self.pending.push_back(Pending {
-            state,
-            read: self.read,
-            wants_reply,
-            name,
-            begun_us,
-            prefix: PrefixRange::default(),
-            charge: Charge::default(),
-        });
-        self.next += 1;
-    }
 }
 
 fn op_id(number: u64, part: u32) -> OpId {

@@ -64,6 +64,8 @@ mod transaction;
 mod transaction_tests;
 #[cfg(test)]
 mod turn_tests;
+#[cfg(test)]
+mod withheld_tests;
 
 pub use acl::{NO_ACL_FILE, UsersState};
 pub use backend::{Backend, ClientRequest, ClusterRequest, NodeRequest, Oversight};

@@ -178,6 +178,14 @@ impl Session {
         }
     }
 
+    /// Whether each read gets a reply, and leaves nothing behind that a repetition would change.
+    #[inline]
+    pub(crate) fn may_repeat_reads(&self) -> bool {
+        self.access == Access::All
+            && matches!(self.replies, ReplyMode::On)
+            && !self.hooks.has(Hooks::TRACKING)
+    }
+
     /// RESET: restores the state after connecting, except for the name and version of the client library.
     pub(crate) fn reset(&mut self, host: &mut impl Host) {
         self.info.proto = Proto::Resp2;

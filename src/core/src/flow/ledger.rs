@@ -142,6 +142,12 @@ impl Ledger {
         (self.limit - self.limit / 4).saturating_sub(self.used_bytes() + self.set_aside)
     }
 
+    /// Whether the memory for slow clients is full, so that replies have no room beyond their charges.
+    pub fn is_exhausted(&self) -> bool {
+        let beyond_budget: usize = self.set_aside + self.used_bytes().saturating_sub(self.limit);
+        beyond_budget.max(self.surplus + self.predicted_aside) >= SET_ASIDE_BYTES_MAX
+    }
+
     /// The statistics at this time.
     pub fn usage(&self, now_us: u64) -> Usage {
         let slowed_clients: usize = self.slowed_clients();

@@ -43,6 +43,13 @@ pub struct Charge {
     command: Option<CommandIndex>,
 }
 
+impl Charge {
+    /// Whether the charge has reserved room for a reply of this length.
+    pub fn covers(self, reply_bytes: usize) -> bool {
+        reply_bytes <= self.bytes as usize
+    }
+}
+
 /// The memory of a client, apart from its commands in flight.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Holdings {
@@ -89,6 +96,8 @@ pub struct Meter {
     next: usize,
     is_next_complete: bool,
     is_next_guess: bool,
+    /// See [`Meter::foresee`].
+    foreseen: usize,
     /// An upper bound on the charge for any command's reply.
     reply_cost_max: usize,
     /// The limit on the sum of the charges, the output and the next command.
@@ -112,6 +121,7 @@ impl Default for Meter {
             next: 0,
             is_next_complete: false,
             is_next_guess: false,
+            foreseen: 0,
             reply_cost_max: 0,
             window: usize::MAX,
             granted: FREE_BYTES,
@@ -170,7 +180,7 @@ impl Meter {
     ) -> bool {
         let size: Option<ReplySize> = name.and_then(|name| self.reply_sizes.get(name));
         self.is_next_guess = false;
-        self.has_room(request_bytes, size.map_or(0, |size| self.predict(size)), output_bytes)
+        self.has_room(request_bytes, size.map_or(self.foreseen, |size| self.predict(size)), output_bytes)
     }
 
     /// Whether a [wide](super::FEW_VALUES_MAX) command, which [`Meter::admits`] has accepted, also has room for its `values`. If
@@ -205,7 +215,14 @@ impl Meter {
     /// The likely length of a reply. Only a pipeline has to allow for replies that are longer than all earlier ones.
     #[inline]
     fn predict(&self, size: ReplySize) -> usize {
-        size.seen.max(if self.in_flight == 0 { 0 } else { size.assumed }).min(u32::MAX as usize)
+        size.seen.max(if self.in_flight == 0 { self.foreseen } else { size.assumed }).min(u32::MAX as usize)
+    }
+
+    /// Notes the length of the next command's reply, which has been [withheld](super::Withheld) once. No command may be in
+    /// flight. The caller resets the length to 0 when that command has begun.
+    pub fn foresee(&mut self, reply_bytes: usize) {
+        (self.foreseen, self.next) = (reply_bytes, 0);
+        self.reply_cost_max = self.reply_cost_max.max(REPLY_COPIES * reply_bytes);
     }
 
     /// Notes that the next command is incomplete, and has at least this length.

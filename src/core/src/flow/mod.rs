@@ -8,22 +8,28 @@
 //! [`Ledger`], which adds up the meters, and decides whose turn it is once the budget is spent. A driver calls
 //! [`Meter::offer`] before it lets a client run, and [`Meter::settle`] afterwards.
 //!
-//! The charge for another node's reply is a prediction, and that reply cannot be refused once its command has begun. The bytes by
-//! which a client's unsent replies exceed their charges are its *surplus*. The ledger adds up the surplus of all clients, and a
-//! driver closes the clients with the most if the sum [cannot be held](Meter::overdraft_bytes).
+//! The charge for a reply is a prediction. **Invariant:** the prediction only sets a client's pace, and no limit on memory relies
+//! on it. The bytes by which a client's unsent replies exceed their charges are its *surplus*, which the ledger adds up. Wherever
+//! the reply to a read finds no room, that reply is [withheld](Withheld), and the read is repeated with the true charge. Other
+//! commands cannot be repeated, so a driver closes the clients with the most surplus if the sum
+//! [cannot be held](Meter::overdraft_bytes).
 
 mod ledger;
 mod meter;
 mod reply_sizes;
 #[cfg(test)]
 mod tests;
+mod withheld;
 
 pub use ledger::{AccountId, Demand, Ledger, SET_ASIDE_BYTES_MAX, Usage, Verdict};
 pub use meter::{Charge, Holdings, Meter, SILENT_US_MAX, Work};
 pub use reply_sizes::{FEW_VALUES_MAX, UNKNOWN_REPLY_BYTES};
+pub use withheld::Withheld;
 
 /// The charge for the bookkeeping of one operation, in bytes.
 pub const OPERATION_BYTES: usize = 512;
+/// A client may always hold replies of this length, even if the node's memory for replies is exhausted.
+pub const UNCHARGED_REPLY_BYTES_MAX: usize = 64 << 10;
 /// The copies of a request that a node may hold at once: in the input, in the partition's log or the router, in a frame, and in
 /// the journal's buffer.
 const REQUEST_COPIES: usize = 4;

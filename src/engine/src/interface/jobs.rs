@@ -337,7 +337,7 @@ impl Engine {
                     }
                     self.node.ops.waiting.park_first(parked);
                 }
-                executed => self.conclude(parked.reply_to, executed, &reply),
+                executed => self.conclude(parked.op.encoded(), parked.reply_to, executed, &reply),
             }
         }
         if duration_us >= Delay::us_min(&self.node.cx.view.config) {

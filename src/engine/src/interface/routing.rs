@@ -9,6 +9,7 @@ use crate::partition::primary::Executed;
 use crate::waiting::{Parked, ReplyTo, WaitReason};
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::{EncodedOp, LOADING, NO_CLUSTER, Op, ReplyBytes, append_error};
+use ringdove_core::flow::Withheld;
 use ringdove_core::ids::PartitionId;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 
@@ -191,7 +192,7 @@ impl Engine {
         }
         let mut out = std::mem::take(&mut self.scratch);
         let attempt = self.attempt(&opened.as_op(), reply_to, deadline_us, &mut out);
-        self.conclude(reply_to, attempt, &out);
+        self.conclude(op, reply_to, attempt, &out);
         if out.capacity() <= SCRATCH_BYTES_MAX {
             out.clear();
             self.scratch = out;
@@ -203,10 +204,28 @@ impl Engine {
     }
 
     /// Answers an operation that has run, unless its reply waits for its commit.
-    pub(super) fn conclude(&mut self, reply_to: ReplyTo, executed: Executed, reply: &[u8]) {
+    pub(super) fn conclude(
+        &mut self,
+        op: EncodedOp<'_>,
+        reply_to: ReplyTo,
+        executed: Executed,
+        reply: &[u8],
+    ) {
         match (executed, reply_to) {
             (Executed::Failed(outcome), ReplyTo::Local(request_id)) => {
                 self.node.cx.queues.complete(request_id, ReplyBytes::of(outcome, reply.to_vec()));
+            }
+            (Executed::Done, ReplyTo::Node(node, _))
+                if reply.len() >= Withheld::BYTES_MIN
+                    && op.is_tentative()
+                    && self
+                        .node
+                        .cx
+                        .peers
+                        .get(node)
+                        .is_some_and(|peer| !peer.takes_tentative(reply.len())) =>
+            {
+                self.node.cx.answer(reply_to, ForwardOutcome::Done, &Withheld(reply.len()).encode());
             }
             (Executed::Done | Executed::Failed(_), _) => {
                 if self.node.cx.view.reported != Interest::default() {

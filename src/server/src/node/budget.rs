@@ -10,8 +10,8 @@ use ringdove_core::flow::{AccountId, Demand, Holdings, Ledger, Meter, Usage, Ver
 use ringdove_core::hashed_map::HashedMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 /// The budget of one node.
 pub struct Budget {
@@ -19,6 +19,8 @@ pub struct Budget {
     state: Padded<Mutex<State>>,
     /// A copy of [`Ledger::free_bytes`].
     free_bytes: AtomicUsize,
+    /// A copy of [`Ledger::is_exhausted`].
+    is_exhausted: AtomicBool,
     clock: Clock,
     pub(super) read_ahead: ReadAhead,
     obstructions: LogThrottle,
@@ -37,6 +39,7 @@ impl Budget {
         let ledger = Ledger::new(limit_bytes);
         Budget {
             free_bytes: AtomicUsize::new(ledger.free_bytes()),
+            is_exhausted: AtomicBool::new(false),
             state: Padded(Mutex::new(State { ledger, wakers: HashedMap::default(), opened: 0 })),
             clock,
             read_ahead: ReadAhead::new(pipeline_bytes_max),
@@ -90,6 +93,7 @@ impl Budget {
         let State { ledger, wakers, .. } = &mut *self.state.0.lock();
         let verdict: Verdict = ledger.update(now_us, id, demand, &mut |called| wakers[&called.0]());
         self.free_bytes.store(ledger.free_bytes(), Relaxed);
+        self.is_exhausted.store(ledger.is_exhausted(), Relaxed);
         verdict
     }
 }
@@ -105,6 +109,12 @@ impl Account {
     #[inline]
     pub fn offer(&self, meter: &mut Meter) {
         meter.offer(self.budget.free_bytes());
+    }
+
+    /// See [`Ledger::is_exhausted`].
+    #[inline]
+    pub fn is_exhausted(&self) -> bool {
+        self.budget.is_exhausted.load(Relaxed)
     }
 
     /// Reports what the client holds. Returns true if the client was slowed and may now continue.

@@ -8,6 +8,7 @@ use super::outlet::Outlet;
 use crate::handoff::Wake;
 use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
+use ringdove_core::flow::{UNCHARGED_REPLY_BYTES_MAX, Withheld};
 use ringdove_core::pubsub::Delivery;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -50,6 +51,22 @@ impl Replies {
         let waiting = self.waiting.lock();
         let lengths = || waiting.iter().map(|(_, reply)| reply.len());
         (waiting.len(), lengths().sum(), lengths().max().unwrap_or(0))
+    }
+
+    /// Withholds the replies that `is_allowed` accepts by their number and length, except for the first few bytes of the queue.
+    /// Returns whether there were any.
+    #[cold]
+    pub(super) fn withhold(&self, is_allowed: impl Fn(u64, usize) -> bool) -> bool {
+        let (mut bytes, mut has_withheld): (usize, bool) = (0, false);
+        for (number, reply) in
+            self.waiting.lock().iter_mut().filter(|(_, reply)| reply.len() >= Withheld::BYTES_MIN)
+        {
+            bytes += reply.len();
+            if bytes > UNCHARGED_REPLY_BYTES_MAX && is_allowed(*number, reply.len()) {
+                (*reply, has_withheld) = (Withheld(reply.len()).encode().into(), true);
+            }
+        }
+        has_withheld
     }
 
     /// Returns the `rest` of the replies that were taken to the front of the queue.

@@ -201,7 +201,16 @@ impl Calls {
             return Ok(refused);
         }
         let (may_use_replica, connected_us) = (!self.avoids_followers, self.connected_us);
-        let command = Command { spec, map, proto: PROTO, large: None, args, may_use_replica, connected_us };
+        let command = Command {
+            spec,
+            map,
+            proto: PROTO,
+            large: None,
+            args,
+            may_use_replica,
+            connected_us,
+            is_tentative: false,
+        };
         let (op_id, first) = (OpId(number), OpId(PART | self.fanned_out << INDEX_BITS));
         let dispatch: Dispatch = match super::begin(&command, first, backend, out)? {
             Dispatch::Distributed => {

@@ -42,6 +42,7 @@ pub(crate) struct Scatter {
     /// Whether followers may answer the parts.
     may_use_replica: bool,
     connected_us: u64,
+    is_tentative: bool,
     /// The total length of the replies to the parts.
     pub gathered_bytes: usize,
 }
@@ -65,6 +66,7 @@ impl Scatter {
             gathered_bytes: 0,
             may_use_replica: false,
             connected_us: command.connected_us,
+            is_tentative: command.is_tentative,
         }
     }
 
@@ -103,6 +105,7 @@ impl Scatter {
                 large,
                 may_use_replica,
                 connected_us: command.connected_us,
+                is_tentative: command.is_tentative,
                 ..Op::new(spec, partition, map, proto, &words)
             };
             let at = out.len();
@@ -113,6 +116,7 @@ impl Scatter {
             let body = &out[inline.body_at()..at];
             let gather = Gather::after(inline, spec, args, proto, partition_count, body);
             let mut scatter = Scatter::new(Box::new(gather), command, first);
+            scatter.gathered_bytes = body.len();
             (scatter.may_have_run, scatter.may_use_replica) = (index > 0, may_use_replica);
             if let Some(outcome) = submitted.outcome() {
                 scatter.note(index as u32, outcome, &out[at..], backend);
@@ -185,6 +189,7 @@ impl Scatter {
                     let op = Op {
                         may_use_replica: self.may_use_replica,
                         connected_us: self.connected_us,
+                        is_tentative: self.is_tentative,
                         ..Op::new(part.spec, part.partition, self.map, self.proto, &part.args)
                     };
                     (part.index, backend.submit(OpId(self.first.0 + u64::from(part.index)), op, out))

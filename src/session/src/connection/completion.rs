@@ -5,12 +5,19 @@ use super::{OpId, OpOutcome, PART_BITS, Pending, Pipeline, State};
 use crate::calls::Followed;
 use crate::{Backend, Host};
 use ringdove_commands::op::Splice;
+use ringdove_core::flow::Withheld;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::time::Now;
 use smallvec::SmallVec;
 
 /// A reply of this length is sent from its own buffer, because a copy would cost more than a further write.
 const MOVED_BYTES_MIN: usize = 64 << 10;
+
+/// The length of a reply, or of the reply that it replaces.
+#[cold]
+fn full_length(reply: &[u8]) -> usize {
+    Withheld::decode(reply).map_or(reply.len(), |Withheld(bytes)| bytes)
+}
 
 impl Pipeline {
     pub(super) fn complete(&mut self, op_id: OpId, outcome: OpOutcome, reply: &[u8], host: &mut impl Host) {
@@ -24,9 +31,11 @@ impl Pipeline {
             self.follow_users(host);
         }
         let number = op_id.0 >> PART_BITS;
-        let first = self.next - self.pending.len() as u64;
-        let Some(at) = number.checked_sub(first).map(|at| at as usize) else { return };
+        let Some(at) = number.checked_sub(self.first_pending()).map(|at| at as usize) else { return };
         let at = if host.backend().mutation().is(Mutant::AnswerFirst) { 0 } else { at };
+        if reply.first() == Some(&b'-') || self.tentative.is_draining() {
+            self.follow_withheld(number, reply);
+        }
         let Some(pending) = self.pending.get_mut(at) else { return };
         match pending.state {
             State::Waiting(bytes) => {
@@ -42,10 +51,27 @@ impl Pipeline {
         self.start_first(host);
     }
 
+    /// Withdraws the pending command `number` if its `reply` has been withheld, and notes how long that reply is.
+    #[cold]
+    fn follow_withheld(&mut self, number: u64, reply: &[u8]) {
+        if Withheld::decode(reply).is_some()
+            && self.tentative.includes(number)
+            && !self.tentative.is_withdrawn(number)
+        {
+            self.withdraw((number - self.first_pending()) as usize);
+        }
+        self.tentative.note_reply(number, full_length(reply));
+    }
+
     /// Stores the reply of `pending[at]`, and moves all replies that are next in order to the output.
     pub(super) fn store_reply(&mut self, at: usize, reply: &[u8], now: Now) {
-        self.end_wait(at, reply, now);
-        self.meter.release(self.pending[at].charge, reply.len());
+        let reply_bytes: usize = if self.tentative.is_withdrawn(self.first_pending() + at as u64) {
+            full_length(reply)
+        } else {
+            self.end_wait(at, reply, now);
+            reply.len()
+        };
+        self.meter.release(self.pending[at].charge, reply_bytes);
         if !self.pending[at].wants_reply {
             self.meter.note_sent(self.reply_bytes());
         }

@@ -107,6 +107,7 @@ impl Pipeline {
             args,
             may_use_replica: direct && self.session.info.tracking.is_none(),
             connected_us: self.session.info.connected_at_us,
+            is_tentative: self.tentative.is_beginning(),
         };
         let dispatch = match spec.flags.has(Flags::LISTING) && host.has_local_keyspace() {
             true => calls::begin_at_primaries(host.me(), &command, first, host.backend(), out)?,
@@ -129,7 +130,8 @@ impl Pipeline {
             Dispatch::Answered(_) if direct => self.sent_directly(spec, before, wants_reply),
             Dispatch::Answered(_) => self.push_scratch(wants_reply),
             Dispatch::FanOut(fan_out) => {
-                self.follow(Some(Task::FanOut(fan_out)), Submitted::Pending(0), wants_reply)
+                let gathered = Submitted::Pending(fan_out.gathered_bytes());
+                self.follow(Some(Task::FanOut(fan_out)), gathered, wants_reply)
             }
         }
         if spec.flags.has(Flags::BLOCKING) && self.is_barred() {
@@ -195,6 +197,7 @@ impl Pipeline {
             large,
             may_use_replica,
             connected_us: self.session.info.connected_at_us,
+            is_tentative: self.tentative.is_beginning(),
             ..Op::new(spec, partition, self.session.info.map, proto, args)
         };
         let submitted = host.backend().submit(op_id, op, out);
@@ -292,6 +295,7 @@ impl Pipeline {
                     args,
                     may_use_replica: false,
                     connected_us: 0,
+                    is_tentative: false,
                 };
                 let (translation, submitted) =
                     Translation::begin(op, &command, first, host, &mut self.scratch)?;

@@ -424,6 +424,7 @@ impl Pipeline {
             args: &words,
             may_use_replica: false,
             connected_us: 0,
+            is_tentative: false,
         };
         let task: Option<Task> = match calls::begin(&command, first, host.backend(), &mut self.scratch)? {
             Dispatch::FanOut(fan_out) => Some(Task::Watch(keys.len(), Some(fan_out))),

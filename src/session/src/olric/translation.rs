@@ -141,6 +141,7 @@ impl Translation {
             args: &args,
             may_use_replica: false,
             connected_us: 0,
+            is_tentative: false,
         };
         if let Ok(Dispatch::One { partition, .. }) = calls::begin(&command, DISCARDED, backend, &mut reply) {
             backend.submit(DISCARDED, Op::new(spec, partition, map, REQUEST_PROTO, &args), &mut reply);
@@ -290,6 +291,7 @@ impl Translation {
             args: &args,
             may_use_replica: false,
             connected_us: 0,
+            is_tentative: false,
         };
         let partition = match self.work.partition() {
             Some(partition) => partition,

@@ -5,7 +5,7 @@ use super::requests::PendingRequests;
 use super::tracked_engine::TrackedEngine;
 use crate::cluster::{Cluster, Step};
 use ringdove_core::clients::{Query, Question};
-use ringdove_core::flow::{AccountId, Demand, Ledger, UNKNOWN_REPLY_BYTES, Usage};
+use ringdove_core::flow::{AccountId, Demand, Ledger, UNKNOWN_REPLY_BYTES, Usage, Withheld};
 use ringdove_core::ids::NodeId;
 use ringdove_core::resp::reply_len;
 use ringdove_core::table::Table;
@@ -71,6 +71,8 @@ pub struct Connections {
     operations: PendingRequests,
     /// See [`Connections::with_budget`].
     budget_bytes: Option<usize>,
+    /// See [`Connections::with_withheld_replies`].
+    withholds: bool,
     ledgers: BTreeMap<NodeId, Ledger>,
     /// The clients whose turn in a budget has come.
     called: VecDeque<AccountId>,
@@ -91,6 +93,11 @@ impl Connections {
     /// Gives each node a budget of this size for the work in progress of these connections.
     pub fn with_budget(self, bytes: usize) -> Connections {
         Connections { budget_bytes: Some(bytes), ..self }
+    }
+
+    /// Withholds the replies to two of three tentative reads, as if those replies were long and the node had no room.
+    pub(super) fn with_withheld_replies(self) -> Connections {
+        Connections { withholds: true, ..self }
     }
 
     /// The state of a node's budget.
@@ -138,7 +145,11 @@ impl Connections {
             (ConnectionId((self.set + 1) * IDS + self.opened), SocketAddr::from(([127, 0, 0, 1], 1)));
         let unknown_reply_bytes: usize =
             self.budget_bytes.map_or(0, |bytes| UNKNOWN_REPLY_BYTES.min(bytes / 16));
-        let limits = ConnectionLimits { unknown_reply_bytes, ..ConnectionLimits::default() };
+        let limits = ConnectionLimits {
+            unknown_reply_bytes,
+            repeats_reads: self.budget_bytes.is_some(),
+            ..ConnectionLimits::default()
+        };
         let connection = Connection::new(id, address, address, cluster.now_at(node), None, limits);
         self.clients.insert(
             id,
@@ -204,8 +215,13 @@ impl Connections {
         {
             let (node, request_id, reply) = cluster.replies.remove(at);
             self.operations.answered(node, request_id).expect("each operation is answered once");
+            let (op_id, notice) = (OpId(request_id.number), Withheld(4_000));
+            let is_chosen: bool = self.withholds && op_id.command_number() % 3 != 2;
             self.run(cluster, ConnectionId(request_id.sink), |connection, host| {
-                connection.complete_as(OpId(request_id.number), reply.outcome(), &reply, host);
+                match is_chosen && connection.may_withhold(op_id, notice.0) {
+                    true => connection.complete(op_id, &notice.encode(), host),
+                    false => connection.complete_as(op_id, reply.outcome(), &reply, host),
+                }
             });
         }
     }

@@ -4,7 +4,7 @@
 //! Every reply must show all earlier commands that were acknowledged, in order, and no later command. A command that is in
 //! doubt may take effect at any later time.
 //!
-//! The nodes have a tiny budget for these connections, so that they often slow the pipelines down.
+//! The nodes have a tiny budget for these connections, so that they often slow the pipelines down and repeat their reads.
 //!
 //! The check needs links that keep frames in order, as QUIC does, so a round ends if the network has lost a frame.
 
@@ -132,7 +132,7 @@ impl Pipelines {
         Pipelines {
             random: Random::new(seed ^ 0x0DE2),
             is_active,
-            connections: Connections::of_set(3).with_budget(BUDGET_BYTES),
+            connections: Connections::of_set(3).with_budget(BUDGET_BYTES).with_withheld_replies(),
             rounds: Vec::new(),
             number: 0,
         }

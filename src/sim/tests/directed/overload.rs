@@ -66,6 +66,26 @@ fn long_requests_and_long_replies_are_counted() {
 }
 
 #[test]
+fn long_replies_to_new_clients_do_not_fill_the_link() {
+    let mut stage = stage();
+    assert_eq!(stage.ask(stage.primary, "SETRANGE $ 999999 v"), [":1000000"]);
+    let clients: Vec<_> = (0..80).map(|_| stage.send(stage.outsider, "GET $")).collect();
+    let mut replies = 0;
+    for _ in 0..50_000 {
+        stage.pass(100);
+        assert_eq!(stage.cluster.engine(stage.primary).waiting(), 0);
+        for reply in clients.iter().flat_map(|&client| stage.connections.take(client)) {
+            assert!(reply.ends_with('v'), "{reply:.80}");
+            replies += 1;
+        }
+        if replies == clients.len() {
+            return assert!(stage.connections.usage(stage.outsider).slowdowns > 0);
+        }
+    }
+    panic!("only {replies} replies");
+}
+
+#[test]
 fn commands_and_transactions_beyond_the_budget_run_one_at_a_time() {
     let value = "v".repeat(30_000);
     for commands in [

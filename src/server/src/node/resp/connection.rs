@@ -65,6 +65,7 @@ impl RespThread {
                 ..DecoderLimits::default()
             },
             unknown_reply_bytes: UNKNOWN_REPLY_BYTES,
+            repeats_reads: true,
             ..ConnectionLimits::default()
         };
         let now = self.server.core.now();
@@ -543,6 +544,7 @@ impl RespThread {
         let before = connection.commands();
         self.spare_output.lend(connection.output());
         client.account.offer(connection.meter());
+        client.withhold_replies(connection);
         if client.sink.take_wake() {
             connection.wake();
         }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::flow::Holdings;
 use ringdove_core::pubsub::Delivery;
-use ringdove_session::{ClientInfo, ClientStates, Connection};
+use ringdove_session::{ClientInfo, ClientStates, Connection, OpId};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -106,9 +106,24 @@ impl Client {
     #[inline(always)]
     pub(super) fn settle(&self, connection: &mut Connection) {
         let holdings: Holdings = connection.holdings();
-        if !connection.meter().is_settled(&holdings) && self.outlet().settle(connection.meter(), holdings) {
-            self.sink.wake.notify();
+        while !connection.meter().is_settled(&holdings) {
+            if self.outlet().settle(connection.meter(), holdings) {
+                self.sink.wake.notify();
+            }
+            if !self.withhold_replies(connection) {
+                break;
+            }
         }
+    }
+
+    /// If the node's memory for replies is exhausted, drops the queued replies that the connection can request again. Returns
+    /// whether there were any.
+    #[inline(always)]
+    pub(super) fn withhold_replies(&self, connection: &mut Connection) -> bool {
+        let is_exhausted: bool = self.account.is_exhausted() || connection.meter().overdraft_bytes() > 0;
+        connection.set_exhausted(is_exhausted);
+        is_exhausted
+            && self.sink.replies.withhold(|number, bytes| connection.may_withhold(OpId(number), bytes))
     }
 
     pub(super) fn outlet(&self) -> Outlet<'_> {
@@ -121,7 +136,12 @@ impl Client {
         let connection: &mut Connection = &mut self.connection.borrow_mut();
         let (mut own, running): (Holdings, usize) = (connection.holdings(), connection.running());
         own.output = own.output.saturating_sub(written);
-        stall.check(connection.meter(), own, running)
+        loop {
+            let must_close: bool = stall.check(connection.meter(), own, running);
+            if !self.withhold_replies(connection) {
+                return must_close;
+            }
+        }
     }
 
     /// Whether replies or messages have arrived that the connection hasn't processed yet.

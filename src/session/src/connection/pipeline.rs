@@ -1,0 +1,403 @@
+//! The queue of a connection's commands, and the limits that decide whether another command may begin.
+
+use super::overtaking::Awaited;
+use super::publications::Publications;
+use super::task::{Running, Task};
+use super::tentative::TentativeReads;
+use super::timing::{CommandPrefixes, PrefixRange};
+use super::transactions::Split;
+use super::{ConnectionLimits, HELD_BYTES_MAX, RETAINED_BYTES_MAX};
+use crate::batch::Batch;
+use crate::calls::{ScriptSender, values_of, work_of};
+use crate::host::Host;
+use crate::state::Session;
+use crate::telemetry::Telemetry;
+use ringdove_commands::command::{CommandError, CommandSpec, Route, SessionOp, resolve};
+use ringdove_commands::op::LargeArgs;
+use ringdove_core::flow::{Charge, FEW_VALUES_MAX, Meter, UNCHARGED_REPLY_BYTES_MAX, cost_of};
+use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::large::LargeOutput;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_core::time::TURN_US;
+use smallvec::SmallVec;
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::rc::Rc;
+
+/// No further command begins while replies of this total length are expected from other nodes.
+const EXPECTED_BYTES_MAX: usize = 2 << 20;
+
+/// The state of a connection's commands, from their arrival until their replies are sent.
+#[derive(Debug)]
+pub(super) struct Pipeline {
+    pub limits: ConnectionLimits,
+    pub session: Session,
+    /// The command that was decoded last.
+    pub last: Option<&'static CommandSpec>,
+    pub output: Vec<u8>,
+    /// Large values to insert into `output`.
+    pub large_output: LargeOutput,
+    /// The large values of the current command and of its reply.
+    pub large: LargeArgs,
+    /// The buffer for replies that don't go directly into `output`.
+    pub scratch: Vec<u8>,
+    /// Commands whose replies are not in `output` yet, in order. They have consecutive numbers, which end at
+    /// `next - 1`.
+    pub pending: VecDeque<Pending>,
+    pub next: u64,
+    pub meter: Meter,
+    /// The count of the connection's commands at its latest EXEC, and the bytes of that transaction.
+    pub last_exec: (u64, usize),
+    /// The count of the connection's commands when wide or withheld reads began to wait for the budget, and their length.
+    pub droppable: Option<(u64, usize)>,
+    pub tentative: TentativeReads,
+    /// See [`Connection::set_exhausted`](super::Connection::set_exhausted).
+    pub is_exhausted: bool,
+    /// The number of the latest socket read. Commands with the same number were received together.
+    pub read: u64,
+    /// The number of the socket read whose command produced the last reply in `output`.
+    pub output_read: u64,
+    /// Whether the output must be sent now, without waiting for other replies.
+    pub is_due: bool,
+    /// The total size of the replies to the commands in `pending`. It includes replies that the engine holds until a
+    /// write is committed.
+    pub pending_bytes: usize,
+    /// A transaction whose remaining commands run one at a time. Its commands begin before any later command.
+    pub split: Option<Box<Split>>,
+    pub scripts: ScriptSender,
+    /// How long the connection has run in its current turn, in microseconds.
+    pub turn_us: u64,
+    /// How long the connection has run in earlier turns whose replies are still in `output`.
+    pub held_us: u64,
+    /// The most commands to decode ahead. Those that do not begin in the same turn have to be decoded again.
+    pub batch_len_max: usize,
+    /// Pub/sub messages are held back until all commands with a lower number than this have replied.
+    pub messages_after: u64,
+    pub publications: Publications,
+    /// Whether the oversized command that is being skipped is an Olric command, which needs an error in Olric's form.
+    pub translates_excess: bool,
+    pub closing: bool,
+    /// Whether the next command waits for the end of CLIENT PAUSE, or until the node knows its users.
+    pub is_held: bool,
+    /// Whether the node may have invalidations or lines of MONITOR for the connection.
+    pub has_pushes: bool,
+    /// Whether the node may know of reads of the connection that have not ended.
+    pub has_tracked_reads: bool,
+    /// Number of commands so far that didn't reply at once.
+    pub awaited: u64,
+    pub awaited_partitions: Awaited,
+    /// Whether the command that just returned an error had started to run. It then counts as failed, not rejected.
+    pub has_run: bool,
+    pub prefixes: CommandPrefixes,
+    pub telemetry: Rc<Telemetry>,
+}
+
+#[derive(Debug)]
+pub(super) struct Pending {
+    pub state: State,
+    /// The number of the socket read in which the command was received.
+    pub read: u64,
+    /// Whether the client wants the reply (see CLIENT REPLY).
+    pub wants_reply: bool,
+    /// The command's name. `begun_us` is the time at which it began.
+    pub name: &'static str,
+    pub begun_us: u64,
+    pub prefix: PrefixRange,
+    pub charge: Charge,
+}
+
+#[derive(Debug)]
+pub(super) enum State {
+    /// Waits for the reply to one operation, which later commands cannot overtake. The node already holds this many bytes
+    /// of the reply.
+    Waiting(usize),
+    /// Waits for anything else.
+    Task(Box<Running>),
+    /// The command has this reply, which is sent after the replies to all earlier commands.
+    Ready(SmallVec<[u8; 24]>),
+}
+
+/// The lengths of the buffers for replies before a command begins.
+#[derive(Clone, Copy)]
+pub(super) struct ReplyStart {
+    output: usize,
+    large_bytes: usize,
+    pending_bytes: usize,
+}
+
+impl Pipeline {
+    #[inline(always)]
+    pub fn may_begin(&self) -> bool {
+        self.is_open() && !self.is_slowed()
+    }
+
+    /// Whether the connection's own state and limits allow another command.
+    #[inline(always)]
+    pub fn is_open(&self) -> bool {
+        self.is_open_below(self.limits.output_bytes_max)
+            && self.meter.expected_bytes() < EXPECTED_BYTES_MAX
+            && !self.tentative.is_draining()
+    }
+
+    /// The unsent replies below which no limit on memory stops a command of up to this length.
+    #[inline(always)]
+    pub fn spare_bytes(&self, length: usize) -> usize {
+        match self.meter.expected_bytes() < EXPECTED_BYTES_MAX {
+            true => self.meter.spare_bytes(length).min(self.limits.output_bytes_max),
+            false => 0,
+        }
+    }
+
+    #[inline(always)]
+    pub fn is_open_below(&self, reply_bytes_max: usize) -> bool {
+        !self.closing
+            && !self.is_barred()
+            && !self.is_held
+            && !self.publications.is_barring
+            && self.turn_us < TURN_US
+            && self.pending.len() < self.limits.pending_max
+            && self.output_len() + self.pending_bytes < reply_bytes_max
+    }
+
+    #[inline(always)]
+    pub fn is_slowed(&self) -> bool {
+        self.meter.is_slowed(self.reply_bytes())
+    }
+
+    /// Whether a command of this length may begin. The node's budget must also have room for the command's transaction so far.
+    #[inline(never)]
+    pub fn admits(&mut self, length: usize, args: &[&[u8]]) -> bool {
+        let name = || Some(args.first().and_then(|_| resolve(args).ok())?.name);
+        self.is_open() && self.meter.admits(length + self.session.queued_bytes(), self.reply_bytes(), name)
+    }
+
+    /// Whether the budget also has room for the values that a command with several keys, or a transaction, reads.
+    #[inline(never)]
+    pub fn admits_values(&mut self, length: usize, spec: Option<&'static CommandSpec>, args: usize) -> bool {
+        let Some(spec) = spec else { return true };
+        let values: usize = match spec.route {
+            Route::Session(SessionOp::Exec) => self.session.queued_values(),
+            _ if self.session.is_in_transaction() || !self.session.is_authenticated() => 0,
+            _ => values_of(spec, args),
+        };
+        let fits: bool = values <= FEW_VALUES_MAX
+            || self.meter.admits_wide(
+                length + self.session.queued_bytes(),
+                self.reply_bytes(),
+                (spec.name, values),
+                self.limits.unknown_reply_bytes,
+            );
+        self.droppable = (!fits).then_some((self.session.info.commands, length));
+        fits
+    }
+
+    /// The number of the oldest pending command, or else of the next one.
+    #[inline(always)]
+    pub fn first_pending(&self) -> u64 {
+        self.next - self.pending.len() as u64
+    }
+
+    /// Whether the tentative reads let a batch of commands begin.
+    #[inline(always)]
+    pub fn admits_batch(&mut self, only_reads: bool) -> bool {
+        let is_repeatable: bool = only_reads && self.limits.repeats_reads && self.session.may_repeat_reads();
+        self.tentative.admit(is_repeatable, self.session.info.active_at_us, self.first_pending())
+    }
+
+    /// Keeps the commands of a tentative batch that have been `queued`. `input` ends with the last of those commands.
+    #[inline(never)]
+    pub fn keep_tentative(&mut self, input: &[u8], batch: &Batch<'_>, queued: Range<usize>) {
+        let commands: &[u8] = &input[batch.start_of(queued.start)..];
+        let lengths = queued.map(|at| batch.commands[at].end - batch.start_of(at));
+        self.tentative.keep(self.first_pending()..self.next, commands, lengths);
+    }
+
+    pub fn reply_start(&self) -> ReplyStart {
+        ReplyStart {
+            output: self.output.len(),
+            large_bytes: self.large_output.bytes(),
+            pending_bytes: self.pending_bytes,
+        }
+    }
+
+    /// Withholds a long reply to the one command that has just begun, if that command is tentative. Returns true if the command,
+    /// which has this `length`, has to stay in the input.
+    #[cold]
+    pub fn withholds_at_once(&mut self, start: ReplyStart, length: usize) -> bool {
+        if self.tentative.is_repeating() {
+            self.tentative.set_repeating(false);
+            self.meter.foresee(0);
+        }
+        let bytes: usize =
+            (self.output.len() + self.pending_bytes).saturating_sub(start.output + start.pending_bytes);
+        // A large value is shared with the store, and takes no further memory.
+        let is_shared: bool = self.large_output.bytes() > start.large_bytes;
+        if !self.tentative.is_beginning() || is_shared || bytes < UNCHARGED_REPLY_BYTES_MAX {
+            return false;
+        }
+        if let Some(last) = self.pending.len().checked_sub(1) {
+            self.withdraw(last);
+            return false;
+        }
+        self.output.truncate(start.output);
+        self.output.shrink_to(RETAINED_BYTES_MAX);
+        self.repeat(length, bytes);
+        true
+    }
+
+    /// Withdraws the tentative reads from `pending[at]` on. Each stays charged until its operations have replied.
+    #[cold]
+    pub fn withdraw(&mut self, at: usize) {
+        let first: u64 = self.first_pending();
+        let known_bytes: usize = match &self.pending[at].state {
+            State::Waiting(_) => 0,
+            State::Task(running) => running.bytes,
+            State::Ready(reply) => reply.len(),
+        };
+        for number in self.tentative.withdraw(first + at as u64, known_bytes) {
+            let pending: &mut Pending = &mut self.pending[(number - first) as usize];
+            pending.wants_reply = false;
+            if let State::Ready(reply) = &mut pending.state {
+                self.pending_bytes -= std::mem::take(reply).len();
+            }
+        }
+    }
+
+    /// Ends the wait for tentative reads once all have replied. Returns true if withdrawn reads have returned to the `input`.
+    #[cold]
+    pub fn return_withdrawn(&mut self, input: &mut Vec<u8>) -> bool {
+        let withdrawn = self.pending.is_empty().then(|| self.tentative.resume()).flatten();
+        let Some((mut commands, reply_bytes)) = withdrawn else { return false };
+        self.session.info.received_bytes -= commands.len() as u64;
+        self.repeat(commands.len(), reply_bytes);
+        commands.append(input);
+        *input = commands;
+        true
+    }
+
+    /// Prepares for withdrawn reads of this total `length`, of which the first has a reply of `reply_bytes`.
+    fn repeat(&mut self, length: usize, reply_bytes: usize) {
+        self.tentative.set_repeating(true);
+        self.meter.foresee(reply_bytes);
+        self.droppable = Some((self.session.info.commands, length));
+    }
+
+    /// Charges the command that has just become pending. A command that may wait without a limit is free.
+    #[inline(always)]
+    pub fn charge(&mut self, length: usize, spec: Option<&'static CommandSpec>, args: usize) {
+        let Some(pending) = self.pending.back_mut() else { return };
+        let (exec, transaction_bytes): (u64, usize) = self.last_exec;
+        let length: usize =
+            if exec == self.session.info.commands { length + transaction_bytes } else { length };
+        pending.charge = match (&pending.state, spec) {
+            (State::Ready(_), _) => return,
+            (State::Task(running), _) if running.waits_for_key() => return,
+            // A reply that the node holds already is part of `pending_bytes`.
+            (State::Waiting(1..), _) | (_, None) => self.meter.charge(cost_of(length)),
+            (state, Some(spec)) => {
+                let is_split: bool =
+                    matches!(state, State::Task(running) if matches!(running.task, Task::FanOut(_)));
+                self.meter.charge_work(length, work_of(spec, args, is_split), self.limits.unknown_reply_bytes)
+            }
+        };
+    }
+
+    /// The bytes of unsent replies. Messages that subscribers share are counted elsewhere.
+    #[inline(always)]
+    pub fn reply_bytes(&self) -> usize {
+        self.output_len() + self.pending_bytes - self.large_output.message_bytes()
+    }
+
+    /// The address to redirect the client to, if any. Only clients of database 0 are redirected.
+    pub fn redirect(&self, partition: PartitionId, host: &impl Host) -> Option<SocketAddr> {
+        host.redirect(partition).filter(|_| self.session.info.map == MapId(0))
+    }
+
+    #[inline]
+    pub fn output_len(&self) -> usize {
+        self.output.len() + self.large_output.bytes()
+    }
+
+    /// Must be called before the reply to a command from socket read number `read` is put into the output.
+    #[inline(always)]
+    pub fn reply_of(&mut self, read: u64) {
+        if read != self.output_read {
+            // If the output is ready to be sent, keep it so. It must not wait for commands from a later socket read.
+            self.is_due = self.is_due();
+            self.output_read = read;
+        }
+    }
+
+    pub fn is_due(&self) -> bool {
+        let ends_with_read = || self.pending.front().is_none_or(|pending| pending.read != self.output_read);
+        self.output_len() > 0
+            && (self.is_due || ends_with_read() || self.output_len() >= HELD_BYTES_MAX || !self.may_begin())
+    }
+
+    /// Replies with an error.
+    pub fn refuse(&mut self, error: &CommandError, wants_reply: bool) {
+        ReplyWriter::new(&mut self.scratch, self.session.proto()).error(&error.to_string());
+        self.enqueue_scratch(wants_reply);
+    }
+
+    /// Moves the reply in `scratch` to the output, or queues it behind the commands that are still pending.
+    pub fn push_scratch(&mut self, wants_reply: bool) {
+        if self.scratch.first() == Some(&b'-') {
+            self.telemetry.note_error(Some(self.session.info.command), true, &self.scratch);
+        }
+        self.enqueue_scratch(wants_reply);
+    }
+
+    pub fn enqueue_scratch(&mut self, wants_reply: bool) {
+        if !wants_reply {
+            self.scratch.clear();
+        }
+        if self.pending.is_empty() {
+            self.reply_of(self.read);
+            self.output.append(&mut self.scratch);
+        } else if wants_reply {
+            self.pending_bytes += self.scratch.len();
+            let reply = match self.scratch.len() > RETAINED_BYTES_MAX {
+                true => SmallVec::from_vec(std::mem::take(&mut self.scratch)),
+                false => SmallVec::from_slice(&self.scratch),
+            };
+            self.scratch.clear();
+            self.push(State::Ready(reply), wants_reply);
+        }
+        if self.scratch.capacity() > RETAINED_BYTES_MAX {
+            self.scratch = Vec::new();
+        }
+    }
+
+    /// Whether a follower may answer the next command, if that is a read of this partition.
+    #[inline(always)]
+    pub fn may_use_replica(&self, partition: PartitionId) -> bool {
+        self.session.info.tracking.is_none()
+            && (self.pending.is_empty()
+                || !self.awaited_partitions.concerns(partition, self.next, self.pending.len()))
+    }
+
+    pub fn push(&mut self, state: State, wants_reply: bool) {
+        self.push_for(state, wants_reply, None);
+    }
+
+    /// Queues a command. `partition` is its only partition.
+    pub fn push_for(&mut self, state: State, wants_reply: bool, partition: Option<PartitionId>) {
+        if !matches!(state, State::Ready(_)) {
+            self.awaited += 1;
+            self.awaited_partitions.note(self.next, partition);
+        }
+        let (name, begun_us) = (self.session.info.command, self.session.info.active_at_us);
+        self.pending.push_back(Pending {
+            state,
+            read: self.read,
+            wants_reply,
+            name,
+            begun_us,
+            prefix: PrefixRange::default(),
+            charge: Charge::default(),
+        });
+        self.next += 1;
+    }
+}

@@ -1,0 +1,145 @@
+//! Keeps the reads that a connection can repeat if their replies are [withheld](ringdove_core::flow::Withheld).
+//!
+//! **Invariant:** the tentative reads are the last commands that have begun. A withheld read is *withdrawn* together with all
+//! later ones, and their commands return to the input, so the client cannot tell that they have run before. The first of them
+//! then waits for the budget with its true charge, and is not tentative again.
+//!
+//! Any other command waits until the tentative reads have replied. A client that mixes reads and writes would lose a round trip
+//! each time, so after such a wait, its reads are not tentative for a while.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+/// How long no read is tentative after another command has waited for tentative reads.
+const SUSPENSION_US: u64 = 10_000_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    /// The commands of the current batch are not tentative.
+    #[default]
+    Final,
+    Tentative,
+    /// The next command is a read that has been withheld.
+    Repeating,
+    /// No command begins until all pending commands have replied.
+    Draining,
+}
+
+/// The first read that has been withdrawn.
+#[derive(Clone, Copy, Debug)]
+struct Withdrawal {
+    number: u64,
+    /// The length of its reply, as far as that is known.
+    reply_bytes: usize,
+}
+
+/// The tentative reads of one connection.
+#[derive(Debug, Default)]
+pub(super) struct TentativeReads {
+    stage: Stage,
+    /// The reads as the client has sent them, and the length of each. Reads that have replied are removed later.
+    commands: VecDeque<u8>,
+    lengths: VecDeque<usize>,
+    /// The number that follows the number of the last read.
+    end: u64,
+    withdrawal: Option<Withdrawal>,
+    suspended_until_us: u64,
+}
+
+impl TentativeReads {
+    /// Whether the commands that begin now are tentative.
+    #[inline(always)]
+    pub fn is_beginning(&self) -> bool {
+        self.stage == Stage::Tentative
+    }
+
+    #[inline(always)]
+    pub fn is_repeating(&self) -> bool {
+        self.stage == Stage::Repeating
+    }
+
+    #[inline(always)]
+    pub fn is_draining(&self) -> bool {
+        self.stage == Stage::Draining
+    }
+
+    /// Whether the pending command with this number is tentative.
+    pub fn includes(&self, number: u64) -> bool {
+        (self.first()..self.end).contains(&number)
+    }
+
+    #[inline]
+    pub fn is_withdrawn(&self, number: u64) -> bool {
+        self.withdrawal.is_some_and(|first| number >= first.number)
+    }
+
+    fn first(&self) -> u64 {
+        self.end - self.lengths.len() as u64
+    }
+
+    /// Decides whether a batch of commands is tentative. Returns false if the batch has to wait.
+    #[inline(always)]
+    pub fn admit(&mut self, is_repeatable: bool, now_us: u64, first_pending: u64) -> bool {
+        if self.is_repeating() {
+            return true;
+        }
+        self.stage = if is_repeatable && now_us >= self.suspended_until_us {
+            Stage::Tentative
+        } else if first_pending >= self.end {
+            Stage::Final
+        } else {
+            self.suspended_until_us = now_us + SUSPENSION_US;
+            Stage::Draining
+        };
+        !self.is_draining()
+    }
+
+    /// Keeps the reads that have just become the last of the `pending` commands. `commands` consists of pieces of these `lengths`.
+    pub fn keep(&mut self, pending: Range<u64>, commands: &[u8], lengths: impl Iterator<Item = usize>) {
+        self.forget_before(pending.start);
+        self.commands.extend(commands);
+        self.lengths.extend(lengths);
+        self.end = pending.end;
+    }
+
+    fn forget_before(&mut self, number: u64) {
+        if number >= self.end {
+            self.commands.clear();
+            self.lengths.clear();
+        } else {
+            let count: usize = number.saturating_sub(self.first()) as usize;
+            self.commands.drain(..self.lengths.drain(..count).sum::<usize>());
+        }
+    }
+
+    /// Withdraws a read and all later ones. Returns the numbers of those that had not been withdrawn before.
+    pub fn withdraw(&mut self, number: u64, reply_bytes: usize) -> Range<u64> {
+        self.stage = Stage::Draining;
+        number
+            ..self
+                .withdrawal
+                .replace(Withdrawal { number, reply_bytes })
+                .map_or(self.end, |later| later.number)
+    }
+
+    /// Notes the length of the reply to a withdrawn read, or to one of its parts.
+    pub fn note_reply(&mut self, number: u64, bytes: usize) {
+        if let Some(first) = self.withdrawal.as_mut().filter(|first| first.number == number) {
+            first.reply_bytes += bytes;
+        }
+    }
+
+    /// Ends the draining. Returns the withdrawn commands, and the length of the first one's reply.
+    pub fn resume(&mut self) -> Option<(Vec<u8>, usize)> {
+        self.stage = Stage::Final;
+        let Withdrawal { number, reply_bytes } = self.withdrawal.take()?;
+        self.forget_before(number);
+        self.lengths.clear();
+        Some((std::mem::take(&mut self.commands).into(), reply_bytes))
+    }
+
+    /// Sets whether the next command is a read that has been withheld.
+    pub fn set_repeating(&mut self, is_repeating: bool) {
+        self.stage = if is_repeating { Stage::Repeating } else { Stage::Final };
+    }
+}

@@ -1,0 +1,80 @@
+//! A connection repeats the reads whose replies were withheld, and its client notices nothing.
+
+use super::testing::{TestNode, command, sent};
+use super::{Connection, ConnectionLimits};
+use ringdove_core::flow::Withheld;
+use ringdove_core::random::next_random;
+
+fn connect(node: &TestNode) -> Connection {
+    node.connect_with(ConnectionLimits { repeats_reads: true, ..ConnectionLimits::default() })
+}
+
+fn encode(text: &str) -> Vec<u8> {
+    text.split("; ")
+        .flat_map(|words| command(&words.split(' ').map(str::as_bytes).collect::<Vec<_>>()))
+        .collect()
+}
+
+#[test]
+fn replies_are_the_same_whichever_are_withheld() {
+    const READS: [&str; 5] = ["GET a", "STRLEN a", "GET b", "MGET a b", "LLEN a"];
+    const OTHERS: [&str; 6] =
+        ["APPEND a x", "INCR b", "PING", "CLIENT REPLY SKIP", "MULTI; GET a; EXEC", "SELECT 0"];
+    let mut withheld = 0;
+    for mut seed in 0..100 {
+        let mut below = |count: usize| next_random(&mut seed) as usize % count;
+        let input: Vec<u8> = (0..40)
+            .flat_map(|_| encode(if below(5) == 0 { OTHERS[below(6)] } else { READS[below(5)] }))
+            .collect();
+        let mut node = TestNode::new(4);
+        let mut plain = node.connect();
+        plain.receive(&input, &mut node);
+        let mut node = TestNode::new(4);
+        let (mut connection, mut rest) = (connect(&node), &input[..]);
+        node.deferring = true;
+        while !(rest.is_empty() && node.waiting.is_empty()) {
+            node.advance_ms(5_000);
+            node.inline = below(2);
+            if node.waiting.is_empty() || below(3) == 0 {
+                connection.receive(rest.split_off(..below(90).min(rest.len())).unwrap(), &mut node);
+                continue;
+            }
+            let (op_id, mut reply) = node.waiting.remove(below(node.waiting.len())).unwrap();
+            if below(2) == 0 && connection.may_withhold(op_id, 10_000) {
+                (reply, withheld) = (Withheld(10_000).encode(), withheld + 1);
+            }
+            connection.complete(op_id, &reply, &mut node);
+        }
+        assert_eq!(sent(&mut connection), sent(&mut plain), "{}", input.escape_ascii());
+        assert_eq!(connection.info().received_bytes, input.len() as u64);
+    }
+    assert!(withheld > 100, "{withheld}");
+}
+
+#[test]
+fn a_later_read_does_not_return_an_older_value() {
+    let mut node = TestNode::new(1);
+    let mut connection = connect(&node);
+    node.deferring = true;
+    connection.receive(&encode("GET k; STRLEN k"), &mut node);
+    node.release(1, &mut connection);
+    node.deferring = false;
+    node.connect().receive(&encode("SET k new"), &mut node);
+    connection.complete(node.waiting[0].0, &Withheld(10_000).encode(), &mut node);
+    assert_eq!(sent(&mut connection), "$3 new :3");
+}
+
+#[test]
+fn a_long_local_reply_waits_for_the_budget_of_an_exhausted_node() {
+    let mut node = TestNode::new(1);
+    node.connect().receive(&encode("SETRANGE k 99999 v"), &mut node);
+    let mut connection = connect(&node);
+    connection.meter().offer(0);
+    connection.set_exhausted(true);
+    connection.receive(&encode("STRLEN k; GET k"), &mut node);
+    assert_eq!(sent(&mut connection), ":100000");
+    assert!(connection.is_slowed());
+    connection.meter().offer(1 << 20);
+    connection.process(&mut node);
+    assert!(sent(&mut connection).starts_with("$100000 ") && connection.wants_input());
+}
