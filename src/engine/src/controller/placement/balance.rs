@@ -32,8 +32,9 @@ pub(super) fn improve(layout: &mut Layout<'_>) -> bool {
 fn separate_zones(layout: &mut Layout<'_>) -> bool {
     let (mut futile, wanted) = (Futile::new(), layout.zone_count.min(layout.replicas));
     let mut has_moved: bool = false;
-    for it in 0..layout.owners.len() {
-        has_moved |= layout.zones_of(it) < wanted && apply(layout, separation(layout, it, &mut futile));
+    for partition in 0..layout.owners.len() {
+        has_moved |=
+            layout.zones_of(partition) < wanted && apply(layout, separation(layout, partition, &mut futile));
     }
     has_moved
 }
@@ -43,22 +44,25 @@ fn separation(layout: &Layout<'_>, partition: usize, futile: &mut Futile) -> Opt
     let (bounds, has_enough) = (&layout.bounds, layout.has_enough_zones());
     let mut crowded: Vec<Node> = layout.owners[partition].clone();
     crowded.retain(|&node| layout.shares_zone(partition, node, node));
-    let rank = |it: Node| (layout.presence(partition, it), layout.load(it, 0), !layout.leads(partition, it));
+    let rank =
+        |node: Node| (layout.presence(partition, node), layout.load(node, 0), !layout.leads(partition, node));
     sort_indices(&mut crowded, &|a, b| rank(b).cmp(&rank(a)));
     let is_apart = |to: Node| !layout.shares_zone(partition, to, to) && layout.is_open(partition, to);
     let apart: Vec<Node> = layout.nodes().filter(|&to| is_apart(to)).collect();
     let bytes_max = |node: Node| if has_enough { bounds[node].for_zone } else { bounds[node].room };
     let choices: [Filter<'_, Node>; 3] = [
-        &|to| layout.fits(partition, to, bytes_max(to)) && layout.is_below(to, bounds[to].count.max),
+        &|to| layout.fits(partition, to, bytes_max(to)) && layout.is_below_share(to),
         &|to| has_enough && layout.fits(partition, to, bytes_max(to)),
         &|to| has_enough && layout.members[to].limits.evicts,
     ];
-    let from = crowded.iter().find(|&&it| has_enough || layout.held[it].len() > bounds[it].count.min);
-    let to = choices.iter().find_map(|it| layout.first(partition, &apart, &|to| is_apart(to) && it(to)));
+    let from = crowded.iter().find(|&&node| has_enough || layout.held[node].len() > bounds[node].count.min);
+    let to =
+        choices.iter().find_map(|allows| layout.first(partition, &apart, &|to| is_apart(to) && allows(to)));
     if let (Some(&from), Some(to)) = (from, to) {
         return Some(vec![Move { partition, from, to }]);
     }
-    let begins = |it: Move| layout.fits(it.partition, it.to, layout.members[it.to].limits.for_balance);
+    let begins =
+        |step: Move| layout.fits(step.partition, step.to, layout.members[step.to].limits.for_balance);
     let ends = |Move { partition, to, .. }: Move, other: Move| {
         layout.fits(partition, to, bytes_max(to).max(layout.bytes[to]) + layout.size(other.partition))
     };
@@ -66,25 +70,35 @@ fn separation(layout: &Layout<'_>, partition: usize, futile: &mut Futile) -> Opt
         let mut backs = (!futile.contains(&(from, to))).then(|| moves(layout, to, from).peekable())?;
         futile.extend(backs.peek().is_none().then_some((from, to)));
         let out = Move { partition, from, to };
-        Some(vec![out, backs.find(|&it| (begins(out) || begins(it)) && ends(out, it) && ends(it, out))?])
+        Some(vec![
+            out,
+            backs.find(|&back| (begins(out) || begins(back)) && ends(out, back) && ends(back, out))?,
+        ])
     })
 }
 
 /// Brings the members' numbers of replicas within their shares.
 fn even_counts(layout: &mut Layout<'_>) -> bool {
-    let (mut has_moved, has_lagged) = (false, layout.lagged.iter().any(|&count| count > 0));
-    // After a lag, any new pair of owners may lack a link. Skipping the second round then leaves a balanced cluster alone.
-    for (upper, lower) in ROUNDS.into_iter().step_by(1 + usize::from(has_lagged)) {
+    let mut has_moved: bool = false;
+    for (upper, lower) in ROUNDS {
         let gives: Condition<'_> = &|layout, node| layout.held[node].len() > upper(layout.bounds[node].count);
-        let takes: Condition<'_> = &|layout, node| layout.is_below(node, lower(layout.bounds[node].count));
+        let takes: Condition<'_> = &|layout, node| layout.held[node].len() < lower(layout.bounds[node].count);
         let chain = |layout: &Layout<'_>| {
             let mut by_room: Vec<Node> = layout.nodes().collect();
             sort_indices(&mut by_room, &|a, b| layout.room(a).cmp(&layout.room(b)));
-            let targets = |it| &by_room[by_room.partition_point(|&to| layout.room(to) < layout.size(it))..];
+            let targets = |partition| {
+                &by_room[by_room.partition_point(|&to| layout.room(to) < layout.size(partition))..]
+            };
             let allows = |step: Move| has_room(layout, step) && layout.is_open(step.partition, step.to);
-            shortest(&layout.held, &|it| gives(layout, it), &|it| takes(layout, it), &targets, &allows)
+            shortest(
+                &layout.held,
+                &|node| gives(layout, node),
+                &|node| takes(layout, node),
+                &targets,
+                &allows,
+            )
         };
-        while shed(layout, &|layout, (it, _)| gives(layout, it), takes) || apply(layout, chain(layout)) {
+        while shed(layout, &|layout, (node, _)| gives(layout, node), takes) || apply(layout, chain(layout)) {
             has_moved = true;
         }
     }
@@ -99,14 +113,15 @@ fn spread_large(layout: &mut Layout<'_>) -> bool {
         let gain_min = |out: Move, is_exchange: bool| {
             (is_exchange && has_room(layout, out)).then(|| (bytes / 16).max(layout.size(out.partition) / 2))
         };
-        let steps = is_uneven.then(|| trade(layout, from, |it| it.fair, &gain_min)).flatten();
+        let steps = is_uneven.then(|| trade(layout, from, |bounds| bounds.fair, &gain_min)).flatten();
         apply(layout, steps) || has_moved
     })
 }
 
 /// Moves partitions from full members to members with room, or else to members that are less full.
 fn relieve_full(layout: &mut Layout<'_>) -> bool {
-    let is_writable: Condition<'_> = &|layout, it| layout.bytes[it] <= layout.members[it].limits.writable;
+    let is_writable: Condition<'_> =
+        &|layout, node| layout.bytes[node] <= layout.members[node].limits.writable;
     // A member that still accepts writes keeps the partitions that together make up less than a 64th of its bytes.
     let gives = |layout: &Layout<'_>, (node, partition): (Node, usize)| {
         let tiny: u64 = layout.bytes[node] / 64 / layout.bounds[node].count.max.max(1) as u64;
@@ -122,7 +137,7 @@ fn relieve_full(layout: &mut Layout<'_>) -> bool {
                 .then(|| layout.size(partition) / 8)
         };
         let is_full: bool = layout.bytes[from] > layout.bounds[from].full;
-        let steps = is_full.then(|| trade(layout, from, |it| it.full, &gain_min)).flatten();
+        let steps = is_full.then(|| trade(layout, from, |bounds| bounds.full, &gain_min)).flatten();
         apply(layout, steps) || has_moved
     })
 }
@@ -138,14 +153,17 @@ fn shed(layout: &mut Layout<'_>, gives: Condition<'_, (Node, usize)>, takes: Con
         let to: Node = is_offered.then(|| layout.first(partition, &takers, &accepts))??;
         let step = Move { partition, from, to };
         let copying = (layout.presence(partition, to), Reverse(layout.presence(partition, from)));
-        let partners = layout
-            .direction
-            .map_or((!layout.spreads(partition, to, from), false), |it| it.cost(layout, step));
+        let partners = match layout.direction {
+            Some(direction) => direction.cost(layout, step),
+            None => (!layout.spreads(partition, to, from), layout.spreads(partition, from, from)),
+        };
         let nearness = (layout.ring().distance(partition, to), layout.leads(partition, from));
         Some(Reverse((layout.zones_lost(step), copying, partners, nearness, step)))
     };
-    let replicas = layout.nodes().flat_map(|from| layout.held[from].iter().map(move |&it| (it, from)));
-    let mut offers: BinaryHeap<_> = replicas.filter_map(|(it, from)| offer(layout, it, from)).collect();
+    let replicas =
+        layout.nodes().flat_map(|from| layout.held[from].iter().map(move |&partition| (partition, from)));
+    let mut offers: BinaryHeap<_> =
+        replicas.filter_map(|(partition, from)| offer(layout, partition, from)).collect();
     let has_offers: bool = !offers.is_empty();
     while let Some(best @ Reverse((.., step))) = offers.pop() {
         match offer(layout, step.partition, step.from) {
@@ -168,10 +186,10 @@ fn trade(
         (|node: Node, bytes: u64| ratio(bytes, scale(&layout.bounds[node])), layout.bytes[from]);
     let level_max: u128 = level(from, bytes - layout.members[from].limits.tolerance(bytes));
     let levels = layout.nodes().map(|to| (level(to, layout.bytes[to]), to));
-    let mut emptier: Vec<(u128, Node)> = levels.filter(|it| it.0 < level_max).collect();
+    let mut emptier: Vec<(u128, Node)> = levels.filter(|&(level, _)| level < level_max).collect();
     emptier.sort_unstable();
-    let (outs, size) = (|to: Node| moves(layout, from, to), |it: &Move| layout.size(it.partition));
-    emptier.into_iter().filter(|it| outs(it.1).next().is_some()).take(PARTNERS_MAX).find_map(|(_, to)| {
+    let (outs, size) = (|to: Node| moves(layout, from, to), |step: &Move| layout.size(step.partition));
+    emptier.into_iter().filter(|&(_, to)| outs(to).next().is_some()).take(PARTNERS_MAX).find_map(|(_, to)| {
         let mut backs: Vec<Move> = moves(layout, to, from).collect();
         backs.sort_by_key(size);
         let after = |out: Move, back: Option<&Move>| {
@@ -180,7 +198,8 @@ fn trade(
         };
         let trades = outs(to).filter(|&out| gain_min(out, true).is_some()).flat_map(|out| {
             // The best partition to return is one of the two between which the fuller member changes.
-            let at = backs.partition_point(|it| matches!(after(out, Some(it)), (own, other) if own < other));
+            let at =
+                backs.partition_point(|back| matches!(after(out, Some(back)), (own, other) if own < other));
             [None, backs[..at].last(), backs.get(at)].map(|back| (out, back))
         });
         let rated = trades.filter_map(|(out, back)| {

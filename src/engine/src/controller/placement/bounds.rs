@@ -1,4 +1,4 @@
-//! The bounds on each member's load. They follow from the members and the total size alone, so no move changes them.
+//! The bounds on each member's load. They follow from the members, their lags and the total size, so no move changes them.
 
 use super::layout::Node;
 use super::{Candidate, Holding};
@@ -84,21 +84,26 @@ pub(super) struct Bounds {
 }
 
 /// Computes the bounds of all members. Each of the `domains` should hold at most one replica of a partition.
+///
+/// `lagged` counts the replicas that each member has lost for lagging. They leave that member's share, and any other member may
+/// hold them in addition to its own. A lag therefore causes no move for balance, which could use a slow member or a cut link again.
 pub(super) fn bounds(
     members: &[&Candidate],
     domains: &[Vec<Node>],
     replicas: usize,
     partitions: &[Holding],
+    lagged: &[usize],
 ) -> Vec<Bounds> {
     let scale = |bytes: u64, by: u64, over: u64| {
         (u128::from(bytes) * u128::from(by) / u128::from(over.max(1))).min(BYTES_MAX.into()) as u64
     };
-    let weights = |nodes: &[Node]| Vec::from_iter(nodes.iter().map(|&it| u64::from(members[it].weight)));
-    let writable = |nodes: &Vec<Node>| nodes.iter().map(|&it| members[it].limits.writable).sum::<u64>();
+    let weights = |nodes: &[Node]| Vec::from_iter(nodes.iter().map(|&node| u64::from(members[node].weight)));
+    let writable = |nodes: &Vec<Node>| nodes.iter().map(|&node| members[node].limits.writable).sum::<u64>();
     let (count, copy): (usize, u64) = (partitions.len(), partitions.iter().map(|it| it.bytes).sum());
     let (total, capacity) = (copy.saturating_mul(replicas as u64), domains.iter().map(writable).sum());
     let fits_apart: bool = domains.iter().map(|nodes| writable(nodes).min(copy)).sum::<u64>() >= total;
     let sums: Vec<u64> = domains.iter().map(|nodes| weights(nodes).iter().sum()).collect();
+    let all_lagged: usize = lagged.iter().sum();
     let mut bounds: Vec<Bounds> = vec![Bounds::default(); members.len()];
     for ((nodes, due), &sum) in domains.iter().zip(shares(count * replicas, &sums, &|_| count)).zip(&sums) {
         for (&node, weight) in nodes.iter().zip(weights(nodes)) {
@@ -106,11 +111,13 @@ pub(super) fn bounds(
             let even: u64 = scale(total, limits.writable, capacity);
             // The margin changes in steps, so that a join or a few deletes don't push many members over their bounds.
             let margin_max: u64 = limits.writable.saturating_sub(even) * 2 / 3;
-            let margin = (4..8).map(|it| limits.writable >> it).find(|&it| it <= margin_max).unwrap_or(0);
+            let margin =
+                (4..8).map(|shift| limits.writable >> shift).find(|&part| part <= margin_max).unwrap_or(0);
             let full: u64 = (limits.writable - margin).max(even + limits.tolerance(even));
             let (min, max) = (due.min as u64 * weight / sum, (due.max as u64 * weight).div_ceil(sum));
+            let [min, max] = [min, max].map(|share| (share as usize).saturating_sub(lagged[node]));
             bounds[node] = Bounds {
-                count: Share { min: min as usize, max: max as usize },
+                count: Share { min, max: count.min(max + all_lagged - lagged[node]) },
                 fair: scale(copy, due.max as u64 * weight, count as u64 * sum),
                 full,
                 room: (full - ((full - even) / 2).min(limits.writable / 32)).min(limits.for_balance),

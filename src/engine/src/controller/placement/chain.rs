@@ -21,7 +21,7 @@ pub(super) fn shortest<'a>(
     let mut queue: VecDeque<(Node, Vec<Move>)> = givers.map(|node| (node, Vec::new())).collect();
     let mut tries_left: usize = TRIES_MAX;
     while let Some((from, chain)) = queue.pop_front() {
-        for &partition in held[from].iter().filter(|&&it| chain.iter().all(|step| step.partition != it)) {
+        for &partition in held[from].iter().filter(|&&next| chain.iter().all(|step| step.partition != next)) {
             let targets: &[Node] = targets(partition);
             tries_left = tries_left.checked_sub(targets.len())?;
             for step in targets.iter().map(|&to| Move { partition, from, to }) {

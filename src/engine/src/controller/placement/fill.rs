@@ -27,11 +27,12 @@ pub(super) fn fill(layout: &mut Layout<'_>) {
         while layout.owners[partition].len() < layout.replicas {
             let is_in_all_zones: bool = layout.zones_of(partition) == layout.zone_count;
             let allows = |node: Node| {
-                layout.is_below(node, layout.bounds[node].count.max)
+                layout.is_below_share(node)
                     && layout.size(partition) <= layout.room(node)
                     && (is_in_all_zones || !layout.shares_zone(partition, node, node))
             };
-            let spreads = |it| layout.presence(partition, it) < Absent || layout.spreads(partition, it, it);
+            let spreads =
+                |node| layout.presence(partition, node) < Absent || layout.spreads(partition, node, node);
             let best: Option<Node> = layout.first(partition, &all, &|node| allows(node) && spreads(node));
             let chosen: Option<Node> = best.or_else(|| layout.first(partition, &all, &allows));
             let Some(node) = chosen.or_else(|| least_harmful(layout, partition)) else { break };

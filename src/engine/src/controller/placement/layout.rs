@@ -50,8 +50,6 @@ pub(super) struct Layout<'a> {
     obstacle: ObstacleOf<'a>,
     /// For each member, the first member of its zone.
     zone: Vec<Node>,
-    /// The number of replicas that each member has lost for lagging.
-    pub(super) lagged: Vec<usize>,
     /// The number of partitions that each pair of members has in common.
     common: Vec<u16>,
     /// A plan that moves nothing needs no ring.
@@ -87,8 +85,8 @@ impl<'a> Layout<'a> {
         let index = |id: &NodeId| members.binary_search_by_key(id, |member| member.node).ok();
         let mut lagged: Vec<usize> = vec![0; count];
         partitions.iter().flat_map(|it| &it.lagged).filter_map(index).for_each(|node| lagged[node] += 1);
-        let present = |it: &Holding| {
-            let lists = [&it.in_sync, &it.learners, &it.former].into_iter();
+        let present = |held: &Holding| {
+            let lists = [&held.in_sync, &held.learners, &held.former].into_iter();
             let lists = lists.zip([Presence::InSync, Presence::Learner, Presence::Former]);
             lists.flat_map(|(ids, kind)| ids.iter().filter_map(index).map(move |node| (node, kind))).collect()
         };
@@ -96,7 +94,7 @@ impl<'a> Layout<'a> {
         Layout {
             members,
             replicas,
-            bounds: bounds(members, &domains, replicas, partitions),
+            bounds: bounds(members, &domains, replicas, partitions, &lagged),
             zone_count,
             owners: vec![Vec::new(); partitions.len()],
             held: vec![BTreeSet::new(); count],
@@ -106,7 +104,6 @@ impl<'a> Layout<'a> {
             partitions,
             obstacle,
             zone,
-            lagged,
             common: vec![0; pair(count, 0)],
             ring: OnceCell::new(),
         }
@@ -152,9 +149,9 @@ impl<'a> Layout<'a> {
         (self.obstacle)(partition, self.members[node].node)
     }
 
-    /// Whether `node` has fewer than `count` replicas, including those that it has lost for lagging.
-    pub(super) fn is_below(&self, node: Node, count: usize) -> bool {
-        self.held[node].len() + self.lagged[node] < count
+    /// Whether `node` can take another replica within its share.
+    pub(super) fn is_below_share(&self, node: Node) -> bool {
+        self.held[node].len() < self.bounds[node].count.max
     }
 
     /// Whether `node` has less than its share of the partitions of each owner but `except`. This bound spreads a dead member's load.

@@ -2,7 +2,7 @@
 
 use super::bounds::{ROUNDS, Share, shares};
 use super::chain;
-use super::layout::{Filter, Layout, Move, Node, Presence, Presence::InSync};
+use super::layout::{Layout, Move, Node, Presence, Presence::InSync};
 use ringdove_core::ids::NodeId;
 use std::collections::BTreeSet;
 
@@ -30,43 +30,84 @@ impl Direction {
     }
 }
 
+/// The primaries that have been appointed so far.
+struct Primaries<'a> {
+    layout: &'a Layout<'a>,
+    /// The partitions that each member leads.
+    led: Vec<BTreeSet<usize>>,
+    /// For each member, the number of those partitions that each other member follows, and may inherit in a failover.
+    followed: Vec<Vec<u16>>,
+}
+
+impl Primaries<'_> {
+    fn add(&mut self, partition: usize, node: Node) {
+        self.led[node].insert(partition);
+        self.layout.owners[partition].iter().for_each(|&owner| self.followed[node][owner] += 1);
+    }
+
+    fn remove(&mut self, partition: usize, node: Node) {
+        self.led[node].remove(&partition);
+        self.layout.owners[partition].iter().for_each(|&owner| self.followed[node][owner] -= 1);
+    }
+
+    /// Whether `node` suits the direction, or else leads the other owners no more often than it follows them.
+    fn suits(&self, partition: usize, node: Node) -> bool {
+        let owners: &[Node] = &self.layout.owners[partition];
+        let leads: usize = owners.iter().map(|&owner| usize::from(self.followed[node][owner])).sum();
+        let follows: usize = owners.iter().map(|&owner| usize::from(self.followed[owner][node])).sum();
+        self.layout.direction.map_or(leads <= follows, |direction| direction.suits(owners, node))
+    }
+}
+
 /// Returns the owners of each partition with the primary first. Primaries stay unless a member misses its share.
 pub(super) fn appoint(layout: &Layout<'_>) -> Vec<Vec<NodeId>> {
     let weights: Vec<u64> = layout.members.iter().map(|member| member.weight.into()).collect();
     let due: Vec<Share> = shares(layout.owners.len(), &weights, &|node| layout.held[node].len());
-    let kept = |node: Node| layout.held[node].iter().copied().filter(|&it| layout.leads(it, node)).collect();
-    let mut led: Vec<BTreeSet<usize>> = layout.nodes().map(kept).collect();
-    let suits = |at: usize, node: Node| layout.direction.is_none_or(|it| it.suits(&layout.owners[at], node));
-    let is_able = |partition: usize, node: Node| layout.obstacle(partition, node).is_none();
+    let count: usize = weights.len();
+    let mut primaries =
+        Primaries { layout, led: vec![BTreeSet::new(); count], followed: vec![vec![0; count]; count] };
+    let mut vacant: Vec<usize> = Vec::new();
     for (partition, owners) in layout.owners.iter().enumerate() {
-        let rank = |&&node: &&Node| {
-            let is_full: bool = led[node].len() >= due[node].max;
-            let drawbacks = [!is_able(partition, node), !suits(partition, node), is_full];
-            (!layout.leads(partition, node), drawbacks, layout.presence(partition, node))
-        };
-        if let Some(&node) = owners.iter().min_by_key(rank) {
-            led[node].insert(partition);
+        match owners.iter().find(|&&node| layout.leads(partition, node)) {
+            Some(&node) => primaries.add(partition, node),
+            None => vacant.push(partition),
         }
     }
-    // A partition whose primary changes anyway needs no further handover.
-    let is_free = |it: Move| !layout.leads(it.partition, it.from);
-    let choices: [Filter<'_, Move>; 3] = [&is_free, &|it| suits(it.partition, it.to), &|_| true];
-    for ((upper, lower), allows) in ROUNDS.into_iter().flat_map(|round| choices.map(|it| (round, it))) {
-        while let Some(steps) = chain::shortest(
-            &led,
-            &|node| led[node].len() > upper(due[node]),
-            &|node| led[node].len() < lower(due[node]),
-            &|partition| &layout.owners[partition],
-            &|step| allows(step) && is_able(step.partition, step.to),
-        ) {
-            for Move { partition, from, to } in steps {
-                led[from].remove(&partition);
-                led[to].insert(partition);
+    let is_able = |partition: usize, node: Node| layout.obstacle(partition, node).is_none();
+    for partition in vacant {
+        let rank = |&&node: &&Node| {
+            let is_full: bool = primaries.led[node].len() >= due[node].max;
+            let drawbacks = [!is_able(partition, node), !primaries.suits(partition, node), is_full];
+            (drawbacks, layout.presence(partition, node))
+        };
+        if let Some(&node) = layout.owners[partition].iter().min_by_key(rank) {
+            primaries.add(partition, node);
+        }
+    }
+    for (upper, lower) in ROUNDS {
+        // A partition whose primary changes anyway needs no further handover.
+        for (must_be_vacant, must_suit) in [(true, true), (true, false), (false, true), (false, false)] {
+            while let Some(steps) = chain::shortest(
+                &primaries.led,
+                &|node| primaries.led[node].len() > upper(due[node]),
+                &|node| primaries.led[node].len() < lower(due[node]),
+                &|partition| &layout.owners[partition],
+                &|Move { partition, from, to }| {
+                    !(must_be_vacant && layout.leads(partition, from))
+                        && (!must_suit || primaries.suits(partition, to))
+                        && is_able(partition, to)
+                },
+            ) {
+                for Move { partition, from, to } in steps {
+                    primaries.remove(partition, from);
+                    primaries.add(partition, to);
+                }
             }
         }
     }
     let ordered = |(partition, owners): (usize, &Vec<Node>)| {
-        let (first, rest): (Vec<_>, Vec<_>) = owners.iter().partition(|&&it| led[it].contains(&partition));
+        let (first, rest): (Vec<_>, Vec<_>) =
+            owners.iter().partition(|&&node| primaries.led[node].contains(&partition));
         first.into_iter().chain(rest).map(|node: Node| layout.members[node].node).collect()
     };
     layout.owners.iter().enumerate().map(ordered).collect()

@@ -354,3 +354,39 @@ fn members_that_hold_everything_give_replicas_and_primaries_up() {
         check_even(&members[..3], 2, &desired(&members[..3], PARTITIONS, 2, &before));
     }
 }
+
+#[test]
+fn the_survivors_inherit_similar_numbers_of_primaries() {
+    for first in 0..4 {
+        let members: Vec<Candidate> = (first..first + 5).map(node).collect();
+        for before in [Vec::new(), desired(&members[..1], 256, 2, &[])] {
+            let owners = desired(&members, 256, 2, &before);
+            for pair in &owners {
+                let inherited: usize = owners.iter().filter(|&other| other == pair).count();
+                assert!((9..=16).contains(&inherited), "{inherited} of 51");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_lag_moves_only_the_replicas_that_lagged() {
+    for count in 3..9 {
+        let members = nodes(count);
+        let cut = [members[0].node, members[1].node];
+        let holding = |mut in_sync: Vec<NodeId>| {
+            let kept: usize = if cut.iter().all(|node| in_sync.contains(node)) { 1 } else { 2 };
+            Holding { lagged: in_sync.split_off(kept), in_sync, ..Holding::default() }
+        };
+        let mut partitions: Vec<Holding> = desired(&members, 256, 2, &[]).into_iter().map(holding).collect();
+        // The second plan is made when the pause is over.
+        for obstacle in [Some(Obstacle::Paused), None] {
+            let obstacle = |index: usize, node| obstacle.filter(|_| partitions[index].lagged == [node]);
+            let planned = plan(&members, 2, &partitions, &obstacle, false);
+            for (held, owners) in partitions.iter_mut().zip(planned) {
+                assert!(held.in_sync.iter().all(|node| owners.contains(node)), "{count}: {held:?}");
+                held.in_sync = owners;
+            }
+        }
+    }
+}
