@@ -83,6 +83,7 @@ impl Handovers {
                 assignment.epoch == epoch
                     && assignment.isr.contains(&to)
                     && table.is_live(to)
+                    && !stopping.contains(&to)
                     && table.is_live(assignment.primary)
             })
         };

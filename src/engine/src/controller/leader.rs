@@ -16,7 +16,9 @@ use super::recovery::OfflineRecovery;
 use super::requests::{Requests, Urgency};
 use super::setbacks::Setback;
 use super::swaps::Swaps;
-use super::{ControllerConfig, ControllerOutput, ControllerStatus, FORGET_DOWN_US};
+use super::{
+    ControllerConfig, ControllerOutput, ControllerStatus, FORGET_DOWN_US, keep_live, may_defer_rebuilds,
+};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Member, MemberStatus, Table, TableChange, TableEntry};
@@ -85,7 +87,7 @@ pub(super) struct LeaderState {
 }
 
 impl LeaderState {
-    pub(super) fn new(now: Now, table: Arc<Table>) -> LeaderState {
+    pub(super) fn new(now: Now, table: Arc<Table>, stopping: BTreeSet<NodeId>) -> LeaderState {
         let mut leading = LeaderState {
             table,
             goal: Goal::default(),
@@ -96,7 +98,7 @@ impl LeaderState {
             handovers: Handovers::default(),
             requests: Requests::default(),
             permits: Permits::default(),
-            stopping: BTreeSet::new(),
+            stopping,
             unconfirmed: BTreeSet::new(),
             probations: Probations::default(),
             copying: Pace::default(),
@@ -114,6 +116,7 @@ impl LeaderState {
     }
 
     fn note_members(&mut self, now: Now) {
+        keep_live(&mut self.stopping, &self.table);
         let members = &self.table.members;
         self.since_us.retain(|node, _| members.contains_key(node));
         for (&node, member) in members {
@@ -169,7 +172,6 @@ impl LeaderState {
         // the next decision repeats it.
         self.proposed_until_us = None;
         self.orders_stale = true;
-        self.stopping.retain(|&node| self.table.is_live(node));
         self.note_members(now);
         self.requests.settle(&self.table);
         self.permits.settle(&self.table);
@@ -489,7 +491,10 @@ impl LeaderState {
             let since_us: u64 = self.since_us(now, *node, MemberStatus::Down);
             observed.down_us.get(node).map_or(since_us, |&us| us.min(since_us))
         });
-        since_us.max().map(|since_us| since_us + config.rebuild_after_ms * 1_000)
+        since_us
+            .max()
+            .filter(|_| may_defer_rebuilds(table))
+            .map(|since_us| since_us + config.rebuild_after_ms * 1_000)
     }
 
     fn retire(&self, now: Now, observed: &Observed, draft: &mut Draft) {

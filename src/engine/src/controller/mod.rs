@@ -65,7 +65,7 @@ use leader::{COALESCE_US, LeaderState};
 use observed::Observed;
 use ringdove_core::ids::{Level, NodeId, PartitionId, VoterId};
 use ringdove_core::mutants::Mutation;
-use ringdove_core::table::{Member, Table, TableEntry};
+use ringdove_core::table::{Member, MemberStatus, Table, TableEntry};
 use ringdove_core::time::Now;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -149,6 +149,17 @@ pub struct Controller {
     outputs: VecDeque<ControllerOutput>,
 }
 
+/// Whether rebuilds may wait for an absent member. They don't while a member with replicas is leaving, because its leave would
+/// wait as long.
+pub(crate) fn may_defer_rebuilds(table: &Table) -> bool {
+    table.members.values().all(|member| member.status != MemberStatus::Leaving || member.weight == 0)
+}
+
+/// Drops the nodes that are not live members.
+fn keep_live(nodes: &mut BTreeSet<NodeId>, table: &Table) {
+    nodes.retain(|&node| table.is_live(node));
+}
+
 impl Controller {
     /// Creates a controller, which stays passive until [`Controller::lead`] is called.
     pub fn new(config: ControllerConfig) -> Controller {
@@ -163,7 +174,7 @@ impl Controller {
     pub fn lead(&mut self, now: Now, table: Arc<Table>) {
         self.outputs.clear();
         self.observed.retain(|node| table.members.contains_key(&node));
-        let mut leading = LeaderState::new(now, table);
+        let mut leading = LeaderState::new(now, table, self.observed.stopping.clone());
         leading.wake(now, COALESCE_US);
         self.leading = Some(leading);
         self.tick(now);
@@ -232,6 +243,7 @@ impl Controller {
     pub fn table_installed(&mut self, now: Now, table: &Table) {
         self.observed.memories.retain(|&node, _| !table.is_retired(node));
         self.observed.note_replicas(table);
+        keep_live(&mut self.observed.stopping, table);
         let before = std::mem::take(&mut self.observed.down_us);
         let down = table.members.keys().filter(|&&node| !table.is_live(node));
         self.observed.down_us =
@@ -266,6 +278,11 @@ impl Controller {
         {
             self.leading.iter_mut().for_each(|leading| leading.reconsider(now));
         }
+    }
+
+    /// Records that a member is stopping, so that this node hands no partition to it after becoming the leader.
+    pub(crate) fn note_stop(&mut self, node: NodeId) {
+        self.observed.stopping.insert(node);
     }
 
     /// Records that `node` has a data directory.

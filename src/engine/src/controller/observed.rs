@@ -44,6 +44,8 @@ pub(super) struct Observed {
     pub(super) down_us: SmallMap<NodeId, u64>,
     /// The in-sync replicas of each partition when it last had enough of them. The table forgets most that it removes.
     pub(super) last_complete: Vec<Vec<NodeId>>,
+    /// See [`Controller::note_stop`](super::Controller::note_stop).
+    pub(super) stopping: BTreeSet<NodeId>,
     /// Nodes that have been linked, and so have had the chance to announce a data directory.
     met: BTreeSet<NodeId>,
     /// Nodes that have data directories.

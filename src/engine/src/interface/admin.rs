@@ -107,7 +107,8 @@ impl Admin<'_> {
     pub fn prepare_stop(&mut self) -> usize {
         self.engine.node.reading.end(&mut self.engine.node.cx);
         self.engine.update_lanes();
-        let Node { cx, shutdown, voting, .. } = &mut self.engine.node;
+        let Node { cx, shutdown, voting, controller, .. } = &mut self.engine.node;
+        controller.note_stop(cx.view.me);
         let left = shutdown.advance(cx, voting.is_leader());
         self.engine.node.tick_voters(self.engine.node.cx.view.now);
         left

@@ -1,6 +1,7 @@
 //! Dispatches each message from another node to the partition or to the part of the node that handles it.
 
 use super::Engine;
+use crate::controller::Report;
 use crate::lane::{LaneInput, Lanes};
 use crate::message::{Ack, Message};
 use crate::node::{Answer, Node};
@@ -176,6 +177,9 @@ impl Engine {
                 }
             }
             Message::Report { from: reporter, report, relayed } => {
+                if matches!(*report, Report::Stop) && cx.view.table.is_live(reporter) {
+                    self.node.controller.note_stop(reporter);
+                }
                 if self.node.voting.is_leader() {
                     cx.count_refused_report(reporter, &report);
                     self.node.controller.report(now, reporter, *report);

@@ -1,7 +1,7 @@
 //! Gracefully stops a node that will return with its data directory.
 //!
-//! 1. The node reports that it is stopping. The controller hands its partitions to other members, and confirms the
-//!    table version from which the node is no longer needed.
+//! 1. The node tells all members that it is stopping, because any of them may become the Raft leader. The controller hands
+//!    its partitions to other members, and confirms the table version from which the node is no longer needed.
 //! 2. Once the node has that table, every other member must have it too, and must answer a heartbeat. The answer
 //!    arrives after all operations that the member has forwarded here. The heartbeat tells the new primaries that this
 //!    node serves no more reads, so that their writes don't wait for its leases to expire.
@@ -9,6 +9,7 @@
 use super::Context;
 use crate::context::Deadline;
 use crate::controller::Report;
+use crate::message::Message;
 use ringdove_core::ids::{NodeId, TableVersion};
 
 /// How often the report is repeated. The interval is short because a stopping leader is replaced, and its successor
@@ -22,7 +23,7 @@ pub(crate) struct Shutdown {
     /// When the stop is next reported to the controller.
     report_due_us: u64,
     /// The Raft term of the leader that confirmed the stop, and the confirmed table version. A confirmation only counts
-    /// in its term, because the next leader doesn't know of the stop.
+    /// in its term, because the next leader may have missed the report.
     confirmed: Option<(u64, TableVersion)>,
     /// The time and table version at which this node had handed everything over.
     handed_over: Option<(u64, TableVersion)>,
@@ -39,7 +40,11 @@ impl Shutdown {
         let (me, now_us, table) = (cx.view.me, cx.view.now.mono_us, cx.view.table.clone());
         let others = table.live_members().map(|member| member.node);
         let mut others: Vec<NodeId> = others.filter(|&node| node != me && cx.peers.linked(node)).collect();
-        self.is_requested = true;
+        if !std::mem::replace(&mut self.is_requested, true) {
+            // No member passes a relayed report on.
+            let notice = Message::Report { from: me, report: Box::new(Report::Stop), relayed: true };
+            others.iter().for_each(|&node| cx.peers.send_control(node, &notice));
+        }
         if others.is_empty() || !table.is_live(me) {
             return 0;
         }

@@ -124,3 +124,31 @@ fn a_leave_waits_for_the_moves_that_make_room() {
         serves(cluster, 1);
     });
 }
+
+#[test]
+fn a_leave_does_not_wait_for_a_stopped_member() {
+    let small = Case { partitions: 16, percent: 2, ..STORE };
+    for_each(&[small, Case { nodes: 5, replicas: 3, ..small }], |cluster, nodes, _| {
+        cluster.stop(nodes[3]);
+        cluster.run(SECOND_US);
+        cluster.leave(nodes[1]);
+        assert!(cluster.run_until(10 * SECOND_US, |cluster| {
+            cluster.engine(nodes[0]).table().partitions.iter().all(|held| !held.holds(nodes[1]))
+        }));
+    });
+}
+
+/// The member does not repeat its report, so the new leader must have known of the stop before its election.
+#[test]
+fn a_new_leader_hands_nothing_to_a_stopping_member() {
+    for_each(&[Case { partitions: 16, percent: 0, ..STORE }], |cluster, nodes, _| {
+        cluster.input(nodes[3], |engine, now| engine.admin(now).prepare_stop());
+        cluster.run(SECOND_US);
+        let (elections, withdrawn) = (cluster.committed.elections, cluster.committed.withdrawn);
+        cluster.depose_leader();
+        cluster.run(4 * SECOND_US);
+        assert!(cluster.committed.elections > elections);
+        assert_eq!(cluster.committed.withdrawn, withdrawn);
+        assert!(cluster.agreed().unwrap().partitions.iter().all(|held| held.primary != nodes[3]));
+    });
+}
