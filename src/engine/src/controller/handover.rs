@@ -7,6 +7,7 @@ use super::pace::Pace;
 use super::probation::Probations;
 use super::{ControllerConfig, ControllerOutput, RESEND_US};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
+use ringdove_core::sort;
 use ringdove_core::table::{Assignment, MemberStatus, Table};
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -109,7 +110,7 @@ impl Handovers {
                     }
                 }
             }
-            wanted.sort_unstable();
+            sort::by(&mut wanted, Ord::cmp);
             for (_, partition, epoch, to) in wanted {
                 let is_urgent = table.assignment(partition).is_some_and(|it| stopping.contains(&it.primary));
                 if self.asked.len() >= config.handovers_max || (!is_urgent && !self.pace.take(now, table)) {

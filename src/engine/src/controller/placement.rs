@@ -28,7 +28,7 @@ pub use order::startable;
 
 use layout::Layout;
 use ringdove_core::ids::NodeId;
-use std::cmp::Ordering;
+use ringdove_core::sort;
 
 /// A member that may hold partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +87,7 @@ pub fn plan(
     is_partial: bool,
 ) -> Vec<Vec<NodeId>> {
     let mut members: Vec<&Candidate> = members.iter().filter(|member| member.weight > 0).collect();
-    members.sort_unstable_by_key(|member| member.node);
+    sort::by_key(&mut members, |member| member.node);
     let replicas: usize = replicas.min(members.len());
     if replicas == 0 {
         return vec![Vec::new(); partitions.len()];
@@ -96,10 +96,4 @@ pub fn plan(
     fill::fill(&mut layout);
     while balance::improve(&mut layout) && !is_partial {}
     primaries::appoint(&layout)
-}
-
-/// A stable sort of members or partitions. A generic comparison would add a copy of the sort's code for each caller.
-#[inline(never)]
-fn sort_indices(indices: &mut [usize], compare: &dyn Fn(usize, usize) -> Ordering) {
-    indices.sort_by(|&a, &b| compare(a, b));
 }

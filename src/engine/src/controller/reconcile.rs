@@ -11,6 +11,7 @@ use super::setbacks::Setback::{Barred, Refused};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
+use ringdove_core::sort;
 use ringdove_core::table::{Assignment, Member, MemberStatus, Table, TableChange};
 use std::collections::BTreeSet;
 
@@ -127,7 +128,7 @@ pub(super) fn attach(
             missing.push((live + index >= wanted + starved, complete, partition, node));
         }
     }
-    missing.sort_unstable();
+    sort::by(&mut missing, Ord::cmp);
     for (for_balance, complete, partition, node) in missing {
         let Some(assignment) = draft.table.assignment(partition) else { continue };
         let (epoch, primary) = (assignment.epoch, assignment.primary);

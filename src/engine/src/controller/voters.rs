@@ -1,6 +1,7 @@
 //! The choice of Raft voters.
 
 use ringdove_core::ids::{NodeId, VoterId};
+use ringdove_core::sort;
 use ringdove_core::table::{Member, MemberStatus, Table};
 use std::collections::BTreeSet;
 
@@ -43,7 +44,7 @@ pub fn voters(
     let mut chosen: Vec<NodeId> =
         current.iter().copied().filter(|&node| able(node) || expected(node)).collect();
     // Only voters with a directory can elect a leader after an outage.
-    chosen.sort_by_key(|&node| !table.has_store(node));
+    sort::by_key(&mut chosen, |&node| !table.has_store(node));
     let with_store = chosen.iter().filter(|&&node| table.has_store(node)).count();
     let spare = table.stores.of.keys().filter(|node| able(**node) && !chosen.contains(node)).count();
     chosen.truncate(target.saturating_sub(spare).max(with_store).min(target));

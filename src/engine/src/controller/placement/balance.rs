@@ -11,7 +11,7 @@
 use super::bounds::{Bounds, ROUNDS};
 use super::chain::shortest;
 use super::layout::{Filter, Layout, Move, Node, ratio};
-use super::sort_indices;
+use ringdove_core::sort;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
@@ -46,7 +46,7 @@ fn separation(layout: &Layout<'_>, partition: usize, futile: &mut Futile) -> Opt
     crowded.retain(|&node| layout.shares_zone(partition, node, node));
     let rank =
         |node: Node| (layout.presence(partition, node), layout.load(node, 0), !layout.leads(partition, node));
-    sort_indices(&mut crowded, &|a, b| rank(b).cmp(&rank(a)));
+    sort::by_key(&mut crowded, |&node| Reverse(rank(node)));
     let is_apart = |to: Node| !layout.shares_zone(partition, to, to) && layout.is_open(partition, to);
     let apart: Vec<Node> = layout.nodes().filter(|&to| is_apart(to)).collect();
     let bytes_max = |node: Node| if has_enough { bounds[node].for_zone } else { bounds[node].room };
@@ -85,7 +85,7 @@ fn even_counts(layout: &mut Layout<'_>) -> bool {
         let takes: Condition<'_> = &|layout, node| layout.held[node].len() < lower(layout.bounds[node].count);
         let chain = |layout: &Layout<'_>| {
             let mut by_room: Vec<Node> = layout.nodes().collect();
-            sort_indices(&mut by_room, &|a, b| layout.room(a).cmp(&layout.room(b)));
+            sort::by_key(&mut by_room, |&node| layout.room(node));
             let targets = |partition| {
                 &by_room[by_room.partition_point(|&to| layout.room(to) < layout.size(partition))..]
             };
@@ -187,11 +187,11 @@ fn trade(
     let level_max: u128 = level(from, bytes - layout.members[from].limits.tolerance(bytes));
     let levels = layout.nodes().map(|to| (level(to, layout.bytes[to]), to));
     let mut emptier: Vec<(u128, Node)> = levels.filter(|&(level, _)| level < level_max).collect();
-    emptier.sort_unstable();
+    sort::by(&mut emptier, Ord::cmp);
     let (outs, size) = (|to: Node| moves(layout, from, to), |step: &Move| layout.size(step.partition));
     emptier.into_iter().filter(|&(_, to)| outs(to).next().is_some()).take(PARTNERS_MAX).find_map(|(_, to)| {
         let mut backs: Vec<Move> = moves(layout, to, from).collect();
-        backs.sort_by_key(size);
+        sort::by_key(&mut backs, size);
         let after = |out: Move, back: Option<&Move>| {
             let moved: u64 = size(&out).saturating_sub(back.map_or(0, size));
             (level(from, bytes - moved), level(to, layout.bytes[to] + moved))

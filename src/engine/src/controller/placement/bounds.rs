@@ -2,6 +2,7 @@
 
 use super::layout::Node;
 use super::{Candidate, Holding};
+use ringdove_core::sort;
 
 /// More memory than any machine has, but little enough that the sum over all members cannot overflow.
 const BYTES_MAX: u64 = 1 << 50;
@@ -53,7 +54,7 @@ pub(super) const ROUNDS: [(End, End); 3] =
 /// Divides `total` by `weights`. No share exceeds its cap, and the rest is divided among the others.
 pub(super) fn shares(total: usize, weights: &[u64], cap: &dyn Fn(usize) -> usize) -> Vec<Share> {
     let mut order: Vec<usize> = (0..weights.len()).collect();
-    super::sort_indices(&mut order, &|a, b| (cap(a) as u64 * weights[b]).cmp(&(cap(b) as u64 * weights[a])));
+    sort::by(&mut order, |&a, &b| (cap(a) as u64 * weights[b]).cmp(&(cap(b) as u64 * weights[a])));
     let (mut left, mut weight): (u64, u64) = (total as u64, weights.iter().sum());
     let mut shares: Vec<Share> = vec![Share::default(); weights.len()];
     for index in order {

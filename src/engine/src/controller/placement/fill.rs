@@ -2,6 +2,7 @@
 
 use super::Obstacle;
 use super::layout::{Layout, Node, Presence::Absent, Presence::Learner};
+use ringdove_core::sort;
 
 /// Keeps the present replicas, drops the surplus ones, and places the missing ones.
 pub(super) fn fill(layout: &mut Layout<'_>) {
@@ -14,7 +15,7 @@ pub(super) fn fill(layout: &mut Layout<'_>) {
         }
     }
     // Large partitions are the hardest to fit.
-    super::sort_indices(&mut partitions, &|a, b| layout.size(b).cmp(&layout.size(a)));
+    sort::by(&mut partitions, |&a, &b| layout.size(b).cmp(&layout.size(a)));
     for &partition in &partitions {
         while layout.owners[partition].len() > layout.replicas {
             let rank = |&node: &Node| (layout.shares_zone(partition, node, node), layout.load(node, 0));

@@ -28,6 +28,7 @@ use crate::controller::{ControllerConfig, SEAL_TIMEOUT_US};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
+use ringdove_core::sort;
 use ringdove_core::table::{Assignment, Basis, Table, TableChange};
 use ringdove_core::time::Now;
 use std::collections::BTreeSet;
@@ -261,7 +262,7 @@ impl RecoveryRound {
         let is_base = |it: &Candidate| it.shared == it.last || config.mutation.is(Mutant::RecoverFromFork);
         let mut bases: Vec<Candidate> =
             self.candidates(offline, counts).into_iter().filter(is_base).collect();
-        bases.sort_unstable();
+        sort::by(&mut bases, Ord::cmp);
         let is_complete = |base: &Candidate| self.reach(offline, *base).0 >= learned.max(base.needed);
         let are_back: bool = assignment.eligible.iter().all(|it| offline.holder(it.node).is_some_and(counts));
         // Below level 5, a replica stays eligible even if the learner with its missing records has since become in sync.
