@@ -322,9 +322,10 @@ fn without_empty_fields(said: &str) -> String {
     said.replace("history: h", "lossless_since: e").replace("(h", "(e")
 }
 
-const ADDED_AT_LEVEL_6: [&str; 7] = [
+const ADDED_AT_LEVEL_6: [&str; 8] = [
     ", encodings: {}, parameters: {}",
     ", histories: Histories({})",
+    ", reserve: ReserveBasis { owners: 0, writable_permille: 0 }",
     ", subscriber: None",
     ", stubs: None",
     ", details: None",

@@ -120,6 +120,11 @@ impl Level {
     pub const HISTORIES: Level = Level(6);
     /// From this level on, a node takes part in a cut, and sends records to an observer, for all its partitions at once.
     pub const NODE_CUTS: Level = Level(6);
+    /// From this level on, the partition table records the basis of the reserve. Nodes that support the level announce how much
+    /// memory writes may fill.
+    pub const CEILINGS: Level = Level(6);
+    /// From this level on, a restarted node tells the controller which outdated replicas it has.
+    pub const OLD_REPLICAS: Level = Level(6);
 
     /// The next level.
     pub fn next(self) -> Level {

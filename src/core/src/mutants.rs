@@ -236,6 +236,8 @@ pub enum Mutant {
     ShareLeaseUnrecorded,
     /// A learner accepts a snapshot for which it has no room.
     ReserveWithoutRoom,
+    /// A learner moves the entries out of an old replica on which a recovery may rely.
+    ConsumeEligibleReplica,
     /// A learner reuses a part of a large value without comparing its digest.
     TrustOldRanges,
     /// The engine uses a lane before the parcels in its inbox are opened.

@@ -88,6 +88,17 @@ pub struct Table {
     pub map_slots: Vec<MapSlot>,
     /// Where the logs have continued after restarts and takeovers. Exists since level 6.
     pub histories: Histories,
+    /// The basis of the memory that members keep free for a lost node. Exists since level 6.
+    pub reserve: ReserveBasis,
+}
+
+/// What the controller has recorded about the reserve for a lost node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReserveBasis {
+    /// The number of [owners](Table::owners) when no member is away; 0 if nothing is recorded.
+    pub owners: u16,
+    /// The thousandths of each memory limit that writes may fill, if the data leaves no room for the whole reserve; otherwise 0.
+    pub writable_permille: u16,
 }
 
 /// Settings that are fixed when a cluster forms. Only the replica counts may change later.
@@ -465,6 +476,8 @@ pub enum TableChange {
         /// The partition's epoch.
         epoch: Epoch,
     },
+    /// Records the basis of the reserve. Requires level 6.
+    SetReserve(ReserveBasis),
 }
 
 /// A request to swap two databases.
@@ -499,6 +512,7 @@ impl Table {
             stores: Stores::default(),
             map_slots: Vec::new(),
             histories: Histories::default(),
+            reserve: ReserveBasis::default(),
             catalog: Catalog::default(),
         }
     }

@@ -146,6 +146,9 @@ impl Table {
             TableChange::Return { partition, epoch, isr } => self.bring_back(*partition, *epoch, isr),
             TableChange::Enter(member, voter) => self.enter(member, *voter),
             TableChange::Catalog(by, request) => self.change_catalog(*by, request),
+            TableChange::SetReserve(basis) => {
+                self.level >= Level::CEILINGS && std::mem::replace(&mut self.reserve, *basis) != *basis
+            }
             TableChange::NoteVoters(voters) => self.note_voters(voters),
             TableChange::Resume { partition, epoch, isr, last, absent } => {
                 self.resume(*partition, *epoch, isr, *last, absent)

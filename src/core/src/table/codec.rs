@@ -24,7 +24,7 @@ const LEVEL_4_COUNT: usize = 3;
 /// The number of trailing fields added in level 5.
 const LEVEL_5_COUNT: usize = 1;
 /// The number of trailing fields added in level 6.
-const LEVEL_6_COUNT: usize = 1;
+const LEVEL_6_COUNT: usize = 2;
 
 impl Serialize for Table {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -46,6 +46,7 @@ impl Serialize for Table {
             catalog,
             map_slots,
             histories,
+            reserve,
         } = self;
         let is_later = *level > Level::FIRST || incarnation.0 == 0;
         let head_count = if is_later { HEAD_COUNT } else { 0 };
@@ -87,6 +88,7 @@ impl Serialize for Table {
         }
         if *level >= Level::HISTORIES {
             fields.serialize_element(histories)?;
+            fields.serialize_element(reserve)?;
         }
         fields.end()
     }
@@ -150,7 +152,11 @@ impl<'de> Visitor<'de> for TableVisitor {
                 Arc::make_mut(assignment).past = past;
             }
         }
-        let histories = if level >= Level::HISTORIES { take(&mut fields)? } else { Default::default() };
+        let (histories, reserve) = if level >= Level::HISTORIES {
+            (take(&mut fields)?, take(&mut fields)?)
+        } else {
+            Default::default()
+        };
         Ok(Table {
             incarnation,
             version,
@@ -169,6 +175,7 @@ impl<'de> Visitor<'de> for TableVisitor {
             catalog,
             map_slots,
             histories,
+            reserve,
         })
     }
 }

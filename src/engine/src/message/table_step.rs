@@ -57,6 +57,7 @@ impl TableStep {
             catalog,
             map_slots,
             histories,
+            reserve,
         } = now;
         let same = before.incarnation == *incarnation
             && before.settings == *settings
@@ -67,6 +68,7 @@ impl TableStep {
             && before.maps == *maps
             && before.map_slots == *map_slots
             && before.histories == *histories
+            && before.reserve == *reserve
             && before.stores == *stores
             && before.catalog.version() == catalog.version()
             && before.retired == *retired

@@ -30,6 +30,7 @@ use crate::message::Message;
 use crate::partition::{Partition, Replica};
 use ringdove_core::ids::{Level, NodeId, PartitionId, Version};
 use ringdove_core::key::KeyRef;
+use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Assignment;
 use ringdove_store::differences::{decode_listed, encode_listed};
 use ringdove_store::{Arena, EntryView, ScanLimit, Shard};
@@ -130,7 +131,10 @@ impl Replica {
             !held.isr.iter().copied().chain(eligible).chain(former).any(|node| lane.view.is_own(node))
                 && (held.isr.len() > 1 || self.is_consumed || is_short_of_room())
         };
-        self.is_saved && (self.is_back || lane.view.table.assignment(partition).is_some_and(is_dispensable))
+        self.is_saved
+            && (self.is_back
+                || lane.view.table.assignment(partition).is_some_and(is_dispensable)
+                || lane.view.config.mutation.is(Mutant::ConsumeEligibleReplica))
     }
 }
 
