@@ -20,7 +20,7 @@
 
 mod admin;
 mod availability;
-mod ceilings;
+mod ceiling;
 mod clients;
 mod database_limits;
 mod databases;
@@ -69,7 +69,7 @@ use crate::partition::primary::Executed;
 use crate::peers::PeerViews;
 use crate::waiting::{Gone, ReplyTo, WaitReason};
 pub use admin::Admin;
-use ceilings::Ceilings;
+use ceiling::Ceiling;
 use database_limits::Databases;
 pub use discarded_data::DiscardedData;
 use eviction::Offers;
@@ -131,7 +131,7 @@ pub struct Engine {
     databases: Databases,
     /// The memory that is reserved for snapshots.
     intake: Intake,
-    ceilings: Ceilings,
+    ceiling: Ceiling,
     /// The memory and the bandwidth that observers use.
     observers: observers::ObserverLimits,
     /// The sizes of the partitions, as the controller knows them.
@@ -194,7 +194,7 @@ impl Engine {
             jobs: Jobs::default(),
             databases: Databases::default(),
             intake: Intake::default(),
-            ceilings: Ceilings::default(),
+            ceiling: Ceiling::default(),
             observers: Default::default(),
             reported_sizes: ReportedSizes::default(),
             scratch: Vec::new(),
@@ -219,8 +219,8 @@ impl Engine {
     /// Read-only access to the state of the node.
     #[inline(always)]
     pub fn view(&self) -> EngineView<'_> {
-        let Engine { node, lanes, ceilings, installation, journal_state, observers, .. } = self;
-        EngineView { node, lanes, ceilings, installation, journal_state, observers }
+        let Engine { node, lanes, ceiling, installation, journal_state, observers, .. } = self;
+        EngineView { node, lanes, ceiling, installation, journal_state, observers }
     }
 
     /// Access to the journal.

@@ -515,6 +515,8 @@ pub enum Message<'a> {
     },
     /// What the sender refuses for lack of memory. The message is repeated while the sender refuses anything.
     Shortage(Shortage),
+    /// The usage in bytes up to which the sender accepts writes. It precedes each heartbeat of a node with a memory limit.
+    Ceiling(u64),
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -554,6 +556,7 @@ impl Message<'_> {
             Message::Uses(_) | Message::Grants(_) | Message::SubscribeForBroadcast(_) => Level::REPLICA_READS,
             Message::Observed { .. } => Level::OBSERVERS,
             Message::RepliesReceived { .. } => Level::FORWARD_TAGS,
+            Message::Ceiling(_) => Level::CEILINGS,
             Message::Cut(..) => Level::NODE_CUTS,
             Message::Shortage(_) | Message::Order { order: Order::Forecast(..), .. } => {
                 Level::CAPACITY_CHECKS

@@ -66,6 +66,8 @@ pub struct Peer {
     /// The load that the peer last reported.
     pub load: Load,
     has_reported: bool,
+    /// The latest [`Message::Ceiling`] of the peer.
+    pub ceiling: Option<u64>,
     /// The databases of which the peer is a primary, according to its last report.
     pub databases: Vec<DatabaseLoad>,
     /// When the link came up.
@@ -648,7 +650,10 @@ impl Peers {
 
     /// Replaces the memory use that `node` has reported by an estimate, until its next report.
     pub fn estimate_bytes(&mut self, node: NodeId, bytes: u64) {
-        self.peers.entry(node).and_modify(|peer| peer.load.bytes = bytes);
+        let Some(Peer { load, ceiling, .. }) = self.peers.get_mut(&node) else { return };
+        // The peer's ceiling rises with the replicas that it receives.
+        let added: u64 = bytes.saturating_sub(std::mem::replace(&mut load.bytes, bytes));
+        *ceiling = ceiling.map(|it| it.saturating_add(added).min(load.bytes_max).max(it));
     }
 
     /// Whether the local node may now evict entries to free memory on the peer `node`. The peer must first have

@@ -2,6 +2,7 @@
 //! and disk pressure.
 
 use crate::config::EngineConfig;
+use crate::controller::{MemoryBounds, Reserve, Share};
 use crate::message::Interest;
 use crate::waiting::WaitReason;
 use ringdove_commands::command::Flags;
@@ -9,7 +10,6 @@ use ringdove_commands::op::{Failure, Op};
 use ringdove_core::clients::Pause;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId, TableVersion};
-use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::pubsub::{Census, Subscribers};
 use ringdove_core::role::OutOfService;
@@ -81,12 +81,10 @@ pub struct NodeView {
     /// The subscribers of all nodes.
     pub subscribers: Arc<Subscribers>,
     replicas_min: usize,
-    /// The fraction `1 / reserved_part` of the memory is kept free for rebuilding a lost node's replicas.
-    pub(crate) reserved_part: u64,
-    /// How far this node may exceed [`NodeView::bytes_writable`], because some of its replicas are about to be dropped.
-    pub(crate) allowance_bytes: u64,
-    /// The memory that this node keeps free for the replicas of an absent member.
-    pub(crate) rebuild_bytes: u64,
+    /// The reserve for a lost node under the node's table.
+    pub(crate) reserve: Reserve,
+    /// How far this node's ceiling (`interface/ceiling.rs`) is above its memory limit.
+    pub(crate) ceiling_offset_bytes: i64,
 }
 
 impl Default for NodeView {
@@ -129,9 +127,8 @@ impl NodeView {
             observers_wait_until_us: 0,
             subscribers: Arc::default(),
             replicas_min: 1,
-            reserved_part: u64::MAX,
-            allowance_bytes: 0,
-            rebuild_bytes: 0,
+            reserve: Reserve::NONE,
+            ceiling_offset_bytes: 0,
         }
     }
 
@@ -317,37 +314,20 @@ impl NodeView {
         live >= usize::from(self.table.settings.replicas).min(up + usize::from(!me_up))
     }
 
-    /// How many bytes of the memory limit `bytes_max` writes may fill.
-    ///
-    /// With more members than replicas, each node reserves memory for its share of another node's data, because a
-    /// lost node's replicas are rebuilt on the others. If any key may be evicted, nothing is reserved, because
-    /// eviction can free memory when it is needed. `interface/ceilings.rs` describes what applies while the cluster changes.
-    #[inline]
+    /// The bounds on the memory of a member with the limit `bytes_max`.
+    pub(crate) fn bounds(&self, bytes_max: u64) -> MemoryBounds {
+        MemoryBounds::new(bytes_max, self.config.eviction, self.reserve.share())
+    }
+
+    /// How many bytes of the memory limit `bytes_max` writes may fill once no replica is moving.
     pub fn bytes_writable(&self, bytes_max: u64) -> u64 {
-        if self.config.eviction.evicts_any_key() || self.config.mutation.is(Mutant::NoReserve) {
-            return bytes_max;
-        }
-        bytes_max - bytes_max / self.reserved_part
+        self.bounds(bytes_max).writable.min(bytes_max)
     }
 
     /// How many bytes the writes on this node may fill at present.
     #[inline]
     pub fn own_bytes_writable(&self) -> u64 {
-        (self.bytes_writable(self.config.bytes_max) + self.allowance_bytes).saturating_sub(self.rebuild_bytes)
-    }
-
-    /// How many bytes this node may hold once it has received a replica, without evicting.
-    ///
-    /// A move for balance stays within the limit, and below the level at which eviction begins. A replica that
-    /// `is_needed` may use the reserve for a lost node. A margin allows for the partitions that do not fit exactly.
-    pub fn replica_bytes_max(&self, is_needed: bool) -> u64 {
-        let bytes_max: u64 = self.config.bytes_max;
-        match is_needed {
-            _ if bytes_max == 0 => u64::MAX,
-            true => bytes_max + bytes_max / 32,
-            false if self.config.eviction == EvictionPolicy::NoEviction => bytes_max,
-            false => self.bytes_writable(bytes_max) - bytes_max / 32,
-        }
+        self.config.bytes_max.saturating_add_signed(self.ceiling_offset_bytes)
     }
 
     /// How far a node with the limit `bytes_max` may exceed [`NodeView::bytes_writable`] while other primaries evict
@@ -392,18 +372,16 @@ impl NodeView {
             );
         }
         let mut error = "OOM command not allowed when used memory > 'maxmemory'.".to_owned();
-        let (bytes_max, part) = (self.config.bytes_max, self.reserved_part);
-        if self.bytes_writable(bytes_max) < bytes_max {
-            // Writing to a string doesn't fail.
-            let _ = write!(
+        let (reserved, Share { parts, of }) = (-self.ceiling_offset_bytes, self.reserve.resting);
+        // Writing to a string doesn't fail.
+        let _ = match self.reserve.is_spent {
+            _ if reserved <= 0 => Ok(()),
+            true => write!(error, " {reserved} bytes are reserved for an absent node's replicas."),
+            false => write!(
                 error,
-                " Writes may fill {}/{part} of the limit; the rest is reserved for a lost node's replicas.",
-                part - 1
-            );
-        } else if self.rebuild_bytes > 0 {
-            let _ =
-                write!(error, " {} bytes are reserved for an absent node's replicas.", self.rebuild_bytes);
-        }
+                " Writes may fill {parts}/{of} of the limit; the rest is reserved for a lost node's replicas."
+            ),
+        };
         let spread = Spread { map, partitions: self.table.settings.partitions };
         if let Some(number) = self.table.places.number_of(map)
             && spread.together().is_some()

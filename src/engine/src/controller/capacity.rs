@@ -8,9 +8,10 @@
 
 use super::NodeMemory;
 use super::message::{CapacityQuestion, Forecast, MemberForecast};
+use super::reserve::{MemoryBounds, Share};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::small_map::SmallMap;
-use ringdove_core::table::{Assignment, MemberStatus, Table, TableChange};
+use ringdove_core::table::{Assignment, MemberStatus, ReserveBasis, Table, TableChange};
 use ringdove_core::time::Now;
 
 /// A change that fits is assumed to be abandoned if the table does not show it within this time.
@@ -40,6 +41,8 @@ impl Permits {
                 _ => _ = changed.apply_change(&TableChange::SetStatus(node, MemberStatus::Leaving)),
             }
         }
+        // A reserve that is spent or reduced at present applies again after the change.
+        changed.reserve = ReserveBasis { owners: changed.owners().count() as u16, writable_permille: 0 };
         let forecast: Forecast = forecast(&changed);
         if forecast.fits() && question != CapacityQuestion::DryRun {
             self.0.push((from, question, now.mono_us + PERMIT_US));
@@ -58,22 +61,18 @@ impl Permits {
 
 impl Forecast {
     /// Computes the memory of the live members once each partition is on its planned `owners`.
-    pub(super) fn new<'a>(
+    pub(super) fn new(
         table: &Table,
         memories: &SmallMap<NodeId, NodeMemory>,
-        reported_size: impl Fn(PartitionId) -> Option<u64>,
-        owners: impl Fn(PartitionId) -> &'a [NodeId],
+        reported_size: &dyn Fn(PartitionId) -> Option<u64>,
+        owners: &[Vec<NodeId>],
     ) -> Forecast {
-        let owner_count: u64 = table.owners().count() as u64;
         let evicts: bool = memories.values().any(|memory| memory.eviction.evicts_any_key());
-        let sharers: Option<u64> = (owner_count > u64::from(table.settings.replicas)).then_some(owner_count);
+        let share = Share::usual(table);
         let mut members: SmallMap<NodeId, MemberForecast> = SmallMap::new();
         for node in table.live_members().filter(|member| member.weight > 0).map(|member| member.node) {
-            // A reserve that is spent at present applies again after the change.
-            let memory =
-                NodeMemory { has_reserve: !evicts, ..memories.get(&node).copied().unwrap_or_default() };
-            let NodeMemory { bytes, bytes_max, .. } = memory;
-            let bytes_writable: u64 = memory.limits(sharers).writable.min(bytes_max);
+            let NodeMemory { bytes, bytes_max, eviction } = memories.get(&node).copied().unwrap_or_default();
+            let bytes_writable: u64 = MemoryBounds::new(bytes_max, eviction, share).kept().min(bytes_max);
             let stays: bool = table.members.get(&node).is_some_and(|member| member.is_owner());
             let bytes_after: u64 = if stays { bytes } else { 0 };
             members.insert(
@@ -98,8 +97,8 @@ impl Forecast {
                     .for_each(|it| it.bytes_after = it.bytes_after.saturating_sub(size));
             }
         }
-        for ((id, held), &size) in table.partition_ids().zip(&table.partitions).zip(&sizes) {
-            for node in owners(id) {
+        for ((owners, held), &size) in owners.iter().zip(&table.partitions).zip(&sizes) {
+            for node in owners {
                 let Some(member) = members.get_mut(node) else { continue };
                 member.bytes_after = member.bytes_after.saturating_add(size);
                 if !held.isr.contains(node) {

@@ -5,13 +5,15 @@
 //! so a replica that is being built is not started again elsewhere. New sizes wait for a review, when no replica is moving.
 
 use super::memory::{Sizes, candidates, footprints};
+use super::message::Forecast;
 use super::observed::Observed;
 use super::placement::{Candidate, Holding, plan, startable};
 use super::reconcile::{complete_replicas, served};
+use super::reserve::next_basis;
 use super::setbacks::Setback::{self, Lagged, Paused, Refused};
 use super::setbacks::{Key, Setbacks};
-use ringdove_core::ids::{NodeId, PartitionId};
-use ringdove_core::table::{Assignment, Member, Table};
+use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::table::{Assignment, Member, ReserveBasis, Table};
 use ringdove_core::time::Now;
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -27,6 +29,8 @@ pub(super) struct Goal {
     candidates: Vec<Candidate>,
     replicas: u8,
     pub(super) sizes: Sizes,
+    /// The members that have reported an outdated replica of each partition, while that partition lacks replicas.
+    old_replicas: Vec<Vec<NodeId>>,
     pub(super) setbacks: Setbacks,
     /// Whether the next update must plan.
     is_outdated: bool,
@@ -59,6 +63,34 @@ impl Goal {
         }
     }
 
+    /// Records the outdated replicas of `from`, and returns whether a new plan is due.
+    pub(super) fn note_old_replicas(
+        &mut self,
+        table: &Table,
+        from: NodeId,
+        partitions: &[PartitionId],
+    ) -> bool {
+        self.old_replicas.resize(table.partitions.len(), Vec::new());
+        for id in partitions.iter().filter(|_| table.is_live(from)) {
+            if let Some(nodes) = self.old_replicas.get_mut(id.index()).filter(|it| !it.contains(&from)) {
+                nodes.push(from);
+                self.is_outdated = true;
+            }
+        }
+        self.is_outdated
+    }
+
+    /// The basis of the reserve that `table` should record, once all owners have reported their memory.
+    pub(super) fn reserve_basis(&self, table: &Table, observed: &Observed) -> Option<ReserveBasis> {
+        let memories = || table.owners().map(|member| observed.memories.get(&member.node));
+        let limited = memories().flatten().find(|it| it.bytes_max > 0 && !it.eviction.evicts_any_key())?;
+        if table.level < Level::CEILINGS || memories().any(|it| it.is_none()) {
+            return None;
+        }
+        let size = |id: PartitionId| self.sizes.get(&id).copied();
+        next_basis(table, limited.eviction, &|| Forecast::new(table, &observed.memories, &size, &self.owners))
+    }
+
     /// Records a setback, and returns whether a new plan is due.
     pub(super) fn note_setback(&mut self, now: Now, kind: Setback, id: PartitionId, node: NodeId) -> bool {
         self.is_outdated |= self.setbacks.note(now, kind, id, node);
@@ -76,6 +108,9 @@ impl Goal {
             let is_full: bool = kind == Refused && bytes > member.limits.for_balance;
             (kind == Paused || !have_changed) && (!is_over || (is_full && !table.is_short_of_replicas()))
         };
+        for (nodes, held) in self.old_replicas.iter_mut().zip(&table.partitions) {
+            nodes.retain(|&node| held.isr.len() < usize::from(replicas) && table.is_live(node));
+        }
         if self.setbacks.expire(now, &lasts) {
             self.needs_review = true;
             self.is_outdated |= served(table).any(|(_, held)| self.awaits_lagged(table, held));
@@ -155,7 +190,12 @@ impl Goal {
                     && [Refused, Paused].iter().all(|&it| !self.setbacks.has(it, id, *node))
                     && (!self.setbacks.has(Lagged, id, *node) || self.awaits_lagged(table, held))
             };
-            let last = observed.last_complete.get(id.index()).into_iter().flatten();
+            let last = observed
+                .last_complete
+                .get(id.index())
+                .into_iter()
+                .chain(self.old_replicas.get(id.index()))
+                .flatten();
             let is_short: bool = complete_replicas(table, held) < usize::from(table.settings.replicas);
             let last = last.filter(|_| is_short).map(|&it| successor(it).unwrap_or(it));
             let back = held.eligible.iter().filter_map(|it| successor(it.node)).chain(last);

@@ -7,6 +7,7 @@ use super::draft::Draft;
 use super::failover::Seals;
 use super::goal::Goal;
 use super::handover::{Handovers, successor};
+use super::memory::NodeMemory;
 use super::message::{CapacityQuestion, Forecast, Order, Report, Sealed};
 use super::observed::Observed;
 use super::pace::Pace;
@@ -162,6 +163,15 @@ impl LeaderState {
         }
     }
 
+    /// Handles a member's report of its memory. A lower usage may make room for the reserve.
+    pub(super) fn memory_reported(&mut self, now: Now, before: NodeMemory, after: NodeMemory) {
+        if before.bytes_max != after.bytes_max || (after.bytes_max > 0 && before.eviction != after.eviction) {
+            self.reconsider(now);
+        } else if after.bytes < before.bytes && self.table.reserve.writable_permille > 0 {
+            self.wake(now, SIZES_US);
+        }
+    }
+
     pub(super) fn table_applied(&mut self, now: Now, table: Arc<Table>) {
         if table.version <= self.table.version {
             return;
@@ -213,6 +223,11 @@ impl LeaderState {
                 self.goal.note_sizes(&self.table, from, sizes);
                 self.wake(now, SIZES_US);
             }
+            Report::OldReplicas(partitions) => {
+                if self.goal.note_old_replicas(&self.table, from, &partitions) {
+                    self.wake(now, COALESCE_US);
+                }
+            }
             Report::NoRoom { partition, epoch, node } => {
                 let is_current = |held: &Assignment| {
                     (held.epoch, held.primary) == (epoch, from) && held.learners.contains(&node)
@@ -263,12 +278,7 @@ impl LeaderState {
     ) -> Forecast {
         self.permits.answer(now, &self.table, (from, question), |table| {
             let owners: Vec<Vec<NodeId>> = self.goal.forecast(table, observed);
-            Forecast::new(
-                table,
-                &observed.memories,
-                |id| self.goal.sizes.get(&id).copied(),
-                |id| owners[id.index()].as_slice(),
-            )
+            Forecast::new(table, &observed.memories, &|id| self.goal.sizes.get(&id).copied(), &owners)
         })
     }
 
@@ -351,7 +361,7 @@ impl LeaderState {
     /// 6. Remove surplus replicas, whose replacements step 4 may have completed.
     /// 7. Add learners for missing replicas, within the limits on copying.
     /// 8. Remove members that have left or are to be forgotten, once no partition depends on them.
-    /// 9. Mark the cluster as small again, raise its level, or record new voters.
+    /// 9. Mark the cluster as small again, raise its level, or record new voters or the basis of the reserve.
     /// 10. Change the catalog.
     fn decide(&mut self, now: Now, config: &ControllerConfig, observed: &Observed) -> TableEntry {
         let mut draft = Draft::new(&self.table);
@@ -422,6 +432,9 @@ impl LeaderState {
         }
         if let Some(voters) = &observed.settled_voters {
             draft.push(TableChange::NoteVoters(voters.clone()));
+        }
+        if let Some(basis) = self.goal.reserve_basis(&draft.table, observed) {
+            draft.push(TableChange::SetReserve(basis));
         }
         self.catalog.conclude(now, &mut draft);
         draft.into_entry()

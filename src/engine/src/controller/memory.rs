@@ -2,6 +2,7 @@
 
 use super::capacity::sizes;
 use super::placement::{Candidate, Limits};
+use super::reserve::{MemoryBounds, Reserve, Share};
 use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Member, Table};
@@ -18,25 +19,25 @@ pub struct NodeMemory {
     pub bytes: u64,
     /// Its limit; 0 is no limit.
     pub bytes_max: u64,
-    /// Whether it keeps a reserve for a lost member at present.
-    pub has_reserve: bool,
     /// What it does when it is full.
     pub eviction: EvictionPolicy,
 }
 
 impl NodeMemory {
-    /// The member's limits if `sharers` members keep a reserve for one of them. They are no higher than the limits that a learner
-    /// enforces (`interface/intake.rs`).
-    pub(super) fn limits(&self, sharers: Option<u64>) -> Limits {
-        let limit: u64 = self.bytes_max.min(Limits::NONE.writable);
-        let writable: u64 = limit - sharers.filter(|_| self.has_reserve).map_or(0, |count| limit / count);
-        let (kept, evicts) = (writable - limit / 32, self.eviction.evicts_any_key());
-        match self.eviction {
-            _ if limit == 0 => Limits::NONE,
-            EvictionPolicy::NoEviction => {
-                Limits { writable, for_balance: limit, for_needed: limit + limit / 64, evicts }
-            }
-            _ => Limits { writable: kept, for_balance: kept, for_needed: limit, evicts },
+    /// The limits for a plan that aims at the share `wanted`, while the share `present` applies. They leave some slack below the
+    /// bounds that a learner enforces (`interface/intake.rs`).
+    fn limits(&self, wanted: Share, present: Share) -> Limits {
+        if self.bytes_max == 0 {
+            return Limits::NONE;
+        }
+        let [wanted, present] =
+            [wanted, present].map(|it| MemoryBounds::new(self.bytes_max, self.eviction, it));
+        let for_balance: u64 = present.for_balance().min(present.limit - present.slack());
+        Limits {
+            writable: wanted.kept().min(for_balance),
+            for_balance,
+            for_needed: present.for_needed() - present.slack().max(present.eviction_margin),
+            evicts: self.eviction.evicts_any_key(),
         }
     }
 }
@@ -57,17 +58,20 @@ pub(super) fn candidates(table: &Table, memories: &Memories) -> Vec<Candidate> {
     let weighs_limits: bool = (1..most.bytes_max).contains(&least.bytes_max)
         && owners.iter().all(|member| member.weight == owners[0].weight)
         && table.level >= Level::PLACEMENT_BY_BYTES;
-    // The members spend their reserve as soon as they see this table.
-    let is_rebuilding = table.live_members().count() < table.members.len() && table.is_short_of_replicas();
-    let sharers = (owners.len() > usize::from(table.settings.replicas.max(1)) && !is_rebuilding)
-        .then_some(owners.len() as u64);
+    let reserve = Reserve::of(table);
+    let wanted: Share = if reserve.is_spent { Share::WHOLE } else { Share::usual(table) };
     let candidate = |member: &&Member| {
         let memory: &NodeMemory = memories.get(&member.node).unwrap_or(&median);
         let weight: u16 = match weighs_limits {
             true => memory.bytes_max.saturating_mul(WEIGHT_MAX).div_ceil(most.bytes_max) as u16,
             false => member.weight,
         };
-        Candidate { node: member.node, weight, zone: member.zone.clone(), limits: memory.limits(sharers) }
+        Candidate {
+            node: member.node,
+            weight,
+            zone: member.zone.clone(),
+            limits: memory.limits(wanted, reserve.share()),
+        }
     };
     owners.iter().map(candidate).collect()
 }

@@ -106,6 +106,8 @@ pub enum Report {
     CheckCapacity(u64, CapacityQuestion),
     /// The sender no longer wants to leave. From level 6 on.
     Stay,
+    /// The partitions that lack a replica, and of which the sender's data directory has an outdated one. From level 6 on.
+    OldReplicas(Vec<PartitionId>),
 }
 
 impl Report {
@@ -121,6 +123,7 @@ impl Report {
             Report::Gap { .. } => Level::RETAINED_COPIES,
             Report::Sizes(_) | Report::NoRoom { .. } => Level::PLACEMENT_BY_BYTES,
             Report::CheckCapacity(..) => Level::CAPACITY_CHECKS,
+            Report::OldReplicas(_) => Level::OLD_REPLICAS,
             Report::Stay => Level::CANCELLED_LEAVES,
             _ => Level::FIRST,
         }

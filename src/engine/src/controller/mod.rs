@@ -46,6 +46,7 @@ mod recovery;
 mod removal;
 mod requests;
 mod resender;
+mod reserve;
 mod setbacks;
 mod swaps;
 #[cfg(test)]
@@ -57,6 +58,7 @@ pub use message::{
     CapacityQuestion, Forecast, Held, MemberForecast, Order, Report, Sealed, SealedPartition, Taken,
 };
 pub use removal::check_removal;
+pub(crate) use reserve::{MemoryBounds, Reserve, Share};
 pub use voters::{pending_voters, voters};
 
 use crate::config::EngineConfig;
@@ -273,16 +275,9 @@ impl Controller {
     /// Records the memory of a member, or of a node that asks to join.
     pub fn set_memory(&mut self, now: Now, node: NodeId, memory: NodeMemory) {
         let before: Option<NodeMemory> = self.observed.memories.insert(node, memory);
-        if before.map_or((0, false), |it| (it.bytes_max, it.has_reserve))
-            != (memory.bytes_max, memory.has_reserve)
-        {
-            self.leading.iter_mut().for_each(|leading| leading.reconsider(now));
-        }
-    }
-
-    /// Records that a member is stopping, so that this node hands no partition to it after becoming the leader.
-    pub(crate) fn note_stop(&mut self, node: NodeId) {
-        self.observed.stopping.insert(node);
+        self.leading
+            .iter_mut()
+            .for_each(|leading| leading.memory_reported(now, before.unwrap_or_default(), memory));
     }
 
     /// Records that `node` has a data directory.

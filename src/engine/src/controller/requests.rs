@@ -152,6 +152,7 @@ impl Requests {
             | Report::Swap(_)
             | Report::Catalog(_)
             | Report::Sizes(_)
+            | Report::OldReplicas(_)
             | Report::NoRoom { .. }
             | Report::Stop => Urgency::None,
         }

@@ -34,7 +34,7 @@ impl Admin<'_> {
     /// Changes limits and timeouts at run time.
     pub fn configure(&mut self, change: impl FnOnce(&mut EngineConfig)) {
         change(&mut self.engine.node.cx.view.edit().config);
-        self.engine.update_ceilings();
+        self.engine.update_ceiling();
         // Update the lanes now, because the very next write must be checked against the new memory limit.
         self.engine.lanes().divide_memory();
     }

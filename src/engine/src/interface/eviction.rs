@@ -95,7 +95,7 @@ impl Engine {
     pub(super) fn update_full_peers(&mut self) {
         let view = &self.node.cx.view;
         let stays_full = |node: NodeId, Load { bytes, bytes_max, .. }: Load| {
-            let ceiling: u64 = self.ceilings.bytes_of(view, node, bytes_max);
+            let ceiling: u64 = self.ceiling.announced_by(&self.node.cx, node, bytes_max);
             if view.config.eviction.evicts_any_key() || !view.is_full(bytes, bytes_max, ceiling) {
                 return false;
             }
@@ -124,7 +124,10 @@ impl Engine {
         let Load { bytes, bytes_max, .. } = self.node.cx.peers.load;
         let view = &self.node.cx.view;
         let division = self.offers.division(view.me, view.config.eviction, view.now.mono_us);
-        let overdraft_bytes = if division.has_colder { view.overdraft_bytes_max(bytes_max) } else { 0 };
+        // A ceiling above the limit has used a part of the overdraft already.
+        let drawn: u64 = view.own_bytes_writable().saturating_sub(bytes_max);
+        let overdraft_bytes =
+            if division.has_colder { view.overdraft_bytes_max(bytes_max).saturating_sub(drawn) } else { 0 };
         for lane in self.lanes.lanes_mut() {
             lane.state.memory.overdraft_bytes = overdraft_bytes;
         }
@@ -139,7 +142,8 @@ impl Engine {
         if bytes_max == 0 || self.config().eviction == EvictionPolicy::NoEviction {
             return;
         }
-        let (me, excess) = (self.me(), used.saturating_add(bytes).saturating_sub(bytes_max).min(bytes));
+        let highest: u64 = self.ceiling.announced_by(&self.node.cx, node, bytes_max).max(bytes_max);
+        let (me, excess) = (self.me(), used.saturating_add(bytes).saturating_sub(highest).min(bytes));
         let freed: u64 = match excess {
             0 => 0,
             _ => self.lanes().evict_from(excess, Coldness::default(), held_by(node, me)),
@@ -169,7 +173,7 @@ impl Engine {
         for node in table.live_members().map(|member| member.node) {
             let Load { bytes, bytes_max, .. } =
                 if node == me { self.node.cx.peers.load } else { self.node.cx.peers.load_of(node) };
-            let limit = self.ceilings.bytes_of(&self.node.cx.view, node, bytes_max);
+            let limit = self.ceiling.announced_by(&self.node.cx, node, bytes_max);
             // Offers begin well below the limit, so that they have usually arrived when eviction begins.
             if bytes_max == 0 || bytes < limit - limit / 4 {
                 continue;
@@ -215,7 +219,8 @@ impl Engine {
     pub(super) fn evict_share(&mut self, node: NodeId, bytes: u64, bytes_max: u64) {
         let view = &self.node.cx.view;
         let (me, now_us, policy) = (view.me, view.now.mono_us, view.config.eviction);
-        let goal = self.ceilings.bytes_of(view, node, bytes_max) - bytes_max / 32;
+        let ceiling: u64 = self.ceiling.announced_by(&self.node.cx, node, bytes_max);
+        let goal: u64 = ceiling.saturating_sub(view.bounds(bytes_max).eviction_margin);
         if bytes_max == 0 || bytes <= goal || policy == EvictionPolicy::NoEviction {
             // The node's ceiling may fall while its load stays the same.
             self.offers.needs.entry(node).and_modify(|need| need.is_deferred = true);

@@ -225,6 +225,7 @@ fn is_routine(message: &Message<'_>) -> bool {
             | Message::Grants(_)
             | Message::Digest { .. }
             | Message::Shortage(_)
+            | Message::Ceiling(_)
             | Message::Offers { .. }
             | Message::Store(DirectoryMessage::Reached(_))
     ) || matches!(message, Message::Report { report, .. } if matches!(**report, Report::Sizes(_)))

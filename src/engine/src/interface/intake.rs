@@ -7,18 +7,19 @@
 //!
 //! A node that cannot evict counts the reserved memory as used, so that the writes of clients do not take it.
 //!
-//! A cache does not evict keys for the replica of a member that may return with its data directory. It leaves the primary's requests
-//! unanswered until `rebuild_after_us` has passed, and acknowledges new writes meanwhile.
+//! A node does not evict keys for the replica of a member that may return with its data directory. It leaves the primary's requests
+//! unanswered until `rebuild_after_us` has passed, and acknowledges new writes meanwhile. Only a cache does so at the price of a single copy.
 
 use super::Engine;
-use crate::controller::Report;
+use crate::context::NodeView;
+use crate::controller::{MemoryBounds, Report};
+use crate::lane::Lanes;
 use crate::node::Node;
 use crate::partition::Partition;
 use crate::partition::snapshot::Growth;
 use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Assignment;
-use ringdove_store::EvictionPolicy;
 
 /// The reservations are added up at most this often, because that takes a pass over the partitions.
 const COUNT_US: u64 = 20_000;
@@ -41,12 +42,75 @@ pub(super) struct Intake {
     evictable_bytes: u64,
     /// The sum over the snapshots that have begun.
     growth: Growth,
-    /// The memory of the node's entries when the memory that is kept from clients was last updated.
-    reserved_at_bytes: u64,
+    /// The size of each partition's replica or reservation at the last count.
+    sizes: Vec<Option<u64>>,
+    /// What the counts have found since the last measurement.
+    turnover: Turnover,
+    /// The memory of the node's entries at the last measurement.
+    measured_bytes: u64,
     warns_at_us: u64,
 }
 
+/// The memory of the replicas that come and go, in bytes.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Turnover {
+    /// The replicas and reservations that are new since the last measurement.
+    pub received: u64,
+    /// Those that have gone since then.
+    pub dropped: u64,
+    /// How much more memory the node will use once the snapshots that have begun are complete.
+    pub incoming: u64,
+    /// How much less memory it will use then, because they replace old replicas.
+    pub duplicated: u64,
+    /// The records of stand-ins, and the leftovers of interrupted snapshots.
+    pub passing: u64,
+}
+
 impl Intake {
+    fn count(&mut self, lanes: &Lanes) {
+        if lanes.has_busy() && self.growth.added + self.turnover.passing > 0 {
+            return;
+        }
+        (self.growth, self.turnover.passing) = (Growth::default(), 0);
+        for lane in lanes.lanes() {
+            for partition in lane.partitions() {
+                let (index, reservation) = (partition.id.index(), partition.reservation());
+                match reservation {
+                    Some(bytes) => self.growth = self.growth.plus(partition.growth_for(&lane.state, bytes)),
+                    None => self.turnover.passing += partition.unfinished_bytes(&lane.state),
+                }
+                let size: Option<u64> = reservation.or(partition.replica.as_ref().map(|it| it.shard.bytes()));
+                if index >= self.sizes.len() {
+                    self.sizes.resize(index + 1, None);
+                }
+                match (std::mem::replace(&mut self.sizes[index], size), size) {
+                    (None, Some(bytes)) => self.turnover.received += bytes,
+                    (Some(bytes), None) => self.turnover.dropped += bytes,
+                    _ => {}
+                }
+            }
+        }
+        self.used_bytes = lanes.bytes_used();
+    }
+
+    /// Takes stock of the replicas. A node without a memory limit has no use for that.
+    pub(super) fn measure(&mut self, lanes: &Lanes, view: &NodeView) -> Turnover {
+        if view.config.bytes_max > 0 || self.growth.added + self.growth.freed > 0 {
+            self.count(lanes);
+        }
+        self.measured_bytes = lanes.bytes_used();
+        // The count is old while a lane is busy, and does not know what has arrived since.
+        let arrived: u64 = self.measured_bytes.saturating_sub(self.used_bytes);
+        let (added, freed) = (self.growth.added.saturating_sub(arrived), self.growth.freed);
+        Turnover {
+            received: std::mem::take(&mut self.turnover.received),
+            dropped: std::mem::take(&mut self.turnover.dropped),
+            incoming: added.saturating_sub(freed),
+            duplicated: freed.saturating_sub(added),
+            passing: self.turnover.passing,
+        }
+    }
+
     /// Whether a snapshot that has begun is incomplete.
     pub(super) fn is_receiving(&self) -> bool {
         self.growth.added > 0
@@ -66,16 +130,21 @@ pub(super) struct ReportedSizes {
 impl Engine {
     /// Handles a primary's request to reserve `bytes` for a snapshot. The primary repeats a request that gets no answer.
     pub(super) fn reserve(&mut self, from: NodeId, id: PartitionId, attempt: u64, bytes: u64) {
-        self.count_reservations();
+        let now_us: u64 = self.node.cx.view.now.mono_us;
+        if now_us >= self.intake.counts_at_us {
+            self.intake.counts_at_us = now_us + COUNT_US;
+            self.intake.count(&self.lanes);
+            self.intake.evictable_bytes = self.lanes.sum(|lane| lane.evictable_bytes(|_| true));
+        }
         let (view, intake) = (&self.node.cx.view, &self.intake);
         let (Some((partition, lane)), Some(held)) =
             (self.lanes.get_with_state(id), view.table.assignment(id))
         else {
             return self.node.cx.stats.refused.partition += u64::from(!self.lanes.is_busy(id));
         };
-        let (bytes_max, now_us) = (view.config.bytes_max, view.now.mono_us);
+        let bounds: MemoryBounds = view.bounds(view.config.bytes_max);
         let is_needed: bool = view.table.needs_replica(held, view.me, view.config.eviction.evicts_any_key());
-        let limit: u64 = view.replica_bytes_max(is_needed);
+        let limit: u64 = if is_needed { bounds.for_needed() } else { bounds.for_balance() };
         let own: Growth = partition.growth_for(lane, bytes);
         let all: Growth = intake.growth.plus(own);
         let peak: u64 = intake.used_bytes + all.added;
@@ -89,10 +158,10 @@ impl Engine {
         }
         let is_new: bool = own.added > 0 && partition.replica.is_none() && partition.reservation().is_none();
         // A cache that is filled to the brim would evict keys for the next writes.
-        let would_evict: bool = view.config.eviction.evicts_any_key()
-            && bytes_max > 0
-            && peak.saturating_sub(all.freed) > bytes_max - bytes_max / 16;
-        if is_needed && is_new && would_evict && self.awaits_return(partition, held) {
+        let would_evict: bool =
+            bounds.eviction_margin > 0 && peak.saturating_sub(all.freed) > bounds.limit - bounds.headroom();
+        let may_wait = || view.config.eviction.evicts_any_key() || !view.table.has_single_copy(id);
+        if is_needed && is_new && would_evict && may_wait() && self.awaits_return(partition, held) {
             if now_us >= self.intake.warns_at_us {
                 self.intake.warns_at_us = now_us + WARN_US;
                 tracing::warn!(
@@ -108,9 +177,6 @@ impl Engine {
         if self.enter(id).is_some_and(|(partition, lane)| partition.reserve(lane, from, attempt, bytes, fits))
         {
             self.intake.growth = all;
-            if own.freed > 0 && self.replaced_bytes() > 0 {
-                self.node.cx.view.edit().allowance_bytes += own.freed;
-            }
         } else if !fits && is_needed && now_us >= self.intake.warns_at_us {
             self.intake.warns_at_us = now_us + WARN_US;
             tracing::warn!(
@@ -132,88 +198,51 @@ impl Engine {
                 && !controller.is_lost(cx.view.now, node)
         };
         let eligible = held.eligible.iter().map(|eligible| eligible.node);
+        // A process that has never seen the partition complete cannot tell which directories have held it.
+        let last: &[NodeId] = controller.last_complete(partition.id);
+        let unknown = cx.view.table.members.keys().filter(|_| last.is_empty());
         partition.absent_since_us().is_some_and(is_recent)
-            && eligible.chain(controller.last_complete(partition.id).iter().copied()).any(may_return)
+            && eligible.chain(last.iter().chain(unknown).copied()).any(may_return)
     }
 
-    /// Estimates the memory that this node has to keep free for missing replicas whose snapshots have not begun.
-    pub(super) fn bytes_to_rebuild(&self) -> u64 {
-        let (view, table) = (&self.node.cx.view, &self.node.cx.view.table);
-        let mut sizes: Vec<u64> =
-            self.lanes.figures().filter(|it| it.has_replica).map(|it| it.bytes).collect();
-        if sizes.is_empty() || view.config.eviction.evicts_any_key() {
-            return 0;
+    /// Updates the ceiling before memory is freed or refused, if replicas may have grown since the last tick.
+    fn refresh_ceiling(&mut self) {
+        let bytes_max: u64 = self.config().bytes_max;
+        if bytes_max > 0 && self.lanes.bytes_used() > self.intake.measured_bytes + bytes_max / 1_024 {
+            self.update_ceiling();
         }
-        // Unlike the mean, the median ignores a database that is kept in one partition.
-        let middle: usize = (sizes.len() - 1) / 2;
-        let size: u64 = *sizes.select_nth_unstable(middle).1;
-        let (owners, wanted) = (table.owners().count(), table.replicas_wanted());
-        let share_of = |id: PartitionId, held: &Assignment| -> Option<u64> {
-            let (partition, lane) = self.lanes.get_with_state(id)?;
-            if held.holds(view.me) {
-                let Growth { added, freed } = partition.growth_for(lane, size);
-                return partition.awaits_reservation().then_some(added.saturating_sub(freed));
-            }
-            // Each of the other owners is equally likely to receive a replica that has no learner yet.
-            let holders: usize = held.ack_set().filter(|&node| table.is_live(node)).count();
-            (size * wanted.checked_sub(holders)? as u64).checked_div((owners - holders) as u64)
-        };
-        let bytes: u64 =
-            table.partition_ids().zip(&table.partitions).filter_map(|(id, held)| share_of(id, held)).sum();
-        let margin: u64 = view.replica_bytes_max(true).saturating_sub(view.config.bytes_max);
-        bytes.saturating_sub(margin + self.lanes.sum(|lane| lane.evictable_bytes(|_| true)))
     }
 
-    /// The size of the old replicas that snapshots are replacing, if this node would otherwise evict keys on their account.
-    pub(super) fn replaced_bytes(&self) -> u64 {
-        let evicts: bool =
-            self.config().eviction != EvictionPolicy::NoEviction && self.config().bytes_max > 0;
-        if evicts { self.intake.growth.freed } else { 0 }
+    /// Frees memory for a write of `bytes`.
+    pub(super) fn free_memory_for_write(&mut self, partition: PartitionId, bytes: usize) {
+        self.refresh_ceiling();
+        self.lanes().free_memory_for_write(partition, bytes);
     }
 
-    fn count_reservations(&mut self) {
-        let now_us: u64 = self.node.cx.view.now.mono_us;
-        if now_us < self.intake.counts_at_us || (self.lanes.has_busy() && self.intake.growth.added > 0) {
+    /// Frees memory for a snapshot chunk of `bytes`.
+    pub(super) fn free_memory_for_chunk(&mut self, partition: PartitionId, bytes: usize) {
+        if (1..self.lanes.bytes_held() + bytes as u64).contains(&self.config().bytes_max) {
+            self.refresh_ceiling();
+            self.lanes().free_memory_for_replica(partition, bytes);
+        }
+    }
+
+    /// Tells the controller which missing replicas this node has in its data directory. After a restart of all nodes, no other
+    /// node knows that.
+    fn report_old_replicas(&mut self) {
+        let view: &NodeView = &self.node.cx.view;
+        if view.table.level < Level::OLD_REPLICAS || view.processes.is_empty() {
             return;
         }
-        let mut growth = Growth::default();
-        for lane in self.lanes.lanes() {
-            let of =
-                |partition: &Partition| Some(partition.growth_for(&lane.state, partition.reservation()?));
-            growth = lane.partitions().iter().filter_map(of).fold(growth, Growth::plus);
+        let is_old = |id: &PartitionId| {
+            let replica = || self.lanes.get(id.index())?.replica.as_ref();
+            view.table.partitions[id.index()].isr.len() < usize::from(view.table.settings.replicas)
+                && replica().is_some_and(|it| it.is_back && !it.shard.is_empty())
+        };
+        let old: Vec<PartitionId> = view.table.partition_ids().filter(is_old).collect();
+        if !old.is_empty() {
+            self.node.cx.queues.report(Report::OldReplicas(old));
         }
-        let (used_bytes, evictable_bytes) =
-            (self.lanes.bytes_used(), self.lanes.sum(|lane| lane.evictable_bytes(|_| true)));
-        self.intake =
-            Intake { counts_at_us: now_us + COUNT_US, used_bytes, evictable_bytes, growth, ..self.intake };
-    }
-
-    /// Updates the memory that is kept from clients for the snapshots that have begun. Returns the usage that this node
-    /// reports if its entries take `used` bytes. That usage leaves out what an old replica and its successor both hold.
-    pub(super) fn update_reserved_bytes(&mut self, used: u64) -> u64 {
-        if self.intake.growth.added + self.intake.growth.freed > 0 {
-            self.intake.counts_at_us = 0;
-            self.count_reservations();
-        }
-        let (Growth { added, freed }, evicts) =
-            (self.intake.growth, self.config().eviction != EvictionPolicy::NoEviction);
-        // The count is old while a lane is busy, and does not know what has arrived since.
-        let added: u64 = added.saturating_sub(used.saturating_sub(self.intake.used_bytes));
-        self.intake.reserved_at_bytes = used;
-        self.lanes.incoming_bytes = if evicts { 0 } else { added.saturating_sub(freed) };
-        (used + self.lanes.incoming_bytes).saturating_sub(freed.saturating_sub(added))
-    }
-
-    /// Frees memory for a write of `bytes`. The parts of snapshots that have arrived since the last tick count both as used and
-    /// as reserved, so their reservations are released first.
-    pub(super) fn free_memory_for_write(&mut self, partition: PartitionId, bytes: usize) {
-        if self.lanes.incoming_bytes + self.node.cx.view.rebuild_bytes > 0
-            && self.lanes.bytes_used() > self.intake.reserved_at_bytes + self.config().bytes_max / 1_024
-        {
-            self.update_reserved_bytes(self.lanes.bytes_used());
-            self.update_ceilings();
-        }
-        self.lanes().free_memory_for_write(partition, bytes);
     }
 
     /// Tells the controller the members' memory, and the sizes of the partitions of which this node is the primary.
@@ -245,5 +274,6 @@ impl Engine {
             node.cx.queues.report(Report::Sizes(sizes.clone()));
             *last = ReportedSizes { sizes, leader, reported_us: now_us, ..*last };
         }
+        self.report_old_replicas();
     }
 }

@@ -154,6 +154,7 @@ impl Engine {
             Message::ReceivingBulk => cx.peers.note_receiving(from, Class::Bulk, now.mono_us),
             Message::VotersChanging => cx.peers.set_changing_voters(from, true),
             Message::DiskFull(is_full) => self.journal().handle_disk_full(from, is_full),
+            Message::Ceiling(bytes) => cx.peers.note_ceiling(from, bytes),
             Message::Shortage(shortage) => self.node.shortages.note(cx, from, shortage),
             Message::DiskLate(is_late) => self.node.directories.record_disk_late(from, is_late),
             Message::Build { version, holds_level } => {
@@ -203,10 +204,8 @@ impl Engine {
         if self.queue_if_busy(from, id, &message) {
             return;
         }
-        if let Message::SnapshotChunk { entries, .. } = &message
-            && let bytes_max @ 1.. = self.config().bytes_max
-        {
-            self.lanes().free_memory_for_replica(id, entries.len(), bytes_max);
+        if let Message::SnapshotChunk { entries, .. } = &message {
+            self.free_memory_for_chunk(id, entries.len());
         }
         match self.enter(id) {
             Some((partition, lane)) => partition.message(lane, from, message),

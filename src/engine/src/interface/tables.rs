@@ -162,7 +162,7 @@ impl Engine {
             self.node.clients.empty_outdated_caches(&mut self.node.cx);
         }
         self.role_installed(&before);
-        self.update_ceilings();
+        self.update_ceiling();
         self.journal().write_entry();
         // A node that enters a cluster may have forgotten an ended history, which must not return after a kill.
         self.journal().write_notes();

@@ -160,7 +160,6 @@ impl Engine {
             self.node.report_foreign_members(now);
         }
         self.survey_partitions();
-        self.update_ceilings();
         self.measure_databases();
         self.report_sizes();
         self.update_outages();
@@ -215,8 +214,7 @@ impl Engine {
 
     /// Collects the totals of all partitions, in one pass.
     fn survey_partitions(&mut self) {
-        let used = self.lanes.bytes_used();
-        debug_assert!(self.lanes.bytes_held() >= used);
+        debug_assert!(self.lanes.bytes_held() >= self.lanes.bytes_used());
         let mut surveys: Vec<Survey> = self.lanes.absences().map(|(_, absence)| absence.survey).collect();
         surveys.extend(self.lanes().lanes_mut().map(Lane::survey));
         let mut all = Survey::default();
@@ -229,7 +227,8 @@ impl Engine {
         self.lanes.lanes_mut().for_each(|lane| lane.state.snapshots.sending_lanes = sending_lanes);
         self.plan_ticks(&surveys);
         let stats = self.view().stats();
-        let bytes: u64 = self.update_reserved_bytes(used);
+        let (bytes, ceiling) = self.update_ceiling();
+        self.node.cx.peers.set_ceiling(ceiling);
         self.node.update_load(&all, bytes, &stats);
         let evictable_bytes = || self.lanes.sum(|lane| lane.evictable_bytes(|_| true));
         self.node.shortages.update(

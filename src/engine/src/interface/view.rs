@@ -32,7 +32,7 @@ use std::sync::Arc;
 pub struct EngineView<'a> {
     pub(super) node: &'a Node,
     pub(super) lanes: &'a Lanes,
-    pub(super) ceilings: &'a super::ceilings::Ceilings,
+    pub(super) ceiling: &'a super::ceiling::Ceiling,
     pub(super) installation: &'a Option<Installation>,
     pub(super) journal_state: &'a JournalState,
     pub(super) observers: &'a super::observers::ObserverLimits,
@@ -127,9 +127,7 @@ impl<'a> EngineView<'a> {
         if node == view.me {
             return view.own_bytes_writable();
         }
-        let Load { bytes, bytes_max, .. } = self.node.cx.peers.load_of(node);
-        // The ceiling of a peer that had no limit a moment ago has not come down to its usage yet.
-        self.ceilings.bytes_of(view, node, bytes_max).min(bytes_max.max(bytes.saturating_mul(2)))
+        self.ceiling.announced_by(&self.node.cx, node, self.node.cx.peers.load_of(node).bytes_max)
     }
     /// Limits and timeouts in force.
     pub fn config(&self) -> &'a EngineConfig {

@@ -22,11 +22,8 @@ impl Lanes {
 
     /// Frees memory for a part of a replica that is being built here. The sender cannot do this, because it does not
     /// know what else the local node receives.
-    pub(crate) fn free_memory_for_replica(&mut self, partition: PartitionId, bytes: usize, bytes_max: u64) {
-        if let Some(id) = self.lane_id(partition)
-            && bytes_max > 0
-            && self.bytes_held() + bytes as u64 > bytes_max
-        {
+    pub(crate) fn free_memory_for_replica(&mut self, partition: PartitionId, bytes: usize) {
+        if let Some(id) = self.lane_id(partition) {
             self.free_until_it_fits(id, bytes, Lane::free_cleared);
             self.evict_for(id, bytes);
             self.divide_memory();

@@ -38,6 +38,7 @@ impl Message<'_> {
             Message::Report { report, .. } => match &**report {
                 Report::Held(held) => held.iter().all(is_possible_held),
                 Report::CheckCapacity(_, CapacityQuestion::Replicas(count)) => *count <= REPLICAS_MAX,
+                Report::OldReplicas(partitions) => partitions.len() <= PARTITION_COUNT_MAX.into(),
                 Report::Sizes(sizes) => sizes.iter().all(|&(_, bytes)| bytes <= LOAD_MAX),
                 _ => true,
             },
@@ -64,7 +65,7 @@ impl Message<'_> {
                 u16::from(number) < DATABASES
                     && [keys, bytes, room.unwrap_or(0)].into_iter().all(|figure| figure <= LOAD_MAX)
             }),
-            Message::Reserve { bytes, .. } => *bytes <= LOAD_MAX,
+            Message::Reserve { bytes, .. } | Message::Ceiling(bytes) => *bytes <= LOAD_MAX,
             Message::Uses(uses) => uses.len() <= USES_MAX * USE_BYTES && uses.len().is_multiple_of(USE_BYTES),
             Message::Offers { offers, .. } => {
                 offers.len() <= MEMBER_COUNT_MAX && offers.iter().all(|offer| offer.bytes <= LOAD_MAX)

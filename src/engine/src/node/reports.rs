@@ -45,7 +45,10 @@ impl Node {
         else {
             return;
         };
-        let (has_reserve, eviction) = (view.bytes_writable(bytes_max) < bytes_max, view.config.eviction);
-        self.controller.set_memory(view.now, node, NodeMemory { bytes, bytes_max, has_reserve, eviction });
+        self.controller.set_memory(
+            view.now,
+            node,
+            NodeMemory { bytes, bytes_max, eviction: view.config.eviction },
+        );
     }
 }

@@ -57,6 +57,8 @@ pub(super) struct News {
     pub version: u64,
     /// The load at the latest change, without the uptime.
     load: Load,
+    /// The content of this node's [`Message::Ceiling`].
+    ceiling: Option<u64>,
     /// Whether this node has announced itself as the Raft leader since the latest change.
     leads: bool,
     /// The heartbeats to resting peers have used their allowance up to this time.
@@ -119,6 +121,21 @@ impl Peers {
         self.news.version +=
             u64::from((leads, is_changing_voters) != (self.news.leads, self.is_changing_voters));
         (self.news.leads, self.is_changing_voters) = (leads, is_changing_voters);
+    }
+
+    /// The ceiling that this node's heartbeats announce.
+    pub fn ceiling(&self) -> Option<u64> {
+        self.news.ceiling
+    }
+
+    /// Sets that ceiling, which must have been determined together with the load.
+    pub fn set_ceiling(&mut self, bytes: Option<u64>) {
+        self.news.version += u64::from(std::mem::replace(&mut self.news.ceiling, bytes) != bytes);
+    }
+
+    /// Records the ceiling that `node` has announced.
+    pub fn note_ceiling(&mut self, node: NodeId, bytes: u64) {
+        self.peers.entry(node).and_modify(|peer| peer.ceiling = Some(bytes));
     }
 
     /// Sends a heartbeat with the next flush: its ack reports the version of the peer's partition table.
@@ -189,6 +206,9 @@ impl Peers {
             return Some(node);
         }
         peer.enlist(node, &mut self.pending);
+        if let Some(ceiling) = self.news.ceiling.map(Message::Ceiling).filter(|it| level >= it.since()) {
+            message::append(&ceiling, peer.prompt());
+        }
         message::append(&Message::Batch(head), peer.prompt());
         if self.is_changing_voters && level >= Message::VotersChanging.since() {
             message::append(&Message::VotersChanging, peer.prompt());

@@ -103,9 +103,10 @@ impl Partition {
         self.staging.as_ref().filter(|staging| self.follows(staging.primary()))?.reserved_bytes
     }
 
-    /// Whether this learner has neither reserved nor refused the memory for its snapshot.
-    pub(crate) fn awaits_reservation(&self) -> bool {
-        self.staging.as_ref().is_some_and(|staging| staging.reserved_bytes.is_none() && !staging.has_refused)
+    /// The size of the records and the parts of snapshots that belong to no complete replica.
+    pub(crate) fn unfinished_bytes(&self, lane: &LaneState) -> u64 {
+        let staged = self.staging.iter().map(|staging| &staging.replica.shard);
+        staged.chain(lane.memory.leftovers.of(self.id)).map(Shard::bytes).sum()
     }
 
     /// The time from which the delay before a rebuild is measured; `None` if there is no delay.
@@ -138,7 +139,6 @@ impl Partition {
         }
         let is_new: bool = fits && staging.reserved_bytes.is_none();
         staging.reserved_bytes = staging.reserved_bytes.or(fits.then_some(bytes));
-        staging.has_refused = !fits;
         let share: u64 =
             lane.view.config.bytes_max / OVERRIDES_PART / lane.view.table.partitions.len().max(1) as u64;
         staging.starts_over =

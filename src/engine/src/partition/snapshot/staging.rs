@@ -47,8 +47,6 @@ pub struct Staging {
     pub(in crate::partition) has_chunks: bool,
     /// The size of the whole replica, once memory has been reserved for it in this attempt.
     pub(super) reserved_bytes: Option<u64>,
-    /// Whether the latest request for memory did not fit.
-    pub(super) has_refused: bool,
     /// Whether this replica is dropped when the next records arrive, whose refusal makes the primary begin again.
     pub(in crate::partition) starts_over: bool,
     /// True if some entries could not be returned to the old replica, because they had been changed or deleted.

@@ -1,0 +1,179 @@
+//! The reserve for a lost node, and the bounds on a member's memory that follow from it. The planner, the capacity checks, the
+//! learners and the writes all take their bounds from here.
+//!
+//! The reserve is a function of the partition table. It is *spent* while the table has fewer owners (members that are given
+//! partitions) than its [`ReserveBasis`]. A cluster that has shrunk or grown may lack the room for its whole reserve, and the basis
+//! then names the larger share that writes may fill.
+//!
+//! **Invariant:** that share only falls, unless a member is removed for good. A join lowers it as far as it relieves the members, so
+//! replacing a member admits no more data than the other members can hold.
+
+use super::message::{Forecast, MemberForecast};
+use super::placement::Limits;
+use ringdove_core::table::{Member, MemberStatus, ReserveBasis, Table};
+use ringdove_store::EvictionPolicy;
+
+/// A recorded share falls by at least this many thousandths at a time, because each step changes the table.
+const STEP_PERMILLE: u64 = 16;
+
+/// The part of each memory limit that writes may fill.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Share {
+    pub parts: u64,
+    pub of: u64,
+}
+
+impl Share {
+    pub const WHOLE: Share = Share { parts: 1, of: 1 };
+
+    /// The share that leaves room for the replicas of one of `owners`. If they all hold every partition, nothing is ever rebuilt.
+    fn among(owners: usize, table: &Table) -> Share {
+        match owners > usize::from(table.settings.replicas.max(1)) {
+            true => Share { parts: owners as u64 - 1, of: owners as u64 },
+            false => Share::WHOLE,
+        }
+    }
+
+    /// The share with which the present owners keep their whole reserve.
+    pub fn usual(table: &Table) -> Share {
+        Share::among(table.owners().count(), table)
+    }
+
+    fn permille(self) -> u64 {
+        1_000 * self.parts / self.of
+    }
+}
+
+/// The state of the reserve under one table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Reserve {
+    /// What writes may fill while no member is away.
+    pub resting: Share,
+    pub is_spent: bool,
+}
+
+/// The number of members that are down or leaving, and that no other process has replaced.
+fn away_count(table: &Table) -> usize {
+    let is_away = |it: &&Member| {
+        it.weight > 0
+            && it.status != MemberStatus::Up
+            && !table.has_successor(it.node)
+            && table.owners().all(|owner| owner.quic != it.quic)
+    };
+    table.members.values().filter(is_away).count()
+}
+
+impl Reserve {
+    pub const NONE: Reserve = Reserve { resting: Share::WHOLE, is_spent: false };
+
+    pub fn of(table: &Table) -> Reserve {
+        let owners: usize = table.owners().count();
+        let expected: usize = match table.reserve.owners {
+            0 => owners + away_count(table),
+            recorded => recorded.into(),
+        };
+        let usual: Share = match Share::among(expected, table) {
+            // The controller decides how much room the members have for their first reserve.
+            Share::WHOLE => Share::WHOLE,
+            _ => Share::among(expected.max(owners), table),
+        };
+        let recorded = Share { parts: table.reserve.writable_permille.min(1_000).into(), of: 1_000 };
+        Reserve {
+            resting: if recorded.parts > usual.permille() { recorded } else { usual },
+            is_spent: owners < expected,
+        }
+    }
+
+    /// What the replicas of a member may fill at present.
+    pub fn share(self) -> Share {
+        if self.is_spent { Share::WHOLE } else { self.resting }
+    }
+}
+
+/// The bounds on the memory of one member, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MemoryBounds {
+    /// The member's limit, or a number that no usage reaches.
+    pub limit: u64,
+    /// The limit less the reserve. A cache needs no reserve, because it can evict any key.
+    pub writable: u64,
+    /// Eviction begins this far below the usage at which writes are refused.
+    pub eviction_margin: u64,
+}
+
+impl MemoryBounds {
+    pub fn new(bytes_max: u64, eviction: EvictionPolicy, share: Share) -> MemoryBounds {
+        let unlimited: u64 = Limits::NONE.writable;
+        let limit: u64 = if bytes_max == 0 { unlimited } else { bytes_max.min(unlimited) };
+        let reserved_parts: u64 = if eviction.evicts_any_key() { 0 } else { share.of - share.parts };
+        MemoryBounds {
+            limit,
+            writable: limit - limit * reserved_parts / share.of,
+            eviction_margin: if eviction == EvictionPolicy::NoEviction { 0 } else { limit / 32 },
+        }
+    }
+
+    /// The most that the member holds without refusing writes or evicting.
+    pub fn kept(self) -> u64 {
+        self.writable.saturating_sub(self.eviction_margin)
+    }
+
+    /// The most that the member may hold during a move for balance.
+    pub fn for_balance(self) -> u64 {
+        if self.eviction_margin == 0 { self.limit } else { self.kept() }
+    }
+
+    /// The most that it may hold with a replica that is needed. The excess allows for partitions that do not fit exactly.
+    pub fn for_needed(self) -> u64 {
+        self.limit + self.limit / 32
+    }
+
+    /// The room that the next writes need, and by which reported sizes may be wrong.
+    pub fn slack(self) -> u64 {
+        self.limit / 64
+    }
+
+    /// The room that a member without its whole reserve has for new data.
+    pub fn headroom(self) -> u64 {
+        self.limit / 16
+    }
+}
+
+/// The basis that `table` should record, if that may differ from its present one. `forecast` describes the present plan.
+pub(super) fn next_basis(
+    table: &Table,
+    eviction: EvictionPolicy,
+    forecast: &dyn Fn() -> Forecast,
+) -> Option<ReserveBasis> {
+    let (basis, reserve) = (table.reserve, Reserve::of(table));
+    let usual = ReserveBasis { owners: table.owners().count() as u16, writable_permille: 0 };
+    let has_grown: bool = usual.owners > basis.owners;
+    if basis == usual
+        || (reserve.is_spent && away_count(table) > 0)
+        || (!has_grown && table.is_short_of_replicas())
+    {
+        return None;
+    }
+    let Forecast { members, .. } = forecast();
+    let fullest = |bytes: &dyn Fn(&MemberForecast, MemoryBounds) -> u64| -> u64 {
+        let permille = |member: &MemberForecast| {
+            let bounds = MemoryBounds::new(member.bytes_max, eviction, Share::WHOLE);
+            (bytes(member, bounds).min(bounds.limit) * 1_000).div_ceil(bounds.limit)
+        };
+        members.iter().map(permille).fold(1, u64::max)
+    };
+    // A join counts at once, because writes would otherwise fill the memory that its moves free.
+    let held = |it: &MemberForecast| if has_grown { it.bytes_after } else { it.bytes_after.max(it.bytes) };
+    let needed: u64 = fullest(&|it, bounds| held(it) + bounds.eviction_margin + bounds.slack() / 2);
+    let before: u64 = reserve.share().permille();
+    let mut permille: u64 = before.min(fullest(&|it, bounds| held(it) + bounds.headroom()));
+    if has_grown {
+        let present: u64 = fullest(&|it, bounds| it.bytes + bounds.eviction_margin).min(before);
+        permille = permille.min(before * needed / present);
+    }
+    if needed.min(permille) <= Share::usual(table).permille() {
+        return Some(usual);
+    }
+    (usual.owners != basis.owners || permille + STEP_PERMILLE <= before)
+        .then_some(ReserveBasis { writable_permille: permille as u16, ..usual })
+}

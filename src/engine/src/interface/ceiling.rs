@@ -1,0 +1,161 @@
+//! Decides this node's *ceiling*: the usage above which writes are refused or keys are evicted. The node announces its ceiling with
+//! its load, and the other primaries go by that announcement.
+//!
+//! At rest, the ceiling is the *target*, which follows from the partition table (`controller/reserve.rs`).
+//!
+//! **Invariant:** replicas that come and go neither take room from the writes nor add to it. The ceiling rises by each replica
+//! that the node receives, as far as its limit allows, and falls by each replica that it drops, as far as the target. A rebuild thus
+//! spends exactly the reserve that it needs, and a return restores it. Data that is only passing through comes on top of the ceiling.
+//!
+//! A target that falls leaves the ceiling above the usage until the moves have ended, so that replicas can go elsewhere.
+
+use super::Engine;
+use super::intake::Turnover;
+use crate::context::NodeView;
+use crate::controller::{MemoryBounds, Reserve, Share};
+use crate::message::Load;
+use crate::node::Context;
+use crate::peers::Peer;
+use ringdove_core::ids::NodeId;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::MemberStatus;
+
+/// The moves have ended once the controller has wanted no move for this long.
+const REST_US: u64 = 10_000_000;
+/// They also count as ended once no replica of this node has moved for this long, because the wanted moves may be impossible.
+const STALLED_US: u64 = 300_000_000;
+
+#[derive(Default)]
+pub(super) struct Ceiling {
+    /// The ceiling once the snapshots that have begun are complete.
+    bytes: u64,
+    /// The memory limit at the last update.
+    limit: u64,
+    /// When the controller last wanted a move.
+    moving_us: u64,
+    /// When a replica last came or went, or the ceiling last had no need to fall.
+    progress_us: u64,
+    /// When the moves that restore a spent reserve are expected to have ended.
+    restored_us: u64,
+}
+
+fn load_of(cx: &Context, node: NodeId) -> Option<Load> {
+    match node == cx.view.me {
+        true => Some(Load { bytes_max: cx.view.config.bytes_max, ..cx.peers.load }),
+        false => cx.peers.get(node).and_then(Peer::reported_load),
+    }
+}
+
+/// Whether moves could bring all members within `bound`.
+fn cluster_fits(cx: &Context, bound: fn(MemoryBounds) -> u64) -> bool {
+    let loads = cx.view.table.owners().filter_map(|member| load_of(cx, member.node));
+    let room = |load: Load| i128::from(bound(cx.view.bounds(load.bytes_max))) - i128::from(load.bytes);
+    Share::usual(&cx.view.table) != Share::WHOLE && loads.map(room).sum::<i128>() >= 0
+}
+
+impl Ceiling {
+    /// The ceiling that goes with the latest load of `node`, whose limit is `bytes_max`.
+    pub(super) fn announced_by(&self, cx: &Context, node: NodeId, bytes_max: u64) -> u64 {
+        let announced: Option<u64> = match node == cx.view.me {
+            true => cx.peers.ceiling(),
+            false => cx.peers.get(node).and_then(|peer| peer.ceiling),
+        };
+        // A node that does not support level 6 announces nothing.
+        let assumed = || {
+            if cx.view.now.mono_us < self.restored_us { bytes_max } else { cx.view.bytes_writable(bytes_max) }
+        };
+        announced.filter(|_| bytes_max > 0).unwrap_or_else(assumed)
+    }
+
+    /// Moves the ceiling with the replicas, which will take `usage` bytes.
+    fn follow(&mut self, view: &NodeView, target: u64, usage: u64, turnover: Turnover) {
+        let (table, bounds) = (&view.table, view.bounds(view.config.bytes_max));
+        let highest: u64 = bounds.limit + bounds.eviction_margin;
+        let sufficient: u64 = highest.min(usage + bounds.eviction_margin + bounds.slack());
+        if !table.partitions.iter().any(|held| held.isr.contains(&view.me)) {
+            // The earlier ceiling of a returning node is unknown, and the ceilings of the other replicas restrain the writes. The
+            // first replica of an offline partition has no such others, so each restart of all nodes would add to a store's data.
+            let is_first = || !view.is_member() || table.partition_ids().any(|id| table.is_dead(id));
+            let stays: bool = sufficient <= target || (bounds.eviction_margin == 0 && is_first());
+            self.bytes = if stays { target } else { sufficient };
+            return;
+        }
+        let lowered: u64 = self.bytes.saturating_sub(turnover.dropped).max(target);
+        let raised_max: u64 = if view.reserve.is_spent { highest } else { sufficient };
+        self.bytes = (lowered + turnover.received).min(raised_max).max(lowered);
+        if !view.reserve.is_spent || self.bytes > highest {
+            self.bytes = self.bytes.min(usage + bounds.headroom()).max(target);
+        }
+    }
+
+    /// Updates the ceiling, and returns the target.
+    fn update(&mut self, cx: &Context, usage: u64, turnover: Turnover) -> u64 {
+        let NodeView { table, config, reserve, now, .. } = &*cx.view;
+        let is_rebuilding: bool = reserve.is_spent
+            && (table.members.values().any(|it| it.status == MemberStatus::Leaving)
+                || table.is_short_of_replicas());
+        let share: Share = if is_rebuilding { reserve.resting } else { reserve.share() };
+        let MemoryBounds { limit, writable: target, eviction_margin } =
+            MemoryBounds::new(config.bytes_max, config.eviction, share);
+        self.follow(&cx.view, target, usage, turnover);
+
+        let resting: u64 = if is_rebuilding { self.bytes.min(limit) } else { target };
+        if self.bytes == resting || turnover.received + turnover.dropped > 0 {
+            self.progress_us = now.mono_us;
+        }
+        if cx.peers.leader.and_then(|leader| load_of(cx, leader)).is_none_or(|load| load.moves_wanted > 0) {
+            self.moving_us = now.mono_us;
+        }
+        let has_ended: bool = now.mono_us >= self.moving_us.max(self.progress_us) + REST_US
+            || now.mono_us >= self.progress_us + STALLED_US;
+        if reserve.is_spent || (self.moving_us == now.mono_us && now.mono_us < self.restored_us) {
+            self.restored_us = now.mono_us + REST_US;
+        }
+        let is_hopeless: bool = match limit < std::mem::replace(&mut self.limit, limit) {
+            // A lower limit takes effect at once, unless it would evict keys for which other members have room.
+            true => eviction_margin == 0 || !cluster_fits(cx, |it| it.writable),
+            // The limits of the other members may have been lowered since. A replica that is moving counts twice.
+            false => {
+                self.bytes > limit + eviction_margin && !cluster_fits(cx, |it| it.writable + it.headroom())
+            }
+        };
+        if has_ended || is_hopeless {
+            self.bytes = resting;
+        }
+        target
+    }
+}
+
+impl Engine {
+    /// Measures the replicas, and tells the lanes how much memory writes may fill. Returns the usage and the ceiling to announce,
+    /// which both leave out what an old replica and its successor hold twice.
+    pub(super) fn update_ceiling(&mut self) -> (u64, Option<u64>) {
+        let cx: &mut Context = &mut self.node.cx;
+        let reserve: Reserve = if cx.view.config.mutation.is(Mutant::NoReserve) {
+            Reserve::NONE
+        } else {
+            Reserve::of(&cx.view.table)
+        };
+        if reserve != cx.view.reserve {
+            cx.view.edit().reserve = reserve;
+        }
+        let (used, bytes_max) = (self.lanes.bytes_used(), cx.view.config.bytes_max);
+        let bounds: MemoryBounds = cx.view.bounds(bytes_max);
+        let turnover: Turnover = self.intake.measure(&self.lanes, &cx.view);
+        let Turnover { incoming, duplicated, passing, .. } = turnover;
+        let usage: u64 = (used + incoming).saturating_sub(duplicated + passing);
+        let target: u64 = self.ceiling.update(cx, usage, turnover);
+
+        // Writes must not take the memory of a snapshot. A node that can evict waits for the entries before it does so.
+        self.lanes.incoming_bytes = if bounds.eviction_margin == 0 { incoming } else { 0 };
+        let bytes: u64 = self.ceiling.bytes.saturating_sub(incoming - self.lanes.incoming_bytes).max(target);
+        let bytes: u64 =
+            (bytes + passing).min(bounds.limit + cx.view.overdraft_bytes_max(bytes_max)).max(bytes);
+        let ceiling: Option<u64> = (bytes_max > 0).then_some(bytes);
+        let offset: i64 = ceiling.map_or(0, |bytes| (bytes + duplicated) as i64 - bounds.limit as i64);
+        if offset != cx.view.ceiling_offset_bytes {
+            cx.view.edit().ceiling_offset_bytes = offset;
+        }
+        ((used + self.lanes.incoming_bytes).saturating_sub(duplicated), ceiling)
+    }
+}
