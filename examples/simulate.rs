@@ -13,7 +13,7 @@
 //! - `--operations` simulates only operator actions such as restarts, without clients.
 //! - `--outages` runs only the seeds that include outages of nodes with data directories.
 //! - `--imports` runs only the seeds in which a standby follows the cluster.
-//! - `--full` simulates routine work on nearly full clusters, instead of random faults.
+//! - `--full` runs only the seeds whose clusters are nearly full, which are the multiples of 3.
 //! - `--drills` simulates only small pairs of a source and a standby, which lose power, directories and memory.
 //! - `--mutant NAME` injects a deliberate bug. A release build needs the feature `mutants` for that.
 //! - `--threads N` sets the number of threads (default: one per core).
@@ -59,7 +59,7 @@ fn main() -> ExitCode {
                 Some(())
             }
             "--full" => {
-                campaign.is_nearly_full = true;
+                campaign.only_full = true;
                 Some(())
             }
             "--drills" => {

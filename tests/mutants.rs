@@ -20,14 +20,14 @@ fn random_seeds_catch_their_mutants() {
     let (number, count) = part.split_once('/').expect("a part such as 2/4");
     let [number, count] = [number, count].map(|text| text.parse::<usize>().expect("a number"));
     let mutants: Vec<Mutant> = Mutant::ALL.into_iter().skip(number - 1).step_by(count).collect();
-    all_are_caught(&mutants, &Campaign { seeds: 2_000, ..Campaign::default() });
+    all_are_caught(&mutants, &Campaign { seeds: 3_000, ..Campaign::default() });
 }
 
 #[test]
 fn random_outages_catch_their_mutants() {
     all_are_caught(
         &Mutant::OF_OUTAGES,
-        &Campaign { seeds: 10_000, only_outages: true, ..Campaign::default() },
+        &Campaign { seeds: 15_000, only_outages: true, ..Campaign::default() },
     );
 }
 

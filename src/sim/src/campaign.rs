@@ -41,13 +41,13 @@ pub struct Campaign {
     pub progress: bool,
     /// Only simulate supervisors and operators, without clients: many more seeds per second.
     pub only_operations: bool,
-    /// Skip the seeds whose runs have no [outages](FaultMode::Outages), which is about five in six seeds. Runs with
+    /// Skip the seeds whose runs have no [outages](FaultMode::Outages), which is about eight in nine seeds. Runs with
     /// outages find the most bugs.
     pub only_outages: bool,
-    /// Skip the seeds whose runs have no [standby](Scenario::has_import), which is three in four seeds.
+    /// Skip the seeds whose runs have no [standby](Scenario::has_import), which is five in six seeds.
     pub only_imports: bool,
-    /// Run a [nearly full cluster](capacity) for each seed, instead of the random faults.
-    pub is_nearly_full: bool,
+    /// Skip the seeds whose runs are not [nearly full](Scenario::is_nearly_full), which is two in three seeds.
+    pub only_full: bool,
     /// Only run the [drills](drill), in which a standby and its source lose data: many more seeds per second.
     pub only_drills: bool,
     /// Seeds that are multiples of this number run twice, and must produce the same trace. 0 disables the check.
@@ -67,7 +67,7 @@ impl Default for Campaign {
             only_operations: false,
             only_outages: false,
             only_imports: false,
-            is_nearly_full: false,
+            only_full: false,
             only_drills: false,
             twice_every: 100,
         }
@@ -79,8 +79,6 @@ impl Default for Campaign {
 pub struct FailedRun {
     /// The run.
     pub scenario: Scenario,
-    /// See [`Campaign::is_nearly_full`].
-    pub is_nearly_full: bool,
     /// The invariant, and how it was violated.
     pub violation: Violation,
     /// The path of the trace file, if one was written.
@@ -90,11 +88,10 @@ pub struct FailedRun {
 impl fmt::Display for FailedRun {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Scenario { seed, fault_s, .. } = self.scenario;
-        let full: &str = if self.is_nearly_full { " --full" } else { "" };
         writeln!(f, "seed {seed} at commit {}: {}", commit(), self.violation)?;
         write!(
             f,
-            "  replay: cargo run --profile test --example simulate -- --seed {seed} --seconds {fault_s}{full} --trace"
+            "  replay: cargo run --profile test --example simulate -- --seed {seed} --seconds {fault_s} --trace"
         )?;
         match &self.trace {
             Some(path) => write!(f, "\n  trace: {}", path.display()),
@@ -206,7 +203,11 @@ impl Campaign {
     }
 
     fn skips(&self, scenario: &Scenario) -> bool {
-        (self.only_imports && !scenario.has_import())
+        if scenario.is_nearly_full() {
+            return self.only_imports || self.only_outages;
+        }
+        self.only_full
+            || (self.only_imports && !scenario.has_import())
             || (self.only_outages && scenario.fault_mode() != FaultMode::Outages)
     }
 
@@ -221,7 +222,7 @@ impl Campaign {
         outcome.map_err(|violation| {
             // A search for the first failing seed needs no trace.
             let trace = if self.first_only { None } else { write_trace(self, &scenario) };
-            Box::new(FailedRun { scenario, is_nearly_full: self.is_nearly_full, violation, trace })
+            Box::new(FailedRun { scenario, violation, trace })
         })
     }
 
@@ -234,7 +235,7 @@ impl Campaign {
         let Scenario { seed, mutation, .. } = *scenario;
         let mut summary = if self.only_operations || self.only_drills {
             Summary::default()
-        } else if self.is_nearly_full {
+        } else if scenario.is_nearly_full() {
             capacity::run(scenario)?
         } else {
             scenario.run()?

@@ -204,6 +204,11 @@ impl Scenario {
         Run::new(self).go(self)
     }
 
+    /// Whether a campaign runs a [nearly full cluster](crate::capacity) for this seed, instead of [`Scenario::run`].
+    pub fn is_nearly_full(&self) -> bool {
+        self.seed.is_multiple_of(3)
+    }
+
     /// Whether a standby follows the cluster, provided that the cluster's level allows it.
     pub fn has_import(&self) -> bool {
         matches!(self.seed % 8, 4 | 7)
