@@ -2,12 +2,14 @@
 
 use crate::disks::node_spec;
 use crate::memory::{fills, settle};
+use crate::mutants::catches;
 use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, seeds, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed_with, seeds, whole};
 use ringdove_store::EvictionPolicy::{self, AllKeysLru, NoEviction, VolatileLru};
 
 const LIMIT: u64 = 4 << 20;
@@ -133,10 +135,19 @@ fn writes_leave_room_for_a_deferred_rebuild() {
     });
 }
 
-/// Known bug: with [`VOLATILE`] in place of [`STORE`], some seeds evict keys during the restarts.
 #[test]
 fn a_cluster_that_has_shrunk_keeps_accepting_writes() {
-    for_each(&[Case { percent: 55, ..STORE }], |cluster, nodes, _| {
+    shrink_and_restart(STORE);
+}
+
+#[test]
+#[ignore = "it repeats a long simulation with another policy; CI runs it"]
+fn a_cluster_that_has_shrunk_evicts_nothing() {
+    shrink_and_restart(VOLATILE);
+}
+
+fn shrink_and_restart(case: Case) {
+    for_each(&[Case { percent: 55, ..case }], |cluster, nodes, _| {
         cluster.leave(nodes[3]);
         serves(cluster, 15);
         assert_eq!(cluster.engine(nodes[0]).table().members.len(), 3);
@@ -146,6 +157,114 @@ fn a_cluster_that_has_shrunk_keeps_accepting_writes() {
             settle(cluster);
         }
         serves(cluster, 8);
+    });
+}
+
+/// Adds keys for some time, as far as the nodes accept them. Returns their mean usage in percent of the limit.
+fn keep_full(cluster: &mut Cluster, seconds: u64) -> u64 {
+    for _ in 0..2 * seconds {
+        cluster.run(SECOND_US / 2);
+        for _ in 0..20 {
+            let (node, key) = (cluster.live()[0], format!("more{}", cluster.random.next()));
+            call(cluster, node, 1, &[b"SET", key.as_bytes(), &[0; 8_000]]);
+        }
+    }
+    fills(cluster).iter().sum::<u64>() / cluster.live().len() as u64
+}
+
+/// Regression: each restart let the writes fill a further sixteenth of the limits.
+#[test]
+#[ignore = "it simulates many configurations; CI runs it"]
+fn restarts_do_not_wear_the_reserve_of_a_full_store_down() {
+    for_each(&[STORE, Case { has_disks: false, ..STORE }], |cluster, nodes, case| {
+        let mut percents: Vec<u64> = vec![keep_full(cluster, 5)];
+        for (machine, &node) in (0..).zip(nodes) {
+            match (machine % 2, case.has_disks) {
+                (0, true) => cluster.stop(node),
+                (0, false) => cluster.leave(node),
+                _ => crash(cluster, node),
+            }
+            keep_full(cluster, 5);
+            cluster.crash(node);
+            cluster.start_on(node_spec(machine));
+            percents.push(keep_full(cluster, 20));
+        }
+        for _ in 0..if case.has_disks { 3 } else { 0 } {
+            cluster.live().into_iter().for_each(|node| cluster.stop(node));
+            (0..case.nodes).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
+            percents.push(keep_full(cluster, 20));
+        }
+        // Replicated writes may exceed a ceiling by a 32nd of the limit.
+        assert!(percents.iter().all(|percent| (73..=78).contains(percent)), "{percents:?}");
+    });
+}
+
+/// Regression: no node remembered which directories had held the third replicas, so those were built anew.
+#[test]
+#[ignore = "it simulates many configurations; CI runs it"]
+fn a_restart_of_all_nodes_evicts_nothing() {
+    for_each(&[4, 6].map(|nodes| Case { nodes, replicas: 3, ..CACHE }), |cluster, nodes, case| {
+        for &node in nodes {
+            cluster.stop(node);
+            cluster.run(2 * SECOND_US);
+        }
+        for machine in 0..case.nodes {
+            cluster.start_on(node_spec(machine));
+            cluster.run(SECOND_US);
+        }
+        settle(cluster);
+        serves(cluster, 12);
+    });
+}
+
+/// Regression: the records of the stand-ins counted as data that stays.
+#[test]
+#[ignore = "it fills a cache once more; CI runs it"]
+fn overwrites_during_a_restart_evict_nothing() {
+    for_each(&[Case { percent: 96, ..CACHE }], |cluster, nodes, _| {
+        cluster.stop(nodes[2]);
+        serves(cluster, 1);
+        (0..50).for_each(|number| assert!(set(cluster, &format!("k{number}"), 8_000)));
+        serves(cluster, 3);
+        assert!(fullest(cluster) >= 97, "{:?}", fills(cluster));
+        cluster.start_on(node_spec(2));
+        serves(cluster, 15);
+    });
+}
+
+/// A backup returns, and is interrupted while it catches up. Its old replica and the records of the other learner are then
+/// the only copy beside the primary.
+#[test]
+fn an_old_replica_stays_whole_while_a_recovery_may_need_it() {
+    catches(Mutant::ConsumeEligibleReplica, |seed, mutation| {
+        let config = EngineConfig { chunk_bytes: 1 << 10, mutation, ..EngineConfig::default() };
+        let settings =
+            ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
+        let (mut cluster, _) = formed_with(seed, config, settings, 3);
+        let held = cluster.agreed().unwrap().partitions[0].clone();
+        let backup: NodeId = *held.isr.iter().find(|&&node| node != held.primary).unwrap();
+        let keys: Vec<String> = (0..2_000).map(|number| format!("{{k}}{number}")).collect();
+        let write_all = |cluster: &mut Cluster, value: &[u8]| {
+            let mut command: Vec<&[u8]> = vec![b"MSET"];
+            command.extend(keys.iter().flat_map(|key| [key.as_bytes(), value]));
+            assert_eq!(call(cluster, held.primary, 1, &command), b"+OK\r\n");
+        };
+        write_all(&mut cluster, &[0; 100]);
+        cluster.set_snapshot_rate(1_000);
+        cluster.pause(backup, 8 * SECOND_US);
+        let has_reused = |cluster: &Cluster| {
+            cluster.engine(backup).partitions()[0]
+                .staging
+                .as_ref()
+                .is_some_and(|it| !it.replica.shard.is_empty())
+        };
+        assert!(cluster.run_until(40 * SECOND_US, has_reused));
+        write_all(&mut cluster, b"new");
+        cluster.pause(backup, 8 * SECOND_US);
+        cluster.run(7 * SECOND_US);
+        cluster.crash(held.primary);
+        cluster.run(15 * SECOND_US);
+        call(&mut cluster, backup, 1, &[b"GET", b"{k}0"]) == b"$3\r\nnew\r\n"
     });
 }
 
