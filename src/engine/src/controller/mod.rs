@@ -280,6 +280,11 @@ impl Controller {
             .for_each(|leading| leading.memory_reported(now, before.unwrap_or_default(), memory));
     }
 
+    /// Records that a member is stopping, so that this node hands no partition to it after becoming the leader.
+    pub(crate) fn note_stop(&mut self, node: NodeId) {
+        self.observed.stopping.insert(node);
+    }
+
     /// Records that `node` has a data directory.
     pub fn keeps_data(&mut self, node: NodeId) {
         self.observed.with_directory.insert(node);
