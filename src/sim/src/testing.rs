@@ -44,6 +44,11 @@ pub fn runs_all(all: Range<u64>) -> bool {
     seeds(all.clone()) == all
 }
 
+/// The cases that a directed test runs: the first of every `step` cases, or all if `RINGDOVE_SIM_SEEDS` exceeds 1.
+pub fn sample<T>(step: usize, cases: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    cases.into_iter().step_by(if seed_count(1) > 1 { 1 } else { step })
+}
+
 /// Starts a cluster of `nodes` nodes, and waits until it is formed and [`whole`].
 ///
 /// # Panics

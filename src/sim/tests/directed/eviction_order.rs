@@ -11,7 +11,7 @@ use ringdove_engine::interface::EngineSink;
 use ringdove_session::{Backend, ClientRequest, OpId};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, arrived, formed_with, seeds, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, formed_with, sample, seeds, whole};
 use ringdove_store::EvictionPolicy;
 use std::collections::BTreeMap;
 
@@ -160,7 +160,7 @@ fn a_skewed_workload_in_several_databases_hits_about_as_often_as_with_exact_lru(
 #[test]
 fn reads_at_followers_keep_the_hit_rate() {
     const REQUESTS: usize = 16_000;
-    for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
+    for policy in sample(2, [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu]) {
         let [at_primaries, at_followers] = [false, true].map(|uses_replicas| {
             let (mut cache, mut random, mut hits) =
                 (Cache { uses_replicas, ..Cache::new(policy, 2) }, Random::new(1), 0);

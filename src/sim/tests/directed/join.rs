@@ -317,6 +317,7 @@ fn a_cluster_exists_again_whatever_supervisors_do() {
 
 /// Regression: the removed member kept asking to be admitted under its old id, which could never succeed.
 #[test]
+#[ignore = "it simulates an hour; CI runs it"]
 fn a_member_that_was_away_for_hours_ends_and_joins_as_a_new_one() {
     let (mut cluster, nodes) = formed(5, SETTINGS, 4);
     cluster.pause(nodes[3], 3_700 * SECOND_US);

@@ -8,7 +8,7 @@ use ringdove_engine::node::LevelObstacle;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, call, formed_with, seeds, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed_with, sample, seeds, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -153,7 +153,7 @@ fn no_earlier_node_joins_while_the_level_rises() {
     let start_us = cluster.now().mono_us;
     assert!(cluster.run_until(RAISED_US, |cluster| cluster.level() > Level::FIRST));
     let raised_us = cluster.now().mono_us - start_us;
-    for early_ms in (0..200).step_by(10) {
+    for early_ms in sample(4, (0..200).step_by(10)) {
         let mut cluster = rising();
         cluster.run(raised_us - early_ms * 1_000);
         let late = start(&mut cluster, Level::FIRST);

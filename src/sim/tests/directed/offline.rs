@@ -7,7 +7,7 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, formed, seeds};
+use ringdove_sim::testing::{SECOND_US, call, formed, runs_all, seeds};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 64, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -137,7 +137,8 @@ fn nothing_is_refused_while_many_join_at_once() {
         for _ in 0..9 {
             cluster.start();
         }
-        for (number, key) in (1_000..).zip(keys.iter().cycle().take(300)) {
+        let reads: usize = if runs_all(0..3) { 300 } else { 40 };
+        for (number, key) in (1_000..).zip(keys.iter().cycle().take(reads)) {
             let node = nodes[number as usize % nodes.len()];
             let answer = call(&mut cluster, node, number, &[b"GET", key.as_bytes()]);
             assert_eq!(String::from_utf8_lossy(&answer), "$1\r\nv\r\n", "seed {seed}: {key}");

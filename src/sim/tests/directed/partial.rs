@@ -9,7 +9,7 @@ use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, call, formed_with, reply, seeds, seeds_at_least, submit, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed_with, reply, sample, seeds, submit, whole};
 use ringdove_store::EvictionPolicy;
 
 const SETTINGS: ClusterSettings =
@@ -177,7 +177,7 @@ fn with_one_direction_of_a_link_cut_every_node_serves_every_key() {
 
 #[test]
 fn with_two_links_of_five_nodes_cut_every_node_serves_every_key() {
-    for (seed, cuts) in [(1, [(0, 1), (2, 3)]), (2, [(0, 1), (0, 2)]), (3, [(3, 4), (2, 4)])] {
+    for (seed, cuts) in sample(3, [(1, [(0, 1), (2, 3)]), (2, [(0, 1), (0, 2)]), (3, [(3, 4), (2, 4)])]) {
         links_are_cut(seed, 5, &both(&cuts), Mutation::default())
             .unwrap_or_else(|it| panic!("seed {seed}: {it}"));
     }
@@ -185,7 +185,7 @@ fn with_two_links_of_five_nodes_cut_every_node_serves_every_key() {
 
 #[test]
 fn the_death_of_a_full_node_leaves_the_others_within_their_bounds() {
-    for seed in seeds_at_least(2, 1..5) {
+    for seed in seeds(1..5) {
         let count = [3, 4, 3, 5][seed as usize - 1];
         for eviction in [EvictionPolicy::NoEviction, EvictionPolicy::AllKeysLru, EvictionPolicy::VolatileTtl]
         {

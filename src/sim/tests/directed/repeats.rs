@@ -13,7 +13,7 @@ use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, arrived, op_of, submit, submit_call, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, op_of, sample, submit, submit_call, whole};
 use ringdove_sim::workload::Connections;
 
 const SETTINGS: ClusterSettings =
@@ -180,8 +180,7 @@ const PIPELINE: [(&str, &str); 22] = [
 fn a_pipeline_gets_its_normal_replies_whenever_another_node_dies() {
     let commands = PIPELINE.map(|(command, _)| command).join("; ");
     // Each number stands for a moment, a client's node and a victim. Every default run takes a few of them.
-    let step = if ringdove_sim::testing::runs_all(0..2) { 1 } else { 23 };
-    for case in (0..6 * 40).step_by(step) {
+    for case in sample(23, 0..6 * 40) {
         let mut stage = Stage::new(case % 4, Mutation::default());
         let nodes = [stage.primary, stage.follower, stage.outsider];
         let entry = case as usize % 3;
@@ -201,7 +200,7 @@ fn are_normal(replies: &[String]) -> bool {
 #[test]
 fn a_pipeline_gets_its_normal_replies_when_either_node_of_a_pair_dies() {
     let commands = PIPELINE.map(|(command, _)| command).join("; ");
-    for case in (0..2 * 30).step_by(if ringdove_sim::testing::runs_all(0..2) { 1 } else { 11 }) {
+    for case in sample(11, 0..2 * 30) {
         let mut stage = Stage::pair(case / 2 % 4);
         let nodes: [NodeId; 2] = stage.leader_and_other().into();
         let client = stage.send(nodes[case as usize % 2], &commands);

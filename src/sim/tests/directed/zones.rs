@@ -8,7 +8,7 @@ use ringdove_sim::checks::crowded_zone;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::faults::sever;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, whole};
+use ringdove_sim::testing::{SECOND_US, call, sample, whole};
 
 /// Starts one node after the other, each once the cluster has settled. A node in zone `w` is a witness.
 fn grown(zones: &'static str, has_disks: bool) -> (Cluster, Vec<NodeId>) {
@@ -30,7 +30,7 @@ fn grown(zones: &'static str, has_disks: bool) -> (Cluster, Vec<NodeId>) {
 #[test]
 fn a_cluster_that_has_grown_from_one_zone_survives_the_loss_of_any_zone() {
     for (first, variant) in
-        [0, 3, 6].into_iter().flat_map(|first| (0..3).map(move |variant| (first, variant)))
+        sample(4, [0, 3, 6].into_iter().flat_map(|first| (0..3).map(move |variant| (first, variant))))
     {
         let (mut cluster, nodes) = grown("aaabbbccc", variant == 0);
         assert_eq!(crowded_zone(&cluster, &[]), None);

@@ -9,7 +9,7 @@ use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, whole};
+use ringdove_sim::testing::{SECOND_US, sample, whole};
 use ringdove_sim::workload::Connections;
 
 /// One of two data nodes dies at each step of a transaction. Its locks may only stay if its decision is in doubt.
@@ -133,7 +133,7 @@ fn other_keys_expire_while_transactions_keep_one_key_locked() {
 /// is ahead has just left a higher mark in both partitions.
 #[test]
 fn no_key_survives_a_flush_by_being_renamed() {
-    for (hops, variant) in (0..12).flat_map(|hops| (0..4).map(move |variant| (hops, variant))) {
+    for (hops, variant) in sample(5, (0..12).flat_map(|hops| (0..4).map(move |variant| (hops, variant)))) {
         let (mut stage, is_forward) = (Stage::new(1, Mutation::default()), variant % 2 == 0);
         if variant >= 2 {
             stage.cluster.step_wall_clock(stage.a.follower, 300);

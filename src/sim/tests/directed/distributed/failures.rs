@@ -12,7 +12,7 @@ use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::faults::sever;
-use ringdove_sim::testing::{SECOND_US, arrived};
+use ringdove_sim::testing::{SECOND_US, arrived, sample};
 
 const TRANSACTION: &str = "MULTI; APPEND $a x; APPEND $b x; EXEC";
 /// The number of message delays from a client's EXEC until all participants have acknowledged their commits.
@@ -164,10 +164,12 @@ fn a_read_sees_an_acknowledged_transaction_whose_commit_was_lost() {
 /// Transactions follow each other without a pause, so the handover meets a different step for each delay.
 #[test]
 fn no_transaction_fails_during_a_handover() {
-    for (victim, hops) in [Victim::Coordinator, Victim::Participant]
-        .into_iter()
-        .flat_map(|it| (0..HOPS).map(move |hops| (it, hops)))
-    {
+    for (victim, hops) in sample(
+        5,
+        [Victim::Coordinator, Victim::Participant]
+            .into_iter()
+            .flat_map(|it| (0..HOPS).map(move |hops| (it, hops))),
+    ) {
         let mut stage = Stage::new(1, Mutation::default());
         let (leaves, mut count): (NodeId, u64) = (stage.place(victim).primary, 0);
         while stage.cluster.lives(leaves) {

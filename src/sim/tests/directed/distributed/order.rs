@@ -5,7 +5,7 @@ use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_engine::config::EngineConfig;
-use ringdove_sim::testing::SECOND_US;
+use ringdove_sim::testing::{SECOND_US, sample};
 
 /// The read needs one message to reach its key, and the transaction needs two.
 #[test]
@@ -30,7 +30,7 @@ fn reads_and_scripts_keep_their_order_when_a_script_is_undone_or_repeated() {
     };
     let pipeline =
         format!("APPEND $b 1; GET $b; {}; GET $b; {}; GET $b; APPEND $b 4", script(2, 40), script(3, 1));
-    for (hops, variant) in (0..5).flat_map(|hops| (0..5).map(move |variant| (hops, variant))) {
+    for (hops, variant) in sample(6, (0..5).flat_map(|hops| (0..5).map(move |variant| (hops, variant)))) {
         let mut stage = Stage::new(1, Mutation::default());
         let (primary, follower) = (stage.b.primary, stage.b.follower);
         assert_eq!(stage.ask("SET $b 0"), "+OK");
