@@ -37,7 +37,7 @@ use super::state::Session;
 use super::telemetry::Telemetry;
 use ringdove_commands::command::{CommandSpec, resolve};
 use ringdove_commands::op::LargeArgs;
-use ringdove_core::flow::{Holdings, Meter, trim_input};
+use ringdove_core::flow::{Holdings, Meter, UNCHARGED_REPLY_BYTES_MAX, trim_input};
 use ringdove_core::ids::MapId;
 use ringdove_core::large::{LargeInput, LargeOutput};
 use ringdove_core::outcome::OpOutcome;
@@ -154,7 +154,7 @@ impl Connection {
                 pending_bytes: 0,
                 meter: Meter::default(),
                 last_exec: (0, 0),
-                droppable: None,
+                refused_wide: None,
                 tentative: TentativeReads::default(),
                 is_exhausted: false,
                 split: None,
@@ -341,20 +341,31 @@ impl Connection {
         self.pipeline.is_exhausted = is_exhausted;
     }
 
-    /// Whether the driver may [withhold](ringdove_core::flow::Withheld) a reply of this length, because the command is tentative and its charge does
-    /// not cover the reply.
-    pub fn may_withhold(&self, op_id: OpId, reply_bytes: usize) -> bool {
-        let (pipeline, number) = (&self.pipeline, op_id.command_number());
-        let pending =
-            number.checked_sub(pipeline.first_pending()).and_then(|at| pipeline.pending.get(at as usize));
-        pipeline.tentative.includes(number)
-            && pending.is_some_and(|pending| !pending.charge.covers(reply_bytes))
+    /// Whether the driver may [withhold](ringdove_core::flow::Withheld) a reply, because its command is tentative and the client's
+    /// replies exceed their prediction. `queued_bytes` is the length of that reply and of those that wait before it.
+    pub fn may_withhold(&self, op_id: OpId, queued_bytes: usize) -> bool {
+        let Pipeline { tentative, pending_bytes, meter, .. } = &self.pipeline;
+        tentative.includes(op_id.command_number())
+            && pending_bytes + queued_bytes > meter.expected_bytes() + UNCHARGED_REPLY_BYTES_MAX
     }
 
-    /// Whether the remaining input only consists of wide or withheld reads that wait for the budget.
+    /// The time after which the driver has to process the input and settle the meter, even if nothing has happened.
+    #[inline]
+    pub fn patience_us(&self) -> Option<u64> {
+        self.pipeline.tentative.patience_us().or(self.pipeline.meter.patience_us())
+    }
+
+    /// Ends the wait for the budget of a connection that is ending. The remaining commands run at once, unless the first is a
+    /// read whose reply has found no room. The connection then closes.
+    pub fn end_slowdown(&mut self) {
+        self.pipeline.closing |= self.pipeline.tentative.is_repeating();
+        self.pipeline.meter.exempt();
+    }
+
+    /// Whether the only remaining input is a wide command that waits for the budget and changes nothing.
     pub fn is_slowed_at_last_read(&self) -> bool {
         let reads = |args: &[&[u8]]| resolve(args).is_ok_and(|spec| values_of(spec, args.len()) > 0);
-        self.pipeline.droppable == Some((self.commands(), self.input.len()))
+        self.pipeline.refused_wide == Some((self.commands(), self.input.len()))
             && self.pipeline.session.queued_commands().all(|args| reads(&args))
     }
 
@@ -412,7 +423,7 @@ impl Connection {
         if pipeline.split.is_some() && !pipeline.resume_split(host) {
             return;
         }
-        if pipeline.tentative.is_draining() && pipeline.return_withdrawn(input) {
+        if pipeline.tentative.is_draining() && pipeline.return_withdrawn(input, host.now().mono_us) {
             decoder.rewind();
         }
         if input.is_empty() {
@@ -529,7 +540,7 @@ impl Connection {
             }
             if let Some(reply_start) = reply_start
                 && begun > 0
-                && pipeline.withholds_at_once(reply_start, start - at)
+                && pipeline.withholds_at_once(reply_start)
             {
                 continue;
             }

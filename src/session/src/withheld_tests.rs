@@ -33,14 +33,14 @@ fn replies_are_the_same_whichever_are_withheld() {
         let (mut connection, mut rest) = (connect(&node), &input[..]);
         node.deferring = true;
         while !(rest.is_empty() && node.waiting.is_empty()) {
-            node.advance_ms(5_000);
+            node.advance_ms(if node.waiting.is_empty() { 10_000 } else { 0 });
             node.inline = below(2);
             if node.waiting.is_empty() || below(3) == 0 {
                 connection.receive(rest.split_off(..below(90).min(rest.len())).unwrap(), &mut node);
                 continue;
             }
             let (op_id, mut reply) = node.waiting.remove(below(node.waiting.len())).unwrap();
-            if below(2) == 0 && connection.may_withhold(op_id, 10_000) {
+            if below(2) == 0 && connection.may_withhold(op_id, 1 << 30) {
                 (reply, withheld) = (Withheld(10_000).encode(), withheld + 1);
             }
             connection.complete(op_id, &reply, &mut node);
@@ -77,4 +77,39 @@ fn a_long_local_reply_waits_for_the_budget_of_an_exhausted_node() {
     connection.meter().offer(1 << 20);
     connection.process(&mut node);
     assert!(sent(&mut connection).starts_with("$100000 ") && connection.wants_input());
+}
+
+#[test]
+fn a_write_waits_for_a_stuck_read_neither_for_long_nor_after_its_client_has_gone() {
+    for departs in [false, true] {
+        let mut node = TestNode::new(1);
+        let mut connection = connect(&node);
+        node.deferring = true;
+        connection.receive(&encode("GET a"), &mut node);
+        connection.receive(&encode("SET k v"), &mut node);
+        assert_eq!(node.waiting.len(), 1);
+        if departs {
+            connection.end_input(&mut node);
+        } else {
+            node.advance_ms(connection.patience_us().unwrap() / 1_000);
+            connection.process(&mut node);
+        }
+        assert_eq!(node.waiting.len(), 2);
+        assert!(!connection.may_withhold(node.waiting[0].0, 1 << 30));
+    }
+}
+
+#[test]
+fn no_read_is_repeated_for_a_client_that_has_gone() {
+    let mut node = TestNode::new(1);
+    let mut connection = connect(&node);
+    node.deferring = true;
+    connection.meter().offer(0);
+    connection.receive(&encode("GET k"), &mut node);
+    connection.complete(node.waiting.pop_front().unwrap().0, &Withheld(1 << 20).encode(), &mut node);
+    assert!(connection.is_slowed());
+    connection.end_input(&mut node);
+    connection.end_slowdown();
+    connection.process(&mut node);
+    assert!(connection.is_closed() && node.waiting.is_empty());
 }

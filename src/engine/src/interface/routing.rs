@@ -15,6 +15,9 @@ use ringdove_core::outcome::{OpOutcome, Unavailable};
 
 /// The largest reply buffer that is kept for reuse, in bytes.
 const SCRATCH_BYTES_MAX: usize = 64 << 10;
+/// A partition knows nothing of the links, and withholds every tentative reply that it would have to hold back. A forwarded read
+/// therefore reaches its partition as tentative only if the link has less room than this.
+const HELD_REPLY_BYTES: usize = 8 << 20;
 
 impl Engine {
     /// Runs an operation if this node is the primary of its partition, or a follower that can answer it. Otherwise, an
@@ -191,7 +194,8 @@ impl Engine {
             return Some(WaitReason::Overload);
         }
         let mut out = std::mem::take(&mut self.scratch);
-        let attempt = self.attempt(&opened.as_op(), reply_to, deadline_us, &mut out);
+        let is_tentative: bool = op.is_tentative() && !self.has_room_for(reply_to, HELD_REPLY_BYTES);
+        let attempt = self.attempt(&Op { is_tentative, ..opened.as_op() }, reply_to, deadline_us, &mut out);
         self.conclude(op, reply_to, attempt, &out);
         if out.capacity() <= SCRATCH_BYTES_MAX {
             out.clear();
@@ -201,6 +205,13 @@ impl Engine {
             Executed::NotNow(reason) => Some(reason),
             _ => None,
         }
+    }
+
+    /// Whether `reply_to` is another node, whose link has room for a tentative read's reply of this length.
+    #[inline]
+    fn has_room_for(&self, reply_to: ReplyTo, reply_bytes: usize) -> bool {
+        let ReplyTo::Node(node, _) = reply_to else { return false };
+        self.node.cx.peers.get(node).is_none_or(|peer| peer.takes_tentative(reply_bytes))
     }
 
     /// Answers an operation that has run, unless its reply waits for its commit.
@@ -215,15 +226,10 @@ impl Engine {
             (Executed::Failed(outcome), ReplyTo::Local(request_id)) => {
                 self.node.cx.queues.complete(request_id, ReplyBytes::of(outcome, reply.to_vec()));
             }
-            (Executed::Done, ReplyTo::Node(node, _))
+            (Executed::Done, ReplyTo::Node(..))
                 if reply.len() >= Withheld::BYTES_MIN
                     && op.is_tentative()
-                    && self
-                        .node
-                        .cx
-                        .peers
-                        .get(node)
-                        .is_some_and(|peer| !peer.takes_tentative(reply.len())) =>
+                    && !self.has_room_for(reply_to, reply.len()) =>
             {
                 self.node.cx.answer(reply_to, ForwardOutcome::Done, &Withheld(reply.len()).encode());
             }

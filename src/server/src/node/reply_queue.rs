@@ -8,7 +8,7 @@ use super::outlet::Outlet;
 use crate::handoff::Wake;
 use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
-use ringdove_core::flow::{UNCHARGED_REPLY_BYTES_MAX, Withheld};
+use ringdove_core::flow::Withheld;
 use ringdove_core::pubsub::Delivery;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ impl Replies {
         (waiting.len(), lengths().sum(), lengths().max().unwrap_or(0))
     }
 
-    /// Withholds the replies that `is_allowed` accepts by their number and length, except for the first few bytes of the queue.
+    /// Withholds the replies that `is_allowed` accepts by their number, and by the length of the queue up to their end.
     /// Returns whether there were any.
     #[cold]
     pub(super) fn withhold(&self, is_allowed: impl Fn(u64, usize) -> bool) -> bool {
@@ -62,7 +62,7 @@ impl Replies {
             self.waiting.lock().iter_mut().filter(|(_, reply)| reply.len() >= Withheld::BYTES_MIN)
         {
             bytes += reply.len();
-            if bytes > UNCHARGED_REPLY_BYTES_MAX && is_allowed(*number, reply.len()) {
+            if is_allowed(*number, bytes) {
                 (*reply, has_withheld) = (Withheld(reply.len()).encode().into(), true);
             }
         }

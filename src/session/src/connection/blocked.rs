@@ -44,6 +44,11 @@ impl Connection {
     /// Notes that the client has closed its side of the connection. It may send its unanswered writes again elsewhere, so the
     /// node does not repeat them after a failover.
     pub fn end_input(&mut self, host: &mut impl Host) {
+        let has_waited: bool = self.pipeline.tentative.is_draining();
+        self.pipeline.closing |= !self.pipeline.tentative.stop();
+        if has_waited {
+            self.process(host);
+        }
         host.backend().request(ClientRequest::Depart { has_writes: self.pipeline.has_unanswered_write() });
     }
 

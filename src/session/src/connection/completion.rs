@@ -99,5 +99,8 @@ impl Pipeline {
             }
         }
         self.trim_prefixes();
+        if self.pending.is_empty() {
+            self.tentative.trim();
+        }
     }
 }

@@ -49,8 +49,8 @@ pub(super) struct Pipeline {
     pub meter: Meter,
     /// The count of the connection's commands at its latest EXEC, and the bytes of that transaction.
     pub last_exec: (u64, usize),
-    /// The count of the connection's commands when wide or withheld reads began to wait for the budget, and their length.
-    pub droppable: Option<(u64, usize)>,
+    /// The count of the connection's commands when the budget refused a wide command, and that command's length.
+    pub refused_wide: Option<(u64, usize)>,
     pub tentative: TentativeReads,
     /// See [`Connection::set_exhausted`](super::Connection::set_exhausted).
     pub is_exhausted: bool,
@@ -137,7 +137,7 @@ impl Pipeline {
     pub fn is_open(&self) -> bool {
         self.is_open_below(self.limits.output_bytes_max)
             && self.meter.expected_bytes() < EXPECTED_BYTES_MAX
-            && !self.tentative.is_draining()
+            && self.tentative.has_room(self.first_pending()..self.next)
     }
 
     /// The unsent replies below which no limit on memory stops a command of up to this length.
@@ -188,7 +188,7 @@ impl Pipeline {
                 (spec.name, values),
                 self.limits.unknown_reply_bytes,
             );
-        self.droppable = (!fits).then_some((self.session.info.commands, length));
+        self.refused_wide = (!fits).then_some((self.session.info.commands, length));
         fits
     }
 
@@ -221,12 +221,12 @@ impl Pipeline {
         }
     }
 
-    /// Withholds a long reply to the one command that has just begun, if that command is tentative. Returns true if the command,
-    /// which has this `length`, has to stay in the input.
+    /// Withholds a long reply to the one command that has just begun, if that command is tentative. Returns true if the command
+    /// has to stay in the input.
     #[cold]
-    pub fn withholds_at_once(&mut self, start: ReplyStart, length: usize) -> bool {
+    pub fn withholds_at_once(&mut self, start: ReplyStart) -> bool {
         if self.tentative.is_repeating() {
-            self.tentative.set_repeating(false);
+            self.tentative.end_repetition();
             self.meter.foresee(0);
         }
         let bytes: usize =
@@ -242,7 +242,7 @@ impl Pipeline {
         }
         self.output.truncate(start.output);
         self.output.shrink_to(RETAINED_BYTES_MAX);
-        self.repeat(length, bytes);
+        self.repeat(bytes);
         true
     }
 
@@ -266,21 +266,22 @@ impl Pipeline {
 
     /// Ends the wait for tentative reads once all have replied. Returns true if withdrawn reads have returned to the `input`.
     #[cold]
-    pub fn return_withdrawn(&mut self, input: &mut Vec<u8>) -> bool {
+    pub fn return_withdrawn(&mut self, input: &mut Vec<u8>, now_us: u64) -> bool {
+        self.tentative.end_long_wait(now_us);
         let withdrawn = self.pending.is_empty().then(|| self.tentative.resume()).flatten();
         let Some((mut commands, reply_bytes)) = withdrawn else { return false };
         self.session.info.received_bytes -= commands.len() as u64;
-        self.repeat(commands.len(), reply_bytes);
+        self.repeat(reply_bytes);
         commands.append(input);
         *input = commands;
         true
     }
 
-    /// Prepares for withdrawn reads of this total `length`, of which the first has a reply of `reply_bytes`.
-    fn repeat(&mut self, length: usize, reply_bytes: usize) {
-        self.tentative.set_repeating(true);
+    /// Prepares to repeat the next command, whose reply had this length.
+    fn repeat(&mut self, reply_bytes: usize) {
+        self.tentative.begin_repetition(self.next);
         self.meter.foresee(reply_bytes);
-        self.droppable = Some((self.session.info.commands, length));
+        self.batch_len_max = 1;
     }
 
     /// Charges the command that has just become pending. A command that may wait without a limit is free.

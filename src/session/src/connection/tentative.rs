@@ -5,13 +5,18 @@
 //! then waits for the budget with its true charge, and is not tentative again.
 //!
 //! Any other command waits until the tentative reads have replied. A client that mixes reads and writes would lose a round trip
-//! each time, so after such a wait, its reads are not tentative for a while.
+//! each time, so after such a wait, its reads are not tentative for a while. If the wait is long, as in a failover, or if the client
+//! has gone, the reads stop being tentative instead. A reply that a primary has withheld by then reaches the client as an error.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
 /// How long no read is tentative after another command has waited for tentative reads.
 const SUSPENSION_US: u64 = 10_000_000;
+/// How long another command waits for tentative reads.
+const WAIT_US_MAX: u64 = 500_000;
+/// A larger buffer is freed when no command is pending.
+const IDLE_BYTES_MAX: usize = 2 << 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
@@ -44,6 +49,10 @@ pub(super) struct TentativeReads {
     end: u64,
     withdrawal: Option<Withdrawal>,
     suspended_until_us: u64,
+    /// When the command that waits for tentative reads begins in any case.
+    wait_ends_us: u64,
+    /// The number of the read that was repeated last.
+    repeated: Option<u64>,
 }
 
 impl TentativeReads {
@@ -88,7 +97,7 @@ impl TentativeReads {
         } else if first_pending >= self.end {
             Stage::Final
         } else {
-            self.suspended_until_us = now_us + SUSPENSION_US;
+            (self.suspended_until_us, self.wait_ends_us) = (now_us + SUSPENSION_US, now_us + WAIT_US_MAX);
             Stage::Draining
         };
         !self.is_draining()
@@ -129,6 +138,50 @@ impl TentativeReads {
         }
     }
 
+    /// The time after which a command that waits for tentative reads may begin.
+    #[inline]
+    pub fn patience_us(&self) -> Option<u64> {
+        (self.is_draining() && self.withdrawal.is_none()).then_some(WAIT_US_MAX)
+    }
+
+    /// Lets a command that has waited long enough overtake the pending reads.
+    pub fn end_long_wait(&mut self, now_us: u64) {
+        if self.patience_us().is_some() && now_us >= self.wait_ends_us {
+            self.make_final();
+        }
+    }
+
+    fn make_final(&mut self) {
+        self.forget_before(self.end);
+        (self.stage, self.end) = (Stage::Final, 0);
+    }
+
+    /// Makes all reads final, because the client may have gone, and its later commands must not run late. Returns false if
+    /// reads have been withdrawn already.
+    pub fn stop(&mut self) -> bool {
+        let is_complete: bool = self.withdrawal.is_none() && !self.is_repeating();
+        if is_complete {
+            self.make_final();
+            self.suspended_until_us = u64::MAX;
+        }
+        is_complete
+    }
+
+    /// Whether another command may join the `pending` ones. After a repetition, no more commands are pending than have replied
+    /// since, so that a further withdrawal wastes little work.
+    #[inline(always)]
+    pub fn has_room(&self, pending: Range<u64>) -> bool {
+        !self.is_draining() && self.repeated.is_none_or(|number| pending.end + number <= 2 * pending.start)
+    }
+
+    /// Frees a large buffer, once no command is pending.
+    #[inline]
+    pub fn trim(&mut self) {
+        if self.commands.capacity() > IDLE_BYTES_MAX && self.withdrawal.is_none() {
+            (self.commands, self.lengths) = Default::default();
+        }
+    }
+
     /// Ends the draining. Returns the withdrawn commands, and the length of the first one's reply.
     pub fn resume(&mut self) -> Option<(Vec<u8>, usize)> {
         self.stage = Stage::Final;
@@ -138,8 +191,12 @@ impl TentativeReads {
         Some((std::mem::take(&mut self.commands).into(), reply_bytes))
     }
 
-    /// Sets whether the next command is a read that has been withheld.
-    pub fn set_repeating(&mut self, is_repeating: bool) {
-        self.stage = if is_repeating { Stage::Repeating } else { Stage::Final };
+    /// Notes that the next command, which gets this number, is a read that has been withheld.
+    pub fn begin_repetition(&mut self, number: u64) {
+        (self.stage, self.repeated) = (Stage::Repeating, Some(number));
+    }
+
+    pub fn end_repetition(&mut self) {
+        self.stage = Stage::Final;
     }
 }

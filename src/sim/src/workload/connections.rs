@@ -218,7 +218,7 @@ impl Connections {
             let (op_id, notice) = (OpId(request_id.number), Withheld(4_000));
             let is_chosen: bool = self.withholds && op_id.command_number() % 3 != 2;
             self.run(cluster, ConnectionId(request_id.sink), |connection, host| {
-                match is_chosen && connection.may_withhold(op_id, notice.0) {
+                match is_chosen && connection.may_withhold(op_id, 1 << 30) {
                     true => connection.complete(op_id, &notice.encode(), host),
                     false => connection.complete_as(op_id, reply.outcome(), &reply, host),
                 }

@@ -67,8 +67,17 @@ fn long_requests_and_long_replies_are_counted() {
 
 #[test]
 fn long_replies_to_new_clients_do_not_fill_the_link() {
+    read_long_value(false);
+    read_long_value(true);
+}
+
+/// If the value `is_uncommitted`, the primary has to hold the replies back.
+fn read_long_value(is_uncommitted: bool) {
     let mut stage = stage();
     assert_eq!(stage.ask(stage.primary, "SETRANGE $ 999999 v"), [":1000000"]);
+    if is_uncommitted {
+        stage.send(stage.outsider, "SETRANGE $ 0 v");
+    }
     let clients: Vec<_> = (0..80).map(|_| stage.send(stage.outsider, "GET $")).collect();
     let mut replies = 0;
     for _ in 0..50_000 {

@@ -9,6 +9,7 @@ use crate::partition::Partition;
 use crate::waiting::{Parked, ReplyTo, WaitReason};
 use ringdove_commands::command::{Flags, Route};
 use ringdove_commands::op::{LargeArgs, Op, OwnedOp, ReplyBytes, Splice};
+use ringdove_core::flow::Withheld;
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::RequestId;
@@ -29,6 +30,16 @@ pub(super) fn deliver(lane: &mut LaneState, reply_to: ReplyTo, reply: ReplyBytes
         ReplyTo::Nobody => {}
         ReplyTo::Local(request_id) => lane.outbox.complete(request_id, reply),
         ReplyTo::Node(node, id) => lane.outbox.reply(node, id, ForwardOutcome::Done, &reply),
+    }
+}
+
+/// Replaces the reply in `out[start..]` by its length, unless the reply is short.
+#[cold]
+fn withhold(out: &mut Vec<u8>, start: usize) {
+    let bytes: usize = out.len() - start;
+    if bytes >= Withheld::BYTES_MIN {
+        out.truncate(start);
+        out.append(&mut Withheld(bytes).encode());
     }
 }
 
@@ -85,6 +96,9 @@ impl Primary {
         if self.stall.is_some() {
             // The next flush refuses the reply if it depends on a record that cannot be committed.
             cx.lane.dirty(cx.id);
+        }
+        if op.is_some_and(|op| op.is_tentative) && matches!(reply_to, ReplyTo::Node(..)) {
+            withhold(out, start);
         }
         self.replies.hold_back(cx, reply_to, release, op, out, start)
     }

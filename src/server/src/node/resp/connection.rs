@@ -202,7 +202,7 @@ impl RespThread {
                 }
                 let wants_input = connection.wants_input() && ends.is_none();
                 let runs_long = !wants_input && connection.runs_long();
-                let patience_us: Option<u64> = connection.meter().patience_us();
+                let patience_us: Option<u64> = connection.patience_us();
                 (
                     wants_input,
                     runs_long,
@@ -266,7 +266,7 @@ impl RespThread {
                 None => Ok(event.await),
             };
             let Ok(count) = event else {
-                client.settle(&mut client.connection.borrow_mut());
+                self.advance(client);
                 client.connection.borrow_mut().release_output();
                 continue;
             };
@@ -334,7 +334,7 @@ impl RespThread {
     fn finish_input(&self, client: &Client) -> bool {
         let is_slowed: bool = client.connection.borrow().is_slowed() && !client.sink.is_killed();
         if is_slowed {
-            client.connection.borrow_mut().meter().exempt();
+            client.connection.borrow_mut().end_slowdown();
             self.advance(client);
         }
         is_slowed
