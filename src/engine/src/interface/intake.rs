@@ -62,7 +62,7 @@ pub(super) struct Turnover {
     pub incoming: u64,
     /// How much less memory it will use then, because they replace old replicas.
     pub duplicated: u64,
-    /// The records of stand-ins, and the leftovers of interrupted snapshots.
+    /// The data of stand-ins, and of other learners whose snapshots have not begun.
     pub passing: u64,
 }
 

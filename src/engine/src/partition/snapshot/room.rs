@@ -103,10 +103,10 @@ impl Partition {
         self.staging.as_ref().filter(|staging| self.follows(staging.primary()))?.reserved_bytes
     }
 
-    /// The size of the records and the parts of snapshots that belong to no complete replica.
+    /// The size of what this learner has received, also in interrupted snapshots. Other leftovers are dropped when memory is short.
     pub(crate) fn unfinished_bytes(&self, lane: &LaneState) -> u64 {
-        let staged = self.staging.iter().map(|staging| &staging.replica.shard);
-        staged.chain(lane.memory.leftovers.of(self.id)).map(Shard::bytes).sum()
+        let Some(staging) = &self.staging else { return 0 };
+        lane.memory.leftovers.of(self.id).iter().chain([&staging.replica.shard]).map(Shard::bytes).sum()
     }
 
     /// The time from which the delay before a rebuild is measured; `None` if there is no delay.
