@@ -155,9 +155,10 @@ pub(super) fn next_basis(
         return None;
     }
     let Forecast { members, .. } = forecast();
+    let bounds_of = |member: &MemberForecast| MemoryBounds::new(member.bytes_max, eviction, Share::WHOLE);
     let fullest = |bytes: &dyn Fn(&MemberForecast, MemoryBounds) -> u64| -> u64 {
         let permille = |member: &MemberForecast| {
-            let bounds = MemoryBounds::new(member.bytes_max, eviction, Share::WHOLE);
+            let bounds: MemoryBounds = bounds_of(member);
             (bytes(member, bounds).min(bounds.limit) * 1_000).div_ceil(bounds.limit)
         };
         members.iter().map(permille).fold(1, u64::max)
@@ -166,7 +167,14 @@ pub(super) fn next_basis(
     let held = |it: &MemberForecast| if has_grown { it.bytes_after } else { it.bytes_after.max(it.bytes) };
     let needed: u64 = fullest(&|it, bounds| held(it) + bounds.eviction_margin + bounds.slack() / 2);
     let before: u64 = reserve.share().permille();
-    let mut permille: u64 = before.min(fullest(&|it, bounds| held(it) + bounds.headroom()));
+    // The data as a whole may grow by the headroom, because the planner evens the members out.
+    let (mut bytes, mut limits): (u128, u128) = (0, 1);
+    for member in members.iter().filter(|it| it.bytes_max > 0) {
+        bytes += u128::from(held(member)) + u128::from(bounds_of(member).headroom());
+        limits += u128::from(member.bytes_max);
+    }
+    let sufficient: u64 = fullest(&|it, bounds| held(it) + bounds.eviction_margin + bounds.slack());
+    let mut permille: u64 = before.min(sufficient.max((bytes.min(limits) * 1_000 / limits) as u64));
     if has_grown {
         let present: u64 = fullest(&|it, bounds| it.bytes + bounds.eviction_margin).min(before);
         permille = permille.min(before * needed / present);

@@ -68,23 +68,26 @@ impl Ceiling {
     }
 
     /// Moves the ceiling with the replicas, which will take `usage` bytes.
-    fn follow(&mut self, view: &NodeView, target: u64, usage: u64, turnover: Turnover) {
+    fn follow(&mut self, cx: &Context, target: u64, usage: u64, turnover: Turnover) {
+        let view: &NodeView = &cx.view;
         let (table, bounds) = (&view.table, view.bounds(view.config.bytes_max));
         let highest: u64 = bounds.limit + bounds.eviction_margin;
         let sufficient: u64 = highest.min(usage + bounds.eviction_margin + bounds.slack());
-        if !table.partitions.iter().any(|held| held.isr.contains(&view.me)) {
-            // The earlier ceiling of a returning node is unknown, and the ceilings of the other replicas restrain the writes. The
-            // first replica of an offline partition has no such others, so each restart of all nodes would add to a store's data.
-            let is_first = || !view.is_member() || table.partition_ids().any(|id| table.is_dead(id));
-            let stays: bool = sufficient <= target || (bounds.eviction_margin == 0 && is_first());
-            self.bytes = if stays { target } else { sufficient };
-            return;
-        }
         let lowered: u64 = self.bytes.saturating_sub(turnover.dropped).max(target);
         let raised_max: u64 = if view.reserve.is_spent { highest } else { sufficient };
         self.bytes = (lowered + turnover.received).min(raised_max).max(lowered);
         if !view.reserve.is_spent || self.bytes > highest {
             self.bytes = self.bytes.min(usage + bounds.headroom()).max(target);
+        }
+        // A returning node may have had a higher ceiling. A full store assumes otherwise, and so does the first replica of an offline
+        // partition, which no other ceiling restrains. Each restart would else add to data that cannot be evicted.
+        let is_returning = || !table.partitions.iter().any(|held| held.isr.contains(&view.me));
+        let has_room = || {
+            !table.partition_ids().any(|id| table.is_dead(id))
+                && cluster_fits(cx, |it| it.writable.saturating_sub(it.slack()))
+        };
+        if self.bytes < sufficient && is_returning() && (bounds.eviction_margin > 0 || has_room()) {
+            self.bytes = sufficient;
         }
     }
 
@@ -97,10 +100,10 @@ impl Ceiling {
         let share: Share = if is_rebuilding { reserve.resting } else { reserve.share() };
         let MemoryBounds { limit, writable: target, eviction_margin } =
             MemoryBounds::new(config.bytes_max, config.eviction, share);
-        self.follow(&cx.view, target, usage, turnover);
+        self.follow(cx, target, usage, turnover);
 
         let resting: u64 = if is_rebuilding { self.bytes.min(limit) } else { target };
-        if self.bytes == resting || turnover.received + turnover.dropped > 0 {
+        if self.bytes == resting || !cx.view.is_member() || turnover.received + turnover.dropped > 0 {
             self.progress_us = now.mono_us;
         }
         if cx.peers.leader.and_then(|leader| load_of(cx, leader)).is_none_or(|load| load.moves_wanted > 0) {
@@ -119,7 +122,10 @@ impl Ceiling {
                 self.bytes > limit + eviction_margin && !cluster_fits(cx, |it| it.writable + it.headroom())
             }
         };
-        if has_ended || is_hopeless {
+        if !cx.view.is_member() {
+            // The target of a node without a cluster must not outlast its entry.
+            self.bytes = 0;
+        } else if has_ended || is_hopeless {
             self.bytes = resting;
         }
         target

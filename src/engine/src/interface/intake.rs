@@ -83,8 +83,9 @@ impl Intake {
                 if index >= self.sizes.len() {
                     self.sizes.resize(index + 1, None);
                 }
+                let is_from_disk: bool = partition.replica.as_ref().is_some_and(|it| it.is_back);
                 match (std::mem::replace(&mut self.sizes[index], size), size) {
-                    (None, Some(bytes)) => self.turnover.received += bytes,
+                    (None, Some(bytes)) if !is_from_disk => self.turnover.received += bytes,
                     (Some(bytes), None) => self.turnover.dropped += bytes,
                     _ => {}
                 }

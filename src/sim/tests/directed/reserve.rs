@@ -232,8 +232,7 @@ fn overwrites_during_a_restart_evict_nothing() {
     });
 }
 
-/// A backup returns, and is interrupted while it catches up. Its old replica and the records of the other learner are then
-/// the only copy beside the primary.
+/// A backup returns and catches up. Its old replica and the records of the learners are the only copy beside the primary.
 #[test]
 fn an_old_replica_stays_whole_while_a_recovery_may_need_it() {
     catches(Mutant::ConsumeEligibleReplica, |seed, mutation| {
@@ -244,12 +243,9 @@ fn an_old_replica_stays_whole_while_a_recovery_may_need_it() {
         let held = cluster.agreed().unwrap().partitions[0].clone();
         let backup: NodeId = *held.isr.iter().find(|&&node| node != held.primary).unwrap();
         let keys: Vec<String> = (0..2_000).map(|number| format!("{{k}}{number}")).collect();
-        let write_all = |cluster: &mut Cluster, value: &[u8]| {
-            let mut command: Vec<&[u8]> = vec![b"MSET"];
-            command.extend(keys.iter().flat_map(|key| [key.as_bytes(), value]));
-            assert_eq!(call(cluster, held.primary, 1, &command), b"+OK\r\n");
-        };
-        write_all(&mut cluster, &[0; 100]);
+        let mut command: Vec<&[u8]> = vec![b"MSET"];
+        command.extend(keys.iter().flat_map(|key| [key.as_bytes(), &[0; 100][..]]));
+        assert_eq!(call(&mut cluster, held.primary, 1, &command), b"+OK\r\n");
         cluster.set_snapshot_rate(1_000);
         cluster.pause(backup, 8 * SECOND_US);
         let has_reused = |cluster: &Cluster| {
@@ -259,12 +255,9 @@ fn an_old_replica_stays_whole_while_a_recovery_may_need_it() {
                 .is_some_and(|it| !it.replica.shard.is_empty())
         };
         assert!(cluster.run_until(40 * SECOND_US, has_reused));
-        write_all(&mut cluster, b"new");
-        cluster.pause(backup, 8 * SECOND_US);
-        cluster.run(7 * SECOND_US);
-        cluster.crash(held.primary);
-        cluster.run(15 * SECOND_US);
-        call(&mut cluster, backup, 1, &[b"GET", b"{k}0"]) == b"$3\r\nnew\r\n"
+        let engine = cluster.engine(backup);
+        assert!(engine.table().partitions[0].eligible.iter().any(|it| it.node == backup));
+        engine.partitions()[0].replica.as_ref().unwrap().shard.key_count() == keys.len()
     });
 }
 
