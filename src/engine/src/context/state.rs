@@ -4,7 +4,7 @@ use super::uses::Uses;
 use super::{Memory, NodeView, Outbox, Scripts, SnapshotPace};
 use crate::config::EngineConfig;
 use crate::context::{PartitionSet, Queues, Waiter};
-use crate::controller::may_defer_rebuilds;
+use crate::controller::has_leaver;
 use crate::journal::Buffer;
 use crate::peers::{PeerView, PeerViews, Returns};
 use crate::stats::Stats;
@@ -215,7 +215,7 @@ impl LaneState {
         };
         now_us < since_us + config.rebuild_after_us
             && assignment.awaited().any(may_return)
-            && may_defer_rebuilds(&self.view.table)
+            && !has_leaver(&self.view.table, assignment)
     }
 
     /// The most steps (about a nanosecond each) that an operation may take now. A longer operation must run in a job.

@@ -17,9 +17,7 @@ use super::recovery::OfflineRecovery;
 use super::requests::{Requests, Urgency};
 use super::setbacks::Setback;
 use super::swaps::Swaps;
-use super::{
-    ControllerConfig, ControllerOutput, ControllerStatus, FORGET_DOWN_US, keep_live, may_defer_rebuilds,
-};
+use super::{ControllerConfig, ControllerOutput, ControllerStatus, FORGET_DOWN_US, keep_live};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Member, MemberStatus, Table, TableChange, TableEntry};
@@ -504,10 +502,7 @@ impl LeaderState {
             let since_us: u64 = self.since_us(now, *node, MemberStatus::Down);
             observed.down_us.get(node).map_or(since_us, |&us| us.min(since_us))
         });
-        since_us
-            .max()
-            .filter(|_| may_defer_rebuilds(table))
-            .map(|since_us| since_us + config.rebuild_after_ms * 1_000)
+        since_us.max().map(|since_us| since_us + config.rebuild_after_ms * 1_000)
     }
 
     fn retire(&self, now: Now, observed: &Observed, draft: &mut Draft) {

@@ -65,9 +65,10 @@ use crate::config::EngineConfig;
 use goal::Goal;
 use leader::{COALESCE_US, LeaderState};
 use observed::Observed;
+pub(crate) use reconcile::has_leaver;
 use ringdove_core::ids::{Level, NodeId, PartitionId, VoterId};
 use ringdove_core::mutants::Mutation;
-use ringdove_core::table::{Member, MemberStatus, Table, TableEntry};
+use ringdove_core::table::{Member, Table, TableEntry};
 use ringdove_core::time::Now;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -149,12 +150,6 @@ pub struct Controller {
     observed: Observed,
     leading: Option<LeaderState>,
     outputs: VecDeque<ControllerOutput>,
-}
-
-/// Whether rebuilds may wait for an absent member. They don't while a member with replicas is leaving, because its leave would
-/// wait as long.
-pub(crate) fn may_defer_rebuilds(table: &Table) -> bool {
-    table.members.values().all(|member| member.status != MemberStatus::Leaving || member.weight == 0)
 }
 
 /// Drops the nodes that are not live members.

@@ -5,9 +5,10 @@
 //!
 //! **Invariant:** a member that is never up for as long as its probation causes no moves for balance.
 
+use super::reconcile::has_leaver;
 use ringdove_core::ids::NodeId;
 use ringdove_core::small_map::SmallMap;
-use ringdove_core::table::{Assignment, MemberStatus, Table};
+use ringdove_core::table::{Assignment, Table};
 use ringdove_core::time::Now;
 
 /// The probation after the second return.
@@ -48,10 +49,8 @@ impl Probations {
 
     /// Whether a move for balance to `node` has to wait. A partition that a member is leaving never waits.
     pub(super) fn delays(&self, now: Now, table: &Table, partition: &Assignment, node: NodeId) -> bool {
-        let is_leaving =
-            |node: NodeId| table.members.get(&node).is_some_and(|it| it.status == MemberStatus::Leaving);
         self.0.get(&node).is_some_and(|returns| now.mono_us < returns.probation_until_us(node))
-            && !partition.ack_set().any(is_leaving)
+            && !has_leaver(table, partition)
     }
 
     /// The times at which the probations end.

@@ -83,6 +83,12 @@ pub(super) fn complete_replicas(table: &Table, assignment: &Assignment) -> usize
     assignment.isr.iter().filter(|&&node| table.is_live(node)).count()
 }
 
+/// Whether a leaving member holds the partition. Such a partition is not kept waiting, because the leave would wait as long.
+pub(crate) fn has_leaver(table: &Table, assignment: &Assignment) -> bool {
+    let mut holders = assignment.ack_set().filter_map(|node| table.members.get(&node));
+    holders.any(|member| member.status == MemberStatus::Leaving)
+}
+
 /// Adds learners, starting with the partitions that have the fewest in-sync replicas. Missing replicas are all added at
 /// once; moves for balance are rate-limited. `awaits_return` means that down members are expected back with their data.
 /// An under-replicated partition then only gets learners if it has too few replicas to accept writes.
@@ -100,11 +106,16 @@ pub(super) fn attach(
     let mut receiving: SmallMap<NodeId, usize> = SmallMap::new();
     let mut sending: SmallMap<NodeId, usize> = SmallMap::new();
     let mut missing: Vec<(bool, usize, PartitionId, NodeId)> = Vec::new();
+    let is_draining: bool =
+        awaits_return && served(&draft.table).any(|(_, held)| has_leaver(&draft.table, held));
     for (partition, assignment) in served(&draft.table) {
+        let may_wait: bool = awaits_return && !has_leaver(&draft.table, assignment);
+        // Stand-ins receive no snapshots yet, and give their turns to the moves of a leave.
+        let yields: bool = is_draining && may_wait && assignment.awaited().next().is_some();
         // A learner without room receives no snapshot, and is no substitute for another learner.
         let is_starved = |learner: &&NodeId| goal.setbacks.has(Refused, partition, **learner);
         let starved: usize = assignment.learners.iter().filter(is_starved).count();
-        for &learner in assignment.learners.iter().filter(|learner| !is_starved(learner)) {
+        for &learner in assignment.learners.iter().filter(|learner| !yields && !is_starved(learner)) {
             *receiving.entry(learner).or_default() += 1;
             *sending.entry(assignment.primary).or_default() += 1;
         }
@@ -113,7 +124,7 @@ pub(super) fn attach(
             let primary: NodeId = assignment.primary;
             (draft.table.replicas_needed_by(primary), draft.table.replicas_wanted_by(primary))
         });
-        if awaits_return && (needed..wanted).contains(&live) {
+        if may_wait && (needed..wanted).contains(&live) {
             continue;
         }
         let complete = complete_replicas(&draft.table, assignment);

@@ -73,6 +73,8 @@ pub(super) fn shares(total: usize, weights: &[u64], cap: &dyn Fn(usize) -> usize
 pub(super) struct Bounds {
     /// The number of its replicas.
     pub(super) count: Share,
+    /// The member has room for another replica below this number. A member that has lagged gets no more than it must have.
+    pub(super) count_wanted: usize,
     /// Its share of all bytes, by weight.
     pub(super) fair: u64,
     /// Above this many bytes, the member gives up partitions whatever their number. The bound is a sixteenth below the
@@ -117,8 +119,10 @@ pub(super) fn bounds(
             let full: u64 = (limits.writable - margin).max(even + limits.tolerance(even));
             let (min, max) = (due.min as u64 * weight / sum, (due.max as u64 * weight).div_ceil(sum));
             let [min, max] = [min, max].map(|share| (share as usize).saturating_sub(lagged[node]));
+            let max: usize = count.min(max + all_lagged - lagged[node]);
             bounds[node] = Bounds {
-                count: Share { min, max: count.min(max + all_lagged - lagged[node]) },
+                count: Share { min, max },
+                count_wanted: if lagged[node] > 0 { min } else { max },
                 fair: scale(copy, due.max as u64 * weight, count as u64 * sum),
                 full,
                 room: (full - ((full - even) / 2).min(limits.writable / 32)).min(limits.for_balance),

@@ -151,7 +151,7 @@ impl<'a> Layout<'a> {
 
     /// Whether `node` can take another replica within its share.
     pub(super) fn is_below_share(&self, node: Node) -> bool {
-        self.held[node].len() < self.bounds[node].count.max
+        self.held[node].len() < self.bounds[node].count_wanted
     }
 
     /// Whether `node` has less than its share of the partitions of each owner but `except`. This bound spreads a dead member's load.

@@ -390,3 +390,17 @@ fn a_lag_moves_only_the_replicas_that_lagged() {
         }
     }
 }
+
+#[test]
+fn slow_members_do_not_get_each_others_replicas() {
+    let members = nodes(6);
+    let slow = [members[0].node, members[1].node];
+    let holding = |mut in_sync: Vec<NodeId>| {
+        let kept: usize = if slow.contains(&in_sync[1]) { 1 } else { 2 };
+        Holding { lagged: in_sync.split_off(kept), in_sync, ..Holding::default() }
+    };
+    let partitions: Vec<Holding> = desired(&members, 256, 2, &[]).into_iter().map(holding).collect();
+    for (held, owners) in partitions.iter().zip(plan(&members, 2, &partitions, &|_, _| None, false)) {
+        assert!(owners.iter().all(|node| held.in_sync.contains(node) || !slow.contains(node)), "{held:?}");
+    }
+}
