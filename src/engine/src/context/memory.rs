@@ -18,7 +18,7 @@ pub struct Memory {
     /// The part of the remaining room that the other lanes may fill before the room is divided again.
     pub(crate) reserved_bytes: u64,
     /// How far writes may exceed the memory limit. This is 0 unless other primaries are about to free memory on this
-    /// node by evicting entries that are colder than the node's own.
+    /// node by evicting entries that are colder than the node's own, or because the node has none left.
     pub overdraft_bytes: u64,
     /// The data of interrupted snapshots.
     pub leftovers: Leftovers,

@@ -377,6 +377,12 @@ impl NodeView {
         let _ = match self.reserve.is_spent {
             _ if reserved <= 0 => Ok(()),
             true => write!(error, " {reserved} bytes are reserved for an absent node's replicas."),
+            false
+                if parts + 1 != of
+                    || self.own_bytes_writable() != self.bytes_writable(self.config.bytes_max) =>
+            {
+                write!(error, " {reserved} bytes are reserved for a lost node's replicas.")
+            }
             false => write!(
                 error,
                 " Writes may fill {parts}/{of} of the limit; the rest is reserved for a lost node's replicas."

@@ -73,21 +73,17 @@ impl Forecast {
         for node in table.live_members().filter(|member| member.weight > 0).map(|member| member.node) {
             let NodeMemory { bytes, bytes_max, eviction } = memories.get(&node).copied().unwrap_or_default();
             let bytes_writable: u64 = MemoryBounds::new(bytes_max, eviction, share).kept().min(bytes_max);
-            let stays: bool = table.members.get(&node).is_some_and(|member| member.is_owner());
-            let bytes_after: u64 = if stays { bytes } else { 0 };
             members.insert(
                 node,
-                MemberForecast {
-                    node,
-                    bytes,
-                    bytes_after,
-                    bytes_max,
-                    bytes_writable,
-                    ..MemberForecast::default()
-                },
+                MemberForecast { node, bytes, bytes_max, bytes_writable, ..MemberForecast::default() },
             );
         }
         let sizes: Vec<u64> = sizes(table, memories, reported_size);
+        // A member without an in-sync replica has only old replicas, which it reuses or drops.
+        let stays = |node: &&NodeId| table.members.get(*node).is_some_and(|member| member.is_owner());
+        for node in table.partitions.iter().flat_map(|held| &held.isr).filter(stays) {
+            members.get_mut(node).into_iter().for_each(|it| it.bytes_after = it.bytes);
+        }
         // The memory that remains after this loop belongs to no replica, and is assumed to stay.
         for (held, &size) in table.partitions.iter().zip(&sizes) {
             for node in held.ack_set() {

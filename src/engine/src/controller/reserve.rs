@@ -5,8 +5,8 @@
 //! partitions) than its [`ReserveBasis`]. A cluster that has shrunk or grown may lack the room for its whole reserve, and the basis
 //! then names the larger share that writes may fill.
 //!
-//! **Invariant:** that share only falls, unless a member is removed for good. A join lowers it as far as it relieves the members, so
-//! replacing a member admits no more data than the other members can hold.
+//! **Invariant:** that share rises only when the replicas of a missing member have been rebuilt. A return or a join lowers it as far
+//! as it relieves the members, and no further. Replacing a member thus admits no more data than the other members can hold.
 
 use super::message::{Forecast, MemberForecast};
 use super::placement::Limits;
@@ -15,6 +15,8 @@ use ringdove_store::EvictionPolicy;
 
 /// A recorded share falls by at least this many thousandths at a time, because each step changes the table.
 const STEP_PERMILLE: u64 = 16;
+/// A store that refuses writes anyway gets its whole reserve if it lacks at most this many thousandths for it.
+const OVERSHOOT_PERMILLE: u64 = 64;
 
 /// The part of each memory limit that writes may fill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,15 +75,23 @@ impl Reserve {
             recorded => recorded.into(),
         };
         let usual: Share = match Share::among(expected, table) {
-            // The controller decides how much room the members have for their first reserve.
+            // Members that had no reserve may be full, so a join brings none before `next_basis` has judged their usage.
             Share::WHOLE => Share::WHOLE,
             _ => Share::among(expected.max(owners), table),
         };
         let recorded = Share { parts: table.reserve.writable_permille.min(1_000).into(), of: 1_000 };
         Reserve {
             resting: if recorded.parts > usual.permille() { recorded } else { usual },
-            is_spent: owners < expected,
+            is_spent: owners < expected
+                || (owners == expected && recorded.parts == recorded.of && away_count(table) > 0),
         }
+    }
+
+    /// Whether the reserve is spent, and the replicas of the missing members are not complete on the others yet.
+    pub fn is_rebuilding(self, table: &Table) -> bool {
+        self.is_spent
+            && (table.members.values().any(|it| it.status == MemberStatus::Leaving)
+                || table.is_short_of_replicas())
     }
 
     /// What the replicas of a member may fill at present.
@@ -148,10 +158,10 @@ pub(super) fn next_basis(
     let (basis, reserve) = (table.reserve, Reserve::of(table));
     let usual = ReserveBasis { owners: table.owners().count() as u16, writable_permille: 0 };
     let has_grown: bool = usual.owners > basis.owners;
-    if basis == usual
-        || (reserve.is_spent && away_count(table) > 0)
-        || (!has_grown && table.is_short_of_replicas())
-    {
+    if reserve.is_spent && away_count(table) > 0 {
+        return (!reserve.is_rebuilding(table)).then_some(ReserveBasis { writable_permille: 1_000, ..usual });
+    }
+    if basis == usual || (!has_grown && table.is_short_of_replicas()) {
         return None;
     }
     let Forecast { members, .. } = forecast();
@@ -175,11 +185,17 @@ pub(super) fn next_basis(
     }
     let sufficient: u64 = fullest(&|it, bounds| held(it) + bounds.eviction_margin + bounds.slack());
     let mut permille: u64 = before.min(sufficient.max((bytes.min(limits) * 1_000 / limits) as u64));
+    let mut usual_max: u64 = Share::usual(table).permille();
     if has_grown {
         let present: u64 = fullest(&|it, bounds| it.bytes + bounds.eviction_margin).min(before);
         permille = permille.min(before * needed / present);
+        if eviction == EvictionPolicy::NoEviction
+            && fullest(&|it, bounds| it.bytes + bounds.slack() / 4) >= before
+        {
+            usual_max += OVERSHOOT_PERMILLE;
+        }
     }
-    if needed.min(permille) <= Share::usual(table).permille() {
+    if needed.min(permille) <= usual_max {
         return Some(usual);
     }
     (usual.owners != basis.owners || permille + STEP_PERMILLE <= before)

@@ -18,7 +18,6 @@ use crate::node::Context;
 use crate::peers::Peer;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::table::MemberStatus;
 
 /// The moves have ended once the controller has wanted no move for this long.
 const REST_US: u64 = 10_000_000;
@@ -29,6 +28,8 @@ const STALLED_US: u64 = 300_000_000;
 pub(super) struct Ceiling {
     /// The ceiling once the snapshots that have begun are complete.
     bytes: u64,
+    /// The received bytes by which the limit has kept the ceiling from rising. It does not fall by them either.
+    clipped_bytes: u64,
     /// The memory limit at the last update.
     limit: u64,
     /// When the controller last wanted a move.
@@ -72,10 +73,16 @@ impl Ceiling {
         let view: &NodeView = &cx.view;
         let (table, bounds) = (&view.table, view.bounds(view.config.bytes_max));
         let highest: u64 = bounds.limit + bounds.eviction_margin;
-        let sufficient: u64 = highest.min(usage + bounds.eviction_margin + bounds.slack());
-        let lowered: u64 = self.bytes.saturating_sub(turnover.dropped).max(target);
-        let raised_max: u64 = if view.reserve.is_spent { highest } else { sufficient };
-        self.bytes = (lowered + turnover.received).min(raised_max).max(lowered);
+        let needed: u64 = usage + bounds.eviction_margin + bounds.slack();
+        let sufficient: u64 = needed.min(highest);
+        let repaid: u64 = self.clipped_bytes.min(turnover.dropped);
+        let lowered: u64 = self.bytes.saturating_sub(turnover.dropped - repaid).max(target);
+        let raised: u64 = lowered + turnover.received;
+        let wanted: u64 = if view.reserve.is_spent { raised } else { raised.min(needed).max(lowered) };
+        self.bytes = wanted.min(highest).max(lowered);
+        // The clipped bytes are forgotten once the next writes fit below the limit.
+        self.clipped_bytes =
+            (self.clipped_bytes - repaid + wanted - self.bytes).min(needed.saturating_sub(highest));
         if !view.reserve.is_spent || self.bytes > highest {
             self.bytes = self.bytes.min(usage + bounds.headroom()).max(target);
         }
@@ -94,9 +101,7 @@ impl Ceiling {
     /// Updates the ceiling, and returns the target.
     fn update(&mut self, cx: &Context, usage: u64, turnover: Turnover) -> u64 {
         let NodeView { table, config, reserve, now, .. } = &*cx.view;
-        let is_rebuilding: bool = reserve.is_spent
-            && (table.members.values().any(|it| it.status == MemberStatus::Leaving)
-                || table.is_short_of_replicas());
+        let is_rebuilding: bool = reserve.is_rebuilding(table);
         let share: Share = if is_rebuilding { reserve.resting } else { reserve.share() };
         let MemoryBounds { limit, writable: target, eviction_margin } =
             MemoryBounds::new(config.bytes_max, config.eviction, share);

@@ -86,6 +86,9 @@ impl Intake {
                 let is_from_disk: bool = partition.replica.as_ref().is_some_and(|it| it.is_back);
                 match (std::mem::replace(&mut self.sizes[index], size), size) {
                     (None, Some(bytes)) if !is_from_disk => self.turnover.received += bytes,
+                    (Some(old), Some(bytes)) if reservation.is_some() => {
+                        self.turnover.received += bytes.saturating_sub(old)
+                    }
                     (Some(bytes), None) => self.turnover.dropped += bytes,
                     _ => {}
                 }

@@ -54,7 +54,24 @@ impl Lanes {
         if bytes as u64 <= bytes_max / 64 || excess <= self.sum(|lane| lane.led_bytes(Partition::is_primary))
         {
             self.evict_from(goal, Coldness::default(), Partition::is_primary);
-            self.with_all_memory(id);
+            self.overdraw(id, bytes as u64);
+        }
+    }
+
+    /// Admits a write of `bytes` to a cache that has evicted its own keys, and is still full of followers. Their primaries are about
+    /// to evict for this node. The entries that the node itself accepts meanwhile stay within the overdraft.
+    fn overdraw(&mut self, id: LaneId, bytes: u64) {
+        let Some(Lane { state, .. }) = self.with_all_memory(id) else { return };
+        if state.fits_in_memory(bytes as usize) || !state.view.config.eviction.evicts_any_key() {
+            return;
+        }
+        let excess: u64 = (state.memory.bytes_used() + bytes).saturating_sub(state.view.own_bytes_writable());
+        let own_max: u64 = state.view.overdraft_bytes_max(state.view.config.bytes_max);
+        if self.sum(|lane| lane.led_bytes(Partition::is_primary)) + bytes <= own_max
+            && excess <= self.sum(|lane| lane.evictable_bytes(|it| !it.is_primary()))
+            && let Some(lane) = self.lane_mut(id)
+        {
+            lane.state.memory.overdraft_bytes = excess;
         }
     }
 }

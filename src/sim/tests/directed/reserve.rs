@@ -199,6 +199,32 @@ fn restarts_do_not_wear_the_reserve_of_a_full_store_down() {
     });
 }
 
+/// The others may fill their whole limits after a rebuild, and a small replacement cannot make room for the reserve.
+#[test]
+#[ignore = "it simulates many configurations; CI runs it"]
+fn a_small_replacement_stops_no_writes() {
+    for_each(&[STORE, VOLATILE].map(|case| Case { has_disks: false, ..case }), |cluster, nodes, _| {
+        crash(cluster, nodes[3]);
+        settle(cluster);
+        cluster.memory_percents = &[25];
+        cluster.start_on(node_spec(3));
+        serves(cluster, 25);
+        assert!(fullest(cluster) > 75, "{:?}", fills(cluster));
+    });
+}
+
+/// A node with a much lower limit has evicted all its own keys before the other primaries hear of that limit.
+#[test]
+#[ignore = "it fills a cache once more; CI runs it"]
+fn a_cache_that_is_full_of_followers_accepts_writes() {
+    for_each(&[Case { replicas: 3, percent: 60, ..CACHE }], |cluster, nodes, _| {
+        cluster.input(nodes[1], |engine, now| engine.admin(now).configure(|it| it.bytes_max = LIMIT / 4));
+        (0..20).for_each(|number| assert!(set(cluster, &format!("w{number}"), 1)));
+        cluster.run(3 * SECOND_US);
+        assert!(fullest(cluster) <= 100, "{:?}", fills(cluster));
+    });
+}
+
 /// Regression: no node remembered which directories had held the third replicas, so those were built anew.
 #[test]
 #[ignore = "it simulates many configurations; CI runs it"]
