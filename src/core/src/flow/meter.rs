@@ -43,13 +43,6 @@ pub struct Charge {
     command: Option<CommandIndex>,
 }
 
-impl Charge {
-    /// Whether the charge has reserved room for a reply of this length.
-    pub fn covers(self, reply_bytes: usize) -> bool {
-        reply_bytes <= self.bytes as usize
-    }
-}
-
 /// The memory of a client, apart from its commands in flight.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Holdings {

@@ -8,8 +8,8 @@
 //! [`Ledger`], which adds up the meters, and decides whose turn it is once the budget is spent. A driver calls
 //! [`Meter::offer`] before it lets a client run, and [`Meter::settle`] afterwards.
 //!
-//! The charge for a reply is a prediction. **Invariant:** the prediction only sets a client's pace, and no limit on memory relies
-//! on it. The bytes by which a client's unsent replies exceed their charges are its *surplus*, which the ledger adds up. Wherever
+//! The charge for a reply is a prediction. **Invariant:** the prediction only sets a client's pace, and the limits on memory apply
+//! to true lengths. The bytes by which a client's unsent replies exceed their charges are its *surplus*, which the ledger adds up. Wherever
 //! the reply to a read finds no room, that reply is [withheld](Withheld), and the read is repeated with the true charge. Other
 //! commands cannot be repeated, so a driver closes the clients with the most surplus if the sum
 //! [cannot be held](Meter::overdraft_bytes).
