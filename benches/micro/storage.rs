@@ -8,6 +8,7 @@ use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, MapId, PartitionId, Slot};
 use ringdove_core::key::KeyRef;
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::table::MapDefinition;
 use ringdove_core::time::Now;
 use ringdove_core::token::FencingToken;
@@ -57,6 +58,7 @@ impl Node {
             now: Now { mono_us: 0, wall_ms: 1_700_000_000_000 },
             partition,
             partition_count: PARTITIONS,
+            key_groups: KeyGroups::NONE,
             entropy: self.hlc.last().0,
             token: FencingToken::default(),
             maps: &NO_MAPS,

@@ -97,8 +97,8 @@ fn workers_do_not_notice_that_other_nodes_die() {
     }
 
     let _permits = busy_permits();
-    let mut cluster = Cluster::start(3);
-    // The queues of Celery and BullMQ must be on the nodes that die. RQ has keys on all nodes.
+    let mut cluster = Cluster::with_flags(3, &["--key-groups", "none"]);
+    // The queues of Celery and BullMQ must be on the nodes that die. Without its group, RQ has keys on all nodes.
     let holders: [usize; 2] = ["celery", "{bull}"].map(|key| primary_of(&cluster, key));
     let home: usize = (0..3).find(|index| !holders.contains(index)).expect("a third node");
     let url = format!("redis://{}", cluster.nodes[home].resp);

@@ -39,6 +39,7 @@ mod goodbyes;
 mod importing;
 mod instructions;
 mod joining;
+mod key_groups;
 mod key_types;
 mod large_collections;
 mod large_transactions;

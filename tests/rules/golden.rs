@@ -322,7 +322,10 @@ fn without_empty_fields(said: &str) -> String {
     said.replace("history: h", "lossless_since: e").replace("(h", "(e")
 }
 
-const ADDED_AT_LEVEL_6: [&str; 8] = [
+const ADDED_AT_LEVEL_6: [&str; 11] = [
+    ", key_groups: []",
+    ", source_groups: None",
+    ", knows_groups: false",
     ", encodings: {}, parameters: {}",
     ", histories: Histories({})",
     ", reserve: ReserveBasis { owners: 0, writable_permille: 0 }",

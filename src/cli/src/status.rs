@@ -5,6 +5,7 @@ mod roles;
 use crate::client::Connection;
 use crate::one_node::OneNode;
 use crate::{Failure, Outcome, block_on, columns, http};
+use ringdove_core::key_groups;
 use ringdove_core::resp::Reply;
 use ringdove_core::sort;
 use ringdove_core::text::visible;
@@ -116,6 +117,7 @@ fn render(status: &ClusterStatus) -> String {
         .and_then(|()| transactions(status, &mut text))
         .and_then(|()| slowdown(status, &mut text))
         .and_then(|()| waiting(status, &mut text))
+        .and_then(|()| groups_and_misfits(status, &mut text))
         .and_then(|()| cross_slot_scripts(status, &mut text))
         .and_then(|()| load(status, &mut text));
     text
@@ -477,6 +479,28 @@ fn transactions(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
             text,
             "warning: commands on the locked keys of p{partition} are waiting. The lock ends once all partitions of its \
              transaction are available"
+        )?;
+    }
+    Ok(())
+}
+
+/// Writes the key groups, and warns of the scripts that need another one.
+fn groups_and_misfits(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
+    if !status.key_groups.is_empty() {
+        writeln!(text, "\nkey groups: {}", visible(&status.key_groups.join(",")))?;
+    }
+    for misfit in &status.misfits {
+        let problem: String = match misfit.copied_bytes {
+            Some(bytes) => format!("needed a copy of {} from other partitions", ByteSize(bytes)),
+            None => "was refused keys outside its slot".to_owned(),
+        };
+        writeln!(
+            text,
+            "\nwarning: the script {} {problem}, on {} {} ago\n  {}",
+            visible(&misfit.script),
+            name(status, &misfit.node),
+            span(misfit.age_s),
+            visible(&key_groups::remedy(&status.key_groups, misfit.group.as_deref()))
         )?;
     }
     Ok(())

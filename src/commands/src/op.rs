@@ -4,7 +4,7 @@
 //! queue an operation or to forward it to another node. This module also defines the types for replies and outcomes.
 
 use crate::command::{self, CommandSpec, Flags};
-use ringdove_core::database::{DatabaseMaps, Spread};
+use ringdove_core::database::DatabaseMaps;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ClientId, Epoch, MapId, PartitionId};
 use ringdove_core::key::KeyRef;
@@ -349,13 +349,15 @@ pub struct OpenedOp<'a> {
 }
 
 impl OpenedOp<'_> {
-    /// Whether the operation is valid in a cluster of `count` partitions: no key lacks its value, the partition exists,
+    /// Whether the operation is valid in the cluster of this table: no key lacks its value, the partition exists,
     /// and all keys belong to that partition.
-    pub fn fits(&self, count: u16) -> bool {
+    pub fn fits(&self, table: &Table) -> bool {
         let pairs = self.spec.keys.step != 2 || self.args.len() % 2 == 1;
-        let spread = Spread { map: self.map, partitions: count };
+        let spread = table.spread_of(self.map);
         let mut keys = self.spec.keys.of(&self.args);
-        pairs && self.partition.0 < count && keys.all(|key| spread.partition(key) == self.partition)
+        pairs
+            && self.partition.0 < spread.partitions
+            && keys.all(|key| spread.partition(key) == self.partition)
     }
 
     /// Returns the operation in the form that the engine executes.

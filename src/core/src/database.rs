@@ -1,7 +1,8 @@
 //! Redis's numbered databases, the maps that store them, and the mapping of a map's keys to partitions. Database 0 is
-//! spread over all partitions; each of the databases 1 to 15 is kept in a single partition.
+//! spread over all partitions, apart from its key groups; each of the databases 1 to 15 is kept in a single partition.
 
-use crate::ids::{MapId, PartitionId, SLOT_COUNT, Slot};
+use crate::ids::{MapId, PARTITION_COUNT_MAX, PartitionId, SLOT_COUNT, Slot, hashed_text};
+use crate::key_groups::KeyGroups;
 use crate::sort;
 use serde::{Deserialize, Serialize};
 
@@ -102,20 +103,30 @@ impl DatabaseMaps {
 
     /// The partitions that store two databases, in a cluster with `partitions` partitions.
     pub fn partitions_of(&self, databases: [u8; 2], partitions: u16) -> [PartitionId; 2] {
-        databases.map(|number| Spread { map: self.map_of(number.into()), partitions }.partition(b""))
+        databases
+            .map(|number| home_slot(KeyGroups::NONE, self.map_of(number.into()), b"").partition(partitions))
     }
 }
 
-/// How the keys of a map are spread over partitions.
+/// The slot of a key in a cluster with these groups and more than one partition. It determines the key's partition in any cluster
+/// with these groups.
+pub fn home_slot(groups: &KeyGroups, map: MapId, key: &[u8]) -> Slot {
+    Spread { map, partitions: PARTITION_COUNT_MAX, groups }.slot(key)
+}
+
+/// How the keys of a map are spread over partitions. Only this type decides where a key is stored. [`Slot::of`] alone is what clients
+/// compute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Spread {
+pub struct Spread<'a> {
     /// The map.
     pub map: MapId,
     /// How many partitions the cluster has.
     pub partitions: u16,
+    /// The cluster's key groups, which only apply to database 0.
+    pub groups: &'a KeyGroups,
 }
 
-impl Spread {
+impl Spread<'_> {
     /// The slot that holds all keys of the map, or `None` if each key hashes to its own slot. Each database from 1 to
     /// 15 has a fixed slot. In a cluster with a single partition, all other maps use slot 0.
     #[inline]
@@ -129,14 +140,37 @@ impl Spread {
     /// The slot that a key is kept in.
     #[inline]
     pub fn slot(self, key: &[u8]) -> Slot {
-        self.together().unwrap_or_else(|| Slot::of(key))
+        self.together().unwrap_or_else(|| self.announced_slot(key))
+    }
+
+    /// The slot that `CLUSTER KEYSLOT` reports. As in Redis, it does not depend on whether the map is kept together.
+    #[inline]
+    pub fn announced_slot(self, key: &[u8]) -> Slot {
+        self.own_groups().slot(key)
+    }
+
+    /// The slot of the group that contains the keys with this prefix, apart from keys with a hash tag after the prefix.
+    pub fn slot_of_prefix(self, prefix: &[u8]) -> Option<Slot> {
+        let has_open_tag: bool = prefix.contains(&b'{') && hashed_text(prefix) == prefix;
+        (self.is_grouped(prefix) && !has_open_tag).then(|| self.slot(prefix))
+    }
+
+    /// Whether a key is in a group, so that clients may compute another slot for it.
+    #[inline]
+    pub fn is_grouped(self, key: &[u8]) -> bool {
+        self.own_groups().contains(key)
+    }
+
+    #[inline]
+    fn own_groups(&self) -> &KeyGroups {
+        if self.map == MapId(0) { self.groups } else { KeyGroups::NONE }
     }
 
     /// The partition of a key.
     #[inline(always)]
     pub fn partition(self, key: &[u8]) -> PartitionId {
         // Fast path for the unnamed map, which holds nearly all keys.
-        let slot = if self.map == MapId(0) { Slot::of(key) } else { self.slot(key) };
+        let slot = if self.map == MapId(0) { self.groups.slot(key) } else { self.slot(key) };
         slot.partition(self.partitions)
     }
 }
@@ -169,7 +203,8 @@ mod tests {
     #[test]
     fn databases_are_kept_together_apart_from_each_other() {
         let partition = |number, key: &str| {
-            Spread { map: MapId::of_database(number), partitions: 256 }.partition(key.as_bytes())
+            Spread { map: MapId::of_database(number), partitions: 256, groups: KeyGroups::NONE }
+                .partition(key.as_bytes())
         };
         let mut partitions: Vec<_> = (1..DATABASES).map(|number| partition(number, "a")).collect();
         assert!((1..DATABASES).all(|number| partition(number, "b") == partition(number, "a")));

@@ -123,16 +123,29 @@ impl Slot {
     /// The slot of a key: CRC16 (XMODEM) of the key, or of its `{hash tag}`, modulo 16,384.
     ///
     /// The tag is the text between the first `{` and the first `}` after it, if that is not empty (Redis Cluster
-    /// specification, "Hash tags").
+    /// specification, "Hash tags"). A cluster stores the keys of its key groups, and those of the databases 1 to 15, in other slots.
     ///
     /// ```
     /// use ringdove_core::ids::Slot;
     /// assert_eq!(Slot::of(b"foo"), Slot(12182));
     /// assert_eq!(Slot::of(b"{user1}.a"), Slot::of(b"{user1}.b"));
     /// ```
+    #[inline(never)]
     pub fn of(key: &[u8]) -> Slot {
-        let hashed = if has_brace(key) { tagged(key) } else { key };
-        Slot(crc16(hashed) % SLOT_COUNT)
+        Slot::of_plain(key).map_or_else(|| Slot::of_text(hashed_text(key)), |(slot, _)| slot)
+    }
+
+    /// The slot of a key without a `{`, and the position of its first colon. Without a colon, that position is not inside the key.
+    #[inline(always)]
+    pub(crate) fn of_plain(key: &[u8]) -> Option<(Slot, usize)> {
+        let Scan { crc, has_brace, colon } = scan(key);
+        if has_brace { None } else { Some((Slot(crc % SLOT_COUNT), colon)) }
+    }
+
+    /// The slot of a text in which braces have no meaning.
+    #[inline(never)]
+    pub(crate) fn of_text(text: &[u8]) -> Slot {
+        Slot(crc16(text) % SLOT_COUNT)
     }
 
     /// The partition that holds this slot when there are `count` partitions (a power of two).
@@ -233,7 +246,8 @@ impl Sequence {
 
 /// The part of a key that determines its slot: the text between its first `{` and the next `}`, or the whole key if
 /// there is none.
-fn tagged(key: &[u8]) -> &[u8] {
+#[inline(never)]
+pub(crate) fn hashed_text(key: &[u8]) -> &[u8] {
     let tag = key.iter().position(|&byte| byte == b'{').and_then(|open| {
         let rest = &key[open + 1..];
         rest.iter().position(|&byte| byte == b'}').map(|close| &rest[..close])
@@ -241,25 +255,13 @@ fn tagged(key: &[u8]) -> &[u8] {
     tag.filter(|tag| !tag.is_empty()).unwrap_or(key)
 }
 
-/// Whether the key contains a `{`. Few keys do, so checking all bytes without branching beats a search with early exit.
-#[inline]
-fn has_brace(key: &[u8]) -> bool {
-    const ONES: u64 = u64::from_le_bytes([1; 8]);
-    let (words, rest) = key.as_chunks::<8>();
-    let found = words.iter().fold(0, |found, word| {
-        // Sets the top bit of each zero byte of `differs`. Other bytes can only be flagged above a real match.
-        let differs = u64::from_le_bytes(*word) ^ (ONES * u64::from(b'{'));
-        found | (differs.wrapping_sub(ONES) & !differs & (ONES << 7))
-    });
-    found != 0 || rest.contains(&b'{')
-}
-
 /// The number of bytes that [`crc16`] processes in one step.
 const CRC16_STEP: usize = 8;
 
-/// `CRC16_TABLES[n][b]` is the CRC of the byte `b` with `n` zero bytes after it.
-static CRC16_TABLES: [[u16; 256]; CRC16_STEP] = {
-    let mut tables = [[0u16; 256]; CRC16_STEP];
+/// `CRC16_TABLES[n][b]` is the CRC of the byte `b` with `n` zero bytes after it. Above the CRC, the bit `7 - n` of the third byte says
+/// whether `b` is a `{`, and that of the fourth byte whether `b` is a colon.
+static CRC16_TABLES: [[u32; 256]; CRC16_STEP] = {
+    let mut tables = [[0u32; 256]; CRC16_STEP];
     let mut byte = 0;
     while byte < 256 {
         let mut crc = (byte as u16) << 8;
@@ -268,7 +270,12 @@ static CRC16_TABLES: [[u16; 256]; CRC16_STEP] = {
             crc = if crc & 0x8000 != 0 { (crc << 1) ^ 0x1021 } else { crc << 1 };
             bit += 1;
             if bit % 8 == 0 {
-                tables[bit / 8 - 1][byte] = crc;
+                let mark: u32 = match byte as u8 {
+                    b'{' => 1 << 16,
+                    b':' => 1 << 24,
+                    _ => 0,
+                };
+                tables[bit / 8 - 1][byte] = crc as u32 | mark << (CRC16_STEP - bit / 8);
             }
         }
         byte += 1;
@@ -277,26 +284,49 @@ static CRC16_TABLES: [[u16; 256]; CRC16_STEP] = {
 };
 
 /// CRC-16/XMODEM: polynomial 0x1021, initial value 0, no reflection.
-///
-/// Eight bytes per step, with table reads that don't depend on each other ("slicing"; Kounavis and Berry, 2005).
-#[inline]
 fn crc16(bytes: &[u8]) -> u16 {
+    scan(bytes).crc
+}
+
+/// What one pass over a key finds. Separate searches for the brace and the colon would cost more than the CRC.
+struct Scan {
+    crc: u16,
+    has_brace: bool,
+    /// The position of the first colon, or a position after the key.
+    colon: usize,
+}
+
+/// Eight bytes per step, with table reads that don't depend on each other ("slicing"; Kounavis and Berry, 2005).
+#[inline(always)]
+fn scan(bytes: &[u8]) -> Scan {
     let tables = &CRC16_TABLES;
     let at = |table: usize, byte: u8| tables[table][usize::from(byte)];
-    let mut steps = bytes.chunks_exact(CRC16_STEP);
-    let mut crc = 0u16;
-    for step in &mut steps {
-        let [high, low] = crc.to_be_bytes();
-        crc = at(7, step[0] ^ high)
-            ^ at(6, step[1] ^ low)
+    // Leading zeros do not change the CRC, so the first step is the incomplete one.
+    let (mut marks, mut rest): (u32, &[u8]) = (0, bytes);
+    while !rest.len().is_multiple_of(CRC16_STEP)
+        && let &[byte, ref after @ ..] = rest
+    {
+        (marks, rest) = (marks ^ at(after.len() % CRC16_STEP, byte), after);
+    }
+    let mut crc: u16 = marks as u16;
+    // The colons of the first step that has any, and the number of bytes from that step on.
+    let (mut colons, mut left): (u32, usize) = (marks >> 24, rest.len().wrapping_add(CRC16_STEP));
+    while let Some((step, after)) = rest.split_first_chunk::<CRC16_STEP>() {
+        let own: u32 = at(7, step[0])
+            ^ at(6, step[1])
             ^ at(5, step[2])
             ^ at(4, step[3])
             ^ at(3, step[4])
             ^ at(2, step[5])
             ^ at(1, step[6])
             ^ at(0, step[7]);
+        if colons == 0 {
+            (colons, left) = (own >> 24, rest.len());
+        }
+        (crc, marks, rest) = ((own ^ at(7, (crc >> 8) as u8) ^ at(6, crc as u8)) as u16, marks | own, after);
     }
-    steps.remainder().iter().fold(crc, |crc, &byte| (crc << 8) ^ at(0, (crc >> 8) as u8 ^ byte))
+    let colon: usize = bytes.len().wrapping_sub(left).wrapping_add(colons.trailing_zeros() as usize);
+    Scan { crc, has_brace: marks & (0xFF << 16) != 0, colon }
 }
 
 #[cfg(test)]

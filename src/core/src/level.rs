@@ -125,6 +125,8 @@ impl Level {
     pub const CEILINGS: Level = Level(6);
     /// From this level on, a restarted node tells the controller which outdated replicas it has.
     pub const OLD_REPLICAS: Level = Level(6);
+    /// A cluster that forms at this level can have key groups. Nodes that support it tell each other of scripts that need a group.
+    pub const KEY_GROUPS: Level = Level(6);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -2,7 +2,8 @@
 //!
 //! Start with [`ids`], which defines the identifiers of nodes, partitions, epochs and records. Then read [`table`]: the
 //! partition table says which nodes hold each partition, and it is the state that Raft replicates. The table
-//! includes the [`catalog`] of scripts, functions and [users](acl).
+//! includes the [`catalog`] of scripts, functions and [users](acl), and the [`key_groups`], from which [`database`] computes the slot
+//! of a key.
 //!
 //! The other modules fall into four groups:
 //!
@@ -34,6 +35,7 @@ pub mod hashed_map;
 pub mod hlc;
 pub mod ids;
 pub mod key;
+pub mod key_groups;
 pub mod key_spec;
 pub mod large;
 pub mod level;

@@ -23,6 +23,7 @@ pub use standby::{
 
 use crate::acl::User;
 use crate::ids::{MapId, PartitionId, Sequence, Slot, Version};
+use crate::key_groups::KeyGroups;
 use crate::role::{ImportId, RoleChange};
 use crate::table::Schema;
 use serde::de::{DeserializeOwned, Error, Visitor};
@@ -34,6 +35,8 @@ use std::sync::Arc;
 pub const HOME: PartitionId = PartitionId(0);
 /// The error reply to an import that may no longer write.
 pub const FENCED: &str = "FENCED The cluster has been opened, or another import has taken over";
+/// The error reply to an import of 0.3.0, which would look for grouped keys in the wrong partitions.
+pub const UNKNOWN_GROUPS: &str = "ERR The cluster has key groups, which this version of the program does not know; use ringdove 0.4.0 or later";
 /// The error reply to a batch whose predecessor the standby lacks.
 pub const GAP: &str = "GAP The standby has lost records that it had applied";
 
@@ -71,6 +74,9 @@ pub enum Request {
         from: u64,
         /// The number of entries to visit.
         count: u32,
+        /// The key groups to which `slots` refers, if they are not the standby's.
+        #[serde(with = "appended")]
+        source_groups: Option<KeyGroups>,
     },
     /// Reads a part of a value: [`Elements`].
     Read {
@@ -112,6 +118,8 @@ pub enum Change {
     Encodings(ImportId, crate::catalog::Encodings),
     /// Lets the standby with this id serve reads, because its first copy is complete. Version 0.3.0 refuses this change.
     Copied(ImportId),
+    /// Like [`Change::Role`], from an import that knows of key groups. Only this change gives an import a cluster with groups.
+    Claim(RoleChange),
 }
 
 impl Request {

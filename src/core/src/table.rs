@@ -24,8 +24,11 @@ pub use maps::{MapChange, MapSlot, Schema};
 pub use stores::Stores;
 
 use crate::catalog::{Catalog, CatalogRequest};
-use crate::database::DatabaseMaps;
-use crate::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, Slot, TableVersion, VoterId};
+use crate::database::{DatabaseMaps, Spread};
+use crate::ids::{
+    Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence, Slot, TableVersion, VoterId,
+};
+use crate::key_groups::KeyGroups;
 use crate::notifications::Classes;
 use crate::small_map::SmallMap;
 use crate::text::{Quoted, cleaned};
@@ -90,6 +93,8 @@ pub struct Table {
     pub histories: Histories,
     /// The basis of the memory that members keep free for a lost node. Exists since level 6.
     pub reserve: ReserveBasis,
+    /// The key groups, which are fixed when the cluster forms. Exists since level 6.
+    pub key_groups: KeyGroups,
 }
 
 /// What the controller has recorded about the reserve for a lost node.
@@ -513,6 +518,7 @@ impl Table {
             map_slots: Vec::new(),
             histories: Histories::default(),
             reserve: ReserveBasis::default(),
+            key_groups: KeyGroups::default(),
             catalog: Catalog::default(),
         }
     }
@@ -525,6 +531,12 @@ impl Table {
     /// The assignment of a partition; `None` beyond the partition count.
     pub fn assignment(&self, partition: PartitionId) -> Option<&Assignment> {
         self.partitions.get(partition.index()).map(Arc::as_ref)
+    }
+
+    /// How the keys of a map are spread over the partitions.
+    #[inline(always)]
+    pub fn spread_of(&self, map: MapId) -> Spread<'_> {
+        Spread { map, partitions: self.settings.partitions, groups: &self.key_groups }
     }
 
     /// The partition of a slot.

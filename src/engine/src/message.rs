@@ -34,6 +34,7 @@ use crate::controller::{Order, Report, Sealed};
 use ringdove_core::catalog::TableDelta;
 use ringdove_core::clients::{ConnectionId, Question, Tally};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion, Version};
+use ringdove_core::key_groups::Misfit;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::outcome::Unavailable;
 use ringdove_core::pubsub::TopicsVersion;
@@ -517,6 +518,8 @@ pub enum Message<'a> {
     Shortage(Shortage),
     /// The usage in bytes up to which the sender accepts writes. It precedes each heartbeat of a node with a memory limit.
     Ceiling(u64),
+    /// A script that has failed or is slow at the sender, for the status of the other members.
+    Misfit(Box<Misfit>),
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -557,6 +560,7 @@ impl Message<'_> {
             Message::Observed { .. } => Level::OBSERVERS,
             Message::RepliesReceived { .. } => Level::FORWARD_TAGS,
             Message::Ceiling(_) => Level::CEILINGS,
+            Message::Misfit(_) => Level::KEY_GROUPS,
             Message::Cut(..) => Level::NODE_CUTS,
             Message::Shortage(_) | Message::Order { order: Order::Forecast(..), .. } => {
                 Level::CAPACITY_CHECKS

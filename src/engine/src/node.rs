@@ -239,7 +239,10 @@ impl Node {
             self.ops.doubts.report(&mut self.cx, request_id, age_us);
         }
         if let Some(failed) = work.cross_slot_script {
-            self.cross_slot_scripts.note(*failed, self.cx.view.now.mono_us);
+            self.cross_slot_scripts.note_failure(&mut self.cx, *failed);
+        }
+        if let Some(misfit) = work.copying_script {
+            self.cross_slot_scripts.note_copy(&mut self.cx, &misfit);
         }
         if !work.events.is_empty() {
             self.notify(&work.events);

@@ -77,6 +77,8 @@ ringdove_core::counters! {
         transaction_conflicts,
         /// Times that an operation found its keys locked by a distributed transaction.
         lock_waits,
+        /// Runs of scripts on several slots that needed 64 KiB or more from other partitions.
+        copying_scripts,
         /// Scripts that ran here, and were undone with a `CROSSSLOT` error.
         cross_slot_scripts;
         /// Invalid messages of other nodes, by reason.

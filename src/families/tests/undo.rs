@@ -7,6 +7,7 @@ use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, PartitionId, Sequence, Slot, Version};
 use ringdove_core::key::KeyRef;
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::key_spec::{Access, KeySpec};
 use ringdove_core::large::{LargeInput, LargeValue};
 use ringdove_core::resp::Proto;
@@ -389,6 +390,7 @@ impl Primary {
             now: self.now,
             partition: PartitionId(0),
             partition_count: 1,
+            key_groups: KeyGroups::NONE,
             entropy: 7,
             token: FencingToken {
                 incarnation: Incarnation(1),

@@ -2,7 +2,7 @@
 //!
 //! A partition has no digest while a transaction or a script is in progress there, so a busy source may never have one as a whole.
 //! The digests are therefore compared by *ranges*: the partitions of the cluster that has fewer. A round ends when each range has
-//! been equal at some cut.
+//! been equal at some cut. Clusters with different key groups have only one range.
 
 use ringdove_core::observer::{Cut, Definitions};
 
@@ -55,7 +55,11 @@ impl Comparison {
     /// Compares a cut of the source with the standby that should hold it.
     pub fn compare(&mut self, source: &Cut, standby: &Cut, now_ms: u64) -> Verdict {
         let ranges_of = |cut: &Cut| if cut.details.is_some() { cut.positions.len().max(1) } else { 1 };
-        let ranges: usize = ranges_of(source).min(ranges_of(standby));
+        let ranges: usize = if source.key_groups() == standby.key_groups() {
+            ranges_of(source).min(ranges_of(standby))
+        } else {
+            1
+        };
         if self.equal.len() != ranges {
             (self.equal, self.began_ms) = (vec![false; ranges], now_ms);
         }

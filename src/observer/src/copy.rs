@@ -8,14 +8,16 @@
 //! contains their effects. Each key of the sink therefore only ever has values that the source has committed.
 
 use crate::host::Error;
+use ringdove_core::database::home_slot;
 use ringdove_core::ids::{MapId, PartitionId, Sequence, Version};
 use ringdove_core::key::KeyRef;
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::observer::{
     Blob, Elements, Held, KeyRange, KeysPart, Listing, Position, RangeDigest, ValuePart, ValueRange, Wanted,
     staged_key,
 };
 use ringdove_store::Shard;
-use ringdove_store::differences::{RANGE_BYTES, encode_listed, home_slot};
+use ringdove_store::differences::{RANGE_BYTES, encode_listed};
 use ringdove_store::elements::{Change, SortKey, packed};
 use ringdove_store::record::{self, Effect};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -70,6 +72,11 @@ impl Piece {
 
 /// Receives the records of each partition in order.
 pub trait Sink {
+    /// The key groups by which the sink assigns keys to partitions of its own.
+    fn key_groups(&self) -> &KeyGroups {
+        KeyGroups::NONE
+    }
+
     /// Is called before a partition is copied. A sink that cannot list its keys drops those of the partition.
     fn begin(&self, _partition: PartitionId) {}
 
@@ -275,7 +282,7 @@ impl Copy {
         if self.staged.is_none()
             && let Some((name, kind)) = self.awaited.take_next(self.cursor == Shard::CURSOR_END)
         {
-            let key: [u8; 5] = staged_key(self.partition, home_slot(name.0, &name.1));
+            let key: [u8; 5] = staged_key(self.partition, home_slot(sink.key_groups(), name.0, &name.1));
             let mut piece = Piece::default();
             let (map, source_map, source, version) = (MapId::TRANSACTIONS, name.0, &name.1[..], Version(0));
             piece.push(&match kind {

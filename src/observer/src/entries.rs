@@ -1,6 +1,7 @@
 //! A copy of all partitions in the memory of the observer's process.
 
 use ringdove_core::ids::{MapId, PartitionId, SLOT_COUNT, Slot};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::observer::{Cut, Elements, Listing};
 use ringdove_core::time::Now;
 use ringdove_store::record::Effect;
@@ -28,7 +29,13 @@ impl Default for Entries {
 impl Entries {
     /// See [`Sink::list`](crate::Sink::list).
     pub fn list(&self, partition: PartitionId, from: u64) -> Listing {
-        self.shards[partition.index()].list_slots(&self.arena, (Slot(0), Slot(SLOT_COUNT - 1)), from, STEP)
+        self.shards[partition.index()].list_slots(
+            &self.arena,
+            (Slot(0), Slot(SLOT_COUNT - 1)),
+            KeyGroups::NONE,
+            from,
+            STEP,
+        )
     }
 
     /// See [`Sink::read_staged`](crate::Sink::read_staged).

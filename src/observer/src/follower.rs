@@ -20,6 +20,7 @@ use crate::pace::THAWED_FACTOR;
 use crate::pause::Pause;
 use crate::promotion;
 use crate::reports::{News, Reports, Resume};
+use crate::slots::Layouts;
 use crate::standby::Standby;
 use futures_util::future::maybe_done;
 use ringdove_core::mutants::Mutant;
@@ -92,10 +93,10 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         options: Options,
     ) -> Result<Follower<'a, L, H>, Error> {
         let mut observer: Observer<'a, L, H> = Observer::new(source, host).await?;
-        let (since, import) = admission::claim(&observer, target, &options).await?;
+        let layouts = Layouts::of(observer.latest().0, &Cuts::default().look(target, host).await?)?;
+        let (since, import) = admission::claim(&observer, target, &layouts, &options).await?;
         let reports = Reports::new(admission::status_of(target, host).await?, host.now_us());
-        let standby =
-            Standby::begin((target, host), (import, &reports.status), observer.partitions()).await?;
+        let standby = Standby::begin((target, host), (import, &reports.status), layouts).await?;
         let (mut looks, comparison, is_committed): (Cuts, _, _) = Default::default();
         match Resume::of(&reports.status) {
             Some(resume) => observer.resume(&resume.bookmarks)?,
@@ -331,9 +332,9 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
     /// Continues under a new id, with what the partitions of the standby have now.
     async fn renew(&mut self) -> Result<(), Error> {
         let (target, status) = (self.standby.link, &self.reports.status);
-        let import: ImportId = admission::renew(target, self.host, &status.role).await?;
-        self.standby =
-            Standby::begin((target, self.host), (import, status), self.observer.partitions()).await?;
+        let layouts: Layouts = self.standby.layouts.clone();
+        let import: ImportId = admission::renew(target, self.host, &layouts, &status.role).await?;
+        self.standby = Standby::begin((target, self.host), (import, status), layouts).await?;
         self.report(News::Nothing).await?;
         self.reports.resume.history = self.reports.status.history;
         Ok(())

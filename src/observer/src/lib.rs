@@ -45,6 +45,7 @@ mod pause;
 mod promotion;
 mod pulls;
 mod reports;
+mod slots;
 mod source;
 mod standby;
 

@@ -1,13 +1,13 @@
-//! Writes the records of a source to a standby that may have another number of partitions.
-//!
-//! Partitions are ranges of slots, so each partition of the source maps to consecutive partitions of the standby, or to a part
-//! of one.
+//! Writes the records of a source to a standby that may have another number of partitions, and other key groups.
 
 use crate::copy::{Piece, Sink};
 use crate::host::{Error, Event, Host, Link, RETRY_US, insist, run_all};
 use crate::observer::Observer;
+use crate::slots::Layouts;
 use futures_util::future::try_join_all;
+use ringdove_core::database::home_slot;
 use ringdove_core::ids::{Incarnation, MapId, PartitionId, SLOT_COUNT, Sequence, Slot, Version};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::observer::{
     AppliedLogs, Apply, ApplyTerms, Blob, Change, Definitions, Elements, HOME, Listing, Position, Request,
     SourceSize, Status, Wish, staged_key, staged_slot,
@@ -15,7 +15,6 @@ use ringdove_core::observer::{
 use ringdove_core::role::ImportId;
 use ringdove_core::table::Schema;
 use ringdove_store::Shard;
-use ringdove_store::differences::home_slot;
 use ringdove_store::record::{self, Effect};
 use serde::de::DeserializeOwned;
 use std::cell::{Cell, RefCell};
@@ -31,6 +30,8 @@ const FULL_US: (u64, u64) = (500_000, 3_000_000);
 const BATCH_BYTES_MAX: usize = 32 << 20;
 /// How many entries the partitions list at a time for one partition of the source.
 const LISTED: u32 = 16 << 10;
+/// How many further partitions list the keys of one partition of the source at a time.
+const FURTHER_AT_A_TIME: usize = 8;
 /// The shortest time between two reports that the standby refuses writes.
 const PROBLEM_US: u64 = 100_000;
 /// How many partitions of the standby are asked at a time.
@@ -48,8 +49,7 @@ pub(crate) struct Standby<'a, L, H> {
     pub import: ImportId,
     serial: Cell<u64>,
     next_problem_us: Cell<u64>,
-    partitions: u16,
-    source_partitions: u16,
+    pub layouts: Layouts,
     batch_bytes_max: usize,
     /// The records that earlier imports have applied, by the partitions of the source and of the standby.
     reached: BTreeMap<(PartitionId, PartitionId), Reached>,
@@ -71,20 +71,19 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
     pub async fn begin(
         (link, host): (&'a L, &'a H),
         (import, status): (ImportId, &Status),
-        source_partitions: u16,
+        layouts: Layouts,
     ) -> Result<Standby<'a, L, H>, Error> {
         let (serial, next_problem_us, reached, applied, full_since_us, source_size, empty) =
             Default::default();
-        let (partitions, batch_bytes_max) =
-            (status.partitions, BATCH_BYTES_MAX.min(status.value_bytes_max as usize + (512 << 10)));
+        let (partitions, source_partitions) = (layouts.standby.partitions, layouts.source.partitions);
+        let batch_bytes_max: usize = BATCH_BYTES_MAX.min(status.value_bytes_max as usize + (512 << 10));
         let mut standby = Standby {
             link,
             host,
             import,
             serial,
             next_problem_us,
-            partitions,
-            source_partitions,
+            layouts,
             batch_bytes_max,
             reached,
             applied,
@@ -122,7 +121,7 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
 
     /// Notes that the standby has no keys, which saves listing them.
     pub fn set_empty(&self) {
-        self.empty.replace((0..self.source_partitions).map(PartitionId).collect());
+        self.empty.replace((0..self.layouts.source.partitions).map(PartitionId).collect());
     }
 
     /// Whether the standby has been given the observer's schema and definitions.
@@ -145,7 +144,10 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
         copies_users: bool,
     ) -> Result<(), Error> {
         self.source_size = observer.latest().0.size();
-        self.source_size.partition_bytes /= self.partitions_of(HOME).len() as u64;
+        self.source_size.partition_bytes /= match self.layouts.differing_groups() {
+            Some(_) => self.layouts.standby.partitions.into(),
+            None => self.layouts.overlapping(HOME).len() as u64,
+        };
         if self.has_catalog_of(observer) {
             return Ok(());
         }
@@ -187,16 +189,20 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
         insist((self.link, "the target"), self.host, to, request).await
     }
 
-    /// The partitions that hold the keys of a partition of the source.
-    fn partitions_of(&self, from: PartitionId) -> impl ExactSizeIterator<Item = PartitionId> + use<L, H> {
-        let (first, last) = from.slots(self.source_partitions);
-        (first.partition(self.partitions).0..last.partition(self.partitions).0 + 1).map(PartitionId)
+    /// The partitions to which a record of `from` without a key applies.
+    fn partitions_of(&self, from: PartitionId, map: MapId) -> Vec<PartitionId> {
+        let mut partitions: Vec<PartitionId> = self.layouts.overlapping(from);
+        if map == MapId(0) {
+            partitions.extend(self.layouts.further(from));
+        }
+        partitions
     }
 
     fn partition_of(&self, map: MapId, key: &[u8]) -> PartitionId {
-        let slot: Slot =
-            staged_slot(map, key).filter(|slot| slot.0 < SLOT_COUNT).unwrap_or_else(|| home_slot(map, key));
-        slot.partition(self.partitions)
+        let slot: Slot = staged_slot(map, key)
+            .filter(|slot| slot.0 < SLOT_COUNT)
+            .unwrap_or_else(|| home_slot(self.key_groups(), map, key));
+        slot.partition(self.layouts.standby.partitions)
     }
 
     /// Applies a batch after the previous one. A full standby first gets time for the deletes of other partitions, and then learns
@@ -208,7 +214,8 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
         records: Vec<u8>,
         reached: Option<Reached>,
     ) -> Result<(), Error> {
-        let (import, serial, slots) = (self.import, self.next_serial(), from.slots(self.source_partitions));
+        let (import, serial, slots) =
+            (self.import, self.next_serial(), from.slots(self.layouts.source.partitions));
         let predecessor: u64 = self.applied.borrow().get(&(from, to)).copied().unwrap_or(0);
         let position: Option<Position> = self.positions.borrow().get(&from).copied();
         let mut request = Request::Apply(Apply {
@@ -224,7 +231,12 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
             let full_us: u64 = self.full_since_us.get().map_or(0, |since_us| self.host.now_us() - since_us);
             if let Request::Apply(apply) = &mut request {
                 let source: Option<SourceSize> = (full_us >= FULL_US.0).then_some(self.source_size);
-                apply.terms = Some(ApplyTerms { predecessor, position, source });
+                apply.terms = Some(ApplyTerms {
+                    predecessor,
+                    position,
+                    source,
+                    source_groups: self.layouts.differing_groups(),
+                });
             }
             match self.link.call(to, &request).await {
                 Ok(_) => break,
@@ -275,7 +287,8 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
         let &Effect::Share { map, key, source_map, source, expire_at_ms, version } = share else {
             return Ok(());
         };
-        let (to, staged) = (self.partition_of(map, key), &staged_key(from, home_slot(map, key)));
+        let (to, staged) =
+            (self.partition_of(map, key), &staged_key(from, home_slot(self.key_groups(), map, key)));
         // The key of the copy's own staged value must stay untouched.
         let staged: &[u8] = &[staged[0], staged[1], staged[2] | 0x80, staged[3], staged[4]];
         let delete = Effect::Delete { map: MapId::TRANSACTIONS, key: staged, version: Version(0) };
@@ -310,19 +323,43 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
 }
 
 impl<L: Link, H: Host> Sink for Standby<'_, L, H> {
+    fn key_groups(&self) -> &KeyGroups {
+        &self.layouts.standby.groups
+    }
+
     async fn list(&self, from: PartitionId, cursor: u64) -> Result<Listing, Error> {
         let mut all = Listing { entries: Vec::new(), until: Shard::CURSOR_END };
         if self.empty.borrow().contains(&from) {
             return Ok(all);
         }
-        let count: u32 = LISTED / self.partitions_of(from).len() as u32;
-        let request = Request::List { slots: from.slots(self.source_partitions), from: cursor, count };
+        let (overlapping, slots) =
+            (self.layouts.overlapping(from), from.slots(self.layouts.source.partitions));
+        let request = |from: u64, count: u32| Request::List {
+            slots,
+            from,
+            count,
+            source_groups: self.layouts.differing_groups(),
+        };
+        let first: Request = request(cursor, LISTED / overlapping.len() as u32);
         for Listing { entries, until } in
-            try_join_all(self.partitions_of(from).map(|to| self.insist(to, &request))).await?
+            try_join_all(overlapping.iter().map(|&to| self.insist(to, &first))).await?
         {
             all.entries.extend(entries);
             all.until = all.until.min(until);
         }
+        // Few entries of the further partitions are from `from`, so each of those partitions is read up to the same cursor.
+        let (entries, end) = (RefCell::new(all.entries), all.until);
+        let list_further = async |to: PartitionId| {
+            let mut next: u64 = cursor;
+            while next < end {
+                let listing: Listing = self.insist(to, &request(next, LISTED)).await?;
+                entries.borrow_mut().extend(listing.entries);
+                next = listing.until;
+            }
+            Ok(())
+        };
+        run_all(FURTHER_AT_A_TIME, self.layouts.further(from).into_iter().map(&list_further)).await?;
+        all.entries = entries.take();
         all.entries.retain(|held| held.hash >> 32 < all.until);
         Ok(all)
     }
@@ -345,11 +382,9 @@ impl<L: Link, H: Host> Sink for Standby<'_, L, H> {
                 let effect: Effect<'_> = record::decode(&mut rest).map_err(|_| Error::malformed())?;
                 let (encoded, sequence) = (&before[..before.len() - rest.len()], sequences.next());
                 let one: Option<PartitionId> = effect.key().map(|key| self.partition_of(effect.map(), key));
-                for to in one.into_iter().chain(self.partitions_of(from).take(if one.is_some() {
-                    0
-                } else {
-                    usize::MAX
-                })) {
+                let several: Vec<PartitionId> =
+                    if one.is_some() { Vec::new() } else { self.partitions_of(from, effect.map()) };
+                for to in one.into_iter().chain(several) {
                     if self.has_applied(from, to, sequence) {
                         continue;
                     }

@@ -14,7 +14,6 @@ use ringdove_commands::command::{
 };
 use ringdove_core::catalog::CatalogChange;
 use ringdove_core::database::{DATABASES, DatabaseMaps};
-use ringdove_core::ids::Slot;
 use ringdove_core::number::parse_integer;
 use ringdove_core::pubsub::Kind;
 use ringdove_core::resize::Resize;
@@ -197,7 +196,9 @@ pub(crate) fn answer(
         }
         Op::ClusterLinks => cluster::links(cx.host, &mut cx.reply),
         Op::ClusterInfo => cluster::info(cx.host, &mut cx.reply),
-        Op::ClusterKeySlot => cx.reply.integer(i64::from(Slot::of(args[2]).0)),
+        Op::ClusterKeySlot => cx
+            .reply
+            .integer(i64::from(cx.host.table().spread_of(cx.session.info.map).announced_slot(args[2]).0)),
         Op::ClusterMyId => cx.reply.bulk(cluster::redis_id(cx.host.me()).as_bytes()),
         Op::ClusterNodes => cluster::nodes(cx.host, &mut cx.reply),
         Op::ClusterShards => cluster::shards(cx.host, &mut cx.reply),

@@ -6,6 +6,7 @@ use super::script_cache::ScriptLocation;
 use ringdove_commands::command::LongWork;
 use ringdove_commands::op::Lookup;
 use ringdove_core::clients::{PauseMode, Pushes, Query, Question, TrackingOptions};
+use ringdove_core::database::Spread;
 use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Level, MapId, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -100,6 +101,11 @@ pub trait Backend {
     fn partition_count(&self) -> u16;
     /// The partition table.
     fn partition_table(&self) -> &Table;
+    /// How the keys of a map are spread over the partitions.
+    #[inline]
+    fn spread_of(&self, map: MapId) -> Spread<'_> {
+        self.partition_table().spread_of(map)
+    }
 
     /// The protocol level (a numbered set of protocol features) that all members of the cluster support.
     fn level(&self) -> Level;

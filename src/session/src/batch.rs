@@ -105,7 +105,7 @@ impl<'a> Batch<'a> {
         decoder: &mut Decoder,
         input: &'a [u8],
         trust: Trust,
-        spread: Spread,
+        spread: Spread<'_>,
         len_max: usize,
     ) -> Stop {
         let (mut end, mut front) = (0, CommandPrefix::none());
@@ -134,7 +134,7 @@ impl<'a> Batch<'a> {
 
     /// Looks up the command that was decoded last, and computes the partition and the hash of its key.
     #[inline(always)]
-    fn look_ahead(&mut self, args_at: usize, is_same: bool, end: usize, spread: Spread) {
+    fn look_ahead(&mut self, args_at: usize, is_same: bool, end: usize, spread: Spread<'_>) {
         let spec = self.spec_of(args_at, is_same);
         let args = &self.args[args_at..];
         let key = args.get(1).filter(|key| self.has_one_key && key.len() <= KEY_BYTES_MAX);
@@ -157,7 +157,7 @@ impl<'a> Batch<'a> {
 
     /// Adds the first key that a script declares to the keys to prefetch.
     #[inline(never)]
-    fn note_script_key(&mut self, spec: &CommandSpec, args_at: usize, spread: Spread) {
+    fn note_script_key(&mut self, spec: &CommandSpec, args_at: usize, spread: Spread<'_>) {
         let args = &self.args[args_at..];
         if let Some(&key) =
             args.get(3).filter(|key| key.len() <= KEY_BYTES_MAX && spec.keys.any(args, |_| true))
@@ -245,7 +245,7 @@ impl Lookups<'_> {
 
 /// The partition and the hash of a key.
 #[inline(always)]
-pub(crate) fn locate(spread: Spread, key: &[u8]) -> Key {
+pub(crate) fn locate(spread: Spread<'_>, key: &[u8]) -> Key {
     match spread.map {
         // Nearly all keys are in map 0. This arm makes the hash seed a constant, which saves instructions.
         MapId(0) => (spread.partition(key), KeyRef::new(MapId(0), key).hash),

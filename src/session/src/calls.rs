@@ -13,6 +13,7 @@ mod pop;
 mod scatter;
 mod scripts;
 mod stream_read;
+mod tags;
 #[cfg(test)]
 mod tests;
 mod user;
@@ -92,7 +93,7 @@ pub(crate) fn begin(
 ) -> Result<Dispatch, CommandError> {
     let Command { spec, map, args, .. } = *command;
     spec.check_level(backend.level()).map_err(|error| for_level(error, backend))?;
-    let spread = Spread { map, partitions: backend.partition_count() };
+    let spread = backend.spread_of(map);
     if let Route::PerKey(gathering) = spec.route
         && has_many_slots(spec, args, spread)?
     {
@@ -139,9 +140,9 @@ fn begin_planned(
     out: &mut Vec<u8>,
 ) -> Result<Dispatch, CommandError> {
     let Command { spec, map, proto, args, .. } = *command;
-    let spread = Spread { map, partitions: backend.partition_count() };
     // Only keyless commands need random bits, and those commands are rare.
     let entropy = if spec.keys.first == 0 { backend.entropy() } else { 0 };
+    let spread = backend.spread_of(map);
     let plan: Plan = match plan(spec, args, proto, spread, entropy) {
         Err(error @ (CommandError::CrossSlot | CommandError::ScriptCrossSlot)) => {
             return match backend.level() >= Level::TRANSACTIONS {
@@ -152,7 +153,7 @@ fn begin_planned(
         plan => plan?,
     };
     Ok(match plan {
-        Plan::One { .. } if leaves_database(spec, args, spread, backend) => Dispatch::Distributed,
+        Plan::One { .. } if leaves_database(spec, args, spread, backend.level()) => Dispatch::Distributed,
         Plan::Session(op) => Dispatch::Session(op),
         Plan::One { partition, slot } => Dispatch::One { partition, slot },
         Plan::Script(slot) => Dispatch::Script(slot),
@@ -175,7 +176,7 @@ pub(crate) fn begin_at_primaries(
     backend: &mut impl Backend,
     out: &mut Vec<u8>,
 ) -> Result<Dispatch, CommandError> {
-    let spread = Spread { map: command.map, partitions: backend.partition_count() };
+    let spread = backend.spread_of(command.map);
     let Plan::Gather(gather) = plan(command.spec, command.args, command.proto, spread, 0)? else {
         return begin(command, first, backend, out);
     };
@@ -184,15 +185,10 @@ pub(crate) fn begin_at_primaries(
 
 /// Whether a command such as MOVE writes to another database, and needs a distributed transaction for that.
 #[inline]
-pub(crate) fn leaves_database(
-    spec: &CommandSpec,
-    args: &[&[u8]],
-    spread: Spread,
-    backend: &impl Backend,
-) -> bool {
+pub(crate) fn leaves_database(spec: &CommandSpec, args: &[&[u8]], spread: Spread<'_>, level: Level) -> bool {
     spec.target_database(args).is_some_and(|number| {
         let is_other: bool = spread.map.database().is_some_and(|own| own != number);
-        is_other && spread.partitions > 1 && backend.level() >= Level::TRANSACTIONS
+        is_other && spread.partitions > 1 && level >= Level::TRANSACTIONS
     })
 }
 

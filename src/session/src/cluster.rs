@@ -5,7 +5,7 @@
 
 use super::host::{LinkInfo, NodeInfo};
 use super::replicas;
-use ringdove_commands::command::CommandError;
+use ringdove_commands::command::{CommandError, CommandSpec, Flags, transaction_keys};
 use ringdove_core::ids::{NodeId, PartitionId, SLOT_COUNT, Slot};
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::table::{Member, MemberStatus, Table};
@@ -73,6 +73,15 @@ fn host_of(address: SocketAddr) -> String {
 /// clients split host and port at the last colon.
 pub(crate) fn moved(slot: Slot, address: SocketAddr) -> CommandError {
     CommandError::Text(format!("MOVED {} {}:{}", slot.0, host_of(address), address.port()))
+}
+
+/// Whether a command on database 0, or a transaction, names a key of a group.
+pub(crate) fn has_grouped_key(spec: &CommandSpec, args: &[&[u8]], table: &Table) -> bool {
+    let is_grouped = |key: &[u8]| table.key_groups.contains(key);
+    match spec.flags.has(Flags::TRANSACTION) {
+        true => transaction_keys(args).any(is_grouped),
+        false => spec.keys.of(args).any(is_grouped),
+    }
 }
 
 /// Refuses an id that belongs to no member.

@@ -25,7 +25,6 @@ mod users;
 use overtaking::Awaited;
 use pipeline::{Pending, Pipeline, ReplyStart, State};
 use publications::Publications;
-use ringdove_core::database::Spread;
 use tentative::TentativeReads;
 use timing::{CommandPrefixes, Lap, is_measured_alone};
 
@@ -442,7 +441,6 @@ impl Connection {
         }
         pipeline.read += 1;
         pipeline.follow_oversight(host);
-        let partition_count = host.table().settings.partitions;
         let mut at = 0;
         while at < input.len() && pipeline.may_begin() {
             if let Some(rest) = excess {
@@ -472,7 +470,7 @@ impl Connection {
             };
             // The keys are prefetched from the map that stores the database now.
             let map: MapId = host.table().places.named(pipeline.session.info.map);
-            let spread = Spread { map, partitions: partition_count };
+            let spread = host.table().spread_of(map);
             let mut batch = Batch::new(pipeline.last);
             // While replies are being withheld, each command is judged by itself.
             let reply_start: Option<ReplyStart> =
@@ -505,7 +503,7 @@ impl Connection {
                 }
                 lookups.prefetch(begun, host.backend());
                 // The precomputed key is of no use in a swapped database, or after a SELECT earlier in the batch.
-                let is_selected = pipeline.session.info.map == spread.map;
+                let is_selected = pipeline.session.info.map == map;
                 let key = if is_selected { batch.key_of(command) } else { None };
                 let args = batch.args_of(command);
                 if !args.is_empty() {

@@ -222,6 +222,7 @@ impl TestNode {
             now: self.now,
             partition,
             partition_count: self.table.settings.partitions,
+            key_groups: &self.table.key_groups,
             entropy,
             token,
             maps: &self.table.maps,

@@ -304,7 +304,7 @@ impl Session {
     pub(crate) fn watch(
         &mut self,
         keys: &[&[u8]],
-        spread: Spread,
+        spread: Spread<'_>,
         table: &Table,
     ) -> Result<(), CommandError> {
         let (database, map): (u16, MapId) = (self.info.database, table.places.named(spread.map));

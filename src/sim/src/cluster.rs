@@ -22,6 +22,7 @@ use ringdove_commands::op::ReplyBytes;
 use ringdove_core::clients::{ConnectionId, Query, Question};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::pubsub::Delivery;
@@ -102,6 +103,8 @@ pub struct Cluster {
     pub level_max: Level,
     /// One letter for the zone of each machine, repeated for further machines. Empty if machines have no zones.
     pub zones: &'static str,
+    /// The key groups of a cluster that a process forms, if that process starts from now on.
+    pub key_groups: KeyGroups,
     /// The memory limit of each machine in percent of the configured one, repeated for further machines.
     pub memory_percents: &'static [u64],
     /// The disks of machines.
@@ -195,6 +198,7 @@ impl Cluster {
             proves_deaths: false,
             level_max: config.peers.level_max,
             zones: "",
+            key_groups: KeyGroups::default(),
             memory_percents: &[100],
             disks: BTreeMap::new(),
             sync_us: None,
@@ -309,6 +313,7 @@ impl Cluster {
             / 100;
         config.keeps_journal = self.sync_us.is_some();
         let mut engine = Engine::new(member, config, MembershipConfig::default(), self.random.next());
+        engine.set_key_groups(self.key_groups.clone());
         engine.set_stopwatch(scripts::stopwatch(node));
         let store: Option<Arc<lanes::Store>> = self.shares_lanes.then(Arc::default);
         store.iter().for_each(|store| engine.share_lanes(store.clone()));

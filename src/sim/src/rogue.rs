@@ -6,9 +6,7 @@ use crate::random::Random;
 use ringdove_commands::command;
 use ringdove_commands::op::{Op, OwnedOp};
 use ringdove_core::database::DatabaseMaps;
-use ringdove_core::ids::{
-    Epoch, Incarnation, MapId, NodeId, PartitionId, Sequence, Slot, TableVersion, Version,
-};
+use ringdove_core::ids::{Epoch, Incarnation, MapId, NodeId, PartitionId, Sequence, TableVersion, Version};
 use ringdove_core::limits::NUMBER_MAX;
 use ringdove_core::pubsub::NAME_BYTES_MAX;
 use ringdove_core::resp::Proto;
@@ -301,7 +299,7 @@ fn invalid_frame(to: EngineView<'_>, rogue: NodeId, random: &mut Random) -> (Vec
 fn misdirected(table: &Table, random: &mut Random) -> OwnedOp {
     let (key, count) = (random.next().to_le_bytes(), table.settings.partitions);
     let args: [&[u8]; 3] = [b"SET", &key, b"rogue"];
-    let at = Slot::of(&key).partition(count);
+    let at = table.spread_of(MapId(0)).partition(&key);
     let partition = PartitionId(if count == 1 { 1 } else { (at.0 + 1) % count });
     let op =
         Op::new(command::lookup(b"set").expect("SET is a command"), partition, MapId(0), Proto::Resp2, &args);

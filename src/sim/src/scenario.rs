@@ -14,7 +14,7 @@ use crate::operations::OPERATOR_US;
 use crate::raft_log::Committed;
 use crate::random::Random;
 use crate::rogue::Rogue;
-use crate::terms::{Clocks, FaultMode, Terms};
+use crate::terms::{Clocks, FaultMode, Terms, draw_key_groups};
 use crate::workload::{Outcomes, Workload};
 use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -317,6 +317,7 @@ impl Run {
         tracing::info!(?terms, "scenario");
         let mut cluster = Cluster::new(random.next(), terms.network, terms.engine, terms.settings);
         cluster.errors = Some(Vec::new());
+        cluster.key_groups = draw_key_groups(scenario.seed);
         cluster.earlier_builds = is_mixed.then_some(builds);
         (cluster.shares_lanes, cluster.zones) = (shares_lanes, terms.zones);
         cluster.memory_percents = terms.memory_percents;

@@ -6,6 +6,7 @@ use crate::network::NetworkConfig;
 use crate::raft_log::LogConfig;
 use crate::random::Random;
 use crate::workload::WorkloadConfig;
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_store::EvictionPolicy;
@@ -245,4 +246,17 @@ impl Terms {
         let is_witness = (1..=self.witnesses).contains(&usize::from(machine));
         NodeSpec { machine, weight: if is_witness { 0 } else { 100 }, clock: self.clocks.draw(random) }
     }
+}
+
+/// Draws the key groups of a cluster, from prefixes of the keys that workloads and drills use. Half of all clusters have none.
+pub(crate) fn draw_key_groups(seed: u64) -> KeyGroups {
+    const PREFIXES: &str =
+        "register-*- unique-1 exact- count *count: bank- text- lock- *ed: pipeline: token1 *en2 list";
+    // A separate generator keeps the run's other random choices unchanged.
+    let mut random = Random::new(seed ^ 0x6E_0B_55);
+    let share: u32 = if random.per_million(500_000) { 400_000 } else { 0 };
+    let groups: Vec<String> =
+        PREFIXES.split(' ').filter(|_| random.per_million(share)).map(String::from).collect();
+    tracing::info!(?groups, "key groups");
+    KeyGroups::new(groups).expect("the groups are valid")
 }

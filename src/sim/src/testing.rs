@@ -6,7 +6,8 @@ use crate::cluster::{Cluster, NodeSpec};
 use crate::network::NetworkConfig;
 use ringdove_commands::command;
 use ringdove_commands::op::{LargeArgs, Op, Submitted};
-use ringdove_core::ids::{MapId, NodeId, Slot};
+use ringdove_core::ids::{MapId, NodeId};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::resize::Resize;
 use ringdove_core::resp::Proto;
@@ -82,7 +83,23 @@ pub fn formed_on(
     clock: Clock,
     sync_us: Option<u64>,
 ) -> Cluster {
+    formed_in_groups(seed, config, (settings, KeyGroups::default()), machines, clock, sync_us)
+}
+
+/// As [`formed_on`], for a cluster with key groups.
+///
+/// # Panics
+/// As for [`formed_on`].
+pub fn formed_in_groups(
+    seed: u64,
+    config: EngineConfig,
+    (settings, groups): (ClusterSettings, KeyGroups),
+    machines: u16,
+    clock: Clock,
+    sync_us: Option<u64>,
+) -> Cluster {
     let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
+    cluster.key_groups = groups;
     (cluster.sync_us, cluster.proves_deaths) = (sync_us, sync_us.is_some());
     (0..machines).for_each(|machine| _ = cluster.start_on(NodeSpec { machine, weight: 100, clock }));
     let has_voters = |cluster: &Cluster| {
@@ -101,7 +118,7 @@ pub fn whole(cluster: &Cluster) -> bool {
 /// reply, so that they need not be copied.
 pub fn op_of<'a>(engine: &Engine, args: &'a [&'a [u8]], large: Option<&'a LargeArgs>) -> Op<'a> {
     let spec = command::resolve(args).expect("a command");
-    let partition = engine.table().partition_of(Slot::of(args.get(1).copied().unwrap_or_default()));
+    let partition = engine.table().spread_of(MapId(0)).partition(args.get(1).copied().unwrap_or_default());
     Op { large, ..Op::new(spec, partition, MapId(0), Proto::Resp2, args) }
 }
 

@@ -6,9 +6,10 @@
 use crate::elements::{Change, Element, SortKey, packed};
 use crate::record::{self, Effect};
 use crate::{Arena, EntryView, Keyspace, ScanLimit, Shard};
-use ringdove_core::database::Spread;
-use ringdove_core::ids::{MapId, PARTITION_COUNT_MAX, Slot, Version};
+use ringdove_core::database::home_slot;
+use ringdove_core::ids::{MapId, Slot, Version};
 use ringdove_core::key::KeyRef;
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::observer::{
     Blob, Elements, Held, KeyRange, KeysPart, LargeValue, Listing, RangeDigest, ValuePart, ValueRange,
 };
@@ -41,11 +42,6 @@ pub fn decode_listed(listed: &[u8; LISTED_BYTES]) -> (u64, u64) {
 /// Appends those of the packed `elements` that are wanted.
 pub fn copy_elements(elements: &[u8], out: &mut Vec<u8>, is_wanted: impl Fn(&Element<'_>) -> bool) {
     packed::elements(elements).filter(is_wanted).for_each(|it| packed::push(&Change::Put(it), out));
-}
-
-/// The slot of a key in a cluster with more than one partition. It determines the key's partition in any cluster.
-pub fn home_slot(map: MapId, key: &[u8]) -> Slot {
-    Spread { map, partitions: PARTITION_COUNT_MAX }.slot(key)
 }
 
 impl EntryView<'_> {
@@ -204,8 +200,15 @@ impl Shard {
         }
     }
 
-    /// Visits about `count` entries from the scan cursor `from` on, and lists those of the `slots`.
-    pub fn list_slots(&self, arena: &Arena, (first, last): (Slot, Slot), from: u64, count: usize) -> Listing {
+    /// Visits about `count` entries from the scan cursor `from` on, and lists those that these `groups` put in the slots.
+    pub fn list_slots(
+        &self,
+        arena: &Arena,
+        (first, last): (Slot, Slot),
+        groups: &KeyGroups,
+        from: u64,
+        count: usize,
+    ) -> Listing {
         let (mut entries, mut until): (Vec<Held>, u64) = (Vec::new(), from);
         let (mut visited, mut key_bytes): (usize, usize) = (0, 0);
         while until < Shard::CURSOR_END && visited < count.clamp(1, LISTED_MAX) && key_bytes < READ_BYTES {
@@ -213,7 +216,7 @@ impl Shard {
             until = self.scan_ahead(arena, until..Shard::CURSOR_END, limit, true, |entry| {
                 visited += 1;
                 if entry.map != MapId::TRANSACTIONS
-                    && (first..=last).contains(&home_slot(entry.map, entry.key))
+                    && (first..=last).contains(&home_slot(groups, entry.map, entry.key))
                 {
                     let key = KeyRef::new(entry.map, entry.key);
                     let (digest, kind) =

@@ -10,10 +10,11 @@ use crate::shard::{ScanLimit, Shard, now_s};
 use crate::undo_log::UndoLog;
 use crate::usage::Usage;
 use crate::{EntryKind, Value, ValueBuf};
-use ringdove_core::database::DatabaseMaps;
+use ringdove_core::database::{DatabaseMaps, Spread};
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, MapId, PartitionId, Version};
 use ringdove_core::key::KeyRef;
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::notifications::{Classes, Notifications};
 use ringdove_core::table::{MapDefaults, MapDefinition};
@@ -32,6 +33,8 @@ pub struct KeyspaceContext<'a> {
     pub partition: PartitionId,
     /// Number of partitions in the cluster.
     pub partition_count: u16,
+    /// The cluster's key groups.
+    pub key_groups: &'a KeyGroups,
     /// Random bits, fresh for each command.
     pub entropy: u64,
     /// The fencing token for a lock that this command takes.
@@ -47,7 +50,13 @@ pub struct KeyspaceContext<'a> {
     pub level: Level,
 }
 
-impl KeyspaceContext<'_> {
+impl<'a> KeyspaceContext<'a> {
+    /// How the keys of a map are spread over the partitions.
+    #[inline]
+    pub fn spread_of(&self, map: MapId) -> Spread<'a> {
+        Spread { map, partitions: self.partition_count, groups: self.key_groups }
+    }
+
     /// The default settings of a map. The unnamed map and unknown maps have none set.
     pub fn map_defaults(&self, map: MapId) -> MapDefaults {
         map.slot().and_then(|slot| self.maps.get(slot)).map(|map| map.defaults).unwrap_or_default()

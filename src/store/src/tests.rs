@@ -6,6 +6,7 @@ use crate::*;
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, MapId, PartitionId, Version};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::table::{MapDefaults, MapDefinition};
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +69,7 @@ impl Primary {
             now: self.now,
             partition: PartitionId(0),
             partition_count: 1,
+            key_groups: KeyGroups::NONE,
             entropy: self.hlc.last().0,
             token: FencingToken::default(),
             maps: &self.maps,

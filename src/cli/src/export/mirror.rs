@@ -4,6 +4,7 @@ use super::backlog::Backlog;
 use super::refuse;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::observer::{Elements, Listing, Position};
 use ringdove_observer::{Entries, Error, Piece, Sink};
 use ringdove_store::record::{self, Effect};
@@ -15,6 +16,8 @@ use std::collections::BTreeMap;
 #[derive(Default)]
 pub struct Contents {
     pub entries: Entries,
+    /// The cluster's key groups.
+    pub groups: KeyGroups,
     /// The entries include every write that was acknowledged before this time of the cluster.
     pub moment_ms: u64,
     /// The positions of the partitions that have changed since the latest checkpoint.
@@ -31,7 +34,7 @@ pub struct Cursor {
 impl Contents {
     pub fn get(&self, map: MapId, key: &[u8]) -> Option<EntryView<'_>> {
         let partition: PartitionId =
-            Spread { map, partitions: self.entries.shards.len() as u16 }.partition(key);
+            Spread { map, partitions: self.entries.shards.len() as u16, groups: &self.groups }.partition(key);
         self.entries.shards[partition.index()].get(&self.entries.arena, KeyRef::new(map, key))
     }
 

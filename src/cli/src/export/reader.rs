@@ -71,6 +71,7 @@ impl<'a> Reader<'a> {
             observer.copy_again_after(&earlier.checkpoint, &earlier.condition.reached)?;
         }
         mirror.contents.borrow_mut().entries.shards.resize_with(observer.partitions().into(), Shard::new);
+        mirror.contents.borrow_mut().groups = observer.latest().0.key_groups().clone();
         let table: Rc<Table> = Rc::new(observer.schema().to_table());
         Ok(Reader {
             observer,

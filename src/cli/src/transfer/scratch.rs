@@ -7,6 +7,7 @@ use ringdove_commands::command::{Request, Route, Sources, execute, resolve};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, PartitionId};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits};
 use ringdove_core::table::MapDefinition;
 use ringdove_core::time::Now;
@@ -40,6 +41,7 @@ impl Scratch {
             now: Now { mono_us: 0, wall_ms },
             partition: PartitionId(0),
             partition_count: 1,
+            key_groups: KeyGroups::NONE,
             entropy: 0,
             token: FencingToken::default(),
             maps: &NO_MAPS,

@@ -18,10 +18,13 @@ use ringdove_client::error::WriteOutcome;
 use ringdove_client::{Caller, Client, Error};
 use ringdove_commands::command::{Flags, resolve};
 use ringdove_core::database::Spread;
-use ringdove_core::ids::{MapId, Slot};
+use ringdove_core::ids::{MapId, PartitionId, Slot};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::resp::Reply;
 use ringdove_core::sort;
 use ringdove_core::text::visible;
+use ringdove_server::admin_http::ClusterStatus;
+use ringdove_server::node::status_requests::STATUS;
 use ringdove_store::record::Limits;
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashMap};
@@ -123,6 +126,7 @@ pub struct Target {
     /// The steps with a write that was refused or not confirmed, since refusals were last taken.
     pub incomplete_steps: BTreeSet<u64>,
     partitions: u16,
+    groups: KeyGroups,
     sequences: HashMap<MapId, WriteSequence>,
     lanes: HashMap<(MapId, Slot), Vec<Batch>>,
     queued_commands: usize,
@@ -162,6 +166,7 @@ impl Sink for Target {
 impl Target {
     pub async fn new(client: Client, skips_refused: bool) -> Result<Target, Failure> {
         let partitions = client.view().await?.partition_count();
+        let groups: KeyGroups = key_groups(&client).await?;
         Ok(Target {
             client,
             step: 0,
@@ -170,6 +175,7 @@ impl Target {
             keys_without_room: Mutex::default(),
             incomplete_steps: BTreeSet::new(),
             partitions,
+            groups,
             sequences: HashMap::new(),
             lanes: HashMap::new(),
             queued_commands: 0,
@@ -183,7 +189,7 @@ impl Target {
     }
 
     pub fn slot(&self, map: MapId, key: &[u8]) -> Slot {
-        Spread { map, partitions: self.partitions }.slot(key)
+        Spread { map, partitions: self.partitions, groups: &self.groups }.slot(key)
     }
 
     /// Sends all queued writes, and waits until the cluster has answered them. After a failure, no further batch is sent.
@@ -361,6 +367,18 @@ impl Target {
             reply => reply.map_err(|error| failure(command, &error)),
         };
         stream::iter(commands).map(call).buffered(IN_FLIGHT_MAX).try_collect().await
+    }
+}
+
+/// The key groups of a cluster. A release that refuses the request for its status has none.
+async fn key_groups(client: &Client) -> Result<KeyGroups, Failure> {
+    match with_retries(async || client.call_partition(PartitionId(0), &[STATUS]).await).await {
+        Ok(Reply::Bulk(json)) => serde_json::from_slice::<ClusterStatus>(&json)
+            .map_err(|error| format!("cannot parse the cluster's status: {error}"))
+            .and_then(|status| KeyGroups::new(status.key_groups))
+            .map_err(Failure),
+        Err(error) if !is_refusal(&error) => Err(error.into()),
+        _ => Ok(KeyGroups::default()),
     }
 }
 

@@ -8,10 +8,10 @@ use ringdove_core::client_wire::view::ZONE_REQUEST;
 use ringdove_core::client_wire::{
     CallId, ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, SessionLimits,
 };
-use ringdove_core::database::Spread;
 use ringdove_core::dedup::{DedupLimits, DedupTable, DedupUpdate, RequestTag, Verdict};
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Epoch, Incarnation, MapId, NodeId, PartitionId, Sequence, Slot};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::resp::Proto;
 use ringdove_core::table::{
     ClusterSettings, MapDefaults, MapDefinition, Member, MemberStatus, Survival, Table,
@@ -408,13 +408,7 @@ impl State {
         let ok = |reply: Vec<u8>| (Outcome::Ok, reply);
         ringdove_families::install();
         let planned = command::resolve(&request.args).and_then(|spec| {
-            let plan = command::plan(
-                spec,
-                &request.args,
-                Proto::Resp3,
-                Spread { map: request.head.map, partitions: PARTITIONS },
-                7,
-            )?;
+            let plan = command::plan(spec, &request.args, Proto::Resp3, self.table.spread_of(head.map), 7)?;
             Ok((spec, plan))
         });
         let (spec, plan) = match planned {
@@ -439,7 +433,7 @@ impl State {
                 assert!(head.exactly_once.is_none(), "a command in parts can't be numbered");
                 loop {
                     let mut replies = Vec::new();
-                    while let Some(sub) = gather.next_request() {
+                    while let Some(sub) = gather.next_request(self.table.spread_of(head.map)) {
                         let reply = self.execute(sub.spec, sub.partition, head.map, &sub.args);
                         replies.push((sub.index, reply));
                     }
@@ -488,6 +482,7 @@ impl State {
             now: Now { mono_us: self.clock_ms * 1_000, wall_ms: self.clock_ms },
             partition,
             partition_count: PARTITIONS,
+            key_groups: KeyGroups::NONE,
             entropy: 7,
             token: FencingToken {
                 incarnation: self.table.incarnation,

@@ -13,6 +13,7 @@ use super::work::{Stored, estimates};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, MapId, PartitionId};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::key_spec::Movable;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::{Proto, ReplyWriter};
@@ -190,6 +191,7 @@ impl Copies {
             now: Now::default(),
             partition: PartitionId(0),
             partition_count: 1,
+            key_groups: KeyGroups::NONE,
             entropy: 0,
             token: FencingToken::default(),
             maps: &Vec::new(),

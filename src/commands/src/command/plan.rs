@@ -38,7 +38,7 @@ pub fn plan(
     spec: &'static CommandSpec,
     args: &[&[u8]],
     proto: Proto,
-    spread: Spread,
+    spread: Spread<'_>,
     entropy: u64,
 ) -> Result<Plan, CommandError> {
     let partitions = spread.partitions;
@@ -80,7 +80,7 @@ pub fn plan(
 /// # Errors
 /// If the last key has no value.
 #[inline]
-pub fn has_many_slots(spec: &CommandSpec, args: &[&[u8]], spread: Spread) -> Result<bool, CommandError> {
+pub fn has_many_slots(spec: &CommandSpec, args: &[&[u8]], spread: Spread<'_>) -> Result<bool, CommandError> {
     check_pairs(spec, args)?;
     Ok(common_slot(spec, args, spread).is_none())
 }
@@ -98,7 +98,7 @@ fn one(slot: Slot, partition_count: u16) -> Plan {
 
 /// The slot of all keys; `None` if they are in several slots.
 #[inline]
-pub(super) fn common_slot(spec: &CommandSpec, args: &[&[u8]], spread: Spread) -> Option<Slot> {
+pub(super) fn common_slot(spec: &CommandSpec, args: &[&[u8]], spread: Spread<'_>) -> Option<Slot> {
     let mut keys = spec.keys.of(args);
     let slot = spread.slot(keys.next()?);
     keys.all(|key| spread.slot(key) == slot).then_some(slot)

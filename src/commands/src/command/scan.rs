@@ -106,6 +106,16 @@ impl<'a> ScanArgs<'a> {
     }
 }
 
+/// The text with which all keys begin that this KEYS or SCAN lists. `None` for another command.
+pub(in crate::command) fn listed_prefix<'a>(spec: &CommandSpec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+    let pattern: &[u8] = match spec.route {
+        _ if !spec.flags.has(Flags::LISTING) => return None,
+        Route::PerPartition(Gathering::Scan) => ScanArgs::parse(args).ok()?.pattern?,
+        _ => args.get(1)?,
+    };
+    pattern.split(|byte| b"*?[\\".contains(byte)).next()
+}
+
 /// Refuses a pattern that is too slow to match against every key or element.
 fn check_pattern(pattern: &[u8]) -> Result<(), CommandError> {
     if wildcard_len(pattern) <= WILDCARD_BYTES_MAX {
@@ -255,9 +265,10 @@ pub(in crate::command) fn slot_argument(args: &[&[u8]]) -> Result<Slot, CommandE
 pub(in crate::command) fn count_keys_in_slot(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let slot = slot_argument(e.args)?;
     let (map, mut count, mut cursor) = (e.map, 0, 0);
+    let spread = e.keys.context().spread_of(map);
     loop {
         cursor = e.keys.scan_map(map, cursor, STEP_ENTRIES, |view| {
-            count += i64::from(view.map == map && Slot::of(view.key) == slot);
+            count += i64::from(view.map == map && spread.announced_slot(view.key) == slot);
         });
         if cursor == 0 {
             break;
@@ -272,6 +283,7 @@ pub(in crate::command) fn get_keys_in_slot(e: &mut Execution<'_, '_>) -> Result<
     let slot = slot_argument(e.args)?;
     let count = parse_integer(e.args[3]).ok_or(CommandError::NotInteger)?;
     let count = usize::try_from(count).map_err(|_| CommandError::err("Invalid slot or number of keys"))?;
-    collect(e, count, |key| Slot::of(key) == slot);
+    let spread = e.keys.context().spread_of(e.map);
+    collect(e, count, |key| spread.announced_slot(key) == slot);
     Ok(())
 }

@@ -4,6 +4,7 @@ use super::{Blob, Moment, Position, SourceSize, appended};
 use crate::acl::User;
 use crate::catalog::Encodings;
 use crate::ids::{HistoryId, Incarnation, Level, Sequence, TableVersion, Version};
+use crate::key_groups::KeyGroups;
 use crate::role::{ClusterRole, ImportId};
 use crate::table::{Schema, Table};
 use serde::{Deserialize, Serialize};
@@ -134,6 +135,7 @@ pub struct CutDetails {
     origin: Option<Moment>,
     /// What the memory limits of the nodes allow, unless some node has none.
     capacity: Option<SourceSize>,
+    key_groups: KeyGroups,
     /// These two fields complete the definitions, if the cut has any.
     encodings: Encodings,
     parameters: BTreeMap<String, String>,
@@ -186,7 +188,8 @@ impl Cut {
             return None;
         }
         let digests: Vec<Option<u64>> = marks.iter().map(|mark| mark.totals.digest).collect();
-        let mut details = CutDetails { digests, origin, ..CutDetails::default() };
+        let mut details =
+            CutDetails { digests, origin, key_groups: table.key_groups.clone(), ..CutDetails::default() };
         let mut definitions: Option<Definitions> = None;
         if request.definitions_of.is_some_and(|known| known != (incarnation, catalog.version())) {
             details.encodings = catalog.encodings();
@@ -249,6 +252,11 @@ impl Cut {
     /// The [digest](Totals::digest) of the partition with this index. `None` also below level 6.
     pub fn digest_of(&self, index: usize) -> Option<u64> {
         *self.details.as_ref()?.digests.get(index)?
+    }
+
+    /// The key groups of the cluster.
+    pub fn key_groups(&self) -> &KeyGroups {
+        self.details.as_ref().map_or(KeyGroups::NONE, |details| &details.key_groups)
     }
 
     /// The time of the data: that of the cut, or for a standby, that of the source's cut which the standby holds.

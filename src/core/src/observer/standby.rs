@@ -2,6 +2,7 @@
 
 use super::{Blob, Position, appended};
 use crate::ids::{Incarnation, MapId, PartitionId, Sequence, Slot, Version};
+use crate::key_groups::KeyGroups;
 use crate::role::{ClusterRole, ImportId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 const STAGED: u8 = b'v';
 
 /// The key in [`MapId::TRANSACTIONS`] under which a large value is assembled, so that no client sees it incomplete. `from` is
-/// the value's partition in the source, and `slot` is the slot of its real key.
+/// the value's partition in the source, and `slot` is the slot of its real key in the standby.
 pub fn staged_key(from: PartitionId, slot: Slot) -> [u8; 5] {
     let ([a, b], [c, d]) = (from.0.to_le_bytes(), slot.0.to_le_bytes());
     [STAGED, a, b, c, d]
@@ -45,7 +46,7 @@ pub struct Apply {
 }
 
 /// The conditions under which a standby applies a batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApplyTerms {
     /// The serial number of the import's previous batch from the same partition to the same partition, or 0.
     pub predecessor: u64,
@@ -54,6 +55,8 @@ pub struct ApplyTerms {
     /// Set if the standby has been full for a while. A node whose share of the source fits then exceeds its memory limit, because
     /// later records will free the memory.
     pub source: Option<SourceSize>,
+    /// The key groups to which [`Apply::slots`] refers, if they are not the standby's.
+    pub source_groups: Option<KeyGroups>,
 }
 
 /// The memory that the entries of a source take.

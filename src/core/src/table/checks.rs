@@ -19,6 +19,11 @@ impl Table {
         self.partition_ids().try_for_each(|partition| self.check_partition(partition))
     }
 
+    /// Whether both tables agree on everything that is fixed when a cluster forms.
+    pub fn has_settings_of(&self, other: &Table) -> bool {
+        self.settings.may_become(&other.settings) && self.key_groups == other.key_groups
+    }
+
     /// Checks everything except the assignments of single partitions.
     fn check_whole(&self) -> Result<(), String> {
         let count = self.settings.partitions;
@@ -114,7 +119,7 @@ impl Table {
         let small = self.settings.survival == Survival::Auto && self.live_members().count() < 3;
         check(self.ever_three || !before.ever_three || small, || "`ever_three` was reset".into())?;
         check(self.level >= before.level, || "the level went back".into())?;
-        check(before.settings.may_become(&self.settings), || "the settings changed".into())?;
+        check(before.has_settings_of(self), || "the settings changed".into())?;
         for partition in self.partition_ids() {
             let (old, new) = match (before.assignment(partition), self.assignment(partition)) {
                 (Some(old), Some(new)) => (old, new),

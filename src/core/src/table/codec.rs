@@ -24,7 +24,7 @@ const LEVEL_4_COUNT: usize = 3;
 /// The number of trailing fields added in level 5.
 const LEVEL_5_COUNT: usize = 1;
 /// The number of trailing fields added in level 6.
-const LEVEL_6_COUNT: usize = 2;
+const LEVEL_6_COUNT: usize = 3;
 
 impl Serialize for Table {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -47,6 +47,7 @@ impl Serialize for Table {
             map_slots,
             histories,
             reserve,
+            key_groups,
         } = self;
         let is_later = *level > Level::FIRST || incarnation.0 == 0;
         let head_count = if is_later { HEAD_COUNT } else { 0 };
@@ -89,6 +90,7 @@ impl Serialize for Table {
         if *level >= Level::HISTORIES {
             fields.serialize_element(histories)?;
             fields.serialize_element(reserve)?;
+            fields.serialize_element(key_groups)?;
         }
         fields.end()
     }
@@ -152,8 +154,8 @@ impl<'de> Visitor<'de> for TableVisitor {
                 Arc::make_mut(assignment).past = past;
             }
         }
-        let (histories, reserve) = if level >= Level::HISTORIES {
-            (take(&mut fields)?, take(&mut fields)?)
+        let (histories, reserve, key_groups) = if level >= Level::HISTORIES {
+            (take(&mut fields)?, take(&mut fields)?, take(&mut fields)?)
         } else {
             Default::default()
         };
@@ -176,6 +178,7 @@ impl<'de> Visitor<'de> for TableVisitor {
             map_slots,
             histories,
             reserve,
+            key_groups,
         })
     }
 }

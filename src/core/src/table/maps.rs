@@ -11,7 +11,7 @@
 use super::{
     ClusterSettings, MAP_COUNT_MAX, MapDefaults, MapDefinition, NAME_BYTES_MAX, Survival, Table, TableChange,
 };
-use crate::database::{DATABASES, DatabaseMaps, Spread};
+use crate::database::{DATABASES, DatabaseMaps};
 use crate::ids::{Incarnation, Level, MapId, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -98,7 +98,7 @@ impl Table {
 
     #[inline(never)]
     fn partition_of_swappable(&self, name: MapId) -> PartitionId {
-        Spread { map: self.places.named(name), partitions: self.settings.partitions }.partition(b"")
+        self.spread_of(self.places.named(name)).partition(b"")
     }
 
     /// The table's schema.
@@ -109,10 +109,8 @@ impl Table {
     /// Replaces the schema. As after `SWAPDB`, the partitions of a database that gets another map begin a new epoch.
     pub(crate) fn adopt(&mut self, schema: &Schema) {
         let maps = (1..DATABASES).map(|number| (self.places.map_of(number), schema.places.map_of(number)));
-        let moved: BTreeSet<PartitionId> = maps
-            .filter(|(old, new)| old != new)
-            .map(|(map, _)| Spread { map, partitions: self.settings.partitions }.partition(b""))
-            .collect();
+        let moved: BTreeSet<PartitionId> =
+            maps.filter(|(old, new)| old != new).map(|(map, _)| self.spread_of(map).partition(b"")).collect();
         for partition in moved {
             let epoch = self.partitions[partition.index()].epoch;
             self.apply_change(&TableChange::CancelHandover { partition, epoch });

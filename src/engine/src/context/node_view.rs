@@ -8,7 +8,6 @@ use crate::waiting::WaitReason;
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::{Failure, Op};
 use ringdove_core::clients::Pause;
-use ringdove_core::database::Spread;
 use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId, TableVersion};
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::pubsub::{Census, Subscribers};
@@ -388,7 +387,7 @@ impl NodeView {
                 " Writes may fill {parts}/{of} of the limit; the rest is reserved for a lost node's replicas."
             ),
         };
-        let spread = Spread { map, partitions: self.table.settings.partitions };
+        let spread = self.table.spread_of(map);
         if let Some(number) = self.table.places.number_of(map)
             && spread.together().is_some()
         {

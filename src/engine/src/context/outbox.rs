@@ -8,6 +8,7 @@ use crate::waiting::{Parked, StepId};
 use ringdove_commands::command::CrossSlotScript;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
+use ringdove_core::key_groups::Misfit;
 use ringdove_core::notifications::Notice;
 use ringdove_core::outcome::RequestId;
 use std::collections::{BTreeSet, VecDeque};
@@ -51,6 +52,8 @@ pub struct ForNode {
     pub reports: Vec<Report>,
     /// The last script that has failed with `CROSSSLOT`.
     pub cross_slot_script: Option<Box<CrossSlotScript>>,
+    /// The last script that has needed large values from other partitions.
+    pub copying_script: Option<Box<Misfit>>,
     /// Nodes to ask for their partition table.
     pub pulls: BTreeSet<NodeId>,
     /// Keyspace notifications and messages of scripts to publish.
@@ -234,5 +237,11 @@ impl LaneState {
     pub(crate) fn note_cross_slot(&mut self, failed: CrossSlotScript) {
         self.stats.cross_slot_scripts += 1;
         self.outbox.for_node().cross_slot_script = Some(Box::new(failed));
+    }
+
+    /// Counts a script that needs large values from other partitions, and reports it to the node.
+    pub(crate) fn note_copying_script(&mut self, misfit: Misfit) {
+        self.stats.copying_scripts += 1;
+        self.outbox.for_node().copying_script = Some(Box::new(misfit));
     }
 }

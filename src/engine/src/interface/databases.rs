@@ -5,7 +5,7 @@ use super::database_limits::PrimaryDatabase;
 use super::{Engine, EngineView};
 use crate::message::DatabaseLoad;
 use crate::partition::Partition;
-use ringdove_core::database::{DATABASES, Spread};
+use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{MapId, NodeId};
 use ringdove_store::{Arena, EntryView, Shard};
 use std::collections::BTreeMap;
@@ -95,7 +95,7 @@ impl<'a> EngineView<'a> {
                     MapId(0) => entry_bytes.saturating_sub(named_bytes),
                     _ => bytes_of(map, count),
                 };
-                let spread = Spread { map, partitions: self.table().settings.partitions };
+                let spread = self.table().spread_of(map);
                 let together = spread.together().map(|slot| {
                     let partition = slot.partition(spread.partitions);
                     let replica =
@@ -153,10 +153,7 @@ impl<'a> EngineView<'a> {
         for (node, load) in
             others.flat_map(|(node, peer)| peer.databases.iter().map(move |load| (node, load))).chain(own)
         {
-            let spread = Spread {
-                map: table.places.map_of(load.number.into()),
-                partitions: table.settings.partitions,
-            };
+            let spread = table.spread_of(table.places.map_of(load.number.into()));
             let Some(slot) = spread.together() else {
                 let (sum, _) =
                     all.entry(load.number).or_insert((DatabaseLoad { keys: 0, bytes: 0, ..*load }, None));

@@ -7,6 +7,7 @@ use crate::node::bootstrap::BootstrapStep;
 use crate::node::{Seeds, send_build};
 use crate::waiting::Gone;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::table::ClusterSettings;
 use ringdove_core::time::Now;
 use std::net::SocketAddr;
@@ -126,6 +127,11 @@ impl Engine {
     /// next step. A member learns from the result whether a seed belongs to another cluster.
     pub fn seeds_answered(&mut self, now: Now, seeds: &Seeds, settings: ClusterSettings) -> BootstrapStep {
         self.node.seeds_answered(now, seeds, settings)
+    }
+
+    /// Sets the key groups of a cluster that this node forms. A cluster with one partition, or below level 6, gets none.
+    pub fn set_key_groups(&mut self, groups: KeyGroups) {
+        self.node.cx.process.key_groups = groups;
     }
 
     /// Forms a cluster that consists of this node. The cluster starts to serve once `needed` nodes, including this one,

@@ -156,6 +156,9 @@ impl Engine {
             Message::DiskFull(is_full) => self.journal().handle_disk_full(from, is_full),
             Message::Ceiling(bytes) => cx.peers.note_ceiling(from, bytes),
             Message::Shortage(shortage) => self.node.shortages.note(cx, from, shortage),
+            Message::Misfit(misfit) => {
+                self.node.cross_slot_scripts.keep(&misfit, from, cx.view.now.mono_us);
+            }
             Message::DiskLate(is_late) => self.node.directories.record_disk_late(from, is_late),
             Message::Build { version, holds_level } => {
                 cx.peers.builds.record_version(from, version, holds_level);

@@ -32,7 +32,12 @@ impl Engine {
     /// that cluster.
     fn journal_departure(&mut self, former: &Table) {
         let (version, level) = (former.version.next(), former.level);
-        let last = Table { version, level, ..Table::new(former.incarnation, former.settings) };
+        let last = Table {
+            version,
+            level,
+            key_groups: former.key_groups.clone(),
+            ..Table::new(former.incarnation, former.settings)
+        };
         self.journal().write_table(&last, version);
         if let Some(journal) = self.lanes.journal() {
             for partition in former.partition_ids() {

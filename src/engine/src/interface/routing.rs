@@ -118,7 +118,7 @@ impl Engine {
         let parked = |reason| Parked { reply_to, op: op.to_owned(), deadline_us, reason };
         if let Some(reason) = self.must_queue(op, reply_to)
             && (self.node.ops.has_room_to_wait(&self.node.cx) || self.leads(op.partition()))
-            && op.open(&self.table().places).is_some_and(|it| it.fits(self.table().settings.partitions))
+            && op.open(&self.table().places).is_some_and(|it| it.fits(self.table()))
         {
             let Node { cx, ops, .. } = &mut self.node;
             match cx.view.now.mono_us < deadline_us {
@@ -185,7 +185,7 @@ impl Engine {
             self.node.cx.answer(reply_to, ForwardOutcome::Done, b"-ERR malformed operation\r\n");
             return None;
         };
-        if matches!(reply_to, ReplyTo::Node(..)) && !opened.fits(self.table().settings.partitions) {
+        if matches!(reply_to, ReplyTo::Node(..)) && !opened.fits(self.table()) {
             self.node.cx.stats.refused.partition += 1;
             self.node.cx.answer(reply_to, ForwardOutcome::Done, MISDIRECTED);
             return None;

@@ -18,6 +18,7 @@ use ringdove_commands::command::CrossSlotScript;
 use ringdove_core::clients::TrackingCounts;
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, TableVersion, VoterId};
+use ringdove_core::key_groups::Misfit;
 use ringdove_core::notifications::Classes;
 use ringdove_core::pubsub::{Publication, Registry};
 use ringdove_core::quorum::Voters;
@@ -383,6 +384,11 @@ impl<'a> EngineView<'a> {
     /// The last script that has failed with `CROSSSLOT` on this node, and the time of that on the boot-time clock.
     pub fn last_cross_slot_script(&self) -> Option<&'a (CrossSlotScript, u64)> {
         self.node.cross_slot_scripts.latest.as_ref()
+    }
+
+    /// The scripts that members have reported, each with the member and the time of the report on the boot-time clock.
+    pub fn misfits(&self) -> &'a [(Misfit, NodeId, u64)] {
+        &self.node.cross_slot_scripts.reports
     }
 
     /// For how long the oldest forwarded operation that does not block has been unanswered.

@@ -58,6 +58,7 @@ impl TableStep {
             map_slots,
             histories,
             reserve,
+            key_groups,
         } = now;
         let same = before.incarnation == *incarnation
             && before.settings == *settings
@@ -69,6 +70,7 @@ impl TableStep {
             && before.map_slots == *map_slots
             && before.histories == *histories
             && before.reserve == *reserve
+            && before.key_groups == *key_groups
             && before.stores == *stores
             && before.catalog.version() == catalog.version()
             && before.retired == *retired

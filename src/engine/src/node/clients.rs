@@ -40,7 +40,6 @@ use feeds::{Feeds, Item};
 use inboxes::Inboxes;
 use monitors::Monitors;
 use ringdove_core::clients::{ConnectionId, Pushes, TrackingCounts};
-use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_session::{ClientRequest, OpId};
@@ -83,7 +82,7 @@ impl Clients {
         match request {
             ClientRequest::Track { number, map, key } => {
                 let table = &cx.view.table;
-                let spread = Spread { map: table.places.named(map), partitions: table.settings.partitions };
+                let spread = table.spread_of(table.places.named(map));
                 self.tracking.track(connection, number, spread.partition(key), key);
                 self.deliver_invalidations(cx);
             }

@@ -691,6 +691,9 @@ impl Node {
         let mut table = Table::new(incarnation, settings);
         table.apply(&[TableChange::PutMember(self.cx.process.member().clone())]);
         table.level = self.cx.first_level();
+        if table.level >= Level::KEY_GROUPS && settings.partitions > 1 {
+            table.key_groups = self.cx.process.key_groups.clone();
+        }
         self.join_log(incarnation, table.level);
         self.cx.queues.emit(Output::Form(Box::new(table)));
     }

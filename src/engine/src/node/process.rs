@@ -1,6 +1,7 @@
 //! The description, start time and random number generator of this process.
 
 use ringdove_core::ids::NodeId;
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::table::Member;
 use ringdove_core::time::Now;
 
@@ -12,11 +13,18 @@ pub(crate) struct Process {
     member: Member,
     started_us: u64,
     entropy: u64,
+    /// The key groups of a cluster that this node forms.
+    pub key_groups: KeyGroups,
 }
 
 impl Process {
     pub(crate) fn new(member: Member, entropy: u64) -> Process {
-        Process { member, started_us: 0, entropy: entropy.rotate_left(32) | 1 }
+        Process {
+            member,
+            started_us: 0,
+            entropy: entropy.rotate_left(32) | 1,
+            key_groups: KeyGroups::default(),
+        }
     }
 
     /// The description with which this node asks to join a cluster.

@@ -17,7 +17,7 @@ const VERSIONS_AHEAD_MAX: u64 = 1 << 32;
 
 /// Checks that a table of a later incarnation can result from a takeover of this cluster.
 fn check_takeover(table: &Table, mine: &Table) -> Result<(), String> {
-    if !mine.settings.may_become(&table.settings) {
+    if !mine.has_settings_of(table) {
         return Err("the takeover changes the settings".into());
     }
     match table.carried_by {

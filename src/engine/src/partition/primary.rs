@@ -324,6 +324,7 @@ pub(super) fn keyspace_context(
         now: view.now,
         partition,
         partition_count: view.table.settings.partitions,
+        key_groups: &view.table.key_groups,
         entropy,
         token: FencingToken { incarnation: view.token_incarnation, epoch, sequence },
         maps: &view.table.maps,

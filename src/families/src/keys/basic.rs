@@ -7,7 +7,6 @@ use ringdove_commands::command::{
     CommandError, CommandSpec, Events, Execution, Flags, Gathering, Group, KeyUse, Misses, Route, SessionOp,
     check_unguarded, database, share_steps,
 };
-use ringdove_core::database::Spread;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes, KeySpec};
 use ringdove_core::number::parse_integer;
@@ -206,7 +205,7 @@ fn move_key(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 fn key_in<'a>(e: &Execution<'a, '_>, number: &[u8], key: &'a [u8]) -> Result<KeyRef<'a>, CommandError> {
     let (number, context) = (database(number)?, e.keys.context());
     let map = context.places.map_of(number);
-    let slot_of = |map| Spread { map, partitions: context.partition_count }.together();
+    let slot_of = |map| context.spread_of(map).together();
     let are_together = slot_of(e.map).is_some()
         && slot_of(map).is_some_and(|slot| slot.partition(context.partition_count) == context.partition);
     if map == e.map || ((are_together || e.keys.spans_slots) && e.map.database().is_some()) {

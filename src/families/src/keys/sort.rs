@@ -15,8 +15,9 @@ use ringdove_commands::command::{
     check_unguarded,
 };
 use ringdove_core::database::Spread;
-use ringdove_core::ids::{MapId, Slot};
+use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::key_spec::{Changes, KeySpec, Movable};
 use ringdove_core::number::parse_integer;
 use ringdove_store::Keyspace;
@@ -48,7 +49,11 @@ pub(crate) const SPECS: &[CommandSpec] = &[
 /// lookup for each element.
 const WORK: Work = Work::Custom(|e| {
     // The patterns do not affect the estimate, so a single partition makes all of them valid.
-    let options = Options::parse(e.args, e.spec.is_write(), Spread { map: e.map, partitions: 1 });
+    let options = Options::parse(
+        e.args,
+        e.spec.is_write(),
+        Spread { map: e.map, partitions: 1, groups: KeyGroups::NONE },
+    );
     let Ok(options) = options else { return 0 };
     let (all, is_set) = (e.first(), e.value(e.args[1]).is_some_and(|value| value.kind() == SET));
     let count = if options.is_ordered || is_set { None } else { u64::try_from(options.count).ok() };
@@ -80,13 +85,13 @@ impl<'a> Pattern<'a> {
     }
 
     /// True if every key that this pattern can produce is stored in the same slot as `key`.
-    fn stays_with(&self, key: &[u8], spread: Spread) -> bool {
+    fn stays_with(&self, key: &[u8], spread: Spread<'_>) -> bool {
         let Pattern::Key { before, .. } = self else { return true };
         // The hash tag must be complete before the `*`. Otherwise, the element could supply the tag.
         let tag = before.splitn(2, |&byte| byte == b'{').nth(1);
         let has_tag =
             tag.and_then(|tag| tag.iter().position(|&byte| byte == b'}')).is_some_and(|len| len > 0);
-        spread.together().is_some() || (has_tag && Slot::of(before) == spread.slot(key))
+        spread.together().is_some() || (has_tag && spread.slot(before) == spread.slot(key))
     }
 
     /// The steps for mapping an element of `len` bytes.
@@ -163,7 +168,7 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    fn parse(args: &'a [&'a [u8]], stores: bool, spread: Spread) -> Result<Options<'a>, CommandError> {
+    fn parse(args: &'a [&'a [u8]], stores: bool, spread: Spread<'_>) -> Result<Options<'a>, CommandError> {
         let mut options = Options {
             by: None,
             is_ordered: true,
@@ -269,7 +274,7 @@ fn parse_weight(text: &[u8]) -> Option<f64> {
 }
 
 fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), CommandError> {
-    let spread = Spread { map: e.map, partitions: e.keys.context().partition_count };
+    let spread = e.keys.context().spread_of(e.map);
     let mut options = Options::parse(e.args, stores, spread)?;
     if e.keys.spans_slots && options.by.iter().chain(&options.get).any(|it| matches!(it, Pattern::Key { .. }))
     {

@@ -102,6 +102,8 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
             duration_ms: 2_500 + tick % 20 * 1_000,
         }],
         cross_slot_script: None,
+        key_groups: Vec::new(),
+        misfits: Vec::new(),
         memory: None,
         waiting: vec![super::WaitingView {
             reason: "lock".into(),

@@ -16,8 +16,8 @@ pub use metrics::{Family, Kind, Metrics, describe};
 pub use status::{
     AsideView, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DataDirectoryView,
     DatabaseView, Health, HotPartitionView, LocksView, LongCommandView, MemberView, MigrationStatus,
-    PartitionView, PartitionsStatus, Readiness, ReplayView, SettingsStatus, StandbyView, Standing,
-    SubscriberView, ThreadView, WaitingView,
+    MisfitView, PartitionView, PartitionsStatus, Readiness, ReplayView, SettingsStatus, StandbyView,
+    Standing, SubscriberView, ThreadView, WaitingView,
 };
 
 use crate::scheduler;
@@ -136,6 +136,9 @@ async fn cluster(State(source): State<AdminSource>) -> Response {
     let Some(mut status) = cluster_status(&source).await else { return unavailable() };
     // The error may name a key, and this server asks for no password.
     status.cross_slot_script.iter_mut().for_each(|script| script.error = None);
+    for misfit in &mut status.misfits {
+        misfit.group.take_if(|group| !group.ends_with(':'));
+    }
     Json(status).into_response()
 }
 

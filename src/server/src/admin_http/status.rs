@@ -73,6 +73,12 @@ pub struct ClusterStatus {
     /// `cross_slot_scripts` counts such failures.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cross_slot_script: Option<CrossSlotScriptView>,
+    /// The prefixes whose keys share a slot in database 0.
+    #[serde(default)]
+    pub key_groups: Vec<String>,
+    /// The scripts that have failed or are slow on any member because their keys are in several slots, oldest first.
+    #[serde(default)]
+    pub misfits: Vec<MisfitView>,
     /// Replicas being built.
     pub migrations: Vec<MigrationStatus>,
     /// Total progress of the replicas being built.
@@ -155,6 +161,24 @@ pub struct SubscriberView {
     pub lag_ms: Option<u64>,
     /// The time since that report, in milliseconds.
     pub silent_ms: u64,
+}
+
+/// A script whose keys are in several slots. A member reports scripts with the same remedy once a minute.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MisfitView {
+    /// The id of the member that has reported the script.
+    pub node: String,
+    /// The hash of the script, or the name of the function.
+    pub script: String,
+    /// The age of the report, in seconds.
+    pub age_s: u64,
+    /// The size of the values that the script needs from other partitions. Absent if the script has used a key that it may not use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied_bytes: Option<u64>,
+    /// A key group that would contain the script's keys. The admin address shows no keys, so it only shows a group that ends with a
+    /// colon.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
 }
 
 /// A script that was undone because it reached beyond the keys that it may use.

@@ -20,7 +20,7 @@ pub enum Change {
 #[doc(hidden)]
 pub fn change_of(key: &str) -> Change {
     match key {
-        "partitions" | "together" | "standalone" | "survival" => Change::Never,
+        "partitions" | "key_groups" | "together" | "standalone" | "survival" => Change::Never,
         "replicas" => Change::AtCluster("replicas"),
         "min_copies" => Change::AtCluster("min-copies"),
         "certs" | "resp_tls_cert" | "resp_tls_key" => Change::File,

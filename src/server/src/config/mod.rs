@@ -36,6 +36,7 @@ pub use acl_file::AclFile;
 pub use clients::{FileMode, MasterNames, SentinelConfig, UnixSocketConfig};
 pub use credentials::{Credentials, CredentialsError, Password};
 pub use eviction::{Eviction, EvictionPolicy};
+pub use ringdove_core::key_groups::KeyGroups;
 pub use settings::Settings;
 pub use sources::Origin;
 pub use threads::ThreadCount;
@@ -98,6 +99,8 @@ pub struct NodeConfig {
     pub zone: Option<String>,
     /// The settings of a cluster that this node forms. A joining node takes those of its cluster instead.
     pub cluster: ClusterSettings,
+    /// The key groups of a cluster that this node forms. The default is [`KeyGroups::job_queues`].
+    pub key_groups: KeyGroups,
     /// The node's share of partitions relative to other members, from 1 to 10,000. While all members have the same
     /// weight and a memory limit, their shares follow those limits. A weight of 0 makes the node a
     /// witness, which votes but holds no partitions.
@@ -257,6 +260,7 @@ impl Default for NodeConfig {
                 min_copies: 2,
                 survival: Survival::Auto,
             },
+            key_groups: KeyGroups::job_queues(),
             weight: 100,
             resp: loopback(6379),
             quic: loopback(7379),
@@ -419,6 +423,7 @@ impl NodeConfig {
                 min_copies: given.min_copies.map_or(replicas.min(2), |n| n.0 as u8),
                 survival: given.survival.unwrap_or(default.cluster.survival),
             },
+            key_groups: given.key_groups.unwrap_or_else(KeyGroups::job_queues),
             weight: match given.witness {
                 Some(Switch(true)) => 0,
                 _ => given.weight.map_or(default.weight, |weight| weight.0 as u16),

@@ -9,6 +9,7 @@ use super::values::{
     PartitionCount, ServerMode, SpreadDatabase, Switch,
 };
 use crate::journal::SyncPolicy;
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::table::Survival;
 use ringdove_core::text::cleaned;
 use std::path::PathBuf;
@@ -180,6 +181,11 @@ settings! {
         /// use at least eight per node. The default suits up to about thirty nodes [default: 256]
         #[arg(long, value_name = "N", help_heading = "Cluster")]
         partitions: PartitionCount,
+        /// Key prefixes, separated by commas, whose keys share a slot in database 0, so that scripts may use them freely;
+        /// fixed when the cluster forms. A `*` stands for any text without a colon. The word `default` stands for the
+        /// prefixes of common job queues, as in `default,shop:`, and `none` for an empty list [default: default]
+        #[arg(long, value_name = "PREFIXES", help_heading = "Cluster")]
+        key_groups: KeyGroups,
         /// Keep all keys of this database in one partition, for applications written for a single Redis server.
         /// Scripts may then use keys without declaring them, but all keys must fit on one node. The only valid value
         /// is 0, which forms a cluster with one partition and cannot be changed in that cluster

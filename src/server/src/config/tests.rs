@@ -111,6 +111,7 @@ fn every_setting_can_come_from_every_source() {
         ("replicas", "3"),
         ("min-copies", "1"),
         ("partitions", "1"),
+        ("key-groups", "default,shop:"),
         ("together", "0"),
         ("standalone", "true"),
         ("announce-mode", "cluster"),

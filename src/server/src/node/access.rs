@@ -20,7 +20,7 @@ use ringdove_commands::command::{Flags, LongWork};
 use ringdove_commands::op::{Lookup, Op, ReplyBytes, Submitted};
 use ringdove_core::clients::{ConnectionId, Pushes};
 use ringdove_core::forget::{ForgetError, Forgetting};
-use ringdove_core::ids::{Level, PartitionId, TableVersion};
+use ringdove_core::ids::{Incarnation, Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
@@ -51,8 +51,8 @@ pub struct Access<'a> {
     /// The machine's clocks, and the cluster's time, when the access began.
     reading: Now,
     now: Now,
-    /// The number of partitions when the access began. The caller assigns keys to partitions with this number.
-    partitions: u16,
+    /// The cluster when the access began. Another cluster may assign keys to other partitions.
+    cluster: Incarnation,
     /// Whether keyspace notifications must keep the order of their commands across lanes, as they do in Redis. Only a
     /// cluster of one node has such an order.
     orders_events: bool,
@@ -172,9 +172,9 @@ impl NodeCore {
             }
         };
         let table = summary.get().table();
-        let (partitions, orders_events) =
-            (table.settings.partitions, table.notifications.is_on() && table.members.len() == 1);
-        Access { summary, lanes, locks: RefCell::new(locks), sink, reading, now, partitions, orders_events }
+        let (cluster, orders_events) =
+            (table.incarnation, table.notifications.is_on() && table.members.len() == 1);
+        Access { summary, lanes, locks: RefCell::new(locks), sink, reading, now, cluster, orders_events }
     }
 }
 
@@ -260,7 +260,7 @@ impl Access<'_> {
             return submitted;
         }
         let NodeGuard { locked, now, .. } = self.locks.get_mut().node();
-        if locked.engine.table().settings.partitions != self.partitions {
+        if !locked.engine.table().incarnation.same_lineage(self.cluster) {
             return refuse_outdated(&op, out);
         }
         locked.engine.submit(*now, RequestId { sink: self.sink, number: op_id.0 }, &op, out)
@@ -294,7 +294,7 @@ impl Access<'_> {
             return None;
         }
         let lane = locks.lane(self.lanes?, id)?;
-        if lane.state.view.table.settings.partitions != self.partitions {
+        if !lane.state.view.table.incarnation.same_lineage(self.cluster) {
             return None;
         }
         lane.submit(self.reading, RequestId { sink: self.sink, number }, op, out)
@@ -322,7 +322,7 @@ fn refuse_outdated(op: &Op<'_>, out: &mut Vec<u8>) -> Submitted {
 impl Backend for Access<'_> {
     #[inline(always)]
     fn partition_count(&self) -> u16 {
-        self.partitions
+        self.table().settings.partitions
     }
 
     fn partition_table(&self) -> &Table {

@@ -9,7 +9,7 @@ use super::standby::{self, StandbyWatch};
 use super::{NodeCore, data_directory};
 use crate::admin_http::{
     AdminRequest, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DatabaseView,
-    MemberView, MemoryView, Metrics, MigrationStatus, PartitionView, PartitionsStatus, Readiness,
+    MemberView, MemoryView, Metrics, MigrationStatus, MisfitView, PartitionView, PartitionsStatus, Readiness,
     SettingsStatus, Standing, describe,
 };
 use crate::process;
@@ -74,6 +74,7 @@ pub async fn answer(
             locks: load::locks(engine, now),
             waiting: load::waiting(engine),
             cross_slot_script: cross_slot_script(engine, now),
+            misfits: misfits(engine, now),
             standby: standby
                 .view(&ClusterRole::of(&engine.table().catalog), front.out_of_service(engine).is_some()),
             ..cluster(engine, started_with, rates)
@@ -310,6 +311,8 @@ fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates)
         locks: None,
         waiting: Vec::new(),
         cross_slot_script: None,
+        key_groups: table.key_groups.as_slice().to_vec(),
+        misfits: Vec::new(),
         standby: None,
         followed_by: standby::subscribers(engine),
         migrations: migrations(engine, rates),
@@ -341,6 +344,17 @@ fn cross_slot_script(engine: EngineView<'_>, now: Now) -> Option<CrossSlotScript
         age_s: now.mono_us.saturating_sub(*at_us) / 1_000_000,
         error: Some(failed.error.clone()),
     })
+}
+
+fn misfits(engine: EngineView<'_>, now: Now) -> Vec<MisfitView> {
+    let views = engine.misfits().iter().map(|(misfit, node, at_us)| MisfitView {
+        node: node.to_string(),
+        script: misfit.script.clone(),
+        age_s: now.mono_us.saturating_sub(*at_us) / 1_000_000,
+        copied_bytes: misfit.copied_bytes,
+        group: misfit.group.clone(),
+    });
+    views.collect()
 }
 
 fn databases(engine: EngineView<'_>) -> Vec<DatabaseView> {

@@ -18,15 +18,15 @@ use ringdove_commands::command::{
     CommandSpec, Flags, Gathering, InlineGather, Plan, Route, lookup, plan, resolve,
 };
 use ringdove_commands::op::{Op, ReplyBytes, Submitted};
-use ringdove_core::database::Spread;
 use ringdove_core::flow::{Charge, Holdings, Meter, cost_of};
-use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::ids::{MapId, PartitionId, Slot};
 use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::resp::Proto;
 use ringdove_core::time::Now;
 use ringdove_engine::interface::Summary;
 use ringdove_engine::lane::LaneId;
+use smallvec::SmallVec;
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::fmt;
@@ -233,12 +233,12 @@ impl Seat {
         if spec.is_write() && summary.table().notifications.is_on() && summary.table().members.len() == 1 {
             return None;
         }
-        let spread = Spread { map, partitions: summary.table().settings.partitions };
+        let spread = summary.table().spread_of(map);
         let partition = match spec.route {
             Route::Key if spec.has_one_key() => spread.partition(args.get(1)?),
             Route::Key if spec.target_database(args).is_some() => return None,
             Route::PerKey(gathering) if args.len() > 2 && !spec.is_write() => {
-                self.read_per_key(spec, gathering, spread, args, reading, out)?;
+                self.read_per_key(spec, gathering, map, args, reading, out)?;
                 return Some(self.done(OpOutcome::Answered));
             }
             Route::Key | Route::PerKey(_) | Route::Copies | Route::Streams => {
@@ -247,7 +247,7 @@ impl Seat {
             }
             _ => return None,
         };
-        let submitted = self.submit(Op::new(spec, partition, map, PROTO, args), spread, reading, out)?;
+        let submitted = self.submit(Op::new(spec, partition, map, PROTO, args), reading, out)?;
         Some(match submitted.outcome() {
             Some(outcome) => self.done(outcome),
             None => Ran::Pending(self.await_reply(args)),
@@ -261,13 +261,13 @@ impl Seat {
 
     /// Runs an operation in its lane. If the result is pending, the caller must call [`Seat::await_reply`].
     #[inline(always)]
-    fn submit(&self, mut op: Op<'_>, spread: Spread, reading: Now, out: &mut Vec<u8>) -> Option<Submitted> {
+    fn submit(&self, mut op: Op<'_>, reading: Now, out: &mut Vec<u8>) -> Option<Submitted> {
         op.may_use_replica = op.spec.suits_replicas();
         // The lane declines if it cannot serve the partition. Asking the table first would cost a cache miss.
         let id = LaneId::of(op.partition, self.summary.get().config().lanes);
         let mut lane = self.core.0.lanes.as_ref()?.slots.enter_within(id.index(), LANE_WAIT_MAX)?;
-        // The number of partitions changes if the node has just joined another cluster.
-        if lane.state.view.table.settings.partitions != spread.partitions {
+        // The node may have just joined another cluster, which assigns keys to other partitions.
+        if !lane.state.view.table.incarnation.same_lineage(self.summary.get().table().incarnation) {
             return None;
         }
         let submitted = lane.submit(reading, self.next, &op, out);
@@ -299,31 +299,36 @@ impl Seat {
         &mut self,
         spec: &'static CommandSpec,
         gathering: Gathering,
-        spread: Spread,
+        map: MapId,
         args: &[&[u8]],
         reading: Now,
         out: &mut Vec<u8>,
     ) -> Option<()> {
         let (&name, keys) = args.split_first()?;
-        let partitions = || keys.iter().map(|key| spread.partition(key));
+        if spec.keys.step != 1 || keys.len() > SPLIT_KEYS_MAX {
+            return None;
+        }
+        let spread = self.summary.get().table().spread_of(map);
+        let slots: SmallVec<[Slot; 16]> = keys.iter().map(|key| spread.slot(key)).collect();
+        let count: u16 = spread.partitions;
+        let partitions = || slots.iter().map(|slot| slot.partition(count));
         let is_served = |partition: PartitionId| {
             self.summary.get().serving_lane(partition, spec.suits_replicas()).is_some()
         };
-        if spec.keys.step != 1 || keys.len() > SPLIT_KEYS_MAX || !partitions().all(is_served) {
+        if !partitions().all(is_served) {
             return None;
         }
         // Keys of one slot are read atomically.
-        let is_atomic = keys.iter().all(|key| spread.slot(key) == spread.slot(keys[0]));
+        let is_atomic = slots.iter().all(|&slot| slot == slots[0]);
         let mut run = |args: &[&[u8]], partition: PartitionId, out: &mut Vec<u8>| {
-            let submitted =
-                self.submit(Op::new(spec, partition, spread.map, PROTO, args), spread, reading, out)?;
+            let submitted = self.submit(Op::new(spec, partition, map, PROTO, args), reading, out)?;
             if submitted.outcome().is_none() {
                 drop(self.await_reply(args));
             }
             (submitted == Submitted::Done).then_some(())
         };
         if is_atomic {
-            return run(args, spread.partition(keys[0]), out);
+            return run(args, slots[0].partition(count), out);
         }
         let mut gather = InlineGather::begin(gathering, keys.len(), PROTO, out);
         for (&key, partition) in keys.iter().zip(partitions()) {

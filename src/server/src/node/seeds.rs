@@ -13,6 +13,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use names::{Answers, Names};
 use ringdove_client::quic::DialError;
 use ringdove_core::ids::NodeId;
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_engine::node::bootstrap::{BootstrapStep, Reason};
 use ringdove_engine::node::{DialResult, Seeds};
 use std::cell::{Cell, RefCell};
@@ -139,6 +140,18 @@ fn log_joined(core: &NodeCore, config: &NodeConfig) {
     let (settings, members) =
         core.inspect(|engine, _| (engine.table().settings, engine.table().members.len()));
     tracing::info!(members, "joined the cluster");
+    let groups: KeyGroups = core.inspect(|engine, _| engine.table().key_groups.clone());
+    if groups != config.key_groups
+        && settings.partitions > 1
+        && (config.given_keys.contains(&"key_groups") || config.key_groups != KeyGroups::job_queues())
+    {
+        tracing::warn!(
+            cluster = %groups,
+            this_node = %config.key_groups,
+            "this node's key groups have no effect: a cluster keeps those with which it has formed, and has none if it formed below \
+             level 6. To change the groups, move the data to a new cluster"
+        );
+    }
     if settings != config.cluster {
         tracing::warn!(
             cluster = ?settings,

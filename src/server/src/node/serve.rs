@@ -221,6 +221,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         MembershipConfig::default(),
         rand::random(),
     );
+    engine.set_key_groups(config.key_groups.clone());
     engine.set_stopwatch(Arc::new(clock.clone()));
     if let Some(file) = &config.acl_file {
         engine.admin(Now::default()).set_acl_file(file.users());

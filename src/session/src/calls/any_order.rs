@@ -4,7 +4,8 @@
 
 use super::user::{CallUser, LoginChange};
 use super::{
-    Command, Dispatch, FanOut, Followed, ScriptRequest, ScriptSender, is_cancellation, values_of, work_of,
+    Command, Dispatch, FanOut, Followed, ScriptRequest, ScriptSender, is_cancellation, tags, values_of,
+    work_of,
 };
 use crate::acl::RunAs;
 use crate::backend::{Backend, ClientRequest, Oversight};
@@ -191,8 +192,9 @@ impl Calls {
         // No client may use the tags with which a node repeats its forwarded writes.
         let is_member =
             |tag: &RequestTag| backend.partition_table().members.contains_key(&NodeId(tag.client.0));
-        let exactly_once: Option<RequestTag> =
-            exactly_once.filter(|tag| !(tag.is_of_node() || (self.user.is_some() && is_member(tag))));
+        let exactly_once: Option<RequestTag> = exactly_once
+            .map(|tag| tags::for_groups(tag, spec, args, backend.spread_of(map)))
+            .filter(|tag| !(tag.is_of_node() || (self.user.is_some() && is_member(tag))));
         if let Some(user) = &self.user {
             user.check(map, args, backend.partition_table())?;
         }
@@ -212,7 +214,11 @@ impl Calls {
             is_tentative: false,
         };
         let (op_id, first) = (OpId(number), OpId(PART | self.fanned_out << INDEX_BITS));
-        let dispatch: Dispatch = match super::begin(&command, first, backend, out)? {
+        let dispatch: Dispatch = match exactly_once {
+            Some(_) if tags::is_split_by_groups(spec, args, backend.spread_of(map)) => Dispatch::Distributed,
+            _ => super::begin(&command, first, backend, out)?,
+        };
+        let dispatch: Dispatch = match dispatch {
             Dispatch::Distributed => {
                 FanOut::distributed(&command, first, (user, None), exactly_once, backend)?
                     .resume(backend, out)

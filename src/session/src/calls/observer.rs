@@ -9,8 +9,9 @@ use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::catalog::{CatalogChange, CatalogRequest, UserChange};
 use ringdove_core::ids::{Level, MapId, PartitionId};
 use ringdove_core::number::parse_integer;
-use ringdove_core::observer::{Change, Request, decode};
+use ringdove_core::observer::{Change, Request, UNKNOWN_GROUPS, decode};
 use ringdove_core::resp::Proto;
+use ringdove_core::role::ClusterRole;
 
 /// A request for the node is no longer than this, even if it names every partition.
 const NODE_REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -45,7 +46,13 @@ pub(super) fn submit(
             return Err(CommandError::Syntax);
         };
         let update: CatalogUpdate = match change {
-            Change::Role(change) => CatalogUpdate::of(CatalogChange::Role(change)),
+            Change::Role(change)
+                if matches!(change.new, ClusterRole::Standby { .. })
+                    && !backend.partition_table().key_groups.is_empty() =>
+            {
+                return Err(CommandError::Text(UNKNOWN_GROUPS.to_owned()));
+            }
+            Change::Role(change) | Change::Claim(change) => CatalogUpdate::of(CatalogChange::Role(change)),
             Change::Schema(import, schema) => CatalogUpdate::of(CatalogChange::Schema(import, schema)),
             Change::Encodings(..) if backend.level() < Level::MAP_ENCODINGS => {
                 return Err(CommandError::NeedsUpgrade(

@@ -11,7 +11,6 @@ use crate::host::OpId;
 use ringdove_commands::command::distributed::Writer;
 use ringdove_commands::command::{CommandError, PopWait, resolve, wait_ms};
 use ringdove_commands::op::{Op, ReplyBytes};
-use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::key_spec::Movable;
 use ringdove_core::outcome::OpOutcome;
@@ -47,7 +46,7 @@ pub(crate) struct Pop {
     attempt: Attempt,
     sources: Vec<Source>,
     wait_command: &'static [u8],
-    spread: Spread,
+    map: MapId,
     proto: Proto,
     first: OpId,
     until_us: u64,
@@ -105,7 +104,7 @@ impl Pop {
             attempt,
             sources: keys.map(|key| Source { key: key.to_vec(), is_awaited: false }).collect(),
             wait_command: wait.command,
-            spread: Spread { map, partitions: backend.partition_count() },
+            map,
             proto,
             first,
             until_us: backend.mono_us() + wait_ms(spec, args) * 1_000,
@@ -191,17 +190,19 @@ impl Pop {
     }
 
     fn submit_try(&mut self, backend: &mut impl Backend) {
-        let (key, spread, mut reply) = (&self.sources[self.next].key, self.spread, Vec::new());
+        let (key, mut reply) = (&self.sources[self.next].key, Vec::new());
         let outcome: Option<OpOutcome> = match &self.attempt {
             Attempt::Move(transaction) => transaction.submit(self.first, backend, &mut reply).outcome(),
             // A command does not block inside a transaction.
             Attempt::EachKey { before, after } => {
-                let (slot, count) =
-                    (spread.slot(key).0.to_string(), (before.len() + 1 + after.len()).to_string());
+                let (slot, count) = (
+                    backend.spread_of(self.map).slot(key).0.to_string(),
+                    (before.len() + 1 + after.len()).to_string(),
+                );
                 let head: [&[u8]; 5] = [b"RD.EXEC", b"WRITE", slot.as_bytes(), b"0", count.as_bytes()];
                 let command = before.iter().chain([key]).chain(after).map(Vec::as_slice);
                 let args: Vec<&[u8]> = head.into_iter().chain(command).collect();
-                self.run(self.first, &args, (spread.map, spread.partition(key)), backend, &mut reply)
+                self.run(self.first, &args, key, backend, &mut reply)
             }
         };
         (self.next, self.is_trying) = (self.next + 1, true);
@@ -212,10 +213,10 @@ impl Pop {
         // A timeout of 0 would mean forever.
         let left_ms: u64 = self.until_us.saturating_sub(backend.mono_us()).div_ceil(1_000).max(1);
         let timeout: String = Timeout::SecondsLast.text(left_ms);
-        let (key, spread, mut reply) = (&self.sources[index].key, self.spread, Vec::new());
+        let (key, mut reply) = (&self.sources[index].key, Vec::new());
         let (op_id, args) =
             (OpId(self.first.0 + 1 + index as u64), [self.wait_command, key, timeout.as_bytes()]);
-        let outcome = self.run(op_id, &args, (spread.map, spread.partition(key)), backend, &mut reply);
+        let outcome = self.run(op_id, &args, key, backend, &mut reply);
         self.sources[index].is_awaited = true;
         outcome.into_iter().for_each(|outcome| self.take(op_id, outcome, &reply, backend));
     }
@@ -224,12 +225,13 @@ impl Pop {
         &self,
         op_id: OpId,
         args: &[&[u8]],
-        (map, partition): (MapId, PartitionId),
+        key: &[u8],
         backend: &mut impl Backend,
         reply: &mut Vec<u8>,
     ) -> Option<OpOutcome> {
         let spec = resolve(args).expect("the command table has the commands of a pop");
-        let op = Op { is_cancellable: true, ..Op::new(spec, partition, map, self.proto, args) };
+        let partition: PartitionId = backend.spread_of(self.map).partition(key);
+        let op = Op { is_cancellable: true, ..Op::new(spec, partition, self.map, self.proto, args) };
         backend.submit(op_id, op, reply).outcome()
     }
 }

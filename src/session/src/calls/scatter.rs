@@ -7,7 +7,6 @@ use crate::batch::{Key, locate};
 use crate::host::OpId;
 use ringdove_commands::command::{Flags, Gather, Gathering, InlineGather, Step};
 use ringdove_commands::op::{Op, Submitted};
-use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
@@ -94,7 +93,7 @@ impl Scatter {
             if index % PREFETCH_KEYS == 0 {
                 let next = parts.clone().skip(index).take(PREFETCH_KEYS);
                 keys.clear();
-                keys.extend(next.map(|part| locate(Spread { map, partitions: partition_count }, part[0])));
+                keys.extend(next.map(|part| locate(backend.spread_of(map), part[0])));
                 backend.prefetch(&keys, spec.is_write());
             }
             let (partition, hash) = keys[index % PREFETCH_KEYS];
@@ -178,7 +177,7 @@ impl Scatter {
         let start = out.len();
         loop {
             let (index, submitted) = {
-                let Some(part) = self.gather.next_request() else { break };
+                let Some(part) = self.gather.next_request(backend.spread_of(self.map)) else { break };
                 let table: &Table = backend.partition_table();
                 let partition = table.partition_of_database(self.map).unwrap_or(part.partition);
                 let primary = || table.assignment(partition).map(|held| held.primary);

@@ -15,8 +15,7 @@ use ringdove_commands::command::{
     CommandError, REPLY_BYTES_MAX, has_many_slots, resolve, stream_reads, wait_ms,
 };
 use ringdove_commands::op::{Op, ReplyBytes};
-use ringdove_core::database::Spread;
-use ringdove_core::ids::Level;
+use ringdove_core::ids::{Level, MapId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits, ReplyWriter};
@@ -62,7 +61,7 @@ pub(crate) struct StreamRead {
     keys: Vec<Vec<u8>>,
     ids: Vec<Vec<u8>>,
     has_group: bool,
-    spread: Spread,
+    map: MapId,
     proto: Proto,
     /// The operation ID of the first part. The other parts have consecutive IDs.
     first: OpId,
@@ -91,7 +90,7 @@ impl StreamRead {
         backend: &impl Backend,
     ) -> Result<Option<StreamRead>, CommandError> {
         let &Command { spec, map, proto, args, .. } = command;
-        let spread = Spread { map, partitions: backend.partition_count() };
+        let spread = backend.spread_of(map);
         let count = spec.keys.of(args).count();
         let (options, streams) = args.split_at(args.len() - 2 * count);
         let (keys, ids) = streams.split_at(count);
@@ -125,7 +124,7 @@ impl StreamRead {
             keys: owned(keys),
             ids: owned(ids),
             has_group: spec.is_write(),
-            spread,
+            map,
             proto,
             first,
             parts: (0..count).step_by(per_part).map(part).collect(),
@@ -221,7 +220,7 @@ impl StreamRead {
         };
         let op = Op {
             is_cancellable: self.blocks(),
-            ..Op::new(spec, self.spread.partition(&keys[0]), self.spread.map, self.proto, &args)
+            ..Op::new(spec, backend.spread_of(self.map).partition(&keys[0]), self.map, self.proto, &args)
         };
         let (op_id, mut reply) = (OpId(self.first.0 + index as u64), Vec::new());
         self.parts[index].in_progress = Some(stage);

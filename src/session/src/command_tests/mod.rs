@@ -9,6 +9,7 @@ mod gather;
 mod geo;
 mod hash;
 mod hash_expiry;
+mod key_groups;
 mod keys;
 mod list;
 mod lock;

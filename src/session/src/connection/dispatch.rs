@@ -7,10 +7,10 @@ use crate::batch::Key;
 use crate::calls::{self, Command, Dispatch, FanOut};
 use crate::olric::{Translation, translate_error};
 use crate::state::Access;
-use crate::{Backend, Host, OpId, cluster};
+use crate::{Backend, Host, OpId};
 use ringdove_commands::command::{CommandError, CommandSpec, Flags, SessionOp, resolve};
 use ringdove_commands::op::{Op, Submitted};
-use ringdove_core::ids::{MapId, PartitionId, Slot};
+use ringdove_core::ids::{PartitionId, Slot};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::resp::{Limit, ProtocolError, ReplyWriter};
 
@@ -76,6 +76,7 @@ impl Pipeline {
             return Ok(());
         }
         if let Some((partition, hash)) = key {
+            // Only keys outside the groups are redirected.
             let slot = || Slot::of(args[usize::from(spec.keys.first)]);
             return self.begin_single(spec, partition, slot, Some(hash), args, wants_reply, host);
         }
@@ -174,12 +175,8 @@ impl Pipeline {
         wants_reply: bool,
         host: &mut impl Host,
     ) -> Result<(), CommandError> {
-        // Don't redirect a client that has selected a database other than 0, because it is not a cluster client.
-        if let Some(address) = host.redirect(partition)
-            && self.session.info.map == MapId(0)
-            && !self.reads_at_follower(spec, partition, host)
-        {
-            return Err(cluster::moved(slot(), address));
+        if host.redirect(partition).is_some() && !self.reads_at_follower(spec, partition, host) {
+            self.check_redirect(slot(), spec, args, host)?;
         }
         let (proto, op_id) = (self.session.proto(), op_id(self.next, 0));
         let may_use_replica: bool = spec.suits_replicas()

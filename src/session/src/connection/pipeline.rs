@@ -9,19 +9,19 @@ use super::transactions::Split;
 use super::{ConnectionLimits, HELD_BYTES_MAX, RETAINED_BYTES_MAX};
 use crate::batch::Batch;
 use crate::calls::{ScriptSender, values_of, work_of};
+use crate::cluster;
 use crate::host::Host;
 use crate::state::Session;
 use crate::telemetry::Telemetry;
 use ringdove_commands::command::{CommandError, CommandSpec, Route, SessionOp, resolve};
 use ringdove_commands::op::LargeArgs;
 use ringdove_core::flow::{Charge, FEW_VALUES_MAX, Meter, UNCHARGED_REPLY_BYTES_MAX, cost_of};
-use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::ids::{MapId, PartitionId, Slot};
 use ringdove_core::large::LargeOutput;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::time::TURN_US;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -310,9 +310,24 @@ impl Pipeline {
         self.output_len() + self.pending_bytes - self.large_output.message_bytes()
     }
 
-    /// The address to redirect the client to, if any. Only clients of database 0 are redirected.
-    pub fn redirect(&self, partition: PartitionId, host: &impl Host) -> Option<SocketAddr> {
-        host.redirect(partition).filter(|_| self.session.info.map == MapId(0))
+    /// Fails with `MOVED` if the client should send this command on `slot` to another node. Only clients of database 0 are cluster
+    /// clients. They compute another slot for a grouped key, so a redirection would not help them.
+    pub fn check_redirect(
+        &self,
+        slot: Slot,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        host: &impl Host,
+    ) -> Result<(), CommandError> {
+        match host.redirect(host.table().partition_of(slot)) {
+            Some(address)
+                if self.session.info.map == MapId(0)
+                    && !cluster::has_grouped_key(spec, args, host.table()) =>
+            {
+                Err(cluster::moved(slot, address))
+            }
+            _ => Ok(()),
+        }
     }
 
     #[inline]

@@ -2,8 +2,8 @@
 
 use super::task::Task;
 use super::{Pipeline, op_id};
+use crate::Host;
 use crate::calls::ScriptRequest;
-use crate::{Host, cluster};
 use ringdove_commands::command::{CommandError, CommandSpec};
 use ringdove_commands::op::Submitted;
 use ringdove_core::ids::Slot;
@@ -31,10 +31,10 @@ impl Pipeline {
         host: &mut impl Host,
     ) -> Result<(), CommandError> {
         if let Some(slot) = slot
-            && let Some(address) = self.redirect(slot.partition(host.table().settings.partitions), host)
+            && host.redirect(host.table().partition_of(slot)).is_some()
             && spec.keys.of(args).next().is_some()
         {
-            return Err(cluster::moved(slot, address));
+            self.check_redirect(slot, spec, args, host)?;
         }
         let request = self.script_request(slot);
         let submitted = self.scripts.send_script(request, spec, args, host.backend(), &mut self.scratch)?;

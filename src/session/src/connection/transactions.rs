@@ -9,7 +9,7 @@ use crate::state::Session;
 use crate::transaction::{
     self, Destination, Transaction, TransactionRoute, Watched, is_select, is_server_command,
 };
-use crate::{Backend, ClientRequest, Host, OpId, calls, cluster};
+use crate::{Backend, ClientRequest, Host, OpId, calls};
 use ringdove_commands::command::distributed::Form;
 use ringdove_commands::command::{
     CommandError, CommandList, CommandSpec, Flags, Locality, Route, SessionOp, locality_of, needs_script_run,
@@ -134,7 +134,7 @@ impl Pipeline {
         }
         spec.check_level(host.table().level)?;
         let (level, database) = (host.table().level, self.session.queueing_database());
-        let spread = Spread { map: MapId::of_database(database), ..self.spread(host) };
+        let spread = host.table().spread_of(MapId::of_database(database));
         let as_script =
             level >= Level::SCRIPTS && needs_script_run(spec, args, spread, &DatabaseMaps::UNSWAPPED);
         let selected: Option<u16> = transaction::selected_database(spec, args)
@@ -147,7 +147,7 @@ impl Pipeline {
         } else if matches!(spec.route, Route::PerPartition(_)) && host.table().level < Level::DATABASES {
             // A primary of the first release would refuse this command in a transaction, even with a single partition.
             Locality::CrossSlot
-        } else if selected.is_some() || calls::leaves_database(spec, args, spread, host.backend()) {
+        } else if selected.is_some() || calls::leaves_database(spec, args, spread, level) {
             Locality::CrossSlot
         } else {
             match locality_of(spec, args, spread, &DatabaseMaps::UNSWAPPED) {
@@ -161,9 +161,8 @@ impl Pipeline {
         };
         if let Locality::Slot(slot) = locality
             && database == self.session.info.database
-            && let Some(address) = self.redirect(slot.partition(spread.partitions), host)
         {
-            return Err(cluster::moved(slot, address));
+            self.check_redirect(slot, spec, args, host)?;
         }
         self.session.queue(spec, locality, as_script, args)?;
         selected.into_iter().for_each(|database| self.session.queue_select(database));
@@ -172,8 +171,8 @@ impl Pipeline {
         Ok(true)
     }
 
-    pub(super) fn spread(&self, host: &impl Host) -> Spread {
-        Spread { map: self.session.info.map, partitions: host.table().settings.partitions }
+    pub(super) fn spread<'h>(&self, host: &'h impl Host) -> Spread<'h> {
+        host.table().spread_of(self.session.info.map)
     }
 
     /// Decides where a transaction runs. Returns `None` if its commands run one after the other, like ordinary commands.
@@ -183,7 +182,7 @@ impl Pipeline {
         host: &impl Host,
     ) -> Result<Option<Destination>, CommandError> {
         let Transaction { ref watched, route, whole_cluster, runs_as_script, .. } = *transaction;
-        let spread: Spread = self.spread(host);
+        let spread: Spread<'_> = self.spread(host);
         let route: TransactionRoute = watched.iter().fold(route, |route, watched| {
             let is_selected: bool = watched.database == self.session.info.database;
             route.and(if is_selected {
@@ -271,7 +270,7 @@ impl Pipeline {
         let watched: Vec<Vec<u8>> = watched_words(transaction, host.table());
         match slot.filter(|_| !transaction.runs_as_script) {
             Some(slot) => with_exec_args((transaction, &watched), sent, slot, |args| {
-                let Spread { map, partitions } = self.spread(host);
+                let Spread { map, partitions, .. } = self.spread(host);
                 let op = Op::new(resolve(args)?, slot.partition(partitions), map, self.session.proto(), args);
                 Ok(host.backend().submit(op_id, op, &mut self.scratch))
             }),
@@ -407,18 +406,15 @@ impl Pipeline {
             return Ok(());
         };
         let spread = self.spread(host);
-        let slot = spread.slot(first);
-        let partition = slot.partition(spread.partitions);
-        if let Some(address) = self.redirect(partition, host) {
-            return Err(cluster::moved(slot, address));
-        }
-        self.session.watch(&keys, spread, host.table())?;
+        let (map, slot) = (spread.map, spread.slot(first));
         let mut words: Vec<&[u8]> = vec![b"RD.VERSION"];
         words.extend(&keys);
         let (spec, proto, first) = (resolve(&words)?, self.session.proto(), op_id(self.next, 0));
+        self.check_redirect(slot, spec, &words, host)?;
+        self.session.watch(&keys, spread, host.table())?;
         let command = Command {
             spec,
-            map: spread.map,
+            map,
             proto,
             large: None,
             args: &words,
@@ -429,7 +425,7 @@ impl Pipeline {
         let task: Option<Task> = match calls::begin(&command, first, host.backend(), &mut self.scratch)? {
             Dispatch::FanOut(fan_out) => Some(Task::Watch(keys.len(), Some(fan_out))),
             Dispatch::One { partition, .. } => {
-                let op = Op::new(spec, partition, spread.map, proto, &words);
+                let op = Op::new(spec, partition, map, proto, &words);
                 let is_pending: bool =
                     host.backend().submit(first, op, &mut self.scratch).outcome().is_none();
                 is_pending.then_some(Task::Watch(keys.len(), None))

@@ -22,7 +22,8 @@ use crate::checks::Violation;
 use crate::clock::Clock;
 use crate::cluster::{Cluster, Directories};
 use crate::random::Random;
-use crate::testing::{SECOND_US, formed_on};
+use crate::terms::draw_key_groups;
+use crate::testing::{SECOND_US, formed_in_groups};
 use client::Client;
 use ringdove_core::ids::Sequence;
 use ringdove_core::mutants::Mutation;
@@ -133,7 +134,8 @@ fn draw_cluster(random: &mut Random, mutation: Mutation) -> Cluster {
     };
     let sync_us: u64 = random.between(SECOND_US / 4, 3 * SECOND_US);
     tracing::info!(machines, ?settings, config.lanes, backlog_bytes_max, sync_us, "drill: cluster");
-    formed_on(random.next(), config, settings, machines, Clock::TRUE, Some(sync_us))
+    let seed: u64 = random.next();
+    formed_in_groups(seed, config, (settings, draw_key_groups(seed)), machines, Clock::TRUE, Some(sync_us))
 }
 
 impl Drill {

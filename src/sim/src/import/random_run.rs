@@ -6,7 +6,7 @@ use crate::clock::Clock;
 use crate::cluster::{Blackout, Cluster, Directories, NodeSpec};
 use crate::faults::has_majority_without;
 use crate::random::Random;
-use crate::terms::{FaultMode, Terms};
+use crate::terms::{FaultMode, Terms, draw_key_groups};
 use crate::testing::{self, SECOND_US};
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::role::ClusterRole;
@@ -64,7 +64,9 @@ impl RandomImport {
         let founder = source.nodes.values().find(|sim| sim.engine.view().has_cluster_time());
         let clock: Clock = founder.map_or(Clock::TRUE, |sim| sim.clock);
         let sync_us: Option<u64> = random.per_million(500_000).then_some(SECOND_US);
-        let target: Cluster = testing::formed_on(random.next(), config, settings, machines, clock, sync_us);
+        let groups = if seed.is_multiple_of(5) { source.key_groups.clone() } else { draw_key_groups(!seed) };
+        let target: Cluster =
+            testing::formed_in_groups(random.next(), config, (settings, groups), machines, clock, sync_us);
         let mut import = Import::new(seed, target, config.mutation);
         (import.delay_us, import.has_witnesses) = (random.pick(&[200, 2_000, 50_000]).unwrap_or(200), true);
         import.target_delay_us_max = random.pick(&[0, 0, 5_000]).unwrap_or(0);

@@ -7,6 +7,7 @@ use crate::linearizability as lin;
 use bytes::Bytes;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ClientId, Level, NodeId, Slot};
+use ringdove_core::table::Table;
 use std::collections::BTreeMap;
 
 /// The percentage of commands with several keys.
@@ -21,8 +22,8 @@ const TEXT_PERCENT: u64 = 6;
 const BUILT_WINDOWS: u64 = 2;
 
 /// The name of the hash that stores `key` as a field. There is one such hash per partition.
-fn hash_of(key: &str, partitions: u16) -> String {
-    let partition = |key: &str| Slot::of(key.as_bytes()).partition(partitions);
+fn hash_of(key: &str, table: &Table) -> String {
+    let partition = |key: &str| table.partition_of(table.key_groups.slot(key.as_bytes()));
     let mut hashes = (0..).map(|number| format!("hash-{number}"));
     hashes.find(|hash| partition(hash) == partition(key)).unwrap_or_default()
 }
@@ -74,7 +75,7 @@ impl Workload {
         if cluster.random.below(100) < TEXT_PERCENT {
             return texts::choose(cluster, &mut self.history, index, node, &fresh);
         }
-        let partitions = cluster.settings().partitions;
+        let table = cluster.engine(node).table().clone();
         let random = &mut cluster.random;
         let choice = random.below(100);
         let mut record = |key: &str, op: lin::Op| {
@@ -85,7 +86,7 @@ impl Workload {
             let mut pending = pending(args, intent);
             if has_hashes {
                 pending.args[0].insert(0, b'H');
-                pending.args.insert(1, hash_of(args[1], partitions).into_bytes());
+                pending.args.insert(1, hash_of(args[1], &table).into_bytes());
             }
             pending
         };
@@ -158,6 +159,7 @@ impl Workload {
             76..82 => {
                 let key = format!("exact-{}", random.below(3));
                 let count = cluster.engine(node).table().settings.partitions;
+                // Like a client of version 0.1, this one knows no key groups, and its counters share one id.
                 let request = self.clients[index]
                     .requests
                     .entry(Slot::of(key.as_bytes()).partition(count))

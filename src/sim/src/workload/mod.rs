@@ -70,7 +70,8 @@ use expiring_keys::ExpiringKey;
 use front_ends::{FrontEnds, Transport};
 use locks::{Locks, Token};
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::{Incarnation, NodeId, PartitionId, Slot};
+use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::small_map::SmallMap;
 use staged_hash::StagedHash;
@@ -409,9 +410,8 @@ impl Workload {
             self.sleep(cluster, index, RETRY_US);
             return Ok(None);
         }
-        let count = cluster.settings().partitions;
         let again = self.clients[index].again.take().filter(|pending| match &pending.intent {
-            Intent::CountOnce { key, .. } if self.given_up.contains(&partition_of(key, count)) => {
+            Intent::CountOnce { key, .. } if self.given_up.contains(&partition_of(key, cluster)) => {
                 self.counters.entry(key.clone()).or_default().in_doubt += 1;
                 false
             }
@@ -554,7 +554,7 @@ impl Workload {
 
     /// Records and returns when, and on which side of a split, an operation on `key` was acknowledged.
     fn mark(&mut self, cluster: &Cluster, pending: &Pending, key: &str) -> Mark {
-        let partition = partition_of(key, cluster.settings().partitions);
+        let partition = partition_of(key, cluster);
         match self.config.splits {
             true => self.branches.acknowledged(cluster, pending.node, partition),
             false => Mark { partition, at: 0, incarnation: Incarnation(0), primary: None },
@@ -601,10 +601,9 @@ impl Workload {
         let mut questions: Vec<(String, Intent)> = stored.chain(deleted).chain(counters).collect();
         let live = cluster.live();
         if !dead.is_empty() {
-            let count = cluster.settings().partitions;
             let mut audited = BTreeSet::new();
             questions.retain_mut(|(key, intent)| {
-                let partition = partition_of(key, count);
+                let partition = partition_of(key, cluster);
                 let is_dead = dead.contains(&partition);
                 if is_dead {
                     *intent = Intent::ReadOffline(key.clone());
@@ -699,9 +698,10 @@ fn violation(cluster: &Cluster, invariant: &'static str, detail: String) -> Viol
     Violation { invariant, detail, at_us: cluster.now().mono_us }
 }
 
-/// The partition of a key, if there are `count` partitions.
-fn partition_of(key: &str, count: u16) -> PartitionId {
-    Slot::of(key.as_bytes()).partition(count)
+/// The partition of a key of database 0.
+fn partition_of(key: &str, cluster: &Cluster) -> PartitionId {
+    let groups = cluster.latest_log().map_or(KeyGroups::NONE, |log| &log.table.key_groups);
+    groups.slot(key.as_bytes()).partition(cluster.settings().partitions)
 }
 
 fn some_of(random: &mut Random, keys: &[String]) -> Option<String> {

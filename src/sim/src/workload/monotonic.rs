@@ -58,7 +58,7 @@ impl MonotonicReads {
             return Ok(());
         }
         self.clients.retain(|&(node, _), _| cluster.lives(node));
-        let partition = partition_of(KEY, cluster.settings().partitions);
+        let partition = partition_of(KEY, cluster);
         let mut nodes: Vec<NodeId> = cluster.live();
         nodes.retain(|&node| {
             cluster.runs(node)

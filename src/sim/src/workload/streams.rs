@@ -197,9 +197,7 @@ impl Streams {
     pub fn audit(&mut self, cluster: &mut Cluster, offline: &[PartitionId]) -> Checked {
         let live = cluster.live();
         for (at, key) in KEYS.into_iter().enumerate() {
-            if !self.models[at].has_group
-                || offline.contains(&partition_of(key, cluster.settings().partitions))
-            {
+            if !self.models[at].has_group || offline.contains(&partition_of(key, cluster)) {
                 continue;
             }
             let Some(node) = cluster.random.pick(&live) else { break };

@@ -6,6 +6,7 @@ use ringdove_commands::command::{Request, Sources, execute, resolve};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits};
 use ringdove_core::table::{ClusterSettings, Table};
 use ringdove_core::time::Now;
@@ -219,6 +220,7 @@ fn with_keyspace(level: Level, test: impl FnOnce(&mut Keyspace<'_>)) {
         now: Now { mono_us: 0, wall_ms: 1_700_000_000_000 },
         partition: PartitionId(0),
         partition_count: 1,
+        key_groups: KeyGroups::NONE,
         entropy: 0,
         token: Default::default(),
         maps: &Vec::new(),

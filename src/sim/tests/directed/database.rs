@@ -4,6 +4,7 @@ use ringdove_commands::command;
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, NodeId};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -23,7 +24,7 @@ fn submit_in(
     let mut out = Vec::new();
     let submitted = cluster.input(node, |engine, now| {
         let map = MapId::of_database(database);
-        let spread = Spread { map, partitions: engine.table().settings.partitions };
+        let spread = engine.table().spread_of(map);
         let spec = command::resolve(args).expect("a command");
         let op = Op::new(spec, spread.partition(args[1]), map, Proto::Resp2, args);
         Some(engine.submit(now, RequestId { sink: 1, number }, &op, &mut out))
@@ -46,7 +47,9 @@ fn a_database_too_large_for_other_nodes_refuses_writes() {
     let config = EngineConfig { bytes_max: 40 << 20, ..EngineConfig::default() };
     let settings = ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = formed_with(5, config, settings, 3);
-    let slot = Spread { map: MapId::of_database(DATABASE), partitions: 16 }.together().expect("a slot");
+    let slot = Spread { map: MapId::of_database(DATABASE), partitions: 16, groups: KeyGroups::NONE }
+        .together()
+        .expect("a slot");
     let holders = cluster.engine(nodes[0]).table().partitions[slot.partition(16).index()].clone();
     let spare = *nodes.iter().find(|node| !holders.holds(**node)).expect("one without a copy");
     cluster.input(spare, |engine, now| engine.admin(now).configure(|config| config.bytes_max = 4 << 20));

@@ -2,7 +2,6 @@
 
 use ringdove_commands::command;
 use ringdove_commands::op::{Op, Submitted};
-use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::resp::Proto;
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -46,7 +45,7 @@ impl Cache {
         let (number, mut out) = (self.requests, Vec::new());
         let submitted = self.cluster.input(self.nodes[0], |engine, now| {
             let (spec, table) = (command::resolve(&args).expect("a command"), engine.table());
-            let spread = Spread { map: MapId::of_database(database), partitions: table.settings.partitions };
+            let spread = table.spread_of(MapId::of_database(database));
             let partition = spread.partition(spec.keys.of(&args).next().expect("a key"));
             let may_use_replica = self.uses_replicas && spec.suits_replicas();
             let op = Op { may_use_replica, ..Op::new(spec, partition, spread.map, Proto::Resp2, &args) };
@@ -215,7 +214,7 @@ fn volatile_policies_refuse_no_write_while_every_key_expires() {
 fn a_few_expiring_keys_do_not_let_a_primary_overfill_a_smaller_follower() {
     let mut cache = Cache::new(EvictionPolicy::VolatileLru, 2);
     let table = cache.cluster.engine(cache.nodes[0]).table().clone();
-    let spread = Spread { map: table.places.map_of(1), partitions: table.settings.partitions };
+    let spread = table.spread_of(table.places.map_of(1));
     let primary = table.partitions[spread.partition(b"k").index()].primary;
     cache
         .cluster

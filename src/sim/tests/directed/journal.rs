@@ -4,6 +4,7 @@ use ringdove_commands::command::resolve;
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Incarnation, MapId, NodeId};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::quorum::{Leadership, Voters};
 use ringdove_core::resp::Proto;
@@ -153,7 +154,8 @@ impl SingleNode {
     fn run(&mut self, command: &str) -> String {
         let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
         let spec = resolve(&args).expect("a command");
-        let partition = Spread { map: MapId(0), partitions: PARTITIONS }.partition(args[1]);
+        let partition =
+            Spread { map: MapId(0), partitions: PARTITIONS, groups: KeyGroups::NONE }.partition(args[1]);
         let op = Op::new(spec, partition, MapId(0), Proto::Resp3, &args);
         let (now, request_id, mut out) = (self.now(), RequestId { sink: 1, number: 0 }, Vec::new());
         assert_eq!(self.engine.submit(now, request_id, &op, &mut out), Submitted::Done, "{command}");

@@ -25,6 +25,7 @@ mod handshakes;
 mod inboxes;
 mod join;
 mod journal;
+mod key_groups;
 mod lanes;
 mod large_clusters;
 mod large_values;

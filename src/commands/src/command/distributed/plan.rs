@@ -6,7 +6,7 @@ use super::replies::Layout;
 use super::request::{Command, Key, Request, RequestWriter, not_allowed};
 use crate::command::error::CommandError;
 use crate::command::spec::{Gathering, Group, Route};
-use ringdove_core::database::{DatabaseMaps, Spread};
+use ringdove_core::database::DatabaseMaps;
 use ringdove_core::ids::{MapId, PartitionId, Slot};
 use smallvec::{SmallVec, smallvec};
 use std::collections::{BTreeMap, BTreeSet};
@@ -212,7 +212,7 @@ fn lend<'a>(
         for (index, key) in keys.into_iter().enumerate().filter(|&(_, key)| is_foreign(key)) {
             let Some(users) = users.remove(&key) else { continue };
             lent.insert(key, if users.len() == 1 { (spec.excerpts)(args, index) } else { None });
-            let slot: Slot = Spread { map: key.0, partitions: request.partitions }.slot(key.1);
+            let slot: Slot = request.spread_of(key.0).slot(key.1);
             for user in users.into_iter().chain(slot_users.remove(&(key.0, slot)).unwrap_or_default()) {
                 if std::mem::replace(&mut pieces[user].partition, executor) != executor {
                     unvisited.push(user);

@@ -10,7 +10,7 @@ use crate::command::error::CommandError;
 use crate::command::permissions::{
     Denial, check_database, check_permission, check_watched_key, unnamed_keys,
 };
-use crate::command::script::ScriptCall;
+use crate::command::script::{ScriptCall, ScriptSource};
 use crate::command::server::basic::is_answered_anywhere;
 use crate::command::spec::{CommandSpec, Flags, Group, Route};
 use crate::command::table::resolve;
@@ -20,6 +20,7 @@ use ringdove_core::clients::ConnectionId;
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot, TableVersion, Version};
+use ringdove_core::key_groups::{KeyGroups, Misfit, common_group};
 use ringdove_core::number::parse_integer;
 use ringdove_core::table::Table;
 use smallvec::SmallVec;
@@ -127,6 +128,7 @@ pub struct Request<'a> {
     pub(super) watched: Vec<(Key<'a>, Version)>,
     pub(super) commands: Vec<Command<'a>>,
     pub(super) partitions: u16,
+    groups: KeyGroups,
 }
 
 /// A command of a request.
@@ -162,8 +164,15 @@ impl<'a> Request<'a> {
     pub fn parse(words: &'a [&'a [u8]], table: &Table) -> Result<Request<'a>, CommandError> {
         let [version, user, rest @ ..] = words else { return Err(CommandError::Syntax) };
         let (version, partitions) = (TableVersion(number(version)?), table.settings.partitions);
-        let mut request =
-            Request { version, writer: None, user, watched: Vec::new(), commands: Vec::new(), partitions };
+        let mut request = Request {
+            version,
+            writer: None,
+            user,
+            watched: Vec::new(),
+            commands: Vec::new(),
+            partitions,
+            groups: table.key_groups.clone(),
+        };
         let map_of = |word: &[u8]| match table.places.named(MapId(number(word)?)) {
             map if table.is_destroyed(map) => Err(CommandError::Text(crate::op::MAP_DESTROYED.to_owned())),
             map if map.database().is_none() && map.slot().is_none() => Err(CommandError::err("no such map")),
@@ -191,7 +200,31 @@ impl<'a> Request<'a> {
     }
 
     pub(super) fn partition_of(&self, (map, key): Key<'_>) -> PartitionId {
-        Spread { map, partitions: self.partitions }.partition(key)
+        self.spread_of(map).partition(key)
+    }
+
+    pub(super) fn spread_of(&self, map: MapId) -> Spread<'_> {
+        Spread { map, partitions: self.partitions, groups: &self.groups }
+    }
+
+    /// Describes the first script on several slots, for a request that needs `copied_bytes` from other partitions.
+    #[cold]
+    pub fn copying_script(&self, copied_bytes: usize) -> Option<Misfit> {
+        self.commands.iter().find_map(|command| {
+            let script: String = match command.spec.route {
+                _ if command.keys.is_empty()
+                    || command.common_slot(self.spread_of(command.map)).is_some() =>
+                {
+                    return None;
+                }
+                Route::Script(ScriptSource::Body) => ringdove_script::hash(command.args[1]).to_string(),
+                Route::Script(_) => command.args[1].escape_ascii().to_string(),
+                _ => return None,
+            };
+            let keys: Vec<&[u8]> = command.keys.iter().map(|&(_, key)| key).collect();
+            let group: Option<String> = common_group(&keys).filter(|_| command.map == MapId(0));
+            Some(Misfit::new(&script, group, Some(copied_bytes as u64)))
+        })
     }
 
     /// The partitions of a command's keys and of its open slot.
@@ -262,7 +295,7 @@ impl<'a> Request<'a> {
 impl<'a> Command<'a> {
     fn new(map: MapId, args: &'a [&'a [u8]], table: &Table) -> Result<Command<'a>, CommandError> {
         let spec: &'static CommandSpec = resolve(args)?;
-        let spread = Spread { map, partitions: table.settings.partitions };
+        let spread = table.spread_of(map);
         let mut keys: SmallVec<[Key<'a>; 2]> = match spec.route {
             Route::Session(op) if is_answered_anywhere(op) => SmallVec::new(),
             Route::Session(_) | Route::Slot => return Err(not_allowed(spec)),
@@ -289,9 +322,12 @@ impl<'a> Command<'a> {
                 let is_local = !spec.flags.has(Flags::ALL_DATABASES) || spread.partitions == 1;
                 Some(spread.together().filter(|_| is_local).ok_or_else(|| on_all_slots(spec))?)
             }
-            Route::Script(_) => spread.together().or_else(|| command.common_slot(spread.partitions)),
+            Route::Script(_) => spread
+                .together()
+                .or_else(|| command.common_slot(spread))
+                .or_else(|| command.group_slot(spread)),
             // The patterns of SORT name keys in the slot of the sorted key, wherever the result is stored.
-            _ if spec.flags.has(Flags::ANY_KEY) => command.common_slot(spread.partitions).or_else(|| {
+            _ if spec.flags.has(Flags::ANY_KEY) => command.common_slot(spread).or_else(|| {
                 let has_patterns: bool =
                     table.level >= Level::TRANSACTION_TERMS && unnamed_keys(spec, args).is_some();
                 command.keys.first().filter(|_| has_patterns).map(|&(_, key)| spread.slot(key))
@@ -301,9 +337,17 @@ impl<'a> Command<'a> {
         Ok(command)
     }
 
+    /// The slot of the grouped keys, if they share one. A script runs there, also if it declares further keys. Some libraries even
+    /// declare arguments that are no keys.
+    fn group_slot(&self, spread: Spread<'_>) -> Option<Slot> {
+        let mut slots =
+            self.keys.iter().filter(|(_, key)| spread.is_grouped(key)).map(|(_, key)| spread.slot(key));
+        slots.next().filter(|&first| slots.all(|other| other == first))
+    }
+
     /// The slot of all keys, if they are in one slot of one map.
-    pub fn common_slot(&self, partitions: u16) -> Option<Slot> {
-        let mut places = self.keys.iter().map(|&(map, key)| (map, Spread { map, partitions }.slot(key)));
+    pub fn common_slot(&self, spread: Spread<'_>) -> Option<Slot> {
+        let mut places = self.keys.iter().map(|&(map, key)| (map, Spread { map, ..spread }.slot(key)));
         let first: (MapId, Slot) = places.next()?;
         places.all(|other| other == first).then_some(first.1)
     }

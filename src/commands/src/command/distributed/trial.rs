@@ -197,15 +197,13 @@ impl Request<'_> {
                 return Err(TrialError::Long);
             }
             let is_foreign: bool = self.partitions_of(command).any(|partition| partition != here);
-            let spans_slots: bool =
-                is_foreign || (command.keys.len() > 1 && command.common_slot(self.partitions).is_none());
+            let spans_slots: bool = is_foreign
+                || (command.keys.len() > 1 && command.common_slot(self.spread_of(command.map)).is_none());
             check_copied_bytes(command, spans_slots, keys)?;
             let op = Op::new(super::SPEC, here, command.map, reply.proto, command.args);
-            let open_slot = command.open_slot.filter(|_| !is_foreign);
-            let has_unnamed_here: bool =
-                command.open_slot.is_some_and(|slot| slot.partition(self.partitions) == here);
+            let open_slot = command.open_slot.filter(|slot| slot.partition(self.partitions) == here);
             keys.spans_slots =
-                spans_slots && !matches!(command.spec.route, Route::Script(_)) && !has_unnamed_here;
+                spans_slots && !matches!(command.spec.route, Route::Script(_)) && open_slot.is_none();
             let has_ended = run.run_in_trial(env, &op, command.spec, open_slot, keys, reply);
             keys.spans_slots = false;
             if !has_ended? {

@@ -11,7 +11,7 @@ use super::scan::ScanArgs;
 use super::spec::{CommandSpec, Flags, Gathering, Route};
 use ringdove_core::database::Spread;
 use ringdove_core::hashed_map::HashedMap;
-use ringdove_core::ids::{MapId, PartitionId, Slot};
+use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::resp::{Proto, ReplyWriter};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -166,7 +166,7 @@ impl Gather {
         spec: &'static CommandSpec,
         args: &[&[u8]],
         proto: Proto,
-        Spread { map, partitions }: Spread,
+        Spread { map, partitions, .. }: Spread<'_>,
     ) -> Gather {
         Gather::new(spec, args, proto, partitions, Parts::Copies(Box::new(Copies::new(spec, args, map))))
     }
@@ -204,7 +204,7 @@ impl Gather {
         gathering: Gathering,
         args: &[&[u8]],
         proto: Proto,
-        spread: Spread,
+        spread: Spread<'_>,
         entropy: u64,
     ) -> Result<Gather, CommandError> {
         let only = spread.together().filter(|_| !spec.flags.has(Flags::ALL_DATABASES));
@@ -247,7 +247,7 @@ impl Gather {
     }
 
     /// The next part to run, if one can run now.
-    pub fn next_request(&mut self) -> Option<PartRequest<'_>> {
+    pub fn next_request(&mut self, spread: Spread<'_>) -> Option<PartRequest<'_>> {
         let index = self.submitted;
         let in_flight = (self.submitted - self.replied) as usize;
         let window = match &self.parts {
@@ -275,7 +275,7 @@ impl Gather {
                 let at = usize::from(self.spec.keys.first) + index as usize * step;
                 args.push(arg(0));
                 args.extend((at..at + step).map(arg));
-                Slot::of(arg(at)).partition(self.partition_count)
+                spread.partition(arg(at))
             }
             Parts::Fixed { per_key: false, .. } => {
                 args.extend((0..self.args.len()).map(arg));
@@ -302,7 +302,7 @@ impl Gather {
                 spec = &super::cross_slot::SPECS[0];
                 let (key_at, bytes_max) = copies.key_and_limit(index);
                 args.extend([spec.name.as_bytes(), arg(key_at), bytes_max]);
-                Slot::of(arg(key_at)).partition(self.partition_count)
+                spread.partition(arg(key_at))
             }
         };
         Some(PartRequest { index, spec, partition, args })

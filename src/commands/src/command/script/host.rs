@@ -8,6 +8,7 @@ use crate::command::error::CommandError;
 use crate::command::info::write_static_info;
 use crate::command::number::database;
 use crate::command::permissions::check_permission;
+use crate::command::scan::listed_prefix;
 use crate::command::server::basic::is_answered_anywhere;
 use crate::command::server::monitor::monitor_line;
 use crate::command::spec::{CommandSpec, Flags, Group, Route, SessionOp};
@@ -15,7 +16,6 @@ use crate::command::table::resolve;
 use crate::command::transaction::{WRITTEN_BYTES_MAX, run_part};
 use crate::command::work::Stored;
 use ringdove_core::acl::User;
-use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, Slot};
 use ringdove_core::pubsub::{Census, Kind, NAME_BYTES_MAX, OwnedPublication, Publication};
 use ringdove_core::resp::{Proto, ReplyWriter};
@@ -36,8 +36,10 @@ const QUOTED_BYTES_MAX: usize = 128;
 pub(super) struct OperationState {
     /// The slot of all keys in a sharded database; `None` if no key has been used or declared.
     pub slot: Option<Slot>,
-    /// If set, the script may only use these keys, which it has declared. They may be in several slots.
+    /// If set, the script may only use the keys of `slot`, and these keys of several slots, which it has declared.
     pub declared: Option<BTreeSet<Box<[u8]>>>,
+    /// The key, or the beginning of the pattern, for which a script was aborted.
+    pub foreign_key: Option<Box<[u8]>>,
     /// Whether the scripts run on trial, as part of a distributed transaction.
     pub is_trial: bool,
     /// The user whose permissions limit the scripts; `None` if the scripts may do everything.
@@ -190,7 +192,9 @@ impl ScriptHost<'_, '_> {
             Route::Session(SessionOp::Publish(kind)) => self.publish(kind, args, reply)?,
             Route::Session(SessionOp::Select) => self.select(args[1], reply)?,
             Route::Session(SessionOp::Info) => write_static_info(&args[1..], self.operation.mode, reply),
-            Route::Session(SessionOp::ClusterKeySlot) => reply.integer(Slot::of(args[2]).0.into()),
+            Route::Session(SessionOp::ClusterKeySlot) => {
+                reply.integer(self.keys.context().spread_of(self.script.map).announced_slot(args[2]).0.into())
+            }
             Route::Session(op) if is_answered_anywhere(op) => {
                 run_part(&Budget::default(), self.keys, self.script.map, spec, args, reply)
             }
@@ -224,13 +228,9 @@ impl ScriptHost<'_, '_> {
         Ok(())
     }
 
-    fn spread(&self, map: MapId) -> Spread {
-        Spread { map, partitions: self.keys.context().partition_count }
-    }
-
     /// Fails unless all keys of a command are in the script's slot.
-    fn check_keys(&self, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), CommandError> {
-        let spread = self.spread(self.script.map);
+    fn check_keys(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), CommandError> {
+        let spread = self.keys.context().spread_of(self.script.map);
         let name = || spec.name.to_ascii_uppercase();
         if spec.flags.has(Flags::ALL_DATABASES) && spread.partitions > 1 {
             return Err(other_databases(&name()));
@@ -241,30 +241,27 @@ impl ScriptHost<'_, '_> {
         if spread.together().is_some() && self.operation.declared.is_none() {
             return Ok(());
         }
+        let OperationState { slot, declared, foreign_key, .. } = &mut *self.operation;
+        let may_move: bool = slot.is_none() && declared.is_none();
         if matches!(spec.route, Route::PerPartition(_)) {
-            return Err(CommandError::Text(format!(
-                "CROSSSLOT The script called {}, which works on the keys of all slots, so its writes were undone. Use a \
-                 database from 1 to 15, or create the cluster with --together 0",
-                name()
-            )));
+            let prefix: Option<&[u8]> = listed_prefix(spec, args);
+            return match prefix.and_then(|prefix| spread.slot_of_prefix(prefix)) {
+                Some(listed) if Some(listed) == *slot => Ok(()),
+                Some(listed) if may_move => Err(redirection(listed)),
+                _ => {
+                    *foreign_key = prefix.map(Box::from);
+                    Err(all_slots(&name()))
+                }
+            };
         }
-        if let Some(declared) = &self.operation.declared {
-            return spec
-                .keys
-                .of(args)
-                .find(|key| !declared.contains(*key))
-                .map_or(Ok(()), |key| Err(undeclared(key)));
-        }
-        match (spec.keys.of(args).find(|key| Some(Slot::of(key)) != self.operation.slot), self.operation.slot)
-        {
-            (None, _) => Ok(()),
-            (Some(key), None) => Err(redirection(Slot::of(key))),
-            (Some(key), Some(_)) => Err(CommandError::Text(format!(
-                "CROSSSLOT The script used the key '{}', which is not in the slot of its other keys, so its writes were \
-                 undone. Give the keys a common hash tag such as {{queue}}, use a database from 1 to 15, or create the \
-                 cluster with --together 0",
-                key[..key.len().min(QUOTED_BYTES_MAX)].escape_ascii()
-            ))),
+        let is_declared = |key: &[u8]| declared.as_ref().is_some_and(|declared| declared.contains(key));
+        match spec.keys.of(args).find(|key| !is_declared(key) && Some(spread.slot(key)) != *slot) {
+            None => Ok(()),
+            Some(key) if may_move => Err(redirection(spread.slot(key))),
+            Some(key) => {
+                *foreign_key = Some(key.into());
+                Err(if declared.is_some() { undeclared(key) } else { other_slot(key) })
+            }
         }
     }
 
@@ -293,6 +290,22 @@ impl ScriptHost<'_, '_> {
         reply.ok();
         Ok(())
     }
+}
+
+fn all_slots(command: &str) -> CommandError {
+    CommandError::Text(format!(
+        "CROSSSLOT The script called {command}, which works on the keys of all slots, so its writes were undone. Use a \
+         database from 1 to 15, or create the cluster with --together 0"
+    ))
+}
+
+fn other_slot(key: &[u8]) -> CommandError {
+    CommandError::Text(format!(
+        "CROSSSLOT The script used the key '{}', which is not in the slot of its other keys, so its writes were \
+         undone. Give the keys a common hash tag such as {{queue}}, use a database from 1 to 15, or create the \
+         cluster with --together 0",
+        key[..key.len().min(QUOTED_BYTES_MAX)].escape_ascii()
+    ))
 }
 
 fn undeclared(key: &[u8]) -> CommandError {

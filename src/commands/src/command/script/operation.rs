@@ -56,13 +56,13 @@ impl<'a> ScriptCall<'a> {
     pub fn slot(
         source: ScriptSource,
         command: &[&[u8]],
-        spread: Spread,
+        spread: Spread<'_>,
     ) -> Result<Option<Slot>, CommandError> {
         if let Some(slot) = spread.together() {
             return Ok(Some(slot));
         }
         let keys = ScriptCall::parse(source, command).map(|call| call.keys).unwrap_or_default();
-        let mut slots = keys.iter().map(|key| Slot::of(key));
+        let mut slots = keys.iter().map(|key| spread.slot(key));
         let first = slots.next();
         if slots.all(|slot| Some(slot) == first) { Ok(first) } else { Err(CommandError::ScriptCrossSlot) }
     }

@@ -14,6 +14,7 @@ use crate::command::transaction::{self, next_command, run_part};
 use crate::op::Op;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, MapId, Slot};
+use ringdove_core::key_groups::common_group;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::pubsub::{Census, OwnedPublication};
 use ringdove_core::resp::ReplyWriter;
@@ -61,6 +62,8 @@ pub struct CrossSlotScript {
     pub script: String,
     /// The error reply, which names the key or the command, and the remedy.
     pub error: String,
+    /// A key group that would contain the script's keys.
+    pub group: Option<String>,
 }
 
 /// The progress of an operation.
@@ -136,7 +139,7 @@ impl ScriptRun {
         self.operation.published_bytes
     }
 
-    /// Runs the command `op.args` of a distributed transaction. A script may use all keys of `open_slot`, or else only
+    /// Runs the command `op.args` of a distributed transaction. A script may use all keys of `open_slot`, and
     /// the keys that it declares. Returns false if the command needs more time or steps than `env` allows.
     pub(in crate::command) fn run_in_trial(
         &mut self,
@@ -150,9 +153,13 @@ impl ScriptRun {
         let result: Result<(), CommandError> = match spec.route {
             Route::Script(_) => {
                 self.operation.slot = open_slot;
+                let spread = keys.context().spread_of(op.map);
+                let has_one_slot: bool =
+                    open_slot.is_some_and(|slot| spec.keys.of(op.args).all(|key| spread.slot(key) == slot));
                 self.operation.declared =
-                    open_slot.is_none().then(|| spec.keys.of(op.args).map(Box::from).collect());
+                    (!has_one_slot).then(|| spec.keys.of(op.args).map(Box::from).collect());
                 self.start_script(env, op, spec, op.args, keys, reply)
+                    .map_err(|error| self.with_group(error, op.args))
             }
             _ => self
                 .operation
@@ -160,6 +167,21 @@ impl ScriptRun {
                 .map(|()| run_part(&Budget::default(), keys, op.map, spec, op.args, reply)),
         };
         if self.operation.is_long || self.current.is_some() { Ok(false) } else { result.map(|()| true) }
+    }
+
+    /// Adds the group that would help to the error of a script that has used a foreign key. `command` has run the script.
+    #[cold]
+    fn with_group(&mut self, mut error: CommandError, command: &[&[u8]]) -> CommandError {
+        if let (CommandError::CrossSlotInScript(failed), Some(key)) =
+            (&mut error, self.operation.foreign_key.take())
+        {
+            let mut keys: Vec<&[u8]> = vec![&key];
+            if let Ok(spec) = resolve(command) {
+                keys.extend(spec.keys.of(command));
+            }
+            failed.group = common_group(&keys);
+        }
+        error
     }
 
     /// Runs the next time slice of `op`. `keys` must be in the transaction that covers the whole operation.
@@ -176,6 +198,7 @@ impl ScriptRun {
         self.operation.steps_max = env.steps_max;
         if let Err(error) = self.run_slice(env, op, keys, &mut reply) {
             reply.out.truncate(start);
+            let error: CommandError = self.with_group(error, wrapped_command(op.args));
             let OperationState { is_long, read_keys, .. } = std::mem::take(&mut self.operation);
             if is_long {
                 return Slice::Long;
@@ -263,7 +286,7 @@ impl ScriptRun {
         if context.level < Level::SCRIPTS {
             return Err(CommandError::NeedsUpgrade("Scripts and functions", Level::SCRIPTS));
         }
-        let spread = Spread { map: op.map, partitions: context.partition_count };
+        let spread = context.spread_of(op.map);
         // SWAPDB may have changed the slot of a database since the operation was sent.
         let slot = spread.together().or(slot_of(op.args)?);
         if slot.is_some_and(|slot| slot.partition(spread.partitions) != context.partition) {
@@ -308,7 +331,7 @@ impl ScriptRun {
             Route::Script(source) if spec.accepts(command.len()) => source,
             _ => return Err(CommandError::Syntax),
         };
-        let spread = Spread { map: op.map, partitions: keys.context().partition_count };
+        let spread = keys.context().spread_of(op.map);
         let parsed = match (ScriptCall::parse(source, command), find_program(env.table, source, command[1])) {
             // Redis looks a function up before it checks the number of keys, and a script afterwards.
             (_, Err(error)) if source == ScriptSource::Function => Err(error),
@@ -354,7 +377,11 @@ impl ScriptRun {
             (Step::Aborted(Abort::Refused { script }), Some(CommandError::Text(error)))
                 if error.starts_with("CROSSSLOT ") =>
             {
-                return Err(CommandError::CrossSlotInScript(Box::new(CrossSlotScript { script, error })));
+                return Err(CommandError::CrossSlotInScript(Box::new(CrossSlotScript {
+                    script,
+                    error,
+                    group: None,
+                })));
             }
             (_, Some(error)) => return Err(error),
             (Step::Done, None) => {}
@@ -376,7 +403,7 @@ impl ScriptRun {
         &self,
         flags: Option<ScriptFlags>,
         may_write: bool,
-        spread: Spread,
+        spread: Spread<'_>,
     ) -> Result<ScriptState, CommandError> {
         let Some(flags) = flags else {
             return Ok(ScriptState { map: spread.map, may_write, ignores_memory: false });

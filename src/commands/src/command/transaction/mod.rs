@@ -80,7 +80,7 @@ pub enum Locality {
 pub fn locality_of(
     spec: &CommandSpec,
     args: &[&[u8]],
-    spread: Spread,
+    spread: Spread<'_>,
     places: &DatabaseMaps,
 ) -> Result<Locality, CommandError> {
     let is_fenced = spec.flags.has(Flags::FENCED);
@@ -117,7 +117,12 @@ pub fn locality_of(
 
 /// Whether a transaction with this command has to travel as `RD.EVAL`, because `RD.EXEC` cannot run the command. That is
 /// so for SELECT of another database if one partition holds all databases, and for SCAN of a database in one partition.
-pub fn needs_script_run(spec: &CommandSpec, args: &[&[u8]], spread: Spread, places: &DatabaseMaps) -> bool {
+pub fn needs_script_run(
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    spread: Spread<'_>,
+    places: &DatabaseMaps,
+) -> bool {
     match spec.route {
         Route::Session(SessionOp::Select) => {
             spread.partitions == 1
@@ -130,7 +135,7 @@ pub fn needs_script_run(spec: &CommandSpec, args: &[&[u8]], spread: Spread, plac
 
 /// The single slot in which a command on the whole keyspace can run, if there is one. SCAN is excluded, because a
 /// partition's reply to SCAN has a different format from the reply to the client.
-fn only_slot(spec: &CommandSpec, spread: Spread) -> Option<Slot> {
+fn only_slot(spec: &CommandSpec, spread: Spread<'_>) -> Option<Slot> {
     let is_scan = spec.route == Route::PerPartition(Gathering::Scan);
     let spans_partitions = spec.flags.has(Flags::ALL_DATABASES) && spread.partitions > 1;
     spread.together().filter(|_| !is_scan && !spans_partitions)
@@ -175,7 +180,7 @@ pub fn has_unnamed_keys(args: Words<'_>) -> bool {
 /// Runs a transaction. Validates all of its commands before running the first.
 fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (slot, context) = (slot_argument(e.args)?, e.keys.context());
-    let spread = Spread { map: e.map, partitions: context.partition_count };
+    let spread = context.spread_of(e.map);
     // If the database is stored in a single slot, use its current slot, which SWAPDB may have changed since the
     // transaction was sent.
     let slot = spread.together().unwrap_or(slot);
@@ -206,7 +211,7 @@ pub(super) fn validate<'a>(
     mut commands: Words<'a>,
     slot: Option<Slot>,
     mode: &CommandSpec,
-    spread: Spread,
+    spread: Spread<'_>,
     places: &DatabaseMaps,
 ) -> Result<Vec<Part<'a>>, CommandError> {
     if watched.iter().step_by(2).any(|key| Some(spread.slot(key)) != slot) {

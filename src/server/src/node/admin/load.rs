@@ -4,7 +4,7 @@ use crate::admin_http::{HotPartitionView, LocksView, LongCommandView, ThreadView
 use crate::node::NodeCore;
 use crate::node::cpu::Account;
 use ringdove_commands::command::{Flags, distributed, lookup};
-use ringdove_core::database::{DATABASES, Spread};
+use ringdove_core::database::DATABASES;
 use ringdove_core::sort;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
@@ -94,7 +94,7 @@ fn hot_partition(table: &Table, partition: &Partition, ops_per_s: f64) -> HotPar
     let partitions = table.settings.partitions;
     let is_here = |number: &u8| {
         let map = table.places.map_of((*number).into());
-        Spread { map, partitions }.together().is_some()
+        table.spread_of(map).together().is_some()
             && partition.replica.as_ref().is_some_and(|replica| replica.shard.len_of(map) > 0)
     };
     let databases = (0..DATABASES as u8).filter(is_here).collect();

@@ -2,6 +2,7 @@
 
 mod cuts;
 mod exports;
+mod groups;
 mod histories;
 mod pace;
 mod stage;
@@ -641,13 +642,14 @@ fn damaged_requests_stop_no_node() {
             bytes_max: 4_096,
             wanted,
             wants_transactions: true,
+            knows_groups: true,
             stubs: Stubs::Busy,
         })
     };
     let mut requests = vec![
         pull(Wanted::Keys(KeyRange { from: 3, until: 1 << 32, manifest: Blob(vec![1; 32]) })),
         pull(Wanted::Value(ValueRange { map, key: key.clone(), kind: Some(2), from: from.clone(), digests })),
-        Request::List { slots, from: 1 << 31, count: 100 },
+        Request::List { slots, from: 1 << 31, count: 100, source_groups: "a*:".parse().ok() },
         Request::Read { map, key, from },
         Request::Finish(import, Version(1 << 40)),
     ];

@@ -55,6 +55,11 @@ pub fn keys(cluster: &Cluster) -> Keys {
 }
 
 impl Stage {
+    /// Two given clusters. The import has not started.
+    pub fn of(seed: u64, source: Cluster, target: Cluster) -> Stage {
+        Stage { source, import: Import::new(seed, target, Default::default()), number: 0 }
+    }
+
     /// Two clusters of three nodes, with these numbers of partitions. The import has not started.
     pub fn new(seed: u64, config: EngineConfig, (from, to): (u16, u16)) -> Stage {
         let target = cluster(seed + 1_000, EngineConfig::default(), to, 3);
@@ -89,8 +94,7 @@ impl Stage {
 
     /// Ends the import, and makes its standby the source of a further cluster.
     pub fn chained(self, seed: u64) -> Stage {
-        let (config, source) = (EngineConfig::default(), self.import.target);
-        Stage { source, import: Import::new(seed, cluster(seed, config, 2, 1), config.mutation), number: 0 }
+        Stage::of(seed, self.import.target, cluster(seed, EngineConfig::default(), 2, 1))
     }
 
     pub fn following(seed: u64, config: EngineConfig, partitions: (u16, u16)) -> Stage {

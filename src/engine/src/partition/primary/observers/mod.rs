@@ -148,8 +148,10 @@ impl Primary {
             }
             // A transaction that began before the cluster became a standby may still change its keys.
             Request::List { .. } if self.participant.locks().is_some() => Executed::NotNow(WaitReason::Lock),
-            Request::List { slots, from, count } => {
-                let listing = cx.replica.shard.list_slots(&cx.lane.memory.arena, slots, from, count as usize);
+            Request::List { slots, from, count, source_groups } => {
+                let groups = source_groups.as_ref().unwrap_or(&cx.lane.view.table.key_groups);
+                let listing =
+                    cx.replica.shard.list_slots(&cx.lane.memory.arena, slots, groups, from, count as usize);
                 self.reply(cx, asked, last, &listing)
             }
             Request::Read { map, key, from } => {

@@ -10,8 +10,8 @@ use crate::context::LaneState;
 use crate::partition::Partition;
 use ringdove_core::ids::{MapId, Sequence};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::observer::{Blob, LogRange, Part, Position, Pull, Pulled, Stubs, Wanted};
-use ringdove_store::record;
+use ringdove_core::observer::{Blob, LogRange, Part, Position, Pull, Pulled, Stubs, UNKNOWN_GROUPS, Wanted};
+use ringdove_store::record::{self, Effect};
 
 /// The bounds of the size of a part.
 const PART_BYTES: (u64, u64) = (4 << 10, 4 << 20);
@@ -32,6 +32,14 @@ fn part_bytes_max(config: &EngineConfig, asked_bytes: u32) -> u64 {
 /// The size of the records in one reply, if the observer has asked for `bytes_max` of them.
 pub(crate) fn pulled_bytes_max(config: &EngineConfig, bytes_max: u32) -> usize {
     4 * part_bytes_max(config, bytes_max / 4) as usize
+}
+
+/// Whether an import has to know which keys belong to this partition: to compare them, or to apply a flush among the `records`. Until
+/// then, an import of 0.3.0 makes a correct copy, and sends the same requests as a backup of 0.3.0, which must keep working.
+fn depends_on_slots(pull: &Pull, records: &[Blob]) -> bool {
+    let mut effects = records.iter().flat_map(|group| record::effects(group));
+    matches!(&pull.wanted, Wanted::Keys(range) if !range.manifest.is_empty())
+        || effects.any(|effect| matches!(effect, Effect::Clear { map: MapId(0), .. }))
 }
 
 impl Partition {
@@ -94,6 +102,10 @@ impl Primary {
             Ok(read) => read,
             Err(refusal) => return self.reply(cx, asked, Sequence(0), &refusal),
         };
+        if !pull.knows_groups && !cx.lane.view.table.key_groups.is_empty() && depends_on_slots(pull, &groups)
+        {
+            return asked.refuse(UNKNOWN_GROUPS);
+        }
         // A reply has at most one value that exceeds its limit.
         let is_full: bool = groups.iter().map(|group| group.len() as u64).sum::<u64>() > 4 * PART_BYTES.1;
         let is_at_end: bool = reached == last && !is_full;

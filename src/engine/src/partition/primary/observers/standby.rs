@@ -9,15 +9,16 @@ use super::{Asked, room, write_reply};
 use crate::context::{Release, ReleaseCondition};
 use crate::partition::RecordWork;
 use crate::waiting::ReplyTo;
+use ringdove_core::database::home_slot;
 use ringdove_core::ids::{MapId, Sequence, Version};
 use ringdove_core::key::KeyRef;
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::observer::{
     self, Applied, AppliedLogs, Apply, Blob, FENCED, Findings, GAP, HOME, Moment, Phase, Progress, Record,
     Status, Wish, staged_slot,
 };
 use ringdove_core::role::{ClusterRole, ImportId};
-use ringdove_store::differences::home_slot;
 use ringdove_store::record::{self, Effect};
 use ringdove_store::{EntryKind, Keyspace};
 use serde::de::DeserializeOwned;
@@ -69,7 +70,9 @@ impl Context<'_> {
     fn clears_a_part(&self, effect: &Effect<'_>, apply: &Apply) -> bool {
         let (first, last) = self.id.slots(self.lane.view.table.settings.partitions);
         matches!(effect, Effect::Clear { map, .. } if map.database().is_none_or(|number| number == 0))
-            && (apply.slots.0 > first || apply.slots.1 < last)
+            && (apply.slots.0 > first
+                || apply.slots.1 < last
+                || (effect.map() == MapId(0) && source_groups(apply).is_some()))
     }
 
     /// The work of applying records, beyond what [`RecordWork`] counts.
@@ -84,6 +87,11 @@ impl Context<'_> {
         };
         record::effects(&apply.records).map(steps).sum()
     }
+}
+
+/// The key groups of the source, if they are not this cluster's.
+fn source_groups(apply: &Apply) -> Option<&KeyGroups> {
+    apply.terms.as_ref()?.source_groups.as_ref()
 }
 
 fn put<T: Serialize>(keys: &mut Keyspace<'_>, key: &[u8], value: &Stamped<T>) {
@@ -266,7 +274,7 @@ impl Primary {
         if apply.serial <= all[index].serial {
             return self.conclude_request(cx, asked, 0, &reply(AppliedLogs { batches: all, positions }));
         }
-        if apply.terms.is_some_and(|terms| is_new_import || terms.predecessor != all[index].serial)
+        if apply.terms.as_ref().is_some_and(|terms| is_new_import || terms.predecessor != all[index].serial)
             && !cx.lane.view.config.mutation.is(Mutant::IgnorePredecessor)
         {
             return asked.refuse(GAP);
@@ -286,7 +294,7 @@ impl Primary {
                 cx,
                 &self.followers,
                 asked.op.bytes(),
-                apply.terms.and_then(|terms| terms.source),
+                apply.terms.as_ref().and_then(|terms| terms.source),
             ) {
                 let error: &str = self.followers.out_of_disk(cx.lane, asked.op.bytes()).unwrap_or(FULL);
                 return asked.refuse(error);
@@ -294,9 +302,10 @@ impl Primary {
         }
         all[index] =
             Applied { from: apply.from, serial: apply.serial, reached: apply.reached.or(all[index].reached) };
-        positions.extend(apply.terms.and_then(|terms| Some((apply.from, terms.position?))));
+        positions.extend(apply.terms.as_ref().and_then(|terms| Some((apply.from, terms.position?))));
         let stamped = Stamped { since, import, value: AppliedLogs { batches: all, positions } };
         let has_leftovers: bool = is_new_import && cx.replica.transaction_entries(&cx.lane.memory.arena) > 0;
+        let groups: KeyGroups = source_groups(apply).unwrap_or(&cx.lane.view.table.key_groups).clone();
         let is_part: Vec<bool> =
             record::effects(&apply.records).map(|effect| cx.clears_a_part(&effect, apply)).collect();
         let (logged, ()) = self.with_keyspace(cx, |keys| {
@@ -306,7 +315,7 @@ impl Primary {
             for (effect, is_part) in record::effects(&apply.records).zip(is_part) {
                 let (map, slots) = (effect.map(), apply.slots.0..=apply.slots.1);
                 match is_part {
-                    true => keys.delete_where(map, |key| slots.contains(&home_slot(map, key))),
+                    true => keys.delete_where(map, |key| slots.contains(&home_slot(&groups, map, key))),
                     false => keys.apply_foreign(&effect),
                 }
             }

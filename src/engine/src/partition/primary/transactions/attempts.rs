@@ -68,7 +68,12 @@ impl Attempt {
     }
 
     /// Plans the transaction again, because the participant with this index has values of `bytes` that it does not lend.
-    fn choose_executor(&mut self, lane: &LaneState, index: usize, bytes: usize) -> Result<(), CommandError> {
+    fn choose_executor(
+        &mut self,
+        lane: &mut LaneState,
+        index: usize,
+        bytes: usize,
+    ) -> Result<(), CommandError> {
         let opened =
             self.client.op.encoded().open(&self.places).filter(|_| self.has_terms).ok_or_else(too_large)?;
         let Some(Step::Run { words, .. }) = Step::parse(opened.as_op().args) else {
@@ -87,6 +92,11 @@ impl Attempt {
             .and_then(plan_with)
             .filter(|(_, plan)| plan.executor == index)
             .or_else(|| plan_with(fallback?));
+        if planned.is_none()
+            && let Some(misfit) = request.copying_script(bytes)
+        {
+            lane.note_copying_script(misfit);
+        }
         (self.executor, self.plan) = planned.ok_or_else(too_large)?;
         Ok(())
     }

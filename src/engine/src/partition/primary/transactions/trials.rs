@@ -19,6 +19,9 @@ const AHEAD_MS_MAX: u64 = 1_000;
 /// A trial that takes longer than this starts again in a job.
 const SHORT_TRIAL_US: u64 = 2_000;
 
+/// A script that borrows this much from other partitions is reported to the operator.
+const REPORTED_COPY_BYTES: usize = 64 << 10;
+
 /// The lowest value of [`trial_us_max`].
 const TRIAL_US_MIN: u64 = 1_000_000;
 
@@ -112,6 +115,11 @@ impl Primary {
                 }
                 self.operations += 1;
                 cx.lane.stats.operations += 1;
+                if borrowed.len() >= REPORTED_COPY_BYTES
+                    && let Some(misfit) = request.copying_script(borrowed.len())
+                {
+                    cx.lane.note_copying_script(misfit);
+                }
                 trial
                     .monitored
                     .drain(..)

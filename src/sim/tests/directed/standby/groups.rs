@@ -1,0 +1,88 @@
+//! A source and a standby with different key groups.
+
+use super::*;
+use ringdove_commands::op::Op;
+use ringdove_sim::testing::{formed_in_groups, op_of};
+
+const PREFIXES: [&str; 4] = ["a:", "b:", "xq:", "plain"];
+
+fn stage(seed: u64, source: (u16, &str), standby: (u16, &str)) -> Stage {
+    let formed = |seed, (partitions, groups): (u16, &str)| {
+        let settings = ClusterSettings { partitions, replicas: 1, min_copies: 1, survival: Survival::Auto };
+        formed_in_groups(seed, small_backlog(), (settings, groups.parse().unwrap()), 1, Clock::TRUE, None)
+    };
+    Stage::of(seed, formed(seed, source), formed(seed + 1_000, standby))
+}
+
+#[test]
+fn copies_comparisons_and_flushes_follow_the_groups_of_each_cluster() {
+    let pairs = [
+        ((8, "none"), (8, "a:,*q:")),
+        ((4, "a:,*q:"), (16, "none")),
+        ((16, "a:"), (8, "b:")),
+        ((8, "a:"), (4, "a:")),
+    ];
+    for (seed, (source, standby)) in (0..).zip(pairs) {
+        let mut stage: Stage = stage(seed, source, standby);
+        let check = |stage: &mut Stage| {
+            stage.catch_up();
+            let expected: Vec<String> = keys(&stage.source).into_keys().collect();
+            assert_eq!(keys(&stage.source), keys(&stage.import.target), "{source:?} {standby:?}");
+            expected
+                .iter()
+                .for_each(|key| assert_eq!(stage.at_target(&format!("EXISTS {key}")), ":1", "{key}"));
+        };
+        PREFIXES.iter().for_each(|prefix| stage.write(prefix, 12));
+        stage.at_source(&format!("RPUSH a:list{}", format!(" {:0100}", 0).repeat(6_000)));
+        stage.import.start();
+        check(&mut stage);
+        stage.at_source("RENAME a:list a:renamed");
+        check(&mut stage);
+
+        // The import misses these writes, and has to compare the keys.
+        stage.import.kill();
+        PREFIXES.iter().for_each(|prefix| _ = stage.at_source(&format!("DEL {prefix}3")));
+        stage.at_source("LPOP a:renamed");
+        stage.overflow();
+        stage.import.start();
+        check(&mut stage);
+
+        // The flush of one partition must remove exactly the keys that have come from there.
+        for partition in (0..source.0).map(PartitionId) {
+            stage.source.input(stage.source.live()[0], |engine, now| {
+                let op = Op { partition, ..op_of(engine, &[b"FLUSHDB"], None) };
+                engine.submit(now, RequestId { sink: 2, number: partition.0.into() }, &op, &mut Vec::new());
+            });
+            check(&mut stage);
+        }
+        stage.write("b:", 3);
+        assert_eq!(stage.switch().0, 3);
+    }
+}
+
+#[test]
+fn an_import_that_does_not_know_of_groups_is_refused() {
+    let mut stage: Stage = stage(1, (2, "a:"), (2, "none"));
+    let (import, of) = (ImportId(1), stage.import.target.agreed().unwrap().incarnation);
+    let standby = ClusterRole::Standby { import, since: import, of, follows: true, source: String::new() };
+    assert!(
+        stage
+            .ask(Request::Change(Change::Role(RoleChange::new(ClusterRole::Open, standby))))
+            .contains("key groups")
+    );
+    // A backup has no manifest, and does not depend on the groups.
+    for (manifest, is_refused) in [(vec![], false), (vec![1; 16], true)] {
+        let wanted = Wanted::Keys(KeyRange { from: 0, until: 1 << 32, manifest: Blob(manifest) });
+        let pull = Pull {
+            after: None,
+            begins: true,
+            until: Sequence::MAX,
+            bytes_max: 4_096,
+            wanted,
+            wants_transactions: false,
+            knows_groups: false,
+            stubs: Stubs::None,
+        };
+        assert_eq!(stage.ask(Request::Pull(pull)).contains("key groups"), is_refused);
+    }
+}

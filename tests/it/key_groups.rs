@@ -1,0 +1,62 @@
+//! Key groups in real nodes: the remedy that the log names, restarts, backups, and the programs of earlier releases.
+
+use ringdove_core::resp::Reply;
+use ringdove_testkit::clients::{content, run};
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process::{self, Process, START_DEADLINE};
+use ringdove_testkit::program::{released, ringdove, without_settings};
+use std::process::Command;
+
+fn serving(flags: &[&str]) -> Process {
+    let node: Process = process::start(flags);
+    node.serve();
+    node
+}
+
+#[test]
+fn a_script_works_after_a_backup_has_moved_its_keys_to_the_group_that_the_log_names() {
+    let (_permit, directory) = (permit(), tempfile::tempdir().unwrap());
+    let [backup, data] = ["backup", "data"].map(|name| directory.path().join(name).display().to_string());
+    let count = |node: &Process| node.connect().words("EVAL return#redis.call('keys','shop:*') 0").unwrap();
+    let status = |node: &Process| content(ringdove().args(["status", "--admin", &node.admin.to_string()]));
+    let old: Process = serving(&[]);
+    old.connect().words("MSET shop:1 a shop:2 b bull:1 c bull:2 d plain e").unwrap();
+    assert!(count(&old).error().is_some());
+    old.lines.wait_for("--key-groups 'default,shop:'");
+    assert!(status(&old).contains("--key-groups 'default,shop:'"));
+    content(ringdove().args(["backup", &backup, "--quic", &old.quic.to_string()]));
+
+    let mut new: Process = serving(&["--key-groups", "default,shop:", "--data", &data]);
+    content(ringdove().args(["restore", &backup, "--quic", &new.quic.to_string()]));
+    new.stop(START_DEADLINE);
+    let new: Process = serving(&["--key-groups", "none", "--data", &data]);
+    new.lines.wait_for("key groups have no effect");
+    assert!(status(&new).contains("saq:,shop:"));
+    assert_eq!(count(&new), Reply::Integer(2));
+    assert_eq!(new.connect().words("EXISTS bull:1 bull:2 plain").unwrap(), Reply::Integer(3));
+}
+
+#[test]
+fn programs_that_have_had_no_upgrade_write_grouped_keys_but_cannot_import_them() {
+    let Some(path) = released() else { return };
+    let old = || without_settings(Command::new(&path));
+    let _permit = permit();
+    let (source, target) = (serving(&["--key-groups", "key:"]), serving(&[]));
+    let fill = ["bench", "--fill", "--keys", "2000", "--requests", "1", "--clients", "4"];
+    content(old().args(fill).args(["--quic", &source.quic.to_string()]));
+    assert_eq!(
+        source.connect().words("EVAL return#redis.call('keys','key:*') 0").unwrap(),
+        Reply::Integer(2_000)
+    );
+
+    if run(old().args(["promote", "--help"])).status.success() {
+        let output = run(old().args([
+            "import",
+            &format!("ringdove://{}", source.quic),
+            "--quic",
+            &target.quic.to_string(),
+        ]));
+        assert!(String::from_utf8_lossy(&output.stderr).contains("key groups"), "{output:?}");
+        assert_eq!(target.connect().words("SET still open").unwrap().error(), None);
+    }
+}
