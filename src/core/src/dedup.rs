@@ -41,7 +41,7 @@ pub const REPLY_BYTES_MAX: usize = 64 << 10;
 /// Nodes number the writes that they forward from here on, which tells their requests from those of clients.
 pub const NODE_REQUESTS_FROM: u64 = 1 << 63;
 /// The memory for the requests of nodes, as a multiple of [`DedupLimits::bytes_max`].
-const NODE_BYTES_FACTOR: usize = 4;
+const NODE_BYTES_FACTOR: usize = 2;
 /// The length of a [`RequestTag::name`].
 pub const NAME_BYTES: usize = 16;
 /// The bytes of an encoded update that precede its reply.
@@ -78,7 +78,7 @@ impl RequestTag {
 pub struct DedupLimits {
     /// Maximum number of clients.
     pub clients_max: usize,
-    /// Maximum bytes of the replies and the bookkeeping for clients. The requests of nodes may take four times as much.
+    /// Maximum bytes of the replies and the bookkeeping for clients. The requests of nodes may take twice as much.
     pub bytes_max: usize,
     /// Clients that are unused for this long are forgotten, up to a second later. Must be much longer than any client's
     /// request deadline.
@@ -90,7 +90,7 @@ pub struct DedupLimits {
 
 impl Default for DedupLimits {
     fn default() -> DedupLimits {
-        DedupLimits { clients_max: 65_536, bytes_max: 4 << 20, idle_ms: 600_000, age_margin_ms: 30_000 }
+        DedupLimits { clients_max: 65_536, bytes_max: 8 << 20, idle_ms: 600_000, age_margin_ms: 30_000 }
     }
 }
 
@@ -143,8 +143,8 @@ impl DedupTable {
     pub fn new(limits: DedupLimits) -> DedupTable {
         let bytes_max: usize = limits.bytes_max.saturating_mul(NODE_BYTES_FACTOR);
         DedupTable {
-            of_clients: Ledger::new(limits, None),
-            of_nodes: Ledger::new(DedupLimits { bytes_max, ..limits }, Some(bytes_max / 4 * 3)),
+            of_clients: Ledger::new(limits),
+            of_nodes: Ledger::new(DedupLimits { bytes_max, ..limits }),
         }
     }
 
@@ -538,6 +538,16 @@ mod tests {
         let retry = |client, number| table.check_in_order(&of_node(client, number), 3, true);
         assert_eq!([retry(7, 0), retry(7, 1)], [Verdict::Duplicate(b":2"), Verdict::Fresh]);
         assert_eq!([retry(8, 0), retry(8, 900)], [Verdict::Forgotten, Verdict::Duplicate(&long)]);
+    }
+
+    /// The partition of a key group sees each counter of a client as a client, whose last reply stays unacknowledged.
+    #[test]
+    fn long_replies_make_the_table_forget_no_client() {
+        let (mut table, long) = (table(), vec![b'x'; REPLY_BYTES_MAX]);
+        for client in (0..256).map(ClientId) {
+            assert_eq!(table.check(&tag(client, 0), 1), Verdict::Fresh);
+            table.record(&DedupUpdate::of(&tag(client, 0), 1, &long));
+        }
     }
 
     #[derive(Clone, Debug)]

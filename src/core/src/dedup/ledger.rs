@@ -24,7 +24,7 @@ const LONG_BYTES_MIN: usize = 256;
 #[derive(Clone, Debug)]
 pub(super) struct Ledger {
     limits: DedupLimits,
-    long_replies: Option<LongReplies>,
+    long_replies: LongReplies,
     clients: BTreeMap<ClientId, Window>,
     /// The clients by [`Window::listed_ms`].
     by_use: BTreeSet<(u64, ClientId)>,
@@ -70,10 +70,9 @@ struct LongReplies {
 type Reply = SmallVec<[u8; 16]>;
 
 impl Ledger {
-    /// An empty ledger. `long_bytes_max` limits the long replies, if they have a limit of their own.
-    pub(super) fn new(limits: DedupLimits, long_bytes_max: Option<usize>) -> Ledger {
-        let long_replies =
-            long_bytes_max.map(|bytes_max| LongReplies { bytes_max, ..LongReplies::default() });
+    /// An empty ledger. Long replies may take three quarters of its memory.
+    pub(super) fn new(limits: DedupLimits) -> Ledger {
+        let long_replies = LongReplies { bytes_max: limits.bytes_max / 4 * 3, ..LongReplies::default() };
         let (clients, by_use) = (BTreeMap::new(), BTreeSet::new());
         Ledger {
             limits,
@@ -164,7 +163,7 @@ impl Ledger {
     /// Lists a long reply, and drops the oldest ones if they take too much memory.
     #[inline(never)]
     fn note_long(&mut self, update: &DedupUpdate<'_>) {
-        let Ledger { long_replies: Some(long), clients, bytes, .. } = self else { return };
+        let Ledger { long_replies: long, clients, bytes, .. } = self;
         long.requests.push_back((update.client, update.request));
         long.bytes += update.reply.len();
         if long.bytes <= long.bytes_max && long.requests.len() <= long.len_max {
