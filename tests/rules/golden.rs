@@ -143,7 +143,7 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     const STORE: u8 = 37;
     let level = Level::NEWEST.0 as u8;
     let messages: [Vec<_>; 4] = [
-        variants(&[], 23..71),
+        variants(&[], 23..73),
         variants(&[STORE], 4..8),
         variants(&[REPORT, 1], 0..26),
         vec![vec![TABLE, 0, level]],
@@ -170,7 +170,7 @@ fn lasting_beginnings() -> [(&'static str, Vec<Vec<u8>>); 9] {
         // Each kind of `Wanted`.
         variants(&[PULL, 0, 1, 2, 3], 0..3),
         variants(&[WISH], 0..3),
-        variants(&[CHANGE], 0..4),
+        variants(&[CHANGE], 0..7),
     ];
     // The kind and the length of each item.
     let items = [(18, 24), (32, 26), (33, 16), (34, 2), (35, 2), (36, 10), (37, 18)];
@@ -322,10 +322,9 @@ fn without_empty_fields(said: &str) -> String {
     said.replace("history: h", "lossless_since: e").replace("(h", "(e")
 }
 
-const ADDED_AT_LEVEL_6: [&str; 11] = [
+const ADDED_AT_LEVEL_6: [&str; 10] = [
     ", key_groups: []",
     ", source_groups: None",
-    ", knows_groups: false",
     ", encodings: {}, parameters: {}",
     ", histories: Histories({})",
     ", reserve: ReserveBasis { owners: 0, writable_permille: 0 }",

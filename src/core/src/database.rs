@@ -149,10 +149,12 @@ impl Spread<'_> {
         self.own_groups().slot(key)
     }
 
-    /// The slot of the group that contains the keys with this prefix, apart from keys with a hash tag after the prefix.
+    /// The slot of the keys with this prefix, if the prefix has a hash tag or is in a group. In the second case, keys with a hash tag
+    /// after the prefix may be elsewhere.
     pub fn slot_of_prefix(self, prefix: &[u8]) -> Option<Slot> {
-        let has_open_tag: bool = prefix.contains(&b'{') && hashed_text(prefix) == prefix;
-        (self.is_grouped(prefix) && !has_open_tag).then(|| self.slot(prefix))
+        let is_known: bool =
+            if prefix.contains(&b'{') { hashed_text(prefix) != prefix } else { self.is_grouped(prefix) };
+        is_known.then(|| self.slot(prefix))
     }
 
     /// Whether a key is in a group, so that clients may compute another slot for it.

@@ -57,8 +57,7 @@ fn records_after(after: Option<Position>, until: Sequence, bytes_max: u32) -> Pu
         bytes_max,
         wanted: Wanted::Nothing,
         wants_transactions: false,
-        knows_groups: true,
-        stubs: Stubs::None,
+        stubs: Some(Stubs::None),
     }
 }
 

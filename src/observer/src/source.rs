@@ -87,7 +87,7 @@ impl<'a, L: Link, H: Host> Source<'a, L, H> {
 
     /// Sends a pull, and waits out the source's rate limit.
     pub async fn pull(&self, partition: PartitionId, pull: Pull) -> Result<Pulled, Error> {
-        let pull = Pull { stubs: self.stubs, ..pull };
+        let pull = Pull { stubs: Some(self.stubs), ..pull };
         let pulled: Pulled = self.call(partition, &Request::Pull(pull)).await?;
         self.wait_if_busy(&pulled).await;
         Ok(pulled)

@@ -36,15 +36,20 @@ impl Misfit {
     }
 }
 
-/// A group that contains all these keys: their common prefix, up to its first colon.
+/// A group for the first key and those that begin like it: their common prefix, up to its first colon. Other keys are left out,
+/// because some libraries declare arguments that are no keys.
 pub fn common_group(keys: &[&[u8]]) -> Option<String> {
     let mut texts = keys.iter().map(|key| hashed_text(key));
     let first: &[u8] = texts.next()?;
+    let lens = texts.map(|text| text.iter().zip(first).take_while(|(one, other)| one == other).count());
     let shared: Option<usize> =
-        texts.map(|text| text.iter().zip(first).take_while(|(one, other)| one == other).count()).min();
+        lens.filter(|&len| len >= PREFIX_BYTES_MIN || first[..len].contains(&b':')).min();
+    if shared.is_none() && keys.len() > 1 {
+        return None;
+    }
     let len: usize = match first[..shared.unwrap_or(first.len())].iter().position(|&byte| byte == b':') {
         Some(colon) => colon + 1,
-        None => shared.filter(|&len| len >= PREFIX_BYTES_MIN)?,
+        None => shared?,
     };
     str::from_utf8(&first[..len]).ok().filter(|group| check(group).is_ok()).map(String::from)
 }
@@ -53,7 +58,7 @@ pub fn common_group(keys: &[&[u8]]) -> Option<String> {
 pub fn remedy(groups: &[String], group: Option<&str>) -> String {
     let setting: String = group.map_or("--together 0".to_owned(), |group| {
         let mut words: Vec<&str> = groups.iter().map(String::as_str).collect();
-        if JOB_QUEUES.iter().all(|default| words.contains(default)) {
+        if words.is_empty() || JOB_QUEUES.iter().all(|default| words.contains(default)) {
             words.retain(|word| !JOB_QUEUES.contains(word));
             words.insert(0, "default");
         }

@@ -48,7 +48,7 @@ fn lists_are_parsed_and_checked() {
 fn the_remedy_names_a_group_of_all_keys() {
     let group = |keys: &str| common_group(&Vec::from_iter(keys.split(' ').map(str::as_bytes)));
     assert_eq!(group("shop:a:1 x{shop:a:2}").as_deref(), Some("shop:"));
-    assert_eq!(group("jobs jobs:waiting").as_deref(), Some("jobs"));
+    assert_eq!(group("jobs:waiting jobs 1700").as_deref(), Some("jobs"));
     assert_eq!(["shop:a sale:a", "single", "a,b:1 a,b:2"].map(group), [None, None, None]);
     assert!(remedy(KeyGroups::job_queues().as_slice(), Some("shop:")).ends_with("'default,shop:'"));
 }

@@ -30,12 +30,9 @@ pub struct Pull {
     pub wanted: Wanted,
     /// Whether such a reply also includes the prepared transactions and the decisions.
     pub wants_transactions: bool,
-    /// False only for an observer of 0.3.0, which sends no further field.
+    /// The records that the node may leave out. `None` for an observer of 0.3.0, which knows neither stubs nor key groups.
     #[serde(with = "appended")]
-    pub knows_groups: bool,
-    /// The records that the node may leave out.
-    #[serde(with = "appended")]
-    pub stubs: Stubs,
+    pub stubs: Option<Stubs>,
 }
 
 /// The records in place of which an observer accepts a *stub*. A stub says that the key's value is unknown, until a later record

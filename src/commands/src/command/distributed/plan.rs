@@ -77,13 +77,21 @@ impl Plan {
         let partitions: Vec<PartitionId> =
             BTreeSet::from_iter(request.used_partitions()).into_iter().collect();
         // A command that uses keys without naming them can only run where those keys are.
-        let pinned: Option<PartitionId> = request.commands.iter().find_map(|command| {
-            let open: PartitionId = command.open_slot?.partition(request.partitions);
-            request.partitions_of(command).any(|other| other != open).then_some(open)
-        });
+        // A script on a key group may not need such keys, so it only prefers the group's partition, and may move to a large value.
+        let open_partition = |of_scripts: bool| {
+            let mut commands = request
+                .commands
+                .iter()
+                .filter(|command| matches!(command.spec.route, Route::Script(_)) == of_scripts);
+            commands.find_map(|command| {
+                let open: PartitionId = command.open_slot?.partition(request.partitions);
+                request.partitions_of(command).any(|other| other != open).then_some(open)
+            })
+        };
+        let (pinned, preferred) = (open_partition(false), open_partition(true));
         let chosen: Option<PartitionId> = choice.partition.filter(|partition| partitions.contains(partition));
         let executor: PartitionId =
-            pinned.or(chosen).or(partitions.last().copied()).ok_or(CommandError::Syntax)?;
+            pinned.or(chosen).or(preferred).or(partitions.last().copied()).ok_or(CommandError::Syntax)?;
         let lent_bytes_max: usize =
             if pinned.is_some() { BYTES_MAX } else { choice.lent_bytes_max.min(BYTES_MAX) };
         let mut pieces: Vec<Piece<'_>> = split(request, executor);

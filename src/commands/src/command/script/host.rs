@@ -38,7 +38,7 @@ pub(super) struct OperationState {
     pub slot: Option<Slot>,
     /// If set, the script may only use the keys of `slot`, and these keys of several slots, which it has declared.
     pub declared: Option<BTreeSet<Box<[u8]>>>,
-    /// The key, or the beginning of the pattern, for which a script was aborted.
+    /// The key, or the beginning of the pattern, for which a script on database 0 was aborted.
     pub foreign_key: Option<Box<[u8]>>,
     /// Whether the scripts run on trial, as part of a distributed transaction.
     pub is_trial: bool,
@@ -249,7 +249,7 @@ impl ScriptHost<'_, '_> {
                 Some(listed) if Some(listed) == *slot => Ok(()),
                 Some(listed) if may_move => Err(redirection(listed)),
                 _ => {
-                    *foreign_key = prefix.map(Box::from);
+                    *foreign_key = prefix.filter(|_| spread.map == MapId(0)).map(Box::from);
                     Err(all_slots(&name()))
                 }
             };
@@ -259,7 +259,7 @@ impl ScriptHost<'_, '_> {
             None => Ok(()),
             Some(key) if may_move => Err(redirection(spread.slot(key))),
             Some(key) => {
-                *foreign_key = Some(key.into());
+                *foreign_key = (spread.map == MapId(0)).then(|| key.into());
                 Err(if declared.is_some() { undeclared(key) } else { other_slot(key) })
             }
         }

@@ -80,8 +80,7 @@ fn an_import_that_does_not_know_of_groups_is_refused() {
             bytes_max: 4_096,
             wanted,
             wants_transactions: false,
-            knows_groups: false,
-            stubs: Stubs::None,
+            stubs: None,
         };
         assert_eq!(stage.ask(Request::Pull(pull)).contains("key groups"), is_refused);
     }

@@ -642,8 +642,7 @@ fn damaged_requests_stop_no_node() {
             bytes_max: 4_096,
             wanted,
             wants_transactions: true,
-            knows_groups: true,
-            stubs: Stubs::Busy,
+            stubs: Some(Stubs::Busy),
         })
     };
     let mut requests = vec![

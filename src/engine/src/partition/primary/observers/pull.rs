@@ -10,7 +10,9 @@ use crate::context::LaneState;
 use crate::partition::Partition;
 use ringdove_core::ids::{MapId, Sequence};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::observer::{Blob, LogRange, Part, Position, Pull, Pulled, Stubs, UNKNOWN_GROUPS, Wanted};
+use ringdove_core::observer::{
+    Blob, HOME, LogRange, Part, Position, Pull, Pulled, Stubs, UNKNOWN_GROUPS, Wanted,
+};
 use ringdove_store::record::{self, Effect};
 
 /// The bounds of the size of a part.
@@ -76,7 +78,15 @@ impl Partition {
 impl Primary {
     pub(super) fn pull(&mut self, cx: &mut Context<'_>, asked: Asked<'_>, pull: &Pull) -> Executed {
         self.observers.keep_log(cx, &self.followers, self.has_paused_script());
-        cx.lane.observed.needs_whole_records |= pull.stubs == Stubs::None;
+        let stubs: Stubs = pull.stubs.unwrap_or_default();
+        let misses_groups: bool = pull.stubs.is_none() && !cx.lane.view.table.key_groups.is_empty();
+        if misses_groups && pull.begins && cx.id == HOME {
+            tracing::warn!(
+                "ringdove 0.3.0 is copying this cluster, and does not know its key groups. A backup will be correct, but an import \
+                 will be refused when it has to compare keys or to apply a flush: run the import with version 0.4.0 or later"
+            );
+        }
+        cx.lane.observed.needs_whole_records |= stubs == Stubs::None;
         let reads_entries: bool = pull.wants_transactions || !matches!(pull.wanted, Wanted::Nothing);
         let last: Sequence = self.observable_end(cx.replica, reads_entries);
         if let Some(busy) = cx.rate_limit() {
@@ -94,7 +104,7 @@ impl Primary {
             _ => {
                 let backlog = cx.replica.keep_backlog(cx.lane);
                 backlog
-                    .read(after, pull.until.min(last), 4 * bytes_max as usize, pull.stubs, &pull.wanted)
+                    .read(after, pull.until.min(last), 4 * bytes_max as usize, stubs, &pull.wanted)
                     .ok_or(Pulled::Behind)
             }
         };
@@ -102,8 +112,7 @@ impl Primary {
             Ok(read) => read,
             Err(refusal) => return self.reply(cx, asked, Sequence(0), &refusal),
         };
-        if !pull.knows_groups && !cx.lane.view.table.key_groups.is_empty() && depends_on_slots(pull, &groups)
-        {
+        if misses_groups && depends_on_slots(pull, &groups) {
             return asked.refuse(UNKNOWN_GROUPS);
         }
         // A reply has at most one value that exceeds its limit.
