@@ -260,7 +260,9 @@ impl Access<'_> {
             return submitted;
         }
         let NodeGuard { locked, now, .. } = self.locks.get_mut().node();
-        if !locked.engine.table().incarnation.same_lineage(self.cluster) {
+        if !locked.engine.table().incarnation.same_lineage(self.cluster)
+            && !has_same_layout(self.cluster, self.summary.get().table(), locked.engine.table())
+        {
             return refuse_outdated(&op, out);
         }
         locked.engine.submit(*now, RequestId { sink: self.sink, number: op_id.0 }, &op, out)
@@ -310,6 +312,12 @@ impl Access<'_> {
             .filter_map(|id| self.summary().serving_lane(id, true))
             .fold(LaneSet::default(), LaneSet::with)
     }
+}
+
+/// Whether `current` is known to assign keys like `cluster`, as it does after survivors have continued under a new cluster id.
+#[cold]
+fn has_same_layout(cluster: Incarnation, known: &Table, current: &Table) -> bool {
+    known.incarnation.same_lineage(cluster) && known.has_settings_of(current)
 }
 
 /// Refuses an operation whose partition was computed for a cluster that the node has just left.
