@@ -506,7 +506,7 @@ impl RespThread {
                 stall.restart();
                 self.refuse_pipeline(client);
             }
-            if client.check_stall(stall, written) || silence >= SILENCE_MAX {
+            if client.check_stall(stall) || silence >= SILENCE_MAX {
                 self.note_slow(whole - written);
                 return Err(ErrorKind::TimedOut.into());
             }

@@ -131,11 +131,10 @@ impl Client {
         Outlet { account: &self.account, replies, messages, wake }
     }
 
-    /// Calls [`Stall::check`] for a connection whose socket has accepted only `written` bytes of the output.
-    pub(super) fn check_stall(&self, stall: &mut Stall<'_>, written: usize) -> bool {
+    /// Calls [`Stall::check`] for a connection whose socket is full. The whole output counts, because its buffer is only freed at the end.
+    pub(super) fn check_stall(&self, stall: &mut Stall<'_>) -> bool {
         let connection: &mut Connection = &mut self.connection.borrow_mut();
-        let (mut own, running): (Holdings, usize) = (connection.holdings(), connection.running());
-        own.output = own.output.saturating_sub(written);
+        let (own, running): (Holdings, usize) = (connection.holdings(), connection.running());
         loop {
             let must_close: bool = stall.check(connection.meter(), own, running);
             if !self.withhold_replies(connection) {
