@@ -116,7 +116,11 @@ pub(super) fn bounds(
             let margin_max: u64 = limits.writable.saturating_sub(even) * 2 / 3;
             let margin =
                 (4..8).map(|shift| limits.writable >> shift).find(|&part| part <= margin_max).unwrap_or(0);
-            let full: u64 = (limits.writable - margin).max(even + limits.tolerance(even));
+            // The tolerance must not leave a member evicting while the data clearly fits.
+            let spare: u64 = limits.writable.saturating_sub(even);
+            let tolerance: u64 =
+                limits.tolerance(even).min(if spare >= even / 64 { spare / 2 } else { u64::MAX });
+            let full: u64 = (limits.writable - margin).max(even + tolerance);
             let (min, max) = (due.min as u64 * weight / sum, (due.max as u64 * weight).div_ceil(sum));
             let [min, max] = [min, max].map(|share| (share as usize).saturating_sub(lagged[node]));
             let max: usize = count.min(max + all_lagged - lagged[node]);
