@@ -339,7 +339,10 @@ impl NodeView {
     /// its own writes. The margin is for replicated writes that were in flight when the node reached that amount.
     pub fn is_full(&self, bytes: u64, bytes_max: u64, ceiling: u64) -> bool {
         let margin = self.overdraft_bytes_max(bytes_max) + bytes_max / 32;
-        bytes_max > 0 && bytes > ceiling.saturating_add(margin)
+        // The ceiling of a store includes that margin where it exceeds the limit.
+        let base: u64 =
+            if self.config.eviction == EvictionPolicy::NoEviction { ceiling.min(bytes_max) } else { ceiling };
+        bytes_max > 0 && bytes > base.saturating_add(margin).max(ceiling)
     }
 
     /// Returns the error text, without the leading `-`, if a write of `bytes` does not fit on this node's disk or

@@ -4,7 +4,7 @@
 //! At rest, the ceiling is the *target*, which follows from the partition table (`controller/reserve.rs`).
 //!
 //! **Invariant:** replicas that come and go neither take room from the writes nor add to it. The ceiling rises by each replica
-//! that the node receives, as far as its limit allows, and falls by each replica that it drops, as far as the target. A rebuild thus
+//! that the node receives, up to about its limit, and falls by each replica that it drops, as far as the target. A rebuild thus
 //! spends exactly the reserve that it needs, and a return restores it. Data that is only passing through comes on top of the ceiling.
 //!
 //! A target that falls leaves the ceiling above the usage until the moves have ended, so that replicas can go elsewhere.
@@ -72,8 +72,12 @@ impl Ceiling {
     fn follow(&mut self, cx: &Context, target: u64, usage: u64, turnover: Turnover) {
         let view: &NodeView = &cx.view;
         let (table, bounds) = (&view.table, view.bounds(view.config.bytes_max));
-        let highest: u64 = bounds.limit + bounds.eviction_margin;
         let needed: u64 = usage + bounds.eviction_margin + bounds.slack();
+        // Missing replicas cannot wait for the moves that make room for them, so they may take a node a little beyond its limit.
+        let highest: u64 = match bounds.eviction_margin {
+            0 => needed.clamp(bounds.limit, bounds.for_needed() + bounds.slack()),
+            margin => bounds.limit + margin,
+        };
         let sufficient: u64 = needed.min(highest);
         let repaid: u64 = self.clipped_bytes.min(turnover.dropped);
         let lowered: u64 = self.bytes.saturating_sub(turnover.dropped - repaid).max(target);
