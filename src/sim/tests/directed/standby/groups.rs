@@ -36,7 +36,8 @@ fn copies_comparisons_and_flushes_follow_the_groups_of_each_cluster() {
         stage.at_source(&format!("RPUSH a:list{}", format!(" {:0100}", 0).repeat(6_000)));
         stage.import.start();
         check(&mut stage);
-        stage.at_source("RENAME a:list a:renamed");
+        stage.send(MapId(0), &words("RENAME a:list a:renamed"));
+        stage.until("the rename", |_, source| keys(source).contains_key("a:renamed"));
         check(&mut stage);
 
         // The import misses these writes, and has to compare the keys.
