@@ -339,9 +339,12 @@ impl NodeView {
     /// its own writes. The margin is for replicated writes that were in flight when the node reached that amount.
     pub fn is_full(&self, bytes: u64, bytes_max: u64, ceiling: u64) -> bool {
         let margin = self.overdraft_bytes_max(bytes_max) + bytes_max / 32;
-        // The ceiling of a store includes that margin where it exceeds the limit.
-        let base: u64 =
-            if self.config.eviction == EvictionPolicy::NoEviction { ceiling.min(bytes_max) } else { ceiling };
+        // A raised ceiling of a store includes that margin, or the writes would refill what its moves free.
+        let base: u64 = if self.config.eviction == EvictionPolicy::NoEviction {
+            ceiling.min(self.bytes_writable(bytes_max))
+        } else {
+            ceiling
+        };
         bytes_max > 0 && bytes > base.saturating_add(margin).max(ceiling)
     }
 

@@ -178,7 +178,9 @@ fn keep_full(cluster: &mut Cluster, seconds: u64) -> u64 {
 fn restarts_do_not_wear_the_reserve_of_a_full_store_down() {
     for_each(&[STORE, Case { has_disks: false, ..STORE }], |cluster, nodes, case| {
         let mut percents: Vec<u64> = vec![keep_full(cluster, 5)];
-        for (machine, &node) in (0..).zip(nodes) {
+        let mut nodes: Vec<NodeId> = nodes.to_vec();
+        for machine in (0..case.nodes).cycle().take(if case.has_disks { 4 } else { 8 }) {
+            let node: NodeId = nodes[usize::from(machine)];
             match (machine % 2, case.has_disks) {
                 (0, true) => cluster.stop(node),
                 (0, false) => cluster.leave(node),
@@ -186,7 +188,7 @@ fn restarts_do_not_wear_the_reserve_of_a_full_store_down() {
             }
             keep_full(cluster, 5);
             cluster.crash(node);
-            cluster.start_on(node_spec(machine));
+            nodes[usize::from(machine)] = cluster.start_on(node_spec(machine));
             percents.push(keep_full(cluster, 20));
         }
         for _ in 0..if case.has_disks { 3 } else { 0 } {
@@ -194,8 +196,9 @@ fn restarts_do_not_wear_the_reserve_of_a_full_store_down() {
             (0..case.nodes).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
             percents.push(keep_full(cluster, 20));
         }
-        // Replicated writes may exceed a ceiling by a 32nd of the limit.
-        assert!(percents.iter().all(|percent| (73..=78).contains(percent)), "{percents:?}");
+        // Replicated writes may exceed a ceiling by a 32nd of the limit, and a node that receives replicas keeps a 64th free.
+        println!("{percents:?}");
+        assert!(percents.iter().all(|percent| (73..=79).contains(percent)), "{percents:?}");
     });
 }
 
