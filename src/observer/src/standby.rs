@@ -9,8 +9,8 @@ use ringdove_core::database::home_slot;
 use ringdove_core::ids::{Incarnation, MapId, PartitionId, SLOT_COUNT, Sequence, Slot, Version};
 use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::observer::{
-    AppliedLogs, Apply, ApplyTerms, Blob, Change, Definitions, Elements, HOME, Listing, Position, Request,
-    SourceSize, Status, Wish, staged_key, staged_slot,
+    AppliedLogs, Apply, ApplyTerms, Blob, Change, Definitions, Elements, HOME, Held, Listing, Position,
+    Request, SourceSize, Status, Wish, staged_key, staged_slot,
 };
 use ringdove_core::role::ImportId;
 use ringdove_core::table::Schema;
@@ -31,7 +31,7 @@ const BATCH_BYTES_MAX: usize = 32 << 20;
 /// How many entries the partitions list at a time for one partition of the source.
 const LISTED: u32 = 16 << 10;
 /// How many further partitions list the keys of one partition of the source at a time.
-const FURTHER_AT_A_TIME: usize = 8;
+const FURTHER_AT_A_TIME: usize = 2;
 /// The shortest time between two reports that the standby refuses writes.
 const PROBLEM_US: u64 = 100_000;
 /// How many partitions of the standby are asked at a time.
@@ -189,13 +189,58 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
         insist((self.link, "the target"), self.host, to, request).await
     }
 
-    /// The partitions to which a record of `from` without a key applies.
-    fn partitions_of(&self, from: PartitionId, map: MapId) -> Vec<PartitionId> {
+    /// Lists the keys of `from` among about `count` entries of `to`.
+    async fn list_in(
+        &self,
+        from: PartitionId,
+        to: PartitionId,
+        cursor: u64,
+        count: u32,
+    ) -> Result<Listing, Error> {
+        let (slots, source_groups) =
+            (from.slots(self.layouts.source.partitions), self.layouts.differing_groups());
+        self.insist(to, &Request::List { slots, from: cursor, count, source_groups }).await
+    }
+
+    /// Visits the keys of `from` between two cursors in its [further](Layouts::further) partitions.
+    async fn list_further(
+        &self,
+        from: PartitionId,
+        (start, end): (u64, u64),
+        visit: &mut dyn FnMut(PartitionId, Held),
+    ) -> Result<(), Error> {
+        let visit = RefCell::new(visit);
+        let list = async |to: PartitionId| {
+            let mut next: u64 = start;
+            while next < end {
+                let listing: Listing = self.list_in(from, to, next, LISTED).await?;
+                listing.entries.into_iter().for_each(|held| (*visit.borrow_mut())(to, held));
+                next = listing.until;
+            }
+            Ok(())
+        };
+        run_all(FURTHER_AT_A_TIME, self.layouts.further(from).into_iter().map(&list)).await
+    }
+
+    /// The partitions to which a record of `from` without a key applies. Most further partitions have no key of `from`, and asking them
+    /// costs far less than a write to each.
+    async fn partitions_of(
+        &self,
+        from: PartitionId,
+        map: MapId,
+        batches: &Batches,
+    ) -> Result<Vec<PartitionId>, Error> {
         let mut partitions: Vec<PartitionId> = self.layouts.overlapping(from);
         if map == MapId(0) {
-            partitions.extend(self.layouts.further(from));
+            let mut add = |to: PartitionId| {
+                if let Err(at) = partitions.binary_search(&to) {
+                    partitions.insert(at, to);
+                }
+            };
+            batches.keys().copied().for_each(&mut add);
+            self.list_further(from, (0, Shard::CURSOR_END), &mut |to, _| add(to)).await?;
         }
-        partitions
+        Ok(partitions)
     }
 
     fn partition_of(&self, map: MapId, key: &[u8]) -> PartitionId {
@@ -332,34 +377,15 @@ impl<L: Link, H: Host> Sink for Standby<'_, L, H> {
         if self.empty.borrow().contains(&from) {
             return Ok(all);
         }
-        let (overlapping, slots) =
-            (self.layouts.overlapping(from), from.slots(self.layouts.source.partitions));
-        let request = |from: u64, count: u32| Request::List {
-            slots,
-            from,
-            count,
-            source_groups: self.layouts.differing_groups(),
-        };
-        let first: Request = request(cursor, LISTED / overlapping.len() as u32);
+        let overlapping: Vec<PartitionId> = self.layouts.overlapping(from);
+        let count: u32 = LISTED / overlapping.len() as u32;
         for Listing { entries, until } in
-            try_join_all(overlapping.iter().map(|&to| self.insist(to, &first))).await?
+            try_join_all(overlapping.iter().map(|&to| self.list_in(from, to, cursor, count))).await?
         {
             all.entries.extend(entries);
             all.until = all.until.min(until);
         }
-        // Few entries of the further partitions are from `from`, so each of those partitions is read up to the same cursor.
-        let (entries, end) = (RefCell::new(all.entries), all.until);
-        let list_further = async |to: PartitionId| {
-            let mut next: u64 = cursor;
-            while next < end {
-                let listing: Listing = self.insist(to, &request(next, LISTED)).await?;
-                entries.borrow_mut().extend(listing.entries);
-                next = listing.until;
-            }
-            Ok(())
-        };
-        run_all(FURTHER_AT_A_TIME, self.layouts.further(from).into_iter().map(&list_further)).await?;
-        all.entries = entries.take();
+        self.list_further(from, (cursor, all.until), &mut |_, held| all.entries.push(held)).await?;
         all.entries.retain(|held| held.hash >> 32 < all.until);
         Ok(all)
     }
@@ -382,8 +408,11 @@ impl<L: Link, H: Host> Sink for Standby<'_, L, H> {
                 let effect: Effect<'_> = record::decode(&mut rest).map_err(|_| Error::malformed())?;
                 let (encoded, sequence) = (&before[..before.len() - rest.len()], sequences.next());
                 let one: Option<PartitionId> = effect.key().map(|key| self.partition_of(effect.map(), key));
-                let several: Vec<PartitionId> =
-                    if one.is_some() { Vec::new() } else { self.partitions_of(from, effect.map()) };
+                let several: Vec<PartitionId> = if one.is_some() {
+                    Vec::new()
+                } else {
+                    self.partitions_of(from, effect.map(), &batches).await?
+                };
                 for to in one.into_iter().chain(several) {
                     if self.has_applied(from, to, sequence) {
                         continue;
