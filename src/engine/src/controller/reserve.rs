@@ -6,7 +6,7 @@
 //! then names the larger share that writes may fill.
 //!
 //! **Invariant:** that share rises only when the replicas of a missing member have been rebuilt. A return or a join lowers it as far
-//! as it relieves the members, and no further. Replacing a member thus admits no more data than the other members can hold.
+//! as it relieves the members, and no further. Restarts therefore cannot wear the reserve down one after another.
 
 use super::message::{Forecast, MemberForecast};
 use super::placement::Limits;
@@ -186,7 +186,8 @@ pub(super) fn next_basis(
     let sufficient: u64 = fullest(&|it, bounds| held(it) + bounds.eviction_margin + bounds.slack());
     let mut permille: u64 = before.min(sufficient.max((bytes.min(limits) * 1_000 / limits) as u64));
     let mut usual_max: u64 = Share::usual(table).permille();
-    if has_grown {
+    // A cluster that stays far from its whole reserve keeps the headroom, because its next plans may be less even than this one.
+    if has_grown && needed <= usual_max + OVERSHOOT_PERMILLE {
         let present: u64 = fullest(&|it, bounds| it.bytes + bounds.eviction_margin).min(before);
         permille = permille.min(before * needed / present);
         if eviction == EvictionPolicy::NoEviction
