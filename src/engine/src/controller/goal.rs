@@ -13,6 +13,7 @@ use super::reserve::next_basis;
 use super::setbacks::Setback::{self, Lagged, Paused, Refused};
 use super::setbacks::{Key, Setbacks};
 use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Member, ReserveBasis, Table};
 use ringdove_core::time::Now;
 use std::collections::BTreeSet;
@@ -87,8 +88,26 @@ impl Goal {
         if table.level < Level::CEILINGS || memories().any(|it| it.is_none()) {
             return None;
         }
+        next_basis(table, limited.eviction, &|| self.planned_memory(table, observed))
+    }
+
+    /// The members' memory under the present plan. Their reported usage may include replicas that have just moved away, so it counts
+    /// only while no sizes are known.
+    fn planned_memory(&self, table: &Table, observed: &Observed) -> Forecast {
         let size = |id: PartitionId| self.sizes.get(&id).copied();
-        next_basis(table, limited.eviction, &|| Forecast::new(table, &observed.memories, &size, &self.owners))
+        let mut forecast = Forecast::new(table, &observed.memories, &size, &self.owners);
+        if !self.sizes.is_empty() {
+            let mut sums: SmallMap<NodeId, u64> = SmallMap::new();
+            for (owners, bytes) in self.owners.iter().zip(footprints(table, &observed.memories, &self.sizes))
+            {
+                owners.iter().for_each(|&node| *sums.entry(node).or_default() += bytes);
+            }
+            forecast
+                .members
+                .iter_mut()
+                .for_each(|it| it.bytes_after = sums.get(&it.node).copied().unwrap_or(0));
+        }
+        forecast
     }
 
     /// Records a setback, and returns whether a new plan is due.

@@ -120,7 +120,11 @@ impl Ceiling {
         }
         let has_ended: bool = now.mono_us >= self.moving_us.max(self.progress_us) + REST_US
             || now.mono_us >= self.progress_us + STALLED_US;
-        if reserve.is_spent || (self.moving_us == now.mono_us && now.mono_us < self.restored_us) {
+        // A node that is about to enter may be the member that was away.
+        if reserve.is_spent
+            || !cx.view.is_member()
+            || (self.moving_us == now.mono_us && now.mono_us < self.restored_us)
+        {
             self.restored_us = now.mono_us + REST_US;
         }
         let is_hopeless: bool = match limit < std::mem::replace(&mut self.limit, limit) {

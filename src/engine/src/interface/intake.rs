@@ -254,6 +254,13 @@ impl Engine {
         let (node, last) = (&mut self.node, &mut self.reported_sizes);
         let now_us: u64 = node.cx.view.now.mono_us;
         if now_us < last.measures_at_us {
+            // The reserve returns only when the controller knows the limit of a new member.
+            let table = &node.cx.view.table;
+            if node.voting.is_leader()
+                && (1..table.owners().count()).contains(&usize::from(table.reserve.owners))
+            {
+                node.note_memory();
+            }
             return;
         }
         last.measures_at_us = now_us + MEASURE_US;
