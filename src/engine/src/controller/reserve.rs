@@ -164,7 +164,8 @@ pub(super) fn next_basis(
     if basis == usual || (!has_grown && table.is_short_of_replicas()) {
         return None;
     }
-    let Forecast { members, .. } = forecast();
+    let Forecast { mut members, .. } = forecast();
+    members.retain(|it| table.members.get(&it.node).is_some_and(Member::is_owner));
     let bounds_of = |member: &MemberForecast| MemoryBounds::new(member.bytes_max, eviction, Share::WHOLE);
     let fullest = |bytes: &dyn Fn(&MemberForecast, MemoryBounds) -> u64| -> u64 {
         let permille = |member: &MemberForecast| {
