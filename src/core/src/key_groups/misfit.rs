@@ -36,8 +36,8 @@ impl Misfit {
     }
 }
 
-/// A group for the first key and those that begin like it: their common prefix, up to its first colon. Other keys are left out,
-/// because some libraries declare arguments that are no keys.
+/// A group for the first key and the keys with a similar beginning: the common prefix, up to the first colon.
+/// Other keys are left out, because some libraries declare arguments that are no keys.
 pub fn common_group(keys: &[&[u8]]) -> Option<String> {
     let mut texts = keys.iter().map(|key| hashed_text(key));
     let first: &[u8] = texts.next()?;

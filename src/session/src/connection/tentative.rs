@@ -1,8 +1,8 @@
 //! Keeps the reads that a connection can repeat if their replies are [withheld](ringdove_core::flow::Withheld).
 //!
 //! **Invariant:** the tentative reads are the last commands that have begun. A withheld read is *withdrawn* together with all
-//! later ones, and their commands return to the input, so the client cannot tell that they have run before. The first of them
-//! then waits for the budget with its true charge, and is not tentative again.
+//! later reads. The withdrawn reads return to the input, so the client notices nothing of the earlier attempt. The first
+//! withdrawn read then waits for the budget with its true charge, and is not tentative again.
 //!
 //! Any other command waits until the tentative reads have replied. A client that mixes reads and writes would lose a round trip
 //! each time, so after such a wait, its reads are not tentative for a while. If the wait is long, as in a failover, or if the client
