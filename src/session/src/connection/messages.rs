@@ -72,7 +72,7 @@ impl Connection {
 impl Pipeline {
     /// The index in `pending` of the last command whose reply must precede new messages.
     fn awaited_by_messages(&self) -> Option<usize> {
-        let first_pending: u64 = self.next - self.pending.len() as u64;
+        let first_pending: u64 = self.first_pending();
         self.messages_after.min(self.next).checked_sub(first_pending + 1).map(|at| at as usize)
     }
 

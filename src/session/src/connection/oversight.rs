@@ -200,8 +200,7 @@ impl Pipeline {
     #[cold]
     fn put_pushes(&mut self, host: &mut impl Host) {
         // A command that replies at once shares its number with the next command.
-        let replied_before =
-            if self.pending.is_empty() { u64::MAX } else { self.next - self.pending.len() as u64 };
+        let replied_before = if self.pending.is_empty() { u64::MAX } else { self.first_pending() };
         self.has_tracked_reads &= !self.pending.is_empty();
         let mut pushes = host.backend().take_pushes(replied_before);
         let (session, before) = (&mut self.session, self.output.len());

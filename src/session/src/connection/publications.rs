@@ -112,7 +112,7 @@ impl Pipeline {
 
     /// Whether a message with this number has no earlier command to wait for.
     fn is_settled_before(&mut self, number: u64) -> bool {
-        let first: u64 = self.next - self.pending.len() as u64;
+        let first: u64 = self.first_pending();
         let from: u64 = self.publications.settled.max(first);
         let has_replied = |pending: &&Pending| matches!(pending.state, State::Ready(_));
         let replied: usize = self.pending.range((from - first) as usize..).take_while(has_replied).count();

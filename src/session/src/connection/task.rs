@@ -221,7 +221,7 @@ impl Pipeline {
         if let Some(Pending { state: State::Task(running), wants_reply, .. }) = self.pending.front_mut()
             && !std::mem::replace(&mut running.has_started, true)
         {
-            let (wants_reply, first) = (*wants_reply, op_id(self.next - self.pending.len() as u64, 0));
+            let (wants_reply, first) = (*wants_reply, op_id(self.first_pending(), 0));
             self.advance_task(0, host, |pipeline, task, host, out| {
                 pipeline.start(task, first, wants_reply, host, out)
             });
