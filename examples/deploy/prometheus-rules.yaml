@@ -1,18 +1,27 @@
-# Alerts for a cluster. `severity: page` means that clients are already affected, or that one more failure
+# Alerts for any number of clusters. `severity: page` means that clients are already affected, or that one more failure
 # could lose data.
+#
+# Nodes belong to the same cluster if their targets agree in the labels cluster, namespace, job and app. Any of these labels may
+# be missing. Every aggregation keeps all four, so that each alert names its cluster.
 groups:
   - name: ringdove
     rules:
-      # The other alerts need at least one node that reports its metrics.
+      # The other alerts need at least one node that reports its metrics. A cluster is expected for a day after its last report,
+      # and beyond that while this alert is active and the cluster's targets are listed as down.
       - alert: RingdoveAllNodesDown
-        expr: absent(ringdove_cluster_info)
+        expr: |-
+          (
+            group by (cluster, namespace, job, app) (last_over_time(ringdove_cluster_info[1d]))
+            or group by (cluster, namespace, job, app) (ALERTS{alertname="RingdoveAllNodesDown"}) and on (cluster, namespace, job, app) up == 0
+          ) unless on (cluster, namespace, job, app) ringdove_cluster_info
+          or absent_over_time(ringdove_cluster_info[1d])
         for: 1m
         labels: { severity: page }
         annotations:
           summary: Prometheus reaches no node of the cluster
-          action: Check whether the nodes run, and whether Prometheus can reach their admin ports. Start stopped nodes with their data directories.
+          action: Check whether the nodes run, and whether Prometheus can reach their admin ports. Start stopped nodes with their data directories. If the cluster was removed on purpose, silence this alert for a day.
       - alert: RingdovePartitionsLost
-        expr: max(ringdove_dead_partitions) > 0
+        expr: max by (cluster, namespace, job, app) (ringdove_dead_partitions) > 0
         for: 15s
         labels: { severity: page }
         annotations:
@@ -26,7 +35,7 @@ groups:
           summary: "{{ $labels.instance }} sees no majority of the voters and refuses its clients"
           action: Look for a network split, and for nodes that are down.
       - alert: RingdovePartitionsUnavailable
-        expr: max(ringdove_unavailable_partitions) > 0
+        expr: max by (cluster, namespace, job, app) (ringdove_unavailable_partitions) > 0
         for: 30s
         labels: { severity: page }
         annotations:
@@ -34,7 +43,7 @@ groups:
           action: A failover takes a few seconds. `ringdove status` says what it waits for.
       # A node reports incarnation 0 while it reads its data directory or waits for a cluster.
       - alert: RingdoveTwoClusters
-        expr: count(count by (incarnation) (ringdove_cluster_info{incarnation!~"0+"})) > 1
+        expr: count by (cluster, namespace, job, app) (count by (cluster, namespace, job, app, incarnation) (ringdove_cluster_info{incarnation!~"0+"})) > 1
         for: 2m
         labels: { severity: page }
         annotations:
@@ -43,7 +52,7 @@ groups:
             Do not restart or empty any node yet, because each cluster may have writes that the other lacks. First save each
             cluster with `ringdove backup FILE --quic ADDRESS`. Then repair the network, and give all nodes the same seeds.
       - alert: RingdoveNodeDown
-        expr: max(ringdove_members{status="down"}) > 0
+        expr: max by (cluster, namespace, job, app) (ringdove_members{status="down"}) > 0
         for: 2m
         labels: { severity: ticket }
         annotations:
@@ -51,21 +60,23 @@ groups:
           action: Restart them. If one is gone for good, remove it with `ringdove forget NAME`, because it still counts towards the majority.
       # Smaller clusters may never have a node to spare. Neither has one with --replicas 1, so remove this alert there.
       - alert: RingdoveNoNodeToSpare
-        expr: max(ringdove_safe_to_stop) == 0 and max(sum by (instance) (ringdove_members)) >= 3
+        expr: >-
+          max by (cluster, namespace, job, app) (ringdove_safe_to_stop) == 0
+          and max by (cluster, namespace, job, app) (sum without (status) (ringdove_members)) >= 3
         for: 15m
         labels: { severity: page }
         annotations:
           summary: One more failure could cost the cluster data or its majority
           action: Stop no node. `/readyz?safe-to-stop=1` gives the reason. Restart the members that are down, or replace them.
       - alert: RingdoveCopiesMissing
-        expr: max(ringdove_under_replicated_partitions) > 0
+        expr: max by (cluster, namespace, job, app) (ringdove_under_replicated_partitions) > 0
         for: 15m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} partitions have had too few replicas for 15 minutes"
           action: There may be too few nodes, or too little memory on them.
       - alert: RingdoveZoneNeeded
-        expr: max(ringdove_critical_zones) > 0
+        expr: max by (cluster, namespace, job, app) (ringdove_critical_zones) > 0
         for: 15m
         labels: { severity: ticket }
         annotations:
@@ -101,7 +112,7 @@ groups:
           summary: The disk with the data directory of {{ $labels.instance }} is almost full, or will be within 6 hours
           action: Free some space, or give the node a larger disk. When it is full, writes that need space are refused.
       - alert: RingdoveDiskSlow
-        expr: ringdove_journal_unsynced_seconds > 2 unless on (instance) ringdove_journal_info{sync="no"}
+        expr: ringdove_journal_unsynced_seconds > 2 unless on (cluster, namespace, job, app, instance) ringdove_journal_info{sync="no"}
         for: 1m
         labels: { severity: ticket }
         annotations:
