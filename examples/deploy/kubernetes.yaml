@@ -9,79 +9,127 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: ringdove
-  labels: { app: ringdove }
+  name: "ringdove"
+  labels:
+    app: ringdove
+    app.kubernetes.io/instance: ringdove
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: ringdove
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: ringdove-0.4.0
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: { app: ringdove }
+    matchLabels: { app: "ringdove" }
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: ringdove
-  labels: { app: ringdove }
+  name: "ringdove"
+  labels:
+    app: ringdove
+    app.kubernetes.io/instance: ringdove
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: ringdove
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: ringdove-0.4.0
 ---
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: ringdove
-  labels: { app: ringdove }
+  name: "ringdove"
+  labels:
+    app: ringdove
+    app.kubernetes.io/instance: ringdove
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: ringdove
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: ringdove-0.4.0
 data:
+  # Later upgrades of the chart read these two keys.
+  chart: "ringdove"
+  defaults: own
   # The number of nodes is not part of the pods' template, because a change would then restart all pods.
   nodes: "3"
   stop: |
     # Runs before Kubernetes sends SIGTERM to the node. Only the StatefulSet's number of replicas tells whether the pod
-    # is being removed or restarted. If that number is unknown, the node stops as a member and keeps its data.
-    set -eu
+    # is being removed or restarted. If that number is unknown, the pod stops as in a restart, and keeps its data.
+    set -u
     account=/var/run/secrets/kubernetes.io/serviceaccount
     api=https://kubernetes.default.svc/apis/apps/v1/namespaces/$(cat $account/namespace)
+    deadline=$(($(date +%s) + WAIT_SECONDS))
     scale=$(printf 'Authorization: Bearer %s' "$(cat $account/token)" |
       curl --fail --silent --show-error --max-time 3 --retry 2 --cacert $account/ca.crt --header @- \
         "$api/statefulsets/${POD_NAME%-*}/scale")
-    wanted=$(printf %s "$scale" | tr -d ' \n' | sed -n 's/.*"spec":{"replicas":\([0-9]*\).*/\1/p')
+    # The API leaves out a zero.
+    wanted=$(printf %s "$scale" | tr -d ' \n' | sed -n 's/.*"spec":{}.*/0/p; s/.*"spec":{"replicas":\([0-9]*\)}.*/\1/p')
 
-    # With no replicas, the whole cluster is being stopped, and no node could take over the data.
-    if [ "${wanted:-0}" -eq 0 ]; then exit 0; fi
-    # Kubernetes ends the pod even if its leave is refused, so the node hands over as much as fits.
-    if [ "${POD_NAME##*-}" -ge "$wanted" ]; then ringdove leave || ringdove leave --force; exit; fi
+    if [ -n "$wanted" ]; then
+      # With no replicas, the whole cluster is being stopped, and no node could take over the data.
+      if [ "$wanted" -eq 0 ]; then exit 0; fi
+      # Kubernetes ends the pod even if its leave is refused, so the node hands over as much as fits.
+      if [ "${POD_NAME##*-}" -ge "$wanted" ]; then ringdove leave || ringdove leave --force; exit; fi
+      # A single node would wait in vain.
+      if [ "$wanted" -eq 1 ]; then exit 0; fi
+    fi
 
-    # A single node would wait in vain.
-    if [ "$wanted" -eq 1 ]; then exit 0; fi
-    deadline=$(($(date +%s) + WAIT_SECONDS))
     until curl --fail --silent --max-time 3 'http://127.0.0.1:9379/readyz?safe-to-stop=1'; do
-      if [ "$(date +%s)" -ge "$deadline" ]; then exit 0; fi
+      if [ "$(date +%s)" -ge "$deadline" ]; then break; fi
       sleep 1
     done
+
+    # Kubernetes reports a failed hook as an event of the pod.
+    if [ -z "$wanted" ]; then
+      echo "the Kubernetes API did not give the size of the StatefulSet, so $POD_NAME stays a member of the cluster" >&2
+      exit 1
+    fi
 ---
 # A stopping pod reads the size of its own StatefulSet, and needs no other access.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: ringdove
-  labels: { app: ringdove }
+  name: "ringdove"
+  labels:
+    app: ringdove
+    app.kubernetes.io/instance: ringdove
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: ringdove
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: ringdove-0.4.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets/scale]
-    resourceNames: [ringdove]
+    resourceNames: ["ringdove"]
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: ringdove
-  labels: { app: ringdove }
-roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: ringdove }
+  name: "ringdove"
+  labels:
+    app: ringdove
+    app.kubernetes.io/instance: ringdove
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: ringdove
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: ringdove-0.4.0
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "ringdove" }
 subjects:
-  - { kind: ServiceAccount, name: ringdove }
+  - { kind: ServiceAccount, name: "ringdove" }
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: ringdove
-  labels: { app: ringdove }
+  name: "ringdove"
+  labels:
+    app: ringdove
+    app.kubernetes.io/instance: ringdove
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: ringdove
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: ringdove-0.4.0
 spec:
-  selector: { app: ringdove }
+  selector: { app: "ringdove" }
   ports:
     - { name: redis, port: 6379 }
 ---
@@ -90,12 +138,18 @@ apiVersion: v1
 kind: Service
 metadata:
   name: ringdove-nodes
-  labels: { app: ringdove }
+  labels:
+    app: ringdove
+    app.kubernetes.io/instance: ringdove
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: ringdove
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: ringdove-0.4.0
 spec:
   clusterIP: None
   # A node becomes ready only after it has joined a cluster, so DNS must also list pods that are not ready.
   publishNotReadyAddresses: true
-  selector: { app: ringdove }
+  selector: { app: "ringdove" }
   ports:
     - { name: quic, port: 7379, protocol: UDP }
     - { name: admin, port: 9379 }
@@ -103,8 +157,14 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: ringdove
-  labels: { app: ringdove }
+  name: "ringdove"
+  labels:
+    app: ringdove
+    app.kubernetes.io/instance: ringdove
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: ringdove
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: ringdove-0.4.0
 spec:
   serviceName: ringdove-nodes
   replicas: 3
@@ -112,15 +172,28 @@ spec:
   # at a time.
   podManagementPolicy: Parallel
   selector:
-    matchLabels: { app: ringdove }
+    matchLabels: { app: "ringdove" }
   template:
     metadata:
-      labels: { app: ringdove }
-      annotations: { prometheus.io/scrape: "true", prometheus.io/port: "9379" }
+      labels:
+        app: ringdove
+        app.kubernetes.io/instance: ringdove
+        app.kubernetes.io/name: ringdove
+      annotations:
+        prometheus.io/port: "9379"
+        prometheus.io/scrape: "true"
     spec:
-      serviceAccountName: ringdove
+      serviceAccountName: "ringdove"
       # The variables for a service whose name begins with "ringdove" would look like misspelt settings.
       enableServiceLinks: false
+      securityContext:
+        fsGroup: 7379
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 7379
+        runAsNonRoot: true
+        runAsUser: 7379
+        seccompProfile:
+          type: RuntimeDefault
       terminationGracePeriodSeconds: 300
       affinity:
         podAntiAffinity:
@@ -129,11 +202,16 @@ spec:
               podAffinityTerm:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
-                  matchLabels: { app: ringdove }
-      securityContext: { runAsNonRoot: true, runAsUser: 7379, runAsGroup: 7379, fsGroup: 7379, fsGroupChangePolicy: OnRootMismatch }
+                  matchLabels: { app: "ringdove" }
       containers:
         - name: ringdove
           image: "ringdove:latest"
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           env:
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
@@ -147,7 +225,8 @@ spec:
               valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
             # DNS lists only the pods that have started so far, so tell the nodes how many to expect.
             - name: RINGDOVE_EXPECT_NODES
-              valueFrom: { configMapKeyRef: { name: ringdove, key: nodes } }
+              valueFrom: { configMapKeyRef: { name: "ringdove", key: nodes } }
+            - { name: RINGDOVE_CLUSTER, value: "ringdove.default" }
             - { name: RINGDOVE_DATA, value: "/var/lib/ringdove/node" }
             - { name: RINGDOVE_DRAIN_TIMEOUT, value: "220s" }
             - { name: RINGDOVE_MAX_MEMORY, value: "1gb" }
@@ -182,17 +261,13 @@ spec:
             requests:
               cpu: "1"
               memory: 1536Mi
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: scripts, mountPath: /etc/ringdove/scripts, readOnly: true }
             - { name: cluster, mountPath: /etc/ringdove/cluster, readOnly: true }
             - { name: data, mountPath: /var/lib/ringdove }
       volumes:
-        - { name: scripts, configMap: { name: ringdove } }
-        - { name: cluster, secret: { secretName: "ringdove" } }
+        - { name: scripts, configMap: { name: "ringdove" } }
+        - { name: cluster, secret: {"secretName":"ringdove"} }
   # The volumes survive the deletion of pods, so the nodes restart with their data.
   volumeClaimTemplates:
     - metadata: { name: data }

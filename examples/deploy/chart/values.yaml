@@ -1,9 +1,18 @@
-# The name of the release becomes the name of the StatefulSet and of the service for Redis clients.
+# The name of the StatefulSet and of the service for Redis clients. Empty means the name of the release, or RELEASE-ringdove if
+# this chart is a dependency of another. The names of the volumes follow from it, so do not change it after the installation.
+fullnameOverride: ""
+# Replaces "ringdove" in that name, and in the label app.kubernetes.io/name.
+nameOverride: ""
+
+# For the `condition` of a chart that depends on this one. This chart itself ignores the value.
+enabled: true
 
 # Build the image from examples/deploy/Dockerfile, and push it to your own registry.
 image:
   repository: ringdove
   tag: latest
+  # Always, IfNotPresent or Never. Empty leaves the choice to Kubernetes.
+  pullPolicy: ""
   # Entries of the form { name: SECRET }.
   pullSecrets: []
 
@@ -41,10 +50,14 @@ persistence:
 
 # The names of existing Kubernetes secrets. The chart creates none.
 secrets:
-  # Has the key "secret", with the cluster's secret.
-  cluster: ringdove
-  # Has the keys ca.pem, node.pem and node.key, and client.pem and client.key for the ringdove command in the pods. If this
-  # is set, the nodes use the certificates instead of the cluster's secret.
+  # Has the key "secret", with the cluster's secret. Empty means the secret that has the name of the StatefulSet, or
+  # "ringdove" in a release that the chart of 0.3.0 installed.
+  cluster: ""
+  # Has the keys ca.crt, tls.crt and tls.key, as cert-manager writes them. If this is set, the nodes use the certificate instead
+  # of the cluster's secret.
+  tls: ""
+  # An alternative to tls, with the keys that `ringdove certs` writes: ca.pem, node.pem and node.key, and optionally client.pem
+  # and client.key for the ringdove command in the pods.
   certificates: ""
   # Has the key "password", with the password of the user "default".
   password: ""
@@ -52,6 +65,7 @@ secrets:
   users: ""
 
 # Further settings of the nodes, by the names of their flags. For example: { eviction: allkeys-lru, resp-tls: true }
+# The setting "cluster" is NAME.NAMESPACE by default, with the name of the StatefulSet.
 settings: {}
 
 stopping:
@@ -71,5 +85,51 @@ serviceMonitor:
   # The labels by which your Prometheus selects its monitors.
   labels: {}
 
+# A CronJob that runs `ringdove backup`, and writes the files to a volume.
+backup:
+  enabled: false
+  schedule: "0 3 * * *"
+  timeZone: Etc/UTC
+  # The number of backups to keep. Older ones are deleted after a backup has succeeded.
+  keep: 7
+  # How long a backup may take, including its two retries.
+  timeoutSeconds: 3600
+  # The name of a PersistentVolumeClaim. Empty means that the chart creates one, which `helm uninstall` does not delete.
+  existingClaim: ""
+  # Allow for keep + 2 times the data of the whole cluster.
+  size: 30Gi
+  storageClass: ""
+  # A backup needs the memory of the largest partition, which has all keys of database 0 if standalone is set.
+  resources: {}
+  podAnnotations: {}
+
+# For all objects and pods. The label "app" belongs to the chart.
+commonLabels: {}
+commonAnnotations: {}
+# For the pods of the nodes and of the backups.
+podLabels: {}
+# For the pods of the nodes.
+podAnnotations: {}
+# The service for Redis clients.
+service:
+  annotations: {}
+serviceAccount:
+  annotations: {}
+
+# Each field replaces the chart's field of that name, and "" removes it. The chart's fields meet the Pod Security standard
+# "restricted". They run the pods as user and group 7379, with a read-only root file system.
+podSecurityContext: {}
+securityContext: {}
+
+priorityClassName: ""
 nodeSelector: {}
 tolerations: []
+# A podAntiAffinity replaces the chart's, which prefers a different machine for each node. Backups use only the nodeAffinity.
+affinity: {}
+# These replace the constraint that `zones: topology` adds.
+topologySpreadConstraints: []
+
+# For the container of each node.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []

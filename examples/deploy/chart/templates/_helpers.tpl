@@ -1,17 +1,31 @@
+{{/*
+`helm upgrade --reuse-values` hides this chart's values.yaml behind that of the installed chart. The templates must therefore
+work without the values that the chart of 0.3.0 lacks.
+*/}}
+
 {{/* Indents a script for the ConfigMap, and leaves its empty lines empty. */}}
 {{- define "ringdove.script" -}}
 {{ regexReplaceAll "(?m)^(.)" . "    ${1}" }}
 {{- end }}
 
-{{/* The names of the secrets that the pods mount, by their purpose, as YAML. */}}
+{{/* The volume of each secret that the pods mount, by its purpose, as YAML. */}}
 {{- define "ringdove.secrets" -}}
-{{- $unused := ternary "cluster" "certificates" (not (empty .Values.secrets.certificates)) }}
-{{- if not (or .Values.secrets.cluster .Values.secrets.certificates) }}
-{{- fail "set secrets.cluster or secrets.certificates" }}
+{{- $given := .Values.secrets }}
+{{- if and $given.tls $given.certificates }}
+{{- fail "set only one of secrets.tls and secrets.certificates" }}
+{{- else if $given.tls }}
+certificates:
+  secretName: {{ quote $given.tls }}
+  items: [{ key: ca.crt, path: ca.pem }, { key: tls.crt, path: node.pem }, { key: tls.key, path: node.key }]
+{{- else if $given.certificates }}
+certificates: { secretName: {{ quote $given.certificates }} }
+{{- else }}
+{{- $default := ternary "ringdove" (include "ringdove.name" .) (eq (include "ringdove.defaults" .) "shared") }}
+cluster: { secretName: {{ $given.cluster | default $default | quote }} }
 {{- end }}
-{{- range $purpose, $name := omit .Values.secrets $unused }}
+{{- range $purpose, $name := pick $given "password" "users" }}
 {{- if $name }}
-{{ $purpose }}: {{ $name | quote }}
+{{ $purpose }}: { secretName: {{ quote $name }} }
 {{- end }}
 {{- end }}
 {{- end }}
@@ -23,7 +37,11 @@
 {{- if lt $drain 1 }}
 {{- fail "stopping.gracePeriodSeconds must exceed stopping.waitSeconds by more than 20" }}
 {{- end }}
-{{- $own := dict "seed" (printf "%s-nodes:7379" .Release.Name) "replicas" $values.replicas "max-memory" $values.maxMemory }}
+{{- $name := include "ringdove.name" . }}
+{{- $own := dict "seed" (printf "%s-nodes:7379" $name) "replicas" $values.replicas "max-memory" $values.maxMemory }}
+{{- if eq (include "ringdove.defaults" .) "own" }}
+{{- $_ := set $own "cluster" (include "ringdove.shorten" (list 64 (printf "%s.%s" $name .Release.Namespace))) }}
+{{- end }}
 {{- $_ := set $own "drain-timeout" (printf "%ds" $drain) }}
 {{- if $values.standalone }}{{ $_ := set $own "standalone" true }}{{ end }}
 {{- /* The root of a volume may contain "lost+found", so the data directory is a subdirectory. */}}
@@ -38,4 +56,43 @@
 {{- /* Helm reads numbers as floats, and would print large ones with an exponent. */}}
 {{ $flag }}: {{ ternary (int64 $value) $value (kindIs "float64" $value) | quote }}
 {{- end }}
+{{- end }}
+
+{{/*
+Takes a list of two maps, and prints the first with the fields of the second. A null removes a field. So does an empty string,
+because Helm 4 drops the nulls in the values.yaml of a parent chart.
+*/}}
+{{- define "ringdove.overlay" -}}
+{{- $fields := first . }}
+{{- range $field, $value := last . }}
+{{- if or (kindIs "invalid" $value) (eq (toString $value) "") }}{{ $_ := unset $fields $field }}{{ else }}{{ $_ := set $fields $field $value }}{{ end }}
+{{- end }}
+{{- toYaml $fields }}
+{{- end }}
+
+{{/* The fields that the pods of nodes and of backups have in common. */}}
+{{- define "ringdove.pod" -}}
+# The variables for a service whose name begins with "ringdove" would look like misspelt settings.
+enableServiceLinks: false
+{{- $optional := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
+{{- range $field, $value := set $optional "imagePullSecrets" .Values.image.pullSecrets }}
+{{- if $value }}
+{{ dict $field $value | toYaml }}
+{{- end }}
+{{- end }}
+{{- $security := dict "runAsNonRoot" true "runAsUser" 7379 "runAsGroup" 7379 "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- $security = merge $security (dict "fsGroup" 7379 "fsGroupChangePolicy" "OnRootMismatch") }}
+securityContext:
+  {{- include "ringdove.overlay" (list $security .Values.podSecurityContext) | nindent 2 }}
+{{- end }}
+
+{{/* The fields that their containers have in common. */}}
+{{- define "ringdove.container" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
+{{- with .Values.image.pullPolicy }}
+imagePullPolicy: {{ . }}
+{{- end }}
+{{- $security := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+securityContext:
+  {{- include "ringdove.overlay" (list $security .Values.securityContext) | nindent 2 }}
 {{- end }}

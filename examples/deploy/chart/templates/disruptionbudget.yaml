@@ -1,11 +1,12 @@
 {{- if .Values.disruptionBudget.enabled }}
+{{- $name := include "ringdove.name" . }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}
-  labels: { app: {{ .Release.Name }} }
+  name: {{ quote $name }}
+  {{- include "ringdove.metadata" (dict "root" .) | nindent 2 }}
 spec:
   maxUnavailable: {{ .Values.disruptionBudget.maxUnavailable }}
   selector:
-    matchLabels: { app: {{ .Release.Name }} }
+    matchLabels: { app: {{ quote $name }} }
 {{- end }}

@@ -1,10 +1,11 @@
+{{- $name := include "ringdove.name" . }}
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
-  labels: { app: {{ .Release.Name }} }
+  name: {{ quote $name }}
+  {{- include "ringdove.metadata" (dict "root" . "annotations" (.Values.service).annotations) | nindent 2 }}
 spec:
-  selector: { app: {{ .Release.Name }} }
+  selector: { app: {{ quote $name }} }
   ports:
     - { name: redis, port: 6379 }
 ---
@@ -12,13 +13,13 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-nodes
-  labels: { app: {{ .Release.Name }} }
+  name: {{ $name }}-nodes
+  {{- include "ringdove.metadata" (dict "root" .) | nindent 2 }}
 spec:
   clusterIP: None
   # A node becomes ready only after it has joined a cluster, so DNS must also list pods that are not ready.
   publishNotReadyAddresses: true
-  selector: { app: {{ .Release.Name }} }
+  selector: { app: {{ quote $name }} }
   ports:
     - { name: quic, port: 7379, protocol: UDP }
     - { name: admin, port: 9379 }

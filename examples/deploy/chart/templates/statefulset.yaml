@@ -1,10 +1,10 @@
-{{- $name := .Release.Name }}
+{{- $name := include "ringdove.name" . }}
 {{- $secrets := include "ringdove.secrets" . | fromYaml }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
-  labels: { app: {{ $name }} }
+  name: {{ quote $name }}
+  {{- include "ringdove.metadata" (dict "root" .) | nindent 2 }}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ .Values.nodes }}
@@ -12,42 +12,42 @@ spec:
   # at a time.
   podManagementPolicy: Parallel
   selector:
-    matchLabels: { app: {{ $name }} }
+    matchLabels: { app: {{ quote $name }} }
   template:
     metadata:
-      labels: { app: {{ $name }} }
-      annotations: { prometheus.io/scrape: "true", prometheus.io/port: "9379" }
+      {{- $annotations := mergeOverwrite (dict "prometheus.io/scrape" "true" "prometheus.io/port" "9379") (default dict .Values.podAnnotations) }}
+      {{- include "ringdove.metadata" (dict "root" . "isPod" true "labels" .Values.podLabels "annotations" $annotations) | nindent 6 }}
     spec:
-      serviceAccountName: {{ $name }}
-      # The variables for a service whose name begins with "ringdove" would look like misspelt settings.
-      enableServiceLinks: false
+      serviceAccountName: {{ quote $name }}
+      {{- include "ringdove.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: {{ .Values.stopping.gracePeriodSeconds }}
       affinity:
+        {{- with .Values.affinity }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+        {{- if not (hasKey (default dict .Values.affinity) "podAntiAffinity") }}
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
               podAffinityTerm:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
-                  matchLabels: { app: {{ $name }} }
-      {{- if eq .Values.zones "topology" }}
+                  matchLabels: { app: {{ quote $name }} }
+        {{- end }}
+      {{- if .Values.topologySpreadConstraints }}
+      topologySpreadConstraints:
+        {{- toYaml .Values.topologySpreadConstraints | nindent 8 }}
+      {{- else if eq .Values.zones "topology" }}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: DoNotSchedule
           labelSelector:
-            matchLabels: { app: {{ $name }} }
+            matchLabels: { app: {{ quote $name }} }
       {{- end }}
-      {{- range $field, $value := dict "imagePullSecrets" .Values.image.pullSecrets "nodeSelector" .Values.nodeSelector "tolerations" .Values.tolerations }}
-      {{- if $value }}
-      {{ $field }}:
-        {{- toYaml $value | nindent 8 }}
-      {{- end }}
-      {{- end }}
-      securityContext: { runAsNonRoot: true, runAsUser: 7379, runAsGroup: 7379, fsGroup: 7379, fsGroupChangePolicy: OnRootMismatch }
       containers:
         - name: ringdove
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
+          {{- include "ringdove.container" . | nindent 10 }}
           env:
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
@@ -66,9 +66,12 @@ spec:
             {{- end }}
             # DNS lists only the pods that have started so far, so tell the nodes how many to expect.
             - name: RINGDOVE_EXPECT_NODES
-              valueFrom: { configMapKeyRef: { name: {{ $name }}, key: nodes } }
+              valueFrom: { configMapKeyRef: { name: {{ quote $name }}, key: nodes } }
             {{- range $flag, $value := include "ringdove.settings" . | fromYaml }}
             - { name: RINGDOVE_{{ $flag | upper | replace "-" "_" }}, value: {{ $value | quote }} }
+            {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
           ports:
             - { name: redis, containerPort: 6379 }
@@ -94,10 +97,6 @@ spec:
               exec: { command: [sh, /etc/ringdove/scripts/stop] }
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: scripts, mountPath: /etc/ringdove/scripts, readOnly: true }
             {{- range $purpose, $_ := $secrets }}
@@ -106,10 +105,16 @@ spec:
             {{- if .Values.persistence.enabled }}
             - { name: data, mountPath: /var/lib/ringdove }
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
-        - { name: scripts, configMap: { name: {{ $name }} } }
+        - { name: scripts, configMap: { name: {{ quote $name }} } }
         {{- range $purpose, $secret := $secrets }}
-        - { name: {{ $purpose }}, secret: { secretName: {{ $secret | quote }} } }
+        - { name: {{ $purpose }}, secret: {{ toJson $secret }} }
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   {{- if .Values.persistence.enabled }}
   # The volumes survive the deletion of pods, so the nodes restart with their data.
