@@ -27,6 +27,21 @@ fn run(program: &Path, args: &[&str]) -> String {
     said(&output.stdout)
 }
 
+/// A file in the directory of this module.
+fn own_file(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/deploy").join(name)
+}
+
+/// Runs a file of Python tests, which call `program`.
+fn run_python(file: &str, program: &str) {
+    let (Some(python), Some(_)) = (tools::find(&["python3"]), tools::find(&[program])) else { return };
+    if !Command::new(&python).args(["-c", "import yaml"]).output().is_ok_and(|output| output.status.success())
+    {
+        return tools::missing("Python lacks yaml");
+    }
+    run(&python, &["-B", own_file(file).to_str().expect("UTF-8")]);
+}
+
 #[test]
 fn variables_are_settings() {
     let help =
@@ -76,6 +91,11 @@ fn prometheus_takes_the_rules() {
     let Some(promtool) = tools::find(&["promtool"]) else { return };
     run(&promtool, &["check", "rules", "prometheus-rules.yaml"]);
     run(&promtool, &["test", "rules", "prometheus-rules-test.yaml"]);
+}
+
+#[test]
+fn alerts_and_panels_tell_clusters_apart() {
+    run_python("monitoring.py", "promtool");
 }
 
 #[test]

@@ -1,10 +1,9 @@
 //! The Helm chart, and the plain manifest that is generated from it.
 
-use super::{directory, run};
+use super::{directory, own_file, run, run_python};
 use ringdove_testkit::permits::permit;
 use ringdove_testkit::{program, tools};
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const MANIFEST_HEAD: &str = "\
@@ -18,15 +17,10 @@ const MANIFEST_HEAD: &str = "\
 # This file is generated from the Helm chart in the directory \"chart\", with its default values.
 ";
 
-/// A file beside this one.
-fn own_file(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/deploy").join(name)
-}
-
 #[test]
 fn the_manifest_is_generated_from_the_chart() {
     let Some(helm) = tools::find(&["helm"]) else { return };
-    let rendered = run(&helm, &["template", "ringdove", "chart"]);
+    let rendered = run(&helm, &["template", "ringdove", "chart", "--namespace", "default"]);
     // Versions of Helm differ in the empty lines that they print between objects.
     let objects = rendered.split("---\n").filter(|object| !object.trim().is_empty());
     let objects =
@@ -65,7 +59,9 @@ fn the_chart_refuses_wrong_values() {
     for (value, complaint) in [
         ("replicaCount=5", "replicaCount"),
         ("zones=rack", "zones"),
-        ("secrets.cluster=", "set secrets.cluster or secrets.certificates"),
+        ("secrets.tls=a,secrets.certificates=b", "set only one of"),
+        ("backup.keep=0", "keep"),
+        ("fullnameOverride=Cache", "fullnameOverride"),
         ("stopping.gracePeriodSeconds=70", "must exceed stopping.waitSeconds"),
     ] {
         let mut command = Command::new(&helm);
@@ -77,6 +73,11 @@ fn the_chart_refuses_wrong_values() {
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && said.contains(complaint), "{value}: {said}");
     }
+}
+
+#[test]
+fn the_chart_follows_the_conventions_of_helm() {
+    run_python("templates.py", "helm");
 }
 
 /// Runs a scenario of `pods.py` in namespaces of its own.
@@ -125,6 +126,16 @@ fn pods_leave_only_when_the_chart_is_scaled_down() {
 #[test]
 fn pods_use_the_options_of_the_chart() {
     run_pods("all_options");
+}
+
+#[test]
+fn pods_use_a_certificate_in_the_layout_of_cert_manager() {
+    run_pods("cert_manager");
+}
+
+#[test]
+fn scheduled_backups_can_be_restored() {
+    run_pods("backups");
 }
 
 #[test]

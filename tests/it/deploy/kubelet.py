@@ -21,6 +21,7 @@ from pathlib import Path
 import yaml
 
 PROJECT = Path(__file__).resolve().parents[3]
+CHART = PROJECT / "examples/deploy/chart"
 ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 NAMESPACE, TOKEN = "shop", "token-of-the-test"
 DEADLINE_S = 90
@@ -30,6 +31,15 @@ def run(*command):
     done = subprocess.run([str(word) for word in command], capture_output=True, text=True)
     assert done.returncode == 0, (command, done.stdout, done.stderr)
     return done.stdout
+
+
+def by_kind_and_name(objects):
+    found = {}
+    for each in filter(None, objects):
+        key = each["kind"], each["metadata"]["name"]
+        assert key not in found, f"{key} is defined twice"
+        found[key] = each
+    return found
 
 
 def instruction(name):
@@ -54,6 +64,8 @@ class Release:
         self.name, self.directory, self.is_ipv6, self.secrets, self.values = name, directory, is_ipv6, secrets, values
         self.pods, self.addresses_used, self.api_answers = {}, 1, True
         self.objects = {}
+        # The pods that start from now on find the program `ringdove` in these directories.
+        self.path = os.environ["PATH"]
         run("ip", "link", "set", "lo", "up")
         # Without a hardware address of its own, a bridge changes its address when a pod is deleted.
         run("ip", "link", "add", "pods", "up", "address", "02:00:00:00:00:01", "type", "bridge")
@@ -71,9 +83,12 @@ class Release:
     def render(self, nodes):
         """Renders the chart. The pods' template must not depend on the number of nodes, or scaling would restart all pods."""
         before = self.objects and self.template
-        text = run("helm", "template", self.name, PROJECT / "examples/deploy/chart", *self.values, f"--set=nodes={nodes}")
-        self.objects = {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(text) if each}
+        self.apply(nodes)
         assert not before or before == self.template
+
+    def apply(self, nodes):
+        text = run("helm", "template", self.name, CHART, *self.values, f"--set=nodes={nodes}")
+        self.objects = by_kind_and_name(yaml.safe_load_all(text))
 
     @property
     def stateful_set(self):
@@ -101,14 +116,20 @@ class Release:
 
     def create(self, ordinals):
         for ordinal in ordinals:
-            self.addresses_used += 1
-            self.pods[ordinal] = Pod(self, ordinal, self.addresses_used)
+            self.pods[ordinal] = Pod(self, self.template, f"{self.name}-{ordinal}", ordinal)
         self.publish_addresses()
         for ordinal in ordinals:
             self.pods[ordinal].start()
         for probe in ["startupProbe", "readinessProbe", "livenessProbe"]:
             for ordinal in ordinals:
                 eventually(f"{probe} of pod {ordinal}", lambda: self.pods[ordinal].passes(probe))
+
+    def run_job(self, name):
+        """Runs the pod of a CronJob once, and returns its exit status."""
+        pod = Pod(self, self.objects["CronJob", name]["spec"]["jobTemplate"]["spec"]["template"]["spec"], name, 0)
+        status = pod.spawn(pod.container["command"]).wait(DEADLINE_S)
+        pod.network.kill()
+        return status
 
     def delete(self, pods):
         hooks = [pod.begin_stop() for pod in pods]
@@ -169,10 +190,11 @@ class Release:
 class Pod:
     """One pod. Like a real one, each pod of the same name has a new address."""
 
-    def __init__(self, release, ordinal, number):
-        self.release, self.ordinal, self.name = release, ordinal, f"{release.name}-{ordinal}"
+    def __init__(self, release, template, name, ordinal):
+        self.release, self.template, self.name, self.ordinal = release, template, name, ordinal
+        number = release.addresses_used = release.addresses_used + 1
         self.ip, self.log_path = release.address(number), release.directory / f"{number}-{self.name}.log"
-        (self.container,) = release.template["containers"]
+        (self.container,) = template["containers"]
         self.network = subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec sleep infinity"], stdout=subprocess.PIPE)
         self.network.stdout.readline()
         self.enter = ["nsenter", f"--net=/proc/{self.network.pid}/ns/net"]
@@ -190,7 +212,8 @@ class Pod:
         self.paths = {mount["mountPath"]: directory(mount["name"]) for mount in mounts}
         self.paths[ACCOUNT] = release.directory / "account"
         claims = [claim["metadata"]["name"] for claim in release.stateful_set.get("volumeClaimTemplates", [])]
-        volumes = {volume["name"]: volume for volume in release.template["volumes"]}
+        volumes = {volume["name"]: volume for volume in self.template["volumes"]}
+        claims += [name for name, volume in volumes.items() if "persistentVolumeClaim" in volume]
         for name in (mount["name"] for mount in mounts):
             if name in claims:
                 (directory(name) / "lost+found").mkdir(parents=True, exist_ok=True)
@@ -198,6 +221,8 @@ class Pod:
             volume = volumes[name]
             if "secret" in volume:
                 files = release.secrets[volume["secret"]["secretName"]]
+                if "items" in volume["secret"]:
+                    files = {item["path"]: files[item["key"]] for item in volume["secret"]["items"]}
             else:
                 files = release.objects["ConfigMap", volume["configMap"]["name"]]["data"]
             shutil.rmtree(directory(name), ignore_errors=True)
@@ -229,7 +254,7 @@ class Pod:
                 value = re.sub(r"\$\((\w+)\)", lambda found: environment[found[1]], variable["value"])
             environment[variable["name"]] = self.local(value)
         # RESOLV_MULTI makes a name in /etc/hosts resolve to all its addresses, as the name of a headless service does.
-        return {**environment, "PATH": os.environ["PATH"], "RESOLV_MULTI": "on"}
+        return {**environment, "PATH": self.release.path, "RESOLV_MULTI": "on"}
 
     def spawn(self, command):
         with self.log_path.open("a") as log:

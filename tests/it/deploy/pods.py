@@ -10,7 +10,7 @@ from kubelet import DEADLINE_S, Release, eventually, run
 
 HERE = Path(__file__).parent
 KEYS = {f"key{number}": str(number) for number in range(500)}
-SECRET = {"ringdove": {"secret": "the secret of this test's cluster"}}
+SECRET = {"secret": "the secret of this test's cluster"}
 LEFT, STAYED = "left the cluster permanently", "all data is saved in the data directory"
 
 
@@ -28,7 +28,7 @@ def settle(release, members, **options):
 
 def scaling(directory):
     """With the default values, IPv6 and long machine names, only scaling down makes nodes leave."""
-    release = Release("ringdove", directory, True, SECRET, [])
+    release = Release("ringdove", directory, True, {"ringdove": SECRET}, [])
     release.scale(5)
     client(release.pods[4]).mset(KEYS)
     settle(release, 5)
@@ -53,18 +53,21 @@ def scaling(directory):
     release.api_answers = False
     (stayed,) = release.scale(3)
     assert stayed.hook_status != 0 and STAYED in stayed.log
-    release.api_answers = True
 
-    # The cluster cannot spare a node now, so a pod that is to restart waits until the manual's remedy has been applied.
-    eventually("the loss is noticed", lambda: not release.pods[2].get("/readyz?safe-to-stop=1"))
+    # The cluster cannot spare a node now, so a pod that is to restart waits until the manual's remedy has been applied. It also
+    # waits if the API does not answer.
+    eventually("the loss is noticed", lambda: not any(pod.get("/readyz?safe-to-stop=1") for pod in release.pods.values()))
+    hook_without_api = release.pods[1].begin_stop()
+    eventually("the API refuses", lambda: "error: 403" in release.pods[1].log)
+    release.api_answers = True
     hook = release.pods[2].begin_stop()
     try:
         sys.exit(f"the hook ended with {hook.wait(2)} instead of waiting")
     except subprocess.TimeoutExpired:
-        pass
+        assert hook_without_api.poll() is None, "the hook does not wait if the API fails"
     forget = lambda: release.pods[0].spawn(["ringdove", "forget", stayed.name]).wait(DEADLINE_S)
     eventually("the member is forgotten", lambda: forget() == 0)
-    assert hook.wait(DEADLINE_S) == 0
+    assert hook.wait(DEADLINE_S) == 0 and hook_without_api.wait(DEADLINE_S) == 1
     settle(release, 3)
 
 
@@ -100,13 +103,60 @@ def all_options(directory):
     ports = {port["name"]: port["port"] for port in release.objects["Service", "sessions-nodes"]["spec"]["ports"]}
     assert b"ringdove_safe_to_stop" in release.pods[0].get(endpoint["path"], ports[endpoint["port"]])
 
+    assert release.run_job("sessions-backup") == 0
+
     assert [LEFT in pod.log for pod in release.scale(3)] == [True]
     settle(release, 3, **login)
 
 
+def cert_manager(directory):
+    """Nodes, the hook and backups work with a secret in cert-manager's layout, with its default of an RSA key in PKCS #1."""
+    at = lambda name: directory / name
+    run(*"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=authority".split(), "-keyout", at("ca.key"), "-out", at("ca.crt"))
+    run("openssl", "genrsa", "-traditional", "-out", at("tls.key"), 2048)
+    extensions = ["subjectAltName=DNS:node.ringdove", "extendedKeyUsage=serverAuth,clientAuth", "basicConstraints=CA:FALSE"]
+    run(*"openssl req -x509 -subj /".split(), "-CA", at("ca.crt"), "-CAkey", at("ca.key"), "-key", at("tls.key"), "-out", at("tls.crt"),
+        *(word for extension in extensions for word in ["-addext", extension]))
+    secrets = {"issued": {name: at(name).read_text() for name in ["ca.crt", "tls.crt", "tls.key"]}}
+    release = Release("cache", directory, False, secrets, ["--set=secrets.tls=issued,backup.enabled=true"])
+    release.scale(4)
+    client(release.pods[0]).mset(KEYS)
+    settle(release, 4)
+    assert release.run_job("cache-backup") == 0
+    assert [LEFT in pod.log for pod in release.scale(3)] == [True]
+    settle(release, 3)
+
+
+def backups(directory):
+    """A backup can be restored. It replaces the oldest backups, but only if it succeeds, and never another file."""
+    release = Release("cache", directory, False, {"cache": SECRET}, ["--set=backup.enabled=true,backup.keep=2"])
+    release.scale(3)
+    pod = release.pods[0]
+    client(pod).mset(KEYS)
+    settle(release, 3)
+    volume = directory / "cache-backup/backups/cache"
+    files = lambda: sorted(file.name for file in volume.iterdir() if file.is_file())
+    old = [f"2001-01-0{day}T03-00-00Z.rdb" for day in [1, 2, 3]]
+    volume.mkdir(parents=True)
+    for name in [*old, "by-hand.rdb"]:
+        (volume / name).touch()
+
+    release.secrets = {"cache": {"secret": "too short"}}
+    assert release.run_job("cache-backup") != 0
+    assert files() == [*old, "by-hand.rdb"]
+
+    release.secrets = {"cache": SECRET}
+    assert release.run_job("cache-backup") == 0
+    kept, new, other = files()
+    assert (kept, other) == (old[-1], "by-hand.rdb") and not (volume / "unfinished").exists()
+    client(pod).flushall()
+    assert pod.spawn(["ringdove", "restore", str(volume / new)]).wait(DEADLINE_S) == 0
+    settle(release, 3)
+
+
 def no_options(directory):
     """Without volumes, the data survives a rolling update."""
-    release = Release("cache", directory, False, SECRET, ["--values", HERE / "no-options.yaml"])
+    release = Release("cache", directory, False, {"cache": SECRET}, ["--values", HERE / "no-options.yaml"])
     release.scale(3)
     client(release.pods[0]).mset(KEYS)
     for ordinal in [2, 1, 0]:
@@ -114,11 +164,15 @@ def no_options(directory):
     settle(release, 3)
 
 
-if __name__ == "__main__":
+def main(*scenarios):
     scenario, work = sys.argv[1], Path(sys.argv[2])
     try:
-        {each.__name__: each for each in [scaling, all_options, no_options]}[scenario](work)
+        {each.__name__: each for each in scenarios}[scenario](work)
     except BaseException:
         for log in sorted(work.glob("*.log")):
             print(f"--- {log.name}", *log.read_text().splitlines()[-15:], sep="\n")
         raise
+
+
+if __name__ == "__main__":
+    main(scaling, all_options, cert_manager, backups, no_options)
