@@ -764,9 +764,9 @@ impl Peer {
     }
 
     /// Whether the link has room for the reply to a tentative read. Such replies leave a quarter of the capacity free, so that
-    /// they make no other operation wait.
+    /// they make no other operation wait. A nearly idle link takes a reply of any length, for which it would never have more room.
     pub(crate) fn takes_tentative(&self, reply_bytes: usize) -> bool {
-        self.urgent_bytes() + reply_bytes <= URGENT_BYTES_MAX / 4 * 3
+        self.urgent_bytes() + reply_bytes.min(URGENT_BYTES_MAX / 8 * 5) <= URGENT_BYTES_MAX / 4 * 3
     }
 
     #[inline]

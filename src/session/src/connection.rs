@@ -348,12 +348,6 @@ impl Connection {
             && pending_bytes + queued_bytes > meter.expected_bytes() + UNCHARGED_REPLY_BYTES_MAX
     }
 
-    /// The time after which the driver has to process the input and settle the meter, even if nothing has happened.
-    #[inline]
-    pub fn patience_us(&self) -> Option<u64> {
-        self.pipeline.tentative.patience_us().or(self.pipeline.meter.patience_us())
-    }
-
     /// Ends the wait for the budget of a connection that is ending. The remaining commands run at once, unless the first is a
     /// read whose reply has found no room. The connection then closes.
     pub fn end_slowdown(&mut self) {
@@ -422,7 +416,7 @@ impl Connection {
         if pipeline.split.is_some() && !pipeline.resume_split(host) {
             return;
         }
-        if pipeline.tentative.is_draining() && pipeline.return_withdrawn(input, host.now().mono_us) {
+        if pipeline.tentative.is_draining() && pipeline.return_withdrawn(input) {
             decoder.rewind();
         }
         if input.is_empty() {

@@ -80,23 +80,30 @@ fn a_long_local_reply_waits_for_the_budget_of_an_exhausted_node() {
 }
 
 #[test]
-fn a_write_waits_for_a_stuck_read_neither_for_long_nor_after_its_client_has_gone() {
-    for departs in [false, true] {
-        let mut node = TestNode::new(1);
-        let mut connection = connect(&node);
-        node.deferring = true;
-        connection.receive(&encode("GET a"), &mut node);
-        connection.receive(&encode("SET k v"), &mut node);
-        assert_eq!(node.waiting.len(), 1);
-        if departs {
-            connection.end_input(&mut node);
-        } else {
-            node.advance_ms(connection.patience_us().unwrap() / 1_000);
-            connection.process(&mut node);
-        }
-        assert_eq!(node.waiting.len(), 2);
-        assert!(!connection.may_withhold(node.waiting[0].0, 1 << 30));
-    }
+fn a_slow_read_is_repeated_although_a_write_waits_behind_it() {
+    let mut node = TestNode::new(1);
+    let mut connection = connect(&node);
+    node.deferring = true;
+    connection.receive(&encode("GET k"), &mut node);
+    connection.receive(&encode("SET k v"), &mut node);
+    node.advance_ms(4_000);
+    connection.process(&mut node);
+    node.deferring = false;
+    connection.complete(node.waiting.pop_front().unwrap().0, &Withheld(10_000).encode(), &mut node);
+    assert_eq!(sent(&mut connection), "$-1 +OK");
+}
+
+#[test]
+fn a_write_does_not_wait_for_a_read_after_its_client_has_gone() {
+    let mut node = TestNode::new(1);
+    let mut connection = connect(&node);
+    node.deferring = true;
+    connection.receive(&encode("GET a"), &mut node);
+    connection.receive(&encode("SET k v"), &mut node);
+    assert_eq!(node.waiting.len(), 1);
+    connection.end_input(&mut node);
+    assert_eq!(node.waiting.len(), 2);
+    assert!(!connection.may_withhold(node.waiting[0].0, 1 << 30));
 }
 
 #[test]

@@ -266,8 +266,7 @@ impl Pipeline {
 
     /// Ends the wait for tentative reads once all have replied. Returns true if withdrawn reads have returned to the `input`.
     #[cold]
-    pub fn return_withdrawn(&mut self, input: &mut Vec<u8>, now_us: u64) -> bool {
-        self.tentative.end_long_wait(now_us);
+    pub fn return_withdrawn(&mut self, input: &mut Vec<u8>) -> bool {
         let withdrawn = self.pending.is_empty().then(|| self.tentative.resume()).flatten();
         let Some((mut commands, reply_bytes)) = withdrawn else { return false };
         self.session.info.received_bytes -= commands.len() as u64;

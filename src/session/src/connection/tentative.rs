@@ -4,17 +4,15 @@
 //! later reads. The withdrawn reads return to the input, so the client notices nothing of the earlier attempt. The first
 //! withdrawn read then waits for the budget with its true charge, and is not tentative again.
 //!
-//! Any other command waits until the tentative reads have replied. A client that mixes reads and writes would lose a round trip
-//! each time, so after such a wait, its reads are not tentative for a while. If the wait is long, as in a failover, or if the client
-//! has gone, the reads stop being tentative instead. A reply that a primary has withheld by then reaches the client as an error.
+//! Any other command waits until the tentative reads have replied, so a read can be repeated for as long as it is pending. A client
+//! that mixes reads and writes would lose a round trip each time, so after such a wait, its reads are not tentative for a while.
+//! The reads of a client that has gone stop being tentative, because the client's remaining writes must not run late.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
 /// How long no read is tentative after another command has waited for tentative reads.
 const SUSPENSION_US: u64 = 10_000_000;
-/// How long another command waits for tentative reads.
-const WAIT_US_MAX: u64 = 500_000;
 /// A larger buffer is freed when no command is pending.
 const IDLE_BYTES_MAX: usize = 2 << 10;
 
@@ -49,8 +47,6 @@ pub(super) struct TentativeReads {
     end: u64,
     withdrawal: Option<Withdrawal>,
     suspended_until_us: u64,
-    /// When the command that waits for tentative reads begins in any case.
-    wait_ends_us: u64,
     /// The number of the read that was repeated last.
     repeated: Option<u64>,
 }
@@ -97,7 +93,7 @@ impl TentativeReads {
         } else if first_pending >= self.end {
             Stage::Final
         } else {
-            (self.suspended_until_us, self.wait_ends_us) = (now_us + SUSPENSION_US, now_us + WAIT_US_MAX);
+            self.suspended_until_us = now_us + SUSPENSION_US;
             Stage::Draining
         };
         !self.is_draining()
@@ -138,31 +134,13 @@ impl TentativeReads {
         }
     }
 
-    /// The time after which a command that waits for tentative reads may begin.
-    #[inline]
-    pub fn patience_us(&self) -> Option<u64> {
-        (self.is_draining() && self.withdrawal.is_none()).then_some(WAIT_US_MAX)
-    }
-
-    /// Lets a command that has waited long enough overtake the pending reads.
-    pub fn end_long_wait(&mut self, now_us: u64) {
-        if self.patience_us().is_some() && now_us >= self.wait_ends_us {
-            self.make_final();
-        }
-    }
-
-    fn make_final(&mut self) {
-        self.forget_before(self.end);
-        (self.stage, self.end) = (Stage::Final, 0);
-    }
-
     /// Makes all reads final, because the client may have gone, and its later commands must not run late. Returns false if
     /// reads have been withdrawn already.
     pub fn stop(&mut self) -> bool {
         let is_complete: bool = self.withdrawal.is_none() && !self.is_repeating();
         if is_complete {
-            self.make_final();
-            self.suspended_until_us = u64::MAX;
+            self.forget_before(self.end);
+            (self.stage, self.end, self.suspended_until_us) = (Stage::Final, 0, u64::MAX);
         }
         is_complete
     }

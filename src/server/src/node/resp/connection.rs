@@ -202,7 +202,7 @@ impl RespThread {
                 }
                 let wants_input = connection.wants_input() && ends.is_none();
                 let runs_long = !wants_input && connection.runs_long();
-                let patience_us: Option<u64> = connection.patience_us();
+                let patience_us: Option<u64> = connection.meter().patience_us();
                 (
                     wants_input,
                     runs_long,
