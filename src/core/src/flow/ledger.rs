@@ -1,12 +1,12 @@
 //! The node's side of flow control: the sum of all clients' charges, and the queues of the clients that wait for room.
 //!
 //! Bytes are *active* if the node will release them by itself. The other bytes are the input of waiting clients, and the
-//! bytes that are *set aside* because their client is slow to send or to read. Clients are *light* or *heavy* by their demand,
-//! and each class has a queue. The first client of a queue gets its turn if all bytes together take less than three quarters of
-//! the budget, or if the active bytes of its class take less than one quarter.
+//! bytes that are *set aside* because their client is slow to send or to read. The size of a client's demand puts the client in one
+//! of three classes, and each class has a queue. The first client of a queue gets its turn if all bytes together take less than three
+//! quarters of the budget, or if the active bytes of its class take less than one quarter.
 //!
 //! **Invariant:** a client waits only while its own class has active bytes. Every wait therefore ends, a command of any size
-//! gets a turn, and heavy clients never stop light clients. A command keeps the same place in the queue until the command has
+//! gets a turn, and no client stops a client of a lighter class. A command keeps the same place in the queue until the command has
 //! begun, so the node completes partly read commands before admitting new commands.
 
 use crate::hashed_map::HashedMap;
@@ -14,8 +14,8 @@ use std::collections::BTreeSet;
 
 /// The bytes of slow clients are set aside up to this sum. Further bytes count as active.
 pub const SET_ASIDE_BYTES_MAX: usize = 128 << 20;
-/// The largest demand of a light client.
-const LIGHT_BYTES_MAX: usize = 128 << 10;
+/// The largest demand in each class but the last.
+const CLASS_BYTES_MAX: [usize; 2] = [128 << 10, 8 << 20];
 /// A grant exceeds the next command by this much, so that a pipeline of short commands continues in batches.
 const HEADROOM_BYTES: usize = 32 << 10;
 /// A guessed cost is divided by this for its place in the queue, because the command is probably light.
@@ -99,7 +99,7 @@ struct Account {
 impl Account {
     fn class(&self) -> usize {
         let Demand { running, buffered, next, .. } = self.demand;
-        usize::from(running + next.max(buffered) > LIGHT_BYTES_MAX)
+        CLASS_BYTES_MAX.iter().filter(|&&bytes_max| running + next.max(buffered) > bytes_max).count()
     }
 }
 
@@ -116,8 +116,8 @@ struct Class {
 pub struct Ledger {
     limit: usize,
     accounts: HashedMap<Account>,
-    /// The light clients, and the heavy ones.
-    classes: [Class; 2],
+    /// The lightest class comes first.
+    classes: [Class; CLASS_BYTES_MAX.len() + 1],
     /// The buffered bytes of the clients that wait.
     waiting: usize,
     set_aside: usize,
@@ -280,10 +280,10 @@ impl Ledger {
     }
 
     fn used_bytes(&self) -> usize {
-        self.classes[0].active + self.classes[1].active + self.waiting
+        self.classes.iter().map(|class| class.active).sum::<usize>() + self.waiting
     }
 
     fn slowed_clients(&self) -> usize {
-        self.classes[0].queue.len() + self.classes[1].queue.len()
+        self.classes.iter().map(|class| class.queue.len()).sum()
     }
 }

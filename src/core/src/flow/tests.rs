@@ -126,7 +126,7 @@ fn clients_that_stop_sending_are_set_aside_up_to_a_limit() {
         let stopped = node.connect(&[60 << 20]);
         node.clients[stopped].sendable = 50 << 20;
         node.pass_ms(2_000);
-        let other = node.connect(&[100_000]);
+        let other = node.connect(&[3 << 20]);
         node.pass_ms(6_000);
         (node.clients[stopped].meter.is_obstructive(), node.clients[other].commands.is_empty())
     };
@@ -134,6 +134,20 @@ fn clients_that_stop_sending_are_set_aside_up_to_a_limit() {
         assert_eq!(stop_after_50_mib(&mut node), (false, true));
     }
     assert!((0..2).any(|_| stop_after_50_mib(&mut node) == (true, false)));
+}
+
+#[test]
+fn slow_readers_of_very_long_replies_stop_no_ordinary_command() {
+    let mut node = Node::new();
+    for _ in 0..5 {
+        let at = node.connect(&[]);
+        node.clients[at].holdings = Holdings { output: 50 << 20, is_unread: true, ..Holdings::default() };
+    }
+    node.pass_ms(2);
+    let others = [40_000, 1 << 20].map(|length| node.connect(&[length]));
+    node.pass_ms(100);
+    assert!(node.ledger.is_exhausted());
+    assert_eq!(others.map(|at| node.clients[at].in_flight.len()), [1, 1]);
 }
 
 fn read(meter: &mut Meter, name: &'static str) -> Charge {
