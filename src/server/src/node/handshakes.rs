@@ -4,6 +4,7 @@
 //! wait in a queue of their own, where they delay neither the handshakes that have been answered nor other kinds of new
 //! connections.
 
+use super::eager_socket::EagerSocket;
 use super::threads::ThreadId;
 use crate::log_throttle::LogThrottle;
 use rustls::server::Acceptor;
@@ -67,7 +68,7 @@ impl Handshakes {
         stream: TcpStream,
         remote: SocketAddr,
         now_us: impl Fn() -> u64,
-    ) -> Option<TlsStream<TcpStream>> {
+    ) -> Option<TlsStream<EagerSocket<TcpStream>>> {
         // The box keeps the state of the handshake out of the task, which lasts as long as the connection.
         match Box::pin(run_handshake(acceptor, stream, &self.queues[ThreadId::current().0])).await {
             Ok(stream) => stream,
@@ -93,13 +94,13 @@ async fn run_handshake(
     acceptor: TlsAcceptor,
     stream: TcpStream,
     queue: &Semaphore,
-) -> Result<Option<TlsStream<TcpStream>>> {
+) -> Result<Option<TlsStream<EagerSocket<TcpStream>>>> {
     let timed_out = |_| Error::new(ErrorKind::TimedOut, "the client did not complete the handshake in time");
     let deadline = Instant::now() + TIMEOUT;
     if timeout_at(deadline, stream.peek(&mut [0])).await.map_err(timed_out)?? == 0 {
         return Ok(None);
     }
-    let hello = timeout_at(deadline, LazyConfigAcceptor::new(Acceptor::default(), stream))
+    let hello = timeout_at(deadline, LazyConfigAcceptor::new(Acceptor::default(), EagerSocket(stream)))
         .await
         .map_err(timed_out)??;
     let queued_at = Instant::now();
@@ -107,7 +108,7 @@ async fn run_handshake(
     // The other hellos that have arrived line up behind the permit.
     tokio::task::yield_now().await;
     // Clients that time out and connect again would otherwise keep the node busy with useless signatures.
-    if matches!(SockRef::from(&hello.io).peek(&mut [MaybeUninit::uninit()]), Ok(0)) {
+    if matches!(SockRef::from(&hello.io.0).peek(&mut [MaybeUninit::uninit()]), Ok(0)) {
         return Err(Error::new(
             ErrorKind::UnexpectedEof,
             "the client left before the node answered its hello",

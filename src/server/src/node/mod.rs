@@ -13,7 +13,7 @@
 //!   last replies to calls.
 //! - [`links`]: passes events from the QUIC mesh to the engine.
 //! - [`resp`]: connections of Redis clients. It uses `handshakes` for TLS, `requests` to read ahead for slow clients,
-//!   and `messages` to queue messages for subscribers.
+//!   `eager_socket` to notice their progress, and `messages` to queue messages for subscribers.
 //! - [`clients`]: connections of QUIC clients. It uses [`leave_waiter`] to report that the node has left the cluster, and
 //!   `offline` to report partitions that stay offline. `client_stream` bounds the memory of their streams.
 //! - [`reply_queue`]: queues replies and messages until a connection takes them.
@@ -42,6 +42,7 @@ mod computations;
 mod cpu;
 mod data_directory;
 pub(crate) mod direct;
+mod eager_socket;
 mod handshakes;
 mod jobs;
 pub mod leave_waiter;

@@ -2,6 +2,7 @@
 
 use super::unix_socket::UnixSocket;
 use super::{RespServer, RespThread};
+use crate::node::eager_socket::EagerSocket;
 use crate::node::threads::Seat;
 use crate::process;
 use crate::scheduler::{self, Priority};
@@ -115,7 +116,7 @@ impl RespThread {
             None => {
                 let (read, write) = stream.split();
                 scheduler::establish();
-                self.serve(read, write, remote).await;
+                self.serve(read, EagerSocket(write), remote).await;
             }
             Some(acceptor) => {
                 let now_us = || self.server.core.now().mono_us;
