@@ -4,9 +4,11 @@
 //! the standby, or to a part of one. A group that only one cluster has sends keys of database 0 to further partitions.
 
 use crate::host::Error;
+use ringdove_core::database::home_slot;
 use ringdove_core::ids::{PartitionId, Slot};
 use ringdove_core::key_groups::KeyGroups;
-use ringdove_core::observer::Cut;
+use ringdove_core::observer::{Cut, Held};
+use std::collections::{BTreeSet, VecDeque};
 
 /// How a cluster assigns keys to partitions.
 #[derive(Clone)]
@@ -54,6 +56,11 @@ impl Layouts {
         (self.source.groups != self.standby.groups).then(|| self.source.groups.clone())
     }
 
+    /// The partition of the source from which an entry of the standby has come.
+    pub fn origin_of(&self, held: &Held) -> PartitionId {
+        home_slot(&self.source.groups, held.map, &held.key).partition(self.source.partitions)
+    }
+
     /// The partitions of the standby that have slots in common with `from`.
     pub fn overlapping(&self, from: PartitionId) -> Vec<PartitionId> {
         let ((first, last), count) = (from.slots(self.source.partitions), self.standby.partitions);
@@ -70,5 +77,44 @@ impl Layouts {
         let others =
             (0..standby.partitions).map(PartitionId).filter(|to| overlapping.binary_search(to).is_err());
         others.filter(|&to| is_scattered || standby.has_own_group(to, source)).collect()
+    }
+}
+
+/// Which partitions of the source have keys in which partitions of the standby. A group with a star could send keys anywhere, but
+/// most pairs of partitions have no key in common.
+///
+/// **Invariant:** once all partitions have been listed, the pairs cover every key, because only the import writes to the standby.
+pub(crate) struct Origins {
+    /// The partitions of the standby whose keys from before this import are unknown.
+    unlisted: VecDeque<PartitionId>,
+    pairs: BTreeSet<(PartitionId, PartitionId)>,
+}
+
+impl Origins {
+    /// Knows nothing of a standby with this many partitions.
+    pub fn unknown(partitions: u16) -> Origins {
+        Origins { unlisted: (0..partitions).map(PartitionId).collect(), pairs: BTreeSet::new() }
+    }
+
+    /// A partition that still has to be listed. The partitions take turns, so concurrent callers share the work, and a caller
+    /// may give up.
+    pub fn next_unlisted(&mut self) -> Option<PartitionId> {
+        let next: PartitionId = self.unlisted.pop_front()?;
+        self.unlisted.push_back(next);
+        Some(next)
+    }
+
+    /// Notes that all keys of the partitions that `is_listed` accepts have been [noted](Origins::note).
+    pub fn note_listed(&mut self, is_listed: impl Fn(PartitionId) -> bool) {
+        self.unlisted.retain(|&to| !is_listed(to));
+    }
+
+    /// Notes that `to` has keys of `from`, or is about to receive some.
+    pub fn note(&mut self, from: PartitionId, to: PartitionId) {
+        self.pairs.insert((from, to));
+    }
+
+    pub fn contains(&self, from: PartitionId, to: PartitionId) -> bool {
+        self.pairs.contains(&(from, to))
     }
 }

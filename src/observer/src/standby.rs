@@ -3,7 +3,7 @@
 use crate::copy::{Piece, Sink};
 use crate::host::{Error, Event, Host, Link, RETRY_US, insist, run_all};
 use crate::observer::Observer;
-use crate::slots::Layouts;
+use crate::slots::{Layouts, Origins};
 use futures_util::future::try_join_all;
 use ringdove_core::database::home_slot;
 use ringdove_core::ids::{Incarnation, MapId, PartitionId, SLOT_COUNT, Sequence, Slot, Version};
@@ -64,6 +64,7 @@ pub(crate) struct Standby<'a, L, H> {
     catalog: Option<(Schema, Definitions)>,
     /// The partitions of the source of which the standby has no keys.
     empty: RefCell<BTreeSet<PartitionId>>,
+    origins: RefCell<Origins>,
 }
 
 impl<'a, L: Link, H: Host> Standby<'a, L, H> {
@@ -92,6 +93,7 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
             catalog: None,
             positions: RefCell::default(),
             empty,
+            origins: RefCell::new(Origins::unknown(partitions)),
         };
         let reached: RefCell<BTreeMap<_, _>> = RefCell::default();
         let announce = async |to: PartitionId| {
@@ -122,6 +124,7 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
     /// Notes that the standby has no keys, which saves listing them.
     pub fn set_empty(&self) {
         self.empty.replace((0..self.layouts.source.partitions).map(PartitionId).collect());
+        self.origins.borrow_mut().note_listed(|_| true);
     }
 
     /// Whether the standby has been given the observer's schema and definitions.
@@ -189,58 +192,62 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
         insist((self.link, "the target"), self.host, to, request).await
     }
 
-    /// Lists the keys of `from` among about `count` entries of `to`.
+    /// Lists the keys of the source's `slots` among about `count` entries of `to`.
     async fn list_in(
         &self,
-        from: PartitionId,
+        slots: (Slot, Slot),
         to: PartitionId,
         cursor: u64,
         count: u32,
     ) -> Result<Listing, Error> {
-        let (slots, source_groups) =
-            (from.slots(self.layouts.source.partitions), self.layouts.differing_groups());
+        let source_groups: Option<KeyGroups> = self.layouts.differing_groups();
         self.insist(to, &Request::List { slots, from: cursor, count, source_groups }).await
     }
 
-    /// Visits the keys of `from` between two cursors in its [further](Layouts::further) partitions.
-    async fn list_further(
+    /// Visits the keys of the source's `slots` between two cursors of `to`.
+    async fn visit(
         &self,
-        from: PartitionId,
-        (start, end): (u64, u64),
-        visit: &mut dyn FnMut(PartitionId, Held),
+        slots: (Slot, Slot),
+        to: PartitionId,
+        (mut next, end): (u64, u64),
+        visit: &dyn Fn(Held),
     ) -> Result<(), Error> {
-        let visit = RefCell::new(visit);
-        let list = async |to: PartitionId| {
-            let mut next: u64 = start;
-            while next < end {
-                let listing: Listing = self.list_in(from, to, next, LISTED).await?;
-                listing.entries.into_iter().for_each(|held| (*visit.borrow_mut())(to, held));
-                next = listing.until;
-            }
-            Ok(())
-        };
-        run_all(FURTHER_AT_A_TIME, self.layouts.further(from).into_iter().map(&list)).await
+        while next < end {
+            let listing: Listing = self.list_in(slots, to, next, LISTED).await?;
+            listing.entries.into_iter().for_each(visit);
+            next = listing.until;
+        }
+        Ok(())
     }
 
-    /// The partitions to which a record of `from` without a key applies. Most further partitions have no key of `from`, and asking them
-    /// costs far less than a write to each.
+    /// The [further](Layouts::further) partitions that have held keys of `from`. The first calls list the whole standby.
+    async fn further(&self, from: PartitionId) -> Result<Vec<PartitionId>, Error> {
+        let mut further: Vec<PartitionId> = self.layouts.further(from);
+        let next_unlisted = || self.origins.borrow_mut().next_unlisted();
+        while !further.is_empty()
+            && let Some(to) = next_unlisted()
+        {
+            let note = |held: Held| self.origins.borrow_mut().note(self.layouts.origin_of(&held), to);
+            self.visit((Slot(0), Slot(SLOT_COUNT - 1)), to, (0, Shard::CURSOR_END), &note).await?;
+            self.origins.borrow_mut().note_listed(|listed| listed == to);
+        }
+        further.retain(|&to| self.origins.borrow().contains(from, to));
+        Ok(further)
+    }
+
+    /// The partitions to which a record of `from` without a key applies.
     async fn partitions_of(
         &self,
         from: PartitionId,
         map: MapId,
         batches: &Batches,
     ) -> Result<Vec<PartitionId>, Error> {
-        let mut partitions: Vec<PartitionId> = self.layouts.overlapping(from);
+        let mut partitions: BTreeSet<PartitionId> = self.layouts.overlapping(from).into_iter().collect();
         if map == MapId(0) {
-            let mut add = |to: PartitionId| {
-                if let Err(at) = partitions.binary_search(&to) {
-                    partitions.insert(at, to);
-                }
-            };
-            batches.keys().copied().for_each(&mut add);
-            self.list_further(from, (0, Shard::CURSOR_END), &mut |to, _| add(to)).await?;
+            partitions.extend(batches.keys());
+            partitions.extend(self.further(from).await?);
         }
-        Ok(partitions)
+        Ok(partitions.into_iter().collect())
     }
 
     fn partition_of(&self, map: MapId, key: &[u8]) -> PartitionId {
@@ -261,6 +268,7 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
     ) -> Result<(), Error> {
         let (import, serial, slots) =
             (self.import, self.next_serial(), from.slots(self.layouts.source.partitions));
+        self.origins.borrow_mut().note(from, to);
         let predecessor: u64 = self.applied.borrow().get(&(from, to)).copied().unwrap_or(0);
         let position: Option<Position> = self.positions.borrow().get(&from).copied();
         let mut request = Request::Apply(Apply {
@@ -377,15 +385,20 @@ impl<L: Link, H: Host> Sink for Standby<'_, L, H> {
         if self.empty.borrow().contains(&from) {
             return Ok(all);
         }
-        let overlapping: Vec<PartitionId> = self.layouts.overlapping(from);
+        let (slots, overlapping) =
+            (from.slots(self.layouts.source.partitions), self.layouts.overlapping(from));
         let count: u32 = LISTED / overlapping.len() as u32;
         for Listing { entries, until } in
-            try_join_all(overlapping.iter().map(|&to| self.list_in(from, to, cursor, count))).await?
+            try_join_all(overlapping.iter().map(|&to| self.list_in(slots, to, cursor, count))).await?
         {
             all.entries.extend(entries);
             all.until = all.until.min(until);
         }
-        self.list_further(from, (cursor, all.until), &mut |_, held| all.entries.push(held)).await?;
+        let (cursors, entries) = ((cursor, all.until), RefCell::new(all.entries));
+        let add = |held: Held| entries.borrow_mut().push(held);
+        let further = self.further(from).await?.into_iter().map(|to| self.visit(slots, to, cursors, &add));
+        run_all(FURTHER_AT_A_TIME, further).await?;
+        all.entries = entries.take();
         all.entries.retain(|held| held.hash >> 32 < all.until);
         Ok(all)
     }

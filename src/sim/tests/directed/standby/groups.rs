@@ -3,6 +3,7 @@
 use super::*;
 use ringdove_commands::op::Op;
 use ringdove_sim::testing::{formed_in_groups, op_of};
+use std::cell::Cell;
 
 const PREFIXES: [&str; 4] = ["a:", "b:", "xq:", "plain"];
 
@@ -12,6 +13,13 @@ fn stage(seed: u64, source: (u16, &str), standby: (u16, &str)) -> Stage {
         formed_in_groups(seed, small_backlog(), (settings, groups.parse().unwrap()), 1, Clock::TRUE, None)
     };
     Stage::of(seed, formed(seed, source), formed(seed + 1_000, standby))
+}
+
+fn flush(stage: &mut Stage, partition: PartitionId) {
+    stage.source.input(stage.source.live()[0], |engine, now| {
+        let op = Op { partition, ..op_of(engine, &[b"FLUSHDB"], None) };
+        engine.submit(now, RequestId { sink: 2, number: partition.0.into() }, &op, &mut Vec::new());
+    });
 }
 
 #[test]
@@ -50,15 +58,36 @@ fn copies_comparisons_and_flushes_follow_the_groups_of_each_cluster() {
 
         // The flush of one partition must remove exactly the keys that have come from there.
         for partition in (0..source.0).map(PartitionId) {
-            stage.source.input(stage.source.live()[0], |engine, now| {
-                let op = Op { partition, ..op_of(engine, &[b"FLUSHDB"], None) };
-                engine.submit(now, RequestId { sink: 2, number: partition.0.into() }, &op, &mut Vec::new());
-            });
+            flush(&mut stage, partition);
             check(&mut stage);
         }
         stage.write("b:", 3);
         assert_eq!(stage.switch().0, 3);
     }
+}
+
+/// Regression: each partition of the source listed every partition of the standby.
+#[test]
+fn a_flush_lists_the_standby_once() {
+    thread_local!(static LISTINGS: Cell<usize> = const { Cell::new(0) });
+    let mut stage: Stage = stage(1, (32, "none"), (32, "*q:"));
+    PREFIXES.iter().for_each(|prefix| stage.write(prefix, 12));
+    stage.import.start();
+    stage.catch_up();
+    // A new import does not know where the earlier one has put the keys.
+    stage.import.kill();
+    stage.import.start();
+    stage.catch_up();
+    stage.import.withholds = |request| {
+        LISTINGS.set(LISTINGS.get() + usize::from(matches!(request, Request::List { .. })));
+        false
+    };
+    for partition in (0..32).map(PartitionId) {
+        flush(&mut stage, partition);
+    }
+    stage.catch_up();
+    assert!(keys(&stage.import.target).is_empty());
+    assert!(LISTINGS.get() <= 3 * 32, "{}", LISTINGS.get());
 }
 
 #[test]
