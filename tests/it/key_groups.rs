@@ -18,12 +18,14 @@ fn a_script_works_after_a_backup_has_moved_its_keys_to_the_group_that_the_log_na
     let (_permit, directory) = (permit(), tempfile::tempdir().unwrap());
     let [backup, data] = ["backup", "data"].map(|name| directory.path().join(name).display().to_string());
     let count = |node: &Process| node.connect().words("EVAL return#redis.call('keys','shop:*') 0").unwrap();
-    let status = |node: &Process| content(ringdove().args(["status", "--admin", &node.admin.to_string()]));
+    let status = |node: &Process| content(ringdove().args(["status", "--quic", &node.quic.to_string()]));
     let old: Process = serving(&[]);
     old.connect().words("MSET shop:1 a shop:2 b bull:1 c bull:2 d plain e").unwrap();
     assert!(count(&old).error().is_some());
     old.lines.wait_for("--key-groups 'default,shop:'");
     assert!(status(&old).contains("--key-groups 'default,shop:'"));
+    let public: String = content(ringdove().args(["status", "--admin", &old.admin.to_string()]));
+    assert!(public.contains("use a database") && !public.contains("shop"), "{public}");
     content(ringdove().args(["backup", &backup, "--quic", &old.quic.to_string()]));
 
     let mut new: Process = serving(&["--key-groups", "default,shop:", "--data", &data]);

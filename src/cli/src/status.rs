@@ -494,13 +494,19 @@ fn groups_and_misfits(status: &ClusterStatus, text: &mut String) -> std::fmt::Re
             Some(bytes) => format!("needed a copy of {} from other partitions", ByteSize(bytes)),
             None => "was refused keys outside its slot".to_owned(),
         };
+        let remedy: String = match &misfit.group {
+            Some(group) => key_groups::remedy(&status.key_groups, Some(group)),
+            None => "Let the application use a database from 1 to 15. If a key group would help too, that node's log and \
+                     ringdove status --quic name the group"
+                .to_owned(),
+        };
         writeln!(
             text,
             "\nwarning: the script {} {problem}, on {} {} ago\n  {}",
             visible(&misfit.script),
             name(status, &misfit.node),
             span(misfit.age_s),
-            visible(&key_groups::remedy(&status.key_groups, misfit.group.as_deref()))
+            visible(&remedy)
         )?;
     }
     Ok(())

@@ -247,7 +247,7 @@ impl Sequence {
 /// The part of a key that determines its slot: the text between its first `{` and the next `}`, or the whole key if
 /// there is none.
 #[inline(never)]
-pub(crate) fn hashed_text(key: &[u8]) -> &[u8] {
+pub fn hashed_text(key: &[u8]) -> &[u8] {
     let tag = key.iter().position(|&byte| byte == b'{').and_then(|open| {
         let rest = &key[open + 1..];
         rest.iter().position(|&byte| byte == b'}').map(|close| &rest[..close])

@@ -1,6 +1,6 @@
 //! Describes a script whose keys do not fit the cluster's key groups, and finds the group that would help.
 
-use super::{JOB_QUEUES, check};
+use super::{JOB_QUEUES, check, match_len};
 use crate::ids::hashed_text;
 use serde::{Deserialize, Serialize};
 
@@ -30,27 +30,44 @@ impl Misfit {
         }
     }
 
+    /// Whether both reports describe one problem: that of the same script, or of scripts that need the same group.
+    pub fn is_like(&self, other: &Misfit) -> bool {
+        self.copied_bytes.is_some() == other.copied_bytes.is_some()
+            && (self.script == other.script || (self.group.is_some() && self.group == other.group))
+    }
+
+    /// Widens the group, so that it also helps an `earlier` call. The groups `user1:` and `user2:` become `user*:`.
+    pub fn widen(&mut self, earlier: &Misfit) {
+        self.group = self.group.as_deref().zip(earlier.group.as_deref()).and_then(|(new, old)| {
+            if match_len(old.as_bytes(), new.as_bytes()).is_some() {
+                return Some(old.to_owned());
+            }
+            let shared: usize = old.floor_char_boundary(shared_len(old.as_bytes(), new.as_bytes()));
+            let stem: &str = old[..shared].trim_end_matches(|it: char| it.is_ascii_digit());
+            let end: &str = if old.ends_with(':') && new.ends_with(':') { "*:" } else { "" };
+            Some(format!("{stem}{end}"))
+                .filter(|group| stem.len() >= PREFIX_BYTES_MIN && check(group).is_ok())
+        });
+    }
+
     /// Whether a report from another node is within the limits.
     pub fn is_valid(&self) -> bool {
         self.script.len() <= NAME_BYTES_MAX && self.group.as_deref().is_none_or(|group| check(group).is_ok())
     }
 }
 
+fn shared_len(one: &[u8], other: &[u8]) -> usize {
+    one.iter().zip(other).take_while(|(one, other)| one == other).count()
+}
+
 /// A group for the first key and the keys with a similar beginning: the common prefix, up to the first colon.
-/// Other keys are left out, because some libraries declare arguments that are no keys.
+/// Other keys are left out, because some libraries declare arguments that are no keys. The beginning of a pattern counts as a key.
 pub fn common_group(keys: &[&[u8]]) -> Option<String> {
-    let mut texts = keys.iter().map(|key| hashed_text(key));
-    let first: &[u8] = texts.next()?;
-    let lens = texts.map(|text| text.iter().zip(first).take_while(|(one, other)| one == other).count());
-    let shared: Option<usize> =
-        lens.filter(|&len| len >= PREFIX_BYTES_MIN || first[..len].contains(&b':')).min();
-    if shared.is_none() && keys.len() > 1 {
-        return None;
-    }
-    let len: usize = match first[..shared.unwrap_or(first.len())].iter().position(|&byte| byte == b':') {
-        Some(colon) => colon + 1,
-        None => shared?,
-    };
+    let first: &[u8] = hashed_text(keys.first()?);
+    let others = keys.iter().skip(usize::from(keys.len() > 1));
+    let lens = others.map(|key| shared_len(hashed_text(key), first));
+    let shared: usize = lens.filter(|&len| len >= PREFIX_BYTES_MIN || first[..len].contains(&b':')).min()?;
+    let len: usize = first[..shared].iter().position(|&byte| byte == b':').map_or(shared, |colon| colon + 1);
     str::from_utf8(&first[..len]).ok().filter(|group| check(group).is_ok()).map(String::from)
 }
 

@@ -49,8 +49,25 @@ fn the_remedy_names_a_group_of_all_keys() {
     let group = |keys: &str| common_group(&Vec::from_iter(keys.split(' ').map(str::as_bytes)));
     assert_eq!(group("shop:a:1 x{shop:a:2}").as_deref(), Some("shop:"));
     assert_eq!(group("jobs:waiting jobs 1700").as_deref(), Some("jobs"));
-    assert_eq!(["shop:a sale:a", "single", "a,b:1 a,b:2"].map(group), [None, None, None]);
+    assert_eq!(group("asgi").as_deref(), Some("asgi"));
+    assert_eq!(["shop:a sale:a", "ab", "a,b:1 a,b:2"].map(group), [None, None, None]);
     assert!(remedy(KeyGroups::job_queues().as_slice(), Some("shop:")).ends_with("'default,shop:'"));
+}
+
+#[test]
+fn the_group_of_a_script_widens_to_help_all_its_calls() {
+    let widened = |groups: &str| {
+        let calls = groups.split(' ').map(|group| Misfit::new("script", Some(group.to_owned()), None));
+        let last = calls.reduce(|earlier, mut call| {
+            call.widen(&earlier);
+            call
+        });
+        last.unwrap().group.unwrap_or_default()
+    };
+    assert_eq!(widened("user17: user18: user9:"), "user*:");
+    assert_eq!(widened("jobs: jobs"), "jobs");
+    assert_eq!(widened("shop: shop:"), "shop:");
+    assert_eq!(widened("één: éèn: één:"), "");
 }
 
 fn matches_exactly(group: &[u8], text: &[u8]) -> bool {

@@ -7,9 +7,9 @@ use ringdove_commands::command::CrossSlotScript;
 use ringdove_core::ids::NodeId;
 use ringdove_core::key_groups::{Misfit, remedy};
 
-/// A node reports a problem with the same remedy at most once in this time.
+/// A node reports the same problem at most once in this time, unless the remedy changes.
 const REPORT_EVERY_US: u64 = 60_000_000;
-/// The most reports that a node keeps. It logs no more than these in [`REPORT_EVERY_US`].
+/// The most reports in each list. A node logs no more problems than these in [`REPORT_EVERY_US`].
 const REPORTS_MAX: usize = 16;
 
 /// The scripts that do not fit the cluster's key groups. All times are on the boot-time clock.
@@ -19,11 +19,13 @@ pub(crate) struct CrossSlotScripts {
     pub latest: Option<(CrossSlotScript, u64)>,
     /// The latest reports of all members, each with its node and its time, oldest first.
     pub reports: Vec<(Misfit, NodeId, u64)>,
+    /// This node's own reports, likewise. The reports of other members cannot displace them.
+    own: Vec<(Misfit, u64)>,
 }
 
 impl CrossSlotScripts {
     pub fn note_failure(&mut self, cx: &mut Context, failed: CrossSlotScript) {
-        if let Some(remedy) = self.report(cx, &Misfit::new(&failed.script, failed.group.clone(), None)) {
+        if let Some(remedy) = self.report(cx, Misfit::new(&failed.script, failed.group.clone(), None)) {
             tracing::warn!(
                 script = %failed.script,
                 "a script failed, and its client library may hide the error (logged once a minute). {remedy}. The error was: {}",
@@ -34,7 +36,7 @@ impl CrossSlotScripts {
     }
 
     pub fn note_copy(&mut self, cx: &mut Context, misfit: &Misfit) {
-        if let Some(remedy) = self.report(cx, misfit) {
+        if let Some(remedy) = self.report(cx, misfit.clone()) {
             tracing::warn!(
                 script = %misfit.script,
                 bytes = misfit.copied_bytes,
@@ -45,26 +47,32 @@ impl CrossSlotScripts {
     }
 
     /// Tells the members of a misfit on this node, if a report is due. Returns the remedy in that case.
-    fn report(&mut self, cx: &mut Context, misfit: &Misfit) -> Option<String> {
-        self.keep(misfit, cx.view.me, cx.view.now.mono_us).then(|| {
-            cx.tell_members(&Message::Misfit(Box::new(misfit.clone())));
-            remedy(cx.view.table.key_groups.as_slice(), misfit.group.as_deref())
-        })
+    fn report(&mut self, cx: &mut Context, mut misfit: Misfit) -> Option<String> {
+        let now_us: u64 = cx.view.now.mono_us;
+        // A group that the cluster has already would change nothing.
+        misfit.group.take_if(|group| cx.view.table.key_groups.contains(group.as_bytes()));
+        let similar: Option<usize> = self.own.iter().position(|(known, _)| known.is_like(&misfit));
+        similar.into_iter().for_each(|index| misfit.widen(&self.own[index].0));
+        if let Some(index) = similar.or((self.own.len() == REPORTS_MAX).then_some(0)) {
+            let (known, reported_us) = &self.own[index];
+            if now_us < reported_us + REPORT_EVERY_US && (similar.is_none() || known.group == misfit.group) {
+                return None;
+            }
+            self.own.remove(index);
+        }
+        self.keep(&misfit, cx.view.me, now_us);
+        self.own.push((misfit.clone(), now_us));
+        let remedy: String = remedy(cx.view.table.key_groups.as_slice(), misfit.group.as_deref());
+        cx.tell_members(&Message::Misfit(Box::new(misfit)));
+        Some(remedy)
     }
 
-    /// Stores a report in place of a similar one, or of the oldest. Returns false if that one is too recent.
-    pub fn keep(&mut self, misfit: &Misfit, node: NodeId, now_us: u64) -> bool {
-        let similar: Option<usize> = self.reports.iter().position(|(known, of, _)| {
-            (*of, &known.group, known.copied_bytes.is_some())
-                == (node, &misfit.group, misfit.copied_bytes.is_some())
-        });
-        if let Some(index) = similar.or((self.reports.len() == REPORTS_MAX).then_some(0)) {
-            if now_us < self.reports[index].2 + REPORT_EVERY_US {
-                return false;
-            }
-            self.reports.remove(index);
+    /// Stores a member's report in place of a similar one, or of the oldest.
+    pub fn keep(&mut self, misfit: &Misfit, node: NodeId, now_us: u64) {
+        self.reports.retain(|(known, of, _)| *of != node || !known.is_like(misfit));
+        if self.reports.len() == REPORTS_MAX {
+            self.reports.remove(0);
         }
         self.reports.push((misfit.clone(), node, now_us));
-        true
     }
 }

@@ -134,11 +134,9 @@ pub(crate) async fn cluster_status(source: &AdminSource) -> Option<ClusterStatus
 
 async fn cluster(State(source): State<AdminSource>) -> Response {
     let Some(mut status) = cluster_status(&source).await else { return unavailable() };
-    // The error may name a key, and this server asks for no password.
+    // The error may name a key, a group is the beginning of a key, and this server asks for no password.
     status.cross_slot_script.iter_mut().for_each(|script| script.error = None);
-    for misfit in &mut status.misfits {
-        misfit.group.take_if(|group| !group.ends_with(':'));
-    }
+    status.misfits.iter_mut().for_each(|misfit| misfit.group = None);
     Json(status).into_response()
 }
 

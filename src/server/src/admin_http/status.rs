@@ -163,7 +163,7 @@ pub struct SubscriberView {
     pub silent_ms: u64,
 }
 
-/// A script whose keys are in several slots. A member reports scripts with the same remedy once a minute.
+/// A script whose keys are in several slots. A member reports each such script once a minute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MisfitView {
     /// The id of the member that has reported the script.
@@ -175,8 +175,7 @@ pub struct MisfitView {
     /// The size of the values that the script needs from other partitions. Absent if the script has used a key that it may not use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copied_bytes: Option<u64>,
-    /// A key group that would contain the script's keys. The admin address shows no keys, so it only shows a group that ends with a
-    /// colon.
+    /// A key group that would contain the script's keys. Absent at the admin address, which shows no keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
 }

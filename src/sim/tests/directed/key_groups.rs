@@ -10,6 +10,7 @@ use ringdove_session::{Call, Calls};
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, formed_in_groups, whole};
+use std::collections::BTreeSet;
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 8, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -114,4 +115,23 @@ fn every_member_names_the_group_that_a_script_needs() {
         );
     }
     assert!(cluster.live().iter().any(|&node| cluster.engine(node).stats().copying_scripts > 0));
+}
+
+#[test]
+fn each_script_gets_one_report_with_a_group_that_helps_all_its_calls() {
+    let mut cluster: Cluster = pair(EngineConfig::default());
+    let mut refused = |script: &str, keys: &str| {
+        let reply: String = call(&mut cluster, None, &format!("EVAL {script} {keys}"));
+        assert!(reply.starts_with("-CROSSSLOT"), "{script} {keys}: {reply}");
+    };
+    (0..40).for_each(|user| refused("redis.call('get',KEYS[1]..'x')", &format!("1 user{user}:cart")));
+    refused("redis.call('keys','asgi*')", "0");
+    refused("redis.call('get','shop:b')", "1 shop:a");
+    // No further group would help these two scripts.
+    refused("redis.call('get','bull:b')", "1 other");
+    refused("redis.call('get',KEYS[1]);redis.call('get','bull:c')", "2 other bull:a");
+    cluster.run(SECOND_US);
+    let misfits = cluster.engine(cluster.live()[0]).misfits().iter();
+    let groups = BTreeSet::from_iter(misfits.map(|(misfit, ..)| misfit.group.as_deref()));
+    assert_eq!(groups, [None, Some("asgi"), Some("shop:"), Some("user*:")].into());
 }

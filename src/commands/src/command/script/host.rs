@@ -16,11 +16,12 @@ use crate::command::table::resolve;
 use crate::command::transaction::{WRITTEN_BYTES_MAX, run_part};
 use crate::command::work::Stored;
 use ringdove_core::acl::User;
-use ringdove_core::ids::{MapId, Slot};
+use ringdove_core::ids::{MapId, Slot, hashed_text};
 use ringdove_core::pubsub::{Census, Kind, NAME_BYTES_MAX, OwnedPublication, Publication};
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_script::{Host, Refused};
 use ringdove_store::Keyspace;
+use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -30,6 +31,8 @@ const UNDO_BYTES_MAX: usize = 256 << 20;
 const PUBLICATION_OVERHEAD_BYTES: usize = 128;
 /// The maximum number of a key's bytes that an error quotes.
 const QUOTED_BYTES_MAX: usize = 128;
+/// The bytes of a script's first key that are kept.
+const FIRST_KEY_BYTES: usize = 64;
 
 /// The state that all scripts of one operation share.
 #[derive(Debug, Default)]
@@ -40,6 +43,8 @@ pub(super) struct OperationState {
     pub declared: Option<BTreeSet<Box<[u8]>>>,
     /// The key, or the beginning of the pattern, for which a script on database 0 was aborted.
     pub foreign_key: Option<Box<[u8]>>,
+    /// The beginning of the first key that a script has used. A group only helps if it contains that key too.
+    pub first_key: SmallVec<[u8; FIRST_KEY_BYTES]>,
     /// Whether the scripts run on trial, as part of a distributed transaction.
     pub is_trial: bool,
     /// The user whose permissions limit the scripts; `None` if the scripts may do everything.
@@ -241,7 +246,7 @@ impl ScriptHost<'_, '_> {
         if spread.together().is_some() && self.operation.declared.is_none() {
             return Ok(());
         }
-        let OperationState { slot, declared, foreign_key, .. } = &mut *self.operation;
+        let OperationState { slot, declared, foreign_key, first_key, .. } = &mut *self.operation;
         let may_move: bool = slot.is_none() && declared.is_none();
         if matches!(spec.route, Route::PerPartition(_)) {
             let prefix: Option<&[u8]> = listed_prefix(spec, args);
@@ -256,6 +261,11 @@ impl ScriptHost<'_, '_> {
         }
         let is_declared = |key: &[u8]| declared.as_ref().is_some_and(|declared| declared.contains(key));
         match spec.keys.of(args).find(|key| !is_declared(key) && Some(spread.slot(key)) != *slot) {
+            None if first_key.is_empty() => {
+                let text: &[u8] = spec.keys.of(args).next().map_or(&[], hashed_text);
+                first_key.extend_from_slice(&text[..text.len().min(FIRST_KEY_BYTES)]);
+                Ok(())
+            }
             None => Ok(()),
             Some(key) if may_move => Err(redirection(spread.slot(key))),
             Some(key) => {

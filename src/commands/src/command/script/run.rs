@@ -176,6 +176,7 @@ impl ScriptRun {
             (&mut error, self.operation.foreign_key.take())
         {
             let mut keys: Vec<&[u8]> = vec![&key];
+            keys.extend(Some(&self.operation.first_key[..]).filter(|first| !first.is_empty()));
             if let Ok(spec) = resolve(command) {
                 keys.extend(spec.keys.of(command));
             }
