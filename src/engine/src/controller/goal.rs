@@ -9,7 +9,7 @@ use super::message::Forecast;
 use super::observed::Observed;
 use super::placement::{Candidate, Holding, plan, startable};
 use super::reconcile::{complete_replicas, served};
-use super::reserve::next_basis;
+use super::reserve::{Replacement, next_basis};
 use super::setbacks::Setback::{self, Lagged, Paused, Refused};
 use super::setbacks::{Key, Setbacks};
 use ringdove_core::ids::{Level, NodeId, PartitionId};
@@ -41,6 +41,7 @@ pub(super) struct Goal {
     /// The earliest time of the next review.
     review_us: u64,
     sizes_due_us: Option<u64>,
+    replacement: Replacement,
 }
 
 impl Goal {
@@ -82,13 +83,21 @@ impl Goal {
     }
 
     /// The basis of the reserve that `table` should record, once all owners have reported their memory.
-    pub(super) fn reserve_basis(&self, table: &Table, observed: &Observed) -> Option<ReserveBasis> {
+    pub(super) fn reserve_basis(&mut self, table: &Table, observed: &Observed) -> Option<ReserveBasis> {
         let memories = || table.owners().map(|member| observed.memories.get(&member.node));
         let limited = memories().flatten().find(|it| it.bytes_max > 0 && !it.eviction.evicts_any_key())?;
         if table.level < Level::CEILINGS || memories().any(|it| it.is_none()) {
             return None;
         }
-        next_basis(table, limited.eviction, &|| self.planned_memory(table, observed))
+        let has_less_memory: bool = self.replacement.has_less_memory(table, &observed.memories);
+        let basis =
+            next_basis(table, limited.eviction, has_less_memory, &|| self.planned_memory(table, observed))?;
+        if basis == table.reserve {
+            // The data fits the smaller member, and later writes must not make it look otherwise.
+            self.replacement = Replacement::default();
+            return None;
+        }
+        Some(basis)
     }
 
     /// The members' memory under the present plan. Their reported usage may include replicas that have just moved away, so it counts

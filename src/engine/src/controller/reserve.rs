@@ -5,9 +5,11 @@
 //! partitions) than its [`ReserveBasis`]. A cluster that has shrunk or grown may lack the room for its whole reserve, and the basis
 //! then names the larger share that writes may fill.
 //!
-//! **Invariant:** that share rises only when the replicas of a missing member have been rebuilt. A return or a join lowers it as far
+//! **Invariant:** that share rises only when the replicas of a missing member have been rebuilt, or when a member with less memory
+//! has taken its place. A return or a join lowers it as far
 //! as it relieves the members, and no further. Restarts therefore cannot wear the reserve down one after another.
 
+use super::memory::Memories;
 use super::message::{Forecast, MemberForecast};
 use super::placement::Limits;
 use ringdove_core::table::{Member, MemberStatus, ReserveBasis, Table};
@@ -54,15 +56,14 @@ pub(crate) struct Reserve {
     pub is_spent: bool,
 }
 
-/// The number of members that are down or leaving, and that no other process has replaced.
-fn away_count(table: &Table) -> usize {
-    let is_away = |it: &&Member| {
+/// The members that are down or leaving, and that no other process has replaced.
+fn away(table: &Table) -> impl Iterator<Item = &Member> {
+    table.members.values().filter(|it| {
         it.weight > 0
             && it.status != MemberStatus::Up
             && !table.has_successor(it.node)
             && table.owners().all(|owner| owner.quic != it.quic)
-    };
-    table.members.values().filter(is_away).count()
+    })
 }
 
 impl Reserve {
@@ -71,7 +72,7 @@ impl Reserve {
     pub fn of(table: &Table) -> Reserve {
         let owners: usize = table.owners().count();
         let expected: usize = match table.reserve.owners {
-            0 => owners + away_count(table),
+            0 => owners + away(table).count(),
             recorded => recorded.into(),
         };
         let usual: Share = match Share::among(expected, table) {
@@ -83,7 +84,7 @@ impl Reserve {
         Reserve {
             resting: if recorded.parts > usual.permille() { recorded } else { usual },
             is_spent: owners < expected
-                || (owners == expected && recorded.parts == recorded.of && away_count(table) > 0),
+                || (owners == expected && recorded.parts == recorded.of && away(table).count() > 0),
         }
     }
 
@@ -149,19 +150,46 @@ impl MemoryBounds {
     }
 }
 
-/// The basis that `table` should record, if that may differ from its present one. `forecast` describes the present plan.
+/// Notices that a missing member has been replaced by one with a lower memory limit, although the number of owners is the same.
+#[derive(Debug, Default)]
+pub(super) struct Replacement {
+    /// The basis while the reserve was last spent, and the sum of the limits with the missing members.
+    before: Option<(ReserveBasis, u64)>,
+}
+
+impl Replacement {
+    /// Whether the owners of `table` have less memory than those for which its basis was recorded.
+    pub(super) fn has_less_memory(&mut self, table: &Table, memories: &Memories) -> bool {
+        let limit_of = |member: &Member| memories.get(&member.node).map(|it| it.bytes_max);
+        let (owners, limits) =
+            (table.owners().count() as u64, table.owners().filter_map(limit_of).sum::<u64>());
+        if Reserve::of(table).is_spent {
+            // A new leader may not know the limit of a missing member.
+            let away: u64 = away(table).map(|it| limit_of(it).unwrap_or(limits / owners.max(1))).sum();
+            self.before = Some((table.reserve, limits + away));
+            return false;
+        }
+        self.before =
+            self.before.filter(|&(basis, before)| basis == table.reserve && limits < before - before / 64);
+        self.before.is_some()
+    }
+}
+
+/// The basis that `table` should record, if that may differ from its present one. `forecast` describes the present plan. A cluster
+/// that `has_less_memory` than before a member went away is judged as if that member's replicas had been rebuilt first.
 pub(super) fn next_basis(
     table: &Table,
     eviction: EvictionPolicy,
+    has_less_memory: bool,
     forecast: &dyn Fn() -> Forecast,
 ) -> Option<ReserveBasis> {
     let (basis, reserve) = (table.reserve, Reserve::of(table));
     let usual = ReserveBasis { owners: table.owners().count() as u16, writable_permille: 0 };
-    let has_grown: bool = usual.owners > basis.owners;
-    if reserve.is_spent && away_count(table) > 0 {
+    let has_grown: bool = usual.owners > basis.owners || has_less_memory;
+    if reserve.is_spent && away(table).count() > 0 {
         return (!reserve.is_rebuilding(table)).then_some(ReserveBasis { writable_permille: 1_000, ..usual });
     }
-    if basis == usual || (!has_grown && table.is_short_of_replicas()) {
+    if !has_grown && (basis == usual || table.is_short_of_replicas()) {
         return None;
     }
     let Forecast { mut members, .. } = forecast();
@@ -177,7 +205,7 @@ pub(super) fn next_basis(
     // A join counts at once, because writes would otherwise fill the memory that its moves free.
     let held = |it: &MemberForecast| if has_grown { it.bytes_after } else { it.bytes_after.max(it.bytes) };
     let needed: u64 = fullest(&|it, bounds| held(it) + bounds.eviction_margin + bounds.slack() / 2);
-    let before: u64 = reserve.share().permille();
+    let before: u64 = if has_less_memory { Share::WHOLE } else { reserve.share() }.permille();
     // The data as a whole may grow by the headroom, because the planner evens the members out.
     let (mut bytes, mut limits): (u128, u128) = (0, 1);
     for member in members.iter().filter(|it| it.bytes_max > 0) {
@@ -200,6 +228,6 @@ pub(super) fn next_basis(
     if needed.min(permille) <= usual_max {
         return Some(usual);
     }
-    (usual.owners != basis.owners || permille + STEP_PERMILLE <= before)
+    (has_grown || usual.owners != basis.owners || permille + STEP_PERMILLE <= before)
         .then_some(ReserveBasis { writable_permille: permille as u16, ..usual })
 }

@@ -100,6 +100,14 @@ impl Ceiling {
         if self.bytes < sufficient && is_returning() && (bounds.eviction_margin > 0 || has_room()) {
             self.bytes = sufficient;
         }
+        // A node that returns with a lower limit keeps its keys until they have moved, as if it had kept running.
+        if usage > bounds.limit
+            && bounds.eviction_margin > 0
+            && is_returning()
+            && cluster_fits(cx, |it| it.writable)
+        {
+            self.bytes = self.bytes.max(usage + bounds.headroom());
+        }
     }
 
     /// Updates the ceiling, and returns the target.

@@ -28,6 +28,8 @@ pub(crate) struct Shortages {
     /// With at most this much room, this node is as full as at its last refusal, even if its clients have stopped trying.
     /// It returns to 0 as soon as the node has more room.
     full_room_bytes: u64,
+    /// The room at the last update.
+    room_bytes: u64,
 }
 
 fn repeat_us(cx: &Context) -> u64 {
@@ -63,10 +65,12 @@ impl Shortages {
         self.reports.retain(|&node, (_, until_us)| now_us < *until_us && cx.view.table.is_live(node));
         let (writable, used) = (cx.view.own_bytes_writable(), cx.peers.load.bytes);
         let room: u64 = writable.saturating_sub(used);
+        // Memory may have been freed since a refusal.
+        let least_room: u64 = room.min(std::mem::replace(&mut self.room_bytes, room));
         // A node that is half empty has refused a write for its size.
         if std::mem::replace(&mut self.refused_writes, refused_writes) < refused_writes && room < used {
             self.refuses_writes_until_us = now_us + REFUSAL_US;
-            self.full_room_bytes = room.saturating_add(NOISE_BYTES).min(bytes_max / ROOM_PART);
+            self.full_room_bytes = least_room.saturating_add(NOISE_BYTES).min(bytes_max / ROOM_PART);
         }
         if room > self.full_room_bytes {
             self.full_room_bytes = 0;

@@ -7,6 +7,7 @@ use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
+use ringdove_sim::checks::crowded_zone;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{SECOND_US, call, formed_with, seeds, whole};
@@ -202,17 +203,64 @@ fn restarts_do_not_wear_the_reserve_of_a_full_store_down() {
     });
 }
 
-/// The others may fill their whole limits after a rebuild, and a small replacement cannot make room for the reserve.
+/// A small replacement cannot make room for the reserve, whether it joins after the rebuild or before.
 #[test]
 #[ignore = "it simulates many configurations; CI runs it"]
 fn a_small_replacement_stops_no_writes() {
-    for_each(&[STORE, VOLATILE].map(|case| Case { has_disks: false, ..case }), |cluster, nodes, _| {
-        crash(cluster, nodes[3]);
-        settle(cluster);
+    let late = [STORE, VOLATILE].map(|case| Case { has_disks: false, ..case });
+    for_each(&[late, [STORE, VOLATILE]].concat(), |cluster, nodes, case| {
+        if case.has_disks {
+            cluster.stop(nodes[3]);
+            serves(cluster, 3);
+        } else {
+            crash(cluster, nodes[3]);
+            settle(cluster);
+        }
         cluster.memory_percents = &[25];
-        cluster.start_on(node_spec(3));
-        serves(cluster, 25);
+        cluster.start_on(node_spec(if case.has_disks { 4 } else { 3 }));
+        serves(cluster, if case.has_disks { REBUILD_AFTER_S + 20 } else { 25 });
         assert!(fullest(cluster) > 75, "{:?}", fills(cluster));
+    });
+}
+
+#[test]
+#[ignore = "it simulates many configurations; CI runs it"]
+fn a_restart_with_a_lower_limit_evicts_nothing_if_other_nodes_have_room() {
+    for_each(
+        &[Case { nodes: 4, percent: 55, ..CACHE }, Case { percent: 45, ..VOLATILE }],
+        |cluster, nodes, _| {
+            cluster.stop(nodes[3]);
+            cluster.memory_percents = &[35];
+            cluster.start_on(node_spec(3));
+            serves(cluster, 25);
+            assert!(whole(cluster) && fullest(cluster) < 97, "{:?}", fills(cluster));
+        },
+    );
+}
+
+#[test]
+#[ignore = "it fills a cache once more; CI runs it"]
+fn a_cache_that_grows_into_a_second_zone_evicts_nothing() {
+    for_each(&[Case { nodes: 4, zones: "aaaabb", percent: 85, ..CACHE }], |cluster, _, _| {
+        for machine in [4, 5] {
+            cluster.start_on(node_spec(machine));
+            serves(cluster, 12);
+        }
+        assert_eq!(crowded_zone(cluster, &[]), None);
+    });
+}
+
+#[test]
+fn a_shortage_ends_although_the_last_refusal_was_just_before_the_relief() {
+    for_each(&[Case { nodes: 1, percent: 90, has_disks: false, ..STORE }], |cluster, nodes, _| {
+        assert!((0..200).any(|number| !set(cluster, &format!("more{number}"), 8_000)));
+        cluster.run(SECOND_US);
+        assert!(
+            !set(cluster, "refused", 8_000) && cluster.engine(nodes[0]).shortage_of(nodes[0]).refuses_writes
+        );
+        cluster.set_memory(LIMIT + LIMIT / 25);
+        cluster.run(5 * SECOND_US);
+        assert!(!cluster.engine(nodes[0]).shortage_of(nodes[0]).refuses_writes);
     });
 }
 

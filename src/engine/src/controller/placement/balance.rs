@@ -53,7 +53,7 @@ fn separation(layout: &Layout<'_>, partition: usize, futile: &mut Futile) -> Opt
     let choices: [Filter<'_, Node>; 3] = [
         &|to| layout.fits(partition, to, bytes_max(to)) && layout.is_below_share(to),
         &|to| has_enough && layout.fits(partition, to, bytes_max(to)),
-        &|to| has_enough && layout.members[to].limits.evicts,
+        &|to| has_enough && bounds[to].evicts_for_zone,
     ];
     let from = crowded.iter().find(|&&node| has_enough || layout.held[node].len() > bounds[node].count.min);
     let to =

@@ -84,6 +84,8 @@ pub(super) struct Bounds {
     pub(super) room: u64,
     /// Like `room`, for a replica that would otherwise share a zone. A zone that is too small keeps room for writes.
     pub(super) for_zone: u64,
+    /// Whether the member evicts keys for such a replica. It does so only if the zones are so even that few keys have to go.
+    pub(super) evicts_for_zone: bool,
 }
 
 /// Computes the bounds of all members. Each of the `domains` should hold at most one replica of a partition.
@@ -104,7 +106,7 @@ pub(super) fn bounds(
     let writable = |nodes: &Vec<Node>| nodes.iter().map(|&node| members[node].limits.writable).sum::<u64>();
     let (count, copy): (usize, u64) = (partitions.len(), partitions.iter().map(|it| it.bytes).sum());
     let (total, capacity) = (copy.saturating_mul(replicas as u64), domains.iter().map(writable).sum());
-    let fits_apart: bool = domains.iter().map(|nodes| writable(nodes).min(copy)).sum::<u64>() >= total;
+    let apart: u64 = domains.iter().map(|nodes| writable(nodes).min(copy)).sum();
     let sums: Vec<u64> = domains.iter().map(|nodes| weights(nodes).iter().sum()).collect();
     let all_lagged: usize = lagged.iter().sum();
     let mut bounds: Vec<Bounds> = vec![Bounds::default(); members.len()];
@@ -130,7 +132,8 @@ pub(super) fn bounds(
                 fair: scale(copy, due.max as u64 * weight, count as u64 * sum),
                 full,
                 room: (full - ((full - even) / 2).min(limits.writable / 32)).min(limits.for_balance),
-                for_zone: full.max(if fits_apart { limits.writable } else { 0 }).min(limits.for_balance),
+                for_zone: full.max(if apart >= total { limits.writable } else { 0 }).min(limits.for_balance),
+                evicts_for_zone: limits.evicts && apart + apart / 64 >= total.min(capacity),
             };
         }
     }

@@ -110,6 +110,16 @@ impl Cluster {
         zone_count(self.members.iter()) >= self.replicas
     }
 
+    /// Whether the data fits without any zone holding more than one copy.
+    fn zones_have_room(&self) -> bool {
+        let copy: u64 = self.partitions.iter().map(|held| held.bytes).sum();
+        let mut zones: BTreeMap<Result<&String, NodeId>, u64> = BTreeMap::new();
+        for member in &self.members {
+            *zones.entry(member.zone.as_ref().ok_or(member.node)).or_default() += member.limits.writable;
+        }
+        zones.values().map(|&bytes| bytes.min(copy)).sum::<u64>() >= copy * self.replicas as u64
+    }
+
     /// A member is fuller than an even fill and near its limit only if no partition can move to a clearly emptier member.
     fn check_memory(&self) {
         let loads = self.loads();
@@ -137,7 +147,11 @@ impl Cluster {
         let is_crowded =
             |held: &&Holding| zone_count(held.in_sync.iter().map(|it| loads[it].member)) < wanted;
         for held in self.partitions.iter().filter(is_crowded).take(32) {
-            assert!(!(has_enough && self.members[0].limits.evicts), "seed {}", self.seed);
+            assert!(
+                !(has_enough && self.members[0].limits.evicts && self.zones_have_room()),
+                "seed {}",
+                self.seed
+            );
             let pairs = held.in_sync.iter().flat_map(|from| loads.values().map(|to| (&loads[from], to)));
             for (from, to) in pairs.filter(|(from, to)| zones_gained(&loads, held, from, to) > Some(0)) {
                 assert!(!has_enough || to.fill(to.bytes + held.bytes) > 0.93, "seed {}: a move", self.seed);
