@@ -23,6 +23,8 @@ use ringdove_core::mutants::Mutant;
 const REST_US: u64 = 10_000_000;
 /// They also count as ended once no replica of this node has moved for this long, because the wanted moves may be impossible.
 const STALLED_US: u64 = 300_000_000;
+/// A node knows the loads of the other members this long after its entry.
+const LOADS_KNOWN_US: u64 = 2_000_000;
 
 #[derive(Default)]
 pub(super) struct Ceiling {
@@ -38,6 +40,8 @@ pub(super) struct Ceiling {
     progress_us: u64,
     /// When the moves that restore a spent reserve are expected to have ended.
     restored_us: u64,
+    /// When the node last was no member.
+    outside_us: u64,
 }
 
 fn load_of(cx: &Context, node: NodeId) -> Option<Load> {
@@ -100,14 +104,6 @@ impl Ceiling {
         if self.bytes < sufficient && is_returning() && (bounds.eviction_margin > 0 || has_room()) {
             self.bytes = sufficient;
         }
-        // A node that returns with a lower limit keeps its keys until they have moved, as if it had kept running.
-        if usage > bounds.limit
-            && bounds.eviction_margin > 0
-            && is_returning()
-            && cluster_fits(cx, |it| it.writable)
-        {
-            self.bytes = self.bytes.max(usage + bounds.headroom());
-        }
     }
 
     /// Updates the ceiling, and returns the target.
@@ -115,8 +111,8 @@ impl Ceiling {
         let NodeView { table, config, reserve, now, .. } = &*cx.view;
         let is_rebuilding: bool = reserve.is_rebuilding(table);
         let share: Share = if is_rebuilding { reserve.resting } else { reserve.share() };
-        let MemoryBounds { limit, writable: target, eviction_margin } =
-            MemoryBounds::new(config.bytes_max, config.eviction, share);
+        let bounds: MemoryBounds = MemoryBounds::new(config.bytes_max, config.eviction, share);
+        let MemoryBounds { limit, writable: target, eviction_margin } = bounds;
         self.follow(cx, target, usage, turnover);
 
         let resting: u64 = if is_rebuilding { self.bytes.min(limit) } else { target };
@@ -140,12 +136,16 @@ impl Ceiling {
             true => eviction_margin == 0 || !cluster_fits(cx, |it| it.writable),
             // The limits of the other members may have been lowered since. A replica that is moving counts twice.
             false => {
-                self.bytes > limit + eviction_margin && !cluster_fits(cx, |it| it.writable + it.headroom())
+                self.bytes > limit + eviction_margin
+                    && now.mono_us >= self.outside_us + LOADS_KNOWN_US
+                    && !cluster_fits(cx, |it| it.writable + it.headroom())
             }
         };
         if !cx.view.is_member() {
-            // The target of a node without a cluster must not outlast its entry.
-            self.bytes = 0;
+            // The target of a node without a cluster must not outlast its entry. A node that restarts with a lower limit keeps
+            // its keys until they have moved, as if it had kept running.
+            self.bytes = if usage > limit && eviction_margin > 0 { usage + bounds.headroom() } else { 0 };
+            self.outside_us = now.mono_us;
         } else if has_ended || is_hopeless {
             self.bytes = resting;
         }

@@ -129,7 +129,7 @@ fn each_script_gets_one_report_with_a_group_that_helps_all_its_calls() {
     refused("redis.call('get','shop:b')", "1 shop:a");
     // No further group would help these two scripts.
     refused("redis.call('get','bull:b')", "1 other");
-    refused("redis.call('get',KEYS[1]);redis.call('get','bull:c')", "2 other bull:a");
+    refused("redis.call('get','rq:x')", "2 rq:a bull:a");
     cluster.run(SECOND_US);
     let misfits = cluster.engine(cluster.live()[0]).misfits().iter();
     let groups = BTreeSet::from_iter(misfits.map(|(misfit, ..)| misfit.group.as_deref()));

@@ -231,7 +231,8 @@ fn a_restart_with_a_lower_limit_evicts_nothing_if_other_nodes_have_room() {
         |cluster, nodes, _| {
             cluster.stop(nodes[3]);
             cluster.memory_percents = &[35];
-            cluster.start_on(node_spec(3));
+            let node: NodeId = cluster.start_on(node_spec(3));
+            assert!(cluster.run_until(10 * SECOND_US, |it| it.engine(node).table().is_live(node)));
             serves(cluster, 25);
             assert!(whole(cluster) && fullest(cluster) < 97, "{:?}", fills(cluster));
         },
