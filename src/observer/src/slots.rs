@@ -8,7 +8,8 @@ use ringdove_core::database::home_slot;
 use ringdove_core::ids::{PartitionId, Slot};
 use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::observer::{Cut, Held};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::{Rc, Weak};
 
 /// How a cluster assigns keys to partitions.
 #[derive(Clone)]
@@ -83,30 +84,44 @@ impl Layouts {
 /// Which partitions of the source have keys in which partitions of the standby. A group with a star could send keys anywhere, but
 /// most pairs of partitions have no key in common.
 ///
-/// **Invariant:** once all partitions have been listed, the pairs cover every key, because only the import writes to the standby.
+/// **Invariant:** the pairs cover every key of a partition that has been listed, because only the import writes to the standby.
 pub(crate) struct Origins {
-    /// The partitions of the standby whose keys from before this import are unknown.
-    unlisted: VecDeque<PartitionId>,
+    /// The partitions of the standby whose keys from before this import are unknown, each with its latest claim.
+    unlisted: BTreeMap<PartitionId, Weak<()>>,
     pairs: BTreeSet<(PartitionId, PartitionId)>,
+}
+
+/// The task of listing one partition. Dropping an unfinished claim leaves the partition to another caller.
+pub(crate) struct Claim {
+    pub partition: PartitionId,
+    _alive: Rc<()>,
 }
 
 impl Origins {
     /// Knows nothing of a standby with this many partitions.
     pub fn unknown(partitions: u16) -> Origins {
-        Origins { unlisted: (0..partitions).map(PartitionId).collect(), pairs: BTreeSet::new() }
+        Origins {
+            unlisted: (0..partitions).map(|to| (PartitionId(to), Weak::new())).collect(),
+            pairs: BTreeSet::new(),
+        }
     }
 
-    /// A partition that still has to be listed. The partitions take turns, so concurrent callers share the work, and a caller
-    /// may give up.
-    pub fn next_unlisted(&mut self) -> Option<PartitionId> {
-        let next: PartitionId = self.unlisted.pop_front()?;
-        self.unlisted.push_back(next);
-        Some(next)
+    pub fn are_known(&self, partitions: &[PartitionId]) -> bool {
+        !partitions.iter().any(|to| self.unlisted.contains_key(to))
+    }
+
+    /// Claims one of these partitions that is unlisted, unless other callers are listing all of them.
+    pub fn claim(&mut self, partitions: &[PartitionId]) -> Option<Claim> {
+        let is_free =
+            |to: &&PartitionId| self.unlisted.get(to).is_some_and(|claim| claim.strong_count() == 0);
+        let (partition, alive) = (*partitions.iter().find(is_free)?, Rc::new(()));
+        self.unlisted.insert(partition, Rc::downgrade(&alive));
+        Some(Claim { partition, _alive: alive })
     }
 
     /// Notes that all keys of the partitions that `is_listed` accepts have been [noted](Origins::note).
     pub fn note_listed(&mut self, is_listed: impl Fn(PartitionId) -> bool) {
-        self.unlisted.retain(|&to| !is_listed(to));
+        self.unlisted.retain(|&to, _| !is_listed(to));
     }
 
     /// Notes that `to` has keys of `from`, or is about to receive some.

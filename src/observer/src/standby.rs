@@ -3,7 +3,7 @@
 use crate::copy::{Piece, Sink};
 use crate::host::{Error, Event, Host, Link, RETRY_US, insist, run_all};
 use crate::observer::Observer;
-use crate::slots::{Layouts, Origins};
+use crate::slots::{Claim, Layouts, Origins};
 use futures_util::future::try_join_all;
 use ringdove_core::database::home_slot;
 use ringdove_core::ids::{Incarnation, MapId, PartitionId, SLOT_COUNT, Sequence, Slot, Version};
@@ -220,13 +220,15 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
         Ok(())
     }
 
-    /// The [further](Layouts::further) partitions that have held keys of `from`. The first calls list the whole standby.
+    /// The [further](Layouts::further) partitions that have held keys of `from`. Each of them is listed once to find that out.
     async fn further(&self, from: PartitionId) -> Result<Vec<PartitionId>, Error> {
         let mut further: Vec<PartitionId> = self.layouts.further(from);
-        let next_unlisted = || self.origins.borrow_mut().next_unlisted();
-        while !further.is_empty()
-            && let Some(to) = next_unlisted()
-        {
+        while !self.origins.borrow().are_known(&further) {
+            let claim: Option<Claim> = self.origins.borrow_mut().claim(&further);
+            let Some(to) = claim.as_ref().map(|claim| claim.partition) else {
+                self.host.sleep(RETRY_US).await;
+                continue;
+            };
             let note = |held: Held| self.origins.borrow_mut().note(self.layouts.origin_of(&held), to);
             self.visit((Slot(0), Slot(SLOT_COUNT - 1)), to, (0, Shard::CURSOR_END), &note).await?;
             self.origins.borrow_mut().note_listed(|listed| listed == to);

@@ -87,7 +87,7 @@ fn a_flush_lists_the_standby_once() {
     }
     stage.catch_up();
     assert!(keys(&stage.import.target).is_empty());
-    assert!(LISTINGS.get() <= 3 * 32, "{}", LISTINGS.get());
+    assert!(LISTINGS.get() <= 32, "{}", LISTINGS.get());
 }
 
 #[test]
