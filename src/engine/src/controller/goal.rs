@@ -92,7 +92,7 @@ impl Goal {
         let has_less_memory: bool = self.replacement.has_less_memory(table, &observed.memories);
         let basis =
             next_basis(table, limited.eviction, has_less_memory, &|| self.planned_memory(table, observed))?;
-        if basis == table.reserve {
+        if has_less_memory && basis == table.reserve {
             // The data fits the smaller member, and later writes must not make it look otherwise.
             self.replacement = Replacement::default();
             return None;

@@ -6,8 +6,8 @@
 //! then names the larger share that writes may fill.
 //!
 //! **Invariant:** that share rises only when the replicas of a missing member have been rebuilt, or when a member with less memory
-//! has taken its place. A return or a join lowers it as far
-//! as it relieves the members, and no further. Restarts therefore cannot wear the reserve down one after another.
+//! has taken its place. A return or a join lowers it as far as it relieves the members, and no further. Restarts therefore cannot
+//! wear the reserve down one after another.
 
 use super::memory::Memories;
 use super::message::{Forecast, MemberForecast};
@@ -153,25 +153,31 @@ impl MemoryBounds {
 /// Notices that a missing member has been replaced by one with a lower memory limit, although the number of owners is the same.
 #[derive(Debug, Default)]
 pub(super) struct Replacement {
-    /// The basis while the reserve was last spent, and the sum of the limits with the missing members.
+    /// The basis and the sum of the owners' limits before the reserve was spent.
     before: Option<(ReserveBasis, u64)>,
+    /// Whether the reserve has been spent since then.
+    was_spent: bool,
 }
 
 impl Replacement {
-    /// Whether the owners of `table` have less memory than those for which its basis was recorded.
+    /// Whether the owners of `table` have less memory than before a member went away.
     pub(super) fn has_less_memory(&mut self, table: &Table, memories: &Memories) -> bool {
         let limit_of = |member: &Member| memories.get(&member.node).map(|it| it.bytes_max);
-        let (owners, limits) =
-            (table.owners().count() as u64, table.owners().filter_map(limit_of).sum::<u64>());
-        if Reserve::of(table).is_spent {
-            // A new leader may not know the limit of a missing member.
-            let away: u64 = away(table).map(|it| limit_of(it).unwrap_or(limits / owners.max(1))).sum();
-            self.before = Some((table.reserve, limits + away));
-            return false;
+        let limits: u64 = table.owners().filter_map(limit_of).sum();
+        let known: Option<u64> = self.before.filter(|it| it.0 == table.reserve).map(|it| it.1);
+        let is_spent: bool = Reserve::of(table).is_spent;
+        if !is_spent && self.was_spent && known.is_some_and(|before| limits < before - before / 64) {
+            return true;
         }
-        self.before =
-            self.before.filter(|&(basis, before)| basis == table.reserve && limits < before - before / 64);
-        self.before.is_some()
+        // A leader that was elected while the reserve was spent has to guess the limits of the missing members.
+        let guess = || {
+            let owners: u64 = table.owners().count() as u64;
+            let each: u64 = away(table).filter_map(limit_of).min().unwrap_or(limits / owners.max(1));
+            limits + each * u64::from(table.reserve.owners).saturating_sub(owners)
+        };
+        let before: u64 = if is_spent { known.unwrap_or_else(guess) } else { limits };
+        *self = Replacement { before: Some((table.reserve, before)), was_spent: is_spent };
+        false
     }
 }
 

@@ -10,6 +10,7 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_sim::checks::crowded_zone;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::operations::resizing::forget;
 use ringdove_sim::testing::{SECOND_US, call, formed_with, seeds, whole};
 use ringdove_store::EvictionPolicy::{self, AllKeysLru, NoEviction, VolatileLru};
 
@@ -220,6 +221,40 @@ fn a_small_replacement_stops_no_writes() {
         cluster.start_on(node_spec(if case.has_disks { 4 } else { 3 }));
         serves(cluster, if case.has_disks { REBUILD_AFTER_S + 20 } else { 25 });
         assert!(fullest(cluster) > 75, "{:?}", fills(cluster));
+    });
+}
+
+#[test]
+#[ignore = "it fills a store once more; CI runs it"]
+fn a_small_replacement_of_a_forgotten_member_stops_no_writes() {
+    for_each(&[Case { has_disks: false, ..STORE }], |cluster, nodes, _| {
+        cluster.set_snapshot_rate(LIMIT / 100);
+        crash(cluster, nodes[3]);
+        forget(cluster, nodes[0], &nodes[3].to_string()).unwrap();
+        cluster.memory_percents = &[25];
+        assert!(!whole(cluster));
+        cluster.start_on(node_spec(4));
+        serves(cluster, 2);
+        cluster.set_snapshot_rate(LIMIT);
+        serves(cluster, 25);
+        assert!(fullest(cluster) > 75, "{:?}", fills(cluster));
+    });
+}
+
+/// The table still lists the member that an equal one has replaced.
+#[test]
+#[ignore = "it fills a store once more; CI runs it"]
+fn a_restart_beside_a_replaced_member_leaves_the_reserve_whole() {
+    for_each(&[STORE], |cluster, nodes, _| {
+        cluster.stop(nodes[3]);
+        keep_full(cluster, 3);
+        cluster.start_on(node_spec(4));
+        keep_full(cluster, REBUILD_AFTER_S + 20);
+        cluster.stop(nodes[2]);
+        keep_full(cluster, 3);
+        cluster.start_on(node_spec(2));
+        let percent: u64 = keep_full(cluster, 20);
+        assert!((73..=79).contains(&percent), "{percent}");
     });
 }
 
