@@ -1,21 +1,21 @@
 //! The node's side of flow control: the sum of all clients' charges, and the queues of the clients that wait for room.
 //!
 //! Bytes are *active* if the node will release them by itself. The other bytes are the input of waiting clients, and the
-//! bytes that are *set aside* because their client is slow to send or to read. The size of a client's demand puts the client in one
-//! of three classes, and each class has a queue. The first client of a queue gets its turn if all bytes together take less than three
-//! quarters of the budget, or if the active bytes of its class take less than one quarter.
+//! bytes that are *set aside* because their client is slow to send or to read. A client's demand is *light* or *heavy*, or it consists
+//! of *long replies*, which can take minutes to read. Each of these classes has a queue. The first client of a queue gets its turn if all
+//! bytes together take less than three quarters of the budget, or if the active bytes of its class take less than one quarter.
 //!
 //! **Invariant:** a client waits only while its own class has active bytes. Every wait therefore ends, a command of any size
-//! gets a turn, and no client stops a client of a lighter class. A command keeps the same place in the queue until the command has
-//! begun, so the node completes partly read commands before admitting new commands.
+//! gets a turn, and heavy clients never stop light clients. A long command keeps its class and its place in the queue until the
+//! command has begun, so the node completes partly read commands before admitting new commands.
 
 use crate::hashed_map::HashedMap;
 use std::collections::BTreeSet;
 
 /// The bytes of slow clients are set aside up to this sum. Further bytes count as active.
 pub const SET_ASIDE_BYTES_MAX: usize = 128 << 20;
-/// The largest demand in each class but the last.
-const CLASS_BYTES_MAX: [usize; 2] = [128 << 10, 8 << 20];
+/// The largest demand of a light client.
+pub(super) const LIGHT_BYTES_MAX: usize = 128 << 10;
 /// A grant exceeds the next command by this much, so that a pipeline of short commands continues in batches.
 const HEADROOM_BYTES: usize = 32 << 10;
 /// A guessed cost is divided by this for its place in the queue, because the command is probably light.
@@ -44,6 +44,8 @@ pub struct Demand {
     pub(super) has_room: bool,
     /// Whether the buffered bytes wait for the client.
     pub(super) is_slow: bool,
+    /// Whether the demand consists of long replies.
+    pub(super) has_long_replies: bool,
 }
 
 /// The answer to a [`Demand`].
@@ -98,8 +100,8 @@ struct Account {
 
 impl Account {
     fn class(&self) -> usize {
-        let Demand { running, buffered, next, .. } = self.demand;
-        CLASS_BYTES_MAX.iter().filter(|&&bytes_max| running + next.max(buffered) > bytes_max).count()
+        let Demand { running, buffered, next, has_long_replies, .. } = self.demand;
+        if has_long_replies { 2 } else { usize::from(running + next.max(buffered) > LIGHT_BYTES_MAX) }
     }
 }
 
@@ -116,8 +118,8 @@ struct Class {
 pub struct Ledger {
     limit: usize,
     accounts: HashedMap<Account>,
-    /// The lightest class comes first.
-    classes: [Class; CLASS_BYTES_MAX.len() + 1],
+    /// The light clients, the heavy ones, and those with long replies.
+    classes: [Class; 3],
     /// The buffered bytes of the clients that wait.
     waiting: usize,
     set_aside: usize,

@@ -1,6 +1,6 @@
 //! One client's side of flow control.
 
-use super::ledger::{Demand, Verdict};
+use super::ledger::{Demand, LIGHT_BYTES_MAX, Verdict};
 use super::reply_sizes::{CommandIndex, ReplySize, ReplySizes};
 use super::{OPERATION_BYTES, cost_of};
 
@@ -15,6 +15,8 @@ const SURPLUS_BYTES: usize = 32 << 10;
 const OFFER_BYTES_MAX: usize = 1 << 20;
 /// The copies of another node's reply: in the frame, and on the way to the client.
 const REPLY_COPIES: usize = 2;
+/// A client whose replies exceed this has a class of its own in the ledger.
+const LONG_REPLIES_BYTES: usize = 4 << 20;
 /// A client is slow once it has taken this long to send one command or one transaction.
 const SLOW_US: u64 = 250_000;
 /// A slow client that keeps other clients waiting may make no progress for this long.
@@ -87,6 +89,8 @@ pub struct Meter {
     longest: usize,
     /// The cost of the next command, if that command has been refused, or is long and incomplete.
     next: usize,
+    /// The predicted length of the reply to a refused command.
+    next_reply: usize,
     is_next_complete: bool,
     is_next_guess: bool,
     /// See [`Meter::foresee`].
@@ -112,6 +116,7 @@ impl Default for Meter {
             surplus: 0,
             longest: 0,
             next: 0,
+            next_reply: 0,
             is_next_complete: false,
             is_next_guess: false,
             foreseen: 0,
@@ -201,7 +206,8 @@ impl Meter {
     fn has_room(&mut self, request_bytes: usize, reply_bytes: usize, output_bytes: usize) -> bool {
         let cost: usize = cost_of(request_bytes) + REPLY_COPIES * reply_bytes;
         let fits: bool = self.in_flight + output_bytes + cost <= self.window;
-        (self.next, self.is_next_complete) = (if fits { 0 } else { cost }, true);
+        (self.next, self.next_reply, self.is_next_complete) =
+            (if fits { 0 } else { cost }, reply_bytes, true);
         fits
     }
 
@@ -365,12 +371,15 @@ impl Meter {
                 surplus,
                 command,
                 is_slow: true,
+                has_long_replies: output > LONG_REPLIES_BYTES,
                 ..Demand::default()
             };
         }
         let running: usize = self.in_flight + output;
-        let is_slow: bool = !(self.next > 0 && self.is_next_complete)
-            && self.upload.is_some_and(|upload| upload.seen_us >= upload.slow_at_us);
+        let is_refused: bool = self.next > 0 && self.is_next_complete;
+        let replies: usize = output + self.expected + if is_refused { self.next_reply } else { 0 };
+        let is_slow: bool =
+            !is_refused && self.upload.is_some_and(|upload| upload.seen_us >= upload.slow_at_us);
         Demand {
             running,
             buffered: input,
@@ -380,6 +389,8 @@ impl Meter {
             command,
             has_room: running + self.next <= self.window,
             is_slow,
+            // A long command that left its class while it waits would let that class read further commands.
+            has_long_replies: replies > LONG_REPLIES_BYTES && input <= LIGHT_BYTES_MAX,
         }
     }
 

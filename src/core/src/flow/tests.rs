@@ -126,7 +126,7 @@ fn clients_that_stop_sending_are_set_aside_up_to_a_limit() {
         let stopped = node.connect(&[60 << 20]);
         node.clients[stopped].sendable = 50 << 20;
         node.pass_ms(2_000);
-        let other = node.connect(&[3 << 20]);
+        let other = node.connect(&[100_000]);
         node.pass_ms(6_000);
         (node.clients[stopped].meter.is_obstructive(), node.clients[other].commands.is_empty())
     };
@@ -148,6 +148,11 @@ fn slow_readers_of_very_long_replies_stop_no_ordinary_command() {
     node.pass_ms(100);
     assert!(node.ledger.is_exhausted());
     assert_eq!(others.map(|at| node.clients[at].in_flight.len()), [1, 1]);
+    // A further long read has to wait, because the memory for its reply is in use.
+    let reader = node.connect(&[30]);
+    node.clients[reader].meter.foresee(50 << 20);
+    node.pass_ms(100);
+    assert!(node.clients[reader].in_flight.is_empty() && node.ledger.usage(0).slowed_clients == 1);
 }
 
 fn read(meter: &mut Meter, name: &'static str) -> Charge {
