@@ -106,7 +106,14 @@ pub(super) fn bounds(
     let writable = |nodes: &Vec<Node>| nodes.iter().map(|&node| members[node].limits.writable).sum::<u64>();
     let (count, copy): (usize, u64) = (partitions.len(), partitions.iter().map(|it| it.bytes).sum());
     let (total, capacity) = (copy.saturating_mul(replicas as u64), domains.iter().map(writable).sum());
-    let apart: u64 = domains.iter().map(|nodes| writable(nodes).min(copy)).sum();
+    let apart = |copy: u64| domains.iter().map(|nodes| writable(nodes).min(copy)).sum::<u64>();
+    let fits_apart: bool = apart(copy) >= total;
+    // An offline partition takes no memory, and may never return.
+    let is_held =
+        |it: &&Holding| it.in_sync.iter().any(|id| members.binary_search_by_key(id, |it| it.node).is_ok());
+    let held: u64 = partitions.iter().filter(is_held).map(|it| it.bytes).sum();
+    let nearly_fits_apart: bool =
+        apart(held) + apart(held) / 64 >= held.saturating_mul(replicas as u64).min(capacity);
     let sums: Vec<u64> = domains.iter().map(|nodes| weights(nodes).iter().sum()).collect();
     let all_lagged: usize = lagged.iter().sum();
     let mut bounds: Vec<Bounds> = vec![Bounds::default(); members.len()];
@@ -132,8 +139,8 @@ pub(super) fn bounds(
                 fair: scale(copy, due.max as u64 * weight, count as u64 * sum),
                 full,
                 room: (full - ((full - even) / 2).min(limits.writable / 32)).min(limits.for_balance),
-                for_zone: full.max(if apart >= total { limits.writable } else { 0 }).min(limits.for_balance),
-                evicts_for_zone: limits.evicts && apart + apart / 64 >= total.min(capacity),
+                for_zone: full.max(if fits_apart { limits.writable } else { 0 }).min(limits.for_balance),
+                evicts_for_zone: limits.evicts && nearly_fits_apart,
             };
         }
     }
