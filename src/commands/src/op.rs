@@ -312,7 +312,7 @@ impl Submitted {
 
 /// An operation that is encoded for queueing or forwarding. All numbers are little-endian.
 ///
-/// `partition u16, map u16, flags u8, [client u64, request u64, below u64, age_ms u32], argc u32, (len u32, bytes)…, [table u64]`
+/// `partition u16, map u16, flags u8, [client u64, request u64, below u64, age_ms u32], argc u32, (len u32, bytes)…, [epoch u64]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnedOp {
     encoded: Vec<u8>,
@@ -346,6 +346,8 @@ pub struct OpenedOp<'a> {
     is_cancellable: bool,
     is_tentative: bool,
     args: Args<'a>,
+    /// The epoch that [`OwnedOp::note_epoch`] has appended.
+    pub noted_epoch: Option<Epoch>,
 }
 
 impl OpenedOp<'_> {
@@ -385,7 +387,7 @@ impl OwnedOp {
     /// Like [`OwnedOp::new`], with `tag` in the place of the operation's own tag.
     pub fn with_tag(op: &Op<'_>, tag: Option<RequestTag>, places: &DatabaseMaps) -> OwnedOp {
         let body: usize = op.args.iter().map(|arg| arg.len() + 4).sum();
-        let mut encoded = Vec::with_capacity(HEAD + TAG + 4 + body);
+        let mut encoded = Vec::with_capacity(HEAD + TAG + 4 + body + size_of::<Epoch>());
         let mut flags = 0;
         flags |= if op.proto == Proto::Resp3 { FLAG_RESP3 } else { 0 };
         flags |= if tag.is_some() { FLAG_EXACTLY_ONCE } else { 0 };
@@ -541,16 +543,6 @@ impl<'a> EncodedOp<'a> {
         table.partition_of_database(self.map_name()).filter(|&partition| partition != self.partition())
     }
 
-    /// The epoch that [`OwnedOp::note_epoch`] has appended.
-    pub fn noted_epoch(self) -> Option<Epoch> {
-        let mut rest = Reader(self.0.get(HEAD + if self.has(FLAG_EXACTLY_ONCE) { TAG } else { 0 }..)?);
-        for _ in 0..rest.u32()? {
-            let len = rest.u32()? as usize;
-            rest.take(len)?;
-        }
-        rest.u64().map(Epoch)
-    }
-
     /// The first argument after the command name, which is usually a key. The rest of the operation is not validated.
     pub fn first_key(self, places: &DatabaseMaps) -> Option<KeyRef<'a>> {
         let mut rest = Reader(self.0.get(2..)?);
@@ -585,8 +577,8 @@ impl<'a> EncodedOp<'a> {
             let len = rest.u32()? as usize;
             args.push(rest.take(len)?);
         }
-        let ends_with_table = || rest.0.len() == size_of::<u64>() && self.map_name().is_swappable();
-        if !rest.0.is_empty() && !ends_with_table() {
+        let noted_epoch: Option<Epoch> = rest.u64().map(Epoch);
+        if !rest.0.is_empty() {
             return None;
         }
         let spec = command::resolve(&args).ok()?;
@@ -604,6 +596,7 @@ impl<'a> EncodedOp<'a> {
             no_touch,
             is_cancellable: flags & FLAG_WAITS != 0,
             args,
+            noted_epoch,
         })
     }
 }

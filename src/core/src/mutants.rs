@@ -58,6 +58,8 @@ pub enum Mutant {
     AnnounceOnlyNoted,
     /// A follower answers a read without a write that a client of its node has given up.
     OvertakeAbandoned,
+    /// A node keeps an operation that another node has sent for an earlier epoch, and runs it as the primary of a later one.
+    RunInLaterEpoch,
     /// A reply overtakes the invalidations that have arrived before it.
     ReplyBeforeInvalidations,
     /// A new epoch of a partition invalidates nothing in the caches of clients.

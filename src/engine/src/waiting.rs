@@ -55,6 +55,11 @@ impl Parked {
         self.op.encoded().partition()
     }
 
+    /// Whether another node has sent the operation because it takes this node for the primary.
+    pub(crate) fn is_for_primary(&self) -> bool {
+        matches!(self.reply_to, ReplyTo::Node(..)) && !self.op.encoded().wants_relay()
+    }
+
     /// Whether this is the operation of a blocking command whose requester is gone.
     pub(crate) fn is_cancelled_by(&self, gone: &Gone) -> bool {
         self.op.encoded().waits() && gone.includes(self.reply_to)

@@ -8,9 +8,10 @@ use crate::partition::Partition;
 use crate::partition::primary::Executed;
 use crate::waiting::{Parked, ReplyTo, WaitReason};
 use ringdove_commands::command::Flags;
-use ringdove_commands::op::{EncodedOp, LOADING, NO_CLUSTER, Op, ReplyBytes, append_error};
+use ringdove_commands::op::{EncodedOp, LOADING, NO_CLUSTER, Op, OpenedOp, ReplyBytes, append_error};
 use ringdove_core::flow::Withheld;
-use ringdove_core::ids::PartitionId;
+use ringdove_core::ids::{Epoch, PartitionId};
+use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 
 /// The largest reply buffer that is kept for reuse, in bytes.
@@ -156,16 +157,16 @@ impl Engine {
         }
     }
 
-    /// Whether the database of an operation may have moved since the operation was routed.
-    #[inline(never)]
-    fn has_moved(&self, op: EncodedOp<'_>, reply_to: ReplyTo) -> bool {
-        let table = &self.node.cx.view.table;
-        op.moved_to(table).is_some()
+    /// Whether an operation was routed by an outdated table: its database has moved, or another node has sent it for an earlier epoch.
+    /// That node may have given the operation up meanwhile, and another primary may have answered later operations.
+    #[inline]
+    fn is_outdated(&self, op: EncodedOp<'_>, opened: &OpenedOp<'_>, reply_to: ReplyTo) -> bool {
+        let (table, mutation) = (&self.node.cx.view.table, self.node.cx.view.config.mutation);
+        let is_earlier = |sent: Epoch| table.assignment(op.partition()).is_some_and(|held| sent < held.epoch);
+        (op.map_name().is_swappable() && op.moved_to(table).is_some())
             || (matches!(reply_to, ReplyTo::Node(..))
-                && op
-                    .noted_epoch()
-                    .zip(table.assignment(op.partition()))
-                    .is_some_and(|(sent, held)| sent < held.epoch))
+                && opened.noted_epoch.is_some_and(is_earlier)
+                && !mutation.is(Mutant::RunInLaterEpoch))
     }
 
     /// Runs an operation and answers it, unless the reply waits for its commit. Returns the reason if it
@@ -174,17 +175,15 @@ impl Engine {
         if matches!(reply_to, ReplyTo::Node(..)) && op.wants_relay() && !self.leads(op.partition()) {
             return self.node.ops.relay(&mut self.node.cx, &mut self.node.contact, op, reply_to, deadline_us);
         }
-        if op.map_name().is_swappable() && self.has_moved(op, reply_to) {
-            // The sender may not know yet that the operation's database was swapped.
-            let stale = ForwardOutcome::Stale(self.node.cx.view.table.version);
-            self.node.cx.answer(reply_to, stale, &[]);
-            return None;
-        }
         let Some(opened) = op.open(&self.node.cx.view.table.places) else {
             self.node.cx.stats.refused.malformed += 1;
             self.node.cx.answer(reply_to, ForwardOutcome::Done, b"-ERR malformed operation\r\n");
             return None;
         };
+        if self.is_outdated(op, &opened, reply_to) {
+            self.node.cx.answer(reply_to, ForwardOutcome::Stale(self.node.cx.view.table.version), &[]);
+            return None;
+        }
         if matches!(reply_to, ReplyTo::Node(..)) && !opened.fits(self.table()) {
             self.node.cx.stats.refused.partition += 1;
             self.node.cx.answer(reply_to, ForwardOutcome::Done, MISDIRECTED);

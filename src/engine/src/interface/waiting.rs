@@ -37,8 +37,16 @@ impl Engine {
     /// earlier operations may be waiting for those locks.
     #[inline]
     pub(super) fn must_queue(&self, op: EncodedOp<'_>, reply_to: ReplyTo) -> Option<WaitReason> {
-        self.reason_to_queue(op.partition(), !matches!(reply_to, ReplyTo::Node(..)))
+        let is_local: bool = !matches!(reply_to, ReplyTo::Node(..));
+        self.reason_to_queue(op.partition(), is_local)
             .filter(|_| !op.releases_locks() || self.node.cx.view.config.mutation.is(Mutant::ParkCommit))
+            .filter(|_| is_local || op.wants_relay() || !self.returns_forwarded(op.partition()))
+    }
+
+    /// Whether the operations that other nodes send to the partition's primary go back at once. If they waited here, they could run
+    /// when this node is appointed again, long after their senders have given them up.
+    fn returns_forwarded(&self, partition: PartitionId) -> bool {
+        !self.leads(partition) && !self.node.cx.view.config.mutation.is(Mutant::RunInLaterEpoch)
     }
 
     /// Why an operation that would wait for `reason` is refused instead, if it is. Waiting is in vain if the cause has
@@ -133,6 +141,7 @@ impl Engine {
         }
         // Whatever holds back the operation of another node also holds back a local one.
         while let Some(parked) = match self.reason_to_queue(id, !queue.has_forwarded()) {
+            Some(_) if queue.has_any_for_primary() && self.returns_forwarded(id) => queue.pop_front(),
             Some(_) => queue.pop_out_of_turn(self.node.cx.view.now.mono_us),
             None => queue.pop_front(),
         } {

@@ -206,10 +206,7 @@ impl Node {
             return Err(Unsent::TooLong);
         }
         encoded.set_relay(is_relayed);
-        if encoded.encoded().map_name().is_swappable()
-            && order == Order::Routed
-            && cx.view.table.level >= Level::FORWARD_TAGS
-        {
+        if cx.view.table.level >= Level::FORWARD_TAGS {
             encoded.note_epoch(epoch);
         }
         let reply_to = ReplyTo::Local(request_id);

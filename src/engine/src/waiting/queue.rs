@@ -24,6 +24,7 @@ pub(crate) struct Queue {
     releasing: BTreeSet<Place>,
     by_reason: [u32; WaitReason::ALL.len()],
     of_other_nodes: usize,
+    for_primary: usize,
 }
 
 impl Queue {
@@ -42,6 +43,11 @@ impl Queue {
     /// Whether another node has forwarded any of the operations.
     pub fn has_forwarded(&self) -> bool {
         self.of_other_nodes > 0
+    }
+
+    /// Whether any of the operations [is meant for the primary](Parked::is_for_primary).
+    pub fn has_any_for_primary(&self) -> bool {
+        self.for_primary > 0
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Parked> {
@@ -67,6 +73,7 @@ impl Queue {
         }
         self.by_reason[parked.reason as usize] += 1;
         self.of_other_nodes += usize::from(matches!(parked.reply_to, ReplyTo::Node(..)));
+        self.for_primary += usize::from(parked.is_for_primary());
         let replaced: Option<Parked> = self.operations.insert(place, parked);
         debug_assert!(replaced.is_none());
     }
@@ -78,6 +85,7 @@ impl Queue {
         self.releasing.remove(&place);
         self.by_reason[parked.reason as usize] -= 1;
         self.of_other_nodes -= usize::from(matches!(parked.reply_to, ReplyTo::Node(..)));
+        self.for_primary -= usize::from(parked.is_for_primary());
         Some(parked)
     }
 

@@ -53,7 +53,8 @@ impl Stage {
         cluster.shares_lanes = seed.is_multiple_of(2);
         let nodes: Vec<NodeId> = (0..count).map(|machine| cluster.start_on(spec_of(machine))).collect();
         let is_ready = |cluster: &Cluster| {
-            let has_voters = cluster.latest_log().is_some_and(|log| count < 3 || log.voters.len() == 3);
+            let has_voters =
+                cluster.latest_log().is_some_and(|log| count < 3 || log.voters.len() == usize::from(count));
             has_voters && cluster.level() == config.peers.level_max && whole(cluster)
         };
         assert!(cluster.run_until(90 * SECOND_US, is_ready));
@@ -525,6 +526,32 @@ fn a_write_is_not_repeated_after_its_connection_has_ended() {
         stage.pass(8 * SECOND_US);
         stage.ask(stage.outsider, "INCR $") == [":1"]
     });
+}
+
+/// The primary receives the write after a pause, and parks it behind a read of its own client.
+#[test]
+fn an_abandoned_write_does_not_run_when_its_primary_is_appointed_again() {
+    for level_max in [Level(5), Level::NEWEST] {
+        catches(Mutant::RunInLaterEpoch, |seed, mutation| {
+            let mut config =
+                EngineConfig { mutation, op_timeout_us: 60 * SECOND_US, ..EngineConfig::default() };
+            (config.peers.level_max, config.minority_timeout_us) = (level_max, 60 * SECOND_US);
+            let mut stage = Stage::of(5, seed, config, node_spec);
+            stage.ask(stage.outsider, "SETRANGE {$}large 4000000 x");
+            stage.cluster.set_snapshot_rate(1_000);
+            stage.cluster.pause(stage.primary, 8 * SECOND_US);
+            stage.send(stage.primary, "GET $");
+            let writer = stage.send(stage.outsider, "SET $ late");
+            stage.pass(100 * HOP_US);
+            stage.connections.close(&mut stage.cluster, writer);
+            assert_eq!(stage.ask(stage.outsider, "GET $"), ["$-1"]);
+            stage.send(stage.primary, "GET $");
+            stage.cluster.crash(stage.follower);
+            stage.cluster.set_snapshot_rate(0);
+            stage.pass(20 * SECOND_US);
+            stage.ask(stage.outsider, "GET $") == ["$-1"]
+        });
+    }
 }
 
 #[test]
