@@ -355,6 +355,11 @@ impl Connection {
         self.pipeline.meter.exempt();
     }
 
+    /// Whether a read whose reply has found no room waits for the budget.
+    pub fn is_slowed_at_repetition(&self) -> bool {
+        self.is_slowed() && self.pipeline.tentative.is_repeating()
+    }
+
     /// Whether the only remaining input is a wide command that waits for the budget and changes nothing.
     pub fn is_slowed_at_last_read(&self) -> bool {
         let reads = |args: &[&[u8]]| resolve(args).is_ok_and(|spec| values_of(spec, args.len()) > 0);

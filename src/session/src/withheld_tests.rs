@@ -107,6 +107,20 @@ fn a_write_does_not_wait_for_a_read_after_its_client_has_gone() {
 }
 
 #[test]
+fn a_read_is_repeated_for_a_client_that_has_closed_its_side_but_no_write_follows() {
+    let mut node = TestNode::new(1);
+    let mut connection = connect(&node);
+    node.deferring = true;
+    connection.receive(&encode("GET k"), &mut node);
+    connection.end_input(&mut node);
+    node.deferring = false;
+    connection.complete(node.waiting.pop_front().unwrap().0, &Withheld(10_000).encode(), &mut node);
+    assert_eq!(sent(&mut connection), "$-1");
+    connection.receive(&encode("SET k late"), &mut node);
+    assert!(connection.is_closed() && sent(&mut connection).is_empty());
+}
+
+#[test]
 fn no_read_is_repeated_for_a_client_that_has_gone() {
     let mut node = TestNode::new(1);
     let mut connection = connect(&node);

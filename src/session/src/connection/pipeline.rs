@@ -201,6 +201,10 @@ impl Pipeline {
     /// Whether the tentative reads let a batch of commands begin.
     #[inline(always)]
     pub fn admits_batch(&mut self, only_reads: bool) -> bool {
+        if !only_reads && self.tentative.is_too_late() {
+            self.closing = true;
+            return false;
+        }
         let is_repeatable: bool = only_reads && self.limits.repeats_reads && self.session.may_repeat_reads();
         self.tentative.admit(is_repeatable, self.session.info.active_at_us, self.first_pending())
     }

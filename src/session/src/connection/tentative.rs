@@ -6,7 +6,9 @@
 //!
 //! Any other command waits until the tentative reads have replied, so a read can be repeated for as long as it is pending. A client
 //! that mixes reads and writes would lose a round trip each time, so after such a wait, its reads are not tentative for a while.
-//! The reads of a client that has gone stop being tentative, because the client's remaining writes must not run late.
+//!
+//! A client that has closed its side of the connection may still want its replies, so its reads are repeated too. It may also have
+//! given up, so its other commands must not run late: they wait for no read, and they do not run at all after a repetition.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -26,6 +28,16 @@ enum Stage {
     Repeating,
     /// No command begins until all pending commands have replied.
     Draining,
+}
+
+/// Whether the client has closed its side of the connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Departure {
+    #[default]
+    None,
+    Noticed,
+    /// A read has had to be repeated since then.
+    Delayed,
 }
 
 /// The first read that has been withdrawn.
@@ -49,6 +61,7 @@ pub(super) struct TentativeReads {
     suspended_until_us: u64,
     /// The number of the read that was repeated last.
     repeated: Option<u64>,
+    departure: Departure,
 }
 
 impl TentativeReads {
@@ -92,6 +105,10 @@ impl TentativeReads {
             Stage::Tentative
         } else if first_pending >= self.end {
             Stage::Final
+        } else if self.departure == Departure::Noticed {
+            self.forget_before(self.end);
+            (self.end, self.suspended_until_us) = (0, u64::MAX);
+            Stage::Final
         } else {
             self.suspended_until_us = now_us + SUSPENSION_US;
             Stage::Draining
@@ -120,6 +137,7 @@ impl TentativeReads {
     /// Withdraws a read and all later ones. Returns the numbers of those that had not been withdrawn before.
     pub fn withdraw(&mut self, number: u64, reply_bytes: usize) -> Range<u64> {
         self.stage = Stage::Draining;
+        self.note_delay();
         number
             ..self
                 .withdrawal
@@ -134,15 +152,19 @@ impl TentativeReads {
         }
     }
 
-    /// Makes all reads final, because the client may have gone, and its later commands must not run late. Returns false if
-    /// reads have been withdrawn already.
-    pub fn stop(&mut self) -> bool {
-        let is_complete: bool = self.withdrawal.is_none() && !self.is_repeating();
-        if is_complete {
-            self.forget_before(self.end);
-            (self.stage, self.end, self.suspended_until_us) = (Stage::Final, 0, u64::MAX);
+    /// Notes that the client has closed its side of the connection.
+    pub fn depart(&mut self) {
+        if self.withdrawal.is_some() || self.is_repeating() {
+            self.departure = Departure::Delayed;
+        } else if self.departure == Departure::None {
+            (self.departure, self.stage) = (Departure::Noticed, Stage::Final);
         }
-        is_complete
+    }
+
+    /// Whether it is too late for any command but a read.
+    #[inline(always)]
+    pub fn is_too_late(&self) -> bool {
+        self.departure == Departure::Delayed && !self.is_repeating()
     }
 
     /// Whether another command may join the `pending` ones. After a repetition, no more commands are pending than have replied
@@ -172,6 +194,13 @@ impl TentativeReads {
     /// Notes that the next command, which gets this number, is a read that has been withheld.
     pub fn begin_repetition(&mut self, number: u64) {
         (self.stage, self.repeated) = (Stage::Repeating, Some(number));
+        self.note_delay();
+    }
+
+    fn note_delay(&mut self) {
+        if self.departure == Departure::Noticed {
+            self.departure = Departure::Delayed;
+        }
     }
 
     pub fn end_repetition(&mut self) {

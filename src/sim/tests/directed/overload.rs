@@ -71,6 +71,17 @@ fn long_replies_to_new_clients_do_not_fill_the_link() {
     read_long_value(true);
 }
 
+/// The reply exceeds the part of a link that tentative reads may fill, so a repetition would find no more room.
+#[test]
+fn a_reply_that_exceeds_the_capacity_of_a_link_is_not_withheld_on_an_idle_link() {
+    let mut stage = stage();
+    assert_eq!(stage.ask(stage.primary, "SETRANGE $ 51999999 v"), [":52000000"]);
+    let forwarded = |stage: &Stage| stage.cluster.engine(stage.outsider).stats().forwarded;
+    let before: u64 = forwarded(&stage);
+    assert!(stage.ask(stage.outsider, "GET $")[0].ends_with('v'));
+    assert_eq!(forwarded(&stage), before + 1);
+}
+
 /// If the value `is_uncommitted`, the primary has to hold the replies back.
 fn read_long_value(is_uncommitted: bool) {
     let mut stage = stage();

@@ -183,9 +183,11 @@ impl RespThread {
                 continue;
             }
             // A read may run late or never, so clients that time out and retry cannot exceed the budget with reads.
-            let keeps_waiting: bool = has_departed.get()
-                && read.is_exhausted()
-                && client.connection.borrow().is_slowed_at_last_read();
+            let keeps_waiting: bool = has_departed.get() && {
+                let connection: &Connection = &client.connection.borrow();
+                connection.is_slowed_at_repetition()
+                    || (read.is_exhausted() && connection.is_slowed_at_last_read())
+            };
             if keeps_waiting {
                 ends_at.get_or_insert_with(|| Instant::now() + CLOSE_TIMEOUT);
             }
