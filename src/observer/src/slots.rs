@@ -129,6 +129,12 @@ impl Origins {
         self.pairs.insert((from, to));
     }
 
+    /// Whether the standby is known to have no keys of `from`.
+    pub fn has_no_keys_of(&self, from: PartitionId) -> bool {
+        self.unlisted.is_empty()
+            && self.pairs.range((from, PartitionId(0))..).next().is_none_or(|pair| pair.0 != from)
+    }
+
     pub fn contains(&self, from: PartitionId, to: PartitionId) -> bool {
         self.pairs.contains(&(from, to))
     }

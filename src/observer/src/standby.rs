@@ -62,8 +62,6 @@ pub(crate) struct Standby<'a, L, H> {
     source_size: SourceSize,
     /// What the standby has been given.
     catalog: Option<(Schema, Definitions)>,
-    /// The partitions of the source of which the standby has no keys.
-    empty: RefCell<BTreeSet<PartitionId>>,
     origins: RefCell<Origins>,
 }
 
@@ -74,8 +72,7 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
         (import, status): (ImportId, &Status),
         layouts: Layouts,
     ) -> Result<Standby<'a, L, H>, Error> {
-        let (serial, next_problem_us, reached, applied, full_since_us, source_size, empty) =
-            Default::default();
+        let (serial, next_problem_us, reached, applied, full_since_us, source_size) = Default::default();
         let (partitions, source_partitions) = (layouts.standby.partitions, layouts.source.partitions);
         let batch_bytes_max: usize = BATCH_BYTES_MAX.min(status.value_bytes_max as usize + (512 << 10));
         let mut standby = Standby {
@@ -92,7 +89,6 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
             source_size,
             catalog: None,
             positions: RefCell::default(),
-            empty,
             origins: RefCell::new(Origins::unknown(partitions)),
         };
         let reached: RefCell<BTreeMap<_, _>> = RefCell::default();
@@ -123,7 +119,6 @@ impl<'a, L: Link, H: Host> Standby<'a, L, H> {
 
     /// Notes that the standby has no keys, which saves listing them.
     pub fn set_empty(&self) {
-        self.empty.replace((0..self.layouts.source.partitions).map(PartitionId).collect());
         self.origins.borrow_mut().note_listed(|_| true);
     }
 
@@ -384,7 +379,7 @@ impl<L: Link, H: Host> Sink for Standby<'_, L, H> {
 
     async fn list(&self, from: PartitionId, cursor: u64) -> Result<Listing, Error> {
         let mut all = Listing { entries: Vec::new(), until: Shard::CURSOR_END };
-        if self.empty.borrow().contains(&from) {
+        if self.origins.borrow().has_no_keys_of(from) {
             return Ok(all);
         }
         let (slots, overlapping) =
@@ -410,7 +405,6 @@ impl<L: Link, H: Host> Sink for Standby<'_, L, H> {
     }
 
     async fn write(&self, from: PartitionId, pieces: Vec<Piece>) -> Result<(), Error> {
-        self.empty.borrow_mut().remove(&from);
         let mut batches = Batches::new();
         for piece in pieces {
             piece.position.into_iter().for_each(|position| self.note_position(from, position));
