@@ -45,14 +45,7 @@ assert observer.info("stats")["tracking_total_keys"] > 0
 
 #[test]
 fn the_cache_of_redis_py_follows_writes_and_a_failover() {
-    let Some(python) = tools::find(&["python3"]) else { return };
-    if !Command::new(&python)
-        .args(["-c", "import redis.cache"])
-        .output()
-        .is_ok_and(|output| output.status.success())
-    {
-        return tools::missing("redis-py with client-side caching");
-    }
+    let Some(python) = tools::python_with("redis.cache") else { return };
     let cluster = Cluster::start(3);
     let ports = [0, 1].map(|index| cluster.nodes[index].resp.port().to_string());
     let output = Command::new(python)

@@ -27,13 +27,11 @@ fn three_zones(flags: &[&str]) -> Cluster {
 
 #[test]
 fn clients_that_read_from_replicas_find_them() {
-    let (Some(python), Some(node)) = (tools::find(&["python3", "python"]), tools::find(&["node", "nodejs"]))
+    let (Some(python), Some(node)) = (tools::python_with("redis, glide"), tools::find(&["node", "nodejs"]))
     else {
         return;
     };
-    if !run(Command::new(&python).args(["-c", "import redis, glide"])).status.success()
-        || !scripts().join("node_modules/ioredis").is_dir()
-    {
+    if !scripts().join("node_modules/ioredis").is_dir() {
         return tools::missing("a library is not installed; tests/clients/README.md names them");
     }
     for (mode, flag) in [("cluster", "--partitions=64"), ("standalone", "--standalone")] {

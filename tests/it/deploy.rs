@@ -34,11 +34,7 @@ fn own_file(name: &str) -> PathBuf {
 
 /// Runs a file of Python tests, which call `program`.
 fn run_python(file: &str, program: &str) {
-    let (Some(python), Some(_)) = (tools::find(&["python3"]), tools::find(&[program])) else { return };
-    if !Command::new(&python).args(["-c", "import yaml"]).output().is_ok_and(|output| output.status.success())
-    {
-        return tools::missing("Python lacks yaml");
-    }
+    let (Some(python), Some(_)) = (tools::python_with("yaml"), tools::find(&[program])) else { return };
     run(&python, &["-B", own_file(file).to_str().expect("UTF-8")]);
 }
 

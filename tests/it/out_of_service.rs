@@ -159,10 +159,7 @@ async fn the_watches_and_subscriptions_of_rust_programs_learn_of_a_switch() {
 
 #[test]
 fn redis_py_moves_to_the_successor() {
-    let Some(python) = tools::find(&["python3"]) else { return };
-    if !Command::new(&python).args(["-c", "import redis"]).output().is_ok_and(|it| it.status.success()) {
-        return tools::missing("redis-py");
-    }
+    let Some(python) = tools::python_with("redis") else { return };
     let _permit = permit();
     let (old, new) = (node(&["--standalone"]), node(&["--partitions", "4"]));
     ask(&old, "SET k old");

@@ -82,8 +82,8 @@ fn the_chart_follows_the_conventions_of_helm() {
 
 /// Runs a scenario of `pods.py` in namespaces of its own.
 fn run_pods(scenario: &str) {
-    let needed = ["helm", "python3", "unshare", "nsenter", "ip", "curl", "openssl"];
-    if needed.iter().any(|program| tools::find(&[program]).is_none()) {
+    let needed = ["helm", "unshare", "nsenter", "ip", "curl", "openssl"];
+    if needed.iter().any(|it| tools::find(&[it]).is_none()) || tools::python_with("redis, yaml").is_none() {
         return;
     }
     let isolated = || {
@@ -100,8 +100,8 @@ fn run_pods(scenario: &str) {
         ]);
         command
     };
-    if !isolated().args(["-c", "import redis, yaml"]).output().is_ok_and(|output| output.status.success()) {
-        return tools::missing("namespaces are not allowed here, or Python lacks redis or yaml");
+    if !isolated().arg("--version").output().is_ok_and(|output| output.status.success()) {
+        return tools::missing("namespaces are not allowed here");
     }
     let _permit = permit();
     let work = tempfile::tempdir().expect("a directory");

@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::path::PathBuf;
+use std::process::Command;
 
 /// The path of the first of `programs` that is installed. If there is none, reports that the test is skipped.
 ///
@@ -23,6 +24,18 @@ pub fn find_optional(programs: &[&str]) -> Option<PathBuf> {
         skip(&format!("{} is not installed", programs.join(" or ")));
     }
     found
+}
+
+/// The path of Python, if it can import all `modules`, which are separated by commas. Otherwise behaves like [`find`].
+#[track_caller]
+pub fn python_with(modules: &str) -> Option<PathBuf> {
+    let python: PathBuf = find(&["python3", "python"])?;
+    let output = Command::new(&python).args(["-c", &format!("import {modules}")]).output();
+    if !output.is_ok_and(|output| output.status.success()) {
+        missing(&format!("Python cannot import {modules}"));
+        return None;
+    }
+    Some(python)
 }
 
 fn search_path(programs: &[&str]) -> Option<PathBuf> {
