@@ -327,7 +327,7 @@ const ADDED_AT_LEVEL_6: [&str; 10] = [
     ", source_groups: None",
     ", encodings: {}, parameters: {}",
     ", histories: Histories({})",
-    ", reserve: ReserveBasis { owners: 0, writable_permille: 0 }",
+    ", reserve: ReserveBasis { owners: 0, writable_permille: 0, former_permille: 0, limits: OwnerLimits { digest: 0, bytes: 0 } }",
     ", subscriber: None",
     ", stubs: None",
     ", details: None",

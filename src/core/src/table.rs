@@ -104,6 +104,19 @@ pub struct ReserveBasis {
     pub owners: u16,
     /// The thousandths of each memory limit that writes may fill, if the data leaves no room for the whole reserve; otherwise 0.
     pub writable_permille: u16,
+    /// The value of `writable_permille` before the number of owners last fell; 0 if that number has risen since.
+    pub former_permille: u16,
+    /// The owners' memory limits when the reserve last was not spent.
+    pub limits: OwnerLimits,
+}
+
+/// The memory limits of a set of owners.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnerLimits {
+    /// The exclusive or of the owners' ids, which tells one set from another.
+    pub digest: u64,
+    /// The sum of their limits, which is `u64::MAX` if one of them has no limit.
+    pub bytes: u64,
 }
 
 /// Settings that are fixed when a cluster forms. Only the replica counts may change later.

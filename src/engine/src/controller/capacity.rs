@@ -42,7 +42,7 @@ impl Permits {
             }
         }
         // A reserve that is spent or reduced at present applies again after the change.
-        changed.reserve = ReserveBasis { owners: changed.owners().count() as u16, writable_permille: 0 };
+        changed.reserve = ReserveBasis { owners: changed.owners().count() as u16, ..ReserveBasis::default() };
         let forecast: Forecast = forecast(&changed);
         if forecast.fits() && question != CapacityQuestion::DryRun {
             self.0.push((from, question, now.mono_us + PERMIT_US));

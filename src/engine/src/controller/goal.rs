@@ -9,7 +9,7 @@ use super::message::Forecast;
 use super::observed::Observed;
 use super::placement::{Candidate, Holding, plan, startable};
 use super::reconcile::{complete_replicas, served};
-use super::reserve::{Replacement, next_basis};
+use super::reserve::next_basis;
 use super::setbacks::Setback::{self, Lagged, Paused, Refused};
 use super::setbacks::{Key, Setbacks};
 use ringdove_core::ids::{Level, NodeId, PartitionId};
@@ -41,7 +41,6 @@ pub(super) struct Goal {
     /// The earliest time of the next review.
     review_us: u64,
     sizes_due_us: Option<u64>,
-    replacement: Replacement,
 }
 
 impl Goal {
@@ -83,38 +82,29 @@ impl Goal {
     }
 
     /// The basis of the reserve that `table` should record, once all owners have reported their memory.
-    pub(super) fn reserve_basis(&mut self, table: &Table, observed: &Observed) -> Option<ReserveBasis> {
-        let memories = || table.owners().map(|member| observed.memories.get(&member.node));
-        let limited = memories().flatten().find(|it| it.bytes_max > 0 && !it.eviction.evicts_any_key())?;
-        if table.level < Level::CEILINGS || memories().any(|it| it.is_none()) {
-            return None;
-        }
-        let has_less_memory: bool = self.replacement.has_less_memory(table, &observed.memories);
-        let basis =
-            next_basis(table, limited.eviction, has_less_memory, &|| self.planned_memory(table, observed))?;
-        if has_less_memory && basis == table.reserve {
-            // The data fits the smaller member, and later writes must not make it look otherwise.
-            self.replacement = Replacement::default();
-            return None;
-        }
-        Some(basis)
+    pub(super) fn reserve_basis(&self, table: &Table, observed: &Observed) -> Option<ReserveBasis> {
+        let mut memories = table.owners().filter_map(|member| observed.memories.get(&member.node));
+        let limited = memories.find(|it| it.bytes_max > 0 && !it.eviction.evicts_any_key());
+        let eviction = limited.filter(|_| table.level >= Level::CEILINGS)?.eviction;
+        next_basis(table, &observed.memories, eviction, &|| self.planned_memory(table, observed))
     }
 
-    /// The members' memory under the present plan. Their reported usage may include replicas that have just moved away, so it counts
-    /// only while no sizes are known.
+    /// The members' memory at present and under the plan. Their reported usage may lag behind the table in both directions, so the
+    /// sizes of the partitions correct it once they are known.
     fn planned_memory(&self, table: &Table, observed: &Observed) -> Forecast {
         let size = |id: PartitionId| self.sizes.get(&id).copied();
         let mut forecast = Forecast::new(table, &observed.memories, &size, &self.owners);
         if !self.sizes.is_empty() {
-            let mut sums: SmallMap<NodeId, u64> = SmallMap::new();
-            for (owners, bytes) in self.owners.iter().zip(footprints(table, &observed.memories, &self.sizes))
-            {
-                owners.iter().for_each(|&node| *sums.entry(node).or_default() += bytes);
+            let mut sums: SmallMap<NodeId, (u64, u64)> = SmallMap::new();
+            for (id, bytes) in table.partition_ids().zip(footprints(table, &observed.memories, &self.sizes)) {
+                let held: &Assignment = &table.partitions[id.index()];
+                held.isr.iter().for_each(|&node| sums.entry(node).or_default().0 += bytes);
+                self.of(id).iter().for_each(|&node| sums.entry(node).or_default().1 += bytes);
             }
-            forecast
-                .members
-                .iter_mut()
-                .for_each(|it| it.bytes_after = sums.get(&it.node).copied().unwrap_or(0));
+            for member in &mut forecast.members {
+                let (held, planned) = sums.get(&member.node).copied().unwrap_or_default();
+                (member.bytes, member.bytes_after) = (member.bytes.max(held), planned);
+            }
         }
         forecast
     }

@@ -7,17 +7,18 @@
 //!
 //! **Invariant:** that share rises only when the replicas of a missing member have been rebuilt, or when a member with less memory
 //! has taken its place. A return or a join lowers it as far as it relieves the members, and no further. Restarts therefore cannot
-//! wear the reserve down one after another.
+//! wear the reserve down one after another, and a restart takes no room from a cluster that lacked its whole reserve before.
 
 use super::memory::Memories;
 use super::message::{Forecast, MemberForecast};
 use super::placement::Limits;
-use ringdove_core::table::{Member, MemberStatus, ReserveBasis, Table};
+use ringdove_core::table::{Member, MemberStatus, OwnerLimits, ReserveBasis, Table};
 use ringdove_store::EvictionPolicy;
+use std::cmp::Ordering;
 
 /// A recorded share falls by at least this many thousandths at a time, because each step changes the table.
 const STEP_PERMILLE: u64 = 16;
-/// A store that refuses writes anyway gets its whole reserve if it lacks at most this many thousandths for it.
+/// A store that refuses writes anyway gets its former share back if it exceeds that share by at most this many thousandths.
 const OVERSHOOT_PERMILLE: u64 = 64;
 
 /// The part of each memory limit that writes may fill.
@@ -150,52 +151,53 @@ impl MemoryBounds {
     }
 }
 
-/// Notices that a missing member has been replaced by one with a lower memory limit, although the number of owners is the same.
-#[derive(Debug, Default)]
-pub(super) struct Replacement {
-    /// The basis and the sum of the owners' limits before the reserve was spent.
-    before: Option<(ReserveBasis, u64)>,
-    /// Whether the reserve has been spent since then.
-    was_spent: bool,
+/// The limits of the present owners, unless one of them has not reported its memory.
+fn limits_of_owners(table: &Table, memories: &Memories) -> Option<OwnerLimits> {
+    table.owners().try_fold(OwnerLimits::default(), |sum, owner| {
+        let bytes: u64 = Some(memories.get(&owner.node)?.bytes_max).filter(|&it| it > 0).unwrap_or(u64::MAX);
+        Some(OwnerLimits { digest: sum.digest ^ owner.node.0, bytes: sum.bytes.saturating_add(bytes) })
+    })
 }
 
-impl Replacement {
-    /// Whether the owners of `table` have less memory than before a member went away.
-    pub(super) fn has_less_memory(&mut self, table: &Table, memories: &Memories) -> bool {
-        let limit_of = |member: &Member| memories.get(&member.node).map(|it| it.bytes_max);
-        let limits: u64 = table.owners().filter_map(limit_of).sum();
-        let known: Option<u64> = self.before.filter(|it| it.0 == table.reserve).map(|it| it.1);
-        let is_spent: bool = Reserve::of(table).is_spent;
-        if !is_spent && self.was_spent && known.is_some_and(|before| limits < before - before / 64) {
-            return true;
-        }
-        // A leader that was elected while the reserve was spent has to guess the limits of the missing members.
-        let guess = || {
-            let owners: u64 = table.owners().count() as u64;
-            let each: u64 = away(table).filter_map(limit_of).min().unwrap_or(limits / owners.max(1));
-            limits + each * u64::from(table.reserve.owners).saturating_sub(owners)
-        };
-        let before: u64 = if is_spent { known.unwrap_or_else(guess) } else { limits };
-        *self = Replacement { before: Some((table.reserve, before)), was_spent: is_spent };
-        false
-    }
-}
-
-/// The basis that `table` should record, if that may differ from its present one. `forecast` describes the present plan. A cluster
-/// that `has_less_memory` than before a member went away is judged as if that member's replicas had been rebuilt first.
+/// The basis that `table` should record, once all owners have reported their memory. `forecast` describes the present plan.
 pub(super) fn next_basis(
+    table: &Table,
+    memories: &Memories,
+    eviction: EvictionPolicy,
+    forecast: &dyn Fn() -> Forecast,
+) -> Option<ReserveBasis> {
+    let (basis, limits) = (table.reserve, limits_of_owners(table, memories)?);
+    let (owners, is_spent) = (table.owners().count() as u16, Reserve::of(table).is_spent);
+    // A lower limit on a running member takes effect as it is, but a smaller replacement has to hold its predecessor's replicas.
+    let has_less_memory: bool = !is_spent
+        && limits.digest != basis.limits.digest
+        && limits.bytes < basis.limits.bytes - basis.limits.bytes / 64;
+    let Some(writable_permille) = next_share(table, eviction, has_less_memory, forecast) else {
+        return (!is_spent && limits != basis.limits).then_some(ReserveBasis { limits, ..basis });
+    };
+    let former_permille: u16 = match owners.cmp(&basis.owners) {
+        Ordering::Less => basis.writable_permille,
+        Ordering::Equal => basis.former_permille,
+        Ordering::Greater => 0,
+    };
+    Some(ReserveBasis { owners, writable_permille, former_permille, limits })
+}
+
+/// The `writable_permille` that `table` should record for its present owners, if a record is due. A cluster that `has_less_memory`
+/// than before a member went away is judged as if that member's replicas had been rebuilt first.
+fn next_share(
     table: &Table,
     eviction: EvictionPolicy,
     has_less_memory: bool,
     forecast: &dyn Fn() -> Forecast,
-) -> Option<ReserveBasis> {
-    let (basis, reserve) = (table.reserve, Reserve::of(table));
-    let usual = ReserveBasis { owners: table.owners().count() as u16, writable_permille: 0 };
-    let has_grown: bool = usual.owners > basis.owners || has_less_memory;
+) -> Option<u16> {
+    let (basis, reserve, owners) = (table.reserve, Reserve::of(table), table.owners().count() as u16);
+    let has_grown: bool = owners > basis.owners || has_less_memory;
     if reserve.is_spent && away(table).count() > 0 {
-        return (!reserve.is_rebuilding(table)).then_some(ReserveBasis { writable_permille: 1_000, ..usual });
+        return (!reserve.is_rebuilding(table)).then_some(1_000);
     }
-    if !has_grown && (basis == usual || table.is_short_of_replicas()) {
+    let is_usual: bool = owners == basis.owners && basis.writable_permille == 0;
+    if !has_grown && (is_usual || table.is_short_of_replicas()) {
         return None;
     }
     let Forecast { mut members, .. } = forecast();
@@ -220,20 +222,19 @@ pub(super) fn next_basis(
     }
     let sufficient: u64 = fullest(&|it, bounds| held(it) + bounds.eviction_margin + bounds.slack());
     let mut permille: u64 = before.min(sufficient.max((bytes.min(limits) * 1_000 / limits) as u64));
-    let mut usual_max: u64 = Share::usual(table).permille();
-    // A cluster that stays far from its whole reserve keeps the headroom, because its next plans may be less even than this one.
-    if has_grown && needed <= usual_max + OVERSHOOT_PERMILLE {
+    let usual: u64 = Share::usual(table).permille();
+    let former: u16 = if owners > basis.owners { basis.former_permille } else { basis.writable_permille };
+    let former: u64 = usual.max(former.into());
+    // A cluster that stays far from its former share keeps the headroom, because its next plans may be less even than this one.
+    if has_grown && needed <= former + OVERSHOOT_PERMILLE {
         let present: u64 = fullest(&|it, bounds| it.bytes + bounds.eviction_margin).min(before);
-        permille = permille.min(before * needed / present);
-        if eviction == EvictionPolicy::NoEviction
-            && fullest(&|it, bounds| it.bytes + bounds.slack() / 4) >= before
-        {
-            usual_max += OVERSHOOT_PERMILLE;
-        }
+        let refuses_writes: bool = eviction == EvictionPolicy::NoEviction
+            && fullest(&|it, bounds| it.bytes + bounds.slack() / 4) >= before;
+        let relieved: u64 = if refuses_writes { 0 } else { before * needed / present };
+        permille = permille.min(relieved.max(former));
     }
-    if needed.min(permille) <= usual_max {
-        return Some(usual);
+    if needed.min(permille) <= usual {
+        return Some(0);
     }
-    (has_grown || usual.owners != basis.owners || permille + STEP_PERMILLE <= before)
-        .then_some(ReserveBasis { writable_permille: permille as u16, ..usual })
+    (has_grown || owners != basis.owners || permille + STEP_PERMILLE <= before).then_some(permille as u16)
 }

@@ -23,8 +23,6 @@ use ringdove_core::mutants::Mutant;
 const REST_US: u64 = 10_000_000;
 /// They also count as ended once no replica of this node has moved for this long, because the wanted moves may be impossible.
 const STALLED_US: u64 = 300_000_000;
-/// A node knows the loads of the other members this long after its entry.
-const LOADS_KNOWN_US: u64 = 2_000_000;
 
 #[derive(Default)]
 pub(super) struct Ceiling {
@@ -40,8 +38,6 @@ pub(super) struct Ceiling {
     progress_us: u64,
     /// When the moves that restore a spent reserve are expected to have ended.
     restored_us: u64,
-    /// When the node last was no member.
-    outside_us: u64,
 }
 
 fn load_of(cx: &Context, node: NodeId) -> Option<Load> {
@@ -137,7 +133,7 @@ impl Ceiling {
             // The limits of the other members may have been lowered since. A replica that is moving counts twice.
             false => {
                 self.bytes > limit + eviction_margin
-                    && now.mono_us >= self.outside_us + LOADS_KNOWN_US
+                    && table.owners().all(|member| load_of(cx, member.node).is_some())
                     && !cluster_fits(cx, |it| it.writable + it.headroom())
             }
         };
@@ -145,7 +141,6 @@ impl Ceiling {
             // The target of a node without a cluster must not outlast its entry. A node that restarts with a lower limit keeps
             // its keys until they have moved, as if it had kept running.
             self.bytes = if usage > limit && eviction_margin > 0 { usage + bounds.headroom() } else { 0 };
-            self.outside_us = now.mono_us;
         } else if has_ended || is_hopeless {
             self.bytes = resting;
         }

@@ -162,6 +162,30 @@ fn shrink_and_restart(case: Case) {
     });
 }
 
+/// The data exceeds the usual share only a little, and takes the other nodes to their limits during the restart.
+#[test]
+#[ignore = "it fills a store once more; CI runs it"]
+fn a_restart_takes_no_room_from_a_store_that_lacks_its_whole_reserve() {
+    for_each(&[Case { nodes: 6, percent: 60, has_disks: false, ..STORE }], |cluster, nodes, _| {
+        let bytes = |cluster: &Cluster| -> u64 {
+            cluster.live().into_iter().map(|node| cluster.engine(node).bytes_used()).sum()
+        };
+        for number in 0.. {
+            if bytes(cluster) > 5 * LIMIT * 805 / 1_000 {
+                break;
+            }
+            assert!(set(cluster, &format!("more{number}"), 8_000));
+        }
+        cluster.leave(nodes[5]);
+        serves(cluster, 15);
+        crash(cluster, nodes[4]);
+        cluster.run(10 * SECOND_US);
+        cluster.start_on(node_spec(4));
+        cluster.run(20 * SECOND_US);
+        serves(cluster, 5);
+    });
+}
+
 /// Adds keys for some time, as far as the nodes accept them. Returns their mean usage in percent of the limit.
 fn keep_full(cluster: &mut Cluster, seconds: u64) -> u64 {
     for _ in 0..2 * seconds {

@@ -112,8 +112,7 @@ pub(super) fn bounds(
     let is_held =
         |it: &&Holding| it.in_sync.iter().any(|id| members.binary_search_by_key(id, |it| it.node).is_ok());
     let held: u64 = partitions.iter().filter(is_held).map(|it| it.bytes).sum();
-    let nearly_fits_apart: bool =
-        apart(held) + apart(held) / 64 >= held.saturating_mul(replicas as u64).min(capacity);
+    let nearly_fits_apart: bool = apart(held) / 64 * 65 >= held.saturating_mul(replicas as u64).min(capacity);
     let sums: Vec<u64> = domains.iter().map(|nodes| weights(nodes).iter().sum()).collect();
     let all_lagged: usize = lagged.iter().sum();
     let mut bounds: Vec<Bounds> = vec![Bounds::default(); members.len()];

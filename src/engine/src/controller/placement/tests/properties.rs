@@ -267,7 +267,7 @@ fn planning_comes_to_rest_beside_obstacles_and_moves_no_replica_against_one() {
 #[test]
 fn a_join_or_a_death_moves_about_one_share() {
     for mut cluster in clusters() {
-        let percent: u64 = cluster.random.random_range(0..70);
+        let percent: u64 = cluster.random.random_range(0..90);
         cluster.fill(percent, 0);
         cluster.settle();
         let (before, seed) = (cluster.owners(), cluster.seed);
