@@ -14,6 +14,7 @@ use crate::admission::{self, Options, REPLACED};
 use crate::comparison::{Comparison, Verdict, early_expiry, missing_definitions};
 use crate::cuts::Cuts;
 use crate::damage::{has_lost, is_damaged_standby};
+use crate::feed::Bookmark;
 use crate::host::{Error, Event, Host, Link, RETRY_US, ask};
 use crate::observer::Observer;
 use crate::pace::THAWED_FACTOR;
@@ -162,6 +163,12 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
             }
             self.start_over(STANDBY_LOST);
             self.renew().await?;
+            // The standby has returned to the time of an earlier import, which may have followed another history of the source.
+            let none = || vec![Bookmark::default(); self.observer.partitions().into()];
+            let bookmarks: Vec<Bookmark> =
+                Resume::of(&self.reports.status).map_or_else(none, |it| it.bookmarks);
+            self.observer.copy_again_from(&bookmarks, &self.standby.positions.borrow())?;
+            self.confirm_history().await?;
         }
     }
 
@@ -318,7 +325,8 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
     async fn repair(&mut self, why: &str) -> Result<(), Error> {
         self.start_over(why);
         self.report(News::Nothing).await?;
-        self.renew().await
+        self.renew().await?;
+        self.confirm_history().await
     }
 
     fn start_over(&mut self, why: &str) {
@@ -335,6 +343,11 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
         let layouts: Layouts = self.standby.layouts.clone();
         let import: ImportId = admission::renew(target, self.host, &layouts, &status.role).await?;
         self.standby = Standby::begin((target, self.host), (import, status), layouts).await?;
+        Ok(())
+    }
+
+    /// Stores the state of an import that has started over, and stops doubting the standby's restarts so far.
+    async fn confirm_history(&mut self) -> Result<(), Error> {
         self.report(News::Nothing).await?;
         self.reports.resume.history = self.reports.status.history;
         Ok(())

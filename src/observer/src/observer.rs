@@ -125,7 +125,16 @@ impl<'a, L: Link, H: Host> Observer<'a, L, H> {
         checkpoint: &[u8],
         reached: &BTreeMap<PartitionId, Position>,
     ) -> Result<(), Error> {
-        self.resume(&observer::decode::<Vec<Bookmark>>(checkpoint).ok_or(Error::Lost)?)?;
+        self.copy_again_from(&observer::decode::<Vec<Bookmark>>(checkpoint).ok_or(Error::Lost)?, reached)
+    }
+
+    /// Like [`Observer::copy_again_after`], with decoded bookmarks. The observer forgets its own positions.
+    pub(crate) fn copy_again_from(
+        &mut self,
+        bookmarks: &[Bookmark],
+        reached: &BTreeMap<PartitionId, Position>,
+    ) -> Result<(), Error> {
+        self.resume(bookmarks)?;
         self.inherit(reached);
         self.start_over();
         Ok(())

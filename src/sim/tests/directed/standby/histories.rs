@@ -580,3 +580,23 @@ fn a_further_standby_warns_of_a_damaged_standby() {
         assert_eq!(warnings.count(), if loses && !is_repaired { 2 } else { 0 });
     }
 }
+
+/// Both clusters lose the same writes, so a new import continues. The standby then gets those writes back from a copy.
+#[test]
+fn a_running_import_stops_at_a_standby_that_returns_with_writes_that_its_source_has_lost() {
+    for rewind in &REWINDS[1..] {
+        let (mut stage, of_source, of_standby) = synced(1, Mutation::default(), (1, 1));
+        stage.write("late", 20);
+        stage.catch_up();
+        stage.import.kill();
+        let with_late_writes = stage.import.target.copy_directories();
+        stage.restart_source(Blackout::Restore(&of_source));
+        stage.restart_standby(Blackout::Restore(&of_standby));
+        stage.import.start();
+        stage.write("other", 60);
+        stage.catch_up();
+        stage.restart_standby(rewind(&with_late_writes));
+        assert!(stage.stops());
+        assert_eq!(keys(&stage.import.target).len(), 40);
+    }
+}
