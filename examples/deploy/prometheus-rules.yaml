@@ -1,5 +1,5 @@
 # Alerts for any number of clusters. `severity: page` means that clients are already affected, or that one more failure
-# could lose data.
+# could lose data. Each alert but the first has a finding of the same name in `ringdove status` and on the admin page.
 #
 # Nodes belong to the same cluster if their targets agree in the labels cluster, namespace, job and app. Any of these labels may
 # be missing. Every aggregation keeps all four, so that each alert names its cluster.
@@ -33,7 +33,21 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} sees no majority of the voters and refuses its clients"
-          action: Look for a network split, and for nodes that are down.
+          action: Look for a network split, and for nodes that are down. `ringdove status` on this node says whether running nodes refuse it.
+      - alert: RingdoveOperatorNeeded
+        expr: max without (kind) (ringdove_finding{kind="OperatorNeeded"}) > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "The cluster of {{ $labels.instance }} cannot continue without an operator"
+          action: "`ringdove status` on this node names the step. Check first that the absent members are not running."
+      - alert: RingdovePeersRefuse
+        expr: max without (kind) (ringdove_finding{kind="PeersRefuse"}) > 0
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} and a running node refuse each other"
+          action: "`ringdove status` gives the reason, such as a secret that differs. Correct the configuration, and give up no member."
       - alert: RingdovePartitionsUnavailable
         expr: max by (cluster, namespace, job, app) (ringdove_unavailable_partitions) > 0
         for: 30s
@@ -82,13 +96,43 @@ groups:
         annotations:
           summary: The cluster would not survive the loss of one of its zones
           action: "`ringdove status` names the zone and the reason. Add members in other zones."
+      - alert: RingdoveWritesRefused
+        expr: max by (cluster, namespace, job, app) (ringdove_finding{kind="WritesRefused"}) > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "Writes are refused for lack of memory"
+          action: "Start the members that are down, add nodes, raise maxmemory or delete keys. `ringdove top --largest` shows what takes the memory."
+      - alert: RingdoveReplicasRefused
+        expr: max by (cluster, namespace, job, app) (ringdove_finding{kind="ReplicasRefused"}) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Missing replicas are not built for lack of memory"
+          action: "Start the members that are down, add nodes, raise maxmemory or delete keys. `ringdove top --largest` shows what takes the memory."
+      - alert: RingdoveDatabaseOutgrows
+        expr: max by (cluster, namespace, job, app) (ringdove_finding{kind="DatabaseOutgrows"}) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A database that is kept in one partition is about to outgrow its node"
+          action: "`ringdove status` names the database. Delete keys, raise maxmemory on all nodes, or move some keys to database 0."
+      - alert: RingdoveLockStuck
+        expr: max without (kind) (ringdove_finding{kind="LockStuck"}) > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Commands at {{ $labels.instance }} wait for the lock of a transaction that does not end"
+          action: "Bring the offline partitions back. The lock ends once all partitions of its transaction are available."
       - alert: RingdoveMemoryFull
-        expr: ringdove_memory_bytes / (ringdove_memory_writable_bytes > 0) > 0.85
+        expr: >-
+          ringdove_memory_bytes / (ringdove_memory_writable_bytes > 0) > 0.85
+          unless on (cluster, namespace, job, app, instance) ringdove_is_cache == 1
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} has filled {{ $value | humanizePercentage }} of the memory for new writes"
-          action: Add nodes, or raise --max-memory, a part of which is kept for the replicas of a lost node. With `allkeys-lru` a full cache is as it should be.
+          action: Add nodes, or raise --max-memory, a part of which is kept for the replicas of a lost node. `ringdove top --largest` shows what takes the memory.
       - alert: RingdoveClientsSlowed
         expr: rate(ringdove_slowed_seconds_total[5m]) > 0.25
         for: 10m
@@ -112,11 +156,13 @@ groups:
           summary: The disk with the data directory of {{ $labels.instance }} is almost full, or will be within 6 hours
           action: Free some space, or give the node a larger disk. When it is full, writes that need space are refused.
       - alert: RingdoveDiskSlow
-        expr: ringdove_journal_unsynced_seconds > 2 unless on (cluster, namespace, job, app, instance) ringdove_journal_info{sync="no"}
+        expr: >-
+          ringdove_journal_unsynced_seconds > 2 unless on (cluster, namespace, job, app, instance) ringdove_journal_info{sync="no"}
+          or max without (kind) (ringdove_finding{kind="DiskSlow"}) > 0
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: The disk of {{ $labels.instance }} takes more than 2 s to write what clients have changed
+          summary: The disk of {{ $labels.instance }} is slow to write what clients have changed
           action: Writes wait for it with `--sync always`, or if no other node's disk keeps up. Look for other programs that use the disk, or give the node a faster one.
       - alert: RingdoveReplaySlow
         expr: ringdove_journal_replay_seconds > 300 and ringdove_journal_replay_left_bytes > 0
@@ -140,6 +186,13 @@ groups:
         annotations:
           summary: The standby of {{ $labels.instance }} is {{ $value | humanizeDuration }} behind its source
           action: "`ringdove status` says why. Start `ringdove import --follow` again, or repair its link to the source."
+      - alert: RingdoveImportStalled
+        expr: max by (cluster, namespace, job, app) (ringdove_finding{kind="ImportStalled"}) > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The import of a standby does not advance"
+          action: "`ringdove status` and the output of the import give the reason."
       - alert: RingdoveStandbyIncomplete
         expr: ringdove_standby_lag_seconds < 0
         for: 1h

@@ -65,6 +65,7 @@ fn the_admin_page_draws_three_members_and_the_ring() {
     }
     assert!(document.contains(">rest of the process<"), "the threads are missing in: {document}");
     assert!(document.contains(">replication logs<"), "the memory is missing in: {document}");
+    assert!(document.contains(">Latency at this node<") && !document.contains("NaN"), "{document}");
     // The page sets the size of the canvas only when it draws the ring.
     let canvas =
         document.split("<canvas id=\"ring\"").nth(1).and_then(|rest| rest.split('>').next()).unwrap();

@@ -55,6 +55,7 @@ mod notifications;
 mod observers;
 mod offline;
 mod olric;
+mod operators;
 mod out_of_service;
 mod outages;
 mod overload;

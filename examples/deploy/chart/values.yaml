@@ -53,6 +53,8 @@ secrets:
   # Has the key "secret", with the cluster's secret. Empty means the secret that has the name of the StatefulSet, or
   # "ringdove" in a release that the chart of 0.3.0 installed.
   cluster: ""
+  # Has the key "secret", with the secret that the one above replaces. Set this only while you change the secret.
+  previous: ""
   # Has the keys ca.crt, tls.crt and tls.key, as cert-manager writes them. If this is set, the nodes use the certificate instead
   # of the cluster's secret.
   tls: ""
@@ -63,6 +65,10 @@ secrets:
   password: ""
   # Has the key "users.acl", with users in the format of Redis's ACL file.
   users: ""
+
+# If this is set, each pod tells cluster and Sentinel clients its DNS name instead of its IP address, so that they can verify a
+# certificate for *.NAME-nodes.NAMESPACE.DOMAIN. The value is the DOMAIN, which is usually svc.cluster.local.
+announceDomain: ""
 
 # Further settings of the nodes, by the names of their flags. For example: { eviction: allkeys-lru, resp-tls: true }
 # The setting "cluster" is NAME.NAMESPACE by default, with the name of the StatefulSet.

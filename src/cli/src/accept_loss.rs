@@ -35,8 +35,8 @@ pub fn run(connection: &Connection, args: &AcceptLossArgs) -> Outcome {
     match args {
         AcceptLossArgs { yes: false, of_members: true } => Err(Failure(
             "this would permanently remove the unreachable members, and discard the data that only they \
-             hold. If they are still running, there will be two clusters. Make sure that they have \
-             stopped, then add --yes"
+             hold. If they are still running, there will be two clusters. A member with another secret or \
+             certificate is unreachable too, which `ringdove status` shows. Make sure that they have stopped, then add --yes"
                 .to_owned(),
         )),
         AcceptLossArgs { yes: false, .. } => Err(Failure(

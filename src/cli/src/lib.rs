@@ -26,9 +26,11 @@ mod promote;
 mod ready;
 mod remote;
 mod retries;
+mod screen;
 mod service_manager;
 mod signals;
 mod status;
+mod top;
 mod transfer;
 mod usage;
 
@@ -85,10 +87,15 @@ enum Command {
     /// Create certificates, as an alternative to a shared secret
     #[command(subcommand)]
     Certs(certs::CertsCommand),
-    /// Show members, partitions, replication and migrations
+    /// Show what needs attention, the members and the partitions
     ///
     /// Exits with 1 if the node reports that some keys are unavailable.
     Status(status::StatusArgs),
+    /// Show the hottest keys, busiest clients and slowest commands
+    ///
+    /// The command asks all members, and refreshes its output on a terminal until Ctrl-C. The rates are estimates from a sample of
+    /// the commands, which nodes take only while this command runs.
+    Top(WithConnection<top::TopArgs>),
     /// Measure throughput and latency over RESP or QUIC
     Bench(bench::BenchArgs),
     /// Accept a loss of data so that the cluster can serve again
@@ -185,6 +192,7 @@ pub fn run(before_serving: fn()) -> ExitCode {
         Some(Command::Node(args)) => node::run(*args),
         Some(Command::Dev(args)) => dev::run(args),
         Some(Command::Status(args)) => status::run(args),
+        Some(Command::Top(at)) => top::run(&at.connection, &at.what),
         Some(Command::Bench(args)) => bench::run(args),
         Some(Command::Certs(command)) => certs::run(command),
         Some(Command::AcceptLoss(at)) => accept_loss::run(&at.connection, &at.what),

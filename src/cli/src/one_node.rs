@@ -112,6 +112,20 @@ impl OneNode {
         }
     }
 
+    /// Runs a command whose reply is JSON. Returns `None` if the node does not know the command.
+    pub async fn json(&mut self, args: &[&[u8]], time_limit: Duration) -> Result<Option<Vec<u8>>, Failure> {
+        self.send(0, args).await;
+        match timeout(time_limit, self.reply())
+            .await
+            .map_err(|_| Failure("the node does not answer".to_owned()))??
+            .1
+        {
+            Reply::Bulk(json) => Ok(Some(json)),
+            Reply::Error(refusal) if refusal.starts_with("TRYAGAIN") => Err(Failure(refusal)),
+            _ => Ok(None),
+        }
+    }
+
     /// Tells the node that the connection ends.
     pub async fn close(self) {
         self.dialer.close().await;

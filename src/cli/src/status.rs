@@ -4,25 +4,22 @@ mod roles;
 
 use crate::client::Connection;
 use crate::one_node::OneNode;
-use crate::{Failure, Outcome, block_on, columns, http};
+use crate::{Failure, Outcome, block_on, columns, http, screen};
 use ringdove_core::key_groups;
-use ringdove_core::resp::Reply;
 use ringdove_core::sort;
 use ringdove_core::text::visible;
-use ringdove_server::admin_http::{ClusterStatus, DatabaseView, Health, MemberView, Standing};
+use ringdove_server::admin_http::{
+    ClusterStatus, DatabaseView, FindingView, Health, MemberView, MigrationStatus, findings,
+};
 use ringdove_server::config::{ByteSize, HostPort};
 use ringdove_server::node::status_requests::STATUS;
-use ringdove_server::terminal;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
 /// Maximum number of migrations that are listed.
 const MIGRATIONS_SHOWN: usize = 12;
-/// A lock of this age causes a warning.
-const OLD_LOCK_MS: u64 = 10_000;
 
 #[derive(clap::Args)]
 pub struct StatusArgs {
@@ -47,21 +44,13 @@ pub fn run(args: StatusArgs) -> Outcome {
                 Err(error) if args.watch => (format!("{error}\n"), Health::default()),
                 Err(error) => return Err(error),
             };
-            let mut out = std::io::stdout().lock();
-            if args.watch && terminal::moves_cursor(&out) {
-                // Move the cursor home, then clear the previous output.
-                write!(out, "\x1b[H\x1b[J")?;
-            }
-            match out.write_all(shown.as_bytes()).and_then(|()| out.flush()) {
-                // The reader has closed the pipe.
-                Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => return Ok(ExitCode::SUCCESS),
-                written => written?,
+            if !screen::show(&shown, args.watch)? {
+                return Ok(ExitCode::SUCCESS);
             }
             if !args.watch {
                 let serves = !matches!(health, Health::Degraded | Health::NoMajority);
                 return Ok(if serves { ExitCode::SUCCESS } else { ExitCode::FAILURE });
             }
-            drop(out);
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     })
@@ -73,14 +62,10 @@ async fn fetch(args: &StatusArgs) -> Result<Vec<u8>, Failure> {
         return Ok(http::get(&args.admin.to_string(), "/v1/cluster").await?);
     }
     let mut node = OneNode::connect_any(&args.connection).await?;
-    node.send(0, &[STATUS]).await;
-    let reply = tokio::time::timeout(args.connection.timeout(), node.reply()).await;
+    let json = node.json(&[STATUS], args.connection.timeout()).await;
     node.close().await;
-    match reply.map_err(|_| Failure("the node does not answer".to_owned()))??.1 {
-        Reply::Bulk(json) => Ok(json),
-        Reply::Error(refusal) if refusal.starts_with("TRYAGAIN") => Err(Failure(refusal)),
-        _ => Err(Failure("this node runs a release that only reports its status at --admin".to_owned())),
-    }
+    json?
+        .ok_or_else(|| Failure("this node runs a release that only reports its status at --admin".to_owned()))
 }
 
 fn show(body: &[u8], json: bool) -> Result<(String, Health), Failure> {
@@ -100,7 +85,7 @@ fn render(status: &ClusterStatus) -> String {
     let mut text = String::new();
     if status.members.is_empty() {
         let _ = writeln!(text, "not in a cluster yet: see this node's log or /readyz for the reason")
-            .and_then(|()| remedy(status, &mut text))
+            .and_then(|()| attention(status, &mut text))
             .and_then(|()| data_folder(status, &mut text));
         return text;
     }
@@ -115,7 +100,6 @@ fn render(status: &ClusterStatus) -> String {
         .and_then(|()| migrations(status, &mut text))
         .and_then(|()| reads(status, &mut text))
         .and_then(|()| transactions(status, &mut text))
-        .and_then(|()| slowdown(status, &mut text))
         .and_then(|()| waiting(status, &mut text))
         .and_then(|()| groups_and_misfits(status, &mut text))
         .and_then(|()| cross_slot_scripts(status, &mut text))
@@ -123,30 +107,13 @@ fn render(status: &ClusterStatus) -> String {
     text
 }
 
-fn remedy(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
-    status.remedy.iter().try_for_each(|remedy| writeln!(text, "the cluster cannot continue: {remedy}"))
-}
-
-/// Names the members on which a lack of memory has this consequence.
-fn shortage(
-    status: &ClusterStatus,
-    consequence: &str,
-    applies: fn(&&MemberView) -> bool,
-    text: &mut String,
-) -> std::fmt::Result {
-    let mut names: Vec<&str> =
-        status.members.iter().filter(applies).map(|member| member.name.as_str()).collect();
-    if names.is_empty() {
-        return Ok(());
+/// Writes the findings. Those of a node of an earlier release are derived from its status.
+fn attention(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
+    let all: Vec<FindingView> = status.findings.clone().unwrap_or_else(|| findings::all(status, Vec::new()));
+    for FindingView { severity, summary, action, .. } in &all {
+        writeln!(text, "{}: {}\n  {}", severity.as_str(), visible(summary), visible(action))?;
     }
-    sort::by(&mut names, Ord::cmp);
-    let is_any_down: bool = status.members.iter().any(|member| member.status == Standing::Down);
-    let restart: &str = if is_any_down { "start the members that are down, " } else { "" };
-    writeln!(
-        text,
-        "{consequence} for lack of memory on {}: {restart}add nodes, raise maxmemory or delete keys",
-        names.join(", ")
-    )
+    Ok(())
 }
 
 fn headline(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
@@ -166,15 +133,12 @@ fn headline(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
         Health::Healing => "healing: all partitions are served, and missing replicas are being rebuilt",
         Health::Degraded => "degraded: some partitions are not served",
         Health::NoMajority => {
-            "no majority: this node refuses commands that need a majority, and the information below may \
-             be outdated.\nIf the other members will never return: ringdove accept-loss --of-members"
+            "no majority: this node refuses commands that need a majority, and the information below may be outdated"
         }
     };
     let leader = status.leader.as_deref().map_or("none", |leader| name(status, leader));
     writeln!(text, "{verdict}")?;
-    remedy(status, text)?;
-    shortage(status, "writes are refused", |member| member.refuses_writes, text)?;
-    shortage(status, "missing replicas are not built", |member| member.refuses_replicas, text)?;
+    attention(status, text)?;
     writeln!(
         text,
         "{} partitions × {}, level {}, incarnation {:016x}, table {}, leader {leader}\n",
@@ -269,16 +233,6 @@ fn replication(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
         let ids: String = listed(&status.single_copy_partitions);
         writeln!(text, "at risk: these partitions have only one usable copy: {ids}")?;
     }
-    if status.unavailable_partitions > 0 {
-        writeln!(text, "offline: {} partitions have no live primary", status.unavailable_partitions)?;
-    }
-    if !status.dead_partitions.is_empty() {
-        writeln!(
-            text,
-            "offline: these partitions have no complete replica: {} (see ringdove accept-loss)",
-            listed(&status.dead_partitions)
-        )?;
-    }
     Ok(())
 }
 
@@ -286,21 +240,13 @@ fn listed(partitions: &[u16]) -> String {
     partitions.iter().map(u16::to_string).collect::<Vec<String>>().join(", ")
 }
 
-/// Writes whether a node may be stopped or a zone be lost, and warns of a second cluster.
+/// Writes whether a node may be stopped, and the role of the cluster.
 fn safety(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     match status.stop_obstacles.as_deref() {
         None => {}
         Some([]) => writeln!(text, "safe to stop a node: yes")?,
         Some(obstacles) => writeln!(text, "safe to stop a node: no, because {}", obstacles.join("; "))?,
     }
-    for critical in &status.critical_zones {
-        writeln!(
-            text,
-            "at risk: the cluster would not survive the loss of zone {}: {}",
-            critical.zone, critical.reason
-        )?;
-    }
-    status.second_cluster.iter().try_for_each(|second| writeln!(text, "warning: {second}"))?;
     roles::write(status, text)
 }
 
@@ -322,19 +268,10 @@ fn databases(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     if status.databases.iter().all(|database| database.number == 0 && database.node.is_none()) {
         return Ok(());
     }
-    for DatabaseView { number, keys, bytes, node, bytes_max, is_outgrowing } in &status.databases {
+    for DatabaseView { number, keys, bytes, node, .. } in &status.databases {
         let place = node.as_ref().map_or("all nodes", |node| name(status, node));
         let keys = if *keys == 1 { "1 key".to_owned() } else { format!("{keys} keys") };
-        write!(text, "database {number}: {keys}, {} on {place}", ByteSize(*bytes))?;
-        match bytes_max {
-            Some(bytes_max) if *is_outgrowing => writeln!(
-                text,
-                ": it is about to outgrow its node, which can hold {}. Delete keys, raise maxmemory on \
-                 all nodes, or move some keys to database 0",
-                ByteSize(*bytes_max)
-            )?,
-            _ => writeln!(text)?,
-        }
+        writeln!(text, "database {number}: {keys}, {} on {place}", ByteSize(*bytes))?;
     }
     Ok(())
 }
@@ -383,7 +320,7 @@ fn data_folder(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
 }
 
 /// A duration in its largest sensible unit.
-fn span(seconds: u64) -> String {
+pub fn span(seconds: u64) -> String {
     match seconds {
         ..120 => format!("{seconds} s"),
         120..7_200 => format!("{} min", seconds / 60),
@@ -393,10 +330,15 @@ fn span(seconds: u64) -> String {
 }
 
 fn migrations(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
-    let rate: u64 = status.migrations.iter().map(|migration| migration.bytes_per_s).sum();
-    match status.migrations.len() {
-        0 => return writeln!(text, "migrations: none"),
-        count => writeln!(text, "migrations: {count} in progress, {}/s", ByteSize(rate))?,
+    let mut moves: Vec<&MigrationStatus> = status.migrations.iter().filter(|it| !it.is_deferred).collect();
+    // Only the sender knows the progress of a snapshot.
+    sort::by_key(&mut moves, |migration| (migration.from != status.node, migration.partition));
+    let rate: u64 =
+        moves.iter().map(|migration| migration.bytes_per_s).sum::<u64>().max(status.copying.bytes_per_s);
+    match (moves.len(), status.migrations.len() - moves.len()) {
+        (0, 0) => return writeln!(text, "migrations: none"),
+        (0, deferred) => return writeln!(text, "migrations: {deferred} waiting for --rebuild-after"),
+        (count, _) => writeln!(text, "migrations: {count} in progress, {}/s", ByteSize(rate))?,
     }
     let copying = &status.copying;
     if copying.bytes_left > 0 {
@@ -404,37 +346,23 @@ fn migrations(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
         let (left, rate) = (ByteSize(copying.bytes_left), ByteSize(copying.bytes_per_s));
         writeln!(text, "copying: {left} left at {rate}/s, done in {eta}")?;
     }
-    for migration in status.migrations.iter().take(MIGRATIONS_SHOWN) {
-        writeln!(
+    for migration in moves.iter().take(MIGRATIONS_SHOWN) {
+        write!(
             text,
-            "  p{:<6} {} → {}  {:>3.0} %  {}/s",
+            "  p{:<6} {} → {}",
             migration.partition,
             name(status, &migration.from),
-            name(status, &migration.to),
-            migration.percent,
-            ByteSize(migration.bytes_per_s),
+            name(status, &migration.to)
         )?;
+        match migration.from == status.node {
+            true => writeln!(text, "  {:>3.0} %  {}/s", migration.percent, ByteSize(migration.bytes_per_s))?,
+            false => writeln!(text)?,
+        }
     }
-    match status.migrations.len().saturating_sub(MIGRATIONS_SHOWN) {
+    match moves.len().saturating_sub(MIGRATIONS_SHOWN) {
         0 => Ok(()),
         more => writeln!(text, "  and {more} more"),
     }
-}
-
-/// Warns if the answering node is slowing clients down.
-fn slowdown(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
-    let Some(memory) = status.memory.as_ref().filter(|it| it.slowed_clients > 0 || it.slowed_percent > 0.0)
-    else {
-        return Ok(());
-    };
-    writeln!(
-        text,
-        "warning: {} is slowing clients down, because its budget for work in progress is spent ({} % of the last \
-         second, {} waiting now)",
-        name(status, &status.node),
-        memory.slowed_percent,
-        memory.slowed_clients
-    )
 }
 
 /// Writes the reasons for which operations wait at the answering node.
@@ -473,15 +401,7 @@ fn transactions(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     )?;
     let Some(locks) = status.locks else { return writeln!(text, "locks: none") };
     let (partition, seconds) = (locks.oldest_partition, locks.oldest_ms as f64 / 1_000.0);
-    writeln!(text, "locks: {}, the oldest in p{partition} for {seconds:.1} s", locks.count)?;
-    if locks.oldest_ms >= OLD_LOCK_MS {
-        writeln!(
-            text,
-            "warning: commands on the locked keys of p{partition} are waiting. The lock ends once all partitions of its \
-             transaction are available"
-        )?;
-    }
-    Ok(())
+    writeln!(text, "locks: {}, the oldest in p{partition} for {seconds:.1} s", locks.count)
 }
 
 /// Writes the key groups, and warns of the scripts that need another one.
@@ -579,8 +499,8 @@ fn replica_count(count: u32) -> String {
 mod tests {
     use super::*;
     use ringdove_server::admin_http::{
-        CopyingStatus, DataDirectoryView, HotPartitionView, LocksView, LongCommandView, MigrationStatus,
-        ReplayView, SettingsStatus, ThreadView,
+        CopyingStatus, DataDirectoryView, HotPartitionView, LocksView, LongCommandView, ReplayView,
+        SettingsStatus, Standing, ThreadView,
     };
 
     fn sample() -> ClusterStatus {
@@ -623,6 +543,7 @@ mod tests {
                 partition: 5,
                 from: "a".to_owned(),
                 to: "b".to_owned(),
+                is_deferred: false,
                 percent: 41.7,
                 bytes_per_s: 2 << 20,
             }],
@@ -661,10 +582,11 @@ mod tests {
             "3 MiB",
             "memory: new writes fill up to 8 MiB of 12 MiB; the rest is reserved for the replicas of a failed node\n",
             "database 0: 9 keys, 4 KiB on all nodes\n",
-            "database 3: 1 key, 5 MiB on dove-2: it is about to outgrow its node, which can hold 6 MiB. ",
+            "database 3: 1 key, 5 MiB on dove-2\n",
+            "warning: database 3 is about to outgrow its node, which can hold 6 MiB\n  Delete keys, ",
             "replication: 7 partitions have fewer than 2 replicas in sync\n",
             "at risk: these partitions have only one usable copy: 3, 8\n",
-            "offline: these partitions have no complete replica: 77 ",
+            "critical: 1 offline partition has no complete replica: 77\n",
             "migrations: 1 in progress, 2 MiB/s\n",
             "threads of dove-1, in percent of one core:\n  0        41 %  3 clients\n  jobs    180 %\n",
             "long command: sort has been running in p9 for 2.4 s\n",
@@ -680,7 +602,7 @@ mod tests {
     fn the_remedy_is_shown_inside_and_outside_a_cluster() {
         for status in [sample(), ClusterStatus::default()] {
             let text = render(&ClusterStatus { remedy: Some("run this".to_owned()), ..status });
-            assert!(text.contains("\nthe cluster cannot continue: run this\n"), "{text}");
+            assert!(text.contains("\ncritical: the cluster cannot continue: run this\n"), "{text}");
         }
     }
 
@@ -755,7 +677,7 @@ mod tests {
     #[test]
     fn columns_line_up() {
         let text = render(&sample());
-        let lines: Vec<&str> = text.lines().skip(6).take(3).collect();
+        let lines: Vec<&str> = text.lines().skip_while(|line| !line.starts_with("NAME")).take(3).collect();
         let at = lines[0].find("KEYS").unwrap() + 4;
         for line in &lines[1..] {
             assert!(line[..at].ends_with("12"), "{text}");

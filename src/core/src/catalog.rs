@@ -6,11 +6,13 @@
 //! - `change.rs` validates and applies the requests of members, each at most once.
 //! - `delta.rs` encodes a catalog, either whole or for a reader that has an earlier version.
 //! - `encodings.rs` records the encodings of named maps.
+//! - `host_names.rs` records the names that members announce to Redis clients.
 //! - `users.rs` has the changes of users.
 
 mod change;
 mod delta;
 mod encodings;
+mod host_names;
 #[cfg(test)]
 mod tests;
 mod users;

@@ -104,6 +104,12 @@ impl Level {
     pub const OBSERVERS: Level = Level(5);
     /// From this level on, a node tags every write that it forwards, and repeats it after a failover.
     pub const FORWARD_TAGS: Level = Level(6);
+    /// A primary tells the node of a client how long the client's operation has run.
+    pub const EXECUTION_TIMES: Level = Level(6);
+    /// A follower reports a sample of the reads that it does not report one by one.
+    pub const SAMPLED_USES: Level = Level(6);
+    /// A node tells the other members what needs an operator's attention at that node.
+    pub const SHARED_FINDINGS: Level = Level(6);
     /// From this level on, the catalog marks a standby whose first copy is incomplete.
     pub const FIRST_COPY_MARK: Level = Level(6);
     /// Between nodes that support this level, a member names its seeds to a node without a cluster.

@@ -58,6 +58,14 @@ pub fn visible(text: &str) -> String {
     shown
 }
 
+/// Like `visible`, for a key or an argument. A byte that is not part of a UTF-8 character appears as `\xNN`.
+pub fn visible_bytes(bytes: &[u8]) -> String {
+    let shown = |chunk: std::str::Utf8Chunk<'_>| {
+        format!("{}{}", visible(chunk.valid()), chunk.invalid().escape_ascii())
+    };
+    bytes.utf8_chunks().map(shown).collect()
+}
+
 /// Like `visible`, for a path.
 pub fn visible_path(path: &Path) -> String {
     visible(&path.to_string_lossy())

@@ -56,6 +56,7 @@ mod surveys;
 mod swaps;
 mod tables;
 mod timers;
+mod timing;
 mod view;
 mod waiting;
 

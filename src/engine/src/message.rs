@@ -520,6 +520,13 @@ pub enum Message<'a> {
     Ceiling(u64),
     /// A script that has failed or is slow at the sender, for the status of the other members.
     Misfit(Box<Misfit>),
+    /// A forwarded operation has run for a noticeable time. The message precedes the operation's reply.
+    Executed {
+        /// The id of the operation, as in [`Message::Forward`].
+        id: u64,
+        /// The time since the last such message, in microseconds.
+        us: u32,
+    },
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -561,6 +568,7 @@ impl Message<'_> {
             Message::RepliesReceived { .. } => Level::FORWARD_TAGS,
             Message::Ceiling(_) => Level::CEILINGS,
             Message::Misfit(_) => Level::KEY_GROUPS,
+            Message::Executed { .. } => Level::EXECUTION_TIMES,
             Message::Cut(..) => Level::NODE_CUTS,
             Message::Shortage(_) | Message::Order { order: Order::Forecast(..), .. } => {
                 Level::CAPACITY_CHECKS

@@ -190,6 +190,7 @@ impl Node {
                 process: Process::new(member, entropy),
                 queues: WorkQueues::default(),
                 stats: Stats::default(),
+                waits: Default::default(),
             },
             ops: Operations::default(),
             contact: Contact::default(),

@@ -47,9 +47,22 @@ pub struct Parked {
     pub deadline_us: u64,
     /// Why the operation waits. Its client is told that reason if the operation times out.
     pub reason: WaitReason,
+    /// Since when it has waited for that reason.
+    pub since_us: u64,
 }
 
 impl Parked {
+    /// An operation that begins to wait at `now_us`.
+    pub(crate) fn new(
+        reply_to: ReplyTo,
+        op: OwnedOp,
+        deadline_us: u64,
+        reason: WaitReason,
+        now_us: u64,
+    ) -> Parked {
+        Parked { reply_to, op, deadline_us, reason, since_us: now_us }
+    }
+
     /// The partition of the operation.
     pub fn partition(&self) -> PartitionId {
         self.op.encoded().partition()

@@ -109,6 +109,13 @@ impl NodeBuilder {
         Ok(self)
     }
 
+    /// Sets the cluster's secret. To change the secret of a running cluster, pass one [with its
+    /// predecessor](ringdove_client::pki::Secret::with_previous).
+    pub fn secret(mut self, secret: ringdove_client::pki::Secret) -> NodeBuilder {
+        self.config.credentials = crate::config::Credentials::Secret(secret);
+        self
+    }
+
     /// Sets the number of partitions. Only applies if this node forms a new cluster.
     pub fn partitions(mut self, partitions: u16) -> NodeBuilder {
         self.config.cluster.partitions = partitions;

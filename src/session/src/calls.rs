@@ -5,6 +5,7 @@
 //! replies to a Redis client in the order of the commands. [`Calls`] replies to QUIC clients and embedding programs in
 //! any order.
 
+mod accounts;
 mod any_order;
 mod distributed;
 mod fan_out;
@@ -18,6 +19,7 @@ mod tags;
 mod tests;
 mod user;
 
+pub use accounts::CallAccounts;
 pub use any_order::{Call, Calls};
 pub(crate) use distributed::{Distributed, take_written};
 pub(crate) use fan_out::FanOut;

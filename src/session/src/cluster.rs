@@ -64,15 +64,24 @@ pub(crate) fn redis_id(node: NodeId) -> String {
 
 /// The host part of an address, without brackets. It is empty if the address is unspecified: clients then take the
 /// host that they already know.
-fn host_of(address: SocketAddr) -> String {
+fn ip_of(address: SocketAddr) -> String {
     let ip = address.ip().to_canonical();
     if ip.is_unspecified() { String::new() } else { ip.to_string() }
 }
 
+/// The host at which clients reach a member.
+fn host_of(member: &Member, table: &Table) -> String {
+    table.host_name_of(member).map_or_else(|| ip_of(member.resp), str::to_owned)
+}
+
 /// The error that redirects a client to the node at this address. As in Redis, an IPv6 address has no brackets, because
 /// clients split host and port at the last colon.
-pub(crate) fn moved(slot: Slot, address: SocketAddr) -> CommandError {
-    CommandError::Text(format!("MOVED {} {}:{}", slot.0, host_of(address), address.port()))
+pub(crate) fn moved(slot: Slot, address: SocketAddr, table: &Table) -> CommandError {
+    let primary: Option<&Member> =
+        table.assignment(table.partition_of(slot)).and_then(|it| table.members.get(&it.primary));
+    let host: String =
+        primary.filter(|it| it.resp == address).map_or_else(|| ip_of(address), |it| host_of(it, table));
+    CommandError::Text(format!("MOVED {} {host}:{}", slot.0, address.port()))
 }
 
 /// Whether a command on database 0, or a transaction, names a key of a group.
@@ -146,7 +155,7 @@ pub(crate) fn nodes(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
             text,
             "{} {}:{}@{} {me}master{failed} - 0 0 {} {link}",
             redis_id(member.node),
-            host_of(member.resp),
+            host_of(member, table),
             member.resp.port(),
             member.quic.port(),
             table.version.0,
@@ -173,7 +182,7 @@ pub(crate) fn slots(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
         reply.integer(i64::from(last.0));
         for member in members {
             reply.array(4);
-            reply.bulk(host_of(member.resp).as_bytes());
+            reply.bulk(host_of(member, table).as_bytes());
             reply.integer(i64::from(member.resp.port()));
             reply.bulk(redis_id(member.node).as_bytes());
             let zone: Option<&str> = announced_zone(node_info, member);
@@ -208,17 +217,20 @@ pub(crate) fn shards(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
             reply.integer(i64::from(range.last.0));
         }
         reply.field("nodes").array(1);
-        shard_node(member, announced_zone(node_info, member), reply);
+        shard_node(member, table.host_name_of(member), announced_zone(node_info, member), reply);
     }
 }
 
-fn shard_node(member: &Member, zone: Option<&str>, reply: &mut ReplyWriter<'_>) {
-    let host = host_of(member.resp);
-    reply.map(7 + usize::from(zone.is_some()));
+fn shard_node(member: &Member, host_name: Option<&str>, zone: Option<&str>, reply: &mut ReplyWriter<'_>) {
+    let ip: String = ip_of(member.resp);
+    reply.map(7 + usize::from(host_name.is_some()) + usize::from(zone.is_some()));
     reply.field("id").bulk(redis_id(member.node).as_bytes());
     reply.field("port").integer(i64::from(member.resp.port()));
-    reply.field("ip").bulk(host.as_bytes());
-    reply.field("endpoint").bulk(host.as_bytes());
+    reply.field("ip").bulk(ip.as_bytes());
+    reply.field("endpoint").bulk(host_name.unwrap_or(&ip).as_bytes());
+    if let Some(host_name) = host_name {
+        reply.field("hostname").bulk(host_name.as_bytes());
+    }
     reply.field("role").bulk(b"master");
     reply.field("replication-offset").integer(0);
     reply.field("health").bulk(if member.status == MemberStatus::Down { b"fail" } else { b"online" });

@@ -26,7 +26,8 @@ use overtaking::Awaited;
 use pipeline::{Pending, Pipeline, ReplyStart, State};
 use publications::Publications;
 use tentative::TentativeReads;
-use timing::{CommandPrefixes, Lap, is_measured_alone};
+pub(crate) use timing::is_measured_alone;
+use timing::{CommandPrefixes, Lap};
 
 use super::batch::{Batch, COMMANDS_MAX, Lookups, Stop};
 use super::calls::{ScriptSender, values_of};
@@ -353,6 +354,11 @@ impl Connection {
     pub fn end_slowdown(&mut self) {
         self.pipeline.closing |= self.pipeline.tentative.is_repeating();
         self.pipeline.meter.exempt();
+    }
+
+    /// Notes that an operation has run for `us` microseconds outside this connection's turns. Call this before its reply is taken.
+    pub fn note_execution(&mut self, op_id: OpId, us: u64) {
+        self.pipeline.note_execution(op_id, us);
     }
 
     /// Whether a read whose reply has found no room waits for the budget.

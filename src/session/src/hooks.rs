@@ -17,6 +17,8 @@ impl Hooks {
     pub const UNCHECKED_DATABASE: Hooks = Hooks(1 << 4);
     /// The node is closing the connection, so no command may block any more.
     pub const WINDING_DOWN: Hooks = Hooks(1 << 5);
+    /// An operator is looking for the busiest keys and clients.
+    pub const SAMPLED: Hooks = Hooks(1 << 6);
     /// The features that can keep a command from beginning.
     pub const GATES: Hooks = Hooks(Hooks::RESTRICTED.0 | Hooks::PAUSED.0 | Hooks::WINDING_DOWN.0);
     /// The tracking client has sent CLIENT CACHING for its next command.

@@ -5,7 +5,7 @@ use super::backend::Backend;
 use super::sentinel::Condition;
 use super::{ClientCounts, KeyCounts, MemoryStats, PartialInfo, StoredParameters};
 pub use ringdove_commands::op::{Op, Submitted};
-use ringdove_core::acl::User;
+use ringdove_core::acl::{DEFAULT_USER, User};
 pub use ringdove_core::clients::ConnectionId;
 use ringdove_core::clients::{TrackingCounts, TrackingOptions};
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
@@ -339,6 +339,45 @@ pub struct ClientInfo {
     pub input_bytes: usize,
     /// Bytes of replies not yet sent.
     pub output_bytes: usize,
+}
+
+impl ClientInfo {
+    /// Describes a client that has just connected.
+    pub fn new(id: ConnectionId, remote: SocketAddr, local: SocketAddr, now: Now) -> ClientInfo {
+        // An IPv4 client of an IPv6 socket is shown with its IPv4 address. IPv6 scope ids are omitted.
+        let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
+        ClientInfo {
+            id,
+            thread: 0,
+            remote: canonical(remote),
+            local: canonical(local),
+            user: DEFAULT_USER.to_owned(),
+            name: String::new(),
+            lib_name: String::new(),
+            lib_version: String::new(),
+            command: "NULL",
+            database: 0,
+            map: MapId(0),
+            proto: Proto::Resp2,
+            queued: None,
+            is_blocked: false,
+            no_evict: false,
+            no_touch: false,
+            read_only: false,
+            tracking: None,
+            is_redirect_broken: false,
+            is_monitor: false,
+            watched: 0,
+            commands: 0,
+            received_bytes: 0,
+            sent_bytes: 0,
+            connected_at_us: now.mono_us,
+            active_at_us: now.mono_us,
+            subscriptions: Default::default(),
+            input_bytes: 0,
+            output_bytes: 0,
+        }
+    }
 }
 
 /// The statistics of the journal that INFO reports.

@@ -3,7 +3,7 @@
 use super::answer::{Answer, Context};
 use super::host::{Host, JournalStats, NodeInfo, NodeTask, Stats};
 use super::keyspace::PartialInfo;
-use super::telemetry::Telemetry;
+use super::telemetry::{Listener, Telemetry};
 use super::{ClientState, ClientStates, MemoryStats, ServerMode};
 use ringdove_commands::command::info::{Text, build, cluster, text_of};
 use ringdove_core::resp::ReplyWriter;
@@ -73,7 +73,7 @@ pub(crate) fn sentinel_info(names: &[&[u8]], node_info: &impl NodeInfo, reply: &
         let (table, master_names) = (node_info.table(), node_info.master_names());
         let master = super::sentinel::master(table, node_info.me(), node_info.condition());
         text.line("sentinel_masters", master.map_or(0, |_| master_names.len()));
-        let Some([ip, port]) = master.map(super::sentinel::address) else { return };
+        let Some([ip, port]) = master.map(|master| super::sentinel::address(master, table)) else { return };
         let sentinels = table.members.len();
         let replicas: usize = master.map_or(0, |master| super::replicas::of_master(node_info, master).len());
         for (index, name) in master_names.iter().enumerate() {
@@ -241,7 +241,10 @@ fn stats(text: &mut Text, Sources { stats, telemetry, .. }: &Sources<'_>) {
     text.line("tracking_total_keys", stats.tracking.keys);
     text.line("tracking_total_items", stats.tracking.readers);
     text.line("tracking_total_prefixes", stats.tracking.prefixes);
-    text.line("total_error_replies", telemetry.errors().values().sum::<u64>());
+    text.line(
+        "total_error_replies",
+        telemetry.errors_of(&[Listener::Resp, Listener::Quic]).values().sum::<u64>(),
+    );
     let denials = telemetry.with_logs(|logs| logs.acl.denials);
     for (reason, count) in ["auth", "cmd", "key", "channel"].into_iter().zip(denials) {
         text.line(&format!("acl_access_denied_{reason}"), count);
@@ -264,7 +267,9 @@ fn replication(text: &mut Text, Sources { node_info, .. }: &Sources<'_>) {
     // Every partition has that many other replicas, so those of the first partition stand for all.
     let in_sync = table.partitions.iter().take(1).flat_map(|assignment| &assignment.isr);
     let others = in_sync.filter(|&&node| node != me).filter_map(|node| table.members.get(node));
-    for (index, [ip, port]) in others.take(count).map(super::sentinel::address).enumerate() {
+    for (index, [ip, port]) in
+        others.take(count).map(|member| super::sentinel::address(member, table)).enumerate()
+    {
         text.line(&format!("slave{index}"), format_args!("ip={ip},port={port},state=online,offset=0,lag=0"));
     }
     text.line("master_failover_state", "no-failover");
@@ -282,7 +287,7 @@ fn cpu(text: &mut Text, Sources { stats, .. }: &Sources<'_>) {
 /// Calls by command. This counts all commands that this node received, regardless of which node has their keys.
 fn command_stats(text: &mut Text, Sources { telemetry, .. }: &Sources<'_>) {
     for (name, figures) in telemetry.commands() {
-        let (calls, us) = (figures.calls(), figures.us);
+        let (calls, us) = (figures.calls(), figures.durations.sum_us());
         text.line(
             &format!("cmdstat_{name}"),
             format_args!(
@@ -296,7 +301,7 @@ fn command_stats(text: &mut Text, Sources { telemetry, .. }: &Sources<'_>) {
 }
 
 fn error_stats(text: &mut Text, Sources { telemetry, .. }: &Sources<'_>) {
-    for (code, count) in telemetry.errors() {
+    for (code, count) in telemetry.errors_of(&[Listener::Resp, Listener::Quic]) {
         text.line(&format!("errorstat_{code}"), format_args!("count={count}"));
     }
 }

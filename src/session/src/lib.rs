@@ -69,7 +69,7 @@ mod withheld_tests;
 
 pub use acl::{NO_ACL_FILE, UsersState};
 pub use backend::{Backend, ClientRequest, ClusterRequest, NodeRequest, Oversight};
-pub use calls::{Call, CallUser, Calls, LoginChange, LoginError};
+pub use calls::{Call, CallAccounts, CallUser, Calls, LoginChange, LoginError};
 pub use catalog::{CatalogCommand, CatalogQuery, CatalogUpdate};
 pub use client::{ClientCounts, ClientState, ClientStates};
 pub use config::{EVENTS, STREAM_BLOCK_LEN, StoredParameters};

@@ -53,7 +53,7 @@ pub(crate) fn own_master(node_info: &(impl NodeInfo + ?Sized)) -> Option<OwnMast
     // A node that cannot serve keeps its role, or clients would find two masters.
     let master: &Member = sentinel::master(node_info.table(), node_info.me(), sentinel::Condition::Serving)
         .filter(|master| master.node != node_info.me())?;
-    let [host, _] = sentinel::address(master);
+    let [host, _] = sentinel::address(master, node_info.table());
     Some(OwnMaster { host, port: master.resp.port(), is_connected: true })
 }
 

@@ -93,13 +93,14 @@ fn vouch_for(named: NodeId, table: &Table, me: NodeId, condition: Condition) -> 
 }
 
 /// The host and the port of a member's data port.
-pub(crate) fn address(member: &Member) -> [String; 2] {
-    [member.resp.ip().to_canonical().to_string(), member.resp.port().to_string()]
+pub(crate) fn address(member: &Member, table: &Table) -> [String; 2] {
+    let ip = || member.resp.ip().to_canonical().to_string();
+    [table.host_name_of(member).map_or_else(ip, str::to_owned), member.resp.port().to_string()]
 }
 
 /// The channels and messages that announce a new master under `name`. `table` is the table in which `new` is the master.
 pub fn switch_events(name: &str, old: &Member, new: &Member, table: &Table) -> Vec<(&'static str, String)> {
-    let (from, to) = (address(old).join(" "), address(new).join(" "));
+    let (from, to) = (address(old, table).join(" "), address(new, table).join(" "));
     // Some clients only listen for the first of these events.
     let down = (!table.is_live(old.node)).then(|| ("+sdown", format!("master {name} {from}")));
     down.into_iter().chain([("+switch-master", format!("{name} {from} {to}"))]).collect()
@@ -167,16 +168,17 @@ fn write_reply(
                 "IDONTKNOW This node is {condition}: ask another {other}"
             )));
         }
-        (SentinelOp::MasterAddress, _, Some(master)) => reply.bulk_array(address(master).iter()),
+        (SentinelOp::MasterAddress, _, Some(master)) => reply.bulk_array(address(master, table).iter()),
         (SentinelOp::Master, Some(name), Some(master)) => describe_master(name, master, host, reply),
         (SentinelOp::Replicas, _, Some(master)) => {
             let replicas: Vec<&Member> = replicas::of_master(host, master);
             reply.array(replicas.len());
-            replicas.into_iter().for_each(|replica| describe_replica(replica, master, reply));
+            replicas.into_iter().for_each(|replica| describe_replica(replica, master, table, reply));
         }
         (SentinelOp::Sentinels, ..) => {
             reply.array(others().count());
-            others().for_each(|member| describe(&redis_id(member.node), member, "sentinel", &[], reply));
+            others()
+                .for_each(|member| describe(&redis_id(member.node), member, table, "sentinel", &[], reply));
         }
     }
     Ok(())
@@ -194,11 +196,11 @@ fn describe_master(name: &str, master: &Member, node_info: &impl NodeInfo, reply
         ("num-other-sentinels", table.members.len().saturating_sub(1).to_string()),
         ("quorum", (members / 2 + 1).to_string()),
     ];
-    describe(name, master, "master", &fields, reply);
+    describe(name, master, table, "master", &fields, reply);
 }
 
-fn describe_replica(replica: &Member, master: &Member, reply: &mut ReplyWriter<'_>) {
-    let [host, port] = address(master);
+fn describe_replica(replica: &Member, master: &Member, table: &Table, reply: &mut ReplyWriter<'_>) {
+    let [host, port] = address(master, table);
     let fields = [
         ("role-reported", "slave".to_owned()),
         ("master-link-status", "ok".to_owned()),
@@ -207,11 +209,18 @@ fn describe_replica(replica: &Member, master: &Member, reply: &mut ReplyWriter<'
         ("slave-priority", "100".to_owned()),
         ("slave-repl-offset", "0".to_owned()),
     ];
-    describe(&address(replica).join(":"), replica, "slave", &fields, reply);
+    describe(&address(replica, table).join(":"), replica, table, "slave", &fields, reply);
 }
 
-fn describe(name: &str, member: &Member, flags: &str, more: &[(&str, String)], reply: &mut ReplyWriter<'_>) {
-    let ([ip, port], id) = (address(member), redis_id(member.node));
+fn describe(
+    name: &str,
+    member: &Member,
+    table: &Table,
+    flags: &str,
+    more: &[(&str, String)],
+    reply: &mut ReplyWriter<'_>,
+) {
+    let ([ip, port], id) = (address(member, table), redis_id(member.node));
     let fields = [("name", name), ("ip", &ip), ("port", &port), ("runid", &id), ("flags", flags)];
     reply.map(fields.len() + more.len());
     for (field, value) in fields.into_iter().chain(more.iter().map(|(field, value)| (*field, &**value))) {

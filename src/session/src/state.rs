@@ -68,39 +68,7 @@ impl Session {
         now: Now,
         password: Option<&[u8]>,
     ) -> Session {
-        // An IPv4 client of an IPv6 socket is shown with its IPv4 address. IPv6 scope ids are omitted.
-        let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
-        let info = ClientInfo {
-            id,
-            thread: 0,
-            remote: canonical(remote),
-            local: canonical(local),
-            user: DEFAULT_USER.to_owned(),
-            name: String::new(),
-            lib_name: String::new(),
-            lib_version: String::new(),
-            command: "NULL",
-            database: 0,
-            map: MapId(0),
-            proto: Proto::Resp2,
-            queued: None,
-            is_blocked: false,
-            no_evict: false,
-            no_touch: false,
-            read_only: false,
-            tracking: None,
-            is_redirect_broken: false,
-            is_monitor: false,
-            watched: 0,
-            commands: 0,
-            received_bytes: 0,
-            sent_bytes: 0,
-            connected_at_us: now.mono_us,
-            active_at_us: now.mono_us,
-            subscriptions: Default::default(),
-            input_bytes: 0,
-            output_bytes: 0,
-        };
+        let info = ClientInfo::new(id, remote, local, now);
         Session {
             info,
             access: Access::initial(password),

@@ -631,6 +631,8 @@ impl Cluster {
                 self.note_outcome(node, request_id, &reply);
                 self.replies.push((node, request_id, reply))
             }
+            // Operations take no virtual time.
+            Output::Executed(..) => {}
             Output::Deliver(sink, message) => self.messages.push((node, sink, message)),
             Output::MayHaveMissed(sink) | Output::MessagesDropped(sink) => {
                 self.warned.insert((node, sink));

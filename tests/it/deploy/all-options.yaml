@@ -6,6 +6,7 @@ standalone: true
 zones: topology
 persistence: { storageClass: fast }
 secrets: { certificates: certificates, password: password, users: users }
+announceDomain: svc.cluster.local
 settings: { eviction: allkeys-lru, max-clients: 1000000, copy-rate: 100000000 }
 serviceMonitor: { enabled: true, labels: { release: prometheus } }
 nodeSelector: { kubernetes.io/os: linux }

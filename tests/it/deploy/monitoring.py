@@ -46,7 +46,6 @@ HEALTHY = {
 }
 # For each alert, the series that differ in a node with that fault. None removes a series.
 FAULTS = {
-    "AllNodesDown": {name: f"{value}x3 stale" for name, value in HEALTHY.items()},
     "PartitionsLost": {"dead_partitions": 1},
     "NoMajority": {"has_majority": 0},
     "PartitionsUnavailable": {"unavailable_partitions": 1},
@@ -69,6 +68,10 @@ FAULTS = {
     "CertificateExpires": {"certificate_expiry_timestamp_seconds": 86400},
     "InvariantBroken": {'events_total{kind="invariant_alarms"}': "0+1x40"},
 }
+for kind in "OperatorNeeded PeersRefuse WritesRefused ReplicasRefused DatabaseOutgrows LockStuck ImportStalled".split():
+    HEALTHY[f'finding{{kind="{kind}"}}'] = 0
+    FAULTS[kind] = {f'finding{{kind="{kind}"}}': 1}
+FAULTS["AllNodesDown"] = {name: f"{value}x3 stale" for name, value in HEALTHY.items()}
 
 
 def written(labels):
@@ -110,6 +113,10 @@ class Alerts(unittest.TestCase):
         self.assertCountEqual(names, [f"Ringdove{name}" for name in FAULTS], "each alert needs a line in FAULTS")
         healthy = [series for label in IDENTITY for series in cluster({**EAST, label: "west"}, HEALTHY)]
         evaluate([case([*healthy, *cluster(EAST, HEALTHY | fault)], firing([(name, EAST)])) for name, fault in FAULTS.items()])
+
+    def test_a_full_cache_is_healthy_and_a_disk_with_slow_syncs_is_not(self):
+        cache, disk = {"memory_bytes": 100, "is_cache": 1}, {'finding{kind="DiskSlow"}': 1}
+        evaluate([case(list(cluster(EAST, HEALTHY | cache | disk)), firing([("DiskSlow", EAST)]))])
 
     def test_any_one_label_tells_clusters_apart(self):
         pair = lambda label, fault: [*cluster({label: "east"}, HEALTHY | fault), *cluster({label: "west"}, HEALTHY)]

@@ -6,8 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 /// Each request that the admin server answers, and its response.
-const REQUESTS: [(&str, &str); 9] = [
-    ("/", "The admin page, which shows the members and the partitions, and refreshes itself."),
+const REQUESTS: [(&str, &str); 10] = [
+    (
+        "/",
+        "The admin page, which shows the findings, the members, the partitions and plots of the load, and refreshes itself.",
+    ),
     ("/healthz", "Always 200 while the process runs. Use it as a liveness probe."),
     (
         "/readyz",
@@ -34,6 +37,10 @@ const REQUESTS: [(&str, &str); 9] = [
     ("/metrics", "The [metrics](metrics.md) of this node, in the text format of Prometheus."),
     ("/v1/cluster", "The state of the cluster as JSON: a [ClusterStatus](#clusterstatus)."),
     ("/v1/partitions", "The partition table as JSON: a [PartitionsStatus](#partitionsstatus)."),
+    (
+        "/v1/history",
+        "The rate, the latency and the memory of the last five minutes as JSON: a [History](#history).",
+    ),
 ];
 
 /// A struct or an enum of the JSON responses.
@@ -136,7 +143,7 @@ fn routes_are_listed() -> std::fmt::Result {
     }
     writeln!(text, "\n## JSON types")?;
     let types = types(&source);
-    let mut used = vec!["ClusterStatus".to_owned(), "PartitionsStatus".to_owned()];
+    let mut used = vec!["ClusterStatus".to_owned(), "PartitionsStatus".to_owned(), "History".to_owned()];
     let mut written = 0;
     while let Some(name) = used.get(written).cloned() {
         written += 1;

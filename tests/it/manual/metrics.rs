@@ -35,6 +35,10 @@ fn exposition() -> String {
     for command in ["SELECT 1", "SET a 1", "GET a b"] {
         client.words(command).expect("a reply");
     }
+    for command in [&["set", "b", "text"][..], &["incr", "b"]] {
+        let connection = ["--quic", &node.quic.to_string(), "--certs", &certs];
+        program::ringdove().args(command).args(connection).output().expect("it runs");
+    }
     let scrape = || {
         let text = http::get(node.admin, "/metrics")?.body;
         if text.contains("\nringdove_database_max_bytes{") { Ok(text) } else { Err(text) }

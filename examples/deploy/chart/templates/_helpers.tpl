@@ -13,6 +13,8 @@ work without the values that the chart of 0.3.0 lacks.
 {{- $given := .Values.secrets }}
 {{- if and $given.tls $given.certificates }}
 {{- fail "set only one of secrets.tls and secrets.certificates" }}
+{{- else if and $given.previous (or $given.tls $given.certificates) }}
+{{- fail "secrets.previous needs a cluster with a secret, not with certificates" }}
 {{- else if $given.tls }}
 certificates:
   secretName: {{ quote $given.tls }}
@@ -23,7 +25,7 @@ certificates: { secretName: {{ quote $given.certificates }} }
 {{- $default := ternary "ringdove" (include "ringdove.name" .) (eq (include "ringdove.defaults" .) "shared") }}
 cluster: { secretName: {{ $given.cluster | default $default | quote }} }
 {{- end }}
-{{- range $purpose, $name := pick $given "password" "users" }}
+{{- range $purpose, $name := pick $given "previous" "password" "users" }}
 {{- if $name }}
 {{ $purpose }}: { secretName: {{ quote $name }} }
 {{- end }}
@@ -48,6 +50,7 @@ cluster: { secretName: {{ $given.cluster | default $default | quote }} }
 {{- if $values.persistence.enabled }}{{ $_ := set $own "data" "/var/lib/ringdove/node" }}{{ end }}
 {{- $secrets := include "ringdove.secrets" . | fromYaml }}
 {{- if $secrets.cluster }}{{ $_ := set $own "secret-file" "/etc/ringdove/cluster/secret" }}{{ end }}
+{{- if $secrets.previous }}{{ $_ := set $own "previous-secret-file" "/etc/ringdove/previous/secret" }}{{ end }}
 {{- if $secrets.certificates }}{{ $_ := set $own "certs" "/etc/ringdove/certificates" }}{{ end }}
 {{- if $secrets.password }}{{ $_ := set $own "require-pass-file" "/etc/ringdove/password/password" }}{{ end }}
 {{- if $secrets.users }}{{ $_ := set $own "acl-file" "/etc/ringdove/users/users.acl" }}{{ end }}

@@ -56,6 +56,9 @@ spec:
             - { name: WAIT_SECONDS, value: {{ .Values.stopping.waitSeconds | quote }} }
             - { name: RINGDOVE_NAME, value: $(POD_NAME) }
             - { name: RINGDOVE_ADVERTISE, value: "$(POD_IP):7379" }
+            {{- with .Values.announceDomain }}
+            - { name: RINGDOVE_ADVERTISE_RESP, value: "$(POD_NAME).{{ $name }}-nodes.{{ $.Release.Namespace }}.{{ . }}:6379" }
+            {{- end }}
             {{- if eq .Values.zones "machine" }}
             # Treat each machine as a zone, so that the replicas of a partition go to different machines.
             - name: RINGDOVE_ZONE

@@ -37,8 +37,7 @@ fn write_role(standby: &StandbyView, text: &mut String) -> Result {
         None if standby.lag_ms.is_some() => writeln!(text, "not verified against its source yet")?,
         None => {}
     }
-    let mut warnings = standby.problem.iter().chain(&standby.warnings);
-    warnings.try_for_each(|warning| writeln!(text, "warning: {}", visible(warning)))
+    Ok(())
 }
 
 /// The line avoids the word "behind", for which scripts wait at a cluster that is becoming a standby itself.

@@ -30,6 +30,8 @@ pub enum Role {
 pub(super) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
+    /// A certificate for the same key from the authority that this one replaces.
+    endorsement: Option<CertificateDer<'static>>,
 }
 
 /// A certificate with its private key.
@@ -45,7 +47,7 @@ impl Authority {
         let key = key_of_seed(seed)?;
         let params = authority_params();
         let certificate = params.self_signed(&key)?.der().clone();
-        Ok(Authority { issuer: Issuer::new(params, key), certificate })
+        Ok(Authority { issuer: Issuer::new(params, key), certificate, endorsement: None })
     }
 
     /// The certificate of the authority that [`Authority::from_seed`] derives, as PEM text.
@@ -72,7 +74,21 @@ impl Authority {
         if let Some(id) = subject_key_id(&certificate) {
             params.key_identifier_method = KeyIdMethod::PreSpecified(id.to_vec());
         }
-        Ok(Authority { issuer: Issuer::new(params, KeyPair::from_pem(key)?), certificate })
+        Ok(Authority { issuer: Issuer::new(params, KeyPair::from_pem(key)?), certificate, endorsement: None })
+    }
+
+    /// Has `previous` sign this authority's key, so that peers which only trust `previous` accept this authority's certificates.
+    pub(super) fn endorse_by(&mut self, previous: &Authority) -> Result<(), rcgen::Error> {
+        let mut params: CertificateParams = authority_params();
+        // Both authorities have the same name, so OpenSSL needs this extension to find the issuer.
+        params.use_authority_key_identifier_extension = true;
+        self.endorsement = Some(params.signed_by(self.issuer.key(), &previous.issuer)?.der().clone());
+        Ok(())
+    }
+
+    /// The chain that the holder of `certificate` presents.
+    pub(super) fn chain_of(&self, certificate: CertificateDer<'static>) -> Vec<CertificateDer<'static>> {
+        std::iter::once(certificate).chain(self.endorsement.clone()).collect()
     }
 
     /// The authority's own certificate, which peers trust.

@@ -21,7 +21,10 @@ const DEVELOPMENT: &[u8] = b"ringdove development secret, for loopback only";
 /// The secret is used as a key and is not stretched like a password, so it must be random. Generate one with `openssl
 /// rand -hex 32`, for example.
 #[derive(Clone)]
-pub struct Secret(Zeroizing<Vec<u8>>);
+pub struct Secret {
+    bytes: Zeroizing<Vec<u8>>,
+    previous: Option<Box<Secret>>,
+}
 
 /// Why a secret is refused. The error never contains any part of the secret.
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +63,7 @@ impl Secret {
         match bytes.len() {
             n if n < SECRET_BYTES_MIN => Err(SecretError::TooShort(n)),
             n if n > SECRET_BYTES_MAX => Err(SecretError::TooLong),
-            _ => Ok(Secret(bytes)),
+            _ => Ok(Secret { bytes, previous: None }),
         }
     }
 
@@ -80,17 +83,27 @@ impl Secret {
     /// The built-in secret of development clusters. It is public: a node that uses it must not listen beyond
     /// loopback.
     pub fn development() -> Secret {
-        Secret(Zeroizing::new(DEVELOPMENT.to_vec()))
+        Secret { bytes: Zeroizing::new(DEVELOPMENT.to_vec()), previous: None }
     }
 
-    /// Whether this is the built-in development secret.
+    /// Adds the secret that this one replaces. A process with both connects to those that have either.
+    #[must_use]
+    pub fn with_previous(self, previous: Secret) -> Secret {
+        Secret { previous: Some(Box::new(Secret { previous: None, ..previous })), ..self }
+    }
+
+    pub(super) fn previous(&self) -> Option<&Secret> {
+        self.previous.as_deref()
+    }
+
+    /// Whether this secret or the [previous](Secret::with_previous) one is the built-in development secret.
     pub fn is_development(&self) -> bool {
-        self.0.as_slice() == DEVELOPMENT
+        self.bytes.as_slice() == DEVELOPMENT || self.previous().is_some_and(Secret::is_development)
     }
 
     /// Derives a 32-byte key with HKDF-SHA256 (RFC 5869), using `purpose` as the `info` parameter.
     pub(super) fn derive(&self, purpose: &'static [u8]) -> Zeroizing<[u8; 32]> {
-        derive(&self.0, purpose)
+        derive(&self.bytes, purpose)
     }
 }
 
@@ -123,14 +136,18 @@ mod tests {
     fn line_ends_are_trimmed_and_lengths_bounded() {
         let plain = Secret::new("0123456789abcdef").unwrap();
         let ended = Secret::new("0123456789abcdef\r\n").unwrap();
-        assert_eq!(*plain.0, *ended.0);
+        assert_eq!(*plain.bytes, *ended.bytes);
         for other in ["\u{feff}0123456789abcdef", " 0123456789abcdef", "'0123456789abcdef'"] {
-            assert_eq!(*other.as_bytes(), *Secret::new(other).unwrap().0, "clusters run with it as it is");
+            assert_eq!(
+                *other.as_bytes(),
+                *Secret::new(other).unwrap().bytes,
+                "clusters run with it as it is"
+            );
         }
         // A binary secret must stay unchanged, including its whitespace, because running clusters may use such a
         // secret.
         let raw = b"\n\x00\xff 0123456789abcdef \t";
-        assert_eq!(*Secret::new(*raw).unwrap().0, *raw);
+        assert_eq!(*Secret::new(*raw).unwrap().bytes, *raw);
         assert!(matches!(Secret::new("0123456789abcde\n"), Err(SecretError::TooShort(15))));
         assert!(matches!(Secret::new(vec![b'x'; 5_000]), Err(SecretError::TooLong)));
     }
@@ -140,7 +157,7 @@ mod tests {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         file.write_all(b"0123456789abcdef\n").unwrap();
         let read = Secret::from_file(file.path()).unwrap();
-        assert_eq!(*read.0, *Secret::new("0123456789abcdef").unwrap().0);
+        assert_eq!(*read.bytes, *Secret::new("0123456789abcdef").unwrap().bytes);
         let error = Secret::from_file(Path::new("/nowhere/secret")).unwrap_err();
         assert!(error.to_string().contains("/nowhere/secret"));
     }

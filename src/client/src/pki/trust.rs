@@ -77,14 +77,19 @@ pub enum TlsError {
 }
 
 impl Trust {
-    /// Creates credentials that trust all nodes and clients that know `secret`.
+    /// Creates credentials that trust all nodes and clients that know `secret` or its [previous](Secret::with_previous) secret.
     ///
     /// # Errors
     /// Returns [`TlsError`] if the cryptography library rejects the derived key, which is not expected to happen.
     pub fn from_secret(secret: &Secret) -> Result<Trust, TlsError> {
-        let authority = Authority::from_seed(&secret.derive(AUTHORITY_PURPOSE))?;
+        let mut authority = Authority::from_seed(&secret.derive(AUTHORITY_PURPOSE))?;
         let mut roots = RootCertStore::empty();
         roots.add(authority.certificate().clone())?;
+        if let Some(previous) = secret.previous() {
+            let previous = Authority::from_seed(&previous.derive(AUTHORITY_PURPOSE))?;
+            roots.add(previous.certificate().clone())?;
+            authority.endorse_by(&previous)?;
+        }
         Ok(Trust {
             roots: Arc::new(roots),
             source: Source::Derived(Arc::new(authority)),
@@ -294,7 +299,7 @@ impl Renewed {
         let issued = authority.issue(role, name, now, VALIDITY)?;
         let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(issued.key.serialize_der()));
         let provider = rustls::crypto::ring::default_provider();
-        let key = CertifiedKey::from_der(vec![issued.certificate], key, &provider)?;
+        let key = CertifiedKey::from_der(authority.chain_of(issued.certificate), key, &provider)?;
         Ok((now, Arc::new(key)))
     }
 

@@ -61,6 +61,7 @@ pub use script::{
 };
 pub use script::{ScriptCall, ScriptHeader, redirected_slot};
 pub use server::acl::AclOp;
+pub use server::audit::{SUPERUSER, log_use, name_of_map};
 pub use server::basic::{answer_anywhere, is_answered_anywhere};
 pub use server::introspection::{
     write_all, write_categories, write_category, write_docs, write_help, write_info, write_keys,
@@ -71,7 +72,7 @@ pub use server::olric::{DMapOp, has_dmap_prefix};
 pub use server::{administration::AdminOp, sentinel::SentinelOp};
 pub use server::{info, mode::ServerMode};
 pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};
-pub use table::{all, is_secret, lookup, resolve, stream_reads};
+pub use table::{all, is_secret, lookup, resolve, stream_reads, type_name};
 pub use transaction::{
     CommandList, Locality, NO_VERSION, has_unnamed_keys, keys_of as transaction_keys, locality_of,
     needs_script_run,

@@ -38,14 +38,14 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_work(estimates::FIND_KEY),
     per_partition(Group::SERVER, "dbsize", 1, Flags::READONLY.and(Flags::LISTING).and(Flags::FAST), dbsize, Gathering::Sum, "1.0.0", "Count the selected database's keys")
         .with_categories(&["keyspace"]),
-    per_partition(Group::SERVER, "flushall", -1, FLUSH.and(Flags::ALL_DATABASES), flush_all, Gathering::AllOk, "1.0.0", "Empty every database, on all nodes")
+    per_partition(Group::SERVER, "flushall", -1, FLUSH.and(Flags::ALL_DATABASES), flush_all, Gathering::AllOk, "1.0.0", "Empty every database, on all nodes").logged()
         .with_categories(&["keyspace", "dangerous"])
         .with_work(estimates::ALL_MAPS)
         .with_events(Events::Silent),
-    CommandSpec::session(Group::SERVER, "swapdb", 3, Flags::WRITE.and(Flags::FAST), SessionOp::SwapDb, "4.0.0", "Exchange the contents of two databases, for all clients")
+    CommandSpec::session(Group::SERVER, "swapdb", 3, Flags::WRITE.and(Flags::FAST), SessionOp::SwapDb, "4.0.0", "Exchange the contents of two databases, for all clients").logged()
         .with_level(Level::DATABASES, "Databases other than 0")
         .with_categories(&["keyspace", "dangerous"]),
-    per_partition(Group::SERVER, "flushdb", -1, FLUSH, |e| flush(e, [e.map]), Gathering::AllOk, "1.0.0", "Empty the selected database, on all nodes")
+    per_partition(Group::SERVER, "flushdb", -1, FLUSH, |e| flush(e, [e.map]), Gathering::AllOk, "1.0.0", "Empty the selected database, on all nodes").logged()
         .with_categories(&["keyspace", "dangerous"])
         .with_work(estimates::ALL_KEYS)
         .with_events(Events::Silent),

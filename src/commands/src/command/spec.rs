@@ -175,6 +175,8 @@ impl Flags {
     pub const KEEPS_RESERVATIONS: Flags = Flags(1 << 27);
     /// A read of `ringdove backup`, which a cluster answers even if it is [out of service](ringdove_core::role::OutOfService).
     pub const BACKUP: Flags = Flags(1 << 28);
+    /// The command destroys data or administers the cluster, so each use is [logged](super::log_use).
+    pub const LOGGED: Flags = Flags(1 << 29);
 
     const NAMES: [(Flags, &'static str); 10] = [
         (Flags::WRITE, "write"),
@@ -506,6 +508,12 @@ impl CommandSpec {
             .with_keys(KeySpec::NONE)
             .with_changes(Changes::None)
             .with_route(Route::Session(op))
+    }
+
+    /// Adds [`Flags::LOGGED`].
+    pub const fn logged(mut self) -> CommandSpec {
+        self.flags = self.flags.and(Flags::LOGGED);
+        self
     }
 
     /// Says which arguments are keys.

@@ -79,7 +79,7 @@ fn table() -> &'static CommandTable {
 }
 
 /// The name of a data type in replies to TYPE.
-pub(super) fn type_name(kind: EntryKind) -> &'static str {
+pub fn type_name(kind: EntryKind) -> &'static str {
     (table().type_name)(kind)
 }
 

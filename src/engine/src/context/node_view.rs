@@ -65,6 +65,8 @@ pub struct NodeView {
     pub has_broadcast_clients: bool,
     /// When a write of this node was last left without an answer. Older connections count as opened at this time.
     pub renewed_us: u64,
+    /// See [`Admin::set_refused`](crate::interface::Admin::set_refused).
+    pub(crate) is_refused: bool,
     /// The keys of the writes that the clients of this node may have given up.
     pub(crate) unanswered_keys: super::UnansweredKeys,
     /// The latest CLIENT PAUSE in the table.
@@ -118,6 +120,7 @@ impl NodeView {
             reported: Interest::default(),
             has_broadcast_clients: false,
             renewed_us: 0,
+            is_refused: false,
             unanswered_keys: super::UnansweredKeys::None,
             pause: Pause::default(),
             is_read_only: false,
@@ -196,6 +199,9 @@ impl NodeView {
         let error = match reason {
             WaitReason::NoPrimary if !self.sees_majority() => {
                 "CLUSTERDOWN No majority of the cluster's members answers this node"
+            }
+            WaitReason::NoPrimary if self.table.is_dead(partition) && self.is_refused => {
+                "CLUSTERDOWN This key's partition is offline, and a running node refuses to connect: see `ringdove status`"
             }
             WaitReason::NoPrimary if self.table.is_dead(partition) => {
                 "CLUSTERDOWN This key's partition is offline: no live node has all of its data. If the nodes that had it \

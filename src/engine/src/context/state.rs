@@ -37,6 +37,8 @@ pub struct LaneState {
     pub outbox: Outbox,
     /// Counters of this lane.
     pub stats: Stats,
+    /// How long primaries here have held replies back, since the node last took these figures.
+    pub(crate) reply_waits: ringdove_session::telemetry::Histogram,
     /// Replies that primaries here hold back, one queue per primary.
     pub(crate) waiters: Queues<Waiter>,
     /// The effects of the current operation, for a primary without followers.

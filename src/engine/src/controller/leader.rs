@@ -4,6 +4,7 @@
 use super::capacity::Permits;
 use super::catalog::CatalogRequests;
 use super::draft::Draft;
+use super::events::Events;
 use super::failover::Seals;
 use super::goal::Goal;
 use super::handover::{Handovers, successor};
@@ -83,6 +84,7 @@ pub(super) struct LeaderState {
     orders_stale: bool,
     /// The cached status, which is computed on demand from the table and the goal.
     status: OnceCell<ControllerStatus>,
+    events: Events,
 }
 
 impl LeaderState {
@@ -109,6 +111,7 @@ impl LeaderState {
             alarm_us: None,
             orders_stale: true,
             status: OnceCell::new(),
+            events: Events::default(),
         };
         leading.note_members(now);
         leading
@@ -174,6 +177,7 @@ impl LeaderState {
         if table.version <= self.table.version {
             return;
         }
+        self.events.note_table(now, &self.table, &table);
         self.table = table;
         self.status.take();
         // The applied entry may come from this leader or from an earlier one. If this leader's proposal was lost,
@@ -330,6 +334,9 @@ impl LeaderState {
             );
             self.alarm_us = self.next_alarm_us(now, config, observed);
         }
+        let mut events: Events = std::mem::take(&mut self.events);
+        events.note_rest(now, || self.status());
+        self.events = events;
     }
 
     /// Sends `Order::Stop` to the stopping members that have nothing left to hand over. Must not be called while a

@@ -31,6 +31,7 @@
 mod capacity;
 mod catalog;
 mod draft;
+mod events;
 mod failover;
 mod goal;
 mod handover;

@@ -39,6 +39,17 @@ impl Admin<'_> {
         self.engine.lanes().divide_memory();
     }
 
+    /// Sets the host name that this node announces to Redis clients in the place of its IP address.
+    pub fn set_host_name(&mut self, name: Option<String>) {
+        self.engine.node.catalog.host_name = name;
+    }
+
+    /// Sets whether a process at the address of a member or a seed refuses this node's links. That process may be the member, so
+    /// no message advises giving the member up meanwhile.
+    pub fn set_refused(&mut self, is_refused: bool) {
+        self.engine.node.cx.view.edit().is_refused = is_refused;
+    }
+
     /// Sets whether this node prevents the cluster from moving to a higher protocol level.
     pub fn hold_level(&mut self, holds: bool) {
         self.engine.node.cx.hold_level(holds);

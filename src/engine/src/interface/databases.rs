@@ -59,8 +59,8 @@ impl Engine {
 }
 
 impl<'a> EngineView<'a> {
-    /// The databases with keys in the partitions that this node is the primary of.
-    fn primary_databases(&self) -> Vec<PrimaryDatabase> {
+    /// The number of keys and the bytes of each map that has keys in the partitions that this node is the primary of.
+    pub fn primary_maps(&self) -> Vec<(MapId, u64, u64)> {
         let mut counts = BTreeMap::<MapId, Count>::new();
         let mut entry_bytes = 0;
         for partition in self.lanes.iter() {
@@ -86,26 +86,31 @@ impl<'a> EngineView<'a> {
         };
         let named = counts.iter().filter(|(map, _)| **map != MapId(0));
         let named_bytes: u64 = named.map(|(map, count)| bytes_of(*map, count)).sum();
-        let databases = counts.iter().filter(|(_, count)| count.led > 0);
-        let databases =
-            databases.filter_map(|(&map, count)| Some((map, self.table().places.number_of(map)?, count)));
-        databases
-            .map(|(map, number, count)| {
-                let bytes = match map {
-                    MapId(0) => entry_bytes.saturating_sub(named_bytes),
-                    _ => bytes_of(map, count),
-                };
-                let spread = self.table().spread_of(map);
-                let together = spread.together().map(|slot| {
-                    let partition = slot.partition(spread.partitions);
-                    let replica =
-                        self.lanes.get(partition.index()).and_then(|partition| partition.replica.as_ref());
-                    (partition, replica.map_or(0, |replica| replica.shard.bytes()))
-                });
-                let (number, keys, bytes) = (number as u8, count.led, bytes + count.index_bytes);
-                PrimaryDatabase { map, load: DatabaseLoad { number, keys, bytes, room: None }, together }
-            })
-            .collect()
+        let size = |(&map, count): (&MapId, &Count)| {
+            let bytes: u64 =
+                if map == MapId(0) { entry_bytes.saturating_sub(named_bytes) } else { bytes_of(map, count) };
+            (map, count.led, bytes + count.index_bytes)
+        };
+        counts.iter().filter(|(_, count)| count.led > 0).map(size).collect()
+    }
+
+    /// The databases with keys in the partitions that this node is the primary of.
+    fn primary_databases(&self) -> Vec<PrimaryDatabase> {
+        let maps = self.primary_maps().into_iter();
+        maps.filter_map(|(map, keys, bytes)| {
+            Some((map, self.table().places.number_of(map)? as u8, keys, bytes))
+        })
+        .map(|(map, number, keys, bytes)| {
+            let spread = self.table().spread_of(map);
+            let together = spread.together().map(|slot| {
+                let partition = slot.partition(spread.partitions);
+                let replica =
+                    self.lanes.get(partition.index()).and_then(|partition| partition.replica.as_ref());
+                (partition, replica.map_or(0, |replica| replica.shard.bytes()))
+            });
+            PrimaryDatabase { map, load: DatabaseLoad { number, keys, bytes, room: None }, together }
+        })
+        .collect()
     }
 
     /// For each database, the number of keys with an expiry time in the partitions that this node is the primary of.
@@ -148,7 +153,7 @@ impl<'a> EngineView<'a> {
     pub fn databases(&self) -> Vec<(DatabaseLoad, Option<NodeId>)> {
         let mut all = BTreeMap::<u8, (DatabaseLoad, Option<NodeId>)>::new();
         let table = self.table();
-        let others = self.peers().links();
+        let others = self.peers().links().filter(|(node, _)| table.is_live(*node));
         let own = self.own_databases().iter().map(|load| (self.me(), load));
         for (node, load) in
             others.flat_map(|(node, peer)| peer.databases.iter().map(move |load| (node, load))).chain(own)

@@ -118,7 +118,7 @@ impl Engine {
             self.free_memory_for_write(op.partition, op.bytes());
         }
         let owned = OwnedOp::new(op, &self.node.cx.view.table.places);
-        let parked = Parked { reply_to, op: owned, deadline_us, reason: WaitReason::Job };
+        let parked = Parked::new(reply_to, owned, deadline_us, WaitReason::Job, now_us);
         let work = Work::Operation { parked, executed: Executed::NotNow(WaitReason::Job), reply: Vec::new() };
         let job = BusyLane { partition: op.partition, command: Some(op.spec.name), since_us: now_us };
         let script = op.spec.flags.has(Flags::SCRIPT).then(|| ScriptInProgress::new(op, reply_to, now_us));
@@ -189,6 +189,10 @@ impl Engine {
 
     fn lend(&mut self, job: BusyLane, script: Option<ScriptInProgress>, work: Work) {
         let id = self.lanes.lane_id(job.partition).expect("the job's partition exists");
+        let requester: ReplyTo = match &work {
+            Work::Operation { parked, .. } => parked.reply_to,
+            _ => script.as_ref().map_or(ReplyTo::Nobody, |script| script.reply_to),
+        };
         // Earlier writes and replies of the lane must not wait for the job.
         let lane = self.lanes.lane_of(job.partition);
         lane.flush();
@@ -196,7 +200,7 @@ impl Engine {
         let absence = Absence::new(lane, job, script);
         let lane = self.lanes.lend(id, absence).expect("the lane is not busy");
         self.node.cx.stats.jobs += 1;
-        self.jobs.ready.push_back(Job { id, lane, work });
+        self.jobs.ready.push_back(Job { id, lane, work, requester });
     }
 
     // ---- Inputs for lanes that may be busy ----
@@ -316,11 +320,12 @@ impl Engine {
     pub fn finish_job(&mut self, now: Now, job: Job) {
         self.node.cx.view.set_now(now);
         self.finish_installing();
-        let Job { id, mut lane, work } = job;
+        let Job { id, mut lane, work, requester } = job;
         let duration_us = now.mono_us.saturating_sub(lane.state.view.now.mono_us);
         lane.state.delayed_us += duration_us;
         lane.state.scripts.kill_switch.set(false);
         let Some(absence) = self.lanes.take_back(id, lane) else { return };
+        self.report_execution(requester, duration_us);
         if let Some((partition, state)) = self.lanes.enter(absence.job.partition) {
             state.rest.earned_us += duration_us;
             state.rest.is_resting |= partition.paused_script().is_none();

@@ -54,7 +54,11 @@ impl Engine {
                     Arrival::Runnable if !ops.waiting.has_held(from) => {
                         self.run_forwarded(reply_to, op, deadline_us);
                     }
-                    _ => ops.hold(cx, from, Parked { reply_to, op: op.to_owned(), deadline_us, reason }),
+                    _ => ops.hold(
+                        cx,
+                        from,
+                        Parked::new(reply_to, op.to_owned(), deadline_us, reason, cx.view.now.mono_us),
+                    ),
                 }
             }
             Message::Cancel { id } => self.unblock(Gone::Forwarded(from, id)),
@@ -63,6 +67,11 @@ impl Engine {
                 self.delay_transactions(from, partitions, u64::from(by_ms) * 1_000);
             }
             Message::Wake { id } => ops.wake(cx, from, id),
+            Message::Executed { id, us } => {
+                if let Some(reply_to) = ops.router.awaited(from, id).map(|forwarded| forwarded.reply_to) {
+                    self.report_execution(reply_to, us.into());
+                }
+            }
             Message::Claim { partition, id } if self.lanes.is_busy(partition) => {
                 ops.relay_claim(cx, from, id);
                 self.queue_if_busy(from, partition, &message);

@@ -12,11 +12,12 @@ impl Engine {
     pub(super) fn count_uses(&mut self, uses: &[u8]) {
         let keys: Vec<(PartitionId, u64)> =
             Use::decode_all(uses).map(|used| (used.partition, u64::from(used.prefix) << 32)).collect();
+        let mut uses = Use::decode_all(uses);
         for keys in keys.chunks(64) {
             lane::prefetch_where(|id| self.lanes.get_with_state(id), keys, false, Partition::is_primary);
-            for &(id, hash) in keys {
-                if let Some((partition, lane)) = self.enter(id) {
-                    partition.count_use(lane, (hash >> 32) as u32);
+            for used in uses.by_ref().take(keys.len()) {
+                if let Some((partition, lane)) = self.enter(used.partition) {
+                    partition.count_use(lane, used);
                 }
             }
         }

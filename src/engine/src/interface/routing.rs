@@ -19,6 +19,8 @@ const SCRATCH_BYTES_MAX: usize = 64 << 10;
 /// A partition knows nothing of the links, and withholds every tentative reply that it would have to hold back. A forwarded read
 /// therefore reaches its partition as tentative only if the link has less room than this.
 const HELD_REPLY_BYTES: usize = 8 << 20;
+/// An operation of this length may be slow, whatever its command.
+const LARGE_BYTES_MIN: usize = 64 << 10;
 
 impl Engine {
     /// Runs an operation if this node is the primary of its partition, or a follower that can answer it. Otherwise, an
@@ -109,6 +111,10 @@ impl Engine {
             ReplyTo::Node(node, _) if !self.node.cx.peers.has_capacity(node) => Some(WaitReason::FullLink),
             reply_to => self.run_encoded(parked.op.encoded(), reply_to, parked.deadline_us),
         };
+        if reason != Some(parked.reason) {
+            self.node.cx.end_wait(&parked);
+            parked.since_us = self.node.cx.view.now.mono_us;
+        }
         if let Some(reason) = reason {
             self.park_or_refuse(Parked { reason, ..parked });
         }
@@ -116,7 +122,8 @@ impl Engine {
 
     /// Runs an operation that another node sent; answers or parks it.
     pub(super) fn run_forwarded(&mut self, reply_to: ReplyTo, op: EncodedOp<'_>, deadline_us: u64) {
-        let parked = |reason| Parked { reply_to, op: op.to_owned(), deadline_us, reason };
+        let now_us: u64 = self.node.cx.view.now.mono_us;
+        let parked = |reason| Parked::new(reply_to, op.to_owned(), deadline_us, reason, now_us);
         if let Some(reason) = self.must_queue(op, reply_to)
             && (self.node.ops.has_room_to_wait(&self.node.cx) || self.leads(op.partition()))
             && op.open(&self.table().places).is_some_and(|it| it.fits(self.table()))
@@ -194,7 +201,12 @@ impl Engine {
         }
         let mut out = std::mem::take(&mut self.scratch);
         let is_tentative: bool = op.is_tentative() && !self.has_room_for(reply_to, HELD_REPLY_BYTES);
-        let attempt = self.attempt(&Op { is_tentative, ..opened.as_op() }, reply_to, deadline_us, &mut out);
+        let asked = Op { is_tentative, ..opened.as_op() };
+        let attempt: Executed =
+            match asked.spec.flags.has_any(Flags::FAST | Flags::CHEAP) && op.0.len() < LARGE_BYTES_MIN {
+                true => self.attempt(&asked, reply_to, deadline_us, &mut out),
+                false => self.attempt_timed(&asked, reply_to, deadline_us, &mut out),
+            };
         self.conclude(op, reply_to, attempt, &out);
         if out.capacity() <= SCRATCH_BYTES_MAX {
             out.clear();
@@ -204,6 +216,18 @@ impl Engine {
             Executed::NotNow(reason) => Some(reason),
             _ => None,
         }
+    }
+
+    /// Like [`Engine::attempt`], for an operation that may be slow.
+    #[inline(never)]
+    fn attempt_timed(
+        &mut self,
+        op: &Op<'_>,
+        reply_to: ReplyTo,
+        deadline_us: u64,
+        out: &mut Vec<u8>,
+    ) -> Executed {
+        self.timed(reply_to, |engine| engine.attempt(op, reply_to, deadline_us, out))
     }
 
     /// Whether `reply_to` is another node, whose link has room for a tentative read's reply of this length.

@@ -38,13 +38,16 @@ impl Engine {
     }
 
     fn run_turn(&mut self, id: PartitionId) {
-        if self.lanes.get(id.index()).and_then(Partition::paused_script).is_none() {
+        let script = self.lanes.get(id.index()).and_then(Partition::script_in_progress);
+        let Some(reply_to) = script.map(|script| script.reply_to) else {
             return self.node.cx.queues.mark_runnable(id);
-        }
+        };
         if self.config().bytes_max != 0 {
             self.lanes().divide_memory();
         }
-        match self.enter(id).and_then(|(partition, lane)| partition.continue_script(lane)) {
+        match self
+            .timed(reply_to, |it| it.enter(id).and_then(|(partition, lane)| partition.continue_script(lane)))
+        {
             None => {}
             Some(ScriptJob::Continue) => self.start_slice(id),
             Some(ScriptJob::Restart(parked)) => {

@@ -33,7 +33,13 @@ impl Engine {
                 let op: OwnedOp = settling_step(parked.partition(), tag);
                 let deadline_us: u64 = parked.deadline_us.min(view.next_deadline_us());
                 let reply_to: ReplyTo = swapped.keep_unsettled(parked).reply_to();
-                return Some(Parked { reply_to, op, deadline_us, reason: WaitReason::Rerouting });
+                return Some(Parked::new(
+                    reply_to,
+                    op,
+                    deadline_us,
+                    WaitReason::Rerouting,
+                    self.node.cx.view.now.mono_us,
+                ));
             }
             Some(_) if has_moved => {
                 self.node.ops.expire_parked(&mut self.node.cx, &parked, WaitReason::Rerouting)

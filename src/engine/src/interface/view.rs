@@ -219,13 +219,21 @@ impl<'a> EngineView<'a> {
     pub fn waits_for(&self) -> Option<Reason> {
         self.node.joining.waits_for(&self.node.cx, self.node.voting.is_leader())
     }
-    /// Why the cluster cannot continue without an operator, if that is so.
+    /// Why the cluster cannot continue without an operator, if that is so and no node [refuses](super::Admin::set_refused) this one.
     pub fn remedy(&self) -> Option<crate::node::Remedy> {
-        self.node.takeover.remedy()
+        self.node.takeover.remedy().filter(|_| !self.node.cx.view.is_refused)
     }
     /// Human-readable names of the members that this node waits for after a restart with its data directory.
     pub fn missing_members(&self) -> Vec<String> {
         self.node.missing_members()
+    }
+    /// See [`Admin::set_refused`](super::Admin::set_refused).
+    pub fn is_refused(&self) -> bool {
+        self.node.cx.view.is_refused
+    }
+    /// Whether the partition table does not have this node's host name yet.
+    pub fn awaits_host_name(&self) -> bool {
+        self.node.catalog.change_of_host_name(&self.node.cx.view).is_some()
     }
     /// Whether this node was asked to leave and has not left yet.
     pub fn is_leaving(&self) -> bool {
@@ -274,7 +282,8 @@ impl<'a> EngineView<'a> {
         self.node.shortages.of(node)
     }
 
-    pub(super) fn awaits_member(&self, held: &Assignment) -> bool {
+    /// Whether the rebuild of a partition waits for a member that is expected back with its data directory.
+    pub fn awaits_member(&self, held: &Assignment) -> bool {
         held.awaited().any(|node| self.node.directories.is_away(&self.node.cx, &self.node.controller, node))
     }
 

@@ -88,7 +88,13 @@ impl Engine {
         }
         self.node.cx.stats.parked += 1;
         let (reply_to, op) = (ReplyTo::Local(request_id), OwnedOp::new(op, &self.node.cx.view.table.places));
-        self.node.ops.waiting.park(Parked { reply_to, op, deadline_us, reason });
+        self.node.ops.waiting.park(Parked::new(
+            reply_to,
+            op,
+            deadline_us,
+            reason,
+            self.node.cx.view.now.mono_us,
+        ));
         Submitted::Pending(0)
     }
 

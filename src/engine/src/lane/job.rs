@@ -7,7 +7,7 @@
 use super::{Lane, LaneId};
 use crate::message::Records;
 use crate::partition::primary::Executed;
-use crate::waiting::Parked;
+use crate::waiting::{Parked, ReplyTo};
 use bytes::Bytes;
 use ringdove_core::ids::{NodeId, PartitionId};
 
@@ -27,6 +27,8 @@ pub struct Job {
     pub(crate) id: LaneId,
     pub(crate) lane: Box<Lane>,
     pub(crate) work: Work,
+    /// Whose operation the job runs.
+    pub(crate) requester: ReplyTo,
 }
 
 impl Job {

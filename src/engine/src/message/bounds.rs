@@ -107,6 +107,7 @@ impl Message<'_> {
             | Message::Resume { .. }
             | Message::Observed { .. }
             | Message::Wake { .. }
+            | Message::Executed { .. }
             | Message::Claim { .. }
             | Message::ForwardReply { .. }
             | Message::Attached { .. }

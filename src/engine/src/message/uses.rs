@@ -13,18 +13,28 @@ pub(crate) struct Use {
     pub partition: PartitionId,
     /// The first 32 bits of the key's hash.
     pub prefix: u32,
+    /// Whether the use stands for [`Use::PER_SAMPLE`] reads. Exists since level 6.
+    pub is_sample: bool,
 }
 
 impl Use {
+    /// A follower reports one in this many of the reads that eviction need not know of, so that `OBJECT FREQ` finds hot keys. The
+    /// number is a prime, which few patterns of reads have as their period.
+    pub const PER_SAMPLE: u64 = 61;
+    /// The bit of the encoded partition that marks a sample.
+    const SAMPLE: u16 = 1 << 15;
+
     #[inline]
     pub(crate) fn encode(self) -> [u8; USE_BYTES] {
-        let ([a, b], [c, d, e, f]) = (self.partition.0.to_le_bytes(), self.prefix.to_le_bytes());
+        let head: u16 = self.partition.0 | if self.is_sample { Use::SAMPLE } else { 0 };
+        let ([a, b], [c, d, e, f]) = (head.to_le_bytes(), self.prefix.to_le_bytes());
         [a, b, c, d, e, f]
     }
 
     pub(crate) fn decode_all(bytes: &[u8]) -> impl Iterator<Item = Use> + '_ {
         bytes.as_chunks::<USE_BYTES>().0.iter().map(|&[a, b, c, d, e, f]| Use {
-            partition: PartitionId(u16::from_le_bytes([a, b])),
+            partition: PartitionId(u16::from_le_bytes([a, b]) & !Use::SAMPLE),
+            is_sample: u16::from_le_bytes([a, b]) & Use::SAMPLE != 0,
             prefix: u32::from_le_bytes([c, d, e, f]),
         })
     }

@@ -77,6 +77,8 @@ pub(crate) struct CatalogClient {
     refused_level: Option<Level>,
     /// The role of a cluster whose writes are paused for a switch, and when the pause ends.
     switch: Option<(ClusterRole, u64)>,
+    /// The host name that this node announces to Redis clients.
+    pub(crate) host_name: Option<String>,
 }
 
 /// A request for which the catalog has no receipt yet.
@@ -367,6 +369,13 @@ impl CatalogClient {
         }
     }
 
+    /// The change that the catalog needs in order to hold this node's host name, if the cluster can store one.
+    pub(crate) fn change_of_host_name(&self, view: &NodeView) -> Option<CatalogChange> {
+        let member = view.table.members.get(&view.me).filter(|_| view.table.is_live(view.me))?;
+        let change: CatalogChange = view.table.change_of_host_name(member, self.host_name.as_deref())?;
+        obstacle_to(view, &change).is_none().then_some(change)
+    }
+
     /// Queues a change for which no client waits, unless the same change is under way.
     pub(crate) fn propose(&mut self, view: &NodeView, change: CatalogChange) {
         let sent = self.in_flight.iter().flat_map(|sent| &sent.waiters);
@@ -393,6 +402,9 @@ impl CatalogClient {
             self.queued.push_back(self.waiters.add(&cx.view, None, CatalogUpdate::of(change)));
         }
         self.end_overdue_switch(&cx.view);
+        if let Some(change) = self.change_of_host_name(&cx.view) {
+            self.propose(&cx.view, change);
+        }
         self.propagation.probe(cx);
         for (request_id, ..) in
             self.queries.extract_if(.., |(_, deadline_us, _)| cx.view.is_overdue(*deadline_us))

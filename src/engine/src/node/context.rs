@@ -4,6 +4,7 @@ use super::{Process, SharedView, WorkQueues};
 use crate::message::Message;
 use crate::peers::Peers;
 use crate::stats::Stats;
+use ringdove_session::telemetry::Waits;
 
 /// What a part knows of its node, and the means by which it acts. It gives no access to any other part.
 pub(crate) struct Context {
@@ -17,6 +18,8 @@ pub(crate) struct Context {
     pub queues: WorkQueues,
     /// Counters that belong to no lane.
     pub stats: Stats,
+    /// How long operations have been parked or deferred.
+    pub waits: Waits,
 }
 
 impl Context {

@@ -159,7 +159,8 @@ impl Node {
             }
             Err(Unsent::Deferred(awaited)) => {
                 let (is_unordered, op) = (op.is_unordered, OwnedOp::new(op, &self.cx.view.table.places));
-                let parked = Parked { reply_to, op, deadline_us, reason: WaitReason::Order };
+                let parked =
+                    Parked::new(reply_to, op, deadline_us, WaitReason::Order, self.cx.view.now.mono_us);
                 let partition: PartitionId = parked.partition();
                 self.ops.router.routes.defer(
                     partition,
@@ -273,7 +274,7 @@ impl Node {
             return Ok(());
         };
         match self.send(&Op { is_unordered, ..opened.as_op() }, request_id, deadline_us) {
-            Ok(()) => {}
+            Ok(()) => self.cx.end_wait(parked),
             Err(Unsent::Deferred(awaited)) => return Err(awaited),
             Err(Unsent::Parked(_)) => {
                 self.ops.router.routes.drain(parked.partition());

@@ -21,6 +21,8 @@ pub enum Output {
     Datagram(NodeId, SocketAddr, Bytes),
     /// Pass the reply of a pending operation to its client.
     Complete(RequestId, ReplyBytes),
+    /// A pending operation of a local client has run for this many microseconds. Deliver this before the replies that are ready.
+    Executed(RequestId, u64),
     /// Deliver a published message to the subscribed connection with this id.
     Deliver(u64, Arc<Delivery>),
     /// A member was unreachable, so the subscribed connection with this id may have missed messages up to now.

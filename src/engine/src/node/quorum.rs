@@ -101,10 +101,13 @@ impl Quorum {
                 return;
             }
             self.has_majority = Some(false);
+            let advice: &str = match cx.view.is_refused {
+                true => "Some of them are running, and refuse to connect: see `ringdove status`",
+                false => "If they are gone for good, see `ringdove accept-loss --help`",
+            };
             tracing::error!(
                 silent = silent.join(", "),
-                "most members don't answer: reads and writes are refused until they do. If they are gone for good, see \
-                 `ringdove accept-loss --help`"
+                "most members don't answer: reads and writes are refused until they do. {advice}"
             );
         }
     }

@@ -347,7 +347,7 @@ impl Node {
             let has_waited = matches!(restart.phase, Phase::Waiting | Phase::Voting)
                 && restart.has_lasted(now, MISSING_AFTER_US);
             self.joining.wait_for(reason);
-            self.takeover.record(if has_waited { decision } else { Decision::Wait });
+            self.takeover.record(&self.cx.view, if has_waited { decision } else { Decision::Wait });
         }
     }
 

@@ -208,6 +208,7 @@ impl Operations {
 
     /// Like [`Operations::expire`], for a parked operation.
     pub(crate) fn expire_parked(&mut self, cx: &mut Context, parked: &Parked, reason: WaitReason) {
+        cx.end_wait(parked);
         self.expire(cx, parked.reply_to, parked.op.encoded(), reason);
     }
 
@@ -259,7 +260,7 @@ impl Operations {
                 forwarded.op.set_may_have_run();
             }
             let Forwarded { reply_to, op, deadline_us, ticket, .. } = forwarded;
-            let parked = Parked { reply_to, op, deadline_us, reason: WaitReason::NoPrimary };
+            let parked = Parked::new(reply_to, op, deadline_us, WaitReason::NoPrimary, cx.view.now.mono_us);
             match ticket {
                 Some(ticket) => self.give_back(ticket, parked, false),
                 None => self.waiting.recall(parked),
@@ -339,7 +340,8 @@ impl Operations {
                     cx.queues.mark_runnable(id);
                 }
                 cx.stats.parked += 1;
-                let parked = Parked { reply_to, op, deadline_us, reason: WaitReason::Rerouting };
+                let parked =
+                    Parked::new(reply_to, op, deadline_us, WaitReason::Rerouting, cx.view.now.mono_us);
                 match ticket {
                     Some(ticket) => self.give_back(ticket, parked, !has_other_node),
                     None => self.waiting.park(parked),
@@ -361,6 +363,11 @@ impl Operations {
 }
 
 impl Context {
+    /// Counts the time for which an operation has waited for its present reason.
+    pub(crate) fn end_wait(&mut self, parked: &Parked) {
+        self.waits.note(parked.reason.name(), self.view.now.mono_us.saturating_sub(parked.since_us));
+    }
+
     pub(crate) fn answer(&mut self, reply_to: ReplyTo, outcome: ForwardOutcome, reply: &[u8]) {
         match reply_to {
             ReplyTo::Local(request_id) => self.queues.complete(request_id, ReplyBytes::from_slice(reply)),

@@ -38,13 +38,13 @@ impl Takeover {
     }
 
     /// Records the latest decision, and logs when it begins to need an operator.
-    pub(crate) fn record(&mut self, decision: Decision) {
+    pub(crate) fn record(&mut self, view: &crate::context::NodeView, decision: Decision) {
         let remedy = match decision {
             Decision::Operator(remedy) => Some(remedy),
             _ => None,
         };
         if std::mem::replace(&mut self.remedy, remedy) != remedy
-            && let Some(remedy) = remedy
+            && let Some(remedy) = remedy.filter(|_| !view.is_refused)
         {
             tracing::warn!("the cluster cannot continue: {remedy}");
         }
@@ -127,14 +127,14 @@ impl Node {
         let has_leader = self.quorum.can_decide(&self.cx.view) && self.hears_working_leader();
         if has_leader || !self.cx.view.is_member() {
             self.takeover.cancel_wait();
-            return self.takeover.record(Decision::Raft);
+            return self.takeover.record(&self.cx.view, Decision::Raft);
         }
         let situation = self.situation_of_member();
         let decision = decide(&situation);
         if matches!(decision, Decision::Operator(_)) && self.takeover.remedy.is_none() {
             tracing::debug!(?situation, "an operator is needed");
         }
-        self.takeover.record(decision);
+        self.takeover.record(&self.cx.view, decision);
         if decision != Decision::Begin(Plan::TakeOver) {
             self.takeover.cancel_wait();
         }

@@ -270,11 +270,12 @@ impl Partition {
     }
 
     /// Counts a read at a follower as a use of its key.
-    pub(crate) fn count_use(&mut self, lane: &mut LaneState, prefix: u32) {
+    pub(crate) fn count_use(&mut self, lane: &mut LaneState, used: crate::message::Use) {
         let Some((primary, cx)) = self.as_primary(lane) else { return };
         if !primary.has_paused_script() {
             let (now, entropy) = (cx.lane.view.now, cx.lane.random());
-            cx.replica.shard.count_use(&mut cx.lane.memory.arena, prefix, now, entropy);
+            let uses: u64 = if used.is_sample { crate::message::Use::PER_SAMPLE } else { 1 };
+            cx.replica.shard.count_uses(&mut cx.lane.memory.arena, used.prefix, uses, now, entropy);
         }
     }
 

@@ -226,7 +226,9 @@ impl Partition {
             true => now_ms,
             false => now_ms.max(replica.hlc.last().wall_ms()) + EXPIRY_MARGIN_MS,
         };
-        let mut unreported: SmallVec<[KeyRef<'_>; 2]> = SmallVec::new();
+        let is_sampled: bool = lane.stats.replica_reads.is_multiple_of(Use::PER_SAMPLE)
+            && lane.view.table.level >= Level::SAMPLED_USES;
+        let mut unreported: SmallVec<[(KeyRef<'_>, bool); 2]> = SmallVec::new();
         let mut first: Option<KeyRef<'_>> = None;
         for name in op.spec.keys.of(op.args) {
             let key: KeyRef<'_> =
@@ -240,8 +242,9 @@ impl Partition {
                 Some((_, true)) => return false,
                 None if lane.view.table.notifications.has(Classes::MISS) => return false,
                 Some((usage, _)) if !op.no_touch && is_worth_reporting(&lane.view, op.map, usage) => {
-                    unreported.push(key)
+                    unreported.push((key, false))
                 }
+                Some(_) if is_sampled && !op.no_touch => unreported.push((key, true)),
                 Some(_) | None => {}
             }
         }
@@ -254,13 +257,13 @@ impl Partition {
         }
         lane.stats.operations += 1;
         lane.stats.replica_reads += 1;
-        for key in unreported {
+        for (key, is_sample) in unreported {
             // Commands such as EXISTS do not count as uses.
             let entry = || replica.shard.usage_and_expiry(&lane.memory.arena, &key, 0);
             if is_plain || entry().is_some_and(|(usage, _)| usage.is_current(now_ms)) {
                 lane.uses.push(
                     self.primary,
-                    Use { partition: self.id, prefix: (key.hash >> 32) as u32 },
+                    Use { partition: self.id, prefix: (key.hash >> 32) as u32, is_sample },
                     &mut lane.outbox,
                 );
             }

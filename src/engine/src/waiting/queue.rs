@@ -142,7 +142,7 @@ mod tests {
             let op = Op::new(SPEC, PartitionId(0), map, Proto::Resp3, args);
             let op = OwnedOp::new(&Op { is_cancellable: deadline_us <= 20, ..op }, &Default::default());
             let reply_to = ReplyTo::Node(node, deadline_us);
-            queue.push_front(Parked { reply_to, op, deadline_us, reason: WaitReason::Lock });
+            queue.push_front(Parked::new(reply_to, op, deadline_us, WaitReason::Lock, 0));
         }
         let deadline = |parked: Parked| parked.deadline_us;
         assert_eq!([(); 3].map(|()| queue.pop_out_of_turn(10).map(deadline)), [Some(10), Some(40), None]);

@@ -80,7 +80,7 @@ mod tests {
                     op.set_may_have_run();
                 }
                 let reply_to = ReplyTo::Local(RequestId { sink: 1, number: request });
-                let parked = Parked { reply_to, op, deadline_us: 0, reason: WaitReason::Rerouting };
+                let parked = Parked::new(reply_to, op, 0, WaitReason::Rerouting, 0);
                 returned.operations.insert(Place(request), parked);
             }
             let (repeated, overtaken) = returned.divide(NodeId(1), &|_| false);

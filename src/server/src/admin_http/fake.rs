@@ -60,6 +60,7 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
                 partition: n as u16,
                 from: partition.primary.clone()?,
                 to: partition.learners.first()?.clone(),
+                is_deferred: false,
                 percent: ((n as u64 * 37 + tick * 4) % 100) as f64,
                 bytes_per_s: 12_500_000 + n as u64 * 1_000,
             })
@@ -70,6 +71,11 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
     let short = table.partitions.iter().filter(|held| held.backups.len() + 1 < wanted).count();
     ClusterStatus {
         health: Health::default(),
+        findings: None,
+        refusals: Vec::new(),
+        is_cache: false,
+        certificate_left_s: None,
+        slow_commands: None,
         node: id(0),
         level: 3,
         level_obstacle: None,
@@ -187,7 +193,13 @@ pub async fn answer(nodes: usize, mut requests: mpsc::Receiver<AdminRequest>) {
         let tick = start.elapsed().as_secs();
         // A client that is gone needs no answer.
         let _gone = match request {
-            AdminRequest::Cluster(answer) => answer.send(cluster(nodes, tick)).is_err(),
+            AdminRequest::Cluster(answer) => {
+                let status = cluster(nodes, tick);
+                answer
+                    .send(ClusterStatus { findings: Some(findings::all(&status, Vec::new())), ..status })
+                    .is_err()
+            }
+            AdminRequest::History(answer) => answer.send(History::default()).is_err(),
             AdminRequest::Partitions(answer) => answer.send(table(nodes, tick)).is_err(),
             AdminRequest::Readiness(answer) => {
                 let reasons =

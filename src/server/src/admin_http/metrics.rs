@@ -246,9 +246,29 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
         "Zones whose loss would stop the cluster or some of its partitions.",
         status.critical_zones.len() as f64,
     );
+    single(
+        "ringdove_is_cache",
+        "Whether this node has an `allkeys` eviction policy.",
+        status.is_cache.into(),
+    );
+    describe_findings(status, metrics);
     describe_load(status, metrics);
     describe_locks(status, metrics);
     describe_standby(status, metrics);
+}
+
+/// Writes the findings about the cluster and about this node. The other members report their own.
+fn describe_findings(status: &ClusterStatus, metrics: &mut Metrics) {
+    let mut family = metrics.gauge(
+        "ringdove_finding",
+        "1 while `ringdove status` lists a finding of this kind about the cluster or about this node.",
+    );
+    for &(kind, _) in super::findings::KINDS {
+        let mut findings = status.findings.iter().flatten();
+        let applies: bool =
+            findings.any(|it| it.kind == kind && it.node.as_ref().is_none_or(|node| *node == status.node));
+        family = family.sample(&[("kind", kind)], applies.into());
+    }
 }
 
 /// Writes what the cluster refuses, and the state of a standby's import.

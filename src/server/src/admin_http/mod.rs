@@ -4,6 +4,7 @@
 //! bounded channel, and replies with status 503 if the node doesn't answer in time.
 
 mod connections;
+pub mod findings;
 mod memory;
 mod metrics;
 mod status;
@@ -11,13 +12,14 @@ mod status;
 #[cfg(test)]
 mod fake;
 
+pub use findings::{FindingView, Severity};
 pub use memory::MemoryView;
 pub use metrics::{Family, Kind, Metrics, describe};
 pub use status::{
     AsideView, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DataDirectoryView,
-    DatabaseView, Health, HotPartitionView, LocksView, LongCommandView, MemberView, MigrationStatus,
-    MisfitView, PartitionView, PartitionsStatus, Readiness, ReplayView, SettingsStatus, StandbyView,
-    Standing, SubscriberView, ThreadView, WaitingView,
+    DatabaseView, Health, History, HistorySample, HotPartitionView, LocksView, LongCommandView, MemberView,
+    MigrationStatus, MisfitView, PartitionView, PartitionsStatus, Readiness, RefusalView, ReplayView,
+    SettingsStatus, SlowCommandsView, StandbyView, Standing, SubscriberView, ThreadView, WaitingView,
 };
 
 use crate::scheduler;
@@ -54,6 +56,8 @@ pub enum AdminRequest {
     Cluster(oneshot::Sender<ClusterStatus>),
     /// For `/v1/partitions`.
     Partitions(oneshot::Sender<PartitionsStatus>),
+    /// For `/v1/history`.
+    History(oneshot::Sender<History>),
     /// For `/readyz`.
     Readiness(oneshot::Sender<Readiness>),
     /// For `/readyz?caught-up=1`: the number of replicas that the node has yet to receive.
@@ -85,6 +89,7 @@ fn router(source: AdminSource) -> Router {
         .route("/metrics", get(prometheus))
         .route("/v1/cluster", get(cluster))
         .route("/v1/partitions", get(partitions))
+        .route("/v1/history", get(history))
         .fallback(|| async { (StatusCode::NOT_FOUND, "not found\n") })
         .method_not_allowed_fallback(|| async { (StatusCode::METHOD_NOT_ALLOWED, "GET only\n") })
         .layer(middleware::from_fn(guard))
@@ -145,6 +150,12 @@ async fn partitions(State(source): State<AdminSource>) -> Response {
         Some(status) => Json(status).into_response(),
         None => unavailable(),
     }
+}
+
+async fn history(State(source): State<AdminSource>) -> Response {
+    ask(&source, AdminRequest::History)
+        .await
+        .map_or_else(unavailable, |history| Json(history).into_response())
 }
 
 /// Reports whether this node should receive traffic. Each of these parameters adds conditions:

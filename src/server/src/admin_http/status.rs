@@ -1,9 +1,9 @@
-//! The response types of `/v1/cluster` and `/v1/partitions`.
+//! The response types of `/v1/cluster`, `/v1/partitions` and `/v1/history`.
 //!
 //! Node ids are strings of 16 hexadecimal digits, because JavaScript numbers hold only 53 bits. These types define the
 //! HTTP API, so fields may be added but never renamed.
 
-use super::MemoryView;
+use super::{FindingView, MemoryView};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -12,6 +12,10 @@ use std::collections::BTreeMap;
 pub struct ClusterStatus {
     /// The result of [`ClusterStatus::judge`], filled in by the admin server.
     pub health: Health,
+    /// What needs attention in the cluster and on its members, with causes before their effects. Absent from the answers of
+    /// releases before 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub findings: Option<Vec<FindingView>>,
     /// The id of the answering node.
     pub node: String,
     /// The cluster's incarnation: its identity, which changes when survivors continue without a majority. It is written
@@ -29,6 +33,9 @@ pub struct ClusterStatus {
     /// Why the cluster cannot continue without an operator, and the command to run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
+    /// The running nodes at the addresses of members or seeds with which the answering node cannot connect.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refusals: Vec<RefusalView>,
     /// The settings of the cluster.
     pub settings: SettingsStatus,
     /// The settings that the answering node was started with. Present only if they differ from the cluster's settings,
@@ -54,6 +61,15 @@ pub struct ClusterStatus {
     /// 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<MemoryView>,
+    /// Whether the answering node has an `allkeys` eviction policy.
+    #[serde(default)]
+    pub is_cache: bool,
+    /// The seconds until a certificate file of the answering node expires, if the node has such files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate_left_s: Option<i64>,
+    /// The commands of the answering node's clients that have run for 10 ms or more in the last minute, according to the slow log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slow_commands: Option<SlowCommandsView>,
     /// The threads of the answering node.
     #[serde(default)]
     pub threads: Vec<ThreadView>,
@@ -118,6 +134,50 @@ pub struct ClusterStatus {
     pub followed_by: Vec<SubscriberView>,
     /// The answering node's counters since its start, by name.
     pub counters: BTreeMap<String, u64>,
+}
+
+/// A running node that refuses a link, or whose link is refused.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefusalView {
+    /// The node's QUIC address.
+    pub address: String,
+    /// The reason, such as a secret or a cluster name that differs.
+    pub reason: String,
+}
+
+/// A summary of slow commands.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlowCommandsView {
+    /// The number of commands.
+    pub count: u64,
+    /// How long they have run together, in milliseconds.
+    pub total_ms: u64,
+    /// The name of the slowest command.
+    pub slowest: String,
+    /// How long that command has run, in milliseconds.
+    pub slowest_ms: u64,
+}
+
+/// `/v1/history`: the figures of the last five minutes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct History {
+    /// About one sample for each second, oldest first.
+    pub samples: Vec<HistorySample>,
+}
+
+/// The figures of one second.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct HistorySample {
+    /// The age of the sample, in milliseconds.
+    pub age_ms: u64,
+    /// The operations per second of all members.
+    pub ops_per_s: u64,
+    /// The median time to a reply at the answering node, without blocking commands, in microseconds. `None` without commands.
+    pub p50_us: Option<u64>,
+    /// The 99th percentile of that time.
+    pub p99_us: Option<u64>,
+    /// The bytes of the entries on all members that are not down.
+    pub bytes: u64,
 }
 
 /// A zone that the cluster cannot lose.
@@ -318,7 +378,7 @@ impl Standing {
     }
 }
 
-/// One member of the cluster. Statistics of other members are as of their last heartbeat.
+/// One member of the cluster. Statistics of other members are as of their last heartbeat, and 0 for a member that is down.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct MemberView {
     /// The member's node id.
@@ -480,6 +540,8 @@ pub struct DataDirectoryView {
     pub synced_ms: Option<u64>,
     /// How long the last sync took, in microseconds.
     pub sync_us: u64,
+    /// The median duration of some syncs of the last ten seconds, in microseconds; 0 if there were none.
+    pub recent_sync_us: u64,
     /// Whether compaction is in progress. Compaction rewrites partitions so that old journal segments can be deleted.
     pub is_rewriting: bool,
     /// Bytes written by compaction since the node's start.
@@ -545,7 +607,10 @@ pub struct MigrationStatus {
     pub from: String,
     /// The node that receives the snapshot.
     pub to: String,
-    /// The percentage of the snapshot that has been sent.
+    /// Whether the snapshot waits for `--rebuild-after`, because an absent member may return with the data.
+    #[serde(default)]
+    pub is_deferred: bool,
+    /// The percentage of the snapshot that has been sent. Only the sending node knows this figure and the rate; others report 0.
     pub percent: f64,
     /// The transfer rate, in bytes per second.
     pub bytes_per_s: u64,

@@ -59,6 +59,7 @@ pub use self::{
 
 pub use crate::journal::SyncPolicy;
 use crate::process;
+use ringdove_client::pki::Secret;
 use ringdove_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use ringdove_core::pubsub::SUBSCRIBER_BYTES_DEFAULT;
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -115,6 +116,8 @@ pub struct NodeConfig {
     pub advertise: Option<HostPort>,
     /// The address that Redis clients are told to use, if it differs from `resp`.
     pub advertise_resp: Option<SocketAddr>,
+    /// The host name that Redis clients are told in the place of an IP address. Its port applies unless `advertise_resp` is set.
+    pub advertise_resp_name: Option<HostPort>,
     /// A Unix socket for Redis clients, in addition to `resp`.
     pub unix_socket: Option<UnixSocketConfig>,
     /// How the node answers clients of Redis Sentinel.
@@ -267,6 +270,7 @@ impl Default for NodeConfig {
             admin: loopback(9379),
             advertise: None,
             advertise_resp: None,
+            advertise_resp_name: None,
             unix_socket: None,
             sentinel: SentinelConfig::default(),
             idle_timeout: Duration::ZERO,
@@ -405,6 +409,9 @@ impl NodeConfig {
             sentinel: SentinelConfig::of(&given)?,
             given_keys: given.keys_set(),
             advertise_resp: given.advertise_resp.map(|address| address.0),
+            advertise_resp_name: given
+                .advertise_resp_host
+                .filter(|at| at.host.parse::<std::net::IpAddr>().is_err()),
             idle_timeout: given.idle_timeout.map_or(default.idle_timeout, Duration::from),
             tcp_keepalive: given.tcp_keepalive.map_or(default.tcp_keepalive, Duration::from),
             pipeline_bytes_max: given.max_pipeline_size.map(|size| size.0),
@@ -548,6 +555,16 @@ impl NodeConfig {
             return conflict(
                 "advertise_resp",
                 format!("{address} is not an address that clients can connect to"),
+            );
+        }
+        if let Some(name) = self
+            .advertise_resp_name
+            .as_ref()
+            .filter(|it| it.port == 0 || it.to_string().parse::<HostPort>().is_err())
+        {
+            return conflict(
+                "advertise_resp",
+                format!("{name} is not an address that clients can connect to"),
             );
         }
         self.sentinel.check()?;
@@ -727,13 +744,24 @@ fn conflict<T>(key: &'static str, reason: impl Into<String>) -> Result<T, Confli
 }
 
 fn credentials(given: &Settings, secret: Option<String>) -> Result<Credentials, Conflict> {
-    Credentials::choose(given.secret_file.as_deref(), secret, given.certs.as_deref()).map_err(|error| {
-        let key = match error {
-            CredentialsError::Secret(_) => "secret_file",
-            _ => "certs",
-        };
-        Conflict { key, reason: error.to_string() }
-    })
+    let chosen = Credentials::choose(given.secret_file.as_deref(), secret, given.certs.as_deref()).map_err(
+        |error| {
+            let key = match error {
+                CredentialsError::Secret(_) => "secret_file",
+                _ => "certs",
+            };
+            Conflict { key, reason: error.to_string() }
+        },
+    )?;
+    let key: &'static str = "previous_secret_file";
+    match (chosen, given.previous_secret_file.as_deref().map(Secret::from_file)) {
+        (chosen, None) => Ok(chosen),
+        (Credentials::Secret(secret), Some(Ok(previous))) => {
+            Ok(Credentials::Secret(secret.with_previous(previous)))
+        }
+        (Credentials::Secret(_), Some(Err(error))) => conflict(key, error.to_string()),
+        (_, Some(_)) => conflict(key, "needs the new secret in --secret-file or RINGDOVE_SECRET"),
+    }
 }
 
 fn password(path: &Path) -> Result<Password, Conflict> {

@@ -46,6 +46,10 @@ macro_rules! settings {
             /// `eviction_policy` is `None`.
             #[cfg_attr(any(test, feature = "clap"), arg(skip))]
             pub eviction: Option<Eviction>,
+            /// The predecessor of `advertise_resp_host`, kept for programs written for versions before 0.4.0. It is used only if
+            /// `advertise_resp_host` is `None`.
+            #[cfg_attr(any(test, feature = "clap"), arg(skip))]
+            pub advertise_resp: Option<ListenAddress>,
         }
 
         impl Settings {
@@ -63,6 +67,7 @@ macro_rules! settings {
                     $($field: upper.$field.or(lower.$field),)*
                     log_format: None,
                     eviction: None,
+                    advertise_resp: None,
                 };
                 merged.with_older_fields()
             }
@@ -120,11 +125,16 @@ macro_rules! key {
 }
 
 impl Settings {
-    /// Makes `log_lines` and `eviction_policy` agree with their predecessors. An older field becomes `None` if its type
+    /// Makes `log_lines`, `eviction_policy` and `advertise_resp_host` agree with their predecessors. An older field becomes `None` if its type
     /// can't represent the value.
     fn with_older_fields(mut self) -> Settings {
         self.eviction_policy = self.eviction_policy.or(self.eviction.map(EvictionPolicy::from));
         self.eviction = self.eviction_policy.and_then(Eviction::of);
+        let host_of =
+            |ListenAddress(at): ListenAddress| HostPort { host: at.ip().to_string(), port: at.port() };
+        self.advertise_resp_host = self.advertise_resp_host.or(self.advertise_resp.map(host_of));
+        self.advertise_resp =
+            self.advertise_resp_host.as_ref().and_then(|host| host.to_string().parse().ok());
         self.log_lines = self.log_lines.or(self.log_format.map(LineFormat::from));
         self.log_format = match self.log_lines {
             Some(LineFormat::Text) => Some(LogFormat::Text),
@@ -223,10 +233,10 @@ settings! {
         /// advertised for --resp and --admin if they are wildcard addresses
         #[arg(long, value_name = "HOST:PORT", help_heading = "Addresses")]
         advertise: HostPort,
-        /// IP address and port that SENTINEL, CLUSTER and MOVED give to Redis clients, if clients reach --resp through
-        /// address translation or a mapped port
-        #[arg(long, value_name = "ADDR", help_heading = "Addresses")]
-        advertise_resp: ListenAddress,
+        /// Host name or IP address, and port, that SENTINEL, CLUSTER and MOVED give to Redis clients. Set it if clients verify
+        /// a TLS certificate by name, or reach --resp through address translation or a mapped port
+        #[arg(long = "advertise-resp", value_name = "ADDR", help_heading = "Addresses")]
+        "advertise_resp" => advertise_resp_host: HostPort,
         /// Path of a Unix socket for Redis clients, in addition to --resp. The socket never uses TLS
         #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Addresses")]
         unix_socket: PathBuf,
@@ -238,6 +248,10 @@ settings! {
         /// other than loopback require a secret or --certs
         #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Security")]
         secret_file: PathBuf,
+        /// File with the secret that --secret-file or RINGDOVE_SECRET replaces. The node also accepts nodes and clients that
+        /// have only this secret, so that you can change the secret with rolling restarts
+        #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Security")]
+        previous_secret_file: PathBuf,
         /// Directory with ca.pem, node.pem and node.key (see `ringdove certs`), instead of a secret. Changed files are
         /// reloaded within a minute, or immediately on SIGHUP
         #[arg(long, value_name = "DIR", value_parser = path(), help_heading = "Security")]

@@ -134,6 +134,7 @@ fn every_setting_can_come_from_every_source() {
         ("max-work-memory", "1gb"),
         ("max-subscriber-buffer", "1gb"),
         ("secret-file", secret),
+        ("previous-secret-file", secret),
         ("require-pass-file", secret),
         ("acl-file", users.path().to_str().unwrap()),
         ("resp-tls", "true"),

@@ -1,8 +1,11 @@
 //! Answers the requests of the admin HTTP server (`admin_http`) with status, readiness and metrics read from the
 //! engine.
 
+mod condition;
+mod history;
 mod load;
 
+use super::bulletins::Publisher;
 use super::certificates::Certificates;
 use super::resp::RespServer;
 use super::standby::{self, StandbyWatch};
@@ -10,19 +13,21 @@ use super::{NodeCore, data_directory};
 use crate::admin_http::{
     AdminRequest, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DatabaseView,
     MemberView, MemoryView, Metrics, MigrationStatus, MisfitView, PartitionView, PartitionsStatus, Readiness,
-    SettingsStatus, Standing, describe,
+    SettingsStatus, Standing, describe, findings,
 };
 use crate::process;
 use crate::quic::Mesh;
+use condition::Condition;
+use history::Recorder;
 use load::Load;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
 use ringdove_core::role::ClusterRole;
 use ringdove_core::small_map::SmallMap;
-use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
+use ringdove_core::table::{ClusterSettings, Member, MemberStatus, Survival};
 use ringdove_core::time::Now;
 use ringdove_engine::controller::pending_voters;
 use ringdove_engine::interface::EngineView;
-use ringdove_engine::message::DatabaseLoad;
+use ringdove_engine::message::{DatabaseLoad, Load as MemberLoad};
 use ringdove_engine::node::LevelObstacle;
 use ringdove_engine::partition::Role;
 use ringdove_engine::waiting::WaitReason;
@@ -50,36 +55,47 @@ struct Rates {
     copied: SmallMap<NodeId, (u64, u64)>,
 }
 
+/// The parts of a node that the admin server reports on.
+pub struct Sources {
+    /// The engine and the journal.
+    pub core: NodeCore,
+    /// The certificate files.
+    pub certificates: Rc<Certificates>,
+    /// The clients.
+    pub front: Arc<RespServer>,
+    /// The links.
+    pub mesh: Mesh,
+}
+
 /// Answers admin requests until the admin server stops.
 pub async fn answer(
-    core: NodeCore,
-    certificates: Rc<Certificates>,
-    front: Arc<RespServer>,
-    mesh: Mesh,
+    sources: Sources,
     started_with: ClusterSettings,
     mut requests: mpsc::Receiver<AdminRequest>,
 ) {
+    let Sources { core, certificates, front, mesh } = &sources;
     core.0.cpu.measure_all(core.threads());
     let (mut rates, mut load) = (Rates::default(), Load::default());
     let mut was_ready = Incarnation(0);
     let mut was_caught_up = Incarnation(0);
     let standby = StandbyWatch::default();
-    let mut watching = std::pin::pin!(standby.run(&core, &front));
-    let status_now = |rates: &Rates, load: &Load| {
-        let usage = process::usage();
+    let (mut condition, mut publisher, mut recorder) =
+        (Condition::default(), Publisher::default(), Recorder::default());
+    let mut watching = std::pin::pin!(standby.run(core, front));
+    let status_now = |rates: &Rates, load: &Load, condition: &mut Condition| {
+        let (own, usage) = (condition.status(&sources, load), process::usage());
         let status = core.inspect(|engine, now| ClusterStatus {
             memory: Some(MemoryView::new(&front.memory(engine, usage), load.slowed_percent)),
             long_commands: load::long_commands(engine, now),
             hot_partitions: load.hot_partitions(),
-            locks: load::locks(engine, now),
             waiting: load::waiting(engine),
             cross_slot_script: cross_slot_script(engine, now),
             misfits: misfits(engine, now),
             standby: standby
                 .view(&ClusterRole::of(&engine.table().catalog), front.out_of_service(engine).is_some()),
-            ..cluster(engine, started_with, rates)
+            ..cluster(engine, started_with, rates, own)
         });
-        ClusterStatus { data_folder: data_directory::view(&core), threads: load.threads(&core), ..status }
+        ClusterStatus { findings: Some(findings::all(&status, core.0.bulletins.findings())), ..status }
     };
     let mut timer = tokio::time::interval(RATE_PERIOD);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -87,11 +103,15 @@ pub async fn answer(
         crate::scheduler::yield_if_due().await;
         tokio::select! {
             _ = timer.tick() => {
-                load.sample(&core);
-                core.inspect(|engine, now| {
+                load.sample(core);
+                publisher.publish(core, mesh, &findings::of_node(&condition.status(&sources, &load)));
+                let (ops_per_s, bytes) = core.inspect(|engine, now| {
                     rates.sample(engine, now);
-                    readiness(engine, &front, &mut was_ready);
+                    readiness(engine, front, &mut was_ready);
+                    core.0.bulletins.prune(engine, now.mono_us);
+                    totals(engine, &rates)
                 });
+                recorder.sample(core.mono_us(), ops_per_s, bytes, &front.statistics());
             }
             () = &mut watching => return,
             request = requests.recv() => {
@@ -99,22 +119,31 @@ pub async fn answer(
                 // No answer is needed if the request has timed out.
                 match request {
                     AdminRequest::Cluster(reply) => {
-                        let _ = reply.send(status_now(&rates, &load));
+                        let _ = reply.send(status_now(&rates, &load, &mut condition));
                     }
                     AdminRequest::Partitions(reply) => {
                         let _ = reply.send(core.inspect(|engine, _| partitions(engine)));
                     }
+                    AdminRequest::History(reply) => {
+                        let _ = reply.send(recorder.history(core.mono_us()));
+                    }
                     AdminRequest::Readiness(reply) => {
-                        let _ = reply.send(match data_directory::reading(&core) {
+                        let refusals = condition::follow_refusals(&sources);
+                        let mut readiness = match data_directory::reading(core) {
                             Some(reason) => Readiness { reasons: vec![reason], ..Readiness::default() },
-                            None => core.inspect(|engine, _| readiness(engine, &front, &mut was_ready)),
-                        });
+                            None => core.inspect(|engine, _| readiness(engine, front, &mut was_ready)),
+                        };
+                        if let Some(refusal) = refusals.first().filter(|_| !readiness.ready) {
+                            let cause = format!("the running node at {} and this node refuse each other", refusal.address);
+                            readiness.reasons.insert(0, format!("{cause} ({})", refusal.reason));
+                        }
+                        let _ = reply.send(readiness);
                     }
                     AdminRequest::PendingReplicas(reply) => {
                         let _ = reply.send(core.inspect(|engine, _| pending_replicas(engine, &mut was_caught_up)));
                     }
                     AdminRequest::Metrics(reply) => {
-                        let status = status_now(&rates, &load);
+                        let status = status_now(&rates, &load, &mut condition);
                         let mut metrics = Metrics::default();
                         describe(&status, &mut metrics);
                         own_metrics(&status, &mut metrics);
@@ -203,7 +232,29 @@ fn settings_status(settings: &ClusterSettings) -> SettingsStatus {
     }
 }
 
-fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates) -> ClusterStatus {
+/// The load that a member has reported last. A member that is down has none, because others have taken its keys over.
+fn load_of(engine: EngineView<'_>, member: &Member) -> MemberLoad {
+    match engine.peers().get(member.node) {
+        _ if member.node == engine.me() => engine.current_load(),
+        Some(peer) if member.status != MemberStatus::Down => peer.load,
+        _ => MemberLoad::default(),
+    }
+}
+
+/// The operations per second and the bytes of all members.
+fn totals(engine: EngineView<'_>, rates: &Rates) -> (f64, u64) {
+    let others = engine.peers().iter().filter(|(node, _)| engine.table().is_live(*node));
+    let bytes: u64 = others.map(|(_, peer)| peer.load.bytes).sum::<u64>() + engine.load().bytes;
+    (rates.operations.values().map(|&(_, rate)| rate).sum(), bytes)
+}
+
+/// Adds the state of the cluster to `own`, which is that of this node.
+fn cluster(
+    engine: EngineView<'_>,
+    started_with: ClusterSettings,
+    rates: &Rates,
+    own: ClusterStatus,
+) -> ClusterStatus {
     let table = engine.table();
     let me = engine.me();
     let mut held: SmallMap<NodeId, (u32, u32, u32)> = SmallMap::new();
@@ -238,11 +289,7 @@ fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates)
         .values()
         .map(|member| {
             let peer = engine.peers().get(member.node);
-            let load = if member.node == me {
-                engine.current_load()
-            } else {
-                peer.map(|peer| peer.load).unwrap_or_default()
-            };
+            let load: MemberLoad = load_of(engine, member);
             let (primaries, backups, learners) = held.get(&member.node).copied().unwrap_or_default();
             MemberView {
                 node: member.node.to_string(),
@@ -261,7 +308,9 @@ fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates)
                     build => build.map(|build| build.version.clone()).unwrap_or_default(),
                 },
                 quic: member.quic.to_string(),
-                resp: member.resp.to_string(),
+                resp: table
+                    .host_name_of(member)
+                    .map_or_else(|| member.resp.to_string(), |host| format!("{host}:{}", member.resp.port())),
                 admin: member.admin.to_string(),
                 primaries,
                 backups,
@@ -286,8 +335,6 @@ fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates)
         None => None,
     };
     ClusterStatus {
-        health: Default::default(),
-        node: me.to_string(),
         incarnation: table.incarnation.0,
         table_version: table.version.0,
         leader: engine.peers().leader.map(|leader| leader.to_string()),
@@ -303,17 +350,7 @@ fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates)
         level_obstacle: level_obstacle(engine),
         members,
         databases: databases(engine),
-        data_folder: None,
-        memory: None,
-        threads: Vec::new(),
-        long_commands: Vec::new(),
-        hot_partitions: Vec::new(),
-        locks: None,
-        waiting: Vec::new(),
-        cross_slot_script: None,
         key_groups: table.key_groups.as_slice().to_vec(),
-        misfits: Vec::new(),
-        standby: None,
         followed_by: standby::subscribers(engine),
         migrations: migrations(engine, rates),
         copying: copying(engine, rates),
@@ -334,7 +371,7 @@ fn cluster(engine: EngineView<'_>, started_with: ClusterSettings, rates: &Rates)
             .map(|(zone, reason)| CriticalZoneView { zone, reason })
             .collect(),
         second_cluster: engine.rival().map(|rival| rival.to_string()),
-        counters: counters(engine),
+        ..own
     }
 }
 
@@ -416,6 +453,7 @@ fn migrations(engine: EngineView<'_>, rates: &Rates) -> Vec<MigrationStatus> {
                 partition: index as u16,
                 from: assignment.primary.to_string(),
                 to: learner.to_string(),
+                is_deferred: !own.contains_key(&key) && engine.awaits_member(assignment),
                 percent: own.get(&key).copied().unwrap_or(0.0),
                 bytes_per_s: rates.snapshots.get(&key).map_or(0, |&(_, rate)| rate),
             });
@@ -588,6 +626,9 @@ fn readiness(engine: EngineView<'_>, front: &RespServer, was_ready: &mut Incarna
         Some(_) if let Some(reason) = engine.waits_for() => reasons.push(reason.to_string()),
         Some(_) if engine.users_state() != ringdove_session::UsersState::Known => {
             reasons.push("the users of the ACL file are not in the cluster yet".to_owned());
+        }
+        Some(_) if *was_ready != table.incarnation && engine.awaits_host_name() => {
+            reasons.push("the cluster has not recorded this node's host name yet".to_owned());
         }
         Some(_) if *was_ready != table.incarnation && !engine.is_ready() => {
             reasons.push("this node's replicas are not in sync yet".to_owned());

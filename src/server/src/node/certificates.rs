@@ -185,6 +185,16 @@ impl Certificates {
         }
     }
 
+    /// The seconds until the first certificate from a file expires, which are negative afterwards.
+    pub fn seconds_left(&self) -> Option<i64> {
+        let first: SystemTime = self.sets.borrow().iter().filter_map(|set| set.expiry.at()).min()?;
+        Some(
+            first
+                .duration_since(SystemTime::now())
+                .map_or_else(|past| -(past.duration().as_secs() as i64), |left| left.as_secs() as i64),
+        )
+    }
+
     /// Writes the expiry times of the certificates in use.
     pub fn describe(&self, metrics: &mut Metrics) {
         let sets = self.sets.borrow();

@@ -1,5 +1,5 @@
 //! Serves QUIC clients. Each connection has one task, which drives a [`ClientSession`] and submits its requests to the
-//! engine.
+//! engine. The statistics and the list of clients are those of the Redis clients.
 
 use super::NodeCore;
 use super::access::Access;
@@ -8,7 +8,9 @@ use super::client_stream::{ClientWindows, Unsent, send_all};
 use super::closing::Closing;
 use super::leave_waiter::LeaveWaiter;
 use super::reply_queue::{ReplyQueue, TAKEN_BYTES_MAX};
+use super::resp::{Caller, CallerThread, RespServer};
 use super::status_requests::StatusRequests;
+use super::top::Sampler;
 use crate::admin_http::AdminSource;
 use futures_util::future::OptionFuture;
 use ringdove_client::quic::ClientConnection;
@@ -23,7 +25,7 @@ use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::Kind;
 use ringdove_core::table::{MapDefaults, Table};
-use ringdove_session::{Backend, Call, CallUser, Calls, LoginChange};
+use ringdove_session::{Backend, Call, CallAccounts, CallUser, Calls, LoginChange};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Poll;
@@ -35,13 +37,18 @@ use tokio::sync::mpsc;
 pub async fn accept(
     core: NodeCore,
     limits: SessionLimits,
+    front: Arc<RespServer>,
     admin: AdminSource,
     mut clients: mpsc::UnboundedReceiver<(ClientConnection, Option<CallUser>)>,
 ) {
+    let sampler: Arc<Sampler> = Arc::default();
     while let Some((connection, user)) = clients.recv().await {
         let (seat, served, admin) = (core.threads().seat(), core.clone(), admin.clone());
-        core.threads().spawn_for_client(seat.thread, move || async move {
-            serve(served, limits, admin, connection, user).await;
+        let sampler: Arc<Sampler> = sampler.clone();
+        front.spawn_caller(seat.thread, move |thread| async move {
+            let status_requests =
+                StatusRequests::new(served.clone(), admin, thread.server().clone(), sampler);
+            serve(served, thread, limits, status_requests, connection, user).await;
             drop(seat);
         });
     }
@@ -54,14 +61,15 @@ fn view_of(table: &Table, zone: Option<&str>) -> Arc<[u8]> {
 
 async fn serve(
     core: NodeCore,
+    thread: CallerThread,
     limits: SessionLimits,
-    admin: AdminSource,
+    mut status_requests: StatusRequests,
     connection: ClientConnection,
     user: Option<CallUser>,
 ) {
     let ClientConnection { hello, addr, mut send, mut recv, connection } = connection;
     tracing::debug!(%addr, name = %hello.name, "client connected");
-    let sink = ReplyQueue::new();
+    let sink = ReplyQueue::timed();
     let number = core.open_sink(sink.clone());
     let woken: Arc<ReplyQueue> = sink.clone();
     let account: Account = core.budget().open(move || woken.wake.notify());
@@ -74,10 +82,10 @@ async fn serve(
     let first_view = view_of(&tables.borrow_and_update(), None);
     let mut zone: Option<String> = None;
     let mut session = ClientSession::new(limits, first_view);
-    let mut calls = Calls::at_primaries(user);
+    let mut calls = Calls::at_primaries(user).with_address(addr);
+    let mut caller: Caller = thread.register(number, addr, &hello.name, calls.user_name());
     let mut maps = AwaitedMaps::default();
     let mut leave_waiter = LeaveWaiter::new(core.clone());
-    let mut status_requests = StatusRequests::new(admin);
     let mut closing = Closing::new(&core);
     let mut out = Vec::new();
     let (mut summary, mut has_changed) = (core.summary(), false);
@@ -86,18 +94,25 @@ async fn serve(
             tracing::warn!(%addr, "closed a client whose unread messages exceed --max-subscriber-buffer");
             break Ok(());
         }
+        if caller.is_killed() {
+            break Ok(());
+        }
         if status_requests.is_awaited() {
             status_requests.answer_one(&mut session).await;
         }
         let shared = session.take_output(&mut out);
-        if !out.is_empty() {
-            if core.commit(std::mem::take(&mut has_changed)).await.is_err() {
-                break Ok(());
-            }
+        if out.is_empty() {
+            caller.report(0, 0);
+        } else {
+            let Ok(waited_us) = core.commit(std::mem::take(&mut has_changed)).await else { break Ok(()) };
+            caller.report(waited_us, out.len() + shared.bytes());
             windows.note(out.len() + shared.bytes(), calls.is_observer());
-            match send_all(&mut send, (&out[..], shared), &sink, &mut session, &account, calls.is_observer())
-                .await
-            {
+            let sent = tokio::select! {
+                biased;
+                sent = send_all(&mut send, (&out[..], shared), &sink, &mut session, &account, calls.is_observer()) => sent,
+                () = caller.killed() => Err(Unsent::Lost),
+            };
+            match sent {
                 Ok(()) => settle(&mut session),
                 Err(Unsent::Overflow) => continue,
                 Err(Unsent::Lost) => break Ok(()),
@@ -137,12 +152,14 @@ async fn serve(
                 _ => break Ok(()),
             },
             () = sink.wake() => input = &[],
+            () = caller.killed() => continue,
             _ = connection.closed(), if !session.wants_input() => break Ok(()),
             Some(()) = OptionFuture::from(patience) => input = &[],
             () = std::future::ready(()), if session.is_behind() || has_messages_due => input = &[],
             () = std::future::ready(()), if status_requests.is_awaited() => continue,
             () = closing.begun(), if !calls.is_closing() => {
                 calls.close(&mut core.access(&mut summary, number));
+                caller.unlist();
                 input = &[];
             }
             () = leave_waiter.due(), if leave_waiter.is_awaited() => {
@@ -184,6 +201,7 @@ async fn serve(
         let received = {
             let mut host = Host {
                 calls: &mut calls,
+                accounts: &mut caller.accounts,
                 maps: &mut maps,
                 leave_waiter: &mut leave_waiter,
                 status_requests: &mut status_requests,
@@ -196,11 +214,16 @@ async fn serve(
             if !host.follow_users() {
                 break Ok(());
             }
+            host.accounts.begin_turn(host.access.now());
             let mut taken_bytes: usize = 0;
             while let Some((operation, reply)) = sink.next() {
                 has_changed = true;
                 taken_bytes += reply.len();
+                if let Some(executions) = &sink.executions {
+                    executions.take(|operation, us| host.accounts.note_execution(host.calls, operation, us));
+                }
                 if let Some((request_id, reply)) = host.calls.reply(operation, reply, &mut host.access) {
+                    host.accounts.note_reply(request_id, &reply);
                     let outcome = outcome_of(reply.outcome(), host.calls);
                     session.complete(CallId(request_id), outcome, host.payload(outcome, &reply));
                 }
@@ -220,6 +243,7 @@ async fn serve(
                 session.put_message(&message);
             }
             host.maps.open(host.access.table(), &mut session);
+            host.accounts.end_turn(&|| core.mono_us());
             has_changed |= host.access.finish();
             received
         };
@@ -242,7 +266,7 @@ async fn serve(
     }
     ClientConnection::hang_up(&connection, if result.is_ok() { "done" } else { "protocol error" });
     let (meter, running) = (std::mem::take(session.meter()), session.running());
-    drop((closing, leave_waiter, session, out));
+    drop((closing, caller, leave_waiter, session, out));
     sink.outlet(&account).close(&core, number, meter, running).await;
 }
 
@@ -295,6 +319,7 @@ fn outcome_of(op_outcome: OpOutcome, calls: &Calls) -> Outcome {
 /// Carries out a session's requests on the engine.
 struct Host<'a> {
     calls: &'a mut Calls,
+    accounts: &'a mut CallAccounts,
     maps: &'a mut AwaitedMaps,
     leave_waiter: &'a mut LeaveWaiter,
     status_requests: &'a mut StatusRequests,
@@ -370,7 +395,8 @@ impl ClientHost for Host<'_> {
         }
         let reply_at = reply.len();
         let call = Call { number: request_id.0, map, exactly_once, args: &request.args };
-        let submitted: Submitted = self.calls.submit(&call, &mut self.access, reply);
+        let submitted: Submitted =
+            self.accounts.submit(self.calls, &call, &mut self.access, &|| self.core.mono_us(), reply);
         let Some(op_outcome) = submitted.outcome() else {
             self.work = self.calls.pending_work();
             return None;

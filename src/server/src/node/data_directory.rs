@@ -74,6 +74,7 @@ fn in_use(journal: JournalStatus, replay: ReplayView) -> DataDirectoryView {
         unsynced_ms: journal.unsynced_ms,
         synced_ms: Some(journal.synced_ms),
         sync_us: journal.sync_us,
+        recent_sync_us: 0,
         is_rewriting: journal.compaction.running.is_some(),
         rewritten_bytes: journal.compaction.bytes,
         disk_bytes: journal.disk.map(|disk| disk.bytes),

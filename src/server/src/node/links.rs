@@ -74,6 +74,9 @@ impl Links for NodeLinks {
     fn request(&self, peer: NodeId, body: Bytes) -> LocalFuture<Result<Bytes, Rejection>> {
         let (core, log) = (self.core.clone(), self.log.clone());
         Box::pin(async move {
+            if core.0.bulletins.receive(peer, &body, core.mono_us()) {
+                return Ok(Bytes::new());
+            }
             if super::surveys::is_question(&body) {
                 return Ok(super::surveys::answer(&core, &body).await);
             }

@@ -22,6 +22,8 @@
 //! - `direct`: runs the calls of an embedding program on the caller's thread.
 //! - [`maps`]: creates named maps.
 //! - [`admin`]: answers the admin server's requests. `data_directory` supplies the data directory's statistics.
+//!   `bulletins` exchanges findings with the other members.
+//! - [`top`]: finds the busiest and the largest keys for `ringdove top`.
 //! - [`raft_tasks`]: connects the engine to the Raft log.
 //! - `persistence`: replays and writes the journal. `restart` classifies the data directory at startup.
 //! - `reclamation`: frees the memory of deleted data.
@@ -34,6 +36,7 @@ pub mod access;
 pub mod admin;
 mod advertise;
 pub mod budget;
+mod bulletins;
 pub mod certificates;
 mod client_stream;
 pub mod clients;
@@ -67,6 +70,7 @@ mod standby;
 pub mod status_requests;
 mod surveys;
 pub mod threads;
+pub mod top;
 mod workers;
 
 use crate::clock::Clock;
@@ -91,6 +95,7 @@ use ringdove_core::time::Now;
 use ringdove_engine::interface::{Engine, EngineView, Summary};
 
 use ringdove_engine::node::Output;
+use ringdove_session::telemetry::Waits;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -109,6 +114,8 @@ pub trait ReplySink: Send + Sync {
     fn complete_all(&self, replies: &mut dyn Iterator<Item = (u64, ReplyBytes)>) {
         replies.for_each(|(number, reply)| self.complete(number, reply));
     }
+    /// Reports that the pending operation `number` has run for `us` microseconds.
+    fn note_execution(&self, _number: u64, _us: u64) {}
     /// Delivers a message that this sink subscribes to.
     fn deliver(&self, message: Arc<Delivery>);
     /// Signals that messages for this sink may have been lost. The default does nothing, because the Redis protocol
@@ -156,6 +163,9 @@ struct Shared {
     log_orders: mpsc::UnboundedSender<LogOrder>,
     queries: mpsc::UnboundedSender<Arc<Query>>,
     inquiries: surveys::Inquiries,
+    bulletins: bulletins::Bulletins,
+    /// How long output has waited for the journal.
+    disk_waits: Mutex<Waits>,
     tables: watch::Sender<Arc<Table>>,
     left: watch::Sender<bool>,
     /// True once the node closes its connections. Has one receiver for each task that may still owe replies to calls.
@@ -235,6 +245,8 @@ impl NodeCore {
             log_orders,
             queries,
             inquiries: surveys::Inquiries::default(),
+            bulletins: bulletins::Bulletins::default(),
+            disk_waits: Mutex::default(),
             tables: watch::Sender::new(engine.table().clone()),
             left: watch::Sender::default(),
             closing: watch::Sender::default(),
@@ -449,6 +461,7 @@ impl NodeCore {
             outputs.retain(|output| matches!(output, Output::Datagram(..)));
             replies.clear();
         }
+        outputs.extract_if(.., |it| matches!(it, Output::Executed(..))).for_each(|it| self.act(it, mesh));
         self.deliver_replies(replies);
         outputs.drain(..).for_each(|output| self.act(output, mesh));
     }
@@ -474,6 +487,9 @@ impl NodeCore {
                 if let Some(sink) = self.sink(request_id.sink) {
                     sink.complete(request_id.number, reply);
                 }
+            }
+            Output::Executed(RequestId { sink, number }, us) => {
+                self.sink(sink).iter().for_each(|sink| sink.note_execution(number, us));
             }
             Output::Deliver(sink, message) => {
                 if let Some(sink) = self.sink(sink) {

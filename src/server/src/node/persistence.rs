@@ -382,12 +382,11 @@ impl NodeCore {
     ///
     /// # Errors
     /// Fails if the journal can no longer be written. The replies must not be sent in that case.
-    pub async fn commit(&self, has_changed: bool) -> Result<(), JournalFailed> {
-        let is_committed = self.is_committed();
-        if !self.keeps_data() || (is_committed && !has_changed) {
-            return Ok(());
+    pub async fn commit(&self, has_changed: bool) -> Result<u64, JournalFailed> {
+        if !self.may_await_disk(has_changed) {
+            return Ok(0);
         }
-        if has_changed && !is_committed {
+        if has_changed && !self.is_committed() {
             tokio::task::yield_now().await;
         }
         let required_sync = {
@@ -399,8 +398,14 @@ impl NodeCore {
         };
         match self.finish_writes(required_sync, has_changed) {
             Some(required_sync) => self.wait_synced_if_required(required_sync).await,
-            None => Ok(()),
+            None => Ok(0),
         }
+    }
+
+    /// Whether [`NodeCore::commit`] has anything to do.
+    #[inline]
+    pub(super) fn may_await_disk(&self, has_changed: bool) -> bool {
+        self.keeps_data() && (has_changed || !self.is_committed())
     }
 
     /// Writes the frames that are queued, and returns the position that must be synced before output is sent. That is
@@ -414,23 +419,30 @@ impl NodeCore {
     }
 
     /// Waits until the journal is synced up to `required_sync`. Returns early if replies no longer have to wait for the
-    /// local disk, which happens when other nodes sync the writes promptly.
+    /// local disk, which happens when other nodes sync the writes promptly. Returns the duration in microseconds.
     ///
     /// # Errors
     /// Fails if the journal can no longer be written.
-    pub(super) async fn wait_synced_if_required(&self, required_sync: Position) -> Result<(), JournalFailed> {
+    pub(super) async fn wait_synced_if_required(
+        &self,
+        required_sync: Position,
+    ) -> Result<u64, JournalFailed> {
+        let began_us: u64 = self.mono_us();
         loop {
             if let Ok(wait_synced) =
                 tokio::time::timeout(RECHECK_PERIOD, self.wait_synced(required_sync)).await
             {
-                return wait_synced;
+                break wait_synced?;
             }
             if self.with_journal(|journal| journal.required_sync(true)).is_none()
                 && self.0.unwritten.write_all()
             {
-                return Ok(());
+                break;
             }
         }
+        let waited_us: u64 = self.mono_us().saturating_sub(began_us);
+        self.0.disk_waits.lock().note("disk", waited_us);
+        Ok(waited_us)
     }
 
     /// Waits until the journal is synced up to `required_sync`.

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::flow::Withheld;
 use ringdove_core::pubsub::Delivery;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -86,10 +86,38 @@ impl Replies {
     }
 }
 
+/// How long the pending operations of one client have run, by their numbers. A reader takes the times after the replies that they
+/// precede.
+#[derive(Default)]
+pub(super) struct Executions {
+    us: Mutex<BTreeMap<u64, u64>>,
+    /// Changes only while `us` is locked.
+    has_some: AtomicBool,
+}
+
+impl Executions {
+    pub(super) fn add(&self, number: u64, us: u64) {
+        let mut all = self.us.lock();
+        *all.entry(number).or_default() += us;
+        self.has_some.store(true, Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn take(&self, mut visit: impl FnMut(u64, u64)) {
+        if self.has_some.load(Relaxed) {
+            let mut all = self.us.lock();
+            self.has_some.store(false, Relaxed);
+            std::mem::take(&mut *all).into_iter().for_each(|(number, us)| visit(number, us));
+        }
+    }
+}
+
 /// A sink that keeps replies and messages until its task takes them.
 #[derive(Default)]
 pub struct ReplyQueue {
     pub(super) replies: Replies,
+    /// `None` if nobody takes these times.
+    pub(super) executions: Option<Executions>,
     messages: Messages,
     may_have_missed: AtomicBool,
     pub(super) wake: Wake,
@@ -100,6 +128,11 @@ impl ReplyQueue {
     /// An empty queue.
     pub fn new() -> Arc<ReplyQueue> {
         Arc::new(ReplyQueue::default())
+    }
+
+    /// An empty queue that also keeps the times for which operations have run.
+    pub(super) fn timed() -> Arc<ReplyQueue> {
+        Arc::new(ReplyQueue { executions: Some(Executions::default()), ..ReplyQueue::default() })
     }
 
     pub(super) fn outlet<'a>(&'a self, account: &'a Account) -> Outlet<'a> {
@@ -141,6 +174,10 @@ impl ReplySink for ReplyQueue {
     fn complete_all(&self, replies: &mut dyn Iterator<Item = (u64, ReplyBytes)>) {
         self.replies.extend(replies);
         self.wake.notify();
+    }
+
+    fn note_execution(&self, number: u64, us: u64) {
+        self.executions.iter().for_each(|executions| executions.add(number, us));
     }
 
     fn deliver(&self, message: Arc<Delivery>) {

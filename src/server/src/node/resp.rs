@@ -1,9 +1,11 @@
 //! The connections of Redis clients. `listener` accepts them, `connection` drives each of them, `supervisor` watches
-//! over them, and `tasks` performs the commands that need the disk or other members.
+//! over them, and `tasks` performs the commands that need the disk or other members. `callers` adds the QUIC clients to
+//! the list of clients and to the statistics.
 //!
 //! [`RespServer`] is the state that all threads share, and `RespThread` is the state of one thread. Only a connection's
 //! own thread uses its state machine. Other threads send that thread an order, or use the connection's `RespSink`.
 
+mod callers;
 mod census;
 mod connection;
 mod host;
@@ -18,6 +20,7 @@ mod telemetry;
 mod unix_socket;
 mod users;
 
+pub use callers::{Caller, CallerThread};
 pub use unix_socket::UnixSocket;
 
 use super::NodeCore;
@@ -39,6 +42,7 @@ use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::time::Now;
 use ringdove_engine::interface::Summary;
+use ringdove_session::telemetry::{Listener, Sample};
 use ringdove_session::{SaveStats, StoredParameters, Telemetry};
 use sink::{Client, RespSink};
 use std::cell::{Cell, RefCell};
@@ -129,6 +133,8 @@ struct RespThread {
     server: Arc<RespServer>,
     id: ThreadId,
     clients: RefCell<BTreeMap<u64, Rc<Client>>>,
+    /// The QUIC clients of this thread.
+    callers: RefCell<BTreeMap<u64, Arc<RespSink>>>,
     idle: idle::IdleQueue,
     summary: RefCell<Cached<Summary>>,
     password: RefCell<Cached<Option<Password>>>,
@@ -139,6 +145,8 @@ struct RespThread {
     /// Set when the node stops: no more commands are read, and all connections end by this time.
     ends_at: Cell<Option<Instant>>,
     telemetry: Rc<Telemetry>,
+    /// The same for QUIC clients.
+    call_telemetry: Rc<Telemetry>,
     /// Only the links thread has this field.
     tasks: Option<Rc<tasks::Tasks>>,
 }
@@ -215,8 +223,23 @@ impl RespServer {
         });
     }
 
-    fn telemetry(&self, thread: ThreadId) -> Telemetry {
-        Telemetry::new(self.started, Box::new(StatsOfThread(self.stats.clone(), thread)))
+    fn telemetry(&self, thread: ThreadId, listener: Listener) -> Telemetry {
+        Telemetry::new(self.started, listener, Box::new(StatsOfThread(self.stats.clone(), thread)))
+    }
+
+    /// The statistics of all threads, for reading.
+    pub fn statistics(&self) -> Telemetry {
+        self.telemetry(ThreadId::LINKS, Listener::Resp)
+    }
+
+    /// Returns the sample of commands that all threads have taken, and has them take a new one until `until_us`.
+    pub async fn restart_sample(&self, until_us: u64) -> Sample {
+        let restart = move |thread: Rc<RespThread>| async move {
+            [&thread.telemetry, &thread.call_telemetry].map(|telemetry| telemetry.restart_sample(until_us))
+        };
+        let mut all = Sample::default();
+        self.ask_threads(restart).await.into_iter().flatten().for_each(|sample| all.merge(sample));
+        all
     }
 
     /// Runs `order` on a thread, between the turns of its connections.
@@ -272,6 +295,7 @@ impl RespThread {
         Rc::new(RespThread {
             id,
             clients: RefCell::default(),
+            callers: RefCell::default(),
             idle: idle::IdleQueue::default(),
             summary: RefCell::new(server.core.summary()),
             password: RefCell::new(server.password.latest()),
@@ -279,7 +303,8 @@ impl RespThread {
             spare_output: SpareBuffer::new(SPARE_OUTPUT_BYTES_MAX),
             replies: RefCell::default(),
             ends_at: Cell::new(None),
-            telemetry: Rc::new(server.telemetry(id)),
+            telemetry: Rc::new(server.telemetry(id, Listener::Resp)),
+            call_telemetry: Rc::new(server.telemetry(id, Listener::Quic)),
             tasks,
             server,
         })

@@ -128,7 +128,12 @@ async fn dial_in_rounds(dialler: &Dialler) {
                     && reported.is_none_or(|at: Instant| at.elapsed() >= REPORT_PERIOD) =>
             {
                 reported = Some(Instant::now());
-                report(reason, &round, &core.inspect(|engine, _| engine.missing_members()));
+                report(
+                    reason,
+                    &round,
+                    &core.inspect(|engine, _| engine.missing_members()),
+                    !mesh.refusals().is_empty(),
+                );
             }
             BootstrapStep::Wait(_) => {}
         }
@@ -161,7 +166,7 @@ fn log_joined(core: &NodeCore, config: &NodeConfig) {
     }
 }
 
-fn report(reason: Reason, round: &Round, missing: &[String]) {
+fn report(reason: Reason, round: &Round, missing: &[String], is_refused: bool) {
     let mut details = String::new();
     for (seed, fault) in &round.faults {
         let _infallible = write!(details, "{}{seed}: {fault}", if details.is_empty() { "" } else { "; " });
@@ -173,6 +178,12 @@ fn report(reason: Reason, round: &Round, missing: &[String]) {
         }
     };
     match reason {
+        Reason::Members { .. } if is_refused => tracing::warn!(
+            missing = missing.join(", "),
+            details,
+            "waiting for the other nodes of the data directory's cluster. Some nodes are running, but refuse to connect: compare the \
+             secrets, the certificates and the cluster names"
+        ),
         Reason::Members { .. } => tracing::warn!(
             missing = missing.join(", "),
             details,
@@ -307,7 +318,7 @@ mod tests {
             let log = tempfile::NamedTempFile::new().expect("a file");
             let writer = std::sync::Mutex::new(log.reopen().expect("a file"));
             let subscriber = tracing_subscriber::fmt().with_writer(writer).finish();
-            tracing::subscriber::with_default(subscriber, || report(Reason::Silence, &round, &[]));
+            tracing::subscriber::with_default(subscriber, || report(Reason::Silence, &round, &[], false));
             let said = std::fs::read_to_string(log.path()).expect("a text");
             assert!(said.contains("waiting for a cluster"), "{said}");
             assert_eq!(said.contains("publishNotReadyAddresses: true"), unresolved > 0, "{said}");

@@ -208,7 +208,12 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         node: me,
         name,
         quic,
-        resp: config.advertise_resp.unwrap_or(resp),
+        resp: config.advertise_resp.unwrap_or_else(|| {
+            SocketAddr::new(
+                resp.ip(),
+                config.advertise_resp_name.as_ref().map_or(resp.port(), |name| name.port),
+            )
+        }),
         admin,
         zone: config.zone.clone(),
         weight: config.weight,
@@ -223,6 +228,9 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
     );
     engine.set_key_groups(config.key_groups.clone());
     engine.set_stopwatch(Arc::new(clock.clone()));
+    engine
+        .admin(Now::default())
+        .set_host_name(config.advertise_resp_name.as_ref().map(|name| name.host.clone()));
     if let Some(file) = &config.acl_file {
         engine.admin(Now::default()).set_acl_file(file.users());
     }
@@ -265,10 +273,12 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
     tasks.push(spawn_for_clients(
         Priority::Established,
         admin::answer(
-            core.clone(),
-            certificates.clone(),
-            front.clone(),
-            mesh.clone(),
+            admin::Sources {
+                core: core.clone(),
+                certificates: certificates.clone(),
+                front: front.clone(),
+                mesh: mesh.clone(),
+            },
             config.cluster,
             admin_requests,
         ),
@@ -282,7 +292,13 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         frame_bytes_max: frame::frame_bytes_max(config.limits.value_bytes_max),
         ..SessionLimits::default()
     };
-    tasks.push(spawn_local(clients::accept(core.clone(), session_limits, admin_source, client_connections)));
+    tasks.push(spawn_local(clients::accept(
+        core.clone(),
+        session_limits,
+        front.clone(),
+        admin_source,
+        client_connections,
+    )));
     if !config.seeds.is_empty() {
         core.with(|engine, _| engine.has_seeds());
     }

@@ -1,31 +1,55 @@
-//! Implements `RD.STATUS`, with which `ringdove status --quic` gets the JSON of `/v1/cluster` without access to the admin
-//! server.
+//! The requests with which `ringdove status` and `ringdove top` inspect a node over QUIC. Their replies are JSON, and may name keys.
 
+use super::NodeCore;
+use super::resp::RespServer;
+use super::top::{self, Cursor, Sampler};
 use crate::admin_http::{self, AdminSource};
 use ringdove_core::client_wire::{CallId, ClientSession, Outcome};
 use ringdove_core::resp::{Proto, ReplyWriter};
+use std::sync::Arc;
 
-/// The command with which a QUIC client asks for the status.
+/// The command that returns the JSON of `/v1/cluster`.
 pub const STATUS: &[u8] = b"RD.STATUS";
+/// The command that watches the node for a second, and returns a [`top::Activity`].
+pub const TOP: &[u8] = b"RD.TOP";
+/// The command that takes a [`Cursor`] as JSON, and returns a [`top::Search`].
+pub const LARGEST: &[u8] = b"RD.LARGEST";
 
-/// The pending `RD.STATUS` requests of one connection.
+enum Asked {
+    Status,
+    Top,
+    Largest(Cursor),
+}
+
+/// The pending requests of one connection.
 pub(super) struct StatusRequests {
+    core: NodeCore,
     source: AdminSource,
-    requests: Vec<CallId>,
+    front: Arc<RespServer>,
+    sampler: Arc<Sampler>,
+    requests: Vec<(CallId, Asked)>,
 }
 
 impl StatusRequests {
-    pub fn new(source: AdminSource) -> StatusRequests {
-        StatusRequests { source, requests: Vec::new() }
+    pub fn new(
+        core: NodeCore,
+        source: AdminSource,
+        front: Arc<RespServer>,
+        sampler: Arc<Sampler>,
+    ) -> StatusRequests {
+        StatusRequests { core, source, front, sampler, requests: Vec::new() }
     }
 
-    /// Queues the request and returns true if it is `RD.STATUS`.
+    /// Queues the request and returns true if it is one of this module.
     pub fn takes(&mut self, request_id: CallId, args: &[&[u8]]) -> bool {
-        let is_asked = matches!(args, [name] if *name == STATUS);
-        if is_asked {
-            self.requests.push(request_id);
-        }
-        is_asked
+        let asked: Asked = match *args {
+            [STATUS] => Asked::Status,
+            [TOP] => Asked::Top,
+            [LARGEST, cursor] if let Ok(cursor) = serde_json::from_slice(cursor) => Asked::Largest(cursor),
+            _ => return false,
+        };
+        self.requests.push((request_id, asked));
+        true
     }
 
     /// Whether any request is pending.
@@ -35,13 +59,17 @@ impl StatusRequests {
 
     /// Answers one request, so that the connection sends each reply before it makes the next.
     pub async fn answer_one(&mut self, session: &mut ClientSession) {
-        let Some(request_id) = self.requests.pop() else { return };
-        let status = admin_http::cluster_status(&self.source).await;
+        let Some((request_id, asked)) = self.requests.pop() else { return };
+        let json: Option<serde_json::Result<Vec<u8>>> = match asked {
+            Asked::Status => admin_http::cluster_status(&self.source).await.map(|it| serde_json::to_vec(&it)),
+            Asked::Top => Some(serde_json::to_vec(&self.sampler.watch(&self.core, &self.front).await)),
+            Asked::Largest(cursor) => Some(serde_json::to_vec(&top::search(&self.core, cursor).await)),
+        };
         let mut out = Vec::new();
         let mut reply = ReplyWriter::new(&mut out, Proto::Resp2);
-        match status.and_then(|status| serde_json::to_vec(&status).ok()) {
-            Some(json) => reply.bulk(&json),
-            None => reply.error("TRYAGAIN The node is starting, stopping or overloaded"),
+        match json {
+            Some(Ok(json)) => reply.bulk(&json),
+            _ => reply.error("TRYAGAIN The node is starting, stopping or overloaded"),
         }
         session.complete(request_id, Outcome::Ok, &out);
     }

@@ -21,16 +21,18 @@ use tokio::time::Instant;
 const COUNT_KEYS: &[u8] = &[0x85, 1];
 const SYNC_JOURNAL: &[u8] = &[0x85, 2];
 const PROBE: &[u8] = &[0x85, 3];
+/// The beginning of a request that carries a member's findings, since level 6.
+pub(super) const BULLETIN: &[u8] = &[0x85, 4];
 /// A probe has the timeout of a count. Clients ask for both when they connect, with short timeouts.
 const PROBE_TIMEOUT: Duration = Duration::from_micros(Inquiry::CountKeys.timeout_us());
 
 /// The result of the latest survey of one kind, and the time at which that survey began.
 #[derive(Default)]
-struct Shared<T>(tokio::sync::Mutex<Option<(Instant, T)>>);
+pub(super) struct Shared<T>(tokio::sync::Mutex<Option<(Instant, T)>>);
 
 impl<T: Clone> Shared<T> {
     /// Returns the result of a survey that began after this call. Runs `survey` unless another caller has run one.
-    async fn fresh(&self, survey: impl Future<Output = T>) -> T {
+    pub(super) async fn fresh(&self, survey: impl Future<Output = T>) -> T {
         let asked_at = Instant::now();
         let mut latest = self.0.lock().await;
         match &*latest {

@@ -9,7 +9,7 @@ use super::link::{self, Link};
 use super::liveness::{self, Awaited};
 use super::maintain::{self, Maintained};
 use super::probe::Prober;
-use super::refusals::{RefusalKind, Refusals};
+use super::refusals::{Mismatches, RefusalKind, Refusals};
 use crate::clock::Clock;
 use crate::task::spawn_local;
 use bytes::Bytes;
@@ -223,6 +223,7 @@ pub(super) struct Shared {
     pub(super) clients: Rc<Cell<usize>>,
     pub(super) counters: Counters,
     refusals: Refusals,
+    mismatches: Mismatches,
 }
 
 impl Mesh {
@@ -275,6 +276,7 @@ impl Mesh {
             clients: Rc::default(),
             counters: Counters::default(),
             refusals: Refusals::default(),
+            mismatches: Mismatches::default(),
         });
         spawn_local(accept::run(shared.clone()));
         spawn_local(liveness::watch(shared.clone()));
@@ -483,6 +485,12 @@ impl Mesh {
         self.0.peers.borrow().get(&peer).map_or(0, Vec::len)
     }
 
+    /// The addresses at which a node is running that does not match this node's credentials, cluster name or version, each with the
+    /// reason.
+    pub fn refusals(&self) -> Vec<(SocketAddr, String)> {
+        self.0.mismatches.recent(self.0.now_us(), |addr| self.0.peer_at(addr).is_some())
+    }
+
     /// The counters.
     pub fn counters(&self) -> MeshCounters {
         self.0.links().iter().for_each(|link| link::count_bytes(&self.0, link));
@@ -631,7 +639,9 @@ impl Shared {
         expects: Option<NodeId>,
     ) -> Result<NodeId, DialError> {
         let mut config: quinn::ClientConfig = self.dial_config.borrow().clone();
-        let (mut connection, mut hello, mut serial) = self.open(config.clone(), addr, expects).await?;
+        let opened = self.open(config.clone(), addr, expects).await;
+        self.mismatches.note(addr, opened.as_ref().err(), self.now_us());
+        let (mut connection, mut hello, mut serial) = opened?;
         let (peer, has_resting_links) = (hello.node, Level(hello.protocol_max) >= Level::RESTING_LINKS);
         let was_linked: bool =
             self.maintained.borrow().get(&peer).is_some_and(|maintained| maintained.was_linked());

@@ -1,6 +1,10 @@
-//! Logs refused connections. Each kind of refusal is logged at most once a minute, with a count.
+//! Logs refused connections. Each kind of refusal is logged at most once a minute, with a count. Also remembers which
+//! nodes this node cannot connect to although they are running.
 
 use crate::log_throttle::LogThrottle;
+use ringdove_client::quic::DialError;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::SocketAddr;
 
@@ -50,5 +54,37 @@ impl Refusals {
         if let Some(count) = self.0[kind as usize].note(now_us) {
             tracing::warn!(count, last_from = %addr, last_reason = %reason, "{}", kind.text());
         }
+    }
+}
+
+/// The addresses whose last dial has failed because the configurations or the builds of two nodes do not match, each with the time
+/// and the reason.
+#[derive(Default)]
+pub(super) struct Mismatches(RefCell<BTreeMap<SocketAddr, (u64, String)>>);
+
+impl Mismatches {
+    /// An address that is still wanted is dialled again well within this time.
+    const KEPT_US: u64 = 15_000_000;
+
+    /// Notes the result of a dial.
+    pub(super) fn note(&self, addr: SocketAddr, error: Option<&DialError>, now_us: u64) {
+        use DialError::{Expired, OtherCluster, Untrusted, Version};
+        match error {
+            Some(error @ (Untrusted | Expired(_) | OtherCluster(_) | Version(_))) => {
+                self.0.borrow_mut().insert(addr, (now_us, error.to_string()))
+            }
+            _ => self.0.borrow_mut().remove(&addr),
+        };
+    }
+
+    /// The recent mismatches, without the addresses that have a link by now.
+    pub(super) fn recent(
+        &self,
+        now_us: u64,
+        is_linked: impl Fn(SocketAddr) -> bool,
+    ) -> Vec<(SocketAddr, String)> {
+        let mut all = self.0.borrow_mut();
+        all.retain(|&addr, (at_us, _)| now_us < *at_us + Mismatches::KEPT_US && !is_linked(addr));
+        all.iter().map(|(&addr, (_, reason))| (addr, reason.clone())).collect()
     }
 }

@@ -12,7 +12,8 @@ use crate::backend::{Backend, ClientRequest, Oversight};
 use crate::catalog;
 use crate::host::OpId;
 use ringdove_commands::command::{
-    CommandError, CommandSpec, Flags, SessionOp, lookup, monitor_line, resolve, wait_ms,
+    CommandError, CommandSpec, Flags, SUPERUSER, SessionOp, log_use, lookup, monitor_line, name_of_map,
+    resolve, wait_ms,
 };
 use ringdove_commands::op::{Failure, Op, ReplyBytes, Submitted, append_error};
 use ringdove_core::clients::PauseMode;
@@ -25,6 +26,7 @@ use ringdove_core::pubsub::Registry;
 use ringdove_core::resize::Resize;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::table::Table;
+use std::net::SocketAddr;
 
 /// How replies are encoded.
 const PROTO: Proto = Proto::Resp3;
@@ -72,12 +74,41 @@ pub struct Calls {
     pending_work: Option<Work>,
     /// The user as whom the client has logged in. A client without a login may do everything.
     user: Option<CallUser>,
+    /// The address of a QUIC client.
+    address: Option<SocketAddr>,
 }
 
 impl Calls {
     /// The calls of a client whose reads all go to the primaries, until [`Calls::use_followers`].
     pub fn at_primaries(user: Option<CallUser>) -> Calls {
         Calls { avoids_followers: true, user, ..Calls::default() }
+    }
+
+    /// Sets the address under which the client's administrative commands are logged.
+    pub fn with_address(self, address: SocketAddr) -> Calls {
+        Calls { address: Some(address), ..self }
+    }
+
+    /// The name of the client's user.
+    pub fn user_name(&self) -> &str {
+        self.user.as_ref().map_or(SUPERUSER, CallUser::name)
+    }
+
+    /// Logs a command that is destructive or administrative. [`Calls::submit`] does so for the commands that it runs.
+    #[inline]
+    pub fn log_use(&self, spec: &CommandSpec, args: &[&[u8]], map: MapId, table: &Table) {
+        if spec.flags.has(Flags::LOGGED) {
+            let client: String = self.address.map_or_else(|| "(embedded)".to_owned(), |it| it.to_string());
+            log_use(spec, args, self.user_name(), &client, &name_of_map(table, map));
+        }
+    }
+
+    /// The number of the call to which an operation belongs.
+    pub(super) fn call_of(&self, operation: u64) -> Option<u64> {
+        match operation & PART {
+            0 => Some(operation),
+            _ => self.fan_outs.get(&(operation >> INDEX_BITS)).map(|(call, _)| *call),
+        }
     }
 
     /// Compares the client's login with the node's users. Call this before the client's next command or message.
@@ -146,12 +177,24 @@ impl Calls {
     /// Runs a command. Unless it is pending, its RESP3 reply has been appended to `out`. The reply of a pending
     /// command comes from [`Calls::reply`].
     pub fn submit(&mut self, call: &Call<'_>, backend: &mut impl Backend, out: &mut Vec<u8>) -> Submitted {
+        self.submit_resolved(resolve(call.args), call, backend, out)
+    }
+
+    /// Like [`Calls::submit`], for a command that has been looked up.
+    #[inline]
+    pub(super) fn submit_resolved(
+        &mut self,
+        spec: Result<&'static CommandSpec, CommandError>,
+        call: &Call<'_>,
+        backend: &mut impl Backend,
+        out: &mut Vec<u8>,
+    ) -> Submitted {
         if self.is_closing {
             append_error(out, STOPPING.error);
             return Submitted::Failed(STOPPING.outcome);
         }
         let fanned_out: u64 = self.fanned_out;
-        let submitted = resolve(call.args).and_then(|spec| {
+        let submitted = spec.and_then(|spec| {
             let submitted: Submitted = self.try_submit(spec, call, backend, out)?;
             if let Submitted::Pending(held_bytes) = submitted {
                 let blocks: bool = spec.flags.has(Flags::BLOCKING) && wait_ms(spec, call.args) > 0;
@@ -202,6 +245,7 @@ impl Calls {
         if let Some(refused) = oversee(spec, args, backend, out) {
             return Ok(refused);
         }
+        self.log_use(spec, args, map, backend.partition_table());
         let (may_use_replica, connected_us) = (!self.avoids_followers, self.connected_us);
         let command = Command {
             spec,

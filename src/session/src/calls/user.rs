@@ -64,6 +64,10 @@ impl CallUser {
         Ok(CallUser { cluster: table.incarnation, id, run_as })
     }
 
+    pub(super) fn name(&self) -> &str {
+        &self.run_as.user.name
+    }
+
     /// The user whose permissions limit the client's scripts, unless the user may do everything.
     pub(super) fn restricted(&self) -> Option<&RunAs> {
         Some(&self.run_as).filter(|run_as| !run_as.user.is_unrestricted())

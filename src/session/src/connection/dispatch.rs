@@ -8,7 +8,7 @@ use crate::calls::{self, Command, Dispatch, FanOut};
 use crate::olric::{Translation, translate_error};
 use crate::state::Access;
 use crate::{Backend, Host, OpId};
-use ringdove_commands::command::{CommandError, CommandSpec, Flags, SessionOp, resolve};
+use ringdove_commands::command::{CommandError, CommandSpec, Flags, SessionOp, log_use, resolve};
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::ids::{PartitionId, Slot};
 use ringdove_core::mutants::Mutant;
@@ -93,6 +93,10 @@ impl Pipeline {
         host: &mut impl Host,
     ) -> Result<(), CommandError> {
         host.mode().check(spec)?;
+        if spec.flags.has(Flags::LOGGED) {
+            let info = &self.session.info;
+            log_use(spec, args, &info.user, &info.remote, &format!("database {}", info.database));
+        }
         let direct = self.pending.is_empty();
         if direct {
             self.reply_of(self.read);

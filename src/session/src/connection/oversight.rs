@@ -58,8 +58,9 @@ impl Pipeline {
     /// Enables the hooks of MONITOR and CLIENT PAUSE if they are in use.
     #[inline]
     pub(super) fn follow_oversight(&mut self, host: &mut impl Host) {
-        let Oversight { is_monitored, pause, .. } = host.backend().oversight();
+        let Oversight { is_monitored, pause, now } = host.backend().oversight();
         self.session.hooks.set(Hooks::MONITORED, is_monitored);
+        self.session.hooks.set(Hooks::SAMPLED, self.telemetry.is_sampling(now.mono_us));
         self.session.hooks.set(Hooks::PAUSED, pause.is_some());
         self.is_held = false;
     }
@@ -145,6 +146,9 @@ impl Pipeline {
     /// Returns whether reads were registered.
     fn observe_one(&self, spec: &CommandSpec, args: &[&[u8]], database: u16, host: &mut impl Host) -> bool {
         let Session { hooks, info, .. } = &self.session;
+        if hooks.has(Hooks::SAMPLED) {
+            self.telemetry.note_in_sample(info, MapId::of_database(database), spec, args);
+        }
         if hooks.has(Hooks::MONITORED)
             && let Some(line) = monitor_line(spec, args, database, info.remote, host.now())
         {

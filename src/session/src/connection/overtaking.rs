@@ -13,7 +13,7 @@ impl Pipeline {
     pub(super) fn has_unanswered_write(&self) -> bool {
         let may_write = |pending: &Pending| {
             !matches!(pending.state, State::Ready(_))
-                && lookup(pending.name.as_bytes()).is_none_or(|spec| !spec.flags.has(Flags::READONLY))
+                && lookup(pending.timing.name.as_bytes()).is_none_or(|spec| !spec.flags.has(Flags::READONLY))
         };
         self.pending.iter().any(may_write)
     }

@@ -12,7 +12,7 @@ use crate::calls::{ScriptSender, values_of, work_of};
 use crate::cluster;
 use crate::host::Host;
 use crate::state::Session;
-use crate::telemetry::Telemetry;
+use crate::telemetry::{Telemetry, Timing};
 use ringdove_commands::command::{CommandError, CommandSpec, Route, SessionOp, resolve};
 use ringdove_commands::op::LargeArgs;
 use ringdove_core::flow::{Charge, FEW_VALUES_MAX, Meter, UNCHARGED_REPLY_BYTES_MAX, cost_of};
@@ -100,9 +100,7 @@ pub(super) struct Pending {
     pub read: u64,
     /// Whether the client wants the reply (see CLIENT REPLY).
     pub wants_reply: bool,
-    /// The command's name. `begun_us` is the time at which it began.
-    pub name: &'static str,
-    pub begun_us: u64,
+    pub timing: Timing,
     pub prefix: PrefixRange,
     pub charge: Charge,
 }
@@ -327,7 +325,7 @@ impl Pipeline {
                 if self.session.info.map == MapId(0)
                     && !cluster::has_grouped_key(spec, args, host.table()) =>
             {
-                Err(cluster::moved(slot, address))
+                Err(cluster::moved(slot, address, host.table()))
             }
             _ => Ok(()),
         }
@@ -412,8 +410,7 @@ impl Pipeline {
             state,
             read: self.read,
             wants_reply,
-            name,
-            begun_us,
+            timing: Timing { name, begun_us, executed_us: 0 },
             prefix: PrefixRange::default(),
             charge: Charge::default(),
         });

@@ -1,4 +1,4 @@
-//! Measures the time from commands to their replies, and selects the commands for the slow log.
+//! Measures the time from commands to their replies, and the time that they run, by which the slow log selects them.
 //!
 //! Reading the clock is costly, so consecutive short commands are timed together, as one *lap*. The time also counts
 //! toward the connection's *turn*, the time slice after which it yields to other connections.
@@ -6,12 +6,11 @@
 use super::Pipeline;
 use crate::Host;
 use crate::batch::Batch;
-use crate::telemetry::{SlowCommand, logged_args, logged_args_of_resp};
+use crate::host::OpId;
+use crate::telemetry::{PREFIX_BYTES_MAX, logged_args, prefix_of_args};
 use ringdove_commands::command::{CommandError, CommandSpec, Flags};
 use ringdove_core::time::Now;
 
-/// The maximum number of bytes of a pending command that are kept for the slow log.
-const PREFIX_BYTES_MAX: usize = 256;
 /// The buffer of command prefixes is freed if it is larger than this once no command is pending.
 const RETAINED_BYTES_MAX: usize = 4 << 10;
 
@@ -82,7 +81,7 @@ impl CommandPrefixes {
 /// Whether the command at index `at` of its batch is timed on its own. That is the case if the command may take long,
 /// or if the commands before it may have used up the connection's turn.
 #[inline(always)]
-pub(super) fn is_measured_alone(spec: Option<&'static CommandSpec>, args: &[&[u8]], at: usize) -> bool {
+pub(crate) fn is_measured_alone(spec: Option<&'static CommandSpec>, args: &[&[u8]], at: usize) -> bool {
     /// How many small commands on collections fit into one turn.
     const ELEMENTS_PER_LAP: usize = 16;
     spec.is_some_and(|spec| {
@@ -114,6 +113,9 @@ impl Pipeline {
             return;
         }
         let us = self.lap_us(host) / (to - from).max(1) as u64;
+        if replied == 0 && to - from == 1 {
+            return self.note_first_execution(us);
+        }
         let is_slow = self.telemetry.is_slow(us);
         let mut run: Option<(&'static str, u64)> = None;
         for at in (from..to).filter(|at| replied >> at & 1 == 1) {
@@ -128,7 +130,8 @@ impl Pipeline {
                 }
             }
             if is_slow {
-                self.note_slow(logged_args(batch.args_of(command)), us, host.now().wall_ms);
+                let args: Vec<Vec<u8>> = logged_args(batch.args_of(command));
+                self.telemetry.note_slow(&self.session.info, args, us, host.now().wall_ms);
             }
         }
         if let Some((name, count)) = run {
@@ -147,11 +150,11 @@ impl Pipeline {
     pub(super) fn end_call(&mut self, args: &[&[u8]], has_reply: bool, host: &impl Host) {
         let us = self.lap_us(host);
         if !has_reply {
-            return;
+            return self.note_first_execution(us);
         }
         self.telemetry.note_calls(self.session.info.command, 1, us);
         if self.telemetry.is_slow(us) {
-            self.note_slow(logged_args(args), us, host.now().wall_ms);
+            self.telemetry.note_slow(&self.session.info, logged_args(args), us, host.now().wall_ms);
         }
     }
 
@@ -165,35 +168,33 @@ impl Pipeline {
 
     /// Like [`save_prefix`](Pipeline::save_prefix), for a command that is not contiguous in memory.
     pub(super) fn save_prefix_of_args(&mut self, args: &[&[u8]]) {
-        let mut text = format!("*{}\r\n", args.len()).into_bytes();
-        for arg in args {
-            if text.len() >= PREFIX_BYTES_MAX {
-                break;
-            }
-            text.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-            text.extend_from_slice(&arg[..arg.len().min(PREFIX_BYTES_MAX)]);
-            text.extend_from_slice(b"\r\n");
+        self.save_prefix(&prefix_of_args(args));
+    }
+
+    /// Notes how long the last command has run before it began to wait.
+    fn note_first_execution(&mut self, us: u64) {
+        self.pending.back_mut().into_iter().for_each(|pending| pending.timing.executed_us += us);
+    }
+
+    /// Notes that an operation of a pending command has run for this long outside the connection's turns.
+    pub(super) fn note_execution(&mut self, op_id: OpId, us: u64) {
+        let at: Option<u64> = op_id.command_number().checked_sub(self.first_pending());
+        if let Some(pending) = at.and_then(|at| self.pending.get_mut(at as usize)) {
+            pending.timing.executed_us += us;
         }
-        self.save_prefix(&text);
     }
 
     /// Adds the command `pending[at]`, whose reply has arrived, to the statistics.
     #[inline]
     pub(super) fn end_wait(&mut self, at: usize, reply: &[u8], now: Now) {
         let pending = &self.pending[at];
-        let (name, us) = (pending.name, now.mono_us.saturating_sub(pending.begun_us));
-        self.telemetry.note_time(now.mono_us);
-        self.telemetry.note_calls(name, 1, us);
-        if reply.first() == Some(&b'-') {
-            self.telemetry.note_error(Some(name), true, reply);
-        }
-        if self.telemetry.is_slow(us) {
-            let mut words = logged_args_of_resp(self.prefixes.get(pending.prefix));
-            if words.is_empty() {
-                words.push(name.as_bytes().to_vec());
-            }
-            self.note_slow(words, us, now.wall_ms.saturating_sub(us / 1_000));
-        }
+        self.telemetry.note_reply(
+            &self.session.info,
+            pending.timing,
+            || self.prefixes.get(pending.prefix),
+            reply,
+            now,
+        );
     }
 
     /// Removes the bytes of commands that no longer wait.
@@ -211,19 +212,6 @@ impl Pipeline {
             _ => Some(self.session.info.command),
         };
         self.telemetry.note_error(name, has_run, error.to_string().as_bytes());
-    }
-
-    #[cold]
-    fn note_slow(&self, args: Vec<Vec<u8>>, us: u64, began_ms: u64) {
-        let info = &self.session.info;
-        self.telemetry.note_slow(SlowCommand {
-            id: 0,
-            began_s: began_ms / 1_000,
-            us,
-            args,
-            client: info.remote,
-            client_name: info.name.clone(),
-        });
     }
 }
 

@@ -12,8 +12,8 @@ use crate::transaction::{
 use crate::{Backend, ClientRequest, Host, OpId, calls};
 use ringdove_commands::command::distributed::Form;
 use ringdove_commands::command::{
-    CommandError, CommandList, CommandSpec, Flags, Locality, Route, SessionOp, locality_of, needs_script_run,
-    resolve,
+    CommandError, CommandList, CommandSpec, Flags, Locality, Route, SessionOp, locality_of, log_use,
+    needs_script_run, resolve,
 };
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::database::{DatabaseMaps, Spread};
@@ -209,7 +209,11 @@ impl Pipeline {
         let transaction = transaction::exec(&mut self.session)?;
         self.last_exec = (self.session.info.commands, transaction.commands.bytes());
         let Transaction { flags, runs_as_script, .. } = transaction;
-        let slot: Option<Slot> = match self.destination(&transaction, host)? {
+        let destination: Option<Destination> = self.destination(&transaction, host)?;
+        if flags.has(Flags::LOGGED) && destination.is_some() {
+            self.log_uses(&transaction.commands);
+        }
+        let slot: Option<Slot> = match destination {
             None => {
                 let commands = transaction.commands;
                 ReplyWriter::new(&mut self.scratch, self.session.proto()).array(commands.len());
@@ -246,6 +250,19 @@ impl Pipeline {
             self.submit_transaction(op_id(self.next, 0), &transaction, Destination::Slot(slot), host)?;
         self.follow_script(submitted, wants_reply, host);
         Ok(())
+    }
+
+    /// Logs the destructive commands of an atomic transaction. Those about the server are logged when they begin.
+    #[cold]
+    fn log_uses(&self, commands: &CommandList) {
+        let (info, mut database, mut at) = (&self.session.info, self.session.info.database, 0);
+        while let Some(args) = commands.next(&mut at) {
+            let Ok(spec) = resolve(&args) else { continue };
+            if spec.flags.has(Flags::LOGGED) && !is_server_command(spec.route) {
+                log_use(spec, &args, &info.user, &info.remote, &format!("database {database}"));
+            }
+            database = transaction::selected_database(spec, &args).unwrap_or(database);
+        }
     }
 
     /// Sends a transaction to its partition or its coordinator, without its messages. A reply that is available at once is

@@ -38,7 +38,9 @@ impl Pipeline {
     #[cold]
     fn revoke(&mut self, host: &mut impl Host) {
         (self.closing, self.split) = (true, None);
-        if !self.pending.iter().all(|pending| pending.name.starts_with("acl|")) || self.pending.is_empty() {
+        if !self.pending.iter().all(|pending| pending.timing.name.starts_with("acl|"))
+            || self.pending.is_empty()
+        {
             host.kill(self.session.info.id);
         }
     }

@@ -1,18 +1,63 @@
 //! Calls, durations and errors by command.
 
 use super::histogram::Histogram;
+use ringdove_commands::command::{Flags, Route, SessionOp, lookup};
 use std::collections::BTreeMap;
 
 /// Maximum number of different error codes that are counted, so that made-up codes can't fill the memory.
 const ERROR_CODES_MAX: usize = 128;
+
+/// A class of commands whose latencies are comparable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CommandKind {
+    /// The command reads keys.
+    Read,
+    /// The command may write keys.
+    Write,
+    /// The command runs a script or a transaction.
+    Transaction,
+    /// The command may wait for a write on purpose.
+    Blocking,
+    /// The command concerns the connection or the server.
+    Other,
+}
+
+impl CommandKind {
+    /// All kinds.
+    pub const ALL: [CommandKind; 5] =
+        [Self::Read, Self::Write, Self::Transaction, Self::Blocking, Self::Other];
+
+    /// The kind of the command with this name in the command table.
+    pub fn of(name: &str) -> CommandKind {
+        let Some(spec) = lookup(name.split('|').next().unwrap_or(name).as_bytes()) else {
+            return CommandKind::Other;
+        };
+        match spec.route {
+            _ if spec.flags.has_any(Flags::BLOCKING | Flags::OBSERVER) => CommandKind::Blocking,
+            Route::Session(SessionOp::Observer) => CommandKind::Blocking,
+            Route::Script(_) | Route::Session(SessionOp::Exec | SessionOp::Distributed) => {
+                CommandKind::Transaction
+            }
+            _ if spec.flags.has(Flags::TRANSACTION) => CommandKind::Transaction,
+            _ if spec.is_write() => CommandKind::Write,
+            _ if spec.flags.has(Flags::READONLY) => CommandKind::Read,
+            _ => CommandKind::Other,
+        }
+    }
+
+    /// The name in metrics.
+    pub fn name(self) -> &'static str {
+        ["read", "write", "transaction", "blocking", "other"][self as usize]
+    }
+}
 
 /// Statistics about the calls of one command.
 #[derive(Clone, Debug, Default)]
 pub struct CommandStats {
     /// The time from each call to its reply.
     pub durations: Histogram,
-    /// The sum of these durations, in microseconds.
-    pub us: u64,
+    /// The part of these durations, in microseconds, in which the calls were not known to run.
+    pub waited_us: u64,
     /// Calls that were refused before they ran.
     pub rejected: u64,
     /// Calls that ran, and whose reply was an error.
@@ -82,7 +127,7 @@ pub type CommandTotals = BTreeMap<&'static str, CommandStats>;
 impl CommandStats {
     fn add(&mut self, other: &CommandStats) {
         self.durations.merge(&other.durations);
-        self.us += other.us;
+        self.waited_us += other.waited_us;
         self.rejected += other.rejected;
         self.failed += other.failed;
     }

@@ -11,15 +11,17 @@ const BUCKETS: usize = (32 - STEP_BITS as usize + 1) * STEPS;
 #[derive(Clone, Debug)]
 pub struct Histogram {
     counts: Box<[u64; BUCKETS]>,
+    sum_us: u64,
 }
 
 impl Default for Histogram {
     fn default() -> Histogram {
-        Histogram { counts: Box::new([0; BUCKETS]) }
+        Histogram { counts: Box::new([0; BUCKETS]), sum_us: 0 }
     }
 }
 
 /// Durations below 8 µs have a bucket each. Above that, the three bits after the highest one select the bucket.
+#[inline]
 fn bucket_of(us: u64) -> usize {
     let us = us.min(US_MAX) as usize;
     match us.checked_ilog2().and_then(|log| log.checked_sub(STEP_BITS)) {
@@ -38,13 +40,33 @@ fn end_of(bucket: usize) -> u64 {
 
 impl Histogram {
     /// Adds `count` durations of `us` each.
+    #[inline]
     pub fn add(&mut self, us: u64, count: u64) {
         self.counts[bucket_of(us)] += count;
+        self.sum_us += us * count;
     }
 
     /// Adds the durations of another histogram.
     pub fn merge(&mut self, other: &Histogram) {
         self.counts.iter_mut().zip(other.counts.iter()).for_each(|(count, more)| *count += more);
+        self.sum_us += other.sum_us;
+    }
+
+    /// The durations that have been added since an `earlier` state of this histogram. A reset in between leaves some out.
+    pub fn since(mut self, earlier: &Histogram) -> Histogram {
+        let counts = self.counts.iter_mut().zip(earlier.counts.iter());
+        counts.for_each(|(count, before)| *count = count.saturating_sub(*before));
+        Histogram { sum_us: self.sum_us.saturating_sub(earlier.sum_us), ..self }
+    }
+
+    /// The sum of the durations, in microseconds.
+    pub fn sum_us(&self) -> u64 {
+        self.sum_us
+    }
+
+    /// The number of durations below `us`, which is exact if `us` is a power of two.
+    pub fn count_below(&self, us: u64) -> u64 {
+        self.counts[..bucket_of(us)].iter().sum()
     }
 
     /// How many durations there are.
@@ -111,6 +133,13 @@ mod tests {
         assert!((1_000..=1_125).contains(&histogram.percentile(99.0)));
         assert!((50_000..=56_250).contains(&histogram.percentile(99.9)));
         assert_eq!(histogram.doublings(), [(4, 98), (1_024, 99), (65_536, 100)]);
-        assert_eq!(histogram.total(), 100);
+        assert_eq!(
+            (histogram.total(), histogram.count_below(1_024), histogram.count_below(512)),
+            (100, 99, 98)
+        );
+        let earlier = histogram.clone();
+        histogram.add(7, 2);
+        let recent = histogram.since(&earlier);
+        assert_eq!((recent.total(), recent.sum_us(), recent.percentile(99.0)), (2, 14, 7));
     }
 }

@@ -1,4 +1,4 @@
-//! Telemetry of commands: calls, durations and errors, and the slow log.
+//! Telemetry of commands: calls, durations and errors, the slow log, and samples of keys and clients.
 //!
 //! All connections of a thread share one [`Telemetry`], and all threads share a [`TelemetryStore`]. Neither reads a
 //! clock; the callers pass in the durations. Short commands that were received together are timed together, and each
@@ -7,17 +7,25 @@
 mod commands;
 mod histogram;
 mod rate;
+mod sample;
 mod slow_log;
 mod store;
+mod waits;
 
-pub use commands::{CommandStats, CommandTotals, Commands};
+pub use commands::{CommandKind, CommandStats, CommandTotals, Commands};
 pub use histogram::Histogram;
 use rate::Rate;
+pub use sample::{ClientUse, KeyUse, Sample, Tally};
+use slow_log::logged_args_of_resp;
+pub(super) use slow_log::{PREFIX_BYTES_MAX, logged_args, prefix_of_args};
 pub use slow_log::{SlowCommand, SlowLog};
-pub(super) use slow_log::{logged_args, logged_args_of_resp};
 use store::LocalStore;
 pub use store::{CallStats, Logs, SLOWER_THAN_US_DEFAULT, TelemetryStore};
+pub use waits::Waits;
 
+use crate::host::ClientInfo;
+use ringdove_commands::command::CommandSpec;
+use ringdove_core::ids::MapId;
 use ringdove_core::time::Now;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,10 +33,32 @@ use std::collections::BTreeMap;
 /// The maximum number of entries that wait for [`Telemetry::flush`].
 const UNFLUSHED_MAX: usize = 64;
 
-/// Statistics about the commands of a node's Redis clients.
+/// The way in which clients reach a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Listener {
+    /// The port or the socket for Redis clients.
+    Resp,
+    /// The QUIC endpoint.
+    Quic,
+}
+
+/// The times of a command that waits for its reply.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timing {
+    pub name: &'static str,
+    pub begun_us: u64,
+    /// How long the command has run so far, here or at other nodes. Short steps may be missing.
+    pub executed_us: u64,
+}
+
+/// Statistics about the commands of a node's clients. An instance counts the clients of one listener, and reads all counts.
 #[derive(Debug)]
 pub struct Telemetry {
     store: Box<dyn TelemetryStore>,
+    listener: Listener,
+    sample: RefCell<Sample>,
+    /// Commands are sampled until this time.
+    samples_until_us: Cell<u64>,
     /// Calls that are not in the store yet. Collecting them here lets a whole pipeline share one use of the store.
     unflushed: RefCell<Vec<Calls>>,
     /// When the clock was last read for a measurement.
@@ -43,20 +73,27 @@ struct Calls {
     name: &'static str,
     count: u64,
     us: u64,
+    /// How much of their total time they have waited.
+    waited_us: u64,
 }
+
+/// Calls that are not counted yet, because their replies may still have to wait for the disk.
+#[derive(Debug, Default)]
+pub struct HeldCalls(Vec<Calls>);
 
 impl Default for Telemetry {
     /// The telemetry of a node with one thread.
     fn default() -> Telemetry {
-        Telemetry::new(Now::default(), Box::new(LocalStore::default()))
+        Telemetry::new(Now::default(), Listener::Resp, Box::new(LocalStore::default()))
     }
 }
 
 impl Telemetry {
     /// The telemetry of one thread of a node that has started at `started`.
-    pub fn new(started: Now, store: Box<dyn TelemetryStore>) -> Telemetry {
-        let started_s = started.wall_ms / 1_000;
-        Telemetry { store, unflushed: RefCell::default(), measured_at_us: Cell::new(0), started_s }
+    pub fn new(started: Now, listener: Listener, store: Box<dyn TelemetryStore>) -> Telemetry {
+        let (sample, samples_until_us, unflushed, measured_at_us) = Default::default();
+        let started_s: u64 = started.wall_ms / 1_000;
+        Telemetry { store, listener, sample, samples_until_us, unflushed, measured_at_us, started_s }
     }
 
     /// Uses the logs that all threads share.
@@ -69,10 +106,18 @@ impl Telemetry {
     /// Counts `count` calls that took `us` microseconds each until their replies.
     #[inline]
     pub fn note_calls(&self, name: &'static str, count: u64, us: u64) {
+        self.add(Calls { name, count, us, waited_us: 0 });
+    }
+
+    #[inline(always)]
+    fn add(&self, calls: Calls) {
         let mut unflushed = self.unflushed.borrow_mut();
         match unflushed.last_mut() {
-            Some(last) if std::ptr::eq(last.name, name) && last.us == us => last.count += count,
-            _ => unflushed.push(Calls { name, count, us }),
+            Some(last) if std::ptr::eq(last.name, calls.name) && last.us == calls.us => {
+                last.count += calls.count;
+                last.waited_us += calls.waited_us;
+            }
+            _ => unflushed.push(calls),
         }
         if unflushed.len() >= UNFLUSHED_MAX {
             drop(unflushed);
@@ -87,14 +132,32 @@ impl Telemetry {
             return;
         }
         self.store.with_own_calls(&mut |CallStats { commands, rate }| {
-            for &Calls { name, count, us } in &*unflushed {
-                let stats = commands.of(name);
+            for &Calls { name, count, us, waited_us } in &*unflushed {
+                let stats: &mut CommandStats = commands[self.listener as usize].of(name);
                 stats.durations.add(us, count);
-                stats.us += us * count;
+                stats.waited_us += waited_us;
                 rate.add(self.measured_at_us.get(), count);
             }
         });
         unflushed.clear();
+    }
+
+    /// Replaces [`Telemetry::flush`] for calls whose replies may wait for the disk.
+    pub fn hold(&self, held: &mut HeldCalls) {
+        held.0.append(&mut self.unflushed.borrow_mut());
+    }
+
+    /// Counts the calls that were held, whose replies have waited for another `waited_us` microseconds.
+    #[inline]
+    pub fn release(&self, held: &mut HeldCalls, waited_us: u64) {
+        if !held.0.is_empty() {
+            self.unflushed.borrow_mut().extend(held.0.drain(..).map(|calls| Calls {
+                us: calls.us + waited_us,
+                waited_us: calls.waited_us + calls.count * waited_us,
+                ..calls
+            }));
+            self.flush();
+        }
     }
 
     fn with_all_calls(&self, mut visit: impl FnMut(&mut CallStats)) {
@@ -106,6 +169,7 @@ impl Telemetry {
     #[cold]
     pub fn note_error(&self, name: Option<&'static str>, has_run: bool, text: &[u8]) {
         self.store.with_own_calls(&mut |CallStats { commands, .. }| {
+            let commands: &mut Commands = &mut commands[self.listener as usize];
             commands.note_error(text.strip_prefix(b"-").unwrap_or(text));
             if let Some(name) = name {
                 let stats = commands.of(name);
@@ -120,10 +184,59 @@ impl Telemetry {
         u64::try_from(self.slower_than_us()).is_ok_and(|slower_than_us| us >= slower_than_us)
     }
 
-    /// Adds a command that [is slow](Telemetry::is_slow) to the slow log.
+    /// Adds a command that [is slow](Telemetry::is_slow) to the slow log. The command has run for `us` microseconds.
     #[cold]
-    pub fn note_slow(&self, entry: SlowCommand) {
+    pub(crate) fn note_slow(&self, client: &ClientInfo, args: Vec<Vec<u8>>, us: u64, began_ms: u64) {
+        let (began_s, client, client_name) = (began_ms / 1_000, client.remote, client.name.clone());
+        let entry = SlowCommand { id: 0, began_s, us, args, client, client_name };
         self.with_logs(|logs| logs.slow.push(entry, logs.slow_len_max));
+    }
+
+    /// Counts a command whose reply has arrived after a wait. `prefix` returns the beginning of the command in RESP.
+    #[inline(always)]
+    pub(crate) fn note_reply<'a>(
+        &self,
+        client: &ClientInfo,
+        Timing { name, begun_us, executed_us }: Timing,
+        prefix: impl FnOnce() -> &'a [u8],
+        reply: &[u8],
+        now: Now,
+    ) {
+        let us: u64 = now.mono_us.saturating_sub(begun_us);
+        self.note_time(now.mono_us);
+        self.add(Calls { name, count: 1, us, waited_us: us.saturating_sub(executed_us) });
+        if reply.first() == Some(&b'-') {
+            self.note_error(Some(name), true, reply);
+        }
+        if self.is_slow(executed_us) {
+            let mut words: Vec<Vec<u8>> = logged_args_of_resp(prefix());
+            words.extend(words.is_empty().then(|| name.into()));
+            self.note_slow(client, words, executed_us, now.wall_ms.saturating_sub(us / 1_000));
+        }
+    }
+
+    /// The entries of the slow log that began at or after `since_s`, newest first and at most `count`.
+    pub fn slow_commands(&self, since_s: u64, count: usize) -> Vec<SlowCommand> {
+        self.with_logs(|logs| {
+            logs.slow.entries().take(count).filter(|it| it.began_s >= since_s).cloned().collect()
+        })
+    }
+
+    /// Whether commands have to be passed to [`Telemetry::note_in_sample`].
+    #[inline(always)]
+    pub(crate) fn is_sampling(&self, now_us: u64) -> bool {
+        now_us < self.samples_until_us.get()
+    }
+
+    #[cold]
+    pub(crate) fn note_in_sample(&self, client: &ClientInfo, map: MapId, spec: &CommandSpec, args: &[&[u8]]) {
+        self.sample.borrow_mut().note(client, map, spec, args);
+    }
+
+    /// Returns the sample so far, and takes a new one until `until_us`.
+    pub fn restart_sample(&self, until_us: u64) -> Sample {
+        self.samples_until_us.set(until_us);
+        self.sample.take()
     }
 
     /// The time since the last measurement ended, or since `now_us` if that is later. Begins the next measurement.
@@ -145,23 +258,41 @@ impl Telemetry {
         per_s
     }
 
-    /// Statistics by command, of all threads.
+    /// Statistics by command, of all threads and listeners.
     pub fn commands(&self) -> CommandTotals {
+        self.commands_of(&[Listener::Resp, Listener::Quic])
+    }
+
+    /// Statistics by command, of these listeners.
+    pub fn commands_of(&self, listeners: &[Listener]) -> CommandTotals {
         let mut totals = CommandTotals::default();
-        self.with_all_calls(|calls| calls.commands.add_to(&mut totals));
+        self.with_all_calls(|calls| {
+            listeners.iter().for_each(|&it| calls.commands[it as usize].add_to(&mut totals))
+        });
         totals
     }
 
-    /// The error replies of all threads, by code.
-    pub fn errors(&self) -> BTreeMap<Box<str>, u64> {
+    /// The time from each command to its reply, by the kind of command.
+    pub fn latencies(&self) -> BTreeMap<CommandKind, Histogram> {
+        let mut latencies: BTreeMap<CommandKind, Histogram> = BTreeMap::new();
+        for (name, stats) in self.commands() {
+            latencies.entry(CommandKind::of(name)).or_default().merge(&stats.durations);
+        }
+        latencies
+    }
+
+    /// The error replies to the clients of these listeners, by code.
+    pub fn errors_of(&self, listeners: &[Listener]) -> BTreeMap<Box<str>, u64> {
         let mut totals = BTreeMap::new();
-        self.with_all_calls(|calls| calls.commands.add_errors_to(&mut totals));
+        self.with_all_calls(|calls| {
+            listeners.iter().for_each(|&it| calls.commands[it as usize].add_errors_to(&mut totals));
+        });
         totals
     }
 
     /// Resets the command statistics and the error counts. The slow log is not cleared.
     pub fn reset(&self) {
-        self.with_all_calls(|calls| calls.commands = Commands::default());
+        self.with_all_calls(|calls| calls.commands = Default::default());
         self.with_logs(|logs| logs.acl.denials.fill(0));
     }
 

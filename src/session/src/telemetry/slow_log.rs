@@ -2,12 +2,16 @@
 
 use ringdove_commands::command::is_secret;
 use std::collections::VecDeque;
+use std::io::Write;
 use std::net::SocketAddr;
 
 /// Maximum number of arguments that are shown of a command, its name included.
 const ARGS_MAX: usize = 32;
 /// Maximum number of bytes that are shown of an argument.
 const ARG_BYTES_MAX: usize = 128;
+
+/// The maximum number of bytes of a pending command that are kept for the slow log.
+pub const PREFIX_BYTES_MAX: usize = 256;
 
 /// A slow command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,7 +20,7 @@ pub struct SlowCommand {
     pub id: u64,
     /// When the command began, in seconds since 1970.
     pub began_s: u64,
-    /// The time until the command's reply, in microseconds.
+    /// How long the command has run, without its waits, in microseconds.
     pub us: u64,
     /// The command's name and arguments, shortened.
     pub args: Vec<Vec<u8>>,
@@ -78,6 +82,21 @@ fn word_of(args: &[&[u8]], at: usize, len: usize) -> Vec<u8> {
         word.extend_from_slice(format!("... ({} more bytes)", len - word.len()).as_bytes());
     }
     word
+}
+
+/// Encodes the beginning of a command for [`logged_args_of_resp`].
+pub fn prefix_of_args(args: &[&[u8]]) -> Vec<u8> {
+    let mut text: Vec<u8> = format!("*{}\r\n", args.len()).into_bytes();
+    for arg in args {
+        if text.len() >= PREFIX_BYTES_MAX {
+            break;
+        }
+        let _infallible = write!(text, "${}\r\n", arg.len());
+        text.extend_from_slice(&arg[..arg.len().min(PREFIX_BYTES_MAX)]);
+        text.extend_from_slice(b"\r\n");
+    }
+    text.truncate(PREFIX_BYTES_MAX);
+    text
 }
 
 /// Like [`logged_args`], for a command of which only the first RESP bytes were kept.

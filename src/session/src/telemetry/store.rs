@@ -11,7 +11,8 @@ pub const SLOWER_THAN_US_DEFAULT: i64 = 10_000;
 /// The calls and errors of the commands of one thread.
 #[derive(Debug, Default)]
 pub struct CallStats {
-    pub(super) commands: Commands,
+    /// The statistics of each [`Listener`](super::Listener).
+    pub(super) commands: [Commands; 2],
     pub(super) rate: Rate,
 }
 

@@ -6,6 +6,7 @@ use crate::due::due_s;
 use crate::entry;
 use crate::usage::Usage;
 use ringdove_core::key::KeyRef;
+use ringdove_core::random::next_random;
 use ringdove_core::time::Now;
 use smallvec::SmallVec;
 
@@ -20,10 +21,12 @@ impl Shard {
         Some((entry::usage(bytes), expires))
     }
 
-    /// Counts a use of the entries whose [hashes](KeyRef::hash) begin with the 32 bits of `prefix`.
-    pub fn count_use(&self, arena: &mut Arena, prefix: u32, now: Now, entropy: u64) {
+    /// Counts `uses` of the entries whose [hashes](KeyRef::hash) begin with the 32 bits of `prefix`.
+    pub fn count_uses(&self, arena: &mut Arena, prefix: u32, uses: u64, now: Now, mut entropy: u64) {
         for id in self.index.with_prefix(prefix).collect::<SmallVec<[_; 2]>>() {
-            self.record_access(arena.bytes_mut(id), now, entropy);
+            for _ in 0..uses {
+                self.record_access(arena.bytes_mut(id), now, next_random(&mut entropy));
+            }
         }
     }
 }

@@ -49,21 +49,21 @@ impl ScriptingOp {
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(GROUP, "function", -2, Flags::NONE, SessionOp::Help, "7.0.0", "Manage the cluster's libraries of Lua functions, through subcommands").with_categories(&["scripting"]).with_subcommands(&[
-        catalog("function|delete", 3, Flags::NONE, CatalogOp::FunctionDelete, "7.0.0", "Remove one library from all nodes, so that FCALL no longer finds its functions")
+        catalog("function|delete", 3, Flags::NONE, CatalogOp::FunctionDelete, "7.0.0", "Remove one library from all nodes, so that FCALL no longer finds its functions").logged()
             .with_categories(&["scripting", "write"])
             .with_usage("<LIBRARY NAME>"),
         catalog("function|dump", 2, Flags::NONE, CatalogOp::FunctionDump, "7.0.0", "Encode all libraries as a payload for FUNCTION RESTORE"),
-        catalog("function|flush", -2, Flags::NONE, CatalogOp::FunctionFlush, "7.0.0", "Remove all libraries from the cluster")
+        catalog("function|flush", -2, Flags::NONE, CatalogOp::FunctionFlush, "7.0.0", "Remove all libraries from the cluster").logged()
             .with_categories(&["scripting", "write"])
             .with_usage("[ASYNC|SYNC]"),
         help("function|help", "7.0.0"),
-        row("function|kill", 2, Flags::STALE, ScriptingOp::Kill, "7.0.0", KILL),
+        row("function|kill", 2, Flags::STALE, ScriptingOp::Kill, "7.0.0", KILL).logged(),
         catalog("function|list", -2, Flags::STALE, CatalogOp::FunctionList, "7.0.0", "Describe the libraries and their functions")
             .with_usage("[LIBRARYNAME PATTERN] [WITHCODE]"),
-        catalog("function|load", -3, Flags::NONE, CatalogOp::FunctionLoad, "7.0.0", "Add a library to the cluster, or replace one")
+        catalog("function|load", -3, Flags::NONE, CatalogOp::FunctionLoad, "7.0.0", "Add a library to the cluster, or replace one").logged()
             .with_categories(&["scripting", "write"])
             .with_usage("[REPLACE] <FUNCTION CODE>"),
-        catalog("function|restore", -3, Flags::NONE, CatalogOp::FunctionRestore, "7.0.0", "Add the libraries from a payload of FUNCTION DUMP")
+        catalog("function|restore", -3, Flags::NONE, CatalogOp::FunctionRestore, "7.0.0", "Add the libraries from a payload of FUNCTION DUMP").logged()
             .with_categories(&["scripting", "write"])
             .with_usage("<PAYLOAD> [FLUSH|APPEND|REPLACE]"),
         catalog("function|stats", 2, Flags::STALE, CatalogOp::FunctionStats, "7.0.0", "Count the libraries, and show the function that runs on this node"),
@@ -73,10 +73,10 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
             .with_usage("NO"),
         catalog("script|exists", -3, Flags::STALE, CatalogOp::ScriptExists, "2.6.0", "Report for each hash whether EVALSHA would find its script")
             .with_usage("<sha1> [<sha1> ...]"),
-        catalog("script|flush", -2, Flags::NONE, CatalogOp::ScriptFlush, "2.6.0", "Remove all scripts from all nodes")
+        catalog("script|flush", -2, Flags::NONE, CatalogOp::ScriptFlush, "2.6.0", "Remove all scripts from all nodes").logged()
             .with_usage("[ASYNC|SYNC]"),
         help("script|help", "5.0.0"),
-        row("script|kill", 2, Flags::STALE, ScriptingOp::Kill, "2.6.0", KILL),
+        row("script|kill", 2, Flags::STALE, ScriptingOp::Kill, "2.6.0", KILL).logged(),
         catalog("script|load", 3, Flags::NONE, CatalogOp::ScriptLoad, "2.6.0", "Store a script on all nodes, and return its hash")
             .with_usage("<script>"),
     ]),

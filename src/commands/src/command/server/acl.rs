@@ -36,7 +36,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
 #[rustfmt::skip] // One row per line.
 const SUBCOMMANDS: &[CommandSpec] = &[
     row("acl|cat", -2, ANYONE, AclOp::Cat, "6.0.0", "Name the categories that rules can refer to, or the commands of one category").with_usage("[<category>]"),
-    row("acl|deluser", -3, ADMIN, AclOp::DelUser, "6.0.0", "Delete users from the cluster, and close their connections").with_usage("<username> [<username> ...]"),
+    row("acl|deluser", -3, ADMIN, AclOp::DelUser, "6.0.0", "Delete users from the cluster, and close their connections").logged().with_usage("<username> [<username> ...]"),
     row("acl|dryrun", -4, ADMIN, AclOp::DryRun, "7.0.0", "Check a command line against a user's permissions, and run nothing; returns OK, or the reason for a denial")
         .with_usage("<username> <command> [<arg> ...]")
         .with_secrets(secrets::acl_dry_run),
@@ -44,10 +44,10 @@ const SUBCOMMANDS: &[CommandSpec] = &[
     row("acl|getuser", 3, ADMIN, AclOp::GetUser, "6.0.0", "Describe one user's flags, password hashes and permissions; returns null for an unknown user").with_usage("<username>"),
     help("acl|help", "6.0.0"),
     row("acl|list", 2, ADMIN, AclOp::List, "6.0.0", "Describe each user in one line of rules, as ACL SAVE writes it"),
-    row("acl|load", 2, ADMIN, AclOp::Load, "6.0.0", "Replace the users of the cluster with those in this node's ACL file"),
+    row("acl|load", 2, ADMIN, AclOp::Load, "6.0.0", "Replace the users of the cluster with those in this node's ACL file").logged(),
     row("acl|log", -2, ADMIN, AclOp::Log, "6.0.0", "List the latest commands and logins that this node has denied").with_usage("[<count>|RESET]"),
-    row("acl|save", 2, ADMIN, AclOp::Save, "6.0.0", "Write the users of the cluster to this node's ACL file"),
-    row("acl|setuser", -3, ADMIN, AclOp::SetUser, "6.0.0", "Create or change a user on all nodes")
+    row("acl|save", 2, ADMIN, AclOp::Save, "6.0.0", "Write the users of the cluster to this node's ACL file").logged(),
+    row("acl|setuser", -3, ADMIN, AclOp::SetUser, "6.0.0", "Create or change a user on all nodes").logged()
         .with_level(Level::USERS, "Changes of users")
         .with_usage("<username> [<rule> ...]")
         .with_secrets(secrets::after_subcommand),

@@ -24,7 +24,7 @@ const S: Group = Group::SERVER;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::session(S, "bgrewriteaof", 1, ADMIN, SessionOp::Admin(AdminOp::BgRewriteAof), "1.0.0", "Compact this node's journal in the background"),
+    CommandSpec::session(S, "bgrewriteaof", 1, ADMIN, SessionOp::Admin(AdminOp::BgRewriteAof), "1.0.0", "Compact this node's journal in the background").logged(),
     CommandSpec::session(S, "bgsave", -1, ADMIN, SessionOp::Admin(AdminOp::BgSave), "1.0.0", "Sync the journals of all replicas to disk in the background"),
     CommandSpec::session(S, "lolwut", -1, Flags::FAST, SessionOp::Admin(AdminOp::Lolwut), "5.0.0", "Show a dove and the version")
         .with_categories(&["read"]),

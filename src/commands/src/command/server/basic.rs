@@ -52,17 +52,17 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(S, "config", -2, Flags::NONE, Op::Help, "2.0.0", "Read and change settings, through subcommands")
         .with_subcommands(CONFIG),
     CommandSpec::session(S, "debug", -2, ADMIN, Op::Help, "1.0.0", "Cause delays for tests, through subcommands").with_subcommands(&[
-        CommandSpec::session(S, "debug|sleep", 3, ADMIN, Op::DebugSleep, "1.0.0", "Delay this connection for the given number of seconds"),
-        CommandSpec::session(S, "debug|stall-job", 3, ADMIN, Op::DebugStallJob, "1.0.0", "Make the next long command on this node take the given number of seconds longer"),
+        CommandSpec::session(S, "debug|sleep", 3, ADMIN, Op::DebugSleep, "1.0.0", "Delay this connection for the given number of seconds").logged(),
+        CommandSpec::session(S, "debug|stall-job", 3, ADMIN, Op::DebugStallJob, "1.0.0", "Make the next long command on this node take the given number of seconds longer").logged(),
         help("debug|help", "1.0.0"),
     ]),
-    CommandSpec::session(S, "rd.acceptloss", -1, ADMIN, Op::AcceptLoss, "0.1.0", "Resume each partition that has no complete replica from its best eligible replica, or empty; with MEMBERS, let the remaining members continue without a quorum"),
-    CommandSpec::session(S, "rd.forget", 2, ADMIN, Op::Forget, "0.3.0", "Remove a member that is down for good, by name or node id; returns its node id, and OK when repeated with that id after the removal"),
-    CommandSpec::session(S, "rd.leave", 1, ADMIN, Op::Leave, "0.1.1", "Hand over this node's partitions and leave the cluster permanently, if the other members have room; returns the number of partitions that the node still holds"),
-    CommandSpec::session(S, "rd.leaving", 2, ADMIN, Op::Leave, "0.4.0", "Forecast this node's leave, begin it although memory is missing, cancel it, or return the number of partitions that remain (STAYING if the node is not leaving)"),
+    CommandSpec::session(S, "rd.acceptloss", -1, ADMIN, Op::AcceptLoss, "0.1.0", "Resume each partition that has no complete replica from its best eligible replica, or empty; with MEMBERS, let the remaining members continue without a quorum").logged(),
+    CommandSpec::session(S, "rd.forget", 2, ADMIN, Op::Forget, "0.3.0", "Remove a member that is down for good, by name or node id; returns its node id, and OK when repeated with that id after the removal").logged(),
+    CommandSpec::session(S, "rd.leave", 1, ADMIN, Op::Leave, "0.1.1", "Hand over this node's partitions and leave the cluster permanently, if the other members have room; returns the number of partitions that the node still holds").logged(),
+    CommandSpec::session(S, "rd.leaving", 2, ADMIN, Op::Leave, "0.4.0", "Forecast this node's leave, begin it although memory is missing, cancel it, or return the number of partitions that remain (STAYING if the node is not leaving)").logged(),
     CommandSpec::session(S, "info", -1, STALE, Op::Info, "1.0.0", "Report this node's state and counters as text, in sections")
         .with_categories(&["dangerous"]),
-    CommandSpec::session(S, "monitor", 1, ADMIN, Op::Monitor, "1.0.0", "Show the commands that the clients of all nodes send"),
+    CommandSpec::session(S, "monitor", 1, ADMIN, Op::Monitor, "1.0.0", "Show the commands that the clients of all nodes send").logged(),
     CommandSpec::session(S, "time", 1, STALE.and(FAST), Op::Time, "2.6.0", "Read the cluster's clock; returns Unix seconds and microseconds")
         .with_flags(Flags::READS_CLOCK),
     CommandSpec::session(Group::GENERIC, "wait", 3, Flags::NOSCRIPT, Op::Wait, "3.0.0", "Report at once how many followers of every partition hold all acknowledged writes")
@@ -86,11 +86,11 @@ const CLIENT: &[CommandSpec] = &[
     help("client|help", "5.0.0"),
     CommandSpec::session(C, "client|id", 2, NO_SCRIPT, Op::ClientId, "5.0.0", "Report the number that identifies this connection in the cluster"),
     CommandSpec::session(C, "client|info", 2, NO_SCRIPT, Op::ClientInfo, "6.2.0", "Describe this connection in one line, as CLIENT LIST does"),
-    CommandSpec::session(C, "client|kill", -3, ADMIN, Op::ClientKill, "2.4.0", "Disconnect the clients that match an address or filters"),
+    CommandSpec::session(C, "client|kill", -3, ADMIN, Op::ClientKill, "2.4.0", "Disconnect the clients that match an address or filters").logged(),
     CommandSpec::session(C, "client|list", -2, ADMIN, Op::ClientList, "2.4.0", "Describe this node's connections, one in each line"),
     CommandSpec::session(C, "client|no-evict", 3, ADMIN, Op::ClientNoEvict, "7.0.0", "Switch the flag e that CLIENT LIST shows for this connection; it has no other effect"),
     CommandSpec::session(C, "client|no-touch", 3, NO_SCRIPT, Op::ClientNoTouch, "7.2.0", "Choose whether this connection's reads count as uses of their keys"),
-    CommandSpec::session(C, "client|pause", -3, ADMIN, Op::ClientPause, "3.0.0", "Hold back the writes, or all commands, of the clients of all nodes")
+    CommandSpec::session(C, "client|pause", -3, ADMIN, Op::ClientPause, "3.0.0", "Hold back the writes, or all commands, of the clients of all nodes").logged()
         .with_level(Level::FEEDS, "Pauses of clients")
         .with_usage("<timeout-ms> [WRITE|ALL]"),
     CommandSpec::session(C, "client|reply", 3, NO_SCRIPT, Op::ClientReply, "3.2.0", "Turn this connection's replies on or off, or skip the next one"),
@@ -101,7 +101,7 @@ const CLIENT: &[CommandSpec] = &[
     CommandSpec::session(C, "client|trackinginfo", 2, NO_SCRIPT, Op::ClientTrackingInfo, "6.2.0", "Report the options that CLIENT TRACKING has set for this connection"),
     CommandSpec::session(C, "client|unblock", -3, ADMIN, Op::ClientUnblock, "5.0.0", "End the blocking command of a client of any node")
         .with_usage("<id> [TIMEOUT|ERROR]"),
-    CommandSpec::session(C, "client|unpause", 2, ADMIN, Op::ClientUnpause, "6.2.0", "End CLIENT PAUSE"),
+    CommandSpec::session(C, "client|unpause", 2, ADMIN, Op::ClientUnpause, "6.2.0", "End CLIENT PAUSE").logged(),
 ];
 
 #[rustfmt::skip] // One row per line.
@@ -119,12 +119,12 @@ const COMMAND: &[CommandSpec] = &[
 const CONFIG: &[CommandSpec] = &[
     CommandSpec::session(S, "config|get", -3, ADMIN, Op::ConfigGet, "2.0.0", "Read the settings whose names fit glob patterns; returns names and values"),
     help("config|help", "5.0.0"),
-    CommandSpec::session(S, "config|resetstat", 2, ADMIN, Op::ConfigResetStat, "2.0.0", "Start this node's counters again from zero"),
-    CommandSpec::session(S, "config|rewrite", 2, ADMIN, Op::ConfigRewrite, "2.8.0", "Store the parameters that were changed on this node for the whole cluster"),
-    CommandSpec::session(S, "config|set", -4, ADMIN, Op::ConfigSet, "2.0.0", "Change settings while the node runs")
+    CommandSpec::session(S, "config|resetstat", 2, ADMIN, Op::ConfigResetStat, "2.0.0", "Start this node's counters again from zero").logged(),
+    CommandSpec::session(S, "config|rewrite", 2, ADMIN, Op::ConfigRewrite, "2.8.0", "Store the parameters that were changed on this node for the whole cluster").logged(),
+    CommandSpec::session(S, "config|set", -4, ADMIN, Op::ConfigSet, "2.0.0", "Change settings while the node runs").logged()
         .with_secrets(secrets::config_set),
     CommandSpec::session(S, "config|stored", 2, ADMIN, Op::ConfigStored, "0.2.0", "List the parameters that CONFIG REWRITE has stored for the whole cluster"),
-    CommandSpec::session(S, "config|unset", -3, ADMIN, Op::ConfigUnset, "0.2.0", "Remove parameters that CONFIG REWRITE has stored"),
+    CommandSpec::session(S, "config|unset", -3, ADMIN, Op::ConfigUnset, "0.2.0", "Remove parameters that CONFIG REWRITE has stored").logged(),
 ];
 
 #[rustfmt::skip] // One row per line.

@@ -5,6 +5,7 @@
 
 pub(super) mod acl;
 pub(super) mod administration;
+pub(super) mod audit;
 pub(super) mod basic;
 pub mod info;
 pub(super) mod introspection;

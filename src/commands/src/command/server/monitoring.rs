@@ -38,5 +38,5 @@ const SLOWLOG: &[CommandSpec] = &[
     CommandSpec::session(S, "slowlog|get", -2, ADMIN, Op::SlowlogGet, "2.2.12", "List this node's latest slow commands: 10 by default, and all for a count of -1"),
     help("slowlog|help", "6.2.0"),
     CommandSpec::session(S, "slowlog|len", 2, ADMIN, Op::SlowlogLen, "2.2.12", "Count the commands that this node's slow log holds"),
-    CommandSpec::session(S, "slowlog|reset", 2, ADMIN, Op::SlowlogReset, "2.2.12", "Empty this node's slow log"),
+    CommandSpec::session(S, "slowlog|reset", 2, ADMIN, Op::SlowlogReset, "2.2.12", "Empty this node's slow log").logged(),
 ];

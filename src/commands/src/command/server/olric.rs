@@ -40,7 +40,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     on_key("dm.decr", 4, GROW, DMapOp::Decr, "Subtract an integer from a key of a map; returns the result"),
     on_key("dm.del", -3, WRITE, DMapOp::Del, "Delete keys of a map; returns how many there were").with_keys(KeySpec::of_range(2, -1, 1))
         .with_key_use(KeyUse::DELETE),
-    on_key("dm.destroy", -2, Flags::WRITE, DMapOp::Destroy, "Delete all keys of a map").with_keys(KeySpec::NONE)
+    on_key("dm.destroy", -2, Flags::WRITE, DMapOp::Destroy, "Delete all keys of a map").logged().with_keys(KeySpec::NONE)
         .with_categories(&["keyspace", "dangerous"])
         .with_key_use(KeyUse::WRITE_ALL),
     on_key("dm.expire", 4, WRITE, DMapOp::Expire, "Let a key of a map expire after a number of seconds, which may have a fraction")

@@ -119,7 +119,7 @@ impl Node {
         };
         tracing::info!(%incarnation, members = former.members.len(), "continuing the cluster of the data directory");
         self.cx.queues.emit(Output::Form(Box::new(table)));
-        self.takeover.record(Decision::Wait);
+        self.takeover.record(&self.cx.view, Decision::Wait);
         Some(Phase::Founding { until_us: now.mono_us + FORMING_US })
     }
 

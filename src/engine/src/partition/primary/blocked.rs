@@ -174,7 +174,13 @@ impl Primary {
         if steps > cx.lane.short_steps_max() {
             self.blocked.get_or_insert_default().note_ended(&waiting);
             let BlockedOp { reply_to, op, deadline_us, .. } = waiting;
-            cx.lane.outbox.to_retry(Parked { reply_to, op, deadline_us, reason: WaitReason::Job });
+            cx.lane.outbox.to_retry(Parked::new(
+                reply_to,
+                op,
+                deadline_us,
+                WaitReason::Job,
+                cx.lane.view.now.mono_us,
+            ));
             return true;
         }
         let again_us = self.try_again(cx, &waiting, sources);
@@ -239,9 +245,13 @@ impl Blocked {
                     let outcome = ForwardOutcome::Stale(lane.view.table.version);
                     lane.outbox.reply(node, id, outcome, &[]);
                 }
-                _ => {
-                    lane.outbox.to_retry(Parked { reply_to, op, deadline_us, reason: WaitReason::Rerouting })
-                }
+                _ => lane.outbox.to_retry(Parked::new(
+                    reply_to,
+                    op,
+                    deadline_us,
+                    WaitReason::Rerouting,
+                    lane.view.now.mono_us,
+                )),
             }
         }
     }

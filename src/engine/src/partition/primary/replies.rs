@@ -207,6 +207,10 @@ impl Replies {
                 false => is_stalled && sequence > followers.stalled_limit(lane),
             };
             let Some(waiter) = is_due.then(|| next_waiter(lane, &mut self.queue)).flatten() else { break };
+            let waited_us: u64 = lane.undelayed_us().saturating_sub(waiter.since_us);
+            if waited_us >= ringdove_session::telemetry::Waits::US_MIN && is_committed {
+                lane.reply_waits.add(waited_us, 1);
+            }
             match waiter.local_client() {
                 _ if is_committed => deliver(lane, waiter.reply_to, waiter.reply),
                 Some(_) => _ = lane.waiters.push_back(&mut self.set_aside, waiter),
@@ -281,7 +285,13 @@ impl Replies {
                     let wait_us =
                         op.encoded().open(&lane.view.table.places).map_or(0, |op| op.as_op().wait_us());
                     let deadline_us: u64 = lane.view.next_deadline_us() + wait_us;
-                    reads.push(Parked { reply_to, op, deadline_us, reason: reason.passed_on() })
+                    reads.push(Parked::new(
+                        reply_to,
+                        op,
+                        deadline_us,
+                        reason.passed_on(),
+                        lane.view.now.mono_us,
+                    ))
                 }
                 (ReplyTo::Node(node, id), _) if !refusal.is_in_doubt() => {
                     lane.outbox.reply(node, id, ForwardOutcome::Stale(lane.view.table.version), &[]);

@@ -143,11 +143,21 @@ impl Partition {
             }
             Sliced::Ended(Executed::Done | Executed::Failed(_)) => deliver(cx.lane, reply_to, out.into()),
             Sliced::Ended(Executed::Waiting(_)) => {}
-            Sliced::Ended(Executed::NotNow(reason)) => {
-                cx.lane.outbox.to_retry(Parked { reply_to, op, deadline_us, reason })
-            }
+            Sliced::Ended(Executed::NotNow(reason)) => cx.lane.outbox.to_retry(Parked::new(
+                reply_to,
+                op,
+                deadline_us,
+                reason,
+                cx.lane.view.now.mono_us,
+            )),
             Sliced::Ended(Executed::Full | Executed::Long) => {
-                job = Some(ScriptJob::Restart(Parked { reply_to, op, deadline_us, reason: WaitReason::Job }));
+                job = Some(ScriptJob::Restart(Parked::new(
+                    reply_to,
+                    op,
+                    deadline_us,
+                    WaitReason::Job,
+                    cx.lane.view.now.mono_us,
+                )));
             }
         }
         // Do the work that has waited, because the next script may pause the partition again. The parked operations
@@ -187,7 +197,13 @@ impl Partition {
         {
             let PausedScript { script: Script { undo_log, reply_to, deadline_us, .. }, op, .. } = *paused;
             primary.roll_back(&mut cx, undo_log);
-            cx.lane.outbox.to_retry(Parked { reply_to, op, deadline_us, reason: WaitReason::Script });
+            cx.lane.outbox.to_retry(Parked::new(
+                reply_to,
+                op,
+                deadline_us,
+                WaitReason::Script,
+                cx.lane.view.now.mono_us,
+            ));
         }
     }
 }

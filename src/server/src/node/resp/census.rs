@@ -1,14 +1,15 @@
 //! Lists the connections, and counts them by state, so that statistics and timers need not visit them.
 //!
-//! **Invariant:** a thread's counters are the sum of the states that its clients have in `Client::counted`. Only
-//! `RespThread::count_as` changes either side, and a [`Registration`] calls it however the connection's task ends.
+//! **Invariant:** a thread's counters are the sum of the states that its clients have in `Client::counted`, plus its QUIC clients
+//! as connected. Only this module changes either side, and a [`Registration`] does so however the connection's task ends.
 
 use super::RespThread;
-use super::sink::Client;
+use super::sink::{Client, RespSink};
 use crate::scheduler;
 use ringdove_session::{ClientCounts, ClientState, ClientStates, Connection};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Keeps a connection listed and counted until it is dropped.
@@ -35,6 +36,22 @@ impl RespThread {
         self.server.sinks.lock().insert(client.number, client.sink.clone());
         self.count_as(client, ClientStates::of(client.connection.borrow().session(), false));
         Registration { thread: self, client: client.clone() }
+    }
+
+    /// Lists and counts a new QUIC client.
+    pub(super) fn register_caller(&self, number: u64, listing: &Arc<RespSink>) {
+        self.callers.borrow_mut().insert(number, listing.clone());
+        self.server.sinks.lock().insert(number, listing.clone());
+        self.stats().clients[ClientState::Connected as usize].fetch_add(1, Relaxed);
+    }
+
+    /// Undoes [`RespThread::register_caller`], unless that has been done.
+    pub(super) fn remove_caller(&self, number: u64) {
+        if self.callers.borrow_mut().remove(&number).is_some() {
+            self.stats().clients[ClientState::Connected as usize].fetch_sub(1, Relaxed);
+            self.server.sinks.lock().remove(&number);
+            self.server.sink_closed.notify();
+        }
     }
 
     /// Calls `visit` for this thread's current connections with these numbers, and lets other work run in between.

@@ -85,6 +85,7 @@ impl RespThread {
             counted: Cell::default(),
             listed_us: Cell::new(None),
             has_changed: Cell::new(false),
+            held: RefCell::default(),
             account: self.server.core.budget().open(move || woken.wake.notify()),
             connection: RefCell::new(connection.on_thread(self.id.0, self.telemetry.clone())),
         });
@@ -104,6 +105,7 @@ impl RespThread {
             self.with_host(number, |host| client.connection.borrow_mut().publish_held(host));
         }
         drop(registration);
+        self.telemetry.release(&mut client.held.borrow_mut(), 0);
         if client.sink.messages.has_overflowed() {
             self.note_slow(client.connection.borrow().output_len());
         }
@@ -422,7 +424,9 @@ impl RespThread {
         client: &Client,
     ) -> std::io::Result<()> {
         if self.server.core.keeps_data() {
-            self.server.core.commit(client.has_changed.take()).await.map_err(std::io::Error::other)?;
+            let waited_us: u64 =
+                self.server.core.commit(client.has_changed.take()).await.map_err(std::io::Error::other)?;
+            self.telemetry.release(&mut client.held.borrow_mut(), waited_us);
         }
         let whole = client.connection.borrow().output_len();
         self.stats().output_bytes.add_alone(whole as u64);
@@ -558,6 +562,7 @@ impl RespThread {
                 client.busy_at_us.set(host.access.now().mono_us);
                 let mut replies = self.replies.borrow_mut();
                 client.sink.replies.take_all(&mut replies);
+                client.sink.executions.take(|number, us| connection.note_execution(OpId(number), us));
                 while let Some((request_id, reply)) = replies.pop_front() {
                     connection.take_reply(OpId(request_id), reply.outcome(), &reply, host);
                     // Queued messages go before further commands, because an UNSUBSCRIBE would drop those messages.
@@ -591,7 +596,10 @@ impl RespThread {
         }
         client.settle(connection);
         self.stats().commands.add_alone(connection.commands() - before);
-        self.telemetry.flush();
+        match self.server.core.may_await_disk(client.has_changed.get()) && connection.output_is_due() {
+            true => self.telemetry.hold(&mut client.held.borrow_mut()),
+            false => self.telemetry.flush(),
+        }
         self.recount(client, connection);
         self.report(client, connection);
     }

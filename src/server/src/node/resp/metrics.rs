@@ -1,10 +1,11 @@
-//! The metrics of Redis clients, and the division of the node's memory.
+//! The metrics of clients, and the division of the node's memory.
 
 use super::RespServer;
-use crate::admin_http::Metrics;
-use crate::node::threads::ThreadId;
+use crate::admin_http::{Family, Metrics};
 use crate::process::Usage;
 use ringdove_engine::interface::EngineView;
+use ringdove_engine::waiting::WaitReason;
+use ringdove_session::telemetry::{CommandKind, Histogram, Listener, Telemetry, Waits};
 use ringdove_session::{MemoryPurposes, MemoryStats};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -28,7 +29,7 @@ impl RespServer {
         MemoryStats::new(process.resident_bytes, purposes, self.core.budget().usage())
     }
 
-    /// Writes the counters of this listener. `CONFIG RESETSTAT` resets the command and error counters to zero, which
+    /// Writes the statistics of commands. `CONFIG RESETSTAT` resets the command and error counters to zero, which
     /// Prometheus interprets as a restart of the node.
     pub fn describe(&self, metrics: &mut Metrics) {
         metrics
@@ -37,26 +38,79 @@ impl RespServer {
                 "TLS handshakes of Redis clients that failed.",
             )
             .sample(&[], self.handshakes.failed() as f64);
-        let telemetry = self.telemetry(ThreadId::LINKS);
-        let by_name = telemetry.commands();
-        let mut family = metrics.counter(
-            "ringdove_resp_commands_total",
-            "Commands that this node received from Redis clients, by command.",
+        let telemetry: Telemetry = self.statistics();
+        describe_listener(&telemetry, Listener::Resp, metrics);
+        describe_listener(&telemetry, Listener::Quic, metrics);
+        let mut latencies = telemetry.latencies();
+        // A series that appears only with its first command would hide that command from `rate`.
+        CommandKind::ALL.into_iter().for_each(|kind| _ = latencies.entry(kind).or_default());
+        let family = metrics.histogram(
+            "ringdove_command_duration_seconds",
+            "Time from the start of a command until its reply is ready to be sent, including all waits, by the kind of command.",
         );
-        for (name, figures) in by_name.iter().filter(|(_, figures)| figures.calls() > 0) {
-            family = family.sample(&[("command", name)], figures.calls() as f64);
-        }
-        let mut family = metrics.counter(
-            "ringdove_resp_command_seconds_total",
-            "Total time until the replies to Redis clients were ready, by command.",
+        latencies
+            .iter()
+            .fold(family, |family, (kind, it)| observe(family, ("kind", kind.name()), it, (64, 1)));
+        let mut waits: Waits = self.core.with(|engine, now| engine.admin(now).waits());
+        WaitReason::ALL.iter().for_each(|reason| _ = waits.of(reason.name()));
+        waits.of("disk").merge(self.core.0.disk_waits.lock().of("disk"));
+        let family = metrics.histogram(
+            "ringdove_wait_seconds",
+            "Waits of operations at this node that have lasted a millisecond or more, by reason. A wait for the disk counts \
+             once for all replies that are sent together.",
         );
-        for (name, figures) in by_name.iter().filter(|(_, figures)| figures.calls() > 0) {
-            family = family.sample(&[("command", name)], figures.us as f64 / 1e6);
-        }
-        let mut family =
-            metrics.counter("ringdove_resp_errors_total", "Error replies to Redis clients, by code.");
-        for (code, &count) in &telemetry.errors() {
-            family = family.sample(&[("code", code)], count as f64);
-        }
+        waits.iter().fold(family, |family, (reason, it)| {
+            observe(family, ("reason", reason), it, (4 * Waits::US_MIN, 2))
+        });
+    }
+}
+
+/// Writes a histogram with bounds from `first_us` to about 17 s, which are `doublings` apart.
+fn observe<'a>(
+    family: Family<'a>,
+    label: (&str, &str),
+    histogram: &Histogram,
+    (first_us, doublings): (u64, usize),
+) -> Family<'a> {
+    let bounds = (first_us.ilog2()..=24).step_by(doublings).map(|exponent| 1u64 << exponent);
+    let buckets: Vec<(f64, u64)> = bounds.map(|us| (us as f64 / 1e6, histogram.count_below(us))).collect();
+    family.observations(&[label], &buckets, histogram.sum_us() as f64 / 1e6, histogram.total())
+}
+
+/// Writes the commands and the errors of one listener's clients.
+fn describe_listener(telemetry: &Telemetry, listener: Listener, metrics: &mut Metrics) {
+    let (clients, [commands, seconds, errors]) = match listener {
+        Listener::Resp => (
+            "Redis clients",
+            [
+                "ringdove_resp_commands_total",
+                "ringdove_resp_command_seconds_total",
+                "ringdove_resp_errors_total",
+            ],
+        ),
+        Listener::Quic => (
+            "QUIC clients",
+            [
+                "ringdove_quic_commands_total",
+                "ringdove_quic_command_seconds_total",
+                "ringdove_quic_errors_total",
+            ],
+        ),
+    };
+    let mut by_name = telemetry.commands_of(&[listener]);
+    by_name.retain(|_, figures| figures.calls() > 0);
+    let mut family =
+        metrics.counter(commands, &format!("Commands that this node received from {clients}, by command."));
+    for (name, figures) in &by_name {
+        family = family.sample(&[("command", name)], figures.calls() as f64);
+    }
+    let mut family = metrics
+        .counter(seconds, &format!("Total time until the replies to {clients} were ready, by command."));
+    for (name, figures) in &by_name {
+        family = family.sample(&[("command", name)], figures.durations.sum_us() as f64 / 1e6);
+    }
+    let mut family = metrics.counter(errors, &format!("Error replies to {clients}, by code."));
+    for (code, &count) in &telemetry.errors_of(&[listener]) {
+        family = family.sample(&[("code", code)], count as f64);
     }
 }

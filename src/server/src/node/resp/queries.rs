@@ -40,7 +40,9 @@ impl RespThread {
         };
         let mut counts: Vec<Option<bool>> = Vec::new();
         self.visit_clients(ids, &mut |client| counts.push(self.apply_to(client, query))).await;
-        counts.into_iter().map(|counts| counts.map(u64::from)).sum()
+        let callers: u64 =
+            if let Question::Kill(filter) = &query.question { self.kill_callers(filter) } else { 0 };
+        counts.into_iter().map(|counts| counts.map(u64::from)).chain([Some(callers)]).sum()
     }
 
     fn apply_to(&self, client: &Client, query: &Arc<Query>) -> Option<bool> {

@@ -6,11 +6,12 @@ use crate::node::ReplySink;
 use crate::node::budget::Account;
 use crate::node::messages::Messages;
 use crate::node::outlet::{Outlet, Stall};
-use crate::node::reply_queue::Replies;
+use crate::node::reply_queue::{Executions, Replies};
 use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::flow::Holdings;
 use ringdove_core::pubsub::Delivery;
+use ringdove_session::telemetry::HeldCalls;
 use ringdove_session::{ClientInfo, ClientStates, Connection, OpId};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -22,13 +23,14 @@ use tokio::time::Instant;
 #[derive(Default)]
 pub(super) struct RespSink {
     pub(super) replies: Replies,
+    pub(super) executions: Executions,
     pub(super) messages: Messages,
     pub(super) wake: Wake,
     is_killed: AtomicBool,
     /// Whether the engine has asked for a call of [`Connection::wake`].
     has_pushes: AtomicBool,
     /// The connection as of its last turn. Other threads read this copy, so they never wait for the connection. A node
-    /// with one thread leaves it empty.
+    /// with one thread leaves it empty for Redis clients.
     pub(super) report: Mutex<Option<ClientInfo>>,
 }
 
@@ -61,6 +63,10 @@ impl ReplySink for RespSink {
     fn complete_all(&self, replies: &mut dyn Iterator<Item = (u64, ReplyBytes)>) {
         self.replies.extend(replies);
         self.wake.notify();
+    }
+
+    fn note_execution(&self, number: u64, us: u64) {
+        self.executions.add(number, us);
     }
 
     fn deliver(&self, message: Arc<Delivery>) {
@@ -96,6 +102,8 @@ pub(super) struct Client {
     pub(super) listed_us: Cell<Option<u64>>,
     /// Whether commands have changed data since output was last sent. Only used if the node has a journal.
     pub(super) has_changed: Cell<bool>,
+    /// The calls whose replies are in the output, if that may have to wait for the disk.
+    pub(super) held: RefCell<HeldCalls>,
     pub(super) account: Account,
     /// The connection's state machine. It is never borrowed across an `await`.
     pub(super) connection: RefCell<Connection>,

@@ -3,7 +3,7 @@
 
 use super::{RespServer, RespThread};
 use crate::config::ServerMode;
-use crate::node::{ReplySink, parameters};
+use crate::node::parameters;
 use crate::scheduler;
 use ringdove_core::ids::Level;
 use ringdove_core::pubsub::Publication;
@@ -80,12 +80,11 @@ impl RespServer {
     pub(super) fn announce_switch(&self, engine: EngineView<'_>, old: &Member, new: &Member) {
         let names = self.config.lock().sentinel.names.clone();
         let events = names.iter().flat_map(|name| sentinel::switch_events(name, old, new, engine.table()));
-        let sinks = self.sinks.lock();
         for (channel, payload) in events {
             let event =
                 Publication { sharded: false, channel: channel.as_bytes(), payload: payload.as_bytes() };
             engine.registry().announce(&event, |sink, message| {
-                if let Some(sink) = sinks.get(&sink) {
+                if let Some(sink) = self.core.sink(sink) {
                     sink.deliver(message);
                 }
             });

@@ -46,7 +46,13 @@ fn send(lane: &mut LaneState, call: StepId, to: PartitionId, request: &Request, 
     let Ok(spec) = command::resolve(args) else { return };
     let op =
         OwnedOp::new(&Op::new(spec, to, MapId::TRANSACTIONS, Proto::Resp3, args), &lane.view.table.places);
-    lane.outbox.send_step(Parked { reply_to: call.reply_to(), op, deadline_us, reason: WaitReason::Order });
+    lane.outbox.send_step(Parked::new(
+        call.reply_to(),
+        op,
+        deadline_us,
+        WaitReason::Order,
+        lane.view.now.mono_us,
+    ));
 }
 
 impl Attempt {

@@ -30,7 +30,7 @@ use ringdove_core::small_map::SmallMap;
 /// An undecided transaction.
 pub(super) struct Attempt {
     /// The client's operation, which starts again at the next primary if this term ends.
-    client: Parked,
+    pub(super) client: Parked,
     extension: Extension,
     /// The deadline that the latest probe was given.
     probed_until_us: u64,
@@ -187,12 +187,13 @@ impl Coordinator {
     ) -> Executed {
         let Asked { op, reply_to, deadline_us, .. } = asked;
         let table = &cx.lane.view.table;
-        let client = Parked {
+        let client = Parked::new(
             reply_to,
-            op: OwnedOp::new(op, &table.places),
+            OwnedOp::new(op, &table.places),
             deadline_us,
-            reason: WaitReason::Unspecified,
-        };
+            WaitReason::Unspecified,
+            cx.lane.view.now.mono_us,
+        );
         if let Some(running) = self.attempt_of(op.exactly_once) {
             // The client has given up on its earlier request, whose attempt now answers the retry.
             let earlier: Parked = std::mem::replace(&mut running.client, client);

@@ -54,6 +54,7 @@ use super::obstacles::read_would_write;
 use super::{Asked, Context, Executed, Primary};
 use crate::context::{LaneState, Release, ReleaseCondition};
 use crate::partition::Partition;
+use crate::waiting::ReplyTo;
 use crate::waiting::{StepId, WaitReason};
 use attempts::Attempt;
 use decisions::Decision;
@@ -144,6 +145,13 @@ impl Partition {
             Some((id, awaited)) => coordinator.decision_step_answered(&mut cx, id, awaited, reply),
             None => primary.participant.outcome_answered(&mut cx, call, reply),
         }
+    }
+
+    /// The client of the undecided transaction for which this partition has sent a step.
+    pub(crate) fn client_of_step(&self, call: StepId) -> Option<ReplyTo> {
+        let crate::partition::Role::Primary(primary) = &self.role else { return None };
+        let (id, _) = primary.coordinator.calls.get(&call)?;
+        Some(primary.coordinator.attempts.get(id)?.client.reply_to)
     }
 
     /// Extends the timeouts of the undecided transactions that a delay concerns. Returns how much longer the nodes of their clients

@@ -236,7 +236,13 @@ impl Sender {
         let args: &[&[u8]] = &[&[spec.name.as_bytes()], words].concat();
         let op = OwnedOp::new(&Op::new(spec, self.to, map, proto, args), &lane.view.table.places);
         let (reply_to, deadline_us) = (call.reply_to(), lane.view.now.mono_us + patience_us);
-        lane.outbox.send_step(Parked { reply_to, op, deadline_us, reason: WaitReason::Order });
+        lane.outbox.send_step(Parked::new(
+            reply_to,
+            op,
+            deadline_us,
+            WaitReason::Order,
+            lane.view.now.mono_us,
+        ));
     }
 }
 

@@ -1,0 +1,56 @@
+//! Measures how long operations run and wait.
+//!
+//! A connection times what runs in its own turns. The engine times the rest: forwarded and parked operations, jobs, and the later
+//! slices of scripts. It reports those times to the client's node, whose slow log thus sees no waits.
+
+use super::{Admin, Engine};
+use crate::message::Message;
+use crate::node::Output;
+use crate::waiting::{ReplyTo, StepId};
+use ringdove_core::ids::Level;
+use ringdove_session::telemetry::Waits;
+
+/// A shorter execution is not worth a report.
+const REPORTED_US_MIN: u64 = 250;
+
+impl Engine {
+    /// Reports that the operation of `reply_to` has run for `us` microseconds. Call this before its reply is collected.
+    pub(super) fn report_execution(&mut self, reply_to: ReplyTo, us: u64) {
+        let cx = &mut self.node.cx;
+        match reply_to {
+            _ if us < REPORTED_US_MIN => {}
+            ReplyTo::Local(request_id) => match StepId::of(request_id) {
+                None => cx.queues.emit(Output::Executed(request_id, us)),
+                Some(step) => {
+                    let coordinator = self.lanes.get(step.partition().index());
+                    if let Some(client) = coordinator.and_then(|partition| partition.client_of_step(step)) {
+                        self.report_execution(client, us);
+                    }
+                }
+            },
+            ReplyTo::Node(node, id) if cx.view.table.level >= Level::EXECUTION_TIMES => {
+                cx.peers.send(node, &Message::Executed { id, us: us.try_into().unwrap_or(u32::MAX) });
+            }
+            ReplyTo::Node(..) | ReplyTo::Nobody => {}
+        }
+    }
+
+    /// Does work for the operation of `reply_to`, and reports its duration.
+    pub(super) fn timed<R>(&mut self, reply_to: ReplyTo, work: impl FnOnce(&mut Engine) -> R) -> R {
+        let began_us: u64 = self.node.cx.view.stopwatch.now_us();
+        let result: R = work(self);
+        self.report_execution(reply_to, self.node.cx.view.stopwatch.now_us().saturating_sub(began_us));
+        result
+    }
+}
+
+impl Admin<'_> {
+    /// The waits of operations since the node's start. The reason `replication` stands for replies that a primary has held back.
+    pub fn waits(&mut self) -> Waits {
+        let Engine { lanes, node, .. } = &mut *self.engine;
+        for lane in lanes.lanes_mut() {
+            node.cx.waits.of("replication").merge(&std::mem::take(&mut lane.state.reply_waits));
+        }
+        node.cx.waits.clone()
+    }
+}

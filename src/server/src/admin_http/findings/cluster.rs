@@ -1,0 +1,232 @@
+//! The findings about the cluster as a whole.
+
+use super::{Findings, Kind, counted};
+use crate::admin_http::{ClusterStatus, MemberView, StandbyView, Standing};
+use crate::config::ByteSize;
+use ringdove_core::sort;
+
+/// A summary names at most this many members or partitions.
+const LISTED_MAX: usize = 12;
+const STANDBY_LAG_MS: u64 = 30_000;
+const STANDBY_VERIFIED_MS: u64 = 600_000;
+/// A script that has failed is reported for this long.
+const RECENT_S: u64 = 600;
+/// Replaces any advice to give members up, while they may be running.
+const MEND_REFUSAL: &str =
+    "Correct the configuration of the nodes that refuse each other. Give up no member that is running.";
+
+pub(super) fn find(status: &ClusterStatus, findings: &mut Findings<'_>) {
+    if let Some(remedy) = &status.remedy {
+        let action = "Check first that the absent members are not running, because this node cannot tell that from a network split.";
+        findings.add(Kind::OperatorNeeded, format!("the cluster cannot continue: {remedy}"), action);
+    }
+    if let Some(second) = &status.second_cluster {
+        let action =
+            "Do not restart or empty any node before you have saved both clusters with `ringdove backup`.";
+        findings.add(Kind::TwoClusters, second.clone(), action);
+    }
+    if !status.members.is_empty() {
+        availability(status, findings);
+        redundancy(status, findings);
+        memory(status, findings);
+        scripts(status, findings);
+        status.standby.iter().filter(|it| it.source.is_some()).for_each(|it| standby(it, findings));
+    }
+}
+
+fn listed<T: ToString>(items: &[T]) -> String {
+    let shown: Vec<String> = items.iter().take(LISTED_MAX).map(T::to_string).collect();
+    match items.len() - shown.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+fn names(status: &ClusterStatus, applies: fn(&MemberView) -> bool) -> Vec<&str> {
+    let mut names: Vec<&str> = status.members.iter().filter(|it| applies(it)).map(|it| &*it.name).collect();
+    sort::by(&mut names, Ord::cmp);
+    names
+}
+
+fn down(status: &ClusterStatus) -> Vec<&str> {
+    names(status, |member| member.status == Standing::Down)
+}
+
+fn availability(status: &ClusterStatus, findings: &mut Findings<'_>) {
+    let unless_refused =
+        |action: &'static str| if status.refusals.is_empty() { action } else { MEND_REFUSAL };
+    if !status.has_majority {
+        findings.add(
+            Kind::NoMajority,
+            "this node sees no majority of the voters, and refuses reads and writes".to_owned(),
+            unless_refused(
+                "Ask the other members, which may be serving beyond a network split, and start those that are down. Only if \
+                 they are gone for good, see `ringdove accept-loss --help`.",
+            ),
+        );
+    }
+    if let down @ [_, ..] = &down(status)[..] {
+        findings.add(
+            Kind::NodeDown,
+            format!("{} down: {}", counted(down.len(), "member is", "members are"), listed(down)),
+            unless_refused(
+                "Start each member again. If one is gone for good, remove it with `ringdove forget NAME`, because it still \
+                 counts towards the majority.",
+            ),
+        );
+    }
+    if let lost @ [_, ..] = &status.dead_partitions[..] {
+        findings.add(
+            Kind::PartitionsLost,
+            format!("{} no complete replica: {}", counted(lost.len(), "offline partition has", "offline partitions have"), listed(lost)),
+            unless_refused("Start the members that held the replicas. Only if they are gone for good, see `ringdove accept-loss --help`."),
+        );
+    }
+    if status.unavailable_partitions > 0 {
+        findings.add(
+            Kind::PartitionsUnavailable,
+            format!(
+                "{} no live primary",
+                counted(status.unavailable_partitions as usize, "partition has", "partitions have")
+            ),
+            "A failover takes a few seconds. If this lasts, start the members that are down or suspect.",
+        );
+    }
+}
+
+fn redundancy(status: &ClusterStatus, findings: &mut Findings<'_>) {
+    let deferred: usize = status.migrations.iter().filter(|it| it.is_deferred).count();
+    if deferred > 0 {
+        findings.add(
+            Kind::RebuildDeferred,
+            format!(
+                "the rebuild of {} waits on purpose for {}, which may return with a data directory. New writes are replicated \
+                 meanwhile",
+                counted(deferred, "replica", "replicas"),
+                listed(&down(status))
+            ),
+            "Start the member, or wait: the rebuild begins by itself after --rebuild-after, which is 60 s by default.",
+        );
+    }
+    if let Some(obstacles @ [_, ..]) = status.stop_obstacles.as_deref()
+        && status.has_majority
+        && status.members.len() >= 3
+        && status.settings.replicas > 1
+    {
+        let summary = "one more failure could cost the cluster data or its majority".to_owned();
+        let is_plain = |obstacle: &&String| !obstacle.contains('`');
+        let reasons: Vec<&str> = obstacles.iter().filter(is_plain).map(String::as_str).collect();
+        let summary: String =
+            if reasons.is_empty() { summary } else { format!("{summary}: {}", reasons.join("; ")) };
+        findings.add(
+            Kind::NoNodeToSpare,
+            summary,
+            "Stop no node until the missing members or replicas are back.",
+        );
+    }
+    if status.under_replicated_partitions > 0 {
+        let building: usize = status.migrations.len() - deferred;
+        findings.add(
+            Kind::CopiesMissing,
+            format!("{} too few in-sync replicas", counted(status.under_replicated_partitions as usize, "partition has", "partitions have")),
+            match (building, down(status).is_empty()) {
+                (1.., _) => "Wait, because the replicas are being built.",
+                (0, false) => "Start the members that are down. The rebuild waits for --rebuild-after if they have data directories.",
+                (0, true) => "If this lasts, look for members that are suspect, or that have too little memory.",
+            },
+        );
+    }
+    for critical in &status.critical_zones {
+        let summary =
+            format!("the cluster would not survive the loss of zone {}: {}", critical.zone, critical.reason);
+        findings.add(Kind::ZoneNeeded, summary, "Add members in other zones.");
+    }
+    if status.copies_wanted < status.settings.replicas && down(status).is_empty() {
+        let seed: &str = status.member(&status.node).map_or("ADDRESS", |own| &own.quic);
+        let is_saved: bool = status.data_folder.as_ref().is_some_and(|it| it.fault.is_none());
+        let summary: String = match status.copies_wanted {
+            2.. => format!("each partition has only {} replicas", status.copies_wanted),
+            _ if is_saved => {
+                "each partition has only one replica, and this node saves its replicas in a data directory"
+                    .to_owned()
+            }
+            _ => "each partition has only one replica, whose data may be lost if its node fails".to_owned(),
+        };
+        findings.add(
+            Kind::FewReplicas,
+            summary,
+            &format!("To add a node, run `ringdove node --seed {seed}`."),
+        );
+    }
+}
+
+fn memory(status: &ClusterStatus, findings: &mut Findings<'_>) {
+    let start: &str = if down(status).is_empty() { "Add" } else { "Start the members that are down, add" };
+    let action = format!(
+        "{start} nodes, raise maxmemory or delete keys. `ringdove top --largest` shows what takes the memory."
+    );
+    for (kind, consequence, members) in [
+        (Kind::WritesRefused, "writes are refused", names(status, |member| member.refuses_writes)),
+        (
+            Kind::ReplicasRefused,
+            "missing replicas are not built",
+            names(status, |member| member.refuses_replicas),
+        ),
+    ] {
+        if !members.is_empty() {
+            findings.add(kind, format!("{consequence} for lack of memory on {}", listed(&members)), &action);
+        }
+    }
+    for database in status.databases.iter().filter(|it| it.is_outgrowing) {
+        let room = ByteSize(database.bytes_max.unwrap_or(0));
+        findings.add(
+            Kind::DatabaseOutgrows,
+            format!("database {} is about to outgrow its node, which can hold {room}", database.number),
+            "Delete keys, raise maxmemory on all nodes, or move some keys to database 0.",
+        );
+    }
+}
+
+fn scripts(status: &ClusterStatus, findings: &mut Findings<'_>) {
+    let ages =
+        status.misfits.iter().map(|it| it.age_s).chain(status.cross_slot_script.iter().map(|it| it.age_s));
+    if ages.min().is_some_and(|age_s| age_s < RECENT_S) {
+        findings.add(
+            Kind::ScriptsCrossSlots,
+            "scripts fail or are slow because their keys are in several slots".to_owned(),
+            "`ringdove status --quic ADDRESS` names the scripts, and the key group or the hash tag that they need.",
+        );
+    }
+}
+
+fn standby(standby: &StandbyView, findings: &mut Findings<'_>) {
+    const RESTART: &str = "Check that `ringdove import --follow` is running, and that it reaches the source.";
+    match standby.lag_ms {
+        None => findings.add(
+            Kind::StandbyIncomplete,
+            "the standby has not finished its first copy".to_owned(),
+            "Wait. If the copy keeps beginning again, raise --observer-buffer at the source.",
+        ),
+        Some(lag_ms) if lag_ms > STANDBY_LAG_MS => {
+            findings.add(
+                Kind::StandbyBehind,
+                format!("the standby is {} s behind its source", lag_ms / 1_000),
+                RESTART,
+            );
+        }
+        Some(_) => {}
+    }
+    if standby.lag_ms.is_some() && standby.equal_age_ms.is_none_or(|age_ms| age_ms > STANDBY_VERIFIED_MS) {
+        findings.add(
+            Kind::StandbyUnverified,
+            "the standby has not been found equal to its source in the last ten minutes".to_owned(),
+            "Wait for the next comparison. Both clusters and the import need version 0.4.0 or later.",
+        );
+    }
+    if let Some(problem) = &standby.problem {
+        findings.add(Kind::ImportStalled, problem.clone(), "The import does not advance. Read its output.");
+    }
+    for warning in &standby.warnings {
+        findings.add(Kind::StandbyWarns, warning.clone(), "Resolve this before you switch to the standby.");
+    }
+}

@@ -1,0 +1,108 @@
+use super::*;
+use crate::admin_http::{
+    AsideView, CriticalZoneView, DataDirectoryView, LocksView, MemoryView, MigrationStatus, MisfitView,
+    RefusalView, ReplayView, SlowCommandsView, StandbyView, Standing, fake,
+};
+
+fn healthy() -> ClusterStatus {
+    let replay = ReplayView { is_done: true, ..ReplayView::default() };
+    let directory = DataDirectoryView { sync: Some("always".into()), replay, ..DataDirectoryView::default() };
+    let mut status = ClusterStatus { data_folder: Some(directory), locks: None, ..fake::cluster(3, 0) };
+    status.threads[1].cpu_percent = 50.0;
+    status.databases.pop();
+    status
+}
+
+fn kinds(status: &ClusterStatus) -> Vec<String> {
+    all(status, Vec::new()).into_iter().map(|finding| finding.kind).collect()
+}
+
+fn disk(status: &mut ClusterStatus) -> &mut DataDirectoryView {
+    status.data_folder.as_mut().unwrap()
+}
+
+fn standby(status: &mut ClusterStatus) -> &mut StandbyView {
+    let (source, lag_ms, equal_age_ms) = (Some("a:1".into()), Some(10), Some(10));
+    status.standby.insert(StandbyView { source, lag_ms, equal_age_ms, ..StandbyView::default() })
+}
+
+fn fill(status: &mut ClusterStatus) {
+    let own = &mut status.members[0];
+    (own.bytes, own.bytes_writable, own.bytes_max) = (90, 100, 150);
+}
+
+fn refuse(status: &mut ClusterStatus) {
+    status.refusals.push(RefusalView { address: "10.0.0.2:7379".into(), reason: "wrong secret".into() });
+}
+
+#[test]
+fn each_fault_has_its_finding_and_no_other() {
+    let faults: [(&str, fn(&mut ClusterStatus)); KINDS.len()] = [
+        ("PeersRefuse", refuse),
+        ("OperatorNeeded", |it| it.remedy = Some("run this".into())),
+        ("NoMajority", |it| it.has_majority = false),
+        ("TwoClusters", |it| it.second_cluster = Some("another".into())),
+        ("DataFolderFaulty", |it| disk(it).fault = Some("full".into())),
+        ("WritesRefused", |it| it.members[2].refuses_writes = true),
+        ("NodeDown", |it| it.members[2].status = Standing::Down),
+        ("PartitionsLost", |it| it.dead_partitions.push(7)),
+        ("PartitionsUnavailable", |it| it.unavailable_partitions = 1),
+        ("StandbyBehind", |it| standby(it).lag_ms = Some(31_000)),
+        ("ReplicasRefused", |it| it.members[2].refuses_replicas = true),
+        ("RebuildDeferred", |it| {
+            it.migrations.push(MigrationStatus { is_deferred: true, ..Default::default() })
+        }),
+        ("NoNodeToSpare", |it| it.stop_obstacles = Some(vec!["no voter to spare".into()])),
+        ("CopiesMissing", |it| it.under_replicated_partitions = 1),
+        ("DiskSlow", |it| disk(it).recent_sync_us = 200_000),
+        ("DiskFillsUp", |it| (disk(it).disk_bytes, disk(it).disk_free_bytes) = (Some(1_000), Some(50))),
+        ("MemoryFull", fill),
+        ("DatabaseOutgrows", |it| it.databases[0].is_outgrowing = true),
+        ("ClientsSlowed", |it| it.memory = Some(MemoryView { slowed_clients: 1, ..Default::default() })),
+        ("LockStuck", |it| it.locks = Some(LocksView { count: 1, oldest_ms: 10_000, oldest_partition: 7 })),
+        ("ReplaySlow", |it| disk(it).replay = ReplayView { ms: 400_000, ..Default::default() }),
+        ("CompactionBehind", |it| disk(it).bytes = 2 << 30),
+        ("ZoneNeeded", |it| it.critical_zones.push(CriticalZoneView::default())),
+        ("ImportStalled", |it| standby(it).problem = Some("no answer".into())),
+        ("StandbyIncomplete", |it| standby(it).lag_ms = None),
+        ("StandbyUnverified", |it| standby(it).equal_age_ms = Some(900_000)),
+        ("StandbyWarns", |it| standby(it).warnings.push("a user is missing".into())),
+        ("CertificateExpires", |it| it.certificate_left_s = Some(86_400)),
+        ("InvariantBroken", |it| _ = it.counters.insert("invariant_alarms".into(), 1)),
+        ("SlowCommands", |it| {
+            it.slow_commands = Some(SlowCommandsView { total_ms: 500, ..Default::default() })
+        }),
+        ("ThreadSaturated", |it| it.threads[0].cpu_percent = 99.0),
+        ("ScriptsCrossSlots", |it| it.misfits.push(MisfitView::default())),
+        ("DataSetAside", |it| disk(it).set_aside.push(AsideView::default())),
+        ("FewReplicas", |it| it.copies_wanted = 1),
+    ];
+    assert_eq!(kinds(&healthy()), [""; 0]);
+    for ((kind, fault), listed) in faults.into_iter().zip(KINDS) {
+        let mut status = healthy();
+        fault(&mut status);
+        assert_eq!((kinds(&status), kind), (vec![kind.to_owned()], listed.0));
+    }
+}
+
+#[test]
+fn a_full_cache_needs_no_attention() {
+    let mut status = ClusterStatus { is_cache: true, ..healthy() };
+    fill(&mut status);
+    assert_eq!(kinds(&status), [""; 0]);
+}
+
+#[test]
+fn members_that_may_be_running_are_not_given_up() {
+    let mut status = ClusterStatus { has_majority: false, dead_partitions: vec![1], ..healthy() };
+    status.members[1].status = Standing::Down;
+    let destructive = |status: &ClusterStatus| {
+        all(status, Vec::new())
+            .iter()
+            .filter(|it| it.action.contains("accept-loss") || it.action.contains("forget"))
+            .count()
+    };
+    assert_eq!(destructive(&status), 3);
+    refuse(&mut status);
+    assert_eq!((destructive(&status), &*kinds(&status)[0]), (0, "PeersRefuse"));
+}

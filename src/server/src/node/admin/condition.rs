@@ -1,0 +1,113 @@
+//! Collects the parts of the status that concern this node alone. They are cheap enough to be judged every second.
+
+use super::load::{self, Load};
+use super::{Sources, counters};
+use crate::admin_http::{
+    ClusterStatus, DataDirectoryView, MemberView, MemoryView, RefusalView, SlowCommandsView,
+};
+use crate::node::data_directory;
+use ringdove_commands::command::lookup;
+use ringdove_session::telemetry::SlowCommand;
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+
+/// Syncs are remembered for this long.
+const SYNCS_US: u64 = 10_000_000;
+const SLOW_COMMANDS_S: u64 = 60;
+/// A command that has run for less counts as fast, whatever the slow log takes.
+const SLOW_US: u64 = 10_000;
+
+#[derive(Default)]
+pub(super) struct Condition {
+    /// When each recent sync was noticed, and its duration.
+    syncs: VecDeque<(u64, u64)>,
+    last_sync_us: u64,
+}
+
+impl Condition {
+    /// The status with only the fields that [`findings::of_node`](crate::admin_http::findings::of_node) reads.
+    pub(super) fn status(&mut self, sources: &Sources, load: &Load) -> ClusterStatus {
+        let Sources { core, certificates, .. } = sources;
+        let refusals: Vec<RefusalView> = follow_refusals(sources);
+        let slowed_clients: u64 = core.budget().usage().slowed_clients as u64;
+        let data_folder =
+            data_directory::view(core).map(|directory| self.note_sync(directory, core.mono_us()));
+        let (threads, slow_commands) = (load.threads(core), slow_commands(sources));
+        core.inspect(|engine, now| ClusterStatus {
+            node: engine.me().to_string(),
+            members: vec![MemberView {
+                node: engine.me().to_string(),
+                name: engine.member().name.clone(),
+                bytes: engine.load().bytes,
+                bytes_max: engine.load().bytes_max,
+                bytes_writable: engine.bytes_writable_on(engine.me()),
+                ..MemberView::default()
+            }],
+            refusals,
+            is_cache: engine.config().eviction.as_str().starts_with("allkeys"),
+            memory: Some(MemoryView {
+                slowed_clients,
+                slowed_percent: load.slowed_percent,
+                ..MemoryView::default()
+            }),
+            certificate_left_s: certificates.seconds_left(),
+            locks: load::locks(engine, now),
+            counters: counters(engine),
+            data_folder,
+            threads,
+            slow_commands,
+            ..ClusterStatus::default()
+        })
+    }
+
+    fn note_sync(&mut self, directory: DataDirectoryView, now_us: u64) -> DataDirectoryView {
+        if std::mem::replace(&mut self.last_sync_us, directory.sync_us) != directory.sync_us {
+            self.syncs.push_back((now_us, directory.sync_us));
+        }
+        while self.syncs.pop_front_if(|(at_us, _)| *at_us + SYNCS_US < now_us).is_some() {}
+        let mut durations: Vec<u64> = self.syncs.iter().map(|&(_, us)| us).collect();
+        let middle: Option<usize> = durations.len().checked_sub(1).map(|last| last / 2);
+        DataDirectoryView {
+            recent_sync_us: middle.map_or(0, |at| *durations.select_nth_unstable(at).1),
+            ..directory
+        }
+    }
+}
+
+/// Returns the refusals that matter, and tells the engine whether there are any. A cluster that serves also dials the addresses of
+/// former members, which other clusters may use by now.
+pub(super) fn follow_refusals(Sources { core, mesh, .. }: &Sources) -> Vec<RefusalView> {
+    let mut refusals: Vec<(SocketAddr, String)> = mesh.refusals();
+    let was_refused: bool = core.inspect(|engine, _| {
+        let table = engine.table();
+        if table.is_live(engine.me()) && engine.sees_majority() {
+            refusals.retain(|(address, _)| table.members.values().any(|member| member.quic == *address));
+        }
+        engine.is_refused()
+    });
+    if was_refused == refusals.is_empty() {
+        core.with(|engine, now| engine.admin(now).set_refused(!was_refused));
+    }
+    refusals
+        .into_iter()
+        .map(|(address, reason)| RefusalView { address: address.to_string(), reason })
+        .collect()
+}
+
+fn slow_commands(Sources { core, front, .. }: &Sources) -> Option<SlowCommandsView> {
+    let since_s: u64 = core.inspect(|_, now| now.wall_ms / 1_000).saturating_sub(SLOW_COMMANDS_S);
+    let mut slow: Vec<SlowCommand> = front.statistics().slow_commands(since_s, 128);
+    slow.retain(|it| it.us >= SLOW_US);
+    let slowest: &SlowCommand = slow.iter().max_by_key(|it| it.us)?;
+    Some(SlowCommandsView {
+        count: slow.len() as u64,
+        total_ms: slow.iter().map(|it| it.us).sum::<u64>() / 1_000,
+        slowest: slowest
+            .args
+            .first()
+            .and_then(|name| lookup(name))
+            .map_or("a command", |spec| spec.name)
+            .to_owned(),
+        slowest_ms: slowest.us / 1_000,
+    })
+}

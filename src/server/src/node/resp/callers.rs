@@ -1,0 +1,110 @@
+//! Gives the clients of the QUIC endpoint their place in the node's statistics and in its list of clients.
+
+use super::sink::RespSink;
+use super::{RespServer, RespThread};
+use crate::node::threads::ThreadId;
+use crate::scheduler::Priority;
+use ringdove_core::clients::KillFilter;
+use ringdove_session::{CallAccounts, ClientInfo, ConnectionId};
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// The library under which QUIC clients are listed.
+const LIBRARY: &str = "ringdove-quic";
+
+/// The thread that serves a QUIC client.
+pub struct CallerThread(Rc<RespThread>);
+
+/// Keeps a QUIC client listed until it is dropped.
+pub struct Caller {
+    thread: Rc<RespThread>,
+    /// Only the report and the mark of CLIENT KILL are used.
+    listing: Arc<RespSink>,
+    /// The statistics of the client's calls.
+    pub accounts: CallAccounts,
+}
+
+impl RespServer {
+    /// Starts the task of a QUIC client on a thread.
+    pub fn spawn_caller<F: Future<Output = ()> + 'static>(
+        &self,
+        thread: ThreadId,
+        start: impl FnOnce(CallerThread) -> F + Send + 'static,
+    ) {
+        self.spawn(thread, Priority::Established, |thread| start(CallerThread(thread)));
+    }
+}
+
+impl CallerThread {
+    /// The server that keeps the statistics.
+    pub fn server(&self) -> &Arc<RespServer> {
+        &self.0.server
+    }
+
+    /// Lists the client whose sink has this number.
+    pub fn register(self, number: u64, remote: SocketAddr, name: &str, user: &str) -> Caller {
+        let CallerThread(thread) = self;
+        let (local, now) = thread.server.core.inspect(|engine, now| (engine.member().quic, now));
+        let info = ClientInfo {
+            thread: thread.id.0,
+            // Spaces and line ends separate the fields of CLIENT LIST.
+            name: name.chars().map(|it| if it.is_ascii_graphic() { it } else { '_' }).collect(),
+            user: user.to_owned(),
+            lib_name: LIBRARY.to_owned(),
+            ..ClientInfo::new(ConnectionId(number), remote, local, now)
+        };
+        let listing: Arc<RespSink> = Arc::default();
+        *listing.report.lock() = Some(info.clone());
+        thread.register_caller(number, &listing);
+        Caller { accounts: CallAccounts::new(info, thread.call_telemetry.clone()), thread, listing }
+    }
+}
+
+impl Caller {
+    /// Counts the calls of the past turns, whose replies have waited for the disk for `waited_us` and have `sent_bytes`.
+    pub fn report(&mut self, waited_us: u64, sent_bytes: usize) {
+        self.accounts.release(waited_us);
+        let own: &ClientInfo = &self.accounts.info;
+        if let Some(listed) = &mut *self.listing.report.lock() {
+            self.thread.stats().commands.add_alone(own.commands - listed.commands);
+            (listed.commands, listed.command, listed.active_at_us) =
+                (own.commands, own.command, own.active_at_us);
+            listed.received_bytes = own.received_bytes;
+            listed.sent_bytes += sent_bytes as u64;
+        }
+    }
+
+    /// Whether CLIENT KILL has selected the client.
+    pub fn is_killed(&self) -> bool {
+        self.listing.is_killed()
+    }
+
+    /// Returns when the client may have been killed.
+    pub async fn killed(&self) {
+        self.listing.wake.notified().await;
+    }
+
+    /// Removes the client from the list. A node that stops waits until the list is empty.
+    pub fn unlist(&self) {
+        self.thread.remove_caller(self.accounts.info.id.0);
+    }
+}
+
+impl Drop for Caller {
+    fn drop(&mut self) {
+        self.report(0, 0);
+        self.unlist();
+    }
+}
+
+impl RespThread {
+    /// Closes this thread's QUIC clients that `filter` selects, and returns their number.
+    pub(super) fn kill_callers(&self, filter: &KillFilter) -> u64 {
+        let now = self.server.core.now();
+        let is_selected = |listing: &RespSink| {
+            listing.report.lock().as_ref().is_some_and(|it| it.is_killed_by(filter, now))
+        };
+        self.callers.borrow().values().filter(|listing| is_selected(listing) && listing.kill()).count() as u64
+    }
+}
