@@ -26,7 +26,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $value }} partitions have lost all complete replicas; their keys can't be read or written"
-          action: Restart the nodes that held them, at the same addresses. If they are gone for good, see `ringdove accept-loss --help`.
+          action: Restart the nodes that held them, at the same addresses. Only if they are gone for good, see `ringdove accept-loss --help`.
       - alert: RingdoveNoMajority
         expr: ringdove_has_majority == 0
         for: 15s
@@ -72,11 +72,12 @@ groups:
         annotations:
           summary: "{{ $value }} members are down"
           action: Restart them. If one is gone for good, remove it with `ringdove forget NAME`, because it still counts towards the majority.
-      # Smaller clusters may never have a node to spare. Neither has one with --replicas 1, so remove this alert there.
+      # Smaller clusters may never have a node to spare. Neither has one with --replicas 1, which therefore lacks the finding.
       - alert: RingdoveNoNodeToSpare
         expr: >-
           max by (cluster, namespace, job, app) (ringdove_safe_to_stop) == 0
           and max by (cluster, namespace, job, app) (sum without (status) (ringdove_members)) >= 3
+          unless max by (cluster, namespace, job, app) (ringdove_finding{kind="NoNodeToSpare"}) == 0
         for: 15m
         labels: { severity: page }
         annotations:

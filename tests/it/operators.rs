@@ -153,6 +153,7 @@ fn destructive_commands_are_logged_once_and_without_passwords() {
         flushes.len() == 2 && flushes.iter().all(|it| it.contains("carol") && it.contains("database 1")),
         "{lines:#?}"
     );
+    assert!(lines.iter().any(|line| line.contains("ACL SETUSER carol (redacted)")), "{lines:#?}");
     assert!(!lines.iter().any(|line| line.contains("hunter2")), "{lines:#?}");
 }
 
@@ -239,6 +240,9 @@ fn the_secret_changes_under_load_and_a_refused_node_advises_no_loss() {
     });
     let status = cluster.nodes[0].status().unwrap();
     assert!(status.remedy.is_none() && status.findings.unwrap()[0].kind == "PeersRefuse");
+
+    let refusal = cluster.connect(0).words("RD.ACCEPTLOSS MEMBERS").unwrap();
+    assert!(refusal.error().is_some_and(|error| error.contains("is running")), "{refusal:?}");
 
     let (both, only_new) = (["--secret-file", &new, "--previous-secret-file", &old], ["--secret-file", &new]);
     let knows = |node: &Process, secret: &str| {

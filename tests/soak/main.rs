@@ -10,8 +10,9 @@ mod growth;
 mod workloads;
 
 use growth::{RESOURCES, Sample};
+use ringdove_server::admin_http::Standing;
 use ringdove_testkit::bench::servers::cpu_us;
-use ringdove_testkit::cluster::{Cluster, Fault};
+use ringdove_testkit::cluster::{Cluster, Fault, describe};
 use ringdove_testkit::usage;
 use ringdove_testkit::wait::wait;
 use std::time::{Duration, Instant};
@@ -73,19 +74,34 @@ impl Run {
         cpu_us("self") + self.cluster.nodes.iter().map(|node| cpu_us(&node.pid().to_string())).sum::<f64>()
     }
 
-    /// Every failover changes the partition table.
+    /// Checks that no member has failed. A change of the table alone is no fault, because the planner moves replicas to even out
+    /// the memory as the sizes drift.
     fn check_table(&mut self) {
-        match self.cluster.table_version() {
-            Ok(version) if version == self.table_version => {}
-            Ok(version) => {
-                self.fail(format!(
-                    "the partition table went from version {} to {version}",
-                    self.table_version
-                ));
-                self.table_version = version;
+        let version: u64 = match self.cluster.nodes[0].status() {
+            Ok(status)
+                if status.under_replicated_partitions == 0
+                    && status.members.iter().all(|member| member.status == Standing::Up) =>
+            {
+                status.table_version
             }
-            Err(error) => self.fail(error),
+            other => {
+                return self
+                    .fail(format!("a member or a replica is missing: {:?}", other.map(|it| describe(&it))));
+            }
+        };
+        if std::mem::replace(&mut self.table_version, version) != version {
+            println!("the partition table has reached version {version}");
         }
+    }
+
+    /// Checks that no node has warned of anything but a busy disk. Every failover causes a warning.
+    fn check_logs(&mut self) {
+        let lines: Vec<String> = self.cluster.nodes.iter().flat_map(|node| node.lines.all()).collect();
+        lines.iter().filter(|line| line.contains("rebalancing")).for_each(|line| println!("{line}"));
+        let is_fault = |line: &String| {
+            ["WARN", "ERROR"].iter().any(|it| line.contains(it)) && !line.contains("falls behind")
+        };
+        lines.into_iter().filter(is_fault).for_each(|line| self.fail(line));
     }
 
     /// Checks that the first half has brought a node into the state that the second half is meant to test.
@@ -150,5 +166,6 @@ fn a_full_cluster_does_not_grow_under_a_mixed_load() {
         run.check_is_clean(index);
     }
     run.check_table();
+    run.check_logs();
     assert!(run.faults.is_empty(), "{}", run.faults.join("\n"));
 }

@@ -26,6 +26,10 @@ pub struct AcceptLossArgs {
     /// splits in two
     #[arg(long)]
     of_members: bool,
+    /// Proceed although a node without a link is running at the address of a member or a seed. Use this only if that node belongs
+    /// to another cluster
+    #[arg(long)]
+    force: bool,
     /// Confirm that the lost members and data will never return
     #[arg(long)]
     yes: bool,
@@ -33,10 +37,10 @@ pub struct AcceptLossArgs {
 
 pub fn run(connection: &Connection, args: &AcceptLossArgs) -> Outcome {
     match args {
-        AcceptLossArgs { yes: false, of_members: true } => Err(Failure(
+        AcceptLossArgs { yes: false, of_members: true, .. } => Err(Failure(
             "this would permanently remove the unreachable members, and discard the data that only they \
-             hold. If they are still running, there will be two clusters. A member with another secret or \
-             certificate is unreachable too, which `ringdove status` shows. Make sure that they have stopped, then add --yes"
+             hold. If they are still running, there will be two clusters. Make sure that they have \
+             stopped, then add --yes"
                 .to_owned(),
         )),
         AcceptLossArgs { yes: false, .. } => Err(Failure(
@@ -47,9 +51,9 @@ pub fn run(connection: &Connection, args: &AcceptLossArgs) -> Outcome {
         )),
         AcceptLossArgs { of_members: true, .. } => {
             let mut connection = connection.clone();
-            let members = accept(&mut connection, &[b"RD.ACCEPTLOSS", b"MEMBERS"])?;
+            let members = accept(&mut connection, &[b"RD.ACCEPTLOSS", b"MEMBERS"], args.force)?;
             writeln!(io::stdout(), "{members}")?;
-            let partitions = accept(&mut connection, &[b"RD.ACCEPTLOSS"])?;
+            let partitions = accept(&mut connection, &[b"RD.ACCEPTLOSS"], args.force)?;
             writeln!(
                 io::stderr(),
                 "gave up {members} members, and the missing data of {partitions} partitions"
@@ -57,15 +61,16 @@ pub fn run(connection: &Connection, args: &AcceptLossArgs) -> Outcome {
             Ok(ExitCode::SUCCESS)
         }
         AcceptLossArgs { .. } => {
-            let partitions =
-                accept(&mut connection.clone(), &[b"RD.ACCEPTLOSS"]).map_err(|Failure(text)| {
+            let partitions = accept(&mut connection.clone(), &[b"RD.ACCEPTLOSS"], args.force).map_err(
+                |Failure(text)| {
                     Failure(match text.contains(&Error::ClusterDown.to_string()) {
                         true => format!(
                             "{text}. If the missing members never return: `ringdove accept-loss --of-members`"
                         ),
                         false => text,
                     })
-                })?;
+                },
+            )?;
             writeln!(io::stdout(), "{partitions}")?;
             let said = match partitions {
                 0 => "no partition lacks its data: nothing was given up".to_owned(),
@@ -79,11 +84,12 @@ pub fn run(connection: &Connection, args: &AcceptLossArgs) -> Outcome {
 
 /// Retries the command until a node makes a decision. If an error reply names another node, the next attempt goes to
 /// that node.
-fn accept(connection: &mut Connection, command: &[&[u8]]) -> Result<i64, Failure> {
+fn accept(connection: &mut Connection, command: &[&[u8]], is_forced: bool) -> Result<i64, Failure> {
+    let command: Vec<&[u8]> = command.iter().copied().chain(is_forced.then_some(&b"FORCE"[..])).collect();
     let began = Instant::now();
     let mut said = false;
     loop {
-        let refusal = match reply_of(connection, command) {
+        let refusal = match reply_of(connection, &command) {
             Ok(Reply::Integer(count)) => return Ok(count),
             Ok(Reply::Error(refusal)) => refusal.to_string(),
             Ok(_) => return Err(Failure("unexpected reply to RD.ACCEPTLOSS: expected a number".to_owned())),

@@ -57,7 +57,8 @@ fn explain(error: Error, args: &PromoteArgs) -> Failure {
             "the cluster has been opened without a switch, so it may lack writes, and its source may still accept some".to_owned()
         }
         why => format!(
-            "cannot switch: {}. Only if the other cluster is lost or stopped, open this one with --force",
+            "cannot switch: {}. Start the other cluster and the import if you can. Only if that cluster is lost, open this one \
+             with --force, which gives up the writes that have not arrived",
             visible(&why.to_string())
         ),
     })

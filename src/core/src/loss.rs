@@ -12,11 +12,12 @@ pub enum Loss {
 }
 
 impl Loss {
-    /// The loss that the arguments of `RD.ACCEPTLOSS` name; `None` if they are invalid.
-    pub fn of(args: &[&[u8]]) -> Option<Loss> {
-        match args {
-            [_] => Some(Loss::Partitions),
-            [_, what] if what.eq_ignore_ascii_case(b"MEMBERS") => Some(Loss::Members),
+    /// The loss that the arguments of `RD.ACCEPTLOSS` name, and whether they end with `FORCE`; `None` if they are invalid.
+    pub fn of(args: &[&[u8]]) -> Option<(Loss, bool)> {
+        let is_forced: bool = matches!(args, [_, .., last] if last.eq_ignore_ascii_case(b"FORCE"));
+        match args[..args.len() - usize::from(is_forced)] {
+            [_] => Some((Loss::Partitions, is_forced)),
+            [_, what] if what.eq_ignore_ascii_case(b"MEMBERS") => Some((Loss::Members, is_forced)),
             _ => None,
         }
     }
@@ -32,6 +33,8 @@ pub enum AcceptLossError {
     /// It is too early to decide. For example, a missing member was still answering a moment ago, or another survivor
     /// has a newer partition table.
     TooEarly,
+    /// A node without a link is running at the address of a member or a seed, and may have the data.
+    Running,
     /// This node is not a member, and has no link to one.
     NoMember,
     /// The operator must ask the member at these addresses. Only one member may decide, so that the survivors don't
@@ -57,6 +60,10 @@ impl AcceptLossError {
             }
             AcceptLossError::TooEarly => {
                 "TRYAGAIN The missing members may still be running; retry in a few seconds"
+            }
+            AcceptLossError::Running => {
+                "ERR A node that may have the data is running, but is still starting or has other credentials: see `ringdove \
+                 status`. Only if that node belongs to another cluster, add --force, or FORCE to RD.ACCEPTLOSS"
             }
             AcceptLossError::NoMember => {
                 "ERR This node is not a member of a cluster and is not connected to one: ask another node"

@@ -191,6 +191,7 @@ impl Node {
                 queues: WorkQueues::default(),
                 stats: Stats::default(),
                 waits: Default::default(),
+                unreported_us: 0,
             },
             ops: Operations::default(),
             contact: Contact::default(),

@@ -194,11 +194,11 @@ pub trait Backend {
     /// Returns 64 random bits.
     fn entropy(&mut self) -> u64;
     /// Accepts the loss of data or of members, so that the cluster can continue. Returns the number of lost
-    /// partitions or members.
+    /// partitions or members. `is_forced` overrides [`AcceptLossError::Running`].
     ///
     /// # Errors
     /// If this node may not accept the loss now.
-    fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError>;
+    fn accept_loss(&mut self, loss: Loss, is_forced: bool) -> Result<usize, AcceptLossError>;
     /// Handles a request to leave the cluster or to check for room. The reply arrives as for [`Backend::submit`].
     fn resize(&mut self, op_id: OpId, resize: Resize, out: &mut Vec<u8>) -> Submitted;
     /// Asks the cluster to remove a member that is down. `member` is its name or node id.

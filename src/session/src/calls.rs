@@ -241,7 +241,8 @@ pub(crate) fn accept_loss(
     backend: &mut impl Backend,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<OpOutcome, CommandError> {
-    let error = match backend.accept_loss(Loss::of(args).ok_or(CommandError::Syntax)?) {
+    let (loss, is_forced): (Loss, bool) = Loss::of(args).ok_or(CommandError::Syntax)?;
+    let error = match backend.accept_loss(loss, is_forced) {
         Ok(count) => {
             reply.count(count as u64);
             return Ok(OpOutcome::Answered);
@@ -252,8 +253,9 @@ pub(crate) fn accept_loss(
     Ok(match error {
         AcceptLossError::TooEarly => OpOutcome::NotRun(Unavailable::TryAgain),
         AcceptLossError::NoMajority => OpOutcome::NotRun(Unavailable::NoPrimary),
-        AcceptLossError::Majority | AcceptLossError::NoMember | AcceptLossError::Another { .. } => {
-            OpOutcome::Answered
-        }
+        AcceptLossError::Majority
+        | AcceptLossError::Running
+        | AcceptLossError::NoMember
+        | AcceptLossError::Another { .. } => OpOutcome::Answered,
     })
 }

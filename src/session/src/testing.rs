@@ -454,7 +454,7 @@ impl Backend for TestNode {
     fn find_function(&mut self, _: &[u8]) -> TableVersion {
         self.table.version
     }
-    fn accept_loss(&mut self, _: Loss) -> Result<usize, AcceptLossError> {
+    fn accept_loss(&mut self, _: Loss, _: bool) -> Result<usize, AcceptLossError> {
         Ok(0)
     }
     fn forget(&mut self, _: &[u8]) -> Result<Forgetting, ForgetError> {

@@ -134,3 +134,17 @@ fn no_read_is_repeated_for_a_client_that_has_gone() {
     connection.process(&mut node);
     assert!(connection.is_closed() && node.waiting.is_empty());
 }
+
+#[test]
+fn a_write_behind_a_pending_repetition_does_not_run_once_its_client_has_gone() {
+    let mut node = TestNode::new(1);
+    let mut connection = connect(&node);
+    node.deferring = true;
+    connection.receive(&encode("GET k"), &mut node);
+    connection.complete(node.waiting.pop_front().unwrap().0, &Withheld(10_000).encode(), &mut node);
+    connection.receive(&encode("SET k late"), &mut node);
+    connection.end_input(&mut node);
+    connection.complete(node.waiting.pop_front().unwrap().0, b"$-1\r\n", &mut node);
+    assert!(node.waiting.is_empty());
+    assert_eq!(sent(&mut connection), "$-1");
+}

@@ -246,7 +246,7 @@ impl Backend for Node {
     fn find_function(&mut self, name: &[u8]) -> TableVersion {
         self.sink().find_function(name)
     }
-    fn accept_loss(&mut self, _: Loss) -> Result<usize, AcceptLossError> {
+    fn accept_loss(&mut self, _: Loss, _: bool) -> Result<usize, AcceptLossError> {
         Ok(0)
     }
 

@@ -127,7 +127,9 @@ pub fn describe(coverage: Coverage) -> String {
             nodes too, and load the files with `ringdove restore --over`";
     }
     if stale > 0 {
-        text += &format!(". {stale} of its replicas were not in sync, and may lack later writes");
+        text += &format!(
+            ". {stale} of its replicas were not in sync, and may lack later writes, so load this file before those of other nodes"
+        );
     }
     if incomplete > 0 {
         text += &format!(". {incomplete} more were still being copied from other nodes, and are left out");

@@ -196,6 +196,8 @@ impl Meter {
         let is_local: bool = self.is_next_guess && size.uncharged_values > 0;
         let fits: bool = is_local
             || self.has_room(request_bytes, self.predict(size).max(size.of_values(values)), output_bytes);
+        // The command has to wait in the class in which it will run, and `expected` leaves the values out.
+        self.next_reply = self.predict(size);
         if fits {
             self.reply_sizes.set_uncharged(command, values);
         }

@@ -218,3 +218,24 @@ fn a_wide_command_is_predicted_from_its_values() {
     meter.settle(0, Holdings::default(), &mut update);
     assert_eq!([20, 1_000].map(|values| meter.admits_wide(100, 0, (mget, values), 0)), [true, false]);
 }
+
+#[test]
+fn a_wide_command_runs_in_the_class_in_which_it_has_waited() {
+    let (mut meter, mget, mut ledger) = (Meter::default(), "mget", Ledger::new(LIMIT));
+    let mut classes = Vec::new();
+    let mut update = |demand: Demand| {
+        classes.push(demand.has_long_replies);
+        ledger.update(0, AccountId(0), demand, &mut |_| {})
+    };
+    meter.offer(0);
+    for values in [10, 200] {
+        assert!(!meter.admits_wide(100, 0, (mget, values), 0));
+        assert!(meter.settle(0, Holdings::default(), &mut update));
+        assert!(meter.admits_wide(100, 0, (mget, values), 0));
+        let charge = read(&mut meter, mget);
+        meter.settle(0, Holdings::default(), &mut update);
+        meter.release(charge, 1_000_000);
+        meter.settle(0, Holdings::default(), &mut update);
+    }
+    assert!(!classes.contains(&true), "{classes:?}");
+}

@@ -201,7 +201,7 @@ impl NodeView {
                 "CLUSTERDOWN No majority of the cluster's members answers this node"
             }
             WaitReason::NoPrimary if self.table.is_dead(partition) && self.is_refused => {
-                "CLUSTERDOWN This key's partition is offline, and a running node refuses to connect: see `ringdove status`"
+                "CLUSTERDOWN This key's partition is offline, and a running node accepts no link: see `ringdove status`"
             }
             WaitReason::NoPrimary if self.table.is_dead(partition) => {
                 "CLUSTERDOWN This key's partition is offline: no live node has all of its data. If the nodes that had it \

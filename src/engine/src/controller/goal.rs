@@ -232,7 +232,8 @@ impl Goal {
             }
             let former: Vec<NodeId> = held.copies().map(|it| successor(it).unwrap_or(it)).collect();
             let lagged: Vec<NodeId> = self.setbacks.of(Lagged, id).filter(|&it| !held.holds(it)).collect();
-            Holding { bytes: bytes[id.index()], in_sync, learners, is_pinned, former, lagged }
+            let is_offline: bool = !in_sync.iter().any(|&node| table.is_live(node));
+            Holding { bytes: bytes[id.index()], in_sync, learners, is_pinned, is_offline, former, lagged }
         };
         table.partition_ids().map(holding).collect()
     }

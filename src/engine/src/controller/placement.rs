@@ -54,6 +54,8 @@ pub struct Holding {
     pub learners: Vec<NodeId>,
     /// Whether the replicas must stay where they are, because a learner has returned with its data and is catching up.
     pub is_pinned: bool,
+    /// Whether no member that is up has a complete replica. Such a partition takes no memory, and may never return.
+    pub is_offline: bool,
     /// The nodes that may have an outdated replica, which shortens a copy.
     pub former: Vec<NodeId>,
     /// The nodes that have recently lost this partition for lagging. They get no other partition to make up their share.

@@ -88,7 +88,7 @@ impl EngineView<'_> {
             down.filter(|member| member.status == MemberStatus::Down).map(|member| &*member.name).collect();
         let lack =
             format!("{staying} of {} voters are up, which leaves no majority without one more", voters.len());
-        Some(match (voters.len(), down.is_empty()) {
+        Some(match (voters.len(), down.is_empty() || self.is_refused()) {
             (0, _) => "this node does not know the voters: ask another node".to_owned(),
             (1, _) => "the cluster has only one voter".to_owned(),
             (_, true) => lack,

@@ -215,7 +215,10 @@ impl Backend for EngineSink<'_> {
         }
     }
 
-    fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError> {
+    fn accept_loss(&mut self, loss: Loss, is_forced: bool) -> Result<usize, AcceptLossError> {
+        if self.engine.view().is_refused() && !is_forced {
+            return Err(AcceptLossError::Running);
+        }
         self.engine.admin(self.now).accept_loss(loss)
     }
 

@@ -10,15 +10,19 @@ use crate::waiting::{ReplyTo, StepId};
 use ringdove_core::ids::Level;
 use ringdove_session::telemetry::Waits;
 
-/// A shorter execution is not worth a report.
+/// Shorter executions add up, and the one that reaches this sum reports it. Each kind of command thus gets about its true share.
 const REPORTED_US_MIN: u64 = 250;
 
 impl Engine {
     /// Reports that the operation of `reply_to` has run for `us` microseconds. Call this before its reply is collected.
     pub(super) fn report_execution(&mut self, reply_to: ReplyTo, us: u64) {
         let cx = &mut self.node.cx;
+        cx.unreported_us += us;
+        if cx.unreported_us < REPORTED_US_MIN {
+            return;
+        }
+        let us: u64 = std::mem::take(&mut cx.unreported_us);
         match reply_to {
-            _ if us < REPORTED_US_MIN => {}
             ReplyTo::Local(request_id) => match StepId::of(request_id) {
                 None => cx.queues.emit(Output::Executed(request_id, us)),
                 Some(step) => {

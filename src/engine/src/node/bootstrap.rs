@@ -134,7 +134,7 @@ impl fmt::Display for Reason {
             Reason::Election => f.write_str("the nodes that have returned are electing a leader"),
             Reason::LostLogs => f.write_str("the members have returned, but cannot elect a leader"),
             Reason::OtherCluster => f.write_str(
-                "the data directory belongs to another cluster than the seeds do. If the seeds have lost their \
+                "the data directory belongs to another cluster than the seeds do: check --seed and --data first. If the seeds have lost their \
                  directories, this directory may have the only copy of the data: stop the seeds, and run \
                  `ringdove accept-loss --of-members` on this node. To discard this node's data and join the seeds, \
                  start with an empty directory",

@@ -79,6 +79,8 @@ pub(crate) struct CatalogClient {
     switch: Option<(ClusterRole, u64)>,
     /// The host name that this node announces to Redis clients.
     pub(crate) host_name: Option<String>,
+    /// Whether the node has logged that the cluster cannot store that name.
+    has_logged_host_name: bool,
 }
 
 /// A request for which the catalog has no receipt yet.
@@ -371,9 +373,15 @@ impl CatalogClient {
 
     /// The change that the catalog needs in order to hold this node's host name, if the cluster can store one.
     pub(crate) fn change_of_host_name(&self, view: &NodeView) -> Option<CatalogChange> {
+        self.host_name_plan(view)?.ok()
+    }
+
+    /// The change that is needed for the host name, or why the cluster cannot store it.
+    fn host_name_plan(&self, view: &NodeView) -> Option<Result<CatalogChange, String>> {
         let member = view.table.members.get(&view.me).filter(|_| view.table.is_live(view.me))?;
         let change: CatalogChange = view.table.change_of_host_name(member, self.host_name.as_deref())?;
-        obstacle_to(view, &change).is_none().then_some(change)
+        let refusal = || view.table.catalog.satisfied_since(&change).err().map(|refusal| refusal.to_string());
+        Some(obstacle_to(view, &change).or_else(refusal).map_or(Ok(change), Err))
     }
 
     /// Queues a change for which no client waits, unless the same change is under way.
@@ -402,8 +410,15 @@ impl CatalogClient {
             self.queued.push_back(self.waiters.add(&cx.view, None, CatalogUpdate::of(change)));
         }
         self.end_overdue_switch(&cx.view);
-        if let Some(change) = self.change_of_host_name(&cx.view) {
-            self.propose(&cx.view, change);
+        match self.host_name_plan(&cx.view) {
+            Some(Ok(change)) => self.propose(&cx.view, change),
+            Some(Err(reason)) if !std::mem::replace(&mut self.has_logged_host_name, true) => {
+                tracing::warn!(
+                    reason,
+                    "the cluster cannot record the host name of --advertise-resp yet, and announces an IP address"
+                );
+            }
+            _ => {}
         }
         self.propagation.probe(cx);
         for (request_id, ..) in

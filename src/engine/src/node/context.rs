@@ -20,6 +20,8 @@ pub(crate) struct Context {
     pub stats: Stats,
     /// How long operations have been parked or deferred.
     pub waits: Waits,
+    /// The time of recent short executions that no client has been told of.
+    pub unreported_us: u64,
 }
 
 impl Context {

@@ -102,7 +102,7 @@ impl Quorum {
             }
             self.has_majority = Some(false);
             let advice: &str = match cx.view.is_refused {
-                true => "Some of them are running, and refuse to connect: see `ringdove status`",
+                true => "Some of them are running, but accept no link: see `ringdove status`",
                 false => "If they are gone for good, see `ringdove accept-loss --help`",
             };
             tracing::error!(

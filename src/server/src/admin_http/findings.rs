@@ -61,6 +61,7 @@ macro_rules! kinds {
 
 kinds! {
     PeersRefuse Warning,
+    PeersStarting Notice,
     OperatorNeeded Critical,
     NoMajority Critical,
     TwoClusters Critical,

@@ -141,8 +141,25 @@ pub struct ClusterStatus {
 pub struct RefusalView {
     /// The node's QUIC address.
     pub address: String,
+    /// Whether the node is merely starting, which includes reading its data directory.
+    pub is_starting: bool,
     /// The reason, such as a secret or a cluster name that differs.
     pub reason: String,
+}
+
+impl RefusalView {
+    /// Describes the refusal, as the node with this name sees it.
+    pub fn describe(&self, name: &str) -> String {
+        match self.is_starting {
+            true => format!(
+                "{name} is waiting for the node at {}, which is starting or reading its data directory",
+                self.address
+            ),
+            false => {
+                format!("{name} and the running node at {} refuse each other: {}", self.address, self.reason)
+            }
+        }
+    }
 }
 
 /// A summary of slow commands.

@@ -557,11 +557,12 @@ impl NodeConfig {
                 format!("{address} is not an address that clients can connect to"),
             );
         }
-        if let Some(name) = self
-            .advertise_resp_name
-            .as_ref()
-            .filter(|it| it.port == 0 || it.to_string().parse::<HostPort>().is_err())
-        {
+        // A name that ends in a number is a mistyped IP address.
+        let is_name = |it: &HostPort| {
+            it.to_string().parse::<HostPort>().is_ok()
+                && it.host.rsplit('.').next().is_some_and(|last| last.parse::<u64>().is_err())
+        };
+        if let Some(name) = self.advertise_resp_name.as_ref().filter(|it| it.port == 0 || !is_name(it)) {
             return conflict(
                 "advertise_resp",
                 format!("{name} is not an address that clients can connect to"),

@@ -44,7 +44,7 @@ pub enum DirectoryError {
         owner: String,
     },
     /// The directory is not empty, and is not a data directory.
-    #[error("{} is not a ringdove data directory, and isn't empty: use an empty or a new directory", visible_path(.0))]
+    #[error("{} is not a ringdove data directory, and isn't empty: check --data. A node without earlier data needs an empty or a new directory", visible_path(.0))]
     Foreign(PathBuf),
     /// A newer build wrote the directory, in a newer format.
     #[error(
@@ -109,10 +109,11 @@ const SKIP: &str =
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            ". The user of this process needs write permission: change the owner, or use another directory"
+            ". The user of this process needs write permission: change the owner. Another directory would not have the data \
+             of this one"
         }
         io::ErrorKind::ReadOnlyFilesystem => {
-            ". Mount that file system for writing, or use another directory. If it was writable before, check the disk: the \
+            ". Mount that file system for writing. If it was writable before, check the disk: the \
              system stops writing after errors"
         }
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ". Free some space on that disk",

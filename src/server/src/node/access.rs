@@ -485,8 +485,8 @@ impl Backend for Access<'_> {
         rand::random()
     }
 
-    fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError> {
-        self.with_sink(|sink| sink.accept_loss(loss))
+    fn accept_loss(&mut self, loss: Loss, is_forced: bool) -> Result<usize, AcceptLossError> {
+        self.with_sink(|sink| sink.accept_loss(loss, is_forced))
     }
 
     fn forget(&mut self, member: &[u8]) -> Result<Forgetting, ForgetError> {

@@ -134,8 +134,7 @@ pub async fn answer(
                             None => core.inspect(|engine, _| readiness(engine, front, &mut was_ready)),
                         };
                         if let Some(refusal) = refusals.first().filter(|_| !readiness.ready) {
-                            let cause = format!("the running node at {} and this node refuse each other", refusal.address);
-                            readiness.reasons.insert(0, format!("{cause} ({})", refusal.reason));
+                            readiness.reasons.insert(0, refusal.describe("this node"));
                         }
                         let _ = reply.send(readiness);
                     }

@@ -450,6 +450,7 @@ impl ClientHost for Host<'_> {
         let (sink, registry) = (self.access.sink(), self.access.registry());
         registry.admit(sink, &[name]).map_err(|refusal| refusal.to_string())?;
         registry.subscribe(sink, kind, name);
+        self.accounts.info.subscriptions = registry.counts(sink);
         if self.access.share_subscriptions(call_id.0) { Poll::Pending } else { Poll::Ready(Ok(())) }
     }
 

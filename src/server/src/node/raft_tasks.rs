@@ -125,8 +125,8 @@ pub async fn run(core: NodeCore, log: RaftLog, mut orders: mpsc::UnboundedReceiv
                     && let Err(error) = log.join(voter, incarnation).await
                 {
                     core.end(format!(
-                        "cannot start the Raft log: {error}. If the node has a data directory, remove the file {FILE_NAME} \
-                         from it, and start the node again"
+                        "cannot start the Raft log: {error}. Check the disk, and start the node again. If the error remains, \
+                         move the file {FILE_NAME} out of the data directory, on one node at a time"
                     ));
                 }
             }

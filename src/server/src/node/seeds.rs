@@ -181,8 +181,8 @@ fn report(reason: Reason, round: &Round, missing: &[String], is_refused: bool) {
         Reason::Members { .. } if is_refused => tracing::warn!(
             missing = missing.join(", "),
             details,
-            "waiting for the other nodes of the data directory's cluster. Some nodes are running, but refuse to connect: compare the \
-             secrets, the certificates and the cluster names"
+            "waiting for the other nodes of the data directory's cluster. Some nodes are running, but accept no link: see the \
+             details"
         ),
         Reason::Members { .. } => tracing::warn!(
             missing = missing.join(", "),

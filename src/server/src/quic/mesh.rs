@@ -9,7 +9,7 @@ use super::link::{self, Link};
 use super::liveness::{self, Awaited};
 use super::maintain::{self, Maintained};
 use super::probe::Prober;
-use super::refusals::{Mismatches, RefusalKind, Refusals};
+use super::refusals::{Mismatch, Mismatches, RefusalKind, Refusals};
 use crate::clock::Clock;
 use crate::task::spawn_local;
 use bytes::Bytes;
@@ -485,9 +485,8 @@ impl Mesh {
         self.0.peers.borrow().get(&peer).map_or(0, Vec::len)
     }
 
-    /// The addresses at which a node is running that does not match this node's credentials, cluster name or version, each with the
-    /// reason.
-    pub fn refusals(&self) -> Vec<(SocketAddr, String)> {
+    /// The nodes that are running, but are starting or do not match this node's credentials, cluster name or version.
+    pub fn refusals(&self) -> Vec<Mismatch> {
         self.0.mismatches.recent(self.0.now_us(), |addr| self.0.peer_at(addr).is_some())
     }
 
@@ -640,7 +639,7 @@ impl Shared {
     ) -> Result<NodeId, DialError> {
         let mut config: quinn::ClientConfig = self.dial_config.borrow().clone();
         let opened = self.open(config.clone(), addr, expects).await;
-        self.mismatches.note(addr, opened.as_ref().err(), self.now_us());
+        self.mismatches.note(addr, expects, opened.as_ref().err(), self.now_us());
         let (mut connection, mut hello, mut serial) = opened?;
         let (peer, has_resting_links) = (hello.node, Level(hello.protocol_max) >= Level::RESTING_LINKS);
         let was_linked: bool =

@@ -30,3 +30,4 @@ mod tests;
 pub use counters::MeshCounters;
 pub use mesh::{Links, LocalFuture, Mesh, MeshConfig, Rejection, RequestError};
 pub use probe::Prober;
+pub use refusals::Mismatch;

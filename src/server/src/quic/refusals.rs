@@ -3,8 +3,8 @@
 
 use crate::log_throttle::LogThrottle;
 use ringdove_client::quic::DialError;
+use ringdove_core::ids::NodeId;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::SocketAddr;
 
@@ -57,34 +57,56 @@ impl Refusals {
     }
 }
 
-/// The addresses whose last dial has failed because the configurations or the builds of two nodes do not match, each with the time
-/// and the reason.
+/// A node that is running, but with which the last dial has brought no link.
+#[derive(Clone, Debug)]
+pub struct Mismatch {
+    /// The address that was dialled.
+    pub addr: SocketAddr,
+    /// The node that was expected there. A dial of a seed expects none.
+    pub expects: Option<NodeId>,
+    /// Whether the node is merely starting. Otherwise the configurations or the builds of the two nodes do not match.
+    pub is_starting: bool,
+    /// The error of the dial.
+    pub reason: String,
+    at_us: u64,
+}
+
+/// The recent mismatches.
 #[derive(Default)]
-pub(super) struct Mismatches(RefCell<BTreeMap<SocketAddr, (u64, String)>>);
+pub(super) struct Mismatches(RefCell<Vec<Mismatch>>);
 
 impl Mismatches {
     /// An address that is still wanted is dialled again well within this time.
     const KEPT_US: u64 = 15_000_000;
 
     /// Notes the result of a dial.
-    pub(super) fn note(&self, addr: SocketAddr, error: Option<&DialError>, now_us: u64) {
-        use DialError::{Expired, OtherCluster, Untrusted, Version};
-        match error {
-            Some(error @ (Untrusted | Expired(_) | OtherCluster(_) | Version(_))) => {
-                self.0.borrow_mut().insert(addr, (now_us, error.to_string()))
-            }
-            _ => self.0.borrow_mut().remove(&addr),
-        };
+    pub(super) fn note(
+        &self,
+        addr: SocketAddr,
+        expects: Option<NodeId>,
+        error: Option<&DialError>,
+        at_us: u64,
+    ) {
+        use DialError::{Busy, Expired, OtherCluster, Untrusted, Version};
+        let error =
+            error.filter(|it| matches!(it, Untrusted | Expired(_) | OtherCluster(_) | Version(_) | Busy(_)));
+        let mut all = self.0.borrow_mut();
+        all.retain(|it| it.addr != addr || (error.is_some() && it.expects != expects));
+        if let Some(error) = error {
+            all.push(Mismatch {
+                addr,
+                expects,
+                is_starting: matches!(error, Busy(_)),
+                reason: error.to_string(),
+                at_us,
+            });
+        }
     }
 
     /// The recent mismatches, without the addresses that have a link by now.
-    pub(super) fn recent(
-        &self,
-        now_us: u64,
-        is_linked: impl Fn(SocketAddr) -> bool,
-    ) -> Vec<(SocketAddr, String)> {
+    pub(super) fn recent(&self, now_us: u64, is_linked: impl Fn(SocketAddr) -> bool) -> Vec<Mismatch> {
         let mut all = self.0.borrow_mut();
-        all.retain(|&addr, (at_us, _)| now_us < *at_us + Mismatches::KEPT_US && !is_linked(addr));
-        all.iter().map(|(&addr, (_, reason))| (addr, reason.clone())).collect()
+        all.retain(|it| now_us < it.at_us + Mismatches::KEPT_US && !is_linked(it.addr));
+        all.clone()
     }
 }

@@ -27,6 +27,8 @@ pub struct CallAccounts {
     times_each: bool,
     /// The short calls that have replied since the clock was last read, as runs of one command.
     lap: Vec<(&'static str, u64)>,
+    /// The calls that have begun to wait, or have got their replies, in the same time.
+    other_steps: u64,
     held: HeldCalls,
     /// The pending calls by their numbers. Only a call that may be slow keeps its beginning.
     pending: HashedMap<(Timing, Vec<u8>)>,
@@ -35,8 +37,8 @@ pub struct CallAccounts {
 impl CallAccounts {
     /// The statistics of a client that has just connected.
     pub fn new(info: ClientInfo, telemetry: Rc<Telemetry>) -> CallAccounts {
-        let (now, times_each, lap, held, pending) = Default::default();
-        CallAccounts { telemetry, info, now, times_each, lap, held, pending }
+        let (now, times_each, lap, other_steps, held, pending) = Default::default();
+        CallAccounts { telemetry, info, now, times_each, lap, other_steps, held, pending }
     }
 
     /// Begins a turn, in which the client's calls and replies are handled.
@@ -49,6 +51,7 @@ impl CallAccounts {
         if !self.lap.is_empty() {
             self.end_lap(clock());
         }
+        self.other_steps = 0;
         self.telemetry.hold(&mut self.held);
     }
 
@@ -89,6 +92,7 @@ impl CallAccounts {
         let submitted: Submitted = calls.submit_resolved(Ok(spec), call, backend, out);
         let us: u64 = if is_alone { self.telemetry.lap_us(self.now.mono_us, clock()) } else { 0 };
         if let Submitted::Pending(_) = submitted {
+            self.other_steps += u64::from(!is_alone);
             let timing = Timing { name: spec.name, begun_us: self.now.mono_us, executed_us: us };
             self.pending
                 .insert(call.number, (timing, if is_alone { prefix_of_args(call.args) } else { Vec::new() }));
@@ -112,7 +116,8 @@ impl CallAccounts {
 
     /// Gives each call of the lap an equal share of its time.
     fn end_lap(&mut self, clock_us: u64) {
-        let count: u64 = self.lap.iter().map(|(_, count)| count).sum();
+        let count: u64 =
+            self.lap.iter().map(|(_, count)| count).sum::<u64>() + std::mem::take(&mut self.other_steps);
         let us: u64 = self.telemetry.lap_us(self.now.mono_us, clock_us) / count.max(1);
         self.lap.drain(..).for_each(|(name, count)| self.telemetry.note_calls(name, count, us));
     }
@@ -127,6 +132,7 @@ impl CallAccounts {
     /// Counts a pending call that has its reply.
     pub fn note_reply(&mut self, number: u64, reply: &[u8]) {
         if let Some((timing, prefix)) = self.pending.remove(&number) {
+            self.other_steps += 1;
             self.telemetry.note_reply(&self.info, timing, || &prefix, reply, self.now);
         }
     }

@@ -94,13 +94,17 @@ impl Calls {
         self.user.as_ref().map_or(SUPERUSER, CallUser::name)
     }
 
-    /// Logs a command that is destructive or administrative. [`Calls::submit`] does so for the commands that it runs.
+    /// Logs a command if it is destructive or administrative.
     #[inline]
-    pub fn log_use(&self, spec: &CommandSpec, args: &[&[u8]], map: MapId, table: &Table) {
+    fn log_use(&self, spec: &CommandSpec, args: &[&[u8]], map: MapId, table: &Table) {
         if spec.flags.has(Flags::LOGGED) {
-            let client: String = self.address.map_or_else(|| "(embedded)".to_owned(), |it| it.to_string());
-            log_use(spec, args, self.user_name(), &client, &name_of_map(table, map));
+            self.log(spec, args, &name_of_map(table, map));
         }
+    }
+
+    fn log(&self, spec: &CommandSpec, args: &[&[u8]], place: &str) {
+        let client: String = self.address.map_or_else(|| "(embedded)".to_owned(), |it| it.to_string());
+        log_use(spec, args, self.user_name(), &client, place);
     }
 
     /// The number of the call to which an operation belongs.
@@ -285,7 +289,8 @@ impl Calls {
             }
             Dispatch::Session(SessionOp::Observer) => {
                 self.is_observer = true;
-                return super::observer::submit(op_id, spec, args, backend, out);
+                let log = |role: &str| self.log(spec, &[args[0], role.as_bytes()], "the cluster");
+                return super::observer::submit(op_id, spec, args, &log, backend, out);
             }
             Dispatch::One { partition, .. } => {
                 let exactly_once = exactly_once.filter(|_| spec.is_write());

@@ -28,7 +28,7 @@ fn for_node(spec: &CommandSpec, payload: &[u8], level: Level) -> Option<NodeRequ
     }
 }
 
-/// Submits `NAME partition payload`.
+/// Submits `NAME partition payload`. If that changes the cluster's role, calls `log` with the new role.
 ///
 /// # Errors
 /// If the request is malformed.
@@ -36,6 +36,7 @@ pub(super) fn submit(
     op_id: OpId,
     spec: &'static CommandSpec,
     args: &[&[u8]],
+    log: &dyn Fn(&str),
     backend: &mut impl Backend,
     out: &mut Vec<u8>,
 ) -> Result<Submitted, CommandError> {
@@ -52,7 +53,15 @@ pub(super) fn submit(
             {
                 return Err(CommandError::Text(UNKNOWN_GROUPS.to_owned()));
             }
-            Change::Role(change) | Change::Claim(change) => CatalogUpdate::of(CatalogChange::Role(change)),
+            Change::Role(change) | Change::Claim(change) => {
+                log(match change.new {
+                    ClusterRole::Open => "open",
+                    ClusterRole::Standby { .. } => "standby",
+                    ClusterRole::Switching { .. } => "switching",
+                    ClusterRole::Retired { .. } => "retired",
+                });
+                CatalogUpdate::of(CatalogChange::Role(change))
+            }
             Change::Schema(import, schema) => CatalogUpdate::of(CatalogChange::Schema(import, schema)),
             Change::Encodings(..) if backend.level() < Level::MAP_ENCODINGS => {
                 return Err(CommandError::NeedsUpgrade(

@@ -45,7 +45,7 @@ impl Connection {
     /// node does not repeat them after a failover.
     pub fn end_input(&mut self, host: &mut impl Host) {
         let has_waited: bool = self.pipeline.tentative.is_draining();
-        self.pipeline.tentative.depart();
+        self.pipeline.tentative.depart(self.pipeline.first_pending());
         if has_waited {
             self.process(host);
         }

@@ -147,7 +147,13 @@ impl Pipeline {
     fn observe_one(&self, spec: &CommandSpec, args: &[&[u8]], database: u16, host: &mut impl Host) -> bool {
         let Session { hooks, info, .. } = &self.session;
         if hooks.has(Hooks::SAMPLED) {
-            self.telemetry.note_in_sample(info, MapId::of_database(database), spec, args);
+            let map: Option<MapId> = match (spec.route, args) {
+                (Route::Session(SessionOp::DMap(_)), [_, name, ..]) => {
+                    str::from_utf8(name).ok().and_then(|name| host.table().map_id(name))
+                }
+                _ => None,
+            };
+            self.telemetry.note_in_sample(info, map.unwrap_or(MapId::of_database(database)), spec, args);
         }
         if hooks.has(Hooks::MONITORED)
             && let Some(line) = monitor_line(spec, args, database, info.remote, host.now())

@@ -153,8 +153,8 @@ impl TentativeReads {
     }
 
     /// Notes that the client has closed its side of the connection.
-    pub fn depart(&mut self) {
-        if self.withdrawal.is_some() || self.is_repeating() {
+    pub fn depart(&mut self, first_pending: u64) {
+        if self.withdrawal.is_some() || self.is_repeating() || self.repeated >= Some(first_pending) {
             self.departure = Departure::Delayed;
         } else if self.departure == Departure::None {
             (self.departure, self.stage) = (Departure::Noticed, Stage::Final);

@@ -25,7 +25,7 @@ pub use waits::Waits;
 
 use crate::host::ClientInfo;
 use ringdove_commands::command::CommandSpec;
-use ringdove_core::ids::MapId;
+use ringdove_core::ids::{Level, MapId};
 use ringdove_core::time::Now;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -208,11 +208,33 @@ impl Telemetry {
         if reply.first() == Some(&b'-') {
             self.note_error(Some(name), true, reply);
         }
-        if self.is_slow(executed_us) {
-            let mut words: Vec<Vec<u8>> = logged_args_of_resp(prefix());
-            words.extend(words.is_empty().then(|| name.into()));
-            self.note_slow(client, words, executed_us, now.wall_ms.saturating_sub(us / 1_000));
+        if self.is_slow(us.max(executed_us)) {
+            self.note_late_reply(client, (name, prefix()), (us, executed_us), now);
         }
+    }
+
+    /// Adds a command that has replied after `us` to the slow log, if it has run for long enough.
+    #[cold]
+    fn note_late_reply(
+        &self,
+        client: &ClientInfo,
+        (name, prefix): (&str, &[u8]),
+        (us, executed_us): (u64, u64),
+        now: Now,
+    ) {
+        let counts_waits: bool =
+            self.with_logs(|logs| logs.counts_waits) && CommandKind::of(name) != CommandKind::Blocking;
+        let logged_us: u64 = if counts_waits { us } else { executed_us };
+        if self.is_slow(logged_us) {
+            let mut words: Vec<Vec<u8>> = logged_args_of_resp(prefix);
+            words.extend(words.is_empty().then(|| name.into()));
+            self.note_slow(client, words, logged_us, now.wall_ms.saturating_sub(us / 1_000));
+        }
+    }
+
+    /// Notes the cluster's level. While primaries report no execution times, the slow log takes the time until the reply.
+    pub fn set_level(&self, level: Level) {
+        self.with_logs(|logs| logs.counts_waits = level < Level::EXECUTION_TIMES);
     }
 
     /// The entries of the slow log that began at or after `since_s`, newest first and at most `count`.

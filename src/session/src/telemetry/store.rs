@@ -19,6 +19,8 @@ pub struct CallStats {
 /// The logs that all threads share.
 #[derive(Debug)]
 pub struct Logs {
+    /// See [`Telemetry::set_level`](super::Telemetry::set_level).
+    pub(super) counts_waits: bool,
     pub(crate) slow: SlowLog,
     pub(crate) slow_len_max: usize,
     pub(crate) acl: AclLog,
@@ -27,7 +29,7 @@ pub struct Logs {
 impl Default for Logs {
     /// Keeps 128 slow commands, as Redis does.
     fn default() -> Logs {
-        Logs { slow: SlowLog::default(), slow_len_max: 128, acl: AclLog::default() }
+        Logs { counts_waits: false, slow: SlowLog::default(), slow_len_max: 128, acl: AclLog::default() }
     }
 }
 

@@ -148,8 +148,8 @@ impl Backend for TrackedEngine<'_> {
         self.sink.find_function(name)
     }
 
-    fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError> {
-        self.sink.accept_loss(loss)
+    fn accept_loss(&mut self, loss: Loss, is_forced: bool) -> Result<usize, AcceptLossError> {
+        self.sink.accept_loss(loss, is_forced)
     }
 
     fn forget(&mut self, member: &[u8]) -> Result<Forgetting, ForgetError> {

@@ -190,11 +190,6 @@ impl ScriptHost<'_, '_> {
             let database = context.places.number_of(self.script.map).unwrap_or(0);
             lines.extend(monitor_line(spec, args, database, "lua", context.now));
         }
-        if spec.flags.has(Flags::LOGGED) {
-            let user: &str = self.operation.user.as_ref().map_or("(unrestricted)", |user| &user.name);
-            let database: u16 = self.keys.context().places.number_of(self.script.map).unwrap_or(0);
-            crate::command::log_use(spec, args, user, &"(script)", &format!("database {database}"));
-        }
         match spec.route {
             Route::Key | Route::PerKey(_) | Route::Copies | Route::Streams | Route::PerPartition(_) => {
                 self.run(spec, args, reply)?
@@ -228,6 +223,11 @@ impl ScriptHost<'_, '_> {
             self.operation.has_grown = true;
         }
         self.operation.check_work(self.keys, self.script.map, spec, args).map_err(CallError::Abort)?;
+        if spec.flags.has(Flags::LOGGED) {
+            let user: &str = self.operation.user.as_ref().map_or("(unrestricted)", |user| &user.name);
+            let database: u16 = self.keys.context().places.number_of(self.script.map).unwrap_or(0);
+            crate::command::log_use(spec, args, user, &"(script)", &format!("database {database}"));
+        }
         if self.operation.read_keys.is_collecting() && spec.flags.has(Flags::READONLY) {
             spec.keys.of(args).for_each(|key| self.operation.read_keys.add(key));
         }

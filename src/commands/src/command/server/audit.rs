@@ -26,8 +26,17 @@ pub fn name_of_map(table: &Table, map: MapId) -> String {
 /// the sender's address, and `place` the selected database or map.
 #[cold]
 pub fn log_use(spec: &CommandSpec, args: &[&[u8]], user: &str, client: &dyn Display, place: &str) {
+    if let ("rd.leaving", [_, question]) = (spec.name, args)
+        && [&b"STATUS"[..], b"DRYRUN"].iter().any(|it| it.eq_ignore_ascii_case(question))
+    {
+        return;
+    }
+    // A password begins with one of these characters, and stands in the place of the user if the client has left the user out.
+    let is_user = |at: usize| {
+        (spec.name, at) == ("acl|setuser", 2) && !args[at].first().is_some_and(|it| b"><#!".contains(it))
+    };
     let word = |(at, &arg): (usize, &&[u8])| match arg.len() {
-        _ if is_secret(args, at) => "(redacted)".to_owned(),
+        _ if is_secret(args, at) && !is_user(at) => "(redacted)".to_owned(),
         length if length > SHOWN_MAX.1 => format!("{}...", visible_bytes(&arg[..SHOWN_MAX.1])),
         _ => visible_bytes(arg),
     };

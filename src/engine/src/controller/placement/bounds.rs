@@ -108,10 +108,7 @@ pub(super) fn bounds(
     let (total, capacity) = (copy.saturating_mul(replicas as u64), domains.iter().map(writable).sum());
     let apart = |copy: u64| domains.iter().map(|nodes| writable(nodes).min(copy)).sum::<u64>();
     let fits_apart: bool = apart(copy) >= total;
-    // An offline partition takes no memory, and may never return.
-    let is_held =
-        |it: &&Holding| it.in_sync.iter().any(|id| members.binary_search_by_key(id, |it| it.node).is_ok());
-    let held: u64 = partitions.iter().filter(is_held).map(|it| it.bytes).sum();
+    let held: u64 = partitions.iter().filter(|it| !it.is_offline).map(|it| it.bytes).sum();
     let nearly_fits_apart: bool = apart(held) / 64 * 65 >= held.saturating_mul(replicas as u64).min(capacity);
     let sums: Vec<u64> = domains.iter().map(|nodes| weights(nodes).iter().sum()).collect();
     let all_lagged: usize = lagged.iter().sum();

@@ -13,7 +13,7 @@ const STANDBY_VERIFIED_MS: u64 = 600_000;
 const RECENT_S: u64 = 600;
 /// Replaces any advice to give members up, while they may be running.
 const MEND_REFUSAL: &str =
-    "Correct the configuration of the nodes that refuse each other. Give up no member that is running.";
+    "Deal with the nodes that are running without a link first, and give up none of them.";
 
 pub(super) fn find(status: &ClusterStatus, findings: &mut Findings<'_>) {
     if let Some(remedy) = &status.remedy {
@@ -25,7 +25,14 @@ pub(super) fn find(status: &ClusterStatus, findings: &mut Findings<'_>) {
             "Do not restart or empty any node before you have saved both clusters with `ringdove backup`.";
         findings.add(Kind::TwoClusters, second.clone(), action);
     }
-    if !status.members.is_empty() {
+    if status.members.is_empty() {
+        let summary = "this node is in no cluster yet, and refuses reads and writes".to_owned();
+        findings.add(
+            Kind::NoMajority,
+            summary,
+            "The node's log and its `/readyz` say what it is waiting for.",
+        );
+    } else {
         availability(status, findings);
         redundancy(status, findings);
         memory(status, findings);

@@ -18,14 +18,19 @@ const REPLAY_MS: u64 = 300_000;
 pub(super) fn find(status: &ClusterStatus, findings: &mut Findings<'_>) {
     let own = status.member(&status.node);
     let name: &str = own.map_or("this node", |own| &own.name);
-    if let [first, rest @ ..] = &status.refusals[..] {
-        let more: String = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
-        findings.add(
-            Kind::PeersRefuse,
-            format!("{name} and the running node at {}{more} refuse each other: {}", first.address, first.reason),
-            "Correct the configuration, and restart the node that is wrong. To change the secret, give the old one in \
-             --previous-secret-file.",
-        );
+    const MEND: &str = "Correct the configuration, and restart the node that is wrong. To change the secret, give the old one in \
+        --previous-secret-file. If the address now belongs to another cluster, correct the seeds, and see docs/recovery.md.";
+    for (kind, is_starting, action) in
+        [(Kind::PeersRefuse, false, MEND), (Kind::PeersStarting, true, "Wait.")]
+    {
+        let mut refusals = status.refusals.iter().filter(|it| it.is_starting == is_starting);
+        if let Some(first) = refusals.next() {
+            let more: String = match refusals.count() {
+                0 => String::new(),
+                more => format!(". The same holds for {}", counted(more, "more node", "more nodes")),
+            };
+            findings.add(kind, first.describe(name) + &more, action);
+        }
     }
     if let Some(own) = own.filter(|own| own.bytes_max > 0 && !status.is_cache)
         && let Some(percent) =

@@ -32,13 +32,15 @@ fn fill(status: &mut ClusterStatus) {
 }
 
 fn refuse(status: &mut ClusterStatus) {
-    status.refusals.push(RefusalView { address: "10.0.0.2:7379".into(), reason: "wrong secret".into() });
+    status.refusals.push(RefusalView::default());
 }
 
 #[test]
 fn each_fault_has_its_finding_and_no_other() {
-    let faults: [(&str, fn(&mut ClusterStatus)); KINDS.len()] = [
+    type Fault = fn(&mut ClusterStatus);
+    let faults: [(&str, Fault); KINDS.len()] = [
         ("PeersRefuse", refuse),
+        ("PeersStarting", |it| it.refusals.push(RefusalView { is_starting: true, ..Default::default() })),
         ("OperatorNeeded", |it| it.remedy = Some("run this".into())),
         ("NoMajority", |it| it.has_majority = false),
         ("TwoClusters", |it| it.second_cluster = Some("another".into())),

@@ -6,10 +6,11 @@ use crate::admin_http::{
     ClusterStatus, DataDirectoryView, MemberView, MemoryView, RefusalView, SlowCommandsView,
 };
 use crate::node::data_directory;
+use crate::quic::Mismatch;
 use ringdove_commands::command::lookup;
+use ringdove_core::sort;
 use ringdove_session::telemetry::SlowCommand;
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 
 /// Syncs are remembered for this long.
 const SYNCS_US: u64 = 10_000_000;
@@ -74,24 +75,28 @@ impl Condition {
     }
 }
 
-/// Returns the refusals that matter, and tells the engine whether there are any. A cluster that serves also dials the addresses of
+/// Returns the refusals that matter, and tells the engine whether there are any. A member also dials the addresses of
 /// former members, which other clusters may use by now.
 pub(super) fn follow_refusals(Sources { core, mesh, .. }: &Sources) -> Vec<RefusalView> {
-    let mut refusals: Vec<(SocketAddr, String)> = mesh.refusals();
+    let mut refusals: Vec<Mismatch> = mesh.refusals();
     let was_refused: bool = core.inspect(|engine, _| {
         let table = engine.table();
-        if table.is_live(engine.me()) && engine.sees_majority() {
-            refusals.retain(|(address, _)| table.members.values().any(|member| member.quic == *address));
+        if table.is_live(engine.me()) {
+            refusals.retain(|it| it.expects.is_none_or(|node| table.members.contains_key(&node)));
         }
         engine.is_refused()
     });
+    sort::by_key(&mut refusals, |it| (it.is_starting, it.addr));
+    refusals.dedup_by_key(|it| it.addr);
     if was_refused == refusals.is_empty() {
         core.with(|engine, now| engine.admin(now).set_refused(!was_refused));
     }
-    refusals
-        .into_iter()
-        .map(|(address, reason)| RefusalView { address: address.to_string(), reason })
-        .collect()
+    let view = |it: Mismatch| RefusalView {
+        address: it.addr.to_string(),
+        is_starting: it.is_starting,
+        reason: it.reason,
+    };
+    refusals.into_iter().map(view).collect()
 }
 
 fn slow_commands(Sources { core, front, .. }: &Sources) -> Option<SlowCommandsView> {

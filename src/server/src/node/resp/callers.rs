@@ -5,6 +5,7 @@ use super::{RespServer, RespThread};
 use crate::node::threads::ThreadId;
 use crate::scheduler::Priority;
 use ringdove_core::clients::KillFilter;
+use ringdove_core::resp::Proto;
 use ringdove_session::{CallAccounts, ClientInfo, ConnectionId};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -52,6 +53,7 @@ impl CallerThread {
             name: name.chars().map(|it| if it.is_ascii_graphic() { it } else { '_' }).collect(),
             user: user.to_owned(),
             lib_name: LIBRARY.to_owned(),
+            proto: Proto::Resp3,
             ..ClientInfo::new(ConnectionId(number), remote, local, now)
         };
         let listing: Arc<RespSink> = Arc::default();
@@ -70,7 +72,7 @@ impl Caller {
             self.thread.stats().commands.add_alone(own.commands - listed.commands);
             (listed.commands, listed.command, listed.active_at_us) =
                 (own.commands, own.command, own.active_at_us);
-            listed.received_bytes = own.received_bytes;
+            (listed.received_bytes, listed.subscriptions) = (own.received_bytes, own.subscriptions);
             listed.sent_bytes += sent_bytes as u64;
         }
     }
@@ -80,9 +82,11 @@ impl Caller {
         self.listing.is_killed()
     }
 
-    /// Returns when the client may have been killed.
+    /// Returns when the client has been killed.
     pub async fn killed(&self) {
-        self.listing.wake.notified().await;
+        while !self.is_killed() {
+            self.listing.wake.notified().await;
+        }
     }
 
     /// Removes the client from the list. A node that stops waits until the list is empty.

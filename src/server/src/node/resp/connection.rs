@@ -143,6 +143,8 @@ impl RespThread {
         let mut held_since: Option<Instant> = None;
         // Set when the client has ended its input: replies are still delivered, until this time.
         let mut ends_at: Option<Instant> = None;
+        // Set while a read of a client that has closed its side waits for the budget.
+        let mut waits_until: Option<Instant> = None;
         let has_departed: Cell<bool> = Cell::new(false);
         let depart = || {
             if !has_departed.replace(true) {
@@ -190,10 +192,9 @@ impl RespThread {
                 connection.is_slowed_at_repetition()
                     || (read.is_exhausted() && connection.is_slowed_at_last_read())
             };
-            if keeps_waiting {
-                ends_at.get_or_insert_with(|| Instant::now() + CLOSE_TIMEOUT);
-            }
-            let ends = ends_at.or(client.ends_at.get());
+            waits_until =
+                keeps_waiting.then(|| waits_until.unwrap_or_else(|| Instant::now() + CLOSE_TIMEOUT));
+            let ends = ends_at.or(client.ends_at.get()).or(waits_until);
             if (ends.is_some() || has_departed.get()) && !keeps_waiting && self.finish_input(client) {
                 continue;
             }

@@ -470,6 +470,7 @@ impl Host for RespHost<'_> {
                 0 => tokio::task::yield_now().await,
                 us => tokio::time::sleep(Duration::from_micros(us)).await,
             }
+            sink.note_execution(request_id.0, us);
             sink.complete(request_id.0, ReplyBytes::from_slice(b"+OK\r\n"));
         });
     }

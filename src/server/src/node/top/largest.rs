@@ -4,7 +4,7 @@ use super::{ENTRIES_MAX, place_of_entries, shown_key};
 use crate::node::NodeCore;
 use crate::scheduler;
 use ringdove_commands::command::type_name;
-use ringdove_core::ids::PartitionId;
+use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::time::Now;
 use ringdove_engine::interface::EngineView;
 use serde::{Deserialize, Serialize};
@@ -87,7 +87,10 @@ impl Search {
                 self.visited += 1;
                 let bytes: u64 = (entry.key.len() + entry.value.len()) as u64;
                 let rank: usize = self.keys.partition_point(|other| other.bytes >= bytes);
-                if rank < ENTRIES_MAX && !(1..=now.wall_ms).contains(&entry.expire_at_ms) {
+                if rank < ENTRIES_MAX
+                    && entry.map != MapId::TRANSACTIONS
+                    && !(1..=now.wall_ms).contains(&entry.expire_at_ms)
+                {
                     let (key, place) =
                         (shown_key(entry.key, entry.key.len()), place_of_entries(table, entry.map));
                     let (r#type, primary) =
