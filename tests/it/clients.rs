@@ -4,7 +4,7 @@
 use futures_util::future::{join, join_all};
 use ringdove::{Client, ClientConfig, Error, Node};
 use ringdove_core::resp::Reply;
-use ringdove_testkit::clients::{content, run, scripts};
+use ringdove_testkit::clients::{content, scripts};
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::process::Process;
 use ringdove_testkit::tools;

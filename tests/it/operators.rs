@@ -8,7 +8,7 @@ use ringdove_testkit::cluster::{Cluster, Fault};
 use ringdove_testkit::load::Load;
 use ringdove_testkit::process::{self, Process, START_DEADLINE};
 use ringdove_testkit::program::ringdove;
-use ringdove_testkit::resp::Resp;
+use ringdove_testkit::resp::{Resp, number};
 use ringdove_testkit::wait::eventually;
 use ringdove_testkit::{http, permits};
 use serde_json::Value;
@@ -187,12 +187,13 @@ fn every_member_reports_a_full_node_and_counts_nothing_of_a_dead_one() {
     expect(&cluster.nodes[0], "MemoryFull", false);
     cluster.has_all_copies();
 
+    let stored = number(resp.words("DBSIZE").unwrap());
     cluster.nodes[2].kill();
     expect(&cluster.nodes[0], "NodeDown", true);
     eventually("the keys are counted once", START_DEADLINE, || {
         let members = cluster.nodes[0].status()?.members;
         let keys: u64 = members.iter().map(|member| member.keys).sum();
-        if keys == 300 && members.iter().any(|it| it.status == Standing::Down) {
+        if keys == stored && members.iter().any(|it| it.status == Standing::Down) {
             Ok(())
         } else {
             Err(format!("{keys} keys"))

@@ -130,7 +130,7 @@ fn headline(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
         Health::Healthy => "healthy",
         Health::FewerCopies => "serving with fewer replicas than configured: too few members",
         Health::Balancing => "healthy: all replicas are in sync, and some are moving to other members",
-        Health::Healing => "healing: all partitions are served, and missing replicas are being rebuilt",
+        Health::Healing => "healing: all partitions are served, but some lack replicas",
         Health::Degraded => "degraded: some partitions are not served",
         Health::NoMajority => {
             "no majority: this node refuses commands that need a majority, and the information below may be outdated"

@@ -11,6 +11,7 @@ use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::table::Assignment;
+use ringdove_session::telemetry::Waits;
 
 /// The reply to an operation whose keys don't belong to the partition that it names.
 pub(crate) const MISDIRECTED: &[u8] =
@@ -298,6 +299,10 @@ impl Operations {
         }
         match outcome {
             ForwardOutcome::Done => {
+                let waited_us: u64 = cx.view.now.mono_us.saturating_sub(forwarded.sent_us);
+                if waited_us >= Waits::US_MIN && !forwarded.op.encoded().waits() {
+                    cx.waits.note("forwarding", waited_us);
+                }
                 if forwarded.ticket.is_some() {
                     self.router.routes.confirm(forwarded.partition(), cx.view.now.mono_us);
                     // A primary that lacks replicas returns the writes without effects that it has held back, and remains

@@ -53,6 +53,8 @@ struct Rates {
     snapshots: BTreeMap<(u16, NodeId), (u64, u64)>,
     /// Snapshot bytes so far and their rate, by sending node.
     copied: SmallMap<NodeId, (u64, u64)>,
+    /// The first measurement at which each member was down.
+    down_since_us: SmallMap<NodeId, u64>,
 }
 
 /// The parts of a node that the admin server reports on.
@@ -167,6 +169,9 @@ impl Rates {
     fn sample(&mut self, engine: EngineView<'_>, now: Now) {
         let elapsed_s = (now.mono_us.saturating_sub(self.at_us)) as f64 / 1e6;
         self.at_us = now.mono_us;
+        let down = engine.table().members.keys().filter(|&&node| !engine.table().is_live(node));
+        self.down_since_us =
+            down.map(|&node| (node, *self.down_since_us.get(&node).unwrap_or(&now.mono_us))).collect();
         let own = (engine.me(), engine.load().operations);
         let others = engine.peers().iter().map(|(node, peer)| (node, peer.load.operations));
         let mut operations = SmallMap::new();
@@ -186,7 +191,7 @@ impl Rates {
         };
         self.copied = others.chain([own]).map(rate_of).collect();
         let mut snapshots = BTreeMap::new();
-        for (partition, node, sent, _) in outgoing_snapshots(engine) {
+        for (partition, node, sent, ..) in outgoing_snapshots(engine) {
             let before = self.snapshots.get(&(partition, node)).map_or(0, |&(before, _)| before);
             snapshots.insert(
                 (partition, node),
@@ -197,8 +202,8 @@ impl Rates {
     }
 }
 
-/// The snapshots that this node is sending, as (partition, learner, bytes sent, percent done).
-fn outgoing_snapshots(engine: EngineView<'_>) -> Vec<(u16, NodeId, u64, f64)> {
+/// The snapshots that this node is sending, as (partition, learner, bytes sent, percent done, whether it is deferred).
+fn outgoing_snapshots(engine: EngineView<'_>) -> Vec<(u16, NodeId, u64, f64, bool)> {
     let mut found = Vec::new();
     for partition in engine.partitions().iter() {
         let (Role::Primary(primary), Some(replica)) = (&partition.role, &partition.replica) else { continue };
@@ -210,7 +215,7 @@ fn outgoing_snapshots(engine: EngineView<'_>) -> Vec<(u16, NodeId, u64, f64)> {
                 } else {
                     (sending.entries_sent() as f64 / total * 100.0).min(99.0)
                 };
-                found.push((partition.id.0, follower.node, sending.bytes_sent, percent));
+                found.push((partition.id.0, follower.node, sending.bytes_sent, percent, sending.is_deferred));
             }
         }
     }
@@ -440,20 +445,28 @@ fn lag(engine: EngineView<'_>, node: NodeId) -> u64 {
 /// All replicas being built, according to the partition table. Progress is only known for the replicas whose snapshots
 /// the local node sends.
 fn migrations(engine: EngineView<'_>, rates: &Rates) -> Vec<MigrationStatus> {
-    let own: BTreeMap<(u16, NodeId), f64> = outgoing_snapshots(engine)
+    let own: BTreeMap<(u16, NodeId), (f64, bool)> = outgoing_snapshots(engine)
         .into_iter()
-        .map(|(partition, node, _, percent)| ((partition, node), percent))
+        .map(|(partition, node, _, percent, is_deferred)| ((partition, node), (percent, is_deferred)))
         .collect();
+    let is_recent = |node: NodeId| {
+        rates
+            .down_since_us
+            .get(&node)
+            .is_none_or(|since_us| rates.at_us - since_us < engine.config().rebuild_after_us)
+    };
     let mut found = Vec::new();
     for (index, assignment) in engine.table().partitions.iter().enumerate() {
         for &learner in &assignment.learners {
             let key = (index as u16, learner);
+            let presumed = || (0.0, engine.awaits_member(assignment) && assignment.awaited().any(is_recent));
+            let (percent, is_deferred) = own.get(&key).copied().unwrap_or_else(presumed);
             found.push(MigrationStatus {
                 partition: index as u16,
                 from: assignment.primary.to_string(),
                 to: learner.to_string(),
-                is_deferred: !own.contains_key(&key) && engine.awaits_member(assignment),
-                percent: own.get(&key).copied().unwrap_or(0.0),
+                is_deferred,
+                percent,
                 bytes_per_s: rates.snapshots.get(&key).map_or(0, |&(_, rate)| rate),
             });
         }

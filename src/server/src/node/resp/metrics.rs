@@ -52,7 +52,11 @@ impl RespServer {
             .iter()
             .fold(family, |family, (kind, it)| observe(family, ("kind", kind.name()), it, (64, 1)));
         let mut waits: Waits = self.core.with(|engine, now| engine.admin(now).waits());
-        WaitReason::ALL.iter().for_each(|reason| _ = waits.of(reason.name()));
+        WaitReason::ALL
+            .iter()
+            .map(|reason| reason.name())
+            .chain(["forwarding"])
+            .for_each(|name| _ = waits.of(name));
         waits.of("disk").merge(self.core.0.disk_waits.lock().of("disk"));
         let family = metrics.histogram(
             "ringdove_wait_seconds",
