@@ -110,8 +110,11 @@ fn render(status: &ClusterStatus) -> String {
 /// Writes the findings. Those of a node of an earlier release are derived from its status.
 fn attention(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     let all: Vec<FindingView> = status.findings.clone().unwrap_or_else(|| findings::all(status, Vec::new()));
-    for FindingView { severity, summary, action, .. } in &all {
-        writeln!(text, "{}: {}\n  {}", severity.as_str(), visible(summary), visible(action))?;
+    for alike in all.chunk_by(|a, b| a.action == b.action) {
+        alike
+            .iter()
+            .try_for_each(|it| writeln!(text, "{}: {}", it.severity.as_str(), visible(&it.summary)))?;
+        writeln!(text, "  {}", visible(&alike[0].action))?;
     }
     Ok(())
 }
@@ -292,7 +295,9 @@ fn data_folder(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
         }
     }
     if let Some(synced_ms) = directory.synced_ms {
-        writeln!(text, "last sync: {:.1} s ago", seconds(synced_ms))?;
+        let policy: String =
+            directory.sync.iter().map(|policy| format!(", with --sync {}", visible(policy))).collect();
+        writeln!(text, "last sync: {:.1} s ago{policy}", seconds(synced_ms))?;
     }
     if let (Some(bytes), Some(free_bytes)) = (directory.disk_bytes, directory.disk_free_bytes) {
         writeln!(text, "disk: {} of {} free", ByteSize(free_bytes), ByteSize(bytes))?;

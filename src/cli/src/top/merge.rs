@@ -51,7 +51,10 @@ pub fn activity(parts: Vec<Activity>) -> Activity {
             sum.ops_per_s += it.ops_per_s;
             sum.bytes_per_s += it.bytes_per_s;
             sum.connections += it.connections;
-            if it.busiest_ops_per_s > sum.busiest_ops_per_s {
+            // A QUIC client reaches all nodes from one address.
+            if it.busiest == sum.busiest {
+                sum.busiest_ops_per_s += it.busiest_ops_per_s;
+            } else if it.busiest_ops_per_s > sum.busiest_ops_per_s {
                 (sum.busiest, sum.busiest_ops_per_s) = (it.busiest, it.busiest_ops_per_s);
             }
         },
@@ -62,6 +65,7 @@ pub fn activity(parts: Vec<Activity>) -> Activity {
         |it| vec![&it.command],
         |sum, it| {
             sum.ops_per_s += it.ops_per_s;
+            sum.errors_per_s += it.errors_per_s;
             sum.running_us_per_s += it.running_us_per_s;
             sum.waiting_us_per_s += it.waiting_us_per_s;
             sum.p99_us = sum.p99_us.max(it.p99_us);

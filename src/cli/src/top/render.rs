@@ -11,6 +11,7 @@ use std::ops::RangeInclusive;
 
 /// The number of findings that are repeated from `ringdove status`.
 const FINDINGS_MAX: usize = 2;
+const ARGUMENT_BYTES_MAX: usize = 64;
 
 /// The highest number of rows for each list with which the text fits on this many lines.
 pub fn rows_within(report: &Report, lines: usize) -> usize {
@@ -37,9 +38,23 @@ fn duration(us: u64) -> String {
     }
 }
 
+/// Joins the arguments of a command. A long argument is cut, and one with spaces is quoted.
+fn command_line(args: &[String]) -> String {
+    let word = |arg: &String| {
+        let cut: &str = &arg[..arg.floor_char_boundary(ARGUMENT_BYTES_MAX)];
+        let quote: &str = if cut.is_empty() || cut.contains(' ') { "\"" } else { "" };
+        format!("{quote}{cut}{}{quote}", if cut.len() < arg.len() { "..." } else { "" })
+    };
+    args.iter().map(word).collect::<Vec<String>>().join(" ")
+}
+
 fn head(report: &Report, text: &mut String) -> Result {
     let (answered, all) = (report.members.len(), report.members.len() + report.missing.len());
-    writeln!(text, "{answered} of {all} members, {} commands per second", report.ops_per_s)?;
+    write!(text, "{answered} of {all} members, {} commands per second", report.ops_per_s)?;
+    match report.findings.len() {
+        count if count > FINDINGS_MAX => writeln!(text, "; `ringdove status` lists {count} findings")?,
+        _ => writeln!(text)?,
+    }
     if !report.missing.is_empty() {
         let each: Vec<String> =
             report.missing.iter().map(|(name, reason)| format!("{name} ({reason})")).collect();
@@ -88,7 +103,7 @@ fn lists(report: &Report, text: &mut String) -> Result {
     let mut rows = clients.iter().cloned().map(|it| {
         let share: u64 = 100 * it.busiest_ops_per_s / it.ops_per_s.max(1);
         let address: String =
-            if it.connections > 1 { format!("{} ({share} %)", it.busiest) } else { it.busiest };
+            if share < 100 { format!("{} sends {share} %", it.busiest) } else { it.busiest };
         [
             it.ops_per_s.to_string(),
             size(it.bytes_per_s),
@@ -104,6 +119,7 @@ fn lists(report: &Report, text: &mut String) -> Result {
     let mut rows = commands.iter().cloned().map(|it| {
         [
             it.ops_per_s.to_string(),
+            it.errors_per_s.to_string(),
             duration(it.running_us_per_s),
             duration(it.waiting_us_per_s),
             duration(it.p99_us),
@@ -111,17 +127,17 @@ fn lists(report: &Report, text: &mut String) -> Result {
         ]
     });
     list(
-        ["OPS/S", "RUNNING/S", "WAITING/S", "P99", "COMMANDS"],
-        0..=3,
+        ["OPS/S", "ERRORS/S", "RUNNING/S", "WAITING/S", "P99", "COMMANDS"],
+        0..=4,
         "no command has ended",
         &mut rows,
         text,
     )?;
     let mut rows = slow.iter().cloned().map(|it| {
         let client: String = [it.client, it.client_name].join(" ").trim_end().to_owned();
-        [duration(it.us), it.count.to_string(), span(it.age_s), it.node, client, it.args.join(" ")]
+        [duration(it.us), it.count.to_string(), span(it.age_s), it.node, client, command_line(&it.args)]
     });
-    let header = ["RAN", "TIMES", "AGO", "NODE", "CLIENT", "SLOWEST COMMANDS"];
+    let header = ["MAX", "TIMES", "AGO", "NODE", "CLIENT", "SLOWEST COMMANDS"];
     list(header, 0..=2, "no slow command in the last ten minutes", &mut rows, text)?;
     let mut rows = maps.iter().map(|it| [size(it.bytes), it.keys.to_string(), it.place.clone()]);
     list(["SIZE", "KEYS", "DATABASES AND MAPS"], 0..=1, "no keys are stored", &mut rows, text)?;

@@ -5,6 +5,7 @@
 use super::NodeCore;
 use super::surveys::BULLETIN;
 use crate::admin_http::FindingView;
+use crate::log_throttle::LogThrottle;
 use crate::quic::Mesh;
 use crate::task::spawn_local;
 use bytes::Bytes;
@@ -59,6 +60,7 @@ pub(super) struct Publisher {
     /// The kinds of findings in the last bulletin.
     kinds: Vec<String>,
     sent_us: u64,
+    memory_warnings: LogThrottle,
 }
 
 impl Publisher {
@@ -75,6 +77,13 @@ impl Publisher {
             (now.mono_us >= self.sent_us + pause_us).then(|| linked.filter(understands).collect())
         });
         let Some(peers) = peers else { return };
+        // Nothing else tells the reader of the log why writes begin to fail.
+        if let Some(full) =
+            findings.iter().find(|it| it.kind == "MemoryFull" && !self.kinds.contains(&it.kind))
+            && self.memory_warnings.note(core.mono_us()).is_some()
+        {
+            tracing::warn!("{}. {}", full.summary, full.action);
+        }
         (self.kinds, self.sent_us) = (kinds, core.mono_us());
         let request: Bytes = [BULLETIN, &serde_json::to_vec(findings).unwrap_or_default()].concat().into();
         for peer in peers {

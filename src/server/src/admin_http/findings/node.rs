@@ -134,7 +134,7 @@ fn directory(directory: &DataDirectoryView, name: &str, data_bytes: u64, finding
         let ms: u64 = (directory.recent_sync_us / 1_000).max(directory.unsynced_ms);
         findings.add(
             Kind::DiskSlow,
-            format!("the disk of {name} is slow: it takes {:.1} s to sync writes", ms as f64 / 1e3),
+            format!("the disk of {name} is slow: it takes {:.1} s to sync writes, with --sync {}", ms as f64 / 1e3, directory.sync.as_deref().unwrap_or_default()),
             "Writes wait for that disk with --sync always, or if no other node's disk keeps up. Look for other programs that use \
              the disk, or give the node a faster one.",
         );

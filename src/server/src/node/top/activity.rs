@@ -84,6 +84,8 @@ pub struct CommandTime {
     pub command: String,
     /// Calls per second.
     pub ops_per_s: u64,
+    /// Error replies per second.
+    pub errors_per_s: u64,
     /// The microseconds per second for which the calls have run.
     pub running_us_per_s: u64,
     /// The microseconds per second for which they have waited.
@@ -201,13 +203,16 @@ fn command_times(
 ) -> Vec<CommandTime> {
     let mut times: Vec<CommandTime> = Vec::new();
     for (name, mut stats) in after {
+        let mut errors: u64 = stats.failed + stats.rejected;
         if let Some(earlier) = before.get(name) {
+            errors = errors.saturating_sub(earlier.failed + earlier.rejected);
             stats.durations = stats.durations.since(&earlier.durations);
             stats.waited_us = stats.waited_us.saturating_sub(earlier.waited_us);
         }
-        times.extend((stats.calls() > 0).then(|| CommandTime {
+        times.extend((stats.calls() + errors > 0).then(|| CommandTime {
             command: name.to_owned(),
-            ops_per_s: rate(stats.calls()).max(1),
+            ops_per_s: rate(stats.calls().max(errors)).max(1),
+            errors_per_s: rate(errors),
             running_us_per_s: rate(stats.durations.sum_us().saturating_sub(stats.waited_us)),
             waiting_us_per_s: rate(stats.waited_us),
             p99_us: stats.durations.percentile(99.0),
