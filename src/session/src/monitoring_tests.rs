@@ -130,12 +130,13 @@ fn slow_commands_are_kept() {
     node.advance_ms(1_000);
     let entry = format!("*6 :0 :{seconds} :20000 *2 $3 GET $1 k $13 10.0.0.9:5000 $2 me");
     script_on(&mut node, &mut connection, &format!("SLOWLOG GET => *1 {entry}"));
-    // The duration of a command includes the time that it waits for other nodes.
+    // Both commands wait for 30 ms, but only the first has run at its primary for so long that it is slow.
     node.deferring = true;
     connection.receive(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$200\r\n", &mut node);
     connection.receive(&[b'v'; 200], &mut node);
     connection.receive(b"\r\nGET k\r\n", &mut node);
     node.advance_ms(30);
+    connection.note_execution(node.waiting[0].0, 25_000);
     node.release(0, &mut connection);
     node.release(0, &mut connection);
     sent(&mut connection);
@@ -144,7 +145,7 @@ fn slow_commands_are_kept() {
     let said = sent(&mut connection);
     let kept = format!("*3 $3 SET $1 k $147 {}... (72 more bytes)", "v".repeat(128));
     assert!(said.contains(&kept), "{said}");
-    assert!(said.contains(" :30000 ") && said.ends_with(":3"), "{said}");
+    assert!(said.contains(" :25000 ") && said.ends_with(":2"), "{said}");
     script_on(
         &mut node,
         &mut connection,
@@ -167,6 +168,20 @@ fn slow_commands_are_kept() {
 fn section(connection: &mut Connection, node: &mut TestNode, name: &str) -> String {
     connection.receive(format!("INFO {name}\r\n").as_bytes(), node);
     sent(connection)
+}
+
+#[test]
+fn waits_count_as_slow_while_primaries_report_no_execution_times() {
+    let (mut node, telemetry) = (TestNode::new(4), std::rc::Rc::new(crate::Telemetry::default()));
+    let mut connection = node.connect().on_thread(0, telemetry.clone());
+    for (level, count) in [(6, 0), (5, 1)] {
+        telemetry.set_level(ringdove_core::ids::Level(level));
+        node.deferring = true;
+        connection.receive(b"GET k\r\n", &mut node);
+        node.advance_ms(30);
+        node.release(0, &mut connection);
+        assert_eq!(telemetry.slow_commands(0, 10).len(), count);
+    }
 }
 
 #[test]
