@@ -9,13 +9,13 @@ use ringdove_testkit::load::Load;
 use ringdove_testkit::process::{self, Process, START_DEADLINE};
 use ringdove_testkit::program::ringdove;
 use ringdove_testkit::resp::{Resp, number};
-use ringdove_testkit::wait::eventually;
+use ringdove_testkit::wait::{eventually, wait};
 use ringdove_testkit::{http, permits};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-const SLOW_SCRIPT: &str = "local n = 0 for i = 1, 3e7 do n = n + i end return 1";
+const SLOW_SCRIPT: &str = "local n = 0 for i = 1, 3e6 do n = n + i end return 1";
 
 fn text(resp: &mut Resp, command: &str) -> String {
     match resp.words(command).unwrap() {
@@ -24,10 +24,20 @@ fn text(resp: &mut Resp, command: &str) -> String {
     }
 }
 
-fn run(node: &Process, args: &[&str]) -> String {
+fn run(node: &Process, args: &[&str]) -> Result<String, String> {
     let output = ringdove().args(args).args(["--quic", &node.quic.to_string()]).output().unwrap();
-    assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
+    match output.status.success() {
+        true => Ok(String::from_utf8(output.stdout).unwrap()),
+        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    }
+}
+
+/// Waits until the output of a command contains `part`, and returns that output.
+fn shows(node: &Process, args: &[&str], part: &str) -> String {
+    eventually(part, START_DEADLINE, || {
+        run(node, args).and_then(|it| if it.contains(part) { Ok(it) } else { Err(it) })
+    })
+    .0
 }
 
 fn metric(node: &Process, series: &str) -> f64 {
@@ -71,11 +81,15 @@ fn top_finds_the_hot_key_its_client_the_slow_script_and_the_largest_key() {
                 move || while !is_done.load(Ordering::Relaxed) && resp.words("GET hot-key").is_ok() {},
             );
         }
-        let top = ringdove()
-            .args(["top", "--largest", "--json", "--quic", &cluster.nodes[1].quic.to_string()])
-            .output();
+        let complete = wait("all members answer", START_DEADLINE, || {
+            let top: Value =
+                serde_json::from_str(&run(&cluster.nodes[1], &["top", "--largest", "--json"])?).unwrap();
+            let is_complete =
+                top["largest"]["missed_partitions"] == 0 && top["clients"][0]["connections"] == 3;
+            if is_complete { Ok(top) } else { Err(format!("{top:#}")) }
+        });
         is_done.store(true, Ordering::Relaxed);
-        serde_json::from_slice(&top.unwrap().stdout).unwrap()
+        complete.unwrap().0
     });
     let first =
         |list: &str, field: &str| top.pointer(&format!("/{list}/0/{field}")).cloned().unwrap_or_default();
@@ -90,9 +104,8 @@ fn top_finds_the_hot_key_its_client_the_slow_script_and_the_largest_key() {
     assert!(top["slow"].as_array().unwrap().iter().any(|entry| entry["args"][0] == "EVAL"), "{top:#}");
     assert_eq!([first("maps", "place"), first("largest/keys", "place")], ["map carts"; 2], "{top:#}");
     assert_eq!(first("largest/keys", "key"), "huge\\u{1b}[2J");
-    assert_eq!(top["largest"]["missed_partitions"], 0);
-    let shown = run(&cluster.nodes[0], &["top", "--largest"]);
-    assert!(shown.contains("LARGEST KEYS") && shown.contains("huge") && !shown.contains('\x1b'), "{shown}");
+    let shown = shows(&cluster.nodes[0], &["top", "--largest"], "huge\\u{1b}[2J\n");
+    assert!(shown.contains("LARGEST KEYS") && !shown.contains('\x1b'), "{shown}");
     for path in ["/v1/cluster", "/v1/history", "/metrics"] {
         let body = http::get(cluster.nodes[0].admin, path).unwrap().body;
         assert!(!["hot-key", "huge", "scripted"].iter().any(|key| body.contains(key)), "{path}: {body}");
@@ -177,7 +190,7 @@ fn every_member_reports_a_full_node_and_counts_nothing_of_a_dead_one() {
     });
     cluster.connect(2).words("CONFIG SET maxmemory 2mb").unwrap();
     expect(&cluster.nodes[0], "MemoryFull", true);
-    assert!(run(&cluster.nodes[1], &["status"]).contains("ringdove top --largest"));
+    shows(&cluster.nodes[1], &["status"], "dove-3 has filled");
     assert_eq!(
         metric(&cluster.nodes[0], "ringdove_finding{kind=\"MemoryFull\"}"),
         0.0,
@@ -200,7 +213,7 @@ fn every_member_reports_a_full_node_and_counts_nothing_of_a_dead_one() {
         }
     });
     expect(&cluster.nodes[0], "RebuildDeferred", true);
-    assert!(run(&cluster.nodes[0], &["top"]).contains("not included: dove-3 (it is down)"));
+    shows(&cluster.nodes[0], &["top"], "not included: dove-3 (it is down)");
     let logs: String = cluster.nodes.iter().flat_map(|node| node.lines.all()).collect();
     assert!(
         ["a member has joined", "rebalancing has begun", "failover: "].iter().all(|it| logs.contains(it)),

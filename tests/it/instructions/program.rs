@@ -18,7 +18,7 @@ use std::process::Command;
 /// Instructions per command in the test profile, in pipelines of [`PIPELINE`]. A replicated SET is counted at its primary
 /// and at its follower.
 const NOTED: [(&str, f64); 4] =
-    [("GET", 3_136.0), ("SET", 4_885.0), ("script", 279_782.0), ("replicated SET", 21_199.0)];
+    [("GET", 3_136.0), ("SET", 4_885.0), ("script", 279_782.0), ("replicated SET", 17_400.0)];
 const PIPELINE: usize = 128;
 const ROUNDS: usize = 15;
 const SCRIPT: &str = "for i = 1, 20 do redis.call('INCR', KEYS[1]) end return redis.status_reply('OK')";

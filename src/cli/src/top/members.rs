@@ -14,7 +14,7 @@ use std::time::Duration;
 /// How long a member may take to answer. It takes two seconds if somebody else is looking too.
 const ANSWER_TIME: Duration = Duration::from_secs(4);
 /// The time for connecting to a member. The next refresh tries again.
-const DIAL_TIME: Duration = Duration::from_millis(1_500);
+const DIAL_TIME: Duration = Duration::from_secs(3);
 
 struct Member {
     id: String,
