@@ -158,6 +158,7 @@ fn destructive_commands_are_logged_once_and_without_passwords() {
         assert!(resp.words(command).unwrap().error().is_none(), "{command}");
     }
     resp.call(&["EVAL", "return redis.call('FLUSHDB')", "0"]).unwrap();
+    resp.call(&["ACL", "SETUSER", "bob on >hunter2"]).unwrap();
     resp.words("CONFIG SET requirepass hunter2").unwrap();
     cluster.nodes[0].lines.wait_for("a client runs config|set");
     let lines = cluster.nodes[0].lines.all();

@@ -6,6 +6,7 @@ use crate::client::{Connection, reply_of};
 use crate::{Failure, Outcome};
 use clap::Args;
 use ringdove_client::Error;
+use ringdove_core::loss::AcceptLossError;
 use ringdove_core::resp::Reply;
 use ringdove_server::config::HostPort;
 use std::io::{self, Write};
@@ -15,6 +16,8 @@ use std::time::{Duration, Instant};
 /// How long to keep retrying. The missing members must first be silent for some seconds, and then a leader must be
 /// elected.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(40);
+/// A node may take this long to notice that a node without a link has stopped.
+const NOTICE_TIME: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// In an error reply that redirects, the text that precedes the address of the deciding node.
 const REDIRECT_PREFIX: &str = "(QUIC: ";
@@ -85,7 +88,7 @@ pub fn run(connection: &Connection, args: &AcceptLossArgs) -> Outcome {
 /// Retries the command until a node makes a decision. If an error reply names another node, the next attempt goes to
 /// that node.
 fn accept(connection: &mut Connection, command: &[&[u8]], is_forced: bool) -> Result<i64, Failure> {
-    let command: Vec<&[u8]> = command.iter().copied().chain(is_forced.then_some(&b"FORCE"[..])).collect();
+    let mut command: Vec<&[u8]> = command.iter().copied().chain(is_forced.then_some(&b"FORCE"[..])).collect();
     let began = Instant::now();
     let mut said = false;
     loop {
@@ -97,7 +100,10 @@ fn accept(connection: &mut Connection, command: &[&[u8]], is_forced: bool) -> Re
         };
         if let Some(target) = redirect_target(&refusal) {
             *connection = connection.to(target);
-        } else if !refusal.contains("TRYAGAIN") {
+        } else if refusal.contains("syntax error") && command.pop_if(|last| *last == b"FORCE").is_some() {
+            // A node of an earlier release has nothing to override.
+            continue;
+        } else if !(refusal.contains("TRYAGAIN") || (is_running(&refusal) && began.elapsed() < NOTICE_TIME)) {
             return Err(Failure(refusal));
         }
         if began.elapsed() >= RETRY_TIMEOUT {
@@ -110,6 +116,10 @@ fn accept(connection: &mut Connection, command: &[&[u8]], is_forced: bool) -> Re
     }
 }
 
+fn is_running(refusal: &str) -> bool {
+    refusal.contains(AcceptLossError::Running.resp_error().trim_start_matches("ERR "))
+}
+
 /// Extracts the address of the deciding node from an error reply, if the reply names one.
 fn redirect_target(refusal: &str) -> Option<HostPort> {
     let (_, rest) = refusal.split_once(REDIRECT_PREFIX)?;
@@ -119,7 +129,6 @@ fn redirect_target(refusal: &str) -> Option<HostPort> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringdove_core::loss::AcceptLossError;
 
     #[test]
     fn the_redirect_target_is_parsed_from_the_error() {

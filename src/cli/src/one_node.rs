@@ -37,15 +37,24 @@ impl OneNode {
         if connection.seeds().contains(", ") {
             return Err(Failure("name one node with --quic".to_owned()));
         }
-        OneNode::dial(connection, true).await
+        OneNode::dial(connection, true, connection.timeout()).await
     }
 
     /// Connects to any of the nodes that the addresses resolve to.
     pub async fn connect_any(connection: &Connection) -> Result<OneNode, Failure> {
-        OneNode::dial(connection, false).await
+        OneNode::dial(connection, false, connection.timeout()).await
     }
 
-    async fn dial(connection: &Connection, must_be_unique: bool) -> Result<OneNode, Failure> {
+    /// Like [`OneNode::connect_any`], with a single attempt.
+    pub async fn try_any(connection: &Connection) -> Result<OneNode, Failure> {
+        OneNode::dial(connection, false, Duration::ZERO).await
+    }
+
+    async fn dial(
+        connection: &Connection,
+        must_be_unique: bool,
+        patience: Duration,
+    ) -> Result<OneNode, Failure> {
         let name = connection.seeds();
         let dialer =
             ClientDialer::bind(&connection.trust()?, rand::random(), "")?.silence_max(connection.timeout());
@@ -73,7 +82,7 @@ impl OneNode {
                     Err(reason) => reasons.push(reason),
                 }
             }
-            if began.elapsed() >= connection.timeout() {
+            if began.elapsed() >= patience {
                 return Err(Failure(format!("the node could not be reached: {}", reasons.join("; "))));
             }
             tokio::time::sleep(DIAL_PAUSE).await;

@@ -13,8 +13,6 @@ use std::time::Duration;
 
 /// How long a member may take to answer. It takes two seconds if somebody else is looking too.
 const ANSWER_TIME: Duration = Duration::from_secs(4);
-/// The time for connecting to a member. The next refresh tries again.
-const DIAL_TIME: Duration = Duration::from_secs(3);
 
 struct Member {
     id: String,
@@ -120,9 +118,5 @@ impl Members {
 }
 
 async fn dial(connection: &Connection, address: &str) -> Result<OneNode, String> {
-    let connection: Connection = connection.to(address.parse()?);
-    match tokio::time::timeout(DIAL_TIME, OneNode::connect_any(&connection)).await {
-        Ok(dialled) => dialled.map_err(|failure| failure.0),
-        Err(_) => Err(format!("no connection to {address}")),
-    }
+    OneNode::try_any(&connection.to(address.parse()?)).await.map_err(|failure| failure.0)
 }

@@ -234,7 +234,7 @@ settings! {
         #[arg(long, value_name = "HOST:PORT", help_heading = "Addresses")]
         advertise: HostPort,
         /// Host name or IP address, and port, that SENTINEL, CLUSTER and MOVED give to Redis clients. Set it if clients verify
-        /// a TLS certificate by name, or reach --resp through address translation or a mapped port
+        /// --resp-tls-cert by name, or reach --resp through address translation or a mapped port
         #[arg(long = "advertise-resp", value_name = "ADDR", help_heading = "Addresses")]
         "advertise_resp" => advertise_resp_host: HostPort,
         /// Path of a Unix socket for Redis clients, in addition to --resp. The socket never uses TLS

@@ -31,10 +31,9 @@ pub fn log_use(spec: &CommandSpec, args: &[&[u8]], user: &str, client: &dyn Disp
     {
         return;
     }
-    // A password begins with one of these characters, and stands in the place of the user if the client has left the user out.
-    let is_user = |at: usize| {
-        (spec.name, at) == ("acl|setuser", 2) && !args[at].first().is_some_and(|it| b"><#!".contains(it))
-    };
+    // A client that has left the user out, or has quoted the rules together with the user, sends a password in this place.
+    let is_user =
+        |at: usize| (spec.name, at) == ("acl|setuser", 2) && !args[at].iter().any(|it| b" ><#!".contains(it));
     let word = |(at, &arg): (usize, &&[u8])| match arg.len() {
         _ if is_secret(args, at) && !is_user(at) => "(redacted)".to_owned(),
         length if length > SHOWN_MAX.1 => format!("{}...", visible_bytes(&arg[..SHOWN_MAX.1])),
