@@ -18,6 +18,8 @@ pub struct SnapshotPace {
     in_flight: SmallMap<NodeId, usize>,
     /// The time at which all chunks sent so far would have finished if they were sent at exactly the rate limit.
     paid_us: u64,
+    /// The rate limit to which `paid_us` belongs. Under another limit, nothing is owed.
+    rate: u64,
     /// The entries of `waiting` that are deltas.
     deltas: BTreeSet<(NodeId, PartitionId)>,
     /// For each node, the partitions that have chunks to send to it. The first partition stays at the front until it is
@@ -49,7 +51,7 @@ impl SnapshotPace {
         const AHEAD_US: u64 = 20_000;
         let next: Option<&PartitionId> = self.waiting.get(&node).and_then(VecDeque::front);
         let is_delta: bool = next.is_some_and(|&partition| self.deltas.contains(&(node, partition)));
-        let is_affordable = is_delta || self.paid_us <= now_us + AHEAD_US;
+        let is_affordable = is_delta || self.paid_us <= now_us + AHEAD_US || self.rate != rate_limit(config);
         let in_flight = self.in_flight.get(&node).copied().unwrap_or(0);
         is_affordable && in_flight < config.snapshot_window_bytes / self.sending_lanes.max(1)
     }
@@ -110,7 +112,10 @@ impl SnapshotPace {
         self.is_turn = false;
         *self.in_flight.entry(node).or_default() += bytes;
         let lanes = self.sending_lanes.max(1) as u64;
-        let bytes_per_s = rate_limit(config).div_ceil(lanes);
+        if std::mem::replace(&mut self.rate, rate_limit(config)) != self.rate {
+            self.paid_us = now_us;
+        }
+        let bytes_per_s = self.rate.div_ceil(lanes);
         if let Some(cost_us) = (sent as u64 * 1_000_000).checked_div(bytes_per_s) {
             self.paid_us = self.paid_us.max(now_us) + cost_us;
         }
@@ -168,6 +173,21 @@ mod tests {
         }
         assert!(!pace.has_capacity(now_us, &config, NodeId(2)), "the window is full");
         assert!(pace.has_capacity(now_us, &config, NodeId(3)));
+    }
+
+    #[test]
+    fn a_debt_ends_with_its_rate_limit() {
+        let mut config = EngineConfig { snapshot_bytes_per_s: 1_000, ..EngineConfig::default() };
+        let (mut pace, node) = (SnapshotPace::default(), NodeId(2));
+        pace.sent(0, &config, node, 0, 100_000);
+        assert!(!pace.has_capacity(1_000_000, &config, node));
+        config.snapshot_bytes_per_s = 1_000_000;
+        assert!(pace.has_capacity(1_000_000, &config, node));
+        pace.sent(1_000_000, &config, node, 0, 100_000);
+        assert_eq!(
+            [1_050_000, 1_100_000].map(|now_us| pace.has_capacity(now_us, &config, node)),
+            [false, true]
+        );
     }
 
     #[test]
