@@ -4,6 +4,8 @@
 mod condition;
 mod history;
 mod load;
+mod metrics;
+mod readiness;
 
 use super::bulletins::Publisher;
 use super::certificates::Certificates;
@@ -20,17 +22,17 @@ use crate::quic::Mesh;
 use condition::Condition;
 use history::Recorder;
 use load::Load;
+use metrics::{database_metrics, mesh_metrics, observer_metrics, own_metrics, waiting_metrics};
+use readiness::{pending_replicas, readiness};
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
 use ringdove_core::role::ClusterRole;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{ClusterSettings, Member, MemberStatus, Survival};
 use ringdove_core::time::Now;
-use ringdove_engine::controller::pending_voters;
 use ringdove_engine::interface::EngineView;
-use ringdove_engine::message::{DatabaseLoad, Load as MemberLoad};
+use ringdove_engine::message::Load as MemberLoad;
 use ringdove_engine::node::LevelObstacle;
 use ringdove_engine::partition::Role;
-use ringdove_engine::waiting::WaitReason;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -499,88 +501,6 @@ fn counters(engine: EngineView<'_>) -> BTreeMap<String, u64> {
         .collect()
 }
 
-fn observer_metrics((buffer_bytes, sent_bytes): (u64, u64), metrics: &mut Metrics) {
-    metrics
-        .gauge(
-            "ringdove_observer_buffer_bytes",
-            "Memory for the recent writes that backups and imports read.",
-        )
-        .sample(&[], buffer_bytes as f64);
-    metrics
-        .counter("ringdove_observer_sent_bytes_total", "Bytes sent to backups and imports.")
-        .sample(&[], sent_bytes as f64);
-}
-
-fn own_metrics(status: &ClusterStatus, metrics: &mut Metrics) {
-    let mut family =
-        metrics.counter("ringdove_events_total", "Events of the engine since the node's start, by kind.");
-    for (name, &count) in status.counters.iter().filter(|(name, _)| !name.starts_with(REFUSED)) {
-        family = family.sample(&[("kind", name)], count as f64);
-    }
-    let mut family = metrics.counter(
-        "ringdove_refused_total",
-        "Messages of members that were refused since the node's start, by reason.",
-    );
-    for (name, &count) in &status.counters {
-        if let Some(reason) = name.strip_prefix(REFUSED) {
-            family = family.sample(&[("reason", reason)], count as f64);
-        }
-    }
-    let usage = process::usage();
-    metrics
-        .gauge("ringdove_process_resident_bytes", "Resident memory of the process.")
-        .sample(&[], usage.resident_bytes as f64);
-    metrics
-        .counter("ringdove_process_cpu_seconds_total", "Processor time of the process, by mode.")
-        .sample(&[("mode", "user")], usage.cpu_user_us as f64 / 1e6)
-        .sample(&[("mode", "system")], usage.cpu_system_us as f64 / 1e6);
-}
-
-/// Writes the metrics of the databases whose keys this node holds as primary.
-fn database_metrics(databases: &[DatabaseLoad], metrics: &mut Metrics) {
-    type Figure = fn(&DatabaseLoad) -> Option<u64>;
-    let figures: [(_, _, Figure); 3] = [
-        ("ringdove_database_keys", "Keys for which this node is the primary, by database.", |load| {
-            Some(load.keys)
-        }),
-        (
-            "ringdove_database_bytes",
-            "Bytes of the entries for which this node is the primary, by database.",
-            |load| Some(load.bytes),
-        ),
-        (
-            "ringdove_database_max_bytes",
-            "Maximum size of a database that is stored in one partition and must therefore fit on one \
-             node, in bytes.",
-            |load| load.room,
-        ),
-    ];
-    for (name, help, figure) in figures {
-        let mut family = metrics.gauge(name, help);
-        for load in databases {
-            if let Some(value) = figure(load) {
-                family = family.sample(&[("database", &load.number.to_string())], value as f64);
-            }
-        }
-    }
-}
-
-fn waiting_metrics(counts: &[(WaitReason, usize)], metrics: &mut Metrics) {
-    let mut family = metrics
-        .gauge("ringdove_waiting_operations", "Operations at this node that cannot run yet, by reason.");
-    for &(reason, count) in counts {
-        family = family.sample(&[("reason", reason.name())], count as f64);
-    }
-}
-
-fn mesh_metrics(counters: &crate::quic::MeshCounters, metrics: &mut Metrics) {
-    let mut family =
-        metrics.counter("ringdove_mesh_total", "Counts of the QUIC mesh since the node's start, by kind.");
-    for (name, count) in counters.named() {
-        family = family.sample(&[("kind", name)], count as f64);
-    }
-}
-
 fn partitions(engine: EngineView<'_>) -> PartitionsStatus {
     let table = engine.table();
     PartitionsStatus {
@@ -602,60 +522,4 @@ fn partitions(engine: EngineView<'_>) -> PartitionsStatus {
             })
             .collect(),
     }
-}
-
-/// The number of replicas that this node has yet to receive since it entered its cluster. `was_caught_up` identifies the
-/// cluster in which there were last none; later moves of replicas don't count.
-fn pending_replicas(engine: EngineView<'_>, was_caught_up: &mut Incarnation) -> usize {
-    let cluster = engine.table().incarnation;
-    let pending = if *was_caught_up == cluster { 0 } else { engine.pending_replicas() };
-    if pending == 0 && engine.is_ready() {
-        *was_caught_up = cluster;
-    }
-    pending
-}
-
-/// Whether clients should use this node. `was_ready` identifies the cluster (by its incarnation) in which the node was
-/// last ready.
-///
-/// Once the node has been ready in a cluster, it stays ready while it rebuilds replicas that other nodes lost. All
-/// nodes rebuild at the same time, so otherwise no node would be ready.
-fn readiness(engine: EngineView<'_>, front: &RespServer, was_ready: &mut Incarnation) -> Readiness {
-    let table = engine.table();
-    let mut reasons = Vec::new();
-    match table.members.get(&engine.me()) {
-        _ if table.incarnation.0 == 0 => {
-            let reason = engine.waits_for().map(|reason| format!(": {reason}")).unwrap_or_default();
-            reasons.push(format!("not in a cluster yet{reason}"));
-        }
-        None => reasons.push("not a member yet".to_owned()),
-        Some(member) if member.status == MemberStatus::Leaving => reasons.push("leaving".to_owned()),
-        Some(member) if member.status == MemberStatus::Down => reasons.push("declared down".to_owned()),
-        Some(_) if !engine.sees_majority() => reasons.push("no majority of the members answers".to_owned()),
-        Some(_) if !engine.can_decide() => {
-            reasons.push("no leader can commit changes: too few voters are reachable".to_owned());
-        }
-        Some(_) if let Some(reason) = engine.waits_for() => reasons.push(reason.to_string()),
-        Some(_) if engine.users_state() != ringdove_session::UsersState::Known => {
-            reasons.push("the users of the ACL file are not in the cluster yet".to_owned());
-        }
-        Some(_) if *was_ready != table.incarnation && engine.awaits_host_name() => {
-            reasons.push("the cluster has not recorded this node's host name yet".to_owned());
-        }
-        Some(_) if *was_ready != table.incarnation && !engine.is_ready() => {
-            reasons.push("this node's replicas are not in sync yet".to_owned());
-        }
-        // Don't report a newly started node as ready yet. In a rolling restart, the supervisor would stop the next node
-        // while replicas are still missing.
-        Some(_) if was_ready.0 == 0 && engine.restores_replicas() => {
-            reasons.push("other nodes are still rebuilding lost replicas".to_owned());
-        }
-        Some(_) => {}
-    }
-    reasons.extend(engine.remedy().map(|remedy| remedy.to_string()));
-    if reasons.is_empty() {
-        *was_ready = table.incarnation;
-    }
-    let out_of_service = front.out_of_service(engine).map(|reason| format!("this node is {reason}"));
-    Readiness { ready: reasons.is_empty(), reasons, voters: pending_voters(table), out_of_service }
 }
