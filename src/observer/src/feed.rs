@@ -1,4 +1,7 @@
 //! An observer's position in the log of one partition.
+//!
+//! **Invariant:** the request that fetches records also names every position that the sink may have reached, and the source answers
+//! only if its log contains them all. No earlier check is relied on, because the source may lose records between two requests.
 
 use crate::copy::{Copy, Piece, Sink};
 use crate::host::{Error, Host, Link};
@@ -25,7 +28,7 @@ pub(crate) struct Feed {
     pub partition: PartitionId,
     /// The end of the records that have been received.
     pub position: Option<Position>,
-    /// An earlier observer may have given the sink the records up to here.
+    /// An earlier observer may have given the sink the records up to here. `None` once `position` has passed these records.
     inherited: Option<Position>,
     /// Whether the source's log has broken off, so that other partitions may have lost records too.
     pub is_interrupted: bool,
@@ -46,19 +49,6 @@ pub(crate) struct Feed {
     /// The number of the parts that have arrived, and their size.
     pub parts: u64,
     pub part_bytes: u64,
-}
-
-/// A request for records alone.
-fn records_after(after: Option<Position>, until: Sequence, bytes_max: u32) -> Pull {
-    Pull {
-        after,
-        begins: false,
-        until,
-        bytes_max,
-        wanted: Wanted::Nothing,
-        wants_transactions: false,
-        stubs: Some(Stubs::None),
-    }
 }
 
 impl Feed {
@@ -123,6 +113,25 @@ impl Feed {
         self.inherited.into_iter().chain(self.position).max_by_key(|position| position.sequence)
     }
 
+    /// Whether the sink may have records that `position` does not vouch for.
+    pub fn has_inherited(&self) -> bool {
+        self.inherited.is_some()
+    }
+
+    /// A request for records alone.
+    fn records(&self, until: Sequence, bytes_max: u32) -> Pull {
+        Pull {
+            after: self.position,
+            begins: false,
+            until,
+            bytes_max,
+            wanted: Wanted::Nothing,
+            wants_transactions: false,
+            stubs: Some(Stubs::None),
+            inherited: self.inherited,
+        }
+    }
+
     /// The memory of the records that the sink has yet to get.
     pub fn held_bytes(&self) -> usize {
         self.pieces.iter().map(Piece::bytes).sum()
@@ -171,7 +180,7 @@ impl Feed {
             begins,
             wanted,
             wants_transactions: self.transactions.is_none(),
-            ..records_after(self.position, Sequence::MAX, source.part_bytes())
+            ..self.records(Sequence::MAX, source.part_bytes())
         };
         let pulled: Pulled = source.pull(self.partition, pull).await?;
         if begins && matches!(pulled, Pulled::Log { .. }) {
@@ -217,10 +226,9 @@ impl Feed {
             return Ok(());
         }
         loop {
-            match source
-                .pull(self.partition, records_after(self.furthest(), Sequence(0), source.part_bytes()))
-                .await?
-            {
+            // A source of 0.3.0 only looks at `after`.
+            let pull = Pull { after: self.furthest(), ..self.records(Sequence(0), source.part_bytes()) };
+            match source.pull(self.partition, pull).await? {
                 Pulled::Busy { .. } => {}
                 Pulled::Lost => return Err(Error::Lost),
                 Pulled::Behind | Pulled::Log { .. } => return Ok(()),
@@ -249,7 +257,7 @@ impl Feed {
         (until, part_bytes): (Sequence, u32),
         wants_transactions: bool,
     ) -> Result<bool, Error> {
-        let pull = Pull { wants_transactions, ..records_after(self.position, until, part_bytes) };
+        let pull = Pull { wants_transactions, ..self.records(until, part_bytes) };
         let pulled: Pulled = source.pull(self.partition, pull).await?;
         let is_answered: bool = !matches!(pulled, Pulled::Busy { .. });
         self.take(pulled).map(|()| is_answered)
@@ -268,6 +276,7 @@ impl Feed {
                     return Err(Error::malformed());
                 }
                 self.position = Some(position);
+                self.inherited.take_if(|inherited| inherited.sequence <= position.sequence);
                 if let Some(records) = transactions {
                     let transactions: &mut PendingTransactions =
                         self.transactions.insert(PendingTransactions::default());

@@ -33,6 +33,10 @@ pub struct Pull {
     /// The records that the node may leave out. `None` for an observer of 0.3.0, which knows neither stubs nor key groups.
     #[serde(with = "appended")]
     pub stubs: Option<Stubs>,
+    /// A further position that the log must contain, because an earlier observer has given its sink the records up to there. Only
+    /// an observer that sends `stubs` sends this.
+    #[serde(with = "appended")]
+    pub inherited: Option<Position>,
 }
 
 /// The records in place of which an observer accepts a *stub*. A stub says that the key's value is unknown, until a later record

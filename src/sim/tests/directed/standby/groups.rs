@@ -111,6 +111,7 @@ fn an_import_that_does_not_know_of_groups_is_refused() {
             wanted,
             wants_transactions: false,
             stubs: None,
+            inherited: None,
         };
         assert_eq!(stage.ask(Request::Pull(pull)).contains("key groups"), is_refused);
     }

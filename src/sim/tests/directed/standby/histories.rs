@@ -600,3 +600,26 @@ fn a_running_import_stops_at_a_standby_that_returns_with_writes_that_its_source_
         assert_eq!(keys(&stage.import.target).len(), 40);
     }
 }
+
+/// The first import dies before it stores its bookmarks. The second has the source confirm the standby's positions, and the source
+/// returns to the bookmarks only then.
+#[test]
+fn an_import_stops_if_its_source_loses_inherited_records_after_their_check() {
+    for rewind in REWINDS {
+        let (mut stage, copy, _) = synced(1, Mutation::default(), (1, 1));
+        stage.import.is_cut_off = true;
+        stage.write("late", 20);
+        stage.import.withholds = |request| matches!(request, Request::Record(it) if it.cut.is_some());
+        stage.import.is_cut_off = false;
+        stage.until("the standby has the late keys", |import, _| keys(&import.target).len() == 40);
+        stage.import.kill();
+        stage.import.withholds = |_| false;
+        stage.import.withholds_from_source = |_, request| matches!(request, Request::Pull(_));
+        stage.import.start();
+        stage.pass(500);
+        stage.restart_source(rewind(&copy));
+        stage.import.withholds_from_source = |_, _| false;
+        assert!(stage.stops());
+        assert_eq!(keys(&stage.import.target).len(), 40);
+    }
+}

@@ -643,6 +643,7 @@ fn damaged_requests_stop_no_node() {
             wanted,
             wants_transactions: true,
             stubs: Some(Stubs::Busy),
+            inherited: Some(position),
         })
     };
     let mut requests = vec![

@@ -99,6 +99,7 @@ impl Primary {
         }
         let after: Sequence = pull.after.filter(|_| !pull.begins).map_or(last, |after| after.sequence);
         let read = match pull.after.and_then(|after| cx.obstacle(after)) {
+            _ if pull.inherited.is_some_and(|inherited| cx.has_lost(inherited)) => Err(Pulled::Lost),
             Some(Pulled::Lost) => Err(Pulled::Lost),
             Some(refusal) if !pull.begins => Err(refusal),
             _ => {
@@ -135,19 +136,23 @@ impl Primary {
 }
 
 impl Context<'_> {
+    /// Whether this log lacks some of the records that led to `position`.
+    fn has_lost(&self, position: Position) -> bool {
+        let view = &self.lane.view;
+        let has_history: bool = view.table.has_history(self.id, position.sequence, position.history)
+            || view.config.mutation.is(Mutant::IgnoreBranches);
+        !position.incarnation.same_lineage(view.table.incarnation)
+            || !has_history
+            || self.replica.last < position.sequence
+    }
+
     /// Why an observer at `after` cannot continue in this log, if it cannot.
     fn obstacle(&self, after: Position) -> Option<Pulled> {
-        let view = &self.lane.view;
-        let has_history: bool = view.table.has_history(self.id, after.sequence, after.history)
-            || view.config.mutation.is(Mutant::IgnoreBranches);
-        if !after.incarnation.same_lineage(view.table.incarnation)
-            || !has_history
-            || self.replica.last < after.sequence
-        {
+        if self.has_lost(after) {
             return Some(Pulled::Lost);
         }
         // Below level 6, a takeover begins no branch, so the other side of a split may have used the same positions.
-        (after.incarnation != view.table.incarnation).then_some(Pulled::Behind)
+        (after.incarnation != self.lane.view.table.incarnation).then_some(Pulled::Behind)
     }
 
     /// The reply that makes an observer wait, if the node has sent as much as it may.
