@@ -255,10 +255,16 @@ fn a_follower_never_reads_after_a_commit_without_it() {
     let search = toolchain.search("reads.pml", "", "-O1");
     assert!(search.is_complete_and_clean(), "{}", search.report);
     println!("reads: {} states", search.states());
-    for rule in 1..=5 {
+    for rule in 1..=6 {
         let report = toolchain.search("reads.pml", &format!("BROKEN={rule}"), "-O0").report;
         assert!(report.contains("assertion violated"), "rule {rule} should cause a stale read:\n{report}");
     }
+}
+
+#[test]
+fn a_held_read_returns_a_committed_value_in_the_order_of_its_connection() {
+    let (committed, ordered) = ("is_committed", "is_in_order");
+    check_numbered("held_reads.pml", &[committed, committed, committed, ordered, ordered]);
 }
 
 /// Checks a model whose broken rules are numbered from 1. Each of them must violate its entry of `properties`.

@@ -9,12 +9,16 @@
  * A grant has two ends, and the holder's end comes first. The model omits records, and the rules that keep two primaries
  * from committing: a commit simply needs the whole ack set of the primary's table to be in that table's epoch.
  *
+ * Node 2 may lend the partition's lane to a job. The node then installs and announces tables, and the lane only follows when it
+ * returns. The node still gives grants, which leave the partition out while its lane has another table.
+ *
  * BROKEN replaces one rule:
  *   1  F needs only the primary's grant.
  *   2  F also uses a grant for another table.
  *   3  A primary commits without waiting for former readers.
  *   4  A learner becomes complete without waiting for former readers.
  *   5  Only the primary remembers former readers.
+ *   6  The time of a grant also covers a partition that the grant has left out.
  */
 
 #ifndef BROKEN
@@ -35,7 +39,8 @@
 byte primary[TABLES], isr[TABLES], learners[TABLES], epoch[TABLES];
 byte latest;
 
-byte table[NODES];      /* The version that each node has installed. */
+byte table[NODES];      /* The version that the partition's lane has installed at each node. */
+byte ahead;             /* If not 0, the lane of node 2 is busy, and the node itself has this version. */
 bool held[NODES];       /* Whether F holds a grant from the node, for the table of F. */
 bool given[NODES];      /* Whether the node assumes that F holds a grant. */
 byte former[NODES];     /* If not 0, the node waits until F shows this version, or until its grant has ended. */
@@ -47,6 +52,7 @@ bool stale;             /* Whether a write has been committed without F. */
 #define reads_are_fresh !(stale && is_reader(table[F]) && allows(1) && allows(2))
 #define in_epoch(n, v) (!has(ack_set(v), n) || epoch[table[n]] == epoch[v])
 #define may_change (latest + 1 < TABLES)
+#define is_busy(n) (n == 2 && ahead != 0)
 
 inline next_table() {
   latest++;
@@ -105,20 +111,23 @@ active proctype cluster() {
         epoch[latest]++;
         complete = false
 
-      :: table[n] < latest -> install(table[n] + 1)
-      :: table[n] + 1 < latest -> install(latest)
+      :: !is_busy(n) && table[n] < latest -> install(table[n] + 1)
+      :: !is_busy(n) && table[n] + 1 < latest -> install(latest)
+      :: n == 2 && table[n] < latest && ahead < latest -> ahead = latest
+      :: is_busy(n) -> install(ahead); ahead = 0
 
       /* The node gives a grant. The grant ends at its holder, and then at its giver. */
-      :: n != F && table[n] == table[F] && !held[n] -> held[n] = true; given[n] = true
+      :: n != F && !is_busy(n) && table[n] == table[F] && !held[n] -> held[n] = true; given[n] = true
+      :: is_busy(n) && ahead == table[F] && !held[n] -> held[n] = (BROKEN == 6); given[n] = true
       :: held[n] -> held[n] = false
       :: given[n] && !held[n] -> given[n] = false; former[n] = 0
       /* F shows its table. */
       :: former[n] != 0 && table[F] >= former[n] -> former[n] = 0
 
-      :: primary[table[n]] == n && epoch[table[n]] == epoch[latest] && learners[latest] != 0 &&
+      :: !is_busy(n) && primary[table[n]] == n && epoch[table[n]] == epoch[latest] && learners[latest] != 0 &&
           learners[table[n]] == learners[latest] && (former[n] == 0 || BROKEN == 4) ->
         complete = true
-      :: primary[table[n]] == n && !has(ack_set(table[n]), F) && (former[n] == 0 || BROKEN == 3) &&
+      :: !is_busy(n) && primary[table[n]] == n && !has(ack_set(table[n]), F) && (former[n] == 0 || BROKEN == 3) &&
           in_epoch(1, table[n]) && in_epoch(2, table[n]) ->
         stale = true
       :: skip

@@ -143,7 +143,7 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     const STORE: u8 = 37;
     let level = Level::NEWEST.0 as u8;
     let messages: [Vec<_>; 4] = [
-        variants(&[], 23..74),
+        variants(&[], 23..76),
         variants(&[STORE], 4..8),
         variants(&[REPORT, 1], 0..26),
         vec![vec![TABLE, 0, level]],
@@ -322,7 +322,7 @@ fn without_empty_fields(said: &str) -> String {
     said.replace("history: h", "lossless_since: e").replace("(h", "(e")
 }
 
-const ADDED_AT_LEVEL_6: [&str; 10] = [
+const ADDED_AT_LEVEL_6: [&str; 11] = [
     ", key_groups: []",
     ", source_groups: None",
     ", encodings: {}, parameters: {}",
@@ -330,6 +330,7 @@ const ADDED_AT_LEVEL_6: [&str; 10] = [
     ", reserve: ReserveBasis { owners: 0, writable_permille: 0, former_permille: 0, limits: OwnerLimits { digest: 0, bytes: 0 } }",
     ", subscriber: None",
     ", stubs: None",
+    ", inherited: None",
     ", details: None",
     ", terms: None",
     ", findings: Findings { equal_ms: None, warnings: [] }",

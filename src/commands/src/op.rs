@@ -37,9 +37,12 @@ pub struct Op<'a> {
     pub no_touch: bool,
     /// True if the operation is sent for a blocking command, so that it must not run once its client has gone.
     pub is_cancellable: bool,
-    /// True if a follower on the client's node may answer a read, because it overtakes no earlier command of the client
-    /// that way. This is not kept when the operation waits or is forwarded.
+    /// True if a follower on the client's node may answer a read, provided that it overtakes no earlier command that way. This
+    /// is not kept when the operation waits or is forwarded.
     pub may_use_replica: bool,
+    /// The number of the client's latest operation on the partition, if that has no reply yet. A follower then only takes the
+    /// read if it holds that operation too.
+    pub follows: Option<u64>,
     /// True if the client expects no order among the commands that it has in progress. This is not kept when the operation
     /// waits.
     pub is_unordered: bool,
@@ -127,6 +130,7 @@ impl<'a> Op<'a> {
             no_touch: false,
             is_cancellable: false,
             may_use_replica: false,
+            follows: None,
             is_unordered: false,
             is_tentative: false,
             connected_us: 0,

@@ -133,6 +133,10 @@ impl Level {
     pub const OLD_REPLICAS: Level = Level(6);
     /// A cluster that forms at this level can have key groups. Nodes that support it tell each other of scripts that need a group.
     pub const KEY_GROUPS: Level = Level(6);
+    /// From this level on, a follower holds the read of an uncommitted value, and its primary announces the commit at once.
+    pub const HELD_READS: Level = Level(6);
+    /// Between nodes that support this level, a read grant can leave partitions out.
+    pub const PARTIAL_GRANTS: Level = Level(6);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -278,6 +278,10 @@ pub enum Mutant {
     SwapUnderReaders,
     /// A follower answers a new connection without the writes that were executed before it.
     ReplicaIgnoresConnection,
+    /// A command is forwarded ahead of the reads of its connection that a follower holds.
+    OvertakeHeldReads,
+    /// The time of a read grant also covers the partitions that the grant leaves out.
+    GrantCoversOmitted,
 }
 
 impl Mutant {

@@ -20,10 +20,21 @@ impl ScriptHash {
     pub fn parse(text: &[u8]) -> Option<ScriptHash> {
         let text: &[u8; 40] = text.try_into().ok()?;
         // The digits are random, so a branch on each of them would often be mispredicted.
-        let digit = |byte: u8| (byte & 0xf) + 9 * (byte >> 6);
-        let is_valid: bool = text.iter().fold(true, |is_valid, byte| is_valid & byte.is_ascii_hexdigit());
-        is_valid
-            .then(|| ScriptHash(std::array::from_fn(|at| digit(text[2 * at]) << 4 | digit(text[2 * at + 1]))))
+        const VALUES: [u8; 256] = {
+            let (mut values, mut value) = ([u8::MAX; 256], 0);
+            while value < 16 {
+                values[b"0123456789abcdef"[value] as usize] = value as u8;
+                values[b"0123456789ABCDEF"[value] as usize] = value as u8;
+                value += 1;
+            }
+            values
+        };
+        let (mut hash, mut all_bits): ([u8; 20], u8) = ([0; 20], 0);
+        for (byte, digits) in hash.iter_mut().zip(text.as_chunks::<2>().0) {
+            let (high, low) = (VALUES[usize::from(digits[0])], VALUES[usize::from(digits[1])]);
+            (*byte, all_bits) = (high << 4 | low, all_bits | high | low);
+        }
+        (all_bits < 16).then_some(ScriptHash(hash))
     }
 }
 

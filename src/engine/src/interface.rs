@@ -431,9 +431,12 @@ impl Engine {
             _ => self.attempt(op, ReplyTo::Local(request_id), deadline_us, out),
         };
         if op.spec.flags.has(Flags::READONLY) {
-            match attempt == Executed::Done || self.node.cx.view.is_led_here(op.partition) {
-                true => self.node.cx.stats.local_reads += 1,
-                false => self.node.cx.stats.remote_reads += 1,
+            match attempt {
+                Executed::Done => self.node.cx.stats.local_reads += 1,
+                _ if self.node.cx.view.is_led_here(op.partition) => self.node.cx.stats.local_reads += 1,
+                // A follower holds the reply, and counts the read when it leaves.
+                Executed::Waiting(1..) => {}
+                _ => self.node.cx.stats.remote_reads += 1,
             }
         }
         match attempt {

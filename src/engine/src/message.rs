@@ -527,6 +527,20 @@ pub enum Message<'a> {
         /// The time since the last such message, in microseconds.
         us: u32,
     },
+    /// A follower that holds reads asks its primary for [`Message::Commit`].
+    WatchCommits {
+        /// The partition.
+        partition: PartitionId,
+    },
+    /// The primary announces a commit at once.
+    Commit {
+        /// The partition.
+        partition: PartitionId,
+        /// The primary's epoch.
+        epoch: Epoch,
+        /// The last committed record.
+        commit: Sequence,
+    },
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -563,6 +577,8 @@ impl Message<'_> {
             Message::AttestationPull { .. } | Message::Attestation(_) => Level::RESTING_LINKS,
             Message::Outline { .. } => Level::OUTLINES,
             Message::Reserve { .. } | Message::Reserved { .. } => Level::PLACEMENT_BY_BYTES,
+            Message::WatchCommits { .. } | Message::Commit { .. } => Level::HELD_READS,
+            Message::Grants(GrantMessage::Partial { .. }) => Level::PARTIAL_GRANTS,
             Message::Uses(_) | Message::Grants(_) | Message::SubscribeForBroadcast(_) => Level::REPLICA_READS,
             Message::Observed { .. } => Level::OBSERVERS,
             Message::RepliesReceived { .. } => Level::FORWARD_TAGS,

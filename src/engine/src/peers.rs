@@ -30,6 +30,7 @@ mod views;
 
 pub use batches::Mark;
 pub use grants::Grant;
+pub(crate) use grants::Lag;
 pub use heartbeats::Attested;
 pub use leases::Received;
 pub use outgoing::ToPeer;
@@ -726,7 +727,7 @@ impl Peer {
             receiving_bulk_us: self.receiving_bulk_us,
             lease_until_us: self.lease_until_us,
             granted_until_us: self.granted_until_us,
-            grant: self.grants.held,
+            grant: self.grants.held.clone(),
             given_until_us: self.grants.given_until_us,
         }
     }

@@ -28,6 +28,7 @@ pub use user::{CallUser, LoginChange, LoginError};
 
 use super::backend::Backend;
 use super::host::OpId;
+use crate::awaited::{Awaited, Earlier};
 use ringdove_commands::command::distributed::FlushMark;
 use ringdove_commands::command::{
     CommandError, CommandSpec, Flags, Gathering, Plan, Route, SessionOp, has_many_slots, plan,
@@ -57,8 +58,8 @@ pub(crate) struct Command<'a> {
     pub large: Option<&'a LargeArgs>,
     /// The command's name and arguments.
     pub args: &'a [&'a [u8]],
-    /// See [`Op::may_use_replica`](ringdove_commands::op::Op::may_use_replica).
-    pub may_use_replica: bool,
+    /// The commands that a read at a follower must not overtake. `None` if the client does not read at followers.
+    pub earlier: Option<Earlier<&'a Awaited>>,
     /// See [`Op::connected_us`](ringdove_commands::op::Op::connected_us).
     pub connected_us: u64,
     /// See [`Op::is_tentative`](ringdove_commands::op::Op::is_tentative).

@@ -22,7 +22,7 @@ mod timing;
 mod transactions;
 mod users;
 
-use overtaking::Awaited;
+use crate::awaited::Awaited;
 use pipeline::{Pending, Pipeline, ReplyStart, State};
 use publications::Publications;
 use tentative::TentativeReads;
@@ -673,7 +673,7 @@ fn begin_large_input(
     Some(large)
 }
 
-fn op_id(number: u64, part: u32) -> OpId {
+pub(crate) fn op_id(number: u64, part: u32) -> OpId {
     OpId(number << PART_BITS | u64::from(part))
 }
 

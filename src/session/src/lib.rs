@@ -20,6 +20,7 @@
 mod acl;
 mod administration;
 mod answer;
+mod awaited;
 mod backend;
 mod batch;
 mod calls;

@@ -4,12 +4,13 @@
 //! - `node_view.rs`: the lane's copy of the time, the configuration and the partition table.
 //! - `outbox.rs`, `activity.rs`, `refusal.rs`: the messages, reports and replies that leave the lane.
 //! - `memory.rs`: the memory of the entries.
-//! - `waiter.rs`, `queues.rs`: the replies that are held back.
+//! - `waiter.rs`, `queues.rs`, `held_reads.rs`: the replies that primaries and followers hold back.
 //! - `scripts.rs`: the Lua interpreter, and the turns of scripts.
 //! - `snapshot_pace.rs`: rate limits and scheduling for outgoing snapshots.
 
 mod activity;
 mod deadline;
+mod held_reads;
 mod leftovers;
 mod memory;
 mod node_view;
@@ -28,6 +29,7 @@ mod waiter;
 
 pub use activity::Activity;
 pub(crate) use deadline::Deadline;
+pub(crate) use held_reads::HeldReads;
 pub use memory::Memory;
 pub use node_view::NodeView;
 pub(crate) use observers::Observed;
@@ -42,4 +44,4 @@ pub use scripts::Scripts;
 pub use snapshot_pace::SnapshotPace;
 pub use state::{LaneState, SharedKey};
 pub(crate) use unanswered::UnansweredKeys;
-pub(crate) use waiter::{Release, ReleaseCondition, Waiter};
+pub(crate) use waiter::{Release, ReleaseCondition, Waiter, move_reply};

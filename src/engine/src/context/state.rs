@@ -87,6 +87,8 @@ pub struct LaneState {
     pub snapshots: SnapshotPace,
     /// The Lua interpreter, and the partitions whose scripts wait for a turn.
     pub scripts: Scripts,
+    /// The reads that followers here hold until a commit.
+    pub(crate) held_reads: super::HeldReads,
     /// The keys that followers here have read.
     pub(crate) uses: Uses,
     /// When a client last asked a follower here for a read.

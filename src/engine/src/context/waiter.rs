@@ -2,7 +2,7 @@
 
 use crate::context::{LaneState, Refusal};
 use crate::waiting::{ReplyTo, StepId, WaitReason};
-use ringdove_commands::op::{OwnedOp, ReplyBytes};
+use ringdove_commands::op::{LargeArgs, Op, OwnedOp, ReplyBytes, Splice};
 use ringdove_core::ids::Sequence;
 
 /// When a held-back reply may be released.
@@ -58,4 +58,19 @@ impl Waiter {
             _ => None,
         }
     }
+}
+
+/// Moves the reply in `out[start..]`, which has to wait, to the empty `reply`. A large value is copied then.
+#[inline(always)]
+pub(crate) fn move_reply(op: Option<&Op<'_>>, out: &mut Vec<u8>, start: usize, reply: &mut ReplyBytes) {
+    match op.and_then(|op| op.large).and_then(LargeArgs::take) {
+        None => reply.extend_from_slice(&out[start..]),
+        Some(Splice { at, bytes }) => {
+            reply.reserve_exact(out.len() - start + bytes.len());
+            reply.extend_from_slice(&out[start..at]);
+            reply.extend_from_slice(&bytes);
+            reply.extend_from_slice(&out[at..]);
+        }
+    }
+    out.truncate(start);
 }

@@ -166,9 +166,10 @@ impl Engine {
                     batch.iter_mut().for_each(|batch| batch.refuse(records.partition, refusal));
                 }
             }
-            Message::Ack(_) | Message::Forward { .. } | Message::ForwardReply { .. } => {
-                self.message(from, message)
-            }
+            Message::Ack(_)
+            | Message::Forward { .. }
+            | Message::ForwardReply { .. }
+            | Message::Commit { .. } => self.message(from, message),
             other => {
                 if !is_routine(&other) {
                     self.schedule.stir(self.node.cx.view.now);
@@ -201,6 +202,7 @@ fn decode_ahead<'a>(
                 | Message::Records(_)
                 | Message::Forward { .. }
                 | Message::ForwardReply { .. }
+                | Message::Commit { .. }
         );
         ahead.push(message);
         if !is_hot {

@@ -24,6 +24,7 @@ use super::Engine;
 use crate::context::ScriptInProgress;
 use crate::lane::{Absence, BusyLane, Job, LaneId, LaneInput, Work};
 use crate::message::{self, AppendError, Message, Records};
+use crate::node::Node;
 use crate::partition::Partition;
 use crate::partition::primary::{CutOrder, CutReport, Delay, Executed};
 use crate::waiting::{Parked, ReplyTo, WaitReason};
@@ -196,7 +197,11 @@ impl Engine {
         // Earlier writes and replies of the lane must not wait for the job.
         let lane = self.lanes.lane_of(job.partition);
         lane.flush();
+        lane.state.give_up_held_reads();
         self.node.collect(&mut lane.state.outbox);
+        // No later operation may be forwarded ahead of those reads.
+        let Node { cx, ops, .. } = &mut self.node;
+        ops.waiting.park_recalled(|partition| cx.queues.mark_runnable(partition));
         let absence = Absence::new(lane, job, script);
         let lane = self.lanes.lend(id, absence).expect("the lane is not busy");
         self.node.cx.stats.jobs += 1;
@@ -296,7 +301,7 @@ impl Engine {
         }
     }
 
-    fn partitions_in(&self, id: LaneId) -> Vec<PartitionId> {
+    pub(super) fn partitions_in(&self, id: LaneId) -> Vec<PartitionId> {
         self.node
             .cx
             .view

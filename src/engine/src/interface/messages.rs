@@ -34,6 +34,8 @@ impl Engine {
             | Message::Digest { partition, .. }
             | Message::DigestMismatch { partition, .. }
             | Message::Resume { partition }
+            | Message::WatchCommits { partition }
+            | Message::Commit { partition, .. }
             | Message::Observed { partition }
             | Message::RepliesReceived { partition, .. }
             | Message::Delta { partition, .. }

@@ -1,9 +1,11 @@
-//! The node's part in reads at followers (`partition/reads.rs`): their grants, and the uses that followers report.
+//! The node's part in reads at followers (`partition/reads.rs`): their grants, the reads that they give up, and the uses that they report.
 
 use super::Engine;
-use crate::lane;
+use crate::lane::{self, Committed, Lane};
 use crate::message::{GrantMessage, Use};
 use crate::partition::Partition;
+use crate::peers::Lag;
+use crate::waiting::{Parked, WaitReason};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 
@@ -44,16 +46,19 @@ impl Engine {
         let now_us: u64 = self.node.cx.view.now.mono_us;
         match message {
             GrantMessage::Request { sent_us, table_version } => {
-                if table_version == self.node.cx.peers.table_version
-                    && let Some(committed_us) = self.committed_until_us()
-                {
-                    let has_lag: bool = !self.config().mutation.is(Mutant::GrantDespiteLag);
-                    let lag_us: u64 = if has_lag { now_us.saturating_sub(committed_us) } else { 0 };
-                    self.node.cx.peers.give_grant(from, now_us, sent_us, lag_us);
+                // During an installation, some lanes have a later table than the node.
+                if table_version == self.node.cx.peers.table_version && self.installation.is_none() {
+                    let lags: Vec<Lag> = self.lags();
+                    self.node.cx.peers.give_grant(from, now_us, sent_us, &lags);
                 }
             }
             GrantMessage::Grant { echo_us, table_version, lag_us } => {
-                self.node.cx.peers.take_grant(from, echo_us, table_version, lag_us);
+                self.node.cx.peers.take_grant(from, echo_us, table_version, lag_us, Vec::new());
+                self.update_lanes();
+            }
+            GrantMessage::Partial { echo_us, table_version, lag_us, mut omitted } => {
+                omitted.retain(|_| !self.config().mutation.is(Mutant::GrantCoversOmitted));
+                self.node.cx.peers.take_grant(from, echo_us, table_version, lag_us, omitted);
                 self.update_lanes();
             }
             GrantMessage::Recall => {
@@ -67,14 +72,37 @@ impl Engine {
         }
     }
 
-    /// The time before which all writes of this node's primaries are committed. `None` if the node may give no grant, because
-    /// a lane has another table than the node, could miss one, or has a primary that is sealed.
-    fn committed_until_us(&mut self) -> Option<u64> {
-        if self.installation.is_some() || self.lanes.has_busy() {
+    /// The partitions that lag. The lag is unlimited if a primary is sealed, or if a busy lane lacks the node's table and
+    /// therefore would not remember the readers of that table.
+    fn lags(&mut self) -> Vec<Lag> {
+        let mut progress: Vec<Committed> = self.lanes().lanes_mut().flat_map(Lane::committed).collect();
+        let view = &self.node.cx.view;
+        for (id, absence) in self.lanes.absences() {
+            match absence.table_version == view.table.version {
+                true => progress.extend(&absence.committed),
+                false => {
+                    progress.extend(self.partitions_in(id).into_iter().map(|partition| (partition, None)))
+                }
+            }
+        }
+        let lag_us = |until_us: u64| match view.config.mutation.is(Mutant::GrantDespiteLag) {
+            true => 0,
+            false => view.now.mono_us.saturating_sub(until_us),
+        };
+        let lags = progress.into_iter().map(|(id, until_us)| (id, until_us.map_or(u64::MAX, lag_us)));
+        lags.filter(|&(_, lag_us)| lag_us > 0).collect()
+    }
+
+    /// Forwards the reads that a follower holds for the sender of an operation, which must not overtake them. Returns why the
+    /// operation has to wait behind those reads, if it has to.
+    #[cold]
+    pub(super) fn forward_held_reads(&mut self, partition: PartitionId, sink: u64) -> Option<WaitReason> {
+        if self.config().mutation.is(Mutant::OvertakeHeldReads) {
             return None;
         }
-        self.lanes()
-            .lanes_mut()
-            .try_fold(u64::MAX, |until_us, lane| Some(lane.committed_until_us()?.min(until_us)))
+        let (_, lane) = self.lanes.enter(partition)?;
+        let reads: Vec<Parked> = lane.take_held_reads(partition, sink);
+        reads.into_iter().for_each(|read| self.resume_waiting(read));
+        self.reason_to_queue(partition, true)
     }
 }

@@ -45,13 +45,22 @@ impl Engine {
                 }
             }
             Some((partition, lane)) => {
-                if op.may_use_replica && partition.read_replica(lane, op, out) {
-                    return Executed::Done;
+                let ReplyTo::Local(request_id) = reply_to else {
+                    return Executed::NotNow(WaitReason::NoPrimary);
+                };
+                if op.may_use_replica
+                    && let Some(executed) = partition.read_replica(lane, op, request_id, out)
+                {
+                    return executed;
                 }
+                let has_held: bool = lane.held_reads.latest(op.partition, request_id.sink).is_some();
                 if let Some(read_us) =
                     lane.replica_read_us.filter(|_| op.may_use_replica && partition.serves_clients())
                 {
                     self.node.reading.renew_grants(&mut self.node.cx, read_us, op.connected_us);
+                }
+                if has_held && let Some(reason) = self.forward_held_reads(op.partition, request_id.sink) {
+                    return Executed::NotNow(reason);
                 }
                 if op.spec.flags.has(Flags::AT_PRIMARY) {
                     self.report_uses(op.partition);

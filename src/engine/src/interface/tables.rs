@@ -169,6 +169,7 @@ impl Engine {
     }
 
     fn enter_incarnation(&mut self, table: &Table) {
+        self.lanes.lanes_mut().for_each(|lane| lane.state.give_up_held_reads());
         let keeps_replicas = self.node.leave_incarnation(table);
         let former = self.node.cx.view.table.incarnation;
         if former.0 != 0 && !keeps_replicas {

@@ -128,7 +128,7 @@ impl Engine {
 
     /// Handles an operation that has left its queue. An overdue operation expires, an operation that must not overtake
     /// an earlier operation is parked again, and any other operation is retried.
-    fn resume_waiting(&mut self, parked: Parked) {
+    pub(super) fn resume_waiting(&mut self, parked: Parked) {
         if self.node.cx.view.now.mono_us >= parked.deadline_us {
             self.node.ops.expire_parked(&mut self.node.cx, &parked, parked.reason);
         } else if self.must_queue(parked.op.encoded(), parked.reply_to).is_some() {

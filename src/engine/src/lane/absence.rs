@@ -1,6 +1,6 @@
 //! What the engine keeps in place of a busy lane: the lane's last figures, and the input that waits for its return.
 
-use super::{Lane, Survey};
+use super::{Committed, Lane, Survey};
 use crate::context::ScriptInProgress;
 use crate::controller::Order;
 use crate::message::AppendError;
@@ -11,7 +11,7 @@ use crate::peers::Mark;
 use crate::stats::Stats;
 use crate::waiting::Gone;
 use ringdove_core::database::DATABASES;
-use ringdove_core::ids::{NodeId, PartitionId, Sequence};
+use ringdove_core::ids::{NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_script::KillSwitch;
 use ringdove_session::MemoryPurposes;
 use std::collections::{BTreeSet, VecDeque};
@@ -97,6 +97,10 @@ pub(crate) struct Absence {
     /// Ends the job's slice, if the job runs a script.
     pub(crate) kill_switch: Option<KillSwitch>,
     pub(crate) partitions: Vec<Figures>,
+    /// The lane's partition table.
+    pub(crate) table_version: TableVersion,
+    /// How far the lane's primaries had committed their writes.
+    pub(crate) committed: Vec<Committed>,
     pub(crate) survey: Survey,
     pub(crate) stats: Stats,
     pub(crate) delayed_us: u64,
@@ -128,6 +132,8 @@ impl Absence {
             scripts: others.chain(&script).cloned().collect(),
             kill_switch: script.is_some().then(|| lane.state.scripts.kill_switch.clone()),
             partitions: lane.partitions.iter().map(Figures::of).collect(),
+            table_version: lane.state.view.table.version,
+            committed: lane.committed().collect(),
             survey: lane.survey(),
             stats: lane.state.stats,
             delayed_us: lane.state.delayed_us,

@@ -40,6 +40,7 @@ pub use lanes::{LaneStore, Lanes};
 pub use prefetch::prefetch;
 pub(crate) use prefetch::{find_hints, prefetch_where, use_hints};
 pub use set::{LANES_MAX, LaneId, LaneSet};
+pub(crate) use timers::Committed;
 pub use timers::Survey;
 
 use crate::config::EngineConfig;
@@ -165,6 +166,7 @@ impl Lane {
 
     /// Applies a newer partition table to the partitions. The table must already be in the journal.
     pub(crate) fn install(&mut self, table: &Arc<Table>) {
+        self.state.give_up_held_reads();
         // Release committed notifications first, because a demoted primary discards its notifications.
         self.release_notifications();
         self.observe(table.notifications);

@@ -18,6 +18,9 @@ const TIMELY_PART: usize = 16;
 /// If there was no tick for this long, the process is assumed to have been paused.
 const PAUSE_US: u64 = 1_000_000;
 
+/// A partition with its [`Partition::committed_until_us`].
+pub(crate) type Committed = (PartitionId, Option<u64>);
+
 /// Totals over all partitions of a lane.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Survey {
@@ -63,6 +66,7 @@ impl Lane {
         // A thread that is slow to keep its promise delays the records by one tick at most.
         state.is_flush_promised = false;
         state.uses.send(&mut state.outbox);
+        state.tick_held_reads();
         for id in state.needs_tick.take() {
             let partition = &mut partitions[id.index() / lanes];
             partition.tick_primary(state);
@@ -268,18 +272,18 @@ impl Lane {
         survey
     }
 
-    /// The earliest [`Partition::committed_until_us`] in this lane.
-    pub(crate) fn committed_until_us(&mut self) -> Option<u64> {
+    /// The [`Partition::committed_until_us`] of each primary in this lane.
+    pub(crate) fn committed(&mut self) -> impl Iterator<Item = Committed> {
         let now_us: u64 = self.state.view.now.mono_us;
-        self.partitions
-            .iter_mut()
-            .try_fold(now_us, |until_us, partition| Some(partition.committed_until_us(now_us)?.min(until_us)))
+        let primaries = self.partitions.iter_mut().filter(|partition| partition.is_primary());
+        primaries.map(move |partition| (partition.id, partition.committed_until_us(now_us)))
     }
 
-    /// Partitions with timers, memory that is left to be freed, and backlogs need every tick.
+    /// Partitions with timers, held reads, memory that is left to be freed, and backlogs need every tick.
     pub(crate) fn deadline(&self) -> Deadline {
-        let LaneState { needs_tick, memory, observed, .. } = &self.state;
-        Deadline::NextTick.when(!needs_tick.is_empty() || !memory.is_tidy() || observed.has_backlogs)
+        let LaneState { needs_tick, held_reads, memory, observed, .. } = &self.state;
+        let has_timers: bool = !needs_tick.is_empty() || !held_reads.is_empty();
+        Deadline::NextTick.when(has_timers || !memory.is_tidy() || observed.has_backlogs)
     }
 
     /// The backlogs of the lane's replicas.

@@ -3,7 +3,9 @@
 //! Epochs, sequence numbers and times only grow by one or with the clock, so a real cluster never gets near their
 //! maximum. A message with a larger number is rejected, because incrementing that number could overflow.
 
-use super::{Ack, AppendError, Batch, CutStep, DatabaseLoad, Load, Message, USE_BYTES, USES_MAX};
+use super::{
+    Ack, AppendError, Batch, CutStep, DatabaseLoad, GrantMessage, Load, Message, USE_BYTES, USES_MAX,
+};
 use crate::controller::{CapacityQuestion, Held, Order, Report, Sealed, Taken};
 use crate::message::{CLAIMED_SEEDS_MAX, DirectoryMessage, PROCESSES_MAX, RECEIVED_BYTES_MAX};
 use ringdove_core::database::DATABASES;
@@ -74,6 +76,9 @@ impl Message<'_> {
             Message::Delayed { partitions, .. } => {
                 partitions.len() <= usize::from(PARTITION_COUNT_MAX) && partitions.is_sorted()
             }
+            Message::Grants(GrantMessage::Partial { omitted, .. }) => {
+                omitted.len() <= usize::from(PARTITION_COUNT_MAX) && omitted.is_sorted()
+            }
             Message::Returned(returned) => returned.processes.len() <= PROCESSES_MAX,
             Message::Store(DirectoryMessage::Descends(ancestry)) => ancestry.is_bounded(),
             Message::Store(DirectoryMessage::Witnessed(peer_ancestry)) => peer_ancestry.ancestry.is_bounded(),
@@ -105,6 +110,8 @@ impl Message<'_> {
             | Message::RedirectBroken(_)
             | Message::Answer { .. }
             | Message::Resume { .. }
+            | Message::WatchCommits { .. }
+            | Message::Commit { .. }
             | Message::Observed { .. }
             | Message::Wake { .. }
             | Message::Executed { .. }

@@ -1,11 +1,11 @@
 //! The contents of [`Message::Grants`](super::Message::Grants).
 
-use ringdove_core::ids::TableVersion;
+use ringdove_core::ids::{PartitionId, TableVersion};
 use serde::{Deserialize, Serialize};
 
 /// A message about the grants under which followers answer reads (`peers/grants.rs`). All times are those of the node that
 /// holds the grant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GrantMessage {
     /// Asks for a grant. The request follows the operations that the sender has forwarded.
     Request {
@@ -29,5 +29,16 @@ pub enum GrantMessage {
     Release {
         /// When the grants were released.
         sent_us: u64,
+    },
+    /// Like [`GrantMessage::Grant`], for all partitions except some.
+    Partial {
+        /// When the request was sent.
+        echo_us: u64,
+        /// The partition table of both nodes.
+        table_version: TableVersion,
+        /// The lag of the partitions that the grant covers.
+        lag_us: u64,
+        /// The other partitions, in ascending order.
+        omitted: Vec<PartitionId>,
     },
 }

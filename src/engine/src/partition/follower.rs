@@ -112,7 +112,17 @@ impl Partition {
             lane.stats.records_applied += u64::from(message.count);
         }
         replica.committed(message.commit);
+        lane.release_held_reads(self.id, replica.commit);
         Ok(())
+    }
+
+    /// Notes a commit that the primary has announced without records.
+    pub(super) fn take_commit(&mut self, lane: &mut LaneState, from: NodeId, epoch: Epoch, commit: Sequence) {
+        let is_valid: bool = epoch == self.epoch && self.follows(from) && self.staging.is_none();
+        if let Some(replica) = self.replica.as_mut().filter(|replica| is_valid && replica.is_current(epoch)) {
+            replica.committed(commit);
+            lane.release_held_reads(self.id, replica.commit);
+        }
     }
 
     /// Buffers the records of an operation that spans several messages. They are applied together when the last message

@@ -38,6 +38,8 @@ impl Partition {
                 self.snapshot_done(lane, from, attempt, verdict)
             }
             Message::Resume { .. } => self.resume_follower(lane, from),
+            Message::WatchCommits { .. } => self.announce_commits_to(lane, from),
+            Message::Commit { epoch, commit, .. } => self.take_commit(lane, from, epoch, commit),
             Message::Observed { .. } => self.note_observed(lane, from),
             Message::Base { attempt, .. } => self.handle_base(lane, from, attempt),
             Message::Reserved { attempt, has_room, .. } => self.reserved(lane, from, attempt, has_room),

@@ -12,18 +12,22 @@
 //!
 //! The follower thus has every acknowledged write. It returns only committed values, which all other readers have too, so no
 //! later read returns an older value. `tests/model/reads.pml` checks these rules.
+//!
+//! The read of an uncommitted value is held until the commit (`context/held_reads.rs`), and takes effect at that commit. The
+//! follower then asks its primary to announce commits at once, so only partitions with such reads pay for the announcements.
 
-use super::primary::{OldLease, Pending, WHOLE_PARTITION, first_key, keyspace_context};
+use super::primary::{Executed, OldLease, Pending, WHOLE_PARTITION, first_key, keyspace_context};
 use super::{Partition, Replica, Role};
-use crate::context::{LaneState, NodeView};
-use crate::message::Use;
+use crate::context::{LaneState, NodeView, move_reply};
+use crate::message::{Message, Use};
 use ringdove_commands::command::{self, Flags, Request, Sources};
-use ringdove_commands::op::Op;
+use ringdove_commands::op::{Op, ReplyBytes};
 use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Sequence};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::notifications::Classes;
+use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::table::{Assignment, MemberStatus, Table};
 use ringdove_store::record::{self, Effect, RecordLog};
@@ -34,6 +38,8 @@ use smallvec::SmallVec;
 const EXPIRY_MARGIN_MS: u64 = 2_000;
 /// With more uncommitted bytes than this, a follower forwards reads instead of searching the records for their keys.
 const UNCOMMITTED_BYTES_MAX: usize = 256 << 10;
+/// For how long a primary announces its commits at once after a follower has asked for that.
+pub(super) const WATCH_US: u64 = 1_000_000;
 
 /// What a follower needs in order to answer reads.
 pub(super) struct Reader {
@@ -48,6 +54,8 @@ pub(super) struct Reader {
 struct Uncommitted {
     pending: Pending,
     indexed: Sequence,
+    /// When the follower next has to ask for announcements, if it holds a read then.
+    watch_due_us: u64,
 }
 
 /// How far a primary has committed its writes, as a time. Writes carry no times, so it is sampled when a grant is requested.
@@ -73,11 +81,11 @@ fn readers(table: &Table, id: PartitionId) -> impl Iterator<Item = NodeId> + '_ 
 
 impl Reader {
     #[inline(always)]
-    fn has_grants(&self, lane: &LaneState, now_us: u64) -> bool {
+    fn has_grants(&self, lane: &LaneState, id: PartitionId, now_us: u64) -> bool {
         let (version, mutation) = (lane.view.table.version, lane.view.config.mutation);
         let has_grant = |&node: &NodeId| {
             lane.peers.get(node).is_some_and(|peer| {
-                now_us < peer.grant.until_us
+                peer.grant.covers(id, now_us)
                     && (peer.grant.table_version == version || mutation.is(Mutant::ReplicaIgnoresTable))
             })
         };
@@ -85,10 +93,23 @@ impl Reader {
             || mutation.is(Mutant::ReplicaIgnoresGrants)
     }
 
-    /// Whether the key with this hash may have an uncommitted write.
+    /// The record whose commit a read of the key with this hash has to wait for. `None` if the follower cannot tell.
     #[inline(always)]
-    fn is_uncommitted(&mut self, replica: &Replica, hash: u64) -> bool {
-        replica.commit < replica.last && self.uncommitted.get_or_insert_default().may_contain(replica, hash)
+    fn last_write(&mut self, replica: &Replica, hash: u64) -> Option<Sequence> {
+        match replica.commit < replica.last {
+            true => self.uncommitted.get_or_insert_default().last_write(replica, hash),
+            false => Some(Sequence(0)),
+        }
+    }
+
+    /// Makes sure that the primary announces its next commits at once.
+    fn watch_commits(&mut self, lane: &mut LaneState, partition: PartitionId, primary: NodeId) {
+        let (due_us, now_us) =
+            (&mut self.uncommitted.get_or_insert_default().watch_due_us, lane.view.now.mono_us);
+        if now_us >= *due_us {
+            *due_us = now_us + WATCH_US / 2;
+            lane.outbox.send_urgent(primary, &Message::WatchCommits { partition });
+        }
     }
 }
 
@@ -116,9 +137,9 @@ impl Uncommitted {
         true
     }
 
-    fn may_contain(&mut self, replica: &Replica, hash: u64) -> bool {
-        (self.indexed != replica.last && !self.index(replica))
-            || self.pending.get(hash).max(self.pending.get(WHOLE_PARTITION)) > Some(replica.commit)
+    fn last_write(&mut self, replica: &Replica, hash: u64) -> Option<Sequence> {
+        (self.indexed == replica.last || self.index(replica))
+            .then(|| self.pending.get(hash).max(self.pending.get(WHOLE_PARTITION)).unwrap_or_default())
     }
 }
 
@@ -193,13 +214,24 @@ impl Partition {
         matches!(self.role, Role::Follower { in_sync: true, .. })
             && !self.is_sealed()
             && self.replica.as_ref().is_some_and(|replica| replica.is_current(self.epoch))
-            && self.reader.as_ref().is_some_and(|reader| reader.has_grants(lane, now_us))
+            && self.reader.as_ref().is_some_and(|reader| reader.has_grants(lane, self.id, now_us))
     }
 
-    /// Answers a read from this follower's replica. Returns false, and has written nothing, if the primary has to answer.
-    pub fn read_replica(&mut self, lane: &mut LaneState, op: &Op<'_>, out: &mut Vec<u8>) -> bool {
+    /// Answers a read from this follower's replica, now or after the commit of its value. Returns `None`, and has written nothing,
+    /// if the primary has to answer.
+    pub fn read_replica(
+        &mut self,
+        lane: &mut LaneState,
+        op: &Op<'_>,
+        request_id: RequestId,
+        out: &mut Vec<u8>,
+    ) -> Option<Executed> {
         if self.reader.is_none() || !lane.view.followers_may_read(op.map) {
-            return false;
+            return None;
+        }
+        let earlier = lane.held_reads.latest(self.id, request_id.sink).filter(|_| !op.is_unordered);
+        if op.follows.is_some_and(|number| earlier.is_none_or(|earlier| earlier.number != number)) {
+            return None;
         }
         let (now_us, mutation) = (lane.view.now.mono_us, lane.view.config.mutation);
         lane.replica_read_us = Some(now_us);
@@ -213,12 +245,12 @@ impl Partition {
         let (true, Some(reader), Some(replica)) =
             (self.may_read_replica(lane, until_us), &mut self.reader, &mut self.replica)
         else {
-            return false;
+            return None;
         };
         // A distributed transaction replies before its participants have applied it.
         if replica.transaction_entries(&lane.memory.arena) > 0 && !mutation.is(Mutant::ReplicaIgnoresPrepared)
         {
-            return false;
+            return None;
         }
 
         let now_ms: u64 = lane.view.now.wall_ms;
@@ -230,17 +262,17 @@ impl Partition {
             && lane.view.table.level >= Level::SAMPLED_USES;
         let mut unreported: SmallVec<[(KeyRef<'_>, bool); 2]> = SmallVec::new();
         let mut first: Option<KeyRef<'_>> = None;
+        let mut sequence: Sequence = earlier.map_or(Sequence(0), |earlier| earlier.sequence);
         for name in op.spec.keys.of(op.args) {
             let key: KeyRef<'_> =
                 if first.is_none() { *first.insert(first_key(op, name)) } else { KeyRef::new(op.map, name) };
-            if (reader.is_uncommitted(replica, key.hash) && !mutation.is(Mutant::ReplicaReadsUncommitted))
-                || lane.view.unanswered_keys.contains(self.id, key.hash)
-            {
-                return false;
+            sequence = sequence.max(reader.last_write(replica, key.hash)?);
+            if lane.view.unanswered_keys.contains(self.id, key.hash) {
+                return None;
             }
             match replica.shard.usage_and_expiry(&lane.memory.arena, &key, by_ms) {
-                Some((_, true)) => return false,
-                None if lane.view.table.notifications.has(Classes::MISS) => return false,
+                Some((_, true)) => return None,
+                None if lane.view.table.notifications.has(Classes::MISS) => return None,
                 Some((usage, _)) if !op.no_touch && is_worth_reporting(&lane.view, op.map, usage) => {
                     unreported.push((key, false))
                 }
@@ -248,12 +280,17 @@ impl Partition {
                 Some(_) | None => {}
             }
         }
-        let Some(first) = first else { return false };
+        let (first, start): (KeyRef<'_>, usize) = (first?, out.len());
+        let must_wait: bool = sequence > replica.commit && !mutation.is(Mutant::ReplicaReadsUncommitted);
+        // An earlier build would announce the commit later than it answers the read.
+        if must_wait && lane.view.table.level < Level::HELD_READS {
+            return None;
+        }
 
         let is_plain: bool =
             op.spec.flags.has(Flags::PLAIN_READ) && read_string(replica, lane, op, &first, out);
         if !is_plain && !run_read(replica, lane, (self.id, op), out) {
-            return false;
+            return None;
         }
         lane.stats.operations += 1;
         lane.stats.replica_reads += 1;
@@ -268,7 +305,15 @@ impl Partition {
                 );
             }
         }
-        true
+        if !must_wait {
+            return Some(Executed::Done);
+        }
+        reader.watch_commits(lane, self.id, self.primary);
+        let mut reply = ReplyBytes::new();
+        move_reply(Some(op), out, start, &mut reply);
+        let bytes: usize = reply.len();
+        lane.hold_read(op, request_id, sequence, reply);
+        Some(Executed::Waiting(bytes))
     }
 }
 

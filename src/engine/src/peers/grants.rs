@@ -5,25 +5,56 @@
 //! - The giver has committed every write that is older than [`PeerConfig::grant_us`](super::PeerConfig::grant_us). For that,
 //!   the holder shortens the grant by the giver's lag.
 //!
+//! A grant leaves out the partitions for which its giver cannot make these promises, or whose lag would leave gaps between grants.
+//! The holder keeps the time of such a grant together with that list, so the time never covers a partition of the list.
+//!
 //! As with leases, the holder measures a grant from its request, and the giver from the request's arrival.
 
 use super::Peers;
 use crate::message::{GrantMessage, Message};
-use ringdove_core::ids::{Level, NodeId, TableVersion};
+use ringdove_core::ids::{Level, NodeId, PartitionId, TableVersion};
+use std::sync::Arc;
 
 /// A grant is renewed this many times during its length.
 const RENEWALS: u64 = 5;
 /// The least time between two requests for one table. Each request makes the giver visit all its partitions.
 const RETRY_US: u64 = 10_000;
 
-/// A grant that this node holds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The grants that this node holds from one peer.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Grant {
-    /// The partition table for which the grant is valid.
+    /// The partition table for which the grants are valid.
     pub table_version: TableVersion,
-    /// When the grant ends.
+    /// When the grants for all partitions end.
     pub until_us: u64,
+    /// The latest grant that leaves partitions out.
+    partial: Option<Arc<PartialGrant>>,
 }
+
+#[derive(Debug, PartialEq, Eq)]
+struct PartialGrant {
+    until_us: u64,
+    /// In ascending order.
+    omitted: Vec<PartitionId>,
+}
+
+impl Grant {
+    /// Whether a grant covers a partition at the time `at_us`.
+    #[inline(always)]
+    pub fn covers(&self, partition: PartitionId, at_us: u64) -> bool {
+        let covers = |partial: &Arc<PartialGrant>| {
+            at_us < partial.until_us && partial.omitted.binary_search(&partition).is_err()
+        };
+        at_us < self.until_us || self.partial.as_ref().is_some_and(covers)
+    }
+
+    fn latest_end_us(&self) -> u64 {
+        self.until_us.max(self.partial.as_ref().map_or(0, |partial| partial.until_us))
+    }
+}
+
+/// A partition's lag: all writes that its primary on this node has executed more than this long ago are committed.
+pub(crate) type Lag = (PartitionId, u64);
 
 /// The grants from and to one peer.
 #[derive(Debug, Default)]
@@ -52,9 +83,9 @@ impl Peers {
         let (table_version, is_known) = (self.table_version, self.level(node) >= Level::REPLICA_READS);
         let Some(peer) = self.peers.get_mut(&node).filter(|peer| is_known && peer.linked) else { return };
         let (version, requested_us) = peer.grants.requested;
-        let held: Grant = peer.grants.held;
-        let suffices: bool =
-            held.table_version == table_version && held.until_us > needed_us + self.config.held_grant_us();
+        let held: &Grant = &peer.grants.held;
+        let suffices: bool = held.table_version == table_version
+            && held.latest_end_us() > needed_us + self.config.held_grant_us();
         let pause_us: u64 = if suffices { self.config.grant_us / RENEWALS } else { RETRY_US };
         if version != table_version || now_us >= requested_us + pause_us {
             peer.grants.requested = (table_version, now_us);
@@ -62,13 +93,26 @@ impl Peers {
         }
     }
 
-    /// Answers the request that `node` has sent at `echo_us`, with a grant for this node's table.
-    pub(crate) fn give_grant(&mut self, node: NodeId, now_us: u64, echo_us: u64, lag_us: u64) {
-        let Some(peer) = self.peers.get_mut(&node).filter(|_| lag_us < self.config.grant_us) else { return };
-        peer.grants.given_until_us = now_us + self.config.grant_us;
+    /// Answers the request that `node` has sent at `echo_us`, with a grant for this node's table. `lags` omits the partitions
+    /// without any lag.
+    pub(crate) fn give_grant(&mut self, node: NodeId, now_us: u64, echo_us: u64, lags: &[Lag]) {
+        let (grant_us, table_version) = (self.config.grant_us, self.table_version);
+        let lag_us_max: u64 = match self.level(node) >= Level::PARTIAL_GRANTS {
+            true => grant_us - 2 * grant_us / RENEWALS,
+            false => u64::MAX,
+        };
+        let mut omitted: Vec<PartitionId> =
+            lags.iter().filter(|&&(_, lag_us)| lag_us > lag_us_max).map(|&(id, _)| id).collect();
+        ringdove_core::sort::by_key(&mut omitted, |&id| id);
+        let lag_us: u64 = lags.iter().map(|&(_, us)| us).filter(|&us| us <= lag_us_max).max().unwrap_or(0);
+        let Some(peer) = self.peers.get_mut(&node).filter(|_| lag_us < grant_us) else { return };
+        peer.grants.given_until_us = now_us + grant_us;
         peer.grants.given_for_us = peer.grants.given_for_us.max(echo_us);
         self.note(node);
-        let grant = GrantMessage::Grant { echo_us, table_version: self.table_version, lag_us };
+        let grant: GrantMessage = match omitted.is_empty() {
+            true => GrantMessage::Grant { echo_us, table_version, lag_us },
+            false => GrantMessage::Partial { echo_us, table_version, lag_us, omitted },
+        };
         self.send_control(node, &Message::Grants(grant));
     }
 
@@ -79,17 +123,20 @@ impl Peers {
         echo_us: u64,
         table_version: TableVersion,
         lag_us: u64,
+        omitted: Vec<PartitionId>,
     ) {
         let Some(grants) = self.peers.get_mut(&node).map(|peer| &mut peer.grants) else { return };
         if (grants.released_us + 1..=grants.requested.1).contains(&echo_us)
             && table_version == self.table_version
         {
-            let length_us: u64 = self.config.held_grant_us().saturating_sub(lag_us);
-            let until_us: u64 = match grants.held.table_version == table_version {
-                true => grants.held.until_us.max(echo_us + length_us),
-                false => echo_us + length_us,
-            };
-            grants.held = Grant { table_version, until_us };
+            let until_us: u64 = echo_us + self.config.held_grant_us().saturating_sub(lag_us);
+            if grants.held.table_version != table_version {
+                grants.held = Grant { table_version, ..Grant::default() };
+            }
+            match omitted.is_empty() {
+                true => grants.held.until_us = grants.held.until_us.max(until_us),
+                false => grants.held.partial = Some(Arc::new(PartialGrant { until_us, omitted })),
+            }
             self.note(node);
         }
     }
@@ -152,15 +199,29 @@ mod tests {
         ] {
             let mut peers = peers();
             peers.release_grant(PEER, 300);
-            peers.take_grant(PEER, echo_us, version, lag_us);
+            peers.take_grant(PEER, echo_us, version, lag_us, Vec::new());
             assert_eq!(peers.peers[&PEER].grants.held.until_us, until_us, "{echo_us} {version} {lag_us}");
         }
     }
 
     #[test]
+    fn the_time_of_a_grant_covers_no_partition_that_it_leaves_out() {
+        let mut peers = peers();
+        peers.take_grant(PEER, 100, VERSION, 0, Vec::new());
+        peers.take_grant(PEER, 400, VERSION, 0, vec![PartitionId(1)]);
+        // An earlier grant that arrives late must not lend its list to the time of the later one.
+        peers.take_grant(PEER, 200, VERSION, 0, vec![PartitionId(2)]);
+        let covered =
+            |at_us| [0, 1, 2].map(|id| peers.peers[&PEER].grants.held.covers(PartitionId(id), at_us));
+        assert_eq!(covered(950_099), [true; 3]);
+        assert_eq!(covered(950_100), [true, true, false]);
+        assert_eq!(covered(950_200), [false; 3]);
+    }
+
+    #[test]
     fn a_late_release_ends_no_later_grant() {
         let mut peers = peers();
-        peers.give_grant(PEER, 1_000, 70, 0);
+        peers.give_grant(PEER, 1_000, 70, &[]);
         for (sent_us, holders) in [(69, 1), (70, 0)] {
             peers.grant_released(PEER, sent_us);
             assert_eq!(peers.grant_holders(2_000).count(), holders);

@@ -21,7 +21,7 @@ pub enum Returns {
 }
 
 /// What the local partitions need to know about one peer.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerView {
     /// Whether the link to the peer is up.
     pub linked: bool,
@@ -122,10 +122,9 @@ impl PeerViews {
 
     /// Until when `node` may use a read grant from the local node.
     pub fn given_until_us(&self, node: NodeId) -> u64 {
-        let peer: PeerView = self.get(node).copied().unwrap_or_default();
-        match peer.returns {
-            Returns::As { .. } => peer.given_until_us,
-            Returns::Never | Returns::Perhaps => peer.given_until_us.max(self.earlier_grants_end_us),
+        match self.get(node) {
+            Some(&PeerView { returns: Returns::As { .. }, given_until_us, .. }) => given_until_us,
+            peer => peer.map_or(0, |peer| peer.given_until_us).max(self.earlier_grants_end_us),
         }
     }
 

@@ -262,7 +262,7 @@ impl Seat {
     /// Runs an operation in its lane. If the result is pending, the caller must call [`Seat::await_reply`].
     #[inline(always)]
     fn submit(&self, mut op: Op<'_>, reading: Now, out: &mut Vec<u8>) -> Option<Submitted> {
-        op.may_use_replica = op.spec.suits_replicas();
+        (op.may_use_replica, op.is_unordered) = (op.spec.suits_replicas(), true);
         // The lane declines if it cannot serve the partition. Asking the table first would cost a cache miss.
         let id = LaneId::of(op.partition, self.summary.get().config().lanes);
         let mut lane = self.core.0.lanes.as_ref()?.slots.enter_within(id.index(), LANE_WAIT_MAX)?;

@@ -8,6 +8,7 @@ use super::{
     work_of,
 };
 use crate::acl::RunAs;
+use crate::awaited::Earlier;
 use crate::backend::{Backend, ClientRequest, Oversight};
 use crate::catalog;
 use crate::host::OpId;
@@ -257,7 +258,7 @@ impl Calls {
             proto: PROTO,
             large: None,
             args,
-            may_use_replica,
+            earlier: may_use_replica.then_some(Earlier::NONE),
             connected_us,
             is_tentative: false,
         };

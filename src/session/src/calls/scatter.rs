@@ -2,6 +2,7 @@
 //! partitions and combines the replies.
 
 use super::{Command, Dispatch, FanOut};
+use crate::awaited::{Awaited, Earlier};
 use crate::backend::Backend;
 use crate::batch::{Key, locate};
 use crate::host::OpId;
@@ -38,8 +39,8 @@ pub(crate) struct Scatter {
     is_computing: bool,
     /// If set, the partitions with another primary count as empty.
     primary: Option<NodeId>,
-    /// Whether followers may answer the parts.
-    may_use_replica: bool,
+    /// Set if followers may answer the parts.
+    earlier: Option<Earlier<Awaited>>,
     connected_us: u64,
     is_tentative: bool,
     /// The total length of the replies to the parts.
@@ -63,7 +64,7 @@ impl Scatter {
             is_computing: false,
             primary: None,
             gathered_bytes: 0,
-            may_use_replica: false,
+            earlier: None,
             connected_us: command.connected_us,
             is_tentative: command.is_tentative,
         }
@@ -85,7 +86,7 @@ impl Scatter {
     ) -> Dispatch {
         let &Command { spec, map, proto, large, args, .. } = command;
         let (start, partition_count) = (out.len(), backend.partition_count());
-        let may_use_replica: bool = command.may_use_replica && spec.suits_replicas();
+        let earlier: Option<Earlier<&Awaited>> = command.earlier.filter(|_| spec.suits_replicas());
         let parts = args[usize::from(spec.keys.first)..].chunks_exact(usize::from(spec.keys.step));
         let mut inline = InlineGather::begin(gathering, parts.len(), proto, out);
         let mut keys: SmallVec<[Key; PREFETCH_KEYS]> = SmallVec::new();
@@ -99,14 +100,14 @@ impl Scatter {
             let (partition, hash) = keys[index % PREFETCH_KEYS];
             let mut words = SmallVec::<[&[u8]; 3]>::from_slice(&args[..1]);
             words.extend_from_slice(part);
-            let op = Op {
+            let mut op = Op {
                 key_hash: Some(hash),
                 large,
-                may_use_replica,
                 connected_us: command.connected_us,
                 is_tentative: command.is_tentative,
                 ..Op::new(spec, partition, map, proto, &words)
             };
+            earlier.into_iter().for_each(|earlier| earlier.offer(&mut op));
             let at = out.len();
             let submitted = backend.submit(OpId(first.0 + index as u64), op, out);
             if submitted == Submitted::Done && inline.take(at, out) {
@@ -116,7 +117,7 @@ impl Scatter {
             let gather = Gather::after(inline, spec, args, proto, partition_count, body);
             let mut scatter = Scatter::new(Box::new(gather), command, first);
             scatter.gathered_bytes = body.len();
-            (scatter.may_have_run, scatter.may_use_replica) = (index > 0, may_use_replica);
+            (scatter.may_have_run, scatter.earlier) = (index > 0, earlier.map(Earlier::into_owned));
             if let Some(outcome) = submitted.outcome() {
                 scatter.note(index as u32, outcome, &out[at..], backend);
             }
@@ -185,12 +186,12 @@ impl Scatter {
                     out.extend_from_slice(part.reply_without_keys());
                     (part.index, Submitted::Done)
                 } else {
-                    let op = Op {
-                        may_use_replica: self.may_use_replica,
+                    let mut op = Op {
                         connected_us: self.connected_us,
                         is_tentative: self.is_tentative,
                         ..Op::new(part.spec, part.partition, self.map, self.proto, &part.args)
                     };
+                    self.earlier.iter().for_each(|earlier| earlier.as_ref().offer(&mut op));
                     (part.index, backend.submit(OpId(self.first.0 + u64::from(part.index)), op, out))
                 }
             };

@@ -3,12 +3,13 @@
 use super::task::Task;
 use super::{Pipeline, State, op_id};
 use crate::answer::{Answer, Context, answer};
+use crate::awaited::Earlier;
 use crate::batch::Key;
 use crate::calls::{self, Command, Dispatch, FanOut};
 use crate::olric::{Translation, translate_error};
 use crate::state::Access;
 use crate::{Backend, Host, OpId};
-use ringdove_commands::command::{CommandError, CommandSpec, Flags, SessionOp, log_use, resolve};
+use ringdove_commands::command::{CommandError, CommandSpec, Flags, Route, SessionOp, log_use, resolve};
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::ids::{PartitionId, Slot};
 use ringdove_core::mutants::Mutant;
@@ -102,6 +103,8 @@ impl Pipeline {
             self.reply_of(self.read);
         }
         let (proto, first) = (self.session.proto(), op_id(self.next, 0));
+        let earlier =
+            Earlier { awaited: &self.awaited_partitions, next: self.next, count: self.pending.len() };
         let out = if direct { &mut self.output } else { &mut self.scratch };
         let before = out.len();
         let command = Command {
@@ -110,7 +113,7 @@ impl Pipeline {
             proto,
             large: Some(&self.large),
             args,
-            may_use_replica: direct && self.session.info.tracking.is_none(),
+            earlier: self.session.info.tracking.is_none().then_some(earlier),
             connected_us: self.session.info.connected_at_us,
             is_tentative: self.tentative.is_beginning(),
         };
@@ -136,7 +139,13 @@ impl Pipeline {
             Dispatch::Answered(_) => self.push_scratch(wants_reply),
             Dispatch::FanOut(fan_out) => {
                 let gathered = Submitted::Pending(fan_out.gathered_bytes());
-                self.follow(Some(Task::FanOut(fan_out)), gathered, wants_reply)
+                let (task, spread) =
+                    (Some(Task::FanOut(fan_out)), host.backend().spread_of(self.session.info.map));
+                let mut partitions = spec.keys.of(args).map(|key| Some(spread.partition(key)));
+                match spec.route {
+                    Route::PerKey(_) => self.follow_in(&mut partitions, task, gathered, wants_reply),
+                    _ => self.follow(task, gathered, wants_reply),
+                }
             }
         }
         if spec.flags.has(Flags::BLOCKING) && self.is_barred() {
@@ -183,8 +192,6 @@ impl Pipeline {
             self.check_redirect(slot(), spec, args, host)?;
         }
         let (proto, op_id) = (self.session.proto(), op_id(self.next, 0));
-        let may_use_replica: bool = spec.suits_replicas()
-            && (self.may_use_replica(partition) || host.backend().mutation().is(Mutant::ReplicaOvertakes));
         let direct = self.pending.is_empty();
         if direct {
             self.reply_of(self.read);
@@ -193,14 +200,18 @@ impl Pipeline {
         let before = out.len();
         self.large.open(direct);
         let large = Some(&self.large);
-        let op = Op {
+        let mut op = Op {
             key_hash,
             large,
-            may_use_replica,
             connected_us: self.session.info.connected_at_us,
             is_tentative: self.tentative.is_beginning(),
             ..Op::new(spec, partition, self.session.info.map, proto, args)
         };
+        if spec.suits_replicas() && self.session.info.tracking.is_none() {
+            let overtakes: bool = host.backend().mutation().is(Mutant::ReplicaOvertakes);
+            let count: usize = if overtakes { 0 } else { self.pending.len() };
+            Earlier { awaited: &self.awaited_partitions, next: self.next, count }.offer(&mut op);
+        }
         let submitted = host.backend().submit(op_id, op, out);
         // Call `take` even if the reply has no large value. It also closes `large`, so that the next operation cannot
         // store a value there by accident.
@@ -213,7 +224,7 @@ impl Pipeline {
             }
             Submitted::Pending(bytes) => {
                 self.pending_bytes += bytes;
-                self.push_for(State::Waiting(bytes), wants_reply, Some(partition));
+                self.push_for(State::Waiting(bytes), wants_reply, [Some(partition)]);
             }
             _ if direct => {
                 self.sent_directly(spec, before, wants_reply);
@@ -294,7 +305,7 @@ impl Pipeline {
                     proto,
                     large: Some(&self.large),
                     args,
-                    may_use_replica: false,
+                    earlier: None,
                     connected_us: 0,
                     is_tentative: false,
                 };

@@ -1,12 +1,12 @@
 //! The queue of a connection's commands, and the limits that decide whether another command may begin.
 
-use super::overtaking::Awaited;
 use super::publications::Publications;
 use super::task::{Running, Task};
 use super::tentative::TentativeReads;
 use super::timing::{CommandPrefixes, PrefixRange};
 use super::transactions::Split;
 use super::{ConnectionLimits, HELD_BYTES_MAX, RETAINED_BYTES_MAX};
+use crate::awaited::Awaited;
 use crate::batch::Batch;
 use crate::calls::{ScriptSender, values_of, work_of};
 use crate::cluster;
@@ -387,23 +387,20 @@ impl Pipeline {
         }
     }
 
-    /// Whether a follower may answer the next command, if that is a read of this partition.
-    #[inline(always)]
-    pub fn may_use_replica(&self, partition: PartitionId) -> bool {
-        self.session.info.tracking.is_none()
-            && (self.pending.is_empty()
-                || !self.awaited_partitions.concerns(partition, self.next, self.pending.len()))
-    }
-
     pub fn push(&mut self, state: State, wants_reply: bool) {
-        self.push_for(state, wants_reply, None);
+        self.push_for(state, wants_reply, [None]);
     }
 
-    /// Queues a command. `partition` is its only partition.
-    pub fn push_for(&mut self, state: State, wants_reply: bool, partition: Option<PartitionId>) {
+    /// Queues a command that concerns these partitions. `None` stands for all.
+    pub fn push_for(
+        &mut self,
+        state: State,
+        wants_reply: bool,
+        partitions: impl IntoIterator<Item = Option<PartitionId>>,
+    ) {
         if !matches!(state, State::Ready(_)) {
             self.awaited += 1;
-            self.awaited_partitions.note(self.next, partition);
+            partitions.into_iter().for_each(|partition| self.awaited_partitions.note(self.next, partition));
         }
         let (name, begun_us) = (self.session.info.command, self.session.info.active_at_us);
         self.pending.push_back(Pending {

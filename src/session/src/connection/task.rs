@@ -13,6 +13,7 @@ use crate::host::{Host, OpId};
 use crate::olric::Translation;
 use ringdove_commands::command::CommandList;
 use ringdove_commands::op::Submitted;
+use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::ReplyWriter;
@@ -127,12 +128,23 @@ impl Pipeline {
     /// Sends the reply in `scratch` if a command that has just started is done, and otherwise queues the command. Without a
     /// task, the command waits for one operation.
     pub(super) fn follow(&mut self, task: Option<Task>, progress: Submitted, wants_reply: bool) {
+        self.follow_in(&mut std::iter::once(None), task, progress, wants_reply);
+    }
+
+    /// Like [`Pipeline::follow`], for a command that concerns these partitions. `None` stands for all.
+    pub(super) fn follow_in(
+        &mut self,
+        partitions: &mut dyn Iterator<Item = Option<PartitionId>>,
+        task: Option<Task>,
+        progress: Submitted,
+        wants_reply: bool,
+    ) {
         let Submitted::Pending(bytes) = progress else { return self.push_scratch(wants_reply) };
         let running = |task: Task| {
             Box::new(Running { task, bytes, blocked: None, has_started: true, is_overtaken: false })
         };
         self.pending_bytes += bytes;
-        self.push(task.map(running).map_or(State::Waiting(bytes), State::Task), wants_reply);
+        self.push_for(task.map(running).map_or(State::Waiting(bytes), State::Task), wants_reply, partitions);
     }
 
     /// Submits the first operations of a task. Unless the task is pending, its reply has been appended to `out`.

@@ -435,7 +435,7 @@ impl Pipeline {
             proto,
             large: None,
             args: &words,
-            may_use_replica: false,
+            earlier: None,
             connected_us: 0,
             is_tentative: false,
         };

@@ -139,7 +139,7 @@ impl Translation {
             proto: REQUEST_PROTO,
             large: None,
             args: &args,
-            may_use_replica: false,
+            earlier: None,
             connected_us: 0,
             is_tentative: false,
         };
@@ -289,7 +289,7 @@ impl Translation {
             proto: REQUEST_PROTO,
             large,
             args: &args,
-            may_use_replica: false,
+            earlier: None,
             connected_us: 0,
             is_tentative: false,
         };

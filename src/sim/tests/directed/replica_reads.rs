@@ -1,6 +1,7 @@
 //! Reads at followers: when a follower answers, and that it never answers with a stale or uncommitted value.
 
 mod announcements;
+mod held;
 
 use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;

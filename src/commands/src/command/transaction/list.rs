@@ -17,6 +17,9 @@ impl CommandList {
     /// Appends a command: its name and arguments.
     pub fn push(&mut self, args: &[&[u8]]) {
         self.commands += 1;
+        // Growing in small steps would take longer than the copying.
+        self.text.reserve(args.iter().map(|arg| arg.len()).sum::<usize>() + 64);
+        self.ends.reserve(args.len() + 8);
         let mut count = itoa::Buffer::new();
         for word in [count.format(args.len()).as_bytes()].iter().chain(args) {
             self.text.extend_from_slice(word);

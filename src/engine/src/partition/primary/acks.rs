@@ -154,6 +154,7 @@ impl Partition {
         if limit > Sequence(0) {
             let commit: Sequence = primary.followers.acknowledged(&cx, limit);
             primary.commit(&mut cx, commit);
+            primary.followers.iter_mut().for_each(|follower| follower.announce_commit(&mut cx));
         }
         primary.replies.release(&mut cx, &primary.followers, primary.stall.is_some());
     }

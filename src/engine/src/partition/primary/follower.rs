@@ -40,6 +40,8 @@ pub struct Follower {
     pub(super) probed_us: u64,
     /// The last commit position that was sent to the follower.
     pub commit_sent: Sequence,
+    /// Until when the follower learns of each commit at once, because it has held reads.
+    pub(super) watches_until_us: u64,
     /// The last round in which the follower confirmed that the epoch is still current (see `fencing.rs`).
     pub(super) confirmed: u64,
 }

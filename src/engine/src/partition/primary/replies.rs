@@ -3,12 +3,12 @@
 
 use super::overtaking::HeldKeys;
 use super::{Context, Executed, Followers, Primary};
-use crate::context::{LaneState, Queue, Refusal, Release, ReleaseCondition, Waiter};
+use crate::context::{LaneState, Queue, Refusal, Release, ReleaseCondition, Waiter, move_reply};
 use crate::message::ForwardOutcome;
 use crate::partition::Partition;
 use crate::waiting::{Parked, ReplyTo, WaitReason};
 use ringdove_commands::command::{Flags, Route};
-use ringdove_commands::op::{LargeArgs, Op, OwnedOp, ReplyBytes, Splice};
+use ringdove_commands::op::{Op, OwnedOp, ReplyBytes};
 use ringdove_core::flow::Withheld;
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
@@ -169,17 +169,7 @@ impl Replies {
         // Write the reply directly into its slot. Moving it right after writing it byte by byte would stall the CPU
         // until those stores complete.
         let reply = &mut lane.waiters.push_back(&mut self.queue, waiter).reply;
-        match op.and_then(|op| op.large).and_then(LargeArgs::take) {
-            None => reply.extend_from_slice(&out[start..]),
-            // A large value is copied if its reply has to wait.
-            Some(Splice { at, bytes }) => {
-                reply.reserve_exact(out.len() - start + bytes.len());
-                reply.extend_from_slice(&out[start..at]);
-                reply.extend_from_slice(&bytes);
-                reply.extend_from_slice(&out[at..]);
-            }
-        }
-        out.truncate(start);
+        move_reply(op, out, start, reply);
         let bytes = reply.len();
         if let ReplyTo::Node(node, _) = reply_to {
             lane.outbox.reply_waits(node, bytes);

@@ -10,6 +10,7 @@ use super::{Context, Follower, Followers};
 use crate::context::LaneState;
 use crate::message::Message;
 use crate::partition::log::{Group, GroupLimits};
+use crate::partition::reads::WATCH_US;
 use crate::partition::{Partition, Replica, Role};
 use crate::peers::Mark;
 
@@ -84,6 +85,21 @@ impl Followers {
 }
 
 impl Follower {
+    /// Sends the commit position if the follower is waiting for it. Other followers learn it with the next records or tick.
+    #[inline(always)]
+    pub(super) fn announce_commit(&mut self, cx: &mut Context<'_>) {
+        let commit: Sequence = cx.replica.commit;
+        if cx.lane.view.now.mono_us < self.watches_until_us
+            && self.commit_sent < commit
+            && commit <= self.acked
+        {
+            self.commit_sent = commit;
+            cx.lane
+                .outbox
+                .send_urgent(self.node, &Message::Commit { partition: cx.id, epoch: cx.epoch, commit });
+        }
+    }
+
     /// Sends the records of the tail that follow those sent so far. Sends nothing if the tail lacks the first of them.
     #[inline]
     pub(super) fn send_tail(&mut self, cx: &mut Context<'_>) {
@@ -117,6 +133,15 @@ impl Follower {
 }
 
 impl Partition {
+    /// Announces the present commit position to the follower `node`, and all commits of the next [`WATCH_US`].
+    pub(in crate::partition) fn announce_commits_to(&mut self, lane: &mut LaneState, node: NodeId) {
+        let Some((primary, mut cx)) = self.as_primary(lane) else { return };
+        if let Some(follower) = primary.followers.iter_mut().find(|it| it.node == node && it.is_in_sync()) {
+            follower.watches_until_us = cx.lane.view.now.mono_us + WATCH_US;
+            follower.announce_commit(&mut cx);
+        }
+    }
+
     /// Anti-entropy: sends the digest to the in-sync followers.
     pub fn send_digest(&self, lane: &mut LaneState) {
         let (Role::Primary(primary), Some(replica)) = (&self.role, &self.replica) else { return };

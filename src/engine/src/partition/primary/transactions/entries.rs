@@ -10,7 +10,7 @@
 //! | `v` and four bytes | In a standby: a [value that is being copied](ringdove_core::observer::staged_key) |
 
 use super::locks::Held;
-use super::step::{TransactionId, encode};
+use super::step::{TransactionId, encode, encode_before};
 use crate::partition::Replica;
 use crate::partition::primary::Context;
 use ringdove_commands::command::distributed::{Changes, FlushMark, LockSet};
@@ -70,7 +70,7 @@ pub(super) fn delete(keys: &mut Keyspace<'_>, kind: Kind, id: TransactionId) {
 
 /// Encodes changes as their notices, followed by their records. Empty changes may also be encoded as no bytes.
 pub(super) fn encode_changes(changes: &Changes) -> Vec<u8> {
-    [&encode(&changes.notices)[..], &changes.records].concat()
+    encode_before(&changes.notices, &changes.records)
 }
 
 /// Returns the notices and the records of encoded changes.
@@ -86,7 +86,7 @@ const LENDS_NOTHING: (MapId, &[u8]) = (MapId::TRANSACTIONS, b"");
 pub(super) fn encode_prepared(locks: &LockSet<'_>, lends: bool, changes: &Changes) -> Vec<u8> {
     let keys: Vec<(MapId, &[u8])> =
         locks.keys.iter().copied().chain((!lends).then_some(LENDS_NOTHING)).collect();
-    [&encode(&(keys, locks.is_whole, &changes.notices))[..], &changes.records].concat()
+    encode_before(&(keys, locks.is_whole, &changes.notices), &changes.records)
 }
 
 fn held_of(value: &[u8], now_us: u64) -> Option<Held> {

@@ -13,6 +13,7 @@ use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::resp::Proto;
 use serde::{Deserialize, Serialize};
+use smallvec::{SmallVec, smallvec};
 use std::collections::BTreeMap;
 
 /// The answer to `COMMIT`, `ABORT`, `RELEASE` and `PROBE`.
@@ -127,7 +128,15 @@ pub(super) struct Facts {
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("the length of every field is known")
+    encode_before(value, &[])
+}
+
+/// Encodes a value, and appends `rest`. Most values are short, and then take one allocation.
+pub(super) fn encode_before(value: &impl Serialize, rest: &[u8]) -> Vec<u8> {
+    match postcard::to_slice(value, &mut [0; 192]) {
+        Ok(bytes) => [bytes, rest].concat(),
+        Err(_) => [&postcard::to_stdvec(value).expect("the length of every field is known"), rest].concat(),
+    }
 }
 
 impl<'a> Step<'a> {
@@ -174,8 +183,10 @@ impl Sender {
         patience_us: u64,
     ) -> StepId {
         let (call, (places, terms, borrowed)) = (cx.new_step_id(), prepare);
-        let head: Vec<u8> =
-            [encode(&(self.id, places)), terms.as_ref().map(encode).unwrap_or_default()].concat();
+        let head: Vec<u8> = match terms {
+            Some(terms) => encode(&(self.id, places, terms)),
+            None => encode(&(self.id, places)),
+        };
         let overtakes: bool = terms.is_some_and(|terms| terms.pass == Pass::Repeat);
         request.with_words(&[b"PREPARE", &head, borrowed], |words| {
             self.send(cx.lane, call, (words, proto), overtakes, patience_us)
@@ -233,8 +244,9 @@ impl Sender {
     ) {
         let spec = if self.is_read { READ_SPEC } else { SPEC };
         let map: MapId = if overtakes { MapId::TRANSACTIONS } else { MapId(0) };
-        let args: &[&[u8]] = &[&[spec.name.as_bytes()], words].concat();
-        let op = OwnedOp::new(&Op::new(spec, self.to, map, proto, args), &lane.view.table.places);
+        let mut args: SmallVec<[&[u8]; 32]> = smallvec![spec.name.as_bytes()];
+        args.extend_from_slice(words);
+        let op = OwnedOp::new(&Op::new(spec, self.to, map, proto, &args), &lane.view.table.places);
         let (reply_to, deadline_us) = (call.reply_to(), lane.view.now.mono_us + patience_us);
         lane.outbox.send_step(Parked::new(
             reply_to,
@@ -296,11 +308,9 @@ impl Vote {
             .iter()
             .zip(&encoded)
             .map(|((&to, changes), bytes)| (to, changes.adds_data(), bytes.len()));
-        let mut vote: Vec<u8> =
-            Vote::Yes { has_changes, out_of_memory, foreign: foreign.collect() }.to_bytes();
-        encoded.iter().for_each(|bytes| vote.extend_from_slice(bytes));
-        vote.extend_from_slice(replies);
-        vote
+        let vote: Vec<u8> = Vote::Yes { has_changes, out_of_memory, foreign: foreign.collect() }.to_bytes();
+        let parts = [&vote].into_iter().chain(&encoded).map(Vec::as_slice).chain([replies]);
+        parts.collect::<SmallVec<[&[u8]; 4]>>().concat()
     }
 
     /// Decodes a vote, and returns it with the bytes that follow it. Returns `None` for an error.

@@ -1,0 +1,102 @@
+//! Which reads of a connection a follower on the connection's node may take.
+//!
+//! The operations of a partition keep their order because they all take the same route to the primary. A read at a follower
+//! leaves that route, so no earlier command of the same partition may be on it. A connection only knows which of its commands
+//! have no reply. It names the latest one in [`Op::follows`], and the follower takes the read if it holds that command itself.
+
+use crate::connection::op_id;
+use ringdove_commands::op::Op;
+use ringdove_core::ids::PartitionId;
+
+/// The number of classes into which the partitions are divided.
+const CLASSES: usize = 256;
+
+/// The numbers of a connection's latest commands that had to wait, modulo 2¹⁶. A collision only sends a read to the primary.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Awaited {
+    /// The latest command with known partitions, for each class of partitions.
+    by_partition: Option<Box<[u16; CLASSES]>>,
+    /// The latest command that may concern any partition.
+    any: Option<u64>,
+}
+
+impl Awaited {
+    /// Notes that command `number` waits for this partition, or else for any.
+    #[inline]
+    pub(crate) fn note(&mut self, number: u64, partition: Option<PartitionId>) {
+        let Some(partition) = partition else { return self.any = Some(number) };
+        let before: u16 = (number as u16).wrapping_sub(1 << 15);
+        self.by_partition.get_or_insert_with(|| Box::new([before; CLASSES]))[partition.index() % CLASSES] =
+            number as u16;
+    }
+}
+
+/// The `count` commands before number `next`, some of which have no reply.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Earlier<A> {
+    pub awaited: A,
+    pub next: u64,
+    pub count: usize,
+}
+
+impl Earlier<&Awaited> {
+    /// For a client that expects no order among its commands.
+    pub(crate) const NONE: Earlier<&'static Awaited> =
+        Earlier { awaited: &Awaited { by_partition: None, any: None }, next: 0, count: 0 };
+
+    /// Offers a read to the follower of its partition, unless an earlier command may concern any partition.
+    #[inline(always)]
+    pub(crate) fn offer(self, op: &mut Op<'_>) {
+        op.may_use_replica = true;
+        if self.count > 0 {
+            let Earlier { awaited: Awaited { by_partition, any }, next, count } = self;
+            let age = |numbers: &[u16; CLASSES]| {
+                (next as u16).wrapping_sub(numbers[op.partition.index() % CLASSES])
+            };
+            let latest: Option<u16> =
+                by_partition.as_deref().map(age).filter(|&age| usize::from(age) <= count);
+            op.follows = latest.map(|age| op_id(next.wrapping_sub(age.into()), 0).0);
+            op.may_use_replica = any.is_none_or(|number| next - number > count as u64);
+        }
+    }
+
+    pub(crate) fn into_owned(self) -> Earlier<Awaited> {
+        let awaited: Awaited = if self.count > 0 { self.awaited.clone() } else { Awaited::default() };
+        Earlier { awaited, next: self.next, count: self.count }
+    }
+}
+
+impl Earlier<Awaited> {
+    pub(crate) fn as_ref(&self) -> Earlier<&Awaited> {
+        Earlier { awaited: &self.awaited, next: self.next, count: self.count }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringdove_commands::command::lookup;
+    use ringdove_core::ids::MapId;
+    use ringdove_core::resp::Proto;
+
+    /// Whether a read is offered, and which command it follows.
+    fn offer(awaited: &Awaited, partition: u16, next: u64, count: usize) -> (bool, Option<u64>) {
+        ringdove_families::install();
+        let mut op = Op::new(lookup(b"get").unwrap(), PartitionId(partition), MapId(0), Proto::Resp2, &[]);
+        Earlier { awaited, next, count }.offer(&mut op);
+        (op.may_use_replica, op.follows)
+    }
+
+    #[test]
+    fn a_command_concerns_its_partition_while_it_is_pending() {
+        for number in [0, 5, 65_535, 1 << 36] {
+            let mut awaited = Awaited::default();
+            awaited.note(number, Some(PartitionId(7)));
+            assert_eq!(offer(&awaited, 7, number + 3, 3), (true, Some(op_id(number, 0).0)));
+            assert_eq!(offer(&awaited, 7, number + 3, 2), (true, None));
+            assert_eq!(offer(&awaited, 8, number + 3, 3), (true, None));
+            awaited.note(number + 3, None);
+            assert!(!offer(&awaited, 8, number + 5, 2).0 && offer(&awaited, 8, number + 5, 1).0);
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Reads that a follower holds until a commit, and grants that leave a partition out.
+
+use super::*;
+
+impl Stage {
+    /// Lets the follower receive a write that cannot be committed until [`Stage::heal`].
+    fn stall(&mut self, write: &str) {
+        self.cluster.network.cut(self.primary, self.other);
+        self.send(self.primary, write);
+        self.pass(5);
+    }
+
+    fn heal(&mut self) {
+        self.cluster.network.heal();
+    }
+
+    /// Sends commands in one pipeline, through a long-lived connection to the follower.
+    fn pipeline(&mut self, commands: &[&str]) -> ConnectionId {
+        let id = self.readers.pop().unwrap();
+        commands.iter().for_each(|command| self.connections.send(&mut self.cluster, id, command));
+        id
+    }
+
+    fn remote_reads(&self) -> u64 {
+        self.cluster.engine(self.follower).stats().remote_reads
+    }
+
+    /// Writes at the primary, and returns as soon as the follower has the record.
+    fn write_until_received(&mut self, command: &str) {
+        let (follower, index) = (self.follower, partition_of(KEY).index());
+        let last =
+            |cluster: &Cluster| cluster.engine(follower).partitions()[index].replica.as_ref().unwrap().last;
+        let before = last(&self.cluster);
+        self.send(self.primary, command);
+        while last(&self.cluster) == before {
+            self.connections.serve_for(&mut self.cluster, 20);
+        }
+    }
+}
+
+#[test]
+fn a_follower_answers_the_reads_of_a_hot_key_without_waiting_for_a_tick() {
+    let mut stage = Stage::new(EngineConfig::default());
+    let (config, round_trip_us) = (&mut stage.cluster.network.config, 3_000);
+    (config.delay_us_min, config.delay_us_max) = (round_trip_us / 2, round_trip_us / 2);
+    let remote = stage.remote_reads();
+    for round in 10..40 {
+        stage.write_until_received(&format!("SET {{k}} {round}"));
+        let (id, began_us) =
+            (stage.pipeline(&["GET {k}", "STRLEN {k}", "MGET a {k}"]), stage.cluster.now().mono_us);
+        assert!(stage.connections.take(id).is_empty());
+        let mut replies = Vec::new();
+        while replies.len() < 3 {
+            stage.connections.serve_for(&mut stage.cluster, 50);
+            replies.extend(stage.connections.take(id));
+        }
+        assert!(stage.cluster.now().mono_us - began_us <= round_trip_us + 100);
+        assert_eq!(replies[..2], [format!("$2 {round}"), ":2".to_owned()]);
+        stage.pass(7);
+    }
+    assert_eq!(stage.remote_reads(), remote);
+}
+
+#[test]
+fn a_held_read_keeps_the_value_of_its_arrival() {
+    let mut stage = Stage::new(EngineConfig::default());
+    stage.write_until_received("SET {k} first");
+    let id = stage.pipeline(&["GET {k}"]);
+    stage.send(stage.primary, "SET {k} second");
+    assert_eq!(stage.wait(id), "$5 first");
+}
+
+#[test]
+fn a_held_read_does_not_see_a_later_write_of_its_connection() {
+    needs(Mutant::OvertakeHeldReads, |mut stage| {
+        stage.stall("SET {k} new");
+        let id = stage.pipeline(&["GET {k}", "SET {k} later"]);
+        stage.pass(400);
+        stage.heal();
+        stage.pass(3_000);
+        stage.connections.take(id) == ["$3 new", "+OK"]
+    });
+}
+
+#[test]
+fn no_read_overtakes_one_that_the_follower_has_given_up() {
+    let mut stage = Stage::new(EngineConfig::default());
+    stage.write("SET {k}2 kept");
+    stage.stall("SET {k} new");
+    let (id, remote) = (stage.pipeline(&["MGET {k} {k}2"]), stage.remote_reads());
+    stage.pass(350);
+    assert_eq!(stage.remote_reads(), remote + 1);
+    stage.connections.send(&mut stage.cluster, id, "GET {k}2");
+    assert_eq!(stage.remote_reads(), remote + 2);
+    stage.heal();
+    stage.pass(3_000);
+    assert_eq!(stage.connections.take(id), ["*2 $3 new $4 kept", "$4 kept"]);
+}
+
+/// Only the follower has the write, and the next table continues without both.
+#[test]
+fn a_held_read_does_not_leave_in_a_later_epoch() {
+    let mut stage = Stage::new(EngineConfig::default());
+    stage.stall("SET {k} lost");
+    let (id, remote) = (stage.pipeline(&["GET {k}"]), stage.remote_reads());
+    let Stage { primary, follower, other, .. } = stage;
+    stage.cluster.crash(primary);
+    stage.next_table_at(&[follower], |held| {
+        (held.primary, held.epoch) = (other, held.epoch.next());
+        held.isr.retain(|&node| node == other);
+    });
+    assert_eq!(stage.remote_reads(), remote + 1);
+    stage.pass(100);
+    assert!(!stage.connections.take(id).contains(&"$4 lost".to_owned()));
+}
+
+#[test]
+fn a_follower_forwards_the_read_of_an_uncommitted_value_at_level_5() {
+    let mut stage = Stage::new(at_level(Level::REPLICA_READS));
+    stage.write_until_received("SET {k} new");
+    let (remote, id) = (stage.remote_reads(), stage.pipeline(&["GET {k}"]));
+    assert_eq!((stage.wait(id).as_str(), stage.remote_reads()), ("$3 new", remote + 1));
+}
+
+#[test]
+fn a_command_on_several_keys_only_waits_for_earlier_commands_of_its_partitions() {
+    let mut stage = Stage::new(EngineConfig::default());
+    let table = stage.cluster.agreed().unwrap();
+    let is_followed = |key: &String| {
+        partition_of(key) != partition_of(KEY)
+            && table.partitions[partition_of(key).index()].primary != stage.follower
+    };
+    let mut keys = (0..).map(|number| format!("a{number}")).filter(is_followed);
+    let key = keys.next().unwrap();
+    let other = keys.find(|other| partition_of(other) != partition_of(&key)).unwrap();
+    let remote = stage.remote_reads();
+    let id = stage.pipeline(&["SET {k} new", &format!("MGET {key} {{k}}"), &format!("GET {other}")]);
+    stage.pass(100);
+    assert_eq!(stage.connections.take(id), ["+OK", "*2 $-1 $3 new", "$-1"]);
+    assert_eq!(stage.remote_reads(), remote + 1);
+}
+
+/// The script has written the key, but has no records yet.
+#[test]
+fn a_grant_leaves_out_only_the_partition_that_is_stalled() {
+    needs(Mutant::GrantCoversOmitted, |mut stage| {
+        let table = stage.cluster.agreed().unwrap();
+        let is_neighbour = |key: &String| {
+            partition_of(key) != partition_of(KEY)
+                && table.partitions[partition_of(key).index()].primary == stage.primary
+        };
+        let key = (0..).map(|number| format!("a{number}")).find(is_neighbour).unwrap();
+        stage.send(stage.primary, "EVAL while\ttrue\tdo\tend 1 {k}");
+        stage.pass(1_200);
+        for _ in 0..10 {
+            assert_eq!(stage.local(&format!("GET {key}")).as_deref(), Some("$-1"));
+            stage.pass(50);
+        }
+        stage.local("GET {k}").is_none()
+    });
+}
