@@ -68,6 +68,7 @@ fn start(args: NodeArgs) -> Outcome {
         tracing::warn!("{warning}");
     }
     process::raise_files_max();
+    process::reserve_files(config.limits.clients_max);
     // The node's tasks share their state without locks, so all of them live on this thread.
     let runtime = ringdove_server::runtime()?;
     let outcome = runtime.block_on(serve(config, args.exit_with_stdin));

@@ -20,6 +20,18 @@ pub fn raise_files_max() {
     raise(current, maximum, |current| setrlimit(Resource::Nofile, Rlimit { current, maximum }).is_ok());
 }
 
+/// Enlarges the kernel's table of file descriptors for this many clients, as far as the limit on open files allows.
+///
+/// Linux doubles that table on demand. In a process with several threads, each doubling blocks the thread that opens a
+/// socket for 10 to 20 ms, and with it all of the thread's clients.
+pub fn reserve_files(clients: u32) {
+    /// A table of this size takes 2 MiB.
+    const FILES_MAX: u64 = 1 << 18;
+    let files: u64 = (u64::from(clients) + SPARE_FILES).min(FILES_MAX).min(files_max().unwrap_or(FILES_MAX));
+    let _is_reserved =
+        rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), files.saturating_sub(1) as i32).is_ok();
+}
+
 /// Offers ever lower limits to `set` until it accepts one, but none that would lower the `current` limit. `None` means
 /// no limit. Some systems, such as older versions of macOS, report no hard limit but refuse an unlimited soft limit.
 fn raise(current: Option<u64>, maximum: Option<u64>, set: impl FnMut(Option<u64>) -> bool) {
@@ -218,6 +230,15 @@ mod tests {
         assert_eq!(raised(256, None, 10_240), 10_240);
         assert_eq!(raised(1_024, Some(524_288), 1 << 20), 524_288);
         assert_eq!(raised(20_000, None, 20_000), 20_000);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_table_of_file_descriptors_is_enlarged_in_advance() {
+        reserve_files(700);
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        let size = status.lines().find_map(|line| line.strip_prefix("FDSize:")).unwrap();
+        assert!(size.trim().parse::<u64>().unwrap() >= files_max().unwrap_or(u64::MAX).min(900));
     }
 
     #[test]

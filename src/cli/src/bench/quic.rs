@@ -3,7 +3,7 @@
 
 use super::pace::Pace;
 use super::plan::{Budget, Op, Ops, Plan, key_bytes};
-use super::report::Measured;
+use super::report::{Measured, SharedMeasured};
 use crate::Failure;
 use crate::client::Connection;
 use futures_util::StreamExt;
@@ -22,25 +22,25 @@ pub async fn load(
 ) -> Result<Measured, Failure> {
     let in_flight = clients.len() * plan.pipeline as usize;
     let client = Client::connect(connection.config()?.in_flight_max(in_flight)).await?;
-    let mut running = tokio::task::JoinSet::new();
+    let (mut running, measured) = (tokio::task::JoinSet::new(), SharedMeasured::default());
     for number in clients {
-        let (client, plan, budget) = (client.clone(), plan.clone(), budget.clone());
-        running.spawn(async move { client_loop(&client, &plan, &budget, number.into()).await });
+        let (client, plan, budget, measured) =
+            (client.clone(), plan.clone(), budget.clone(), measured.clone());
+        running.spawn(async move { client_loop(&client, &plan, &budget, number.into(), &measured).await });
     }
-    let mut all = Measured::default();
     while let Some(ended) = running.join_next().await {
-        all.add(&ended.map_err(|_| Failure("a client panicked".to_owned()))?);
+        ended.map_err(|_| Failure("a client panicked".to_owned()))?;
     }
-    Ok(all)
+    Ok(measured.take())
 }
 
-async fn client_loop(client: &Client, plan: &Plan, budget: &Budget, seed: u64) -> Measured {
-    let (mut measured, mut ops, mut batch) = (Measured::default(), Ops::new(seed), Vec::new());
+async fn client_loop(client: &Client, plan: &Plan, budget: &Budget, seed: u64, measured: &SharedMeasured) {
+    let (mut ops, mut batch) = (Ops::new(seed), Vec::new());
     let mut pace = Pace::of(plan, ops.fraction());
     loop {
         ops.next_batch(plan, budget, |_| true, &mut batch);
         if batch.is_empty() {
-            return measured;
+            return;
         }
         let start = match &mut pace {
             Some(pace) => pace.next().await,
@@ -49,11 +49,11 @@ async fn client_loop(client: &Client, plan: &Plan, budget: &Budget, seed: u64) -
         let mut in_flight: FuturesUnordered<_> = batch.iter().map(|op| send(client, plan, *op)).collect();
         while let Some(outcome) = in_flight.next().await {
             if let Err(error) = outcome {
-                measured.error(format!("{error:?}").as_bytes());
+                measured.lock().error(format!("{error:?}").as_bytes());
             }
         }
         drop(in_flight);
-        measured.batch(&batch, start.elapsed());
+        measured.lock().batch(&batch, start.elapsed());
     }
 }
 

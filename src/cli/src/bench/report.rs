@@ -5,6 +5,7 @@ use crate::Failure;
 use hdrhistogram::Histogram;
 use ringdove_server::config::ByteSize;
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Latencies in nanoseconds and errors, of some clients or all of them.
@@ -15,6 +16,21 @@ pub struct Measured {
     pub errors: BTreeMap<String, u64>,
     /// The time from the first connection to the last reply.
     pub elapsed: Duration,
+}
+
+/// The figures of all clients of one thread. With a histogram for each client, the page faults at the start and the merging
+/// at the end would delay the commands of the other clients.
+#[derive(Clone, Default)]
+pub struct SharedMeasured(Arc<Mutex<Measured>>);
+
+impl SharedMeasured {
+    pub fn lock(&self) -> MutexGuard<'_, Measured> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn take(self) -> Measured {
+        std::mem::take(&mut self.lock())
+    }
 }
 
 /// The range of recorded latencies, in nanoseconds. Values outside the range are clamped to it.

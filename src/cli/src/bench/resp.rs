@@ -4,8 +4,9 @@
 use super::cluster::Share;
 use super::pace::Pace;
 use super::plan::{Budget, Ops, Plan, key_bytes};
-use super::report::Measured;
+use super::report::{Measured, SharedMeasured};
 use crate::Failure;
+use futures_util::future::try_join_all;
 use ringdove_core::ids::SLOT_COUNT;
 use ringdove_core::resp::{Reply, ReplyLimits};
 use ringdove_server::config::{HostPort, Password};
@@ -111,35 +112,45 @@ pub async fn load(
     budget: &Arc<Budget>,
     clients: impl Iterator<Item = u32>,
 ) -> Result<Measured, Failure> {
-    let mut running = tokio::task::JoinSet::new();
-    for number in clients {
-        let target = ports[number as usize % ports.len()].clone();
-        let (plan, budget) = (plan.clone(), budget.clone());
+    // All clients connect before the first one begins, so that no command waits for the setup of another client.
+    let connecting = clients.map(async |number| {
+        let target: &RespTarget = &ports[number as usize % ports.len()];
+        let stream = target.connect().await.map_err(|error| Failure(format!("{target}: {error}")))?;
+        Ok::<_, Failure>((number, target.clone(), stream))
+    });
+    let (mut running, measured) = (tokio::task::JoinSet::new(), SharedMeasured::default());
+    for (number, target, stream) in try_join_all(connecting).await? {
+        let (plan, budget, measured) = (plan.clone(), budget.clone(), measured.clone());
         running.spawn(async move {
-            let measured = client_loop(&target, &plan, &budget, number.into()).await;
-            measured.map_err(|error| Failure(format!("{target}: {error}")))
+            let ended = client_loop(&target, stream, &plan, &budget, number.into(), &measured).await;
+            ended.map_err(|error| Failure(format!("{target}: {error}")))
         });
     }
-    let mut all = Measured::default();
     while let Some(ended) = running.join_next().await {
-        all.add(&ended.map_err(|_| Failure("a client panicked".to_owned()))??);
+        ended.map_err(|_| Failure("a client panicked".to_owned()))??;
     }
-    Ok(all)
+    Ok(measured.take())
 }
 
-async fn client_loop(target: &RespTarget, plan: &Plan, budget: &Budget, seed: u64) -> io::Result<Measured> {
-    let mut stream = target.connect().await?;
-    let (mut measured, mut ops) = (Measured::default(), Ops::new(seed));
+async fn client_loop(
+    target: &RespTarget,
+    mut stream: TcpStream,
+    plan: &Plan,
+    budget: &Budget,
+    seed: u64,
+    measured: &SharedMeasured,
+) -> io::Result<()> {
+    let mut ops = Ops::new(seed);
     let (mut batch, mut request, mut replies) = (Vec::new(), Vec::new(), Replies::default());
     if !target.auth_request.is_empty() {
         stream.write_all(&target.auth_request).await?;
-        replies.read(&mut stream, 1, |error| measured.error(error)).await?;
+        replies.read(&mut stream, 1, |error| measured.lock().error(error)).await?;
     }
     let mut pace = Pace::of(plan, ops.fraction());
     loop {
         ops.next_batch(plan, budget, |key| target.serves(key), &mut batch);
         if batch.is_empty() {
-            return Ok(measured);
+            return Ok(());
         }
         request.clear();
         for op in &batch {
@@ -150,8 +161,8 @@ async fn client_loop(target: &RespTarget, plan: &Plan, budget: &Budget, seed: u6
             None => Instant::now(),
         };
         stream.write_all(&request).await?;
-        replies.read(&mut stream, batch.len(), |error| measured.error(error)).await?;
-        measured.batch(&batch, start.elapsed());
+        replies.read(&mut stream, batch.len(), |error| measured.lock().error(error)).await?;
+        measured.lock().batch(&batch, start.elapsed());
     }
 }
 
