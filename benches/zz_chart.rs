@@ -1,4 +1,4 @@
-//! Draws the last results of the other benchmarks as `docs/img/bench.svg`.
+//! Draws the last results of the other benchmarks as `docs/img/bench.svg` and `docs/img/commands.svg`.
 //!
 //! `cargo bench` runs benchmarks in alphabetical order, so the name makes this one run last. To run it alone,
 //! use `cargo bench --bench zz_chart`.
@@ -6,6 +6,7 @@
 use ringdove_testkit::bench::chart::{Bar, Panel, svg};
 use ringdove_testkit::bench::{Failure, results};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::path::Path;
 
 fn number(value: &Value) -> f64 {
@@ -112,17 +113,56 @@ fn embedded() -> Panel {
     }
 }
 
-fn bench() -> Result<(), Failure> {
-    let panels = [embedded(), front_end(), replication(), forwarding(), streaming()];
+/// The beginnings of the cases of `command_costs` that the chart always shows.
+const EVERYDAY: &str = "GET k, SET out$0 v, MGET, INCR k, DEL out, EXISTS, EXPIRE hash, HGET hash, HSET, HGETALL, HINCRBY hash, \
+    LPUSH list, RPOP list, LRANGE list 0 -1, LMOVE, LREM list -1, SADD, SISMEMBER, SMEMBERS, SINTER set few, ZADD, ZSCORE, \
+    ZRANGE zset 0 -1, ZPOPMIN, XADD stream *, XRANGE stream $5 +, XREADGROUP GROUP behind, XACK, PFADD, PFCOUNT, SETBIT, BITCOUNT, \
+    GEOSEARCH places FROMLONLAT 1, SCAN 0, RENAME out, EVALSHA 1";
+/// The chart also shows this many of the highest ratios.
+const WORST_COUNT: usize = 8;
+/// The bars of higher ratios are cut off.
+const DRAWN_RATIO_MAX: f64 = 3.0;
+
+/// One panel for the commands that take less time than in Valkey, and one for the others.
+fn commands() -> [Panel; 2] {
+    let kept = results::kept("everyday");
+    let rows: &[Value] = list(&kept);
+    let first_of = |start: &str| rows.iter().position(|row| text(&row["command"]).starts_with(start));
+    let shown: BTreeSet<usize> =
+        EVERYDAY.split(", ").filter_map(first_of).chain(0..WORST_COUNT.min(rows.len())).collect();
+    let bars = shown.iter().rev().map(|&at| {
+        let (command, ratio) = (text(&rows[at]["command"]), number(&rows[at]["ratio"]));
+        let words =
+            command.split(' ').take_while(|word| word.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'_')));
+        let label: String = words.collect::<Vec<_>>().join(" ");
+        Bar { label, value: ratio.min(DRAWN_RATIO_MAX), shown: format!("{ratio:.2}"), is_ours: ratio < 1.0 }
+    });
+    let (faster, slower): (Vec<Bar>, Vec<Bar>) = bars.partition(|bar| bar.is_ours);
+    let note: &str =
+        "CPU time relative to Valkey, which the line marks; one node, values of 100 elements, pipeline 16";
+    let panel =
+        |title: &str, note: String, bars| Panel { title: title.to_owned(), note, bars, reference: Some(1.0) };
+    [
+        panel("Less CPU time than Valkey", note.to_owned(), faster),
+        panel("More CPU time than Valkey", format!("{note}; bars end at {DRAWN_RATIO_MAX}"), slower),
+    ]
+}
+
+fn draw(name: &str, panels: &[Panel]) -> Result<(), Failure> {
     if panels.iter().all(|panel| panel.bars.is_empty()) {
-        println!("nothing was measured yet");
+        println!("nothing was measured yet for {name}");
         return Ok(());
     }
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/img/bench.svg");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/img").join(name);
     std::fs::create_dir_all(path.parent().unwrap_or(&path))?;
-    std::fs::write(&path, svg(&panels))?;
+    std::fs::write(&path, svg(panels))?;
     println!("{}", path.display());
     Ok(())
+}
+
+fn bench() -> Result<(), Failure> {
+    draw("bench.svg", &[embedded(), front_end(), replication(), forwarding(), streaming()])?;
+    draw("commands.svg", &commands())
 }
 
 fn main() {
