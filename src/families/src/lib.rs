@@ -21,6 +21,7 @@ pub mod hash;
 mod keys;
 pub mod list;
 mod lock;
+mod murmur;
 mod pop_waits;
 mod random;
 pub mod rdb;

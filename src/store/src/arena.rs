@@ -215,6 +215,7 @@ pub struct Arena {
     maps_elsewhere: Vec<(MapId, u64)>,
     /// The wall time, in milliseconds, at which idle timeouts were last restarted. Earlier time doesn't count as idle time.
     used_since_ms: u64,
+    pub(crate) memo: crate::memo::Memo,
 }
 
 impl Default for Arena {
@@ -242,6 +243,7 @@ impl Arena {
             freeing_bytes: 0,
             lazy_free_bytes: 0,
             deleted: Vec::new(),
+            memo: Default::default(),
             needs_lazy_free: false,
             draining_count: 0,
             unreported: Unreported::default(),

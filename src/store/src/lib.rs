@@ -48,6 +48,7 @@ mod heap;
 mod index;
 mod keyspace;
 mod kind;
+mod memo;
 mod patch;
 mod range_delete;
 pub mod rdb;

@@ -77,9 +77,24 @@ impl GeoPoint {
     }
 }
 
+/// Masks of the lower half of each group of 2, 4, 8, 16, 32 and 64 bits.
+const HALVES: [u64; 6] = [
+    0x5555_5555_5555_5555,
+    0x3333_3333_3333_3333,
+    0x0f0f_0f0f_0f0f_0f0f,
+    0x00ff_00ff_00ff_00ff,
+    0x0000_ffff_0000_ffff,
+    0x0000_0000_ffff_ffff,
+];
+
 /// Extracts the bits at even positions, and packs them into 32 bits.
 fn every_other_bit(number: u64) -> u32 {
-    (0..32).fold(0, |bits, at| bits | ((number >> (2 * at)) as u32 & 1) << at)
+    (0..5).fold(number & HALVES[0], |bits, step| (bits | bits >> (1 << step)) & HALVES[step + 1]) as u32
+}
+
+/// The inverse of [`every_other_bit`].
+fn spread(bits: u32) -> u64 {
+    (0..5).rev().fold(u64::from(bits), |number, step| (number | number << (1 << step)) & HALVES[step])
 }
 
 /// A cell in a grid that divides the earth into 2^steps columns and 2^steps rows.
@@ -99,7 +114,6 @@ impl Cell {
     }
 
     fn number(self) -> u64 {
-        let spread = |bits: u32| (0..32).fold(0, |number, at| number | u64::from(bits >> at & 1) << (2 * at));
         spread(self.latitude) | spread(self.longitude) << 1
     }
 
@@ -144,6 +158,8 @@ impl Shape {
     pub fn distance_m(self, center: GeoPoint, point: GeoPoint) -> Option<f64> {
         let distance_m = || center.distance_m(point);
         match self {
+            // This test needs no trigonometry. Its margin exceeds any rounding error of the true distance.
+            Shape::Circle { radius_m } if center.distance_north_m(point) > 1.001 * radius_m + 1.0 => None,
             Shape::Circle { radius_m } => Some(distance_m()).filter(|&distance_m| distance_m <= radius_m),
             Shape::Box { width_m, height_m } => {
                 let beside = GeoPoint { longitude: center.longitude, ..point };

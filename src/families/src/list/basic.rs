@@ -150,11 +150,18 @@ impl End {
 
     /// Iterates over the items and their positions, starting at this end.
     pub(super) fn items(self, list: Collection<'_>) -> impl Iterator<Item = (usize, Element<'_>)> {
-        /// Items can only be read forwards, so iterating from the right reads chunks of this size and reverses each.
-        const STEP: usize = 256;
+        /// Items can only be read forwards, so iterating from the right reads chunks and reverses each. The first chunks
+        /// are short, because most searches end early.
+        const CHUNK_LEN_MIN: usize = 8;
+        const CHUNK_LEN_MAX: usize = 256;
         let (forwards, len) = if self == End::Left { (Some(list), 0) } else { (None, list.len()) };
-        let backwards = (0..len).step_by(STEP).rev().flat_map(move |first| {
-            (first..).zip(list.iter_from(first).take(STEP)).collect::<Vec<_>>().into_iter().rev()
+        let before = move |chunk: &Range<usize>| {
+            let chunk_len: usize = (len - chunk.start).clamp(CHUNK_LEN_MIN, CHUNK_LEN_MAX);
+            (chunk.start > 0).then(|| chunk.start.saturating_sub(chunk_len)..chunk.start)
+        };
+        let backwards = std::iter::successors(before(&(len..len)), before).flat_map(move |chunk| {
+            let items = list.iter_from(chunk.start);
+            chunk.zip(items).collect::<Vec<_>>().into_iter().rev()
         });
         forwards.into_iter().flat_map(|list| list.iter().enumerate()).chain(backwards)
     }

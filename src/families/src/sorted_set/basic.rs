@@ -296,11 +296,12 @@ fn take(
     let Some(set) = collection_at(e.keys, key, SORTED_SET)? else { return Ok(false) };
     let count = count.min(set.len());
     let first = if from_end { set.len() - count } else { 0 };
-    let mut taken: Vec<Element<'_>> = set.iter_from(first).take(count).collect();
+    let mut taken: SmallVec<[Element<'_>; 1]> = set.iter_from(first).take(count).collect();
     if from_end {
         taken.reverse();
     }
     write(&mut e.reply, &taken);
+    drop(taken);
     remove_range(e, key, SORTED_SET, first..first + count)?;
     Ok(true)
 }

@@ -7,7 +7,7 @@ use crate::arguments::limit;
 use crate::collections::{Changes, check_reply_len, store, store_shared};
 use crate::estimates;
 use crate::set::SET;
-use crate::set::algebra::{Combination, Source, count_common, len_of, members};
+use crate::set::algebra::{Combination, Lookup, Source, count_common, len_of, members};
 use ringdove_commands::command::distributed::excerpt;
 use ringdove_commands::command::{
     CommandError, CommandSpec, Events, Exec, Execution, Flags, KeyUse, Route, check_unguarded,
@@ -193,16 +193,18 @@ fn combine<'k>(keys: &'k Keyspace<'_>, options: &Options<'_>, combination: Combi
             combination.of(&sets).map(|member| (Score::of(parts[0].score(&member)), member.name)).collect()
         }
         Combination::Inter => {
+            let others: Vec<Lookup<'k>> = Lookup::all(sets[1..].iter(), len_of(&sets[0]));
             let common = |member: Element<'k>| {
-                let score = parts[1..].iter().try_fold(or_zero(parts[0].score(&member)), |score, part| {
-                    Some(options.aggregate.of(score, part.score(&part.set?.get(member.name)?)))
+                let mut others = parts[1..].iter().zip(&others);
+                let score = others.try_fold(or_zero(parts[0].score(&member)), |score, (part, set)| {
+                    Some(options.aggregate.of(score, part.score(&set.get(member.name)?)))
                 });
                 Some((Score::of(score?), member.name))
             };
             members(&sets[0]).filter_map(common).collect()
         }
         Combination::Union => {
-            let mut scores: HashMap<&[u8], f64> = HashMap::new();
+            let mut scores: HashMap<&[u8], f64> = HashMap::with_capacity(sets.last().map_or(0, len_of));
             for part in &parts {
                 for member in members(&part.set) {
                     let more = or_zero(part.score(&member));

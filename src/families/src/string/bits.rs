@@ -11,6 +11,7 @@ use ringdove_core::key_spec::{Changes as Changed, KeySpec};
 use ringdove_core::number::parse_integer;
 use ringdove_store::value::string::StringValue;
 use ringdove_store::{Patch, Value};
+use simd_popcnt::popcnt;
 
 const READ: Flags = Flags::READONLY;
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
@@ -160,7 +161,8 @@ impl Range {
         let mut ends: Vec<usize> = vec![self.bytes().start, self.bytes().end - 1];
         ends.dedup();
         let outside = ends.into_iter().map(|at| string.bytes_at::<1>(at)[0] & !self.mask_at(at));
-        string.pieces(self.bytes()).map(ones).sum::<u64>() - outside.map(|byte| ones(&[byte])).sum::<u64>()
+        string.pieces(self.bytes()).map(popcnt).sum::<u64>()
+            - outside.map(|byte| u64::from(byte.count_ones())).sum::<u64>()
     }
 
     /// The offset of the first bit of `string` within the range that equals `wanted`.
@@ -190,12 +192,6 @@ fn bitcount(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     });
     e.reply.count(count);
     Ok(())
-}
-
-fn ones(bytes: &[u8]) -> u64 {
-    let (words, rest) = bytes.as_chunks::<8>();
-    let words = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones()));
-    words.sum::<u64>() + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
 }
 
 fn bitpos(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {

@@ -20,6 +20,7 @@ pub(super) mod long_double;
 pub(super) mod options;
 pub(super) mod ranges;
 pub(super) mod rdb;
+mod sketch;
 
 use crate::DataType;
 use crate::rdb::Codec;

@@ -432,8 +432,11 @@ pub fn seek<'a>(order: Order, bytes: &'a [u8], name: &[u8]) -> (Range<usize>, Op
 #[inline]
 pub fn is_same(name: &[u8], other: &[u8]) -> bool {
     name.len() == other.len()
-        && name.last_chunk::<8>() == other.last_chunk()
-        && (name.len() == 8 || name == other)
+        && match (name.last_chunk::<8>(), other.last_chunk()) {
+            (Some(last), Some(others)) => last == others && (name.len() == 8 || name == other),
+            // A call of `memcmp` would take longer than this loop.
+            _ => name.iter().rev().eq(other.iter().rev()),
+        }
 }
 
 /// Whether a name or sort key is less than another. Compares the first 8 bytes as integers, which usually decides.
@@ -443,7 +446,8 @@ pub fn is_before(name: &[u8], other: &[u8]) -> bool {
         (Some(first), Some(second)) if first != second || other.len() == 8 => {
             u64::from_be_bytes(*first) < u64::from_be_bytes(*second)
         }
-        _ => name < other,
+        (Some(_), Some(_)) => name < other,
+        _ => name.iter().lt(other),
     }
 }
 

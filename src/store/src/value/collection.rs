@@ -144,7 +144,12 @@ impl<'a> Collection<'a> {
             Stored::Large(elements) => (None, Some(elements.leaves_before(name))),
         };
         let leaves = small.into_iter().chain(large.into_iter().flatten());
-        leaves.flat_map(|leaf| packed::elements(leaf).collect::<Vec<_>>().into_iter().rev())
+        leaves.flat_map(|leaf| {
+            // Most elements have at least this size, so the vector rarely grows.
+            let mut elements: Vec<Element<'a>> = Vec::with_capacity(leaf.len().min(4 << 10) / 12);
+            elements.extend(packed::elements(leaf));
+            elements.into_iter().rev()
+        })
     }
 
     /// All elements.

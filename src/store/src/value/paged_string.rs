@@ -53,6 +53,12 @@ impl<'a> Pages<'a> {
         last.and_then(|last| end_of(&last)).unwrap_or(0)
     }
 
+    /// The stored bytes from `offset` to the end of its page.
+    pub(super) fn rest_of_page(&self, offset: usize) -> &'a [u8] {
+        let page: Option<Element<'a>> = self.0.get(&PageNumber::at(offset).name());
+        page.and_then(|page| page.value.get(offset % PAGE_BYTES..)).unwrap_or_default()
+    }
+
     /// The bytes of `range`, page by page. A page that is missing, as in a replica that is being built, reads as zeros.
     pub(super) fn pieces(&self, mut range: Range<usize>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         static ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
@@ -61,7 +67,7 @@ impl<'a> Pages<'a> {
             let within: Range<usize> =
                 range.start - number.start()..PAGE_BYTES.min(range.end - number.start());
             range.start += within.len();
-            let page: Option<Element<'a>> = stored.next_if(|page| page.name == number.name());
+            let page: Option<Element<'a>> = stored.next_if(|page| PageNumber::of(page) == Some(number));
             page.and_then(|page| page.value.get(within.clone())).unwrap_or(&ZEROS[within])
         })
     }

@@ -4,6 +4,7 @@
 use super::paged_string::Pages;
 use super::{EntryKind, Value};
 use ringdove_core::large::LargeValue;
+use ringdove_core::limits::VALUE_BYTES_MAX;
 use std::borrow::Cow;
 use std::ops::Range;
 
@@ -80,6 +81,14 @@ impl<'a> StringValue<'a> {
 
     /// The `N` bytes from `offset` on, with zeros beyond the end of the string.
     pub fn bytes_at<const N: usize>(&self, offset: usize) -> [u8; N] {
+        let piece: &[u8] = match self {
+            StringValue::Whole { bytes, .. } => bytes.get(offset..).unwrap_or_default(),
+            StringValue::Paged(pages) if offset < VALUE_BYTES_MAX as usize => pages.rest_of_page(offset),
+            StringValue::Paged(_) => &[],
+        };
+        if let Some(bytes) = piece.first_chunk() {
+            return *bytes;
+        }
         let mut bytes: [u8; N] = [0; N];
         bytes.iter_mut().zip(self.pieces(offset..offset + N).flatten()).for_each(|(to, byte)| *to = *byte);
         bytes

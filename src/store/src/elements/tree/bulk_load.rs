@@ -6,7 +6,7 @@ use crate::elements::packed::{self, Change, Element};
 use crate::elements::{LEAF_BYTES_MAX, Order, SortKey};
 
 /// From this many bytes of elements on, bulk loading is faster than inserting one by one.
-pub const BULK_LOAD_BYTES_MIN: usize = 8 * LEAF_BYTES_MAX;
+pub const BULK_LOAD_BYTES_MIN: usize = 2 * LEAF_BYTES_MAX;
 /// New leaves and groups have some room for later elements.
 const LEAF_BYTES: usize = LEAF_BYTES_MAX / 8 * 7 - OVERHEAD_BYTES;
 const GROUP_LEN: usize = GROUP_LEN_MAX / 4 * 3;
