@@ -16,8 +16,7 @@ use ringdove_engine::{membership, message};
 use ringdove_families::hash::HASH;
 use ringdove_families::list::LIST;
 use ringdove_families::set::SET;
-use ringdove_families::sorted_set::SORTED_SET;
-use ringdove_families::sorted_set::Score;
+use ringdove_families::sorted_set::{SORTED_SET, Score};
 use ringdove_families::stream::STREAM;
 use ringdove_server::raft;
 use ringdove_store::elements::{Change, Element, packed};
@@ -322,15 +321,13 @@ fn without_empty_fields(said: &str) -> String {
     said.replace("history: h", "lossless_since: e").replace("(h", "(e")
 }
 
-const ADDED_AT_LEVEL_6: [&str; 11] = [
+const ADDED_AT_LEVEL_6: [&str; 9] = [
     ", key_groups: []",
     ", source_groups: None",
     ", encodings: {}, parameters: {}",
     ", histories: Histories({})",
     ", reserve: ReserveBasis { owners: 0, writable_permille: 0, former_permille: 0, limits: OwnerLimits { digest: 0, bytes: 0 } }",
     ", subscriber: None",
-    ", stubs: None",
-    ", inherited: None",
     ", details: None",
     ", terms: None",
     ", findings: Findings { equal_ms: None, warnings: [] }",

@@ -13,7 +13,7 @@ mod standby;
 
 pub use cut::{Cut, CutDetails, CutMode, CutRequest, Definitions, Freeze, Mark, Subscriber, Totals};
 pub use source::{
-    KeyRange, KeysPart, LargeValue, LogRange, NodePull, NodePulled, Part, Position, Pull, Pulled,
+    KeyRange, KeysPart, LargeValue, LogRange, NodePull, NodePulled, Part, Position, Pull, PullTerms, Pulled,
     RangeDigest, Stubs, ValuePart, ValueRange, Wanted,
 };
 pub use standby::{

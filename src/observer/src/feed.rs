@@ -7,7 +7,7 @@ use crate::copy::{Copy, Piece, Sink};
 use crate::host::{Error, Host, Link};
 use crate::source::Source;
 use ringdove_core::ids::{NodeId, PartitionId, Sequence};
-use ringdove_core::observer::{Blob, Part, Position, Pull, Pulled, Stubs, Wanted};
+use ringdove_core::observer::{Blob, Part, Position, Pull, PullTerms, Pulled, Stubs, Wanted};
 use ringdove_engine::partition::primary::PendingTransactions;
 use ringdove_store::Shard;
 use ringdove_store::record;
@@ -127,8 +127,7 @@ impl Feed {
             bytes_max,
             wanted: Wanted::Nothing,
             wants_transactions: false,
-            stubs: Some(Stubs::None),
-            inherited: self.inherited,
+            terms: Some(PullTerms { stubs: Stubs::None, inherited: self.inherited }),
         }
     }
 

@@ -6,7 +6,7 @@
 use crate::host::{Error, Host, Link, ask};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::observer::{
-    self, HOME, LogRange, NodePull, NodePulled, Pull, Pulled, Request, Status, Stubs,
+    self, HOME, LogRange, NodePull, NodePulled, Pull, PullTerms, Pulled, Request, Status, Stubs,
 };
 use serde::de::DeserializeOwned;
 use std::cell::Cell;
@@ -87,7 +87,8 @@ impl<'a, L: Link, H: Host> Source<'a, L, H> {
 
     /// Sends a pull, and waits out the source's rate limit.
     pub async fn pull(&self, partition: PartitionId, pull: Pull) -> Result<Pulled, Error> {
-        let pull = Pull { stubs: Some(self.stubs), ..pull };
+        let pull =
+            Pull { terms: Some(PullTerms { stubs: self.stubs, ..pull.terms.unwrap_or_default() }), ..pull };
         let pulled: Pulled = self.call(partition, &Request::Pull(pull)).await?;
         self.wait_if_busy(&pulled).await;
         Ok(pulled)

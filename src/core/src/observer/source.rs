@@ -30,12 +30,17 @@ pub struct Pull {
     pub wanted: Wanted,
     /// Whether such a reply also includes the prepared transactions and the decisions.
     pub wants_transactions: bool,
-    /// The records that the node may leave out. `None` for an observer of 0.3.0, which knows neither stubs nor key groups.
+    /// `None` for an observer of 0.3.0, which knows neither stubs nor key groups.
     #[serde(with = "appended")]
-    pub stubs: Option<Stubs>,
-    /// A further position that the log must contain, because an earlier observer has given its sink the records up to there. Only
-    /// an observer that sends `stubs` sends this.
-    #[serde(with = "appended")]
+    pub terms: Option<PullTerms>,
+}
+
+/// The fields that observers have added to a [`Pull`] since 0.3.0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PullTerms {
+    /// The records that the node may leave out.
+    pub stubs: Stubs,
+    /// A further position that the log must contain, because an earlier observer has given its sink the records up to there.
     pub inherited: Option<Position>,
 }
 

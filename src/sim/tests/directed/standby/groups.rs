@@ -110,8 +110,7 @@ fn an_import_that_does_not_know_of_groups_is_refused() {
             bytes_max: 4_096,
             wanted,
             wants_transactions: false,
-            stubs: None,
-            inherited: None,
+            terms: None,
         };
         assert_eq!(stage.ask(Request::Pull(pull)).contains("key groups"), is_refused);
     }

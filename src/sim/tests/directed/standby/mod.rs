@@ -13,8 +13,8 @@ use ringdove_core::ids::{HistoryId, MapId, NodeId, PartitionId, Sequence, Slot, 
 use ringdove_core::key::KeyRef;
 use ringdove_core::loss::Loss;
 use ringdove_core::observer::{
-    Apply, Blob, Change, CutMode, CutRequest, Freeze, HOME, KeyRange, Position, Pull, RangeDigest, Request,
-    Stubs, ValueRange, Wanted, Wish,
+    Apply, Blob, Change, CutMode, CutRequest, Freeze, HOME, KeyRange, Position, Pull, PullTerms, RangeDigest,
+    Request, Stubs, ValueRange, Wanted, Wish,
 };
 use ringdove_core::outcome::RequestId;
 use ringdove_core::role::{ClusterRole, ImportId, RoleChange};
@@ -642,8 +642,7 @@ fn damaged_requests_stop_no_node() {
             bytes_max: 4_096,
             wanted,
             wants_transactions: true,
-            stubs: Some(Stubs::Busy),
-            inherited: Some(position),
+            terms: Some(PullTerms { stubs: Stubs::Busy, inherited: Some(position) }),
         })
     };
     let mut requests = vec![

@@ -11,7 +11,7 @@ use crate::partition::Partition;
 use ringdove_core::ids::{MapId, Sequence};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::observer::{
-    Blob, HOME, LogRange, Part, Position, Pull, Pulled, Stubs, UNKNOWN_GROUPS, Wanted,
+    Blob, HOME, LogRange, Part, Position, Pull, PullTerms, Pulled, Stubs, UNKNOWN_GROUPS, Wanted,
 };
 use ringdove_store::record::{self, Effect};
 
@@ -78,8 +78,8 @@ impl Partition {
 impl Primary {
     pub(super) fn pull(&mut self, cx: &mut Context<'_>, asked: Asked<'_>, pull: &Pull) -> Executed {
         self.observers.keep_log(cx, &self.followers, self.has_paused_script());
-        let stubs: Stubs = pull.stubs.unwrap_or_default();
-        let misses_groups: bool = pull.stubs.is_none() && !cx.lane.view.table.key_groups.is_empty();
+        let PullTerms { stubs, inherited } = pull.terms.unwrap_or_default();
+        let misses_groups: bool = pull.terms.is_none() && !cx.lane.view.table.key_groups.is_empty();
         if misses_groups && pull.begins && cx.id == HOME {
             tracing::warn!(
                 "ringdove 0.3.0 is copying this cluster, and does not know its key groups. A backup will be correct, but an import \
@@ -99,7 +99,7 @@ impl Primary {
         }
         let after: Sequence = pull.after.filter(|_| !pull.begins).map_or(last, |after| after.sequence);
         let read = match pull.after.and_then(|after| cx.obstacle(after)) {
-            _ if pull.inherited.is_some_and(|inherited| cx.has_lost(inherited)) => Err(Pulled::Lost),
+            _ if inherited.is_some_and(|inherited| cx.has_lost(inherited)) => Err(Pulled::Lost),
             Some(Pulled::Lost) => Err(Pulled::Lost),
             Some(refusal) if !pull.begins => Err(refusal),
             _ => {
