@@ -282,6 +282,8 @@ pub enum Mutant {
     OvertakeHeldReads,
     /// The time of a read grant also covers the partitions that the grant leaves out.
     GrantCoversOmitted,
+    /// A read grant covers a partition although a write waits there.
+    GrantIgnoresParked,
 }
 
 impl Mutant {

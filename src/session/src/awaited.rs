@@ -11,11 +11,11 @@ use ringdove_core::ids::PartitionId;
 /// The number of classes into which the partitions are divided.
 const CLASSES: usize = 256;
 
-/// The numbers of a connection's latest commands that had to wait, modulo 2¹⁶. A collision only sends a read to the primary.
+/// A connection's latest operations that had to wait. Their numbers have 16 bits, and a collision only sends a read to the primary.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Awaited {
-    /// The latest command with known partitions, for each class of partitions.
-    by_partition: Option<Box<[u16; CLASSES]>>,
+    /// The number of the command and of its part, for each class of partitions.
+    by_partition: Option<Box<[(u16, u16); CLASSES]>>,
     /// The latest command that may concern any partition.
     any: Option<u64>,
 }
@@ -24,10 +24,18 @@ impl Awaited {
     /// Notes that command `number` waits for this partition, or else for any.
     #[inline]
     pub(crate) fn note(&mut self, number: u64, partition: Option<PartitionId>) {
-        let Some(partition) = partition else { return self.any = Some(number) };
-        let before: u16 = (number as u16).wrapping_sub(1 << 15);
+        match partition {
+            Some(partition) => self.note_part(number, 0, partition),
+            None => self.any = Some(number),
+        }
+    }
+
+    /// Notes that a part of command `number` waits for this partition.
+    #[inline]
+    pub(crate) fn note_part(&mut self, number: u64, part: u32, partition: PartitionId) {
+        let before: (u16, u16) = ((number as u16).wrapping_sub(1 << 15), 0);
         self.by_partition.get_or_insert_with(|| Box::new([before; CLASSES]))[partition.index() % CLASSES] =
-            number as u16;
+            (number as u16, u16::try_from(part).unwrap_or(u16::MAX));
     }
 }
 
@@ -49,15 +57,19 @@ impl Earlier<&Awaited> {
     pub(crate) fn offer(self, op: &mut Op<'_>) {
         op.may_use_replica = true;
         if self.count > 0 {
-            let Earlier { awaited: Awaited { by_partition, any }, next, count } = self;
-            let age = |numbers: &[u16; CLASSES]| {
-                (next as u16).wrapping_sub(numbers[op.partition.index() % CLASSES])
-            };
-            let latest: Option<u16> =
-                by_partition.as_deref().map(age).filter(|&age| usize::from(age) <= count);
-            op.follows = latest.map(|age| op_id(next.wrapping_sub(age.into()), 0).0);
-            op.may_use_replica = any.is_none_or(|number| next - number > count as u64);
+            self.follow(op);
         }
+    }
+
+    #[inline(always)]
+    fn follow(self, op: &mut Op<'_>) {
+        let Earlier { awaited: Awaited { by_partition, any }, next, count } = self;
+        op.follows = by_partition.as_deref().and_then(|latest| {
+            let (number, part): (u16, u16) = latest[op.partition.index() % CLASSES];
+            let age: u16 = (next as u16).wrapping_sub(number);
+            (usize::from(age) <= count).then(|| op_id(next.wrapping_sub(age.into()), part.into()).0)
+        });
+        op.may_use_replica = any.is_none_or(|number| next - number > count as u64);
     }
 
     pub(crate) fn into_owned(self) -> Earlier<Awaited> {
@@ -66,9 +78,14 @@ impl Earlier<&Awaited> {
     }
 }
 
+/// While command `next` submits its parts, it is among the earlier commands itself.
 impl Earlier<Awaited> {
-    pub(crate) fn as_ref(&self) -> Earlier<&Awaited> {
-        Earlier { awaited: &self.awaited, next: self.next, count: self.count }
+    pub(crate) fn offer(&self, op: &mut Op<'_>) {
+        Earlier { awaited: &self.awaited, next: self.next, count: self.count }.follow(op);
+    }
+
+    pub(crate) fn note_part(&mut self, part: u32, partition: PartitionId) {
+        self.awaited.note_part(self.next, part, partition);
     }
 }
 

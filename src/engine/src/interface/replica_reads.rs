@@ -72,24 +72,32 @@ impl Engine {
         }
     }
 
-    /// The partitions that lag. The lag is unlimited if a primary is sealed, or if a busy lane lacks the node's table and
-    /// therefore would not remember the readers of that table.
+    /// The partitions that lag. The lag is unlimited in these cases:
+    /// - The primary is sealed.
+    /// - A busy lane lacks the node's table, and therefore would not remember the readers of that table.
+    /// - An operation that has been parked, or that runs in a job, may not be committed yet. It may have arrived at any time.
     fn lags(&mut self) -> Vec<Lag> {
         let mut progress: Vec<Committed> = self.lanes().lanes_mut().flat_map(Lane::committed).collect();
-        let view = &self.node.cx.view;
+        let (view, waiting) = (&self.node.cx.view, &self.node.ops.waiting);
+        let ignores_parked: bool = view.config.mutation.is(Mutant::GrantIgnoresParked);
         for (id, absence) in self.lanes.absences() {
+            let of_job = |&(id, until_us): &Committed| {
+                (id, until_us.filter(|_| ignores_parked || id != absence.job.partition))
+            };
             match absence.table_version == view.table.version {
-                true => progress.extend(&absence.committed),
+                true => progress.extend(absence.committed.iter().map(of_job)),
                 false => {
                     progress.extend(self.partitions_in(id).into_iter().map(|partition| (partition, None)))
                 }
             }
         }
-        let lag_us = |until_us: u64| match view.config.mutation.is(Mutant::GrantDespiteLag) {
-            true => 0,
-            false => view.now.mono_us.saturating_sub(until_us),
+        let lag_us = |id: PartitionId, until_us: u64| match view.config.mutation {
+            mutation if mutation.is(Mutant::GrantDespiteLag) => 0,
+            _ if waiting.has_parked_since(id, until_us) && !ignores_parked => u64::MAX,
+            _ => view.now.mono_us.saturating_sub(until_us),
         };
-        let lags = progress.into_iter().map(|(id, until_us)| (id, until_us.map_or(u64::MAX, lag_us)));
+        let lags =
+            progress.into_iter().map(|(id, until_us)| (id, until_us.map_or(u64::MAX, |us| lag_us(id, us))));
         lags.filter(|&(_, lag_us)| lag_us > 0).collect()
     }
 

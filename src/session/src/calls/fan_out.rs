@@ -6,6 +6,7 @@ use super::scatter::Scatter;
 use super::stream_read::StreamRead;
 use super::{Command, Dispatch, take_written};
 use crate::acl::RunAs;
+use crate::awaited::Awaited;
 use crate::backend::Backend;
 use crate::host::OpId;
 use ringdove_commands::command::distributed::Writer;
@@ -71,6 +72,11 @@ impl FanOut {
     /// The bytes that the command has gathered from its parts.
     pub(crate) fn gathered_bytes(&self) -> usize {
         if let FanOut::Scatter(scatter) = self { scatter.gathered_bytes } else { 0 }
+    }
+
+    /// See [`Scatter::take_awaited`].
+    pub(crate) fn take_awaited(&mut self) -> Option<Awaited> {
+        if let FanOut::Scatter(scatter) = self { scatter.take_awaited() } else { None }
     }
 
     /// Whether the command may block until a key is written.

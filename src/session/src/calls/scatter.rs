@@ -118,14 +118,24 @@ impl Scatter {
             let mut scatter = Scatter::new(Box::new(gather), command, first);
             scatter.gathered_bytes = body.len();
             (scatter.may_have_run, scatter.earlier) = (index > 0, earlier.map(Earlier::into_owned));
-            if let Some(outcome) = submitted.outcome() {
-                scatter.note(index as u32, outcome, &out[at..], backend);
+            match submitted.outcome() {
+                Some(outcome) => _ = scatter.note(index as u32, outcome, &out[at..], backend),
+                None => {
+                    scatter.earlier.iter_mut().for_each(|earlier| earlier.note_part(index as u32, partition))
+                }
             }
             out.truncate(start);
             return FanOut::Scatter(scatter).resume(backend, out);
         }
         inline.end(proto, out);
         Dispatch::Answered(OpOutcome::Answered)
+    }
+
+    /// The connection's operations that wait, including this command's parts. Returns `None` unless this is a read that has
+    /// submitted all its parts.
+    pub(super) fn take_awaited(&mut self) -> Option<Awaited> {
+        let has_more: bool = self.has_more();
+        self.earlier.take_if(|_| !has_more).map(|earlier| earlier.awaited)
     }
 
     /// Whether parts remain that can run only after others have replied.
@@ -191,8 +201,12 @@ impl Scatter {
                         is_tentative: self.is_tentative,
                         ..Op::new(part.spec, part.partition, self.map, self.proto, &part.args)
                     };
-                    self.earlier.iter().for_each(|earlier| earlier.as_ref().offer(&mut op));
-                    (part.index, backend.submit(OpId(self.first.0 + u64::from(part.index)), op, out))
+                    self.earlier.iter().for_each(|earlier| earlier.offer(&mut op));
+                    let submitted = backend.submit(OpId(self.first.0 + u64::from(part.index)), op, out);
+                    if let (None, Some(earlier)) = (submitted.outcome(), &mut self.earlier) {
+                        earlier.note_part(part.index, part.partition);
+                    }
+                    (part.index, submitted)
                 }
             };
             if let Some(outcome) = submitted.outcome() {

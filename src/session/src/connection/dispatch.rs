@@ -137,15 +137,19 @@ impl Pipeline {
             Dispatch::Session(op) => self.answer(spec, op, args, wants_reply, host)?,
             Dispatch::Answered(_) if direct => self.sent_directly(spec, before, wants_reply),
             Dispatch::Answered(_) => self.push_scratch(wants_reply),
-            Dispatch::FanOut(fan_out) => {
+            Dispatch::FanOut(mut fan_out) => {
                 let gathered = Submitted::Pending(fan_out.gathered_bytes());
-                let (task, spread) =
-                    (Some(Task::FanOut(fan_out)), host.backend().spread_of(self.session.info.map));
+                let spread = host.backend().spread_of(self.session.info.map);
                 let mut partitions = spec.keys.of(args).map(|key| Some(spread.partition(key)));
-                match spec.route {
-                    Route::PerKey(_) => self.follow_in(&mut partitions, task, gathered, wants_reply),
-                    _ => self.follow(task, gathered, wants_reply),
-                }
+                let partitions: &mut dyn Iterator<Item = Option<PartitionId>> = match fan_out.take_awaited() {
+                    Some(awaited) => {
+                        self.awaited_partitions = awaited;
+                        &mut std::iter::empty()
+                    }
+                    None if spec.is_write() && matches!(spec.route, Route::PerKey(_)) => &mut partitions,
+                    None => &mut std::iter::once(None),
+                };
+                self.follow_in(partitions, Some(Task::FanOut(fan_out)), gathered, wants_reply);
             }
         }
         if spec.flags.has(Flags::BLOCKING) && self.is_barred() {

@@ -159,3 +159,41 @@ fn a_grant_leaves_out_only_the_partition_that_is_stalled() {
         stage.local("GET {k}").is_none()
     });
 }
+
+#[test]
+fn a_read_is_held_behind_any_part_of_an_earlier_command() {
+    for commands in [
+        ["MGET a {k}", "GET {k}"],
+        ["MGET a {k}", "MGET a {k}"],
+        ["GET {k}", "MGET {k} a {k}"],
+        ["MGET {k} a", "GET a"],
+    ] {
+        let mut stage = Stage::new(EngineConfig::default());
+        stage.write_until_received("SET {k} new");
+        let (remote, id) = (stage.remote_reads(), stage.pipeline(&commands));
+        stage.pass(100);
+        assert_eq!((stage.connections.take(id).len(), stage.remote_reads()), (2, remote), "{commands:?}");
+    }
+}
+
+/// The write waits behind two long commands, and its client connects again meanwhile.
+#[test]
+fn a_grant_does_not_cover_a_write_that_is_parked() {
+    catches(Mutant::GrantIgnoresParked, |seed, mutation| {
+        let config = EngineConfig { mutation, lanes: 1, short_steps_max: 50_000, ..EngineConfig::default() };
+        let mut stage = Stage::of_size(seed, config, 3);
+        stage.write("SADD {k}s m");
+        stage.local("GET {k}");
+        stage.cluster.job_us = Some(100_000);
+        stage.send(stage.primary, "SRANDMEMBER {k}s -1000");
+        stage.send(stage.primary, "SRANDMEMBER {k}s -1000");
+        stage.pass(5);
+        stage.cluster.job_us = Some(500_000);
+        stage.send(stage.primary, "SET {k} new");
+        stage.pass(5);
+        let id = stage.connections.connect(&stage.cluster, stage.follower);
+        stage.pass(400);
+        stage.connections.send(&mut stage.cluster, id, "GET {k}");
+        stage.wait(id) == "$3 new"
+    });
+}
