@@ -656,6 +656,8 @@ async fn what_the_target_cannot_hold_is_named_before_it_is_left_behind() {
             "RD.LOCK door me 900000",
             "HSETEX fields EX 900 FIELDS 1 a b",
             "SETRANGE long 2000000 x",
+            "JSON.SET document $ 1",
+            "BF.ADD filter a",
         ],
     );
     run(
@@ -680,6 +682,8 @@ async fn what_the_target_cannot_hold_is_named_before_it_is_left_behind() {
         "`fields`",
         "`long`",
         "`jobs`",
+        "`document`",
+        "`filter`",
         "`ringdove:export`",
         "database 7",
         "name=valkey",
@@ -749,4 +753,60 @@ fn a_target_with_tls_and_a_password_gets_one_moment() {
     let said = assert_ends(export(node, &url(""), &flags), 0, &["verified the 7 keys"]);
     undo_delay(target.address, &said);
     assert_same(node.resp, target.address, 7);
+}
+
+/// Relays connections to a node, and hides from their clients that the node is ringdove.
+fn disguise(node: SocketAddr) -> SocketAddr {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("an address");
+    let copy = |mut from: TcpStream, mut to: TcpStream| {
+        std::thread::spawn(move || {
+            let mut buffer = vec![0; 1 << 20];
+            while let Ok(len @ 1..) = std::io::Read::read(&mut from, &mut buffer) {
+                if let Some(at) = buffer[..len].windows(16).position(|it| it == b"ringdove_version") {
+                    buffer[at] = b'_';
+                }
+                _ = to.write_all(&buffer[..len]);
+            }
+            _ = to.shutdown(std::net::Shutdown::Both);
+        })
+    };
+    std::thread::spawn(move || {
+        for (client, server) in
+            listener.incoming().map_while(|client| client.ok().zip(TcpStream::connect(node).ok()))
+        {
+            copy(client.try_clone().expect("a socket"), server.try_clone().expect("a socket"));
+            copy(server, client);
+        }
+    });
+    address
+}
+
+/// The packages of Redis and Valkey lack the modules, so another node stands in for the target.
+#[test]
+fn documents_and_filters_reach_a_target_that_has_their_commands() {
+    const CHANGES: &str = "\
+JSON.ARRINSERT J $.l % [%]|JSON.ARRPOP J $.l %#|JSON.NUMINCRBY J $.l[%] #|JSON.SET J $.o.m% {\"a\":[%]}|JSON.DEL J $.o.m%
+JSON.SET j# $ [%]|JSON.ARRTRIM J $.l # -2|BF.MADD F % %%|BF.ADD f# %";
+    let (cluster, target) = (Cluster::with_flags(1, SMALL), process::start(&["--standalone"]));
+    target.serve();
+    let (node, mut client, mut copy) = (&cluster.nodes[0], cluster.connect(0), target.connect());
+    let (items, long) = (vec!["[1,2]"; 20_000].join(","), "x".repeat(2_000));
+    run(
+        &mut client,
+        &[
+            &format!("JSON.SET J $ {{\"l\":[{items}],\"o\":{{\"long\":\"{long}\"}}}}"),
+            "BF.RESERVE F 0.01 200000",
+        ],
+    );
+    let mut export = Export::follow(node, disguise(target.resp));
+    for seed in 0..3 {
+        write(node, CHANGES, seed, &[]);
+        export.catches_up();
+    }
+    let reads = ["JSON.GET J", "JSON.GET j1", "DUMP F", "DUMP f1"];
+    let expected = reads.map(|read| run(&mut client, &[read]));
+    let said = export.finish(node, &[]);
+    assert!(!said.contains("repaired") && !said.contains("differs"), "{said}");
+    assert!(reads.map(|read| run(&mut copy, &[read])) == expected);
 }

@@ -104,7 +104,6 @@ fn tools_get_the_replies_of_a_redis_server() {
     let redis = RedisServer::start(&program);
     let same = [
         "ROLE",
-        "MODULE LIST",
         "FUNCTION LIST",
         "LATENCY LATEST",
         "LATENCY HISTORY command",

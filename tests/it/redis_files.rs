@@ -146,8 +146,9 @@ fn the_additions_of_keydb_and_dragonfly_are_loaded_or_named() {
 
     let (version, sticky) = (b"\xfa\x06df-ver\x02v1", b"\xdc\x01\0\0\0");
     write(&[version, b"\x1e\x01j\x02{}", b"\x20\x01s\x01\x01m\x02-1", sticky, hash]);
-    restore(&cluster, file.path(), &[], 1, "JSON documents of Dragonfly (1)");
-    restore(&cluster, file.path(), &["--skip-unsupported"], 0, "restored 1 keys");
+    restore(&cluster, file.path(), &[], 1, "Dragonfly's expiries of members (1)");
+    restore(&cluster, file.path(), &["--skip-unsupported"], 0, "restored 2 keys");
+    assert_eq!(run(&mut cluster.connect(0), &["JSON.GET j"]), Reply::Bulk(b"{}".to_vec()));
     write(&[version, b"\x21\x01b"]);
     restore(&cluster, file.path(), &["--skip-unsupported"], 1, "only Dragonfly has");
 }

@@ -26,6 +26,7 @@ use ringdove_engine::message::{
 };
 use ringdove_families::hash::HASH;
 use ringdove_families::list::LIST;
+use ringdove_families::rdb;
 use ringdove_store::EntryKind;
 use ringdove_store::record::{self, Effect};
 use ringdove_testkit::fuzz::samples::{json_samples, msgpack_samples, mutate, texts};
@@ -110,13 +111,40 @@ fn dump_payloads() {
         "091403016601007601670101770001680102780000ff",
         "0b1004000000020000000100000070110100",
         "05010161000000000000f83f",
+        // JSON as text and as CBOR, and a Bloom filter.
+        "078145e25238df912c0305097b2261223a5b315d7d00",
+        "078145e25238df912c04050fa2616182f5f93e006162d85442003c00",
+        "07813016e5a289bef80402010201020502020205047b14ae47e17a743f020804e9862fb2350e26400240400200050801020304050607080201\
+         00",
     ];
-    let seed = |hex: &str| {
-        let digits: Vec<u32> = hex.chars().filter_map(|digit| digit.to_digit(16)).collect();
-        let bytes = digits.chunks_exact(2).map(|pair| (pair[0] << 4 | pair[1]) as u8);
-        std::iter::once(1).chain(bytes).collect::<Vec<u8>>()
-    };
-    smoke("dump", 13, ROUNDS, &values.map(seed), decoders::dump);
+    smoke("dump", 13, ROUNDS, &values.map(|hex| bytes_of(&format!("01{hex}"))), decoders::dump);
+    assert!(values.iter().all(|hex| rdb::decode(&rdb::seal(&bytes_of(hex)), 1 << 20).is_ok()));
+}
+
+fn bytes_of(hex: &str) -> Vec<u8> {
+    let digits: Vec<u32> = hex.chars().filter_map(|digit| digit.to_digit(16)).collect();
+    digits.chunks_exact(2).map(|pair| (pair[0] << 4 | pair[1]) as u8).collect()
+}
+
+#[test]
+fn json_documents_and_paths() {
+    let document =
+        format!(r#"{{"a":[1,2.5e3,{{"a":"é\n","b":null}}],"b":{{"c":[true,"{}"]}}}}"#, "x".repeat(990));
+    let paths = [
+        "$..a[-1,0:2:1]",
+        "b.c[0]",
+        "$['a',\"b\"].*",
+        "$..[?(@.a=~'^é' || !@.b) && length(@)>=count($..c)]",
+        "$[?match(@.a,'.')]",
+    ];
+    smoke("json", 31, ROUNDS, &paths.map(|path| format!("{path}\n{document}").into_bytes()), decoders::json);
+}
+
+#[test]
+fn headers_of_bloom_filters() {
+    let header = "0100000000000000 01000000 05000000 02000000 0800000000000000 4000000000000000 0100000000000000 7b14ae47e17a743f \
+                  e9862fb2350e2640 08000000 0100000000000000 00";
+    smoke("bloom", 32, ROUNDS, &[bytes_of(header)], decoders::bloom);
 }
 
 /// A small partition table.

@@ -137,6 +137,8 @@ impl Level {
     pub const HELD_READS: Level = Level(6);
     /// Between nodes that support this level, a read grant can leave partitions out.
     pub const PARTIAL_GRANTS: Level = Level(6);
+    /// From this level on, JSON documents and Bloom filters exist.
+    pub const MODULE_TYPES: Level = Level(6);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -80,8 +80,14 @@ impl Changes {
         self.heap.extend_from_slice(&self.stack);
     }
 
-    fn bytes(&self) -> &[u8] {
+    /// The packed changes.
+    pub fn bytes(&self) -> &[u8] {
         if self.heap.is_empty() { &self.stack } else { &self.heap }
+    }
+
+    /// The size of the changes in bytes.
+    pub fn len(&self) -> usize {
+        self.bytes().len()
     }
 
     /// Adds or replaces an element. Refuses an element whose name or value is too long.
@@ -122,11 +128,23 @@ impl Changes {
         key: KeyRef<'_>,
         kind: EntryKind,
     ) -> Result<Changed, CommandError> {
+        let expire_at_ms: u64 = e.default_expiry();
+        self.apply_with_expiry(e, key, kind, expire_at_ms)
+    }
+
+    /// Like [`apply`](Changes::apply), with the expiry that the collection gets if it is new.
+    #[inline(always)]
+    pub fn apply_with_expiry(
+        self,
+        e: &mut Execution<'_, '_>,
+        key: KeyRef<'_>,
+        kind: EntryKind,
+        expire_at_ms: u64,
+    ) -> Result<Changed, CommandError> {
         self.check(e, kind)?;
         if self.bytes().is_empty() {
             return Ok(Changed::default());
         }
-        let expire_at_ms = e.default_expiry();
         e.keys.change(key, kind, self.bytes(), expire_at_ms).ok_or(CommandError::WrongType)
     }
 }

@@ -19,6 +19,15 @@ const PAGE_BYTE_STEPS: u64 = 2;
 
 /// Returns or processes the whole value at the first key.
 pub const READ_ALL: Work = Work::Custom(|e| e.first().all(READ_STEPS));
+/// Serializes the value at the first key.
+pub const DUMP: Work = Work::Custom(|e| e.first().all(READ_STEPS) + walk(e));
+/// Serializes a part of the value at the first key.
+pub const PIECE: Work = Work::Custom(|e| up_to_bytes(e) + walk(e));
+
+fn walk(e: &Estimation<'_>) -> u64 {
+    e.value(e.args[1]).map_or(0, |value| 2 * crate::rdb::walked_bytes(&value) as u64)
+}
+
 /// Writes the whole value at the first key to another key, or shares the elements of a large collection with that key.
 pub const COPY_ALL: Work = Work::Custom(|e| match e.value(e.args[1]) {
     Some(value) if e.stored.may_share && value.is_large_collection() => share_steps(&value),

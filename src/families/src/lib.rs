@@ -13,15 +13,18 @@
 #![deny(missing_docs)]
 
 mod arguments;
+pub mod bloom;
 mod collections;
 mod data_type;
 mod estimates;
 mod geo;
 pub mod hash;
+pub mod json;
 mod keys;
 pub mod list;
 mod lock;
 mod murmur;
+mod ordinals;
 mod pop_waits;
 mod random;
 pub mod rdb;
@@ -29,6 +32,8 @@ pub mod set;
 pub mod sorted_set;
 pub mod stream;
 mod string;
+#[cfg(test)]
+mod testing;
 
 pub use data_type::DataType;
 
@@ -46,6 +51,8 @@ const FAMILIES: &[Family] = &[
     Family::Type(&sorted_set::TYPE),
     Family::Commands(&[geo::basic::SPECS, geo::search::SPECS]),
     Family::Type(&stream::TYPE),
+    Family::Type(&json::TYPE),
+    Family::Type(&bloom::TYPE),
     Family::Commands(&[keys::expiry::SPECS]),
     Family::Commands(command::SCAN_ROWS),
     Family::Commands(&[keys::backup::SPECS, string::cas::SPECS]),
@@ -79,6 +86,7 @@ pub fn install() {
     command::install(
         FAMILIES.iter().map(Family::rows),
         |kind| DataType::of(kind).name,
+        |kind| DataType::of(kind).level.0,
         stream::waiting::READS,
     );
 }

@@ -24,7 +24,7 @@ const START_MS: u64 = 1_700_000_000_000;
 const SESSIONS: MapId = MapId(1);
 
 /// One key for each kind of entry that a command may meet.
-const KEYS: [&str; 24] = [
+const KEYS: [&str; 27] = [
     "{t}number",
     "{t}float",
     "{t}text",
@@ -48,6 +48,9 @@ const KEYS: [&str; 24] = [
     "{t}zset",
     "{t}stream",
     "{t}large-stream",
+    "{t}document",
+    "{t}large-document",
+    "{t}filter",
     "{t}missing",
 ];
 
@@ -70,6 +73,27 @@ const FORMS: &str = "
     RESTORE KEY 1800000000000 LIST REPLACE ABSTTL IDLETIME 9
     RD.XRESTORE KEY H10100
     MOVE KEY 1
+    JSON.SET KEY $ 1
+    JSON.SET KEY $.l 1
+    JSON.MSET KEY $ {} OTHER $ [] KEY $.a 1
+    JSON.MERGE KEY $ {\"n\":null,\"m\":1}
+    JSON.DEL KEY
+    JSON.FORGET KEY $.l
+    JSON.CLEAR KEY $.*
+    JSON.NUMINCRBY KEY $..* 1
+    JSON.NUMMULTBY KEY $.n 2
+    JSON.NUMPOWBY KEY $.n 2
+    JSON.TOGGLE KEY $.l[0]
+    JSON.STRAPPEND KEY $.l[1] \"b\"
+    JSON.ARRAPPEND KEY $.l 1
+    JSON.ARRINSERT KEY $.l 1 1
+    JSON.ARRPOP KEY $.l
+    JSON.ARRTRIM KEY $.l 2 2
+    BF.RESERVE KEY 0.1 9
+    BF.ADD KEY b
+    BF.MADD KEY a b c d
+    BF.INSERT KEY NONSCALING CAPACITY 1 ITEMS b c
+    BF.LOADCHUNK KEY 3 ab
     SET KEY v
     SET KEY LONG
     SET KEY v NX
@@ -340,6 +364,7 @@ impl Primary {
         primary.run(MapId(0), &["FLUSHALL"]);
         while !primary.shard.tidy(&mut primary.arena, 100) {}
         let (hashed, large) = ("h".repeat(300), "l".repeat(70_000));
+        let document = |text: &str| format!(r#"{{"n":2,"l":[true,"{text}",1,2,3]}}"#);
         for map in [MapId(0), SESSIONS] {
             for command in [
                 &["SET", "{t}number", "41"][..],
@@ -365,6 +390,9 @@ impl Primary {
                 &["RPUSH", "{t}one-item", "s"],
                 &["RPUSH", "{t}large-item", &large],
                 &["ZADD", "{t}zset", "1", "a", "2", "b", "3", "5"],
+                &["JSON.SET", "{t}document", "$", &document("a")],
+                &["JSON.SET", "{t}large-document", "$", &document(&large[..1_500])],
+                &["BF.INSERT", "{t}filter", "CAPACITY", "2", "ITEMS", "a"],
                 &["RD.LOCK", "{t}lock", "ann", "900000"],
                 &["RD.LOCK", "{t}lost-lock", "ann", "100000"],
                 &["RD.LOAD", "{t}reserved", "ann", "900000", "0"],
@@ -543,7 +571,7 @@ fn every_write_that_is_undone_leaves_no_trace() {
     let large = large_value(300_000);
     let mut primary = Primary::new(&large);
     let before = primary.state();
-    assert!(before.contents.len() == 46 && before.records.is_empty());
+    assert!(before.contents.len() == 52 && before.records.is_empty());
     let mut effective = BTreeSet::new();
     each_case(&[MapId(0), SESSIONS], &KEYS, |form, map, key, other| {
         let words = words_of(&primary.keyspace(), form, map, key, other);

@@ -10,7 +10,7 @@ use super::{acl, administration, calls, client, cluster, config, hello, info, mo
 use super::{pubsub, sentinel, transaction};
 use ringdove_commands::command::{
     CommandError, CommandSpec, DMapOp, ScriptingOp, SessionOp, answer_anywhere, database, lookup, write_all,
-    write_docs, write_help, write_info, write_keys, write_keys_and_flags, write_list,
+    write_docs, write_help, write_info, write_keys, write_keys_and_flags, write_list, write_modules,
 };
 use ringdove_core::catalog::CatalogChange;
 use ringdove_core::database::{DATABASES, DatabaseMaps};
@@ -165,7 +165,8 @@ pub(crate) fn answer(
         Op::Acl(op) => return acl::acl(cx, op, args),
         Op::Scripting(op) => return Ok(Answer::Scripting(op)),
         Op::LastSave => cx.reply.count(cx.host.stats().saves.last_s.unwrap_or(cx.telemetry.started_s)),
-        Op::LatencyHistory | Op::LatencyLatest | Op::ModuleList => cx.reply.array(0),
+        Op::LatencyHistory | Op::LatencyLatest => cx.reply.array(0),
+        Op::ModuleList => write_modules(&mut cx.reply),
         // No events are recorded, so there is nothing to reset.
         Op::LatencyReset => cx.reply.integer(0),
         Op::LatencyGraph => {

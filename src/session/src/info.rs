@@ -6,6 +6,7 @@ use super::keyspace::PartialInfo;
 use super::telemetry::{Listener, Telemetry};
 use super::{ClientState, ClientStates, MemoryStats, ServerMode};
 use ringdove_commands::command::info::{Text, build, cluster, text_of};
+use ringdove_commands::command::{MODULES, Module};
 use ringdove_core::resp::ReplyWriter;
 
 /// The version of Redis whose commands and replies ringdove follows. Clients use it to decide which features to enable.
@@ -32,7 +33,7 @@ const SECTIONS: [(&str, bool, Section); 13] = [
     ("stats", true, stats),
     ("replication", true, replication),
     ("cpu", true, cpu),
-    ("modules", true, |_, _| ()),
+    ("modules", true, modules),
     ("commandstats", false, command_stats),
     ("errorstats", true, error_stats),
     ("latencystats", false, latency_stats),
@@ -60,6 +61,15 @@ pub(crate) fn info(cx: &mut Context<'_, impl Host>, names: &[&[u8]]) -> Answer {
     }
     cx.reply.verbatim(text.as_bytes());
     Answer::Written
+}
+
+fn modules(text: &mut Text, _: &Sources<'_>) {
+    for Module { name, version, .. } in MODULES {
+        text.line(
+            "module",
+            format_args!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]"),
+        );
+    }
 }
 
 /// INFO on a connection that takes the node for a sentinel. The client may not have authenticated.

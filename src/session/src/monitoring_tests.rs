@@ -9,7 +9,7 @@ fn replies_of_resp2() {
         "
         ROLE => *3 $6 master :0 *0
         LASTSAVE => :0
-        MODULE LIST => *0
+        MODULE LIST => *2 *8 $4 name $6 ReJSON $3 ver :20800 $4 path $0  $4 args *0 *8 $4 name $2 bf $3 ver :20800 $4 path $0  $4 args *0
         FUNCTION LIST => *0
         FUNCTION STATS => *4 $14 running_script $-1 $7 engines *2 $3 LUA *4 $15 libraries_count :0 $15 functions_count :0
         LATENCY LATEST => *0

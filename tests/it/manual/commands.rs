@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 /// The heading of each group of the command table, in the order of the page.
-const GROUPS: [(&str, &str); 17] = [
+const GROUPS: [(&str, &str); 19] = [
     ("string", "Strings"),
     ("bitmap", "Bitmaps"),
     ("hyperloglog", "HyperLogLogs"),
@@ -17,6 +17,8 @@ const GROUPS: [(&str, &str); 17] = [
     ("sorted-set", "Sorted sets"),
     ("geo", "Geospatial indexes"),
     ("stream", "Streams"),
+    ("json", "JSON documents"),
+    ("bf", "Bloom filters"),
     ("generic", "Keys of any type"),
     ("scripting", "Scripts and functions"),
     ("pubsub", "Publish and subscribe"),

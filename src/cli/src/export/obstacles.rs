@@ -16,6 +16,9 @@ pub struct Abilities {
     pub databases: u16,
     pub has_field_expiry: bool,
     pub has_xnack: bool,
+    pub has_json: bool,
+    /// Whether the target takes the chunks of RedisBloom.
+    pub has_bloom: bool,
     /// The longest string, and the longest argument.
     pub bytes_max: usize,
 }
@@ -24,6 +27,8 @@ pub struct Abilities {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Obstacle {
     Type(&'static str),
+    Documents,
+    Filters,
     ExpiringFields,
     ReleasedEntries,
     Length,
@@ -39,6 +44,8 @@ impl Abilities {
         match Form::of(value) {
             _ if marker::is_reserved(*map, key) => Some(Obstacle::Name),
             None => Some(Obstacle::Type(DataType::of(value.kind()).name)),
+            Some(Form::Document(_)) if !self.has_json => Some(Obstacle::Documents),
+            Some(Form::Filter(_)) if !self.has_bloom => Some(Obstacle::Filters),
             Some(Form::String(string)) => (string.len() > self.bytes_max).then_some(Obstacle::Length),
             Some(Form::Stream(stream)) if !self.has_xnack && has_released(stream) => {
                 Some(Obstacle::ReleasedEntries)
@@ -105,6 +112,8 @@ impl Unsupported {
             };
             let what: &str = match obstacle {
                 Obstacle::Type(name) => &format!("values of the type {name}"),
+                Obstacle::Documents => "JSON documents, which need a module with the command JSON.SET",
+                Obstacle::Filters => "Bloom filters, which need the module RedisBloom",
                 Obstacle::ExpiringFields => "hashes with expiring fields, which need Redis 7.4 or Valkey 9",
                 Obstacle::ReleasedEntries => {
                     "streams with entries that XNACK has released, which need Redis 8.8"

@@ -24,6 +24,8 @@ pub enum Expect {
     Bytes(Vec<u8>),
     /// Any text for this number.
     Score(f64),
+    /// This JSON value, with its members in any order.
+    Json(Vec<u8>),
     List(Vec<Expect>),
     /// Names and values in turns, which include these.
     Fields(Vec<(&'static str, Expect)>),
@@ -51,6 +53,10 @@ impl Expect {
             (Expect::Score(expected), Reply::Bulk(text)) => {
                 String::from_utf8_lossy(text).parse() == Ok(*expected)
             }
+            (Expect::Json(expected), Reply::Bulk(text)) => {
+                let parse = |text: &[u8]| serde_json::from_slice::<serde_json::Value>(text).ok();
+                expected == text || parse(expected).is_some_and(|expected| Some(expected) == parse(text))
+            }
             (Expect::List(expected), Reply::Array(items)) => {
                 expected.len() == items.len() && expected.iter().zip(items).all(|(it, item)| it.accepts(item))
             }
@@ -64,7 +70,7 @@ impl Expect {
     fn weight(&self) -> usize {
         OVERHEAD_BYTES
             + match self {
-                Expect::Bytes(bytes) => bytes.len(),
+                Expect::Bytes(bytes) | Expect::Json(bytes) => bytes.len(),
                 Expect::List(items) => items.iter().map(Expect::weight).sum(),
                 _ => 0,
             }

@@ -127,6 +127,8 @@ impl Target {
             databases,
             has_field_expiry: self.knows("HPEXPIREAT").await?,
             has_xnack: self.knows("XNACK").await?,
+            has_json: self.knows("JSON.SET").await?,
+            has_bloom: self.knows("BF.LOADCHUNK").await?,
             bytes_max: field(&limit, "proto-max-bulk-len")
                 .and_then(number)
                 .map_or(BULK_BYTES_DEFAULT, |it| it as usize),

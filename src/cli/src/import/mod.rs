@@ -34,7 +34,7 @@ use history::History;
 use receiver::{Receiver, Stream};
 use ringdove_client::Client;
 use ringdove_core::database::DATABASES;
-use ringdove_core::ids::MapId;
+use ringdove_core::ids::{Level, MapId};
 use ringdove_server::config::{Millis, path};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -177,7 +177,7 @@ fn report(skipped: &Skipped) {
 /// Checks the cluster before the source is asked for a snapshot. Also returns whether the cluster has keys.
 async fn check_cluster(client: &Client, args: &ImportArgs) -> Result<(Capabilities, bool), Failure> {
     let capabilities = Capabilities::of(client).await?;
-    if args.follow && !capabilities.is_upgraded {
+    if args.follow && capabilities.level < Level::STREAMS {
         return Err(Failure("--follow can be used once all nodes have been upgraded".to_owned()));
     }
     let mut had_keys = false;

@@ -179,7 +179,7 @@ mod tests {
     fn a_key_stays_skipped_until_the_source_replaces_it() {
         ringdove_families::install();
         let limits = Limits { key_bytes_max: 10, value_bytes_max: 20, ..Limits::default() };
-        let capabilities = Capabilities { limits, is_upgraded: true };
+        let capabilities = Capabilities { limits, level: ringdove_core::ids::Level::NEWEST };
         let mut replay = Replay { database: 0, skipped: Skipped::default(), capabilities };
         for (command, expected) in [
             ("RPUSH list 12345678901", "0 RPUSH list 12345678901"),

@@ -11,7 +11,7 @@ use crate::retries::with_retries;
 use ringdove_client::Client;
 use ringdove_client::map::{WantedEncoding, open_encoded};
 use ringdove_core::database::DATABASES;
-use ringdove_core::ids::MapId;
+use ringdove_core::ids::{Level, MapId};
 use ringdove_families::rdb;
 use ringdove_families::rdb::file::{FileError, FileReader, NamedMap, Part};
 use std::collections::{BTreeMap, BTreeSet};
@@ -98,7 +98,7 @@ impl Contents {
             }
             Part::Map(map) => drop(self.maps.insert(map.database.into(), map)),
             Part::Encoding(map, encoding) => drop(self.encodings.insert(map, encoding)),
-            Part::Library(code) if capabilities.is_upgraded => self.libraries.push(code),
+            Part::Library(code) if capabilities.level >= Level::SCRIPTS => self.libraries.push(code),
             Part::Library(_) => self.skipped.add_other("function libraries".into()),
             Part::Unsupported { database, key, what } => self.skipped.add_key(database, &key, what.into()),
             Part::ModuleSection(name) => self.skipped.add_module_section(name),
@@ -111,9 +111,14 @@ impl Contents {
         if self.skipped.is_empty() {
             return Ok(());
         }
-        let upgrade = match capabilities.is_upgraded {
-            true => "",
-            false => " Streams and function libraries can be used once all nodes have been upgraded.",
+        let upgrade: &str = match capabilities.level {
+            level if level < Level::STREAMS => {
+                " Streams, function libraries, JSON documents and Bloom filters can be used once all nodes have been upgraded."
+            }
+            level if level < Level::MODULE_TYPES => {
+                " JSON documents and Bloom filters can be used once all nodes have been upgraded."
+            }
+            _ => "",
         };
         Err(Failure(format!(
             "{origin} contains data that the cluster cannot store: {}.{upgrade} Nothing was written. To load the \

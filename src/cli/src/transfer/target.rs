@@ -18,7 +18,7 @@ use ringdove_client::error::WriteOutcome;
 use ringdove_client::{Caller, Client, Error};
 use ringdove_commands::command::{Flags, resolve};
 use ringdove_core::database::Spread;
-use ringdove_core::ids::{MapId, PartitionId, Slot};
+use ringdove_core::ids::{Level, MapId, PartitionId, Slot};
 use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::resp::Reply;
 use ringdove_core::sort;
@@ -48,8 +48,8 @@ const KEYS_WITHOUT_ROOM_MAX: usize = 16;
 #[derive(Clone, Copy)]
 pub struct Capabilities {
     pub limits: Limits,
-    /// Whether the cluster has reached the level that introduced streams and functions.
-    pub is_upgraded: bool,
+    /// The latest level of the cluster that has introduced a data type.
+    pub level: Level,
 }
 
 impl Capabilities {
@@ -61,9 +61,15 @@ impl Capabilities {
             Err(error) if !error.needs_upgrade() => return Err(error.into()),
             _ => Limits::default(),
         };
-        // An empty part is invalid, so this command changes nothing. A node checks the level before the part.
-        let probe = with_retries(async || client.command(&[b"RD.XRESTORE", b"", b""]).await).await;
-        Ok(Capabilities { limits, is_upgraded: !probe.is_err_and(|error| error.needs_upgrade()) })
+        // These commands are invalid, and so change nothing. A node checks the level before the arguments.
+        let probes: [(Level, &[u8]); 2] =
+            [(Level::STREAMS, b"RD.XRESTORE"), (Level::MODULE_TYPES, b"JSON.ARRLEN")];
+        let mut level: Level = Level::COLLECTIONS;
+        for (needed, command) in probes {
+            let probe = with_retries(async || client.command(&[command, b"", b""]).await).await;
+            level = if probe.is_err_and(|error| error.needs_upgrade()) { level } else { needed };
+        }
+        Ok(Capabilities { limits, level })
     }
 
     /// The length up to which an argument is within every limit.

@@ -4,7 +4,6 @@ use super::scratch::Scratch;
 use super::skipped::Reason;
 use super::target::Capabilities;
 use super::{Command, command};
-use ringdove_core::ids::Level;
 use ringdove_families::DataType;
 use ringdove_families::rdb::{self, Dumped};
 
@@ -32,7 +31,7 @@ impl<'a> Decoded<'a> {
     /// Checks that the cluster will accept the value.
     pub fn check(&self, capabilities: Capabilities) -> Result<(), Reason> {
         let (level, values) = DataType::of(self.dumped.kind).level;
-        if level >= Level::STREAMS && !capabilities.is_upgraded {
+        if level > capabilities.level {
             return Err(values.into());
         }
         if self.key.len() > capabilities.limits.key_bytes_max as usize {

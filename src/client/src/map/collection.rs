@@ -1,4 +1,4 @@
-//! Code shared by the handles of hashes, lists, sets, sorted sets and streams.
+//! Code shared by the handles of hashes, lists and the other collections.
 
 use super::Caller;
 use crate::error::Error;

@@ -9,9 +9,11 @@
 //! collections, streams, scripts and transactions. `lease` renews locks and loads.
 
 mod answer;
+mod bloom_filter;
 mod borrow;
 mod collection;
 mod counter;
+mod document;
 mod from_reply;
 mod guard;
 mod hash;
@@ -38,8 +40,10 @@ mod watch;
 
 #[doc(hidden)]
 pub use answer::{Answer, ReplyBuffer};
+pub use bloom_filter::BloomFilter;
 pub use borrow::BorrowKey;
 pub use counter::Counter;
+pub use document::Document;
 pub use from_reply::FromReply;
 pub use guard::LockGuard;
 pub use hash::Hash;
@@ -703,6 +707,29 @@ impl<K: Key + ?Sized, V, C: Caller, E: Clone> Map<K, V, C, E> {
         K: BorrowKey<Q>,
     {
         Ok(SortedSet { collection: self.collection(key)?, types: PhantomData })
+    }
+
+    /// Returns a handle to the JSON document at `key`, whose root has the type `T`. A key can't hold both a document and a plain
+    /// value.
+    ///
+    /// # Errors
+    /// Returns [`Error::Encode`] if the key can't be encoded.
+    pub fn document<T, Q: Key + ?Sized>(&self, key: &Q) -> Result<Document<T, C>, Error>
+    where
+        K: BorrowKey<Q>,
+    {
+        Ok(Document { collection: self.collection(key)?, types: PhantomData })
+    }
+
+    /// Returns a handle to the Bloom filter at `key`, for items of type `M`. A key can't hold both a filter and a plain value.
+    ///
+    /// # Errors
+    /// Returns [`Error::Encode`] if the key can't be encoded.
+    pub fn bloom_filter<M: Key + ?Sized, Q: Key + ?Sized>(&self, key: &Q) -> Result<BloomFilter<M, C>, Error>
+    where
+        K: BorrowKey<Q>,
+    {
+        Ok(BloomFilter { collection: self.collection(key)?, types: PhantomData })
     }
 
     /// Returns a handle to the stream at `key`, with entries of type `W`. A key can't hold both a stream and a plain

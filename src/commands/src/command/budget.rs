@@ -32,7 +32,7 @@ pub const KEY_STEPS: u64 = 1 << 14;
 const PASSES: u64 = 8;
 
 /// The maximum bytes of values that a result may repeat.
-pub(super) const REPEATED_BYTES_MAX: usize = 64 << 20;
+pub const REPEATED_BYTES_MAX: usize = 64 << 20;
 /// A result that needs less memory than this is stored without a check. As in Redis, the command has been admitted
 /// because memory was not full when it began.
 const RESERVED_BYTES_MIN: usize = 256 << 10;

@@ -67,12 +67,13 @@ pub use server::introspection::{
     write_all, write_categories, write_category, write_docs, write_help, write_info, write_keys,
     write_keys_and_flags, write_list,
 };
+pub use server::modules::{MODULES, Module, write_modules};
 pub use server::monitor::monitor_line;
 pub use server::olric::{DMapOp, has_dmap_prefix};
 pub use server::{administration::AdminOp, sentinel::SentinelOp};
 pub use server::{info, mode::ServerMode};
 pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};
-pub use table::{all, is_secret, lookup, resolve, stream_reads, type_name};
+pub use table::{all, is_secret, lookup, resolve, stream_reads, type_level, type_name};
 pub use transaction::{
     CommandList, Locality, NO_VERSION, has_unnamed_keys, keys_of as transaction_keys, locality_of,
     needs_script_run,
@@ -81,7 +82,7 @@ pub use work::Stored;
 
 // What only the families of commands use.
 pub use blocking::{AwaitedGroup, AwaitedKeys, Blocking, StreamReads, Until, timeout_ms};
-pub use budget::{Budget, KEY_STEPS, LOOKUP_STEPS, Repeats, VISIT_STEPS, share_steps};
+pub use budget::{Budget, KEY_STEPS, LOOKUP_STEPS, REPEATED_BYTES_MAX, Repeats, VISIT_STEPS, share_steps};
 pub use events::{Events, Misses, Notifier};
 pub use execution::{check_repeats, check_unguarded};
 pub use number::pop_count;

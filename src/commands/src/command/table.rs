@@ -6,6 +6,7 @@
 use super::blocking::StreamReads;
 use super::error::CommandError;
 use super::spec::{CommandSpec, Flags, Route};
+use ringdove_core::ids::Level;
 use ringdove_store::EntryKind;
 use std::sync::OnceLock;
 
@@ -46,16 +47,18 @@ struct CommandTable {
     /// The rows by name, with open addressing.
     index: [Option<&'static CommandSpec>; BUCKETS],
     type_name: fn(EntryKind) -> &'static str,
+    type_level: fn(EntryKind) -> Level,
     stream_reads: StreamReads,
 }
 
 static TABLE: OnceLock<CommandTable> = OnceLock::new();
 
-/// Defines the commands of this program, in the order in which COMMAND lists them, and the names of its data types. Only
+/// Defines the commands of this program, in the order in which COMMAND lists them, and describes its data types. Only
 /// the first call has an effect. Any use of the table before that call panics.
 pub fn install(
     families: impl Iterator<Item = Rows>,
     type_name: fn(EntryKind) -> &'static str,
+    type_level: fn(EntryKind) -> Level,
     stream_reads: StreamReads,
 ) {
     TABLE.get_or_init(|| {
@@ -69,7 +72,7 @@ pub fn install(
             }
             index[bucket] = Some(spec);
         }
-        CommandTable { rows, index, type_name, stream_reads }
+        CommandTable { rows, index, type_name, type_level, stream_reads }
     });
 }
 
@@ -81,6 +84,11 @@ fn table() -> &'static CommandTable {
 /// The name of a data type in replies to TYPE.
 pub fn type_name(kind: EntryKind) -> &'static str {
     (table().type_name)(kind)
+}
+
+/// The level from which nodes know a data type.
+pub fn type_level(kind: EntryKind) -> Level {
+    (table().type_level)(kind)
 }
 
 /// The functions for blocking reads of streams.

@@ -44,6 +44,7 @@ pub(super) const RDB: Codec = Codec {
     ],
     is_valid: Some(|items| items.are_unique_elements(2)),
     encode,
+    walked_bytes: None,
     restore: |e, items, _| restore_pairs(e, HASH, items),
     commands,
 };

@@ -4,6 +4,7 @@
 
 use crate::estimates;
 use crate::rdb::file::{LARGE, NamedMap, push_chunk, push_entry};
+use crate::rdb::walked_bytes;
 use ringdove_commands::command::{
     CommandError, CommandSpec, Events, Execution, Flags, Gathering, Group, KeyUse, REPLY_BYTES_MAX, ScanArgs,
     SessionOp, per_partition, reply_page,
@@ -27,7 +28,7 @@ pub(crate) const SPECS: &[CommandSpec] = &[
         .with_key_use(KeyUse::READ_ALL)
         .with_work(estimates::SCAN_MAPS),
     CommandSpec::key(Group::RINGDOVE, "rd.piece", -4, FLAGS, piece, "0.1.1", "Read a part of a collection, as `ringdove backup` does")
-        .with_work(estimates::UP_TO_BYTES),
+        .with_work(estimates::PIECE),
     CommandSpec::key(Group::RINGDOVE, "rd.limits", 2, Flags::READONLY.and(Flags::FAST).and(Flags::AT_PRIMARY), limits, "0.2.0", "Report the largest key and the largest value that the primary of a key accepts"),
     observer("rd.observe", Flags::NONE, "Read the log of a partition, or take a cut. For internal use"),
     observer("rd.follow", Flags::WRITE.and(Flags::REPEATABLE), "Write to a partition of a standby. For internal use")
@@ -76,7 +77,7 @@ fn backup(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         });
         record.clear();
         record.extend_from_slice(&database.to_le_bytes());
-        if view.value.kind().is_aggregate() && view.value.len() > LARGE_BYTES {
+        if view.value.kind().is_aggregate() && view.value.len().max(walked_bytes(&view.value)) > LARGE_BYTES {
             record.push(LARGE);
             record.extend_from_slice(view.key);
             push(&record);

@@ -16,7 +16,7 @@ const DECODED_BYTES_MIN: u64 = 16 << 20;
 #[rustfmt::skip] // One row per line.
 pub(crate) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "dump", 2, Flags::READONLY.and(Flags::RETURNS_VALUES), dump, "2.6.0", "Encode a key's value in the RDB format, as a payload for RESTORE; returns null for a missing key")
-        .with_work(estimates::READ_ALL),
+        .with_work(estimates::DUMP),
     CommandSpec::key(G, "restore", -4, WRITE.and(Flags::METERED), restore, "2.6.0", "Write a key from a payload of DUMP; a ttl of 0 means no expiry")
         .with_categories(&["keyspace", "dangerous"])
         .with_key_use(KeyUse::OVERWRITE)

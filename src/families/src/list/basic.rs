@@ -1,12 +1,13 @@
 //! List commands.
 //!
 //! A list is stored as a collection in which each item's name is its *ordinal*, a big-endian `u64` that determines the
-//! order. Ordinals are assigned with gaps, so that an item can usually be inserted without renumbering its neighbours.
+//! order (see `ordinals.rs`).
 
 use super::{G, LIST, NOT_EMPTY, events, work};
 use crate::arguments::{at_least, is_second};
 use crate::collections::{Changes, check_reply_len, collection_at, len, remove_range};
 use crate::estimates;
+use crate::ordinals::{GAP, MIDDLE, Room, make_room};
 use crate::random::parse_count;
 use ringdove_commands::command::distributed::excerpt;
 use ringdove_commands::command::{
@@ -124,13 +125,6 @@ pub(crate) const SPECS: &[CommandSpec] = &[
         .with_events(Events::Custom(events::lmpop))
         .blocking(Timeout::Seconds(1), AwaitedKeys::All, NOT_EMPTY),
 ];
-
-/// The difference between the ordinals of consecutive items that are pushed at an end of the list.
-const GAP: u64 = 1 << 16;
-/// The ordinal of the first item of a new list.
-const MIDDLE: u64 = 1 << 63;
-/// The minimum difference between the ordinals of items that LINSERT has to renumber.
-const STEP_MIN: u64 = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
@@ -444,27 +438,10 @@ fn linsert(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     };
     let at = at + usize::from(is_after);
     let before = at.checked_sub(1).and_then(|at| list.at(at)).map(|item| ordinal(&item));
-    let low = before.unwrap_or_else(|| list.at(at).map_or(MIDDLE, |first| End::Left.after(ordinal(&first))));
-    // If there is no free ordinal before the next item, renumber following items until there are gaps between all of
-    // them.
-    let (mut moved, mut free_gap) = (Vec::new(), None);
-    for item in list.iter_from(at) {
-        let gap = ordinal(&item).wrapping_sub(low);
-        // The more items are renumbered, the wider their gaps, so that further inserts here renumber few items.
-        let step_min = if moved.is_empty() { 1 } else { (moved.len() as u64).clamp(STEP_MIN, GAP / 4) };
-        if gap / (moved.len() as u64 + 2) >= step_min {
-            free_gap = Some(gap);
-            break;
-        }
-        moved.push(item);
-    }
-    let steps = moved.len() as u64 + 2;
-    let step = free_gap.map_or(GAP, |free_gap| free_gap / steps);
-    let mut changes = Changes::default();
-    moved.iter().for_each(|item| changes.remove(item.name));
-    let mut name = low;
-    for value in std::iter::once(item).chain(moved.iter().map(|item| item.value)) {
-        name = name.wrapping_add(step);
+    let Room { moved, ordinals } = make_room(before, list.iter_from(at).map(|item| ordinal(&item)), 1);
+    let (moved, mut changes) = (|| list.iter_from(at).take(moved), Changes::default());
+    moved().for_each(|item| changes.remove(item.name));
+    for (value, name) in std::iter::once(item).chain(moved().map(|item| item.value)).zip(ordinals) {
         e.budget.add(value.len() as u64);
         changes.put_unchecked(Element::new(&name.to_be_bytes(), value));
     }

@@ -1,5 +1,4 @@
-//! Lists. Each item is an element whose name is an ordinal (8 bytes, big-endian). `basic.rs` has the commands, and explains
-//! how gaps between the ordinals leave room for insertions.
+//! Lists. Each item is an element whose name is an ordinal (8 bytes, big-endian). `basic.rs` has the commands.
 
 pub(super) mod basic;
 mod events;

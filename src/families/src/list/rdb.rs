@@ -24,6 +24,7 @@ pub(super) const RDB: Codec = Codec {
     encode: |value, chunk, out| {
         chunk.push_elements(value, &[RDB_LIST], out, |item, out| push_string(item.value, out))
     },
+    walked_bytes: None,
     restore: |e, items, _| restore(e, LIST, items, |_| Ok(list_of(items.iter()))),
     commands: |items, key| batches::split_items("RPUSH", key, items),
 };

@@ -1,15 +1,13 @@
 //! The interface through which each data type provides its RDB encoding.
 
 use super::batches::Commands;
+use super::module::ModuleId;
 use super::{DumpError, Items, Reader, Scan, VERSION, push_len};
 use crate::DataType;
 use ringdove_commands::command::{CommandError, Execution};
 use ringdove_store::elements::Element;
 use ringdove_store::value::collection::Collection;
 use ringdove_store::{EntryKind, Value};
-
-/// The type byte of the values of all Redis modules.
-pub(crate) const RDB_MODULE: u8 = 7;
 
 /// The RDB encoding of one data type.
 #[derive(Debug)]
@@ -21,6 +19,8 @@ pub(crate) struct Codec {
     /// Appends a chunk of a value. The first chunk must begin with the type byte. Only collections are encoded in more
     /// than one chunk.
     pub encode: fn(&Value<'_>, Chunk, &mut Vec<u8>) -> Encoded,
+    /// For a type whose encoding doesn't follow its elements, the bytes that encoding any chunk may have to produce.
+    pub walked_bytes: Option<fn(&Value<'_>) -> usize>,
     /// Replaces the value at the key of RESTORE. A collection ignores the expiry, because RESTORE sets it afterwards.
     pub restore: fn(&mut Execution<'_, '_>, &Items, expire_at_ms: u64) -> Result<(), CommandError>,
     /// Converts decoded items into commands that rebuild a large value at a key, for `ringdove restore` and imports. The type
@@ -29,7 +29,7 @@ pub(crate) struct Codec {
 }
 
 /// Decodes the bytes that follow the type byte and a module's id. The input is untrusted.
-type Decode = fn(&mut Reader<'_>, &mut Items) -> Result<(), DumpError>;
+pub(super) type Decode = fn(&mut Reader<'_>, &mut Items) -> Result<(), DumpError>;
 
 /// Reads the bytes that follow the type byte, and appends them in another layout.
 type Convert = fn(&mut Reader<'_>, &mut Vec<u8>) -> Result<Converted, DumpError>;
@@ -47,8 +47,8 @@ pub(crate) struct Converted {
 pub(crate) struct RdbType {
     /// The type byte.
     pub number: u8,
-    /// The id that follows the type byte [`RDB_MODULE`]. It encodes the name and the version of the module's type.
-    pub module: Option<u64>,
+    /// The id that follows the type byte of a module's value.
+    pub module: Option<ModuleId>,
     pub decode: Decode,
     /// Reads the same bytes from a file, without decoding them. A backup keeps those bytes, so none may be discarded.
     pub scan: Scan,
@@ -74,7 +74,10 @@ impl RdbType {
 }
 
 /// Looks up a type byte and a module's id in the codecs of all data types.
-pub(super) fn find(number: u8, module: Option<u64>) -> Option<(EntryKind, &'static Codec, &'static RdbType)> {
+pub(super) fn find(
+    number: u8,
+    module: Option<ModuleId>,
+) -> Option<(EntryKind, &'static Codec, &'static RdbType)> {
     DataType::all().find_map(|data_type| {
         let codec = data_type.rdb?;
         Some((

@@ -82,7 +82,8 @@ fn only_files_of_redis_have_hashes_with_templates() {
         assert!(matches!(parts(head, hash), Err(FileError::Type { number: 29, .. })));
     }
     // Dragonfly uses the other three numbers of templates for types of its own.
-    for entry in [&b"\x1e\x01j\x02{}"[..], b"\x1f\x01h\x01\x01f\x01v\x02-1", b"\x20\x01s\x01\x01m\x02-1"] {
+    assert!(matches!(parts(dragonfly, b"\x1e\x01j\x02{}").as_deref(), Ok([Part::Entry(_)])));
+    for entry in [&b"\x1f\x01h\x01\x01f\x01v\x02-1"[..], b"\x20\x01s\x01\x01m\x02-1"] {
         assert!(matches!(parts(dragonfly, entry).as_deref(), Ok([Part::Unsupported { .. }])));
     }
 }

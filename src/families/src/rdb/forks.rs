@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 pub(super) const DRAGONFLY_VERSION: &[u8] = b"df-ver";
 /// The lowest number of Dragonfly's own types and opcodes.
 pub(super) const DRAGONFLY_TYPE_MIN: u8 = 30;
+/// The type of a JSON document, which is one string of text.
+pub(super) const DRAGONFLY_JSON: u8 = 30;
 /// The opcode for the flags of Dragonfly's next key, and the flag that announces four bytes of Memcached's flags.
 pub(super) const DRAGONFLY_FLAGS: u8 = 220;
 pub(super) const HAS_MEMCACHED_FLAGS: u32 = 2;
@@ -20,7 +22,6 @@ pub(super) const KEYDB_EXPIRY: &[u8] = b"keydb-subexpire-when";
 /// Looks up a type byte of a fork. Returns a description for the user, and the function that skips such a value.
 pub(super) fn find(number: u8, is_of_dragonfly: bool) -> Option<(&'static str, Scan)> {
     match (number, is_of_dragonfly) {
-        (30, true) => Some(("JSON documents of Dragonfly", |file| file.string())),
         (31, true) => Some(("hashes with Dragonfly's expiries of fields", |file| file.strings(3))),
         (32, true) => Some(("sets with Dragonfly's expiries of members", |file| file.strings(2))),
         // The fields are the script, the start time and the interval, the keys, and the arguments.

@@ -16,6 +16,7 @@ pub mod file;
 mod file_tests;
 mod forks;
 mod listpack;
+pub(crate) mod module;
 mod packs;
 mod scanner;
 mod shard_writer;
@@ -23,9 +24,10 @@ mod shard_writer;
 pub(crate) mod tests;
 mod unsupported;
 
-pub(crate) use codec::{Chunk, Codec, Converted, Encoded, RDB_MODULE, RdbType};
+pub(crate) use codec::{Chunk, Codec, Converted, Encoded, RdbType};
 pub use dialect::Dialect;
 pub(crate) use listpack::ListpackWriter;
+pub(crate) use module::RDB_MODULE;
 pub(crate) use packs::Pack;
 pub use ringdove_store::rdb::*;
 pub(crate) use scanner::{Scan, Scanner};
@@ -68,11 +70,16 @@ pub fn decode(dump: &[u8], bytes_max: usize) -> Result<Dumped, DumpError> {
     if !Dialect::of_dump(version).shares_type(number) {
         return Err(DumpError::Format);
     }
-    let module: Option<u64> = (number == RDB_MODULE).then(|| reader.number()).transpose()?;
+    let module = (number == RDB_MODULE).then(|| reader.number().map(module::ModuleId)).transpose()?;
     let (kind, codec, rdb_type) = codec::find(number, module).ok_or(DumpError::Format)?;
     (rdb_type.decode)(&mut reader, &mut items)?;
     let is_valid = reader.is_empty() && codec.is_valid.is_none_or(|is_valid| is_valid(&items));
     if is_valid { Ok(Dumped { kind, items, codec }) } else { Err(DumpError::Format) }
+}
+
+/// See [`Codec::walked_bytes`]. Returns 0 for the other types.
+pub(crate) fn walked_bytes(value: &Value<'_>) -> usize {
+    crate::DataType::of(value.kind()).rdb.and_then(|codec| codec.walked_bytes).map_or(0, |bytes| bytes(value))
 }
 
 /// Appends the dump of a value, without the elements that have expired at the wall time `now_ms`. Returns false if

@@ -114,8 +114,17 @@ impl<R: Read + ?Sized> Scanner<R> {
         text.map(Into::into).map_err(|_| FileError::Damaged(self.at))
     }
 
-    /// Skips the values that a module has written, each of which begins with a type tag, and the tag that ends them.
+    /// Reads the values that a module has written, each of which begins with a type tag, and the tag that ends them.
+    pub fn module_values(&mut self) -> Result<(), FileError> {
+        self.each_module_value(|_| ())
+    }
+
+    /// Like [`Scanner::module_values`], but doesn't keep the values.
     pub fn discard_module_values(&mut self) -> Result<(), FileError> {
+        self.each_module_value(Vec::clear)
+    }
+
+    fn each_module_value(&mut self, after_value: fn(&mut Vec<u8>)) -> Result<(), FileError> {
         loop {
             match self.count()? {
                 0 => return Ok(()),
@@ -125,8 +134,7 @@ impl<R: Read + ?Sized> Scanner<R> {
                 5 => self.string()?,
                 _ => return Err(FileError::Damaged(self.at)),
             }
-            // The data is skipped, so don't accumulate it.
-            self.part.clear();
+            after_value(&mut self.part);
         }
     }
 }

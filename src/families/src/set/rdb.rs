@@ -20,6 +20,7 @@ pub(super) const RDB: Codec = Codec {
     encode: |value, chunk, out| {
         chunk.push_elements(value, &[RDB_SET], out, |member, out| push_string(member.name, out))
     },
+    walked_bytes: None,
     restore: |e, items, _| {
         restore(e, SET, items, |e| Changes::of(e, items.iter().map(|name| Element::new(name, b""))))
     },

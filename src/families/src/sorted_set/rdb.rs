@@ -32,6 +32,7 @@ pub(super) const RDB: Codec = Codec {
             out.extend_from_slice(&Score::of_member(member).number().to_le_bytes());
         })
     },
+    walked_bytes: None,
     restore: |e, items, _| restore_pairs(e, SORTED_SET, items),
     commands,
 };

@@ -20,6 +20,7 @@ pub(super) const RDB: Codec = Codec {
         string.pieces(0..string.len()).for_each(|piece| out.extend_from_slice(piece));
         Encoded { version: VERSION, next: 0 }
     },
+    walked_bytes: None,
     restore: |e, items, expire_at_ms| {
         let string: &[u8] = items.iter().next().unwrap_or_default();
         e.check_value_len(string.len())?;

@@ -1,7 +1,7 @@
 //! Walks the command table for commands whose work or memory is far larger than their arguments and their data.
 
 use crate::testing::{TestNode, command, sent};
-use ringdove_commands::command::{CommandSpec, Flags, Route, all};
+use ringdove_commands::command::{CommandSpec, Flags, Route, all, resolve};
 use ringdove_core::ids::Level;
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ const UNMETERED: [(&str, &str); 4] = [
          zscore zmscore zrank zrevrank zcount zlexcount geoadd geopos geodist geohash xadd xsetid xcfgset xidmprecord
          xlen xdel xack xnack xgroup|create xgroup|setid xgroup|createconsumer rd.xlastid rd.xwait rd.version rd.setv
          rd.cas rd.lock rd.lockwait rd.extend rd.unlock rd.lockinfo rd.xrestore rd.limits rd.lwait rd.zwait rd.loaded
-         rd.loadextend rd.loadcancel",
+         rd.loadextend rd.loadcancel bf.card bf.info",
     ),
     (
         "The work is proportional to the values that are returned or rewritten, and each is used once. A transaction
@@ -27,7 +27,7 @@ const UNMETERED: [(&str, &str); 4] = [
          hpexpire hexpireat hpexpireat hpersist lindex lrange lmove rpoplpush blmove brpoplpush smembers zrange zrevrange
          zrangebyscore zrevrangebyscore zrangebylex zrevrangebylex xrange xrevrange xinfo|stream xinfo|groups
          xinfo|consumers rd.getv rd.getwait rd.load rd.getfenced rd.getsetnx rd.records rd.excerpt rd.piece rd.backup cluster|countkeysinslot
-         cluster|getkeysinslot",
+         cluster|getkeysinslot bf.debug bf.scandump",
     ),
     (
         "The work is proportional to the elements that are removed, so it cannot be repeated.",
@@ -110,10 +110,41 @@ const AMPLIFIED: &[(&str, &str)] = &[
     ("200 SET text v IFDEQ 0123456789abcdef", UNDONE),
     ("20000 COPY set out REPLACE", UNDONE),
     ("50 XCLAIM large g bob 0 1", UNDONE),
+    ("JSON.GET deep PATHS", WORK),
+    ("JSON.MGET deep PATHS", WORK),
+    ("JSON.TYPE deep PATHS", WORK),
+    ("JSON.RESP deep PATHS", WORK),
+    ("JSON.OBJKEYS deep PATHS", WORK),
+    ("JSON.OBJLEN deep PATHS", WORK),
+    ("JSON.SET deep PATHS 1", WORK),
+    ("JSON.MSET out $ 1 deep PATHS 1", WORK),
+    ("JSON.MERGE deep PATHS 1", WORK),
+    ("JSON.DEL deep PATHS", WORK),
+    ("JSON.FORGET deep PATHS", WORK),
+    ("JSON.CLEAR deep PATHS", WORK),
+    ("JSON.NUMINCRBY deep PATHS 1", WORK),
+    ("JSON.NUMMULTBY deep PATHS 1", WORK),
+    ("JSON.NUMPOWBY deep PATHS 1", WORK),
+    ("JSON.TOGGLE deep PATHS", WORK),
+    ("JSON.STRAPPEND deep PATHS \"a\"", WORK),
+    ("JSON.STRLEN deep PATHS", WORK),
+    ("JSON.ARRAPPEND deep PATHS 1", WORK),
+    ("JSON.ARRINSERT deep PATHS 0 1", WORK),
+    ("JSON.ARRINDEX deep PATHS 1", WORK),
+    ("JSON.ARRLEN deep PATHS", WORK),
+    ("JSON.ARRPOP deep PATHS", WORK),
+    ("JSON.ARRTRIM deep PATHS 0 0", WORK),
+    ("JSON.DEBUG MEMORY deep PATHS", WORK),
+    ("JSON.GET deep INDENT MIB", REPEATS),
+    ("9000 BF.EXISTS layers 1", UNDONE),
+    ("9000 BF.ADD layers 1", UNDONE),
+    ("BF.MEXISTS layers 1*9000", WORK),
+    ("BF.MADD layers 1*9000", WORK),
+    ("BF.INSERT layers ITEMS 1*9000", WORK),
 ];
 
 /// The metered commands that only need room for their result. `tests/it/memory_of_results.rs` tests them.
-const RESERVING: &str = "restore setrange setbit bitfield copy";
+const RESERVING: &str = "restore setrange setbit bitfield copy bf.reserve bf.loadchunk";
 
 pub(super) fn ask(node: &mut TestNode, commands: &[Vec<String>]) -> String {
     let mut connection = node.connect();
@@ -134,6 +165,8 @@ pub(super) fn words(form: &str) -> Vec<String> {
                 std::iter::repeat_n(group.split(','), count).flatten().map(Into::into).collect()
             }
             None if word == "PATTERN" => vec!["*?".repeat(600)],
+            None if word == "PATHS" => vec![format!("${}", "[0,0,0]".repeat(30))],
+            None if word == "DEEP" => vec![format!("{}{}", "[".repeat(40), "]".repeat(40))],
             None if word == "MIB" => vec!["1".repeat(1 << 20)],
             None if word == "WIDE" => vec!["1".repeat(60_000)],
             None => vec![word.to_owned()],
@@ -148,9 +181,11 @@ fn node_with_data() -> TestNode {
     node.limits.value_bytes_max = 64 << 20;
     let fixed = "SET text MIB; SETBIT zeros 480000 0; HSET hash text MIB; SADD wide WIDE; SET WIDE v; PFADD sketch a; \
                  SETRANGE short 3999 x; RPUSH list ext*1000; XADD large 1 f MIB; XGROUP CREATE large g 0; \
-                 XREADGROUP GROUP g ann STREAMS large >; XGROUP CREATE stream g 0 MKSTREAM";
+                 XREADGROUP GROUP g ann STREAMS large >; XGROUP CREATE stream g 0 MKSTREAM; JSON.SET deep $ DEEP; \
+                 BF.RESERVE layers 1e-99 1 EXPANSION 1";
     let numbered = (1..=1_000).map(|n| format!("SADD set {n}; ZADD zset {n} {n}; XADD stream {n} f v"));
     let groups = (0..50).map(|n| format!("XGROUP CREATE stream {n} $"));
+    let groups = groups.chain((1..50).map(|n| format!("BF.ADD layers {n}")));
     let last = "XREADGROUP GROUP g ann STREAMS stream >".to_owned();
     for forms in std::iter::once(fixed.to_owned()).chain(numbered).chain(groups).chain([last]) {
         for form in forms.split(';') {
@@ -165,9 +200,12 @@ fn every_command_is_metered_or_needs_no_limit() {
     ringdove_families::install();
     let unmetered: BTreeSet<&str> =
         UNMETERED.iter().flat_map(|(_, names)| names.split_whitespace()).collect();
-    let name_of =
-        |form: &str| form.split(' ').find(|word| word.parse::<u32>().is_err()).map(str::to_lowercase);
-    let tried: BTreeSet<String> = AMPLIFIED.iter().filter_map(|(form, _)| name_of(form)).collect();
+    let name_of = |form: &str| {
+        let words = words(form);
+        let args = words.iter().skip_while(|word| word.parse::<u32>().is_ok()).map(String::as_bytes);
+        resolve(&args.collect::<Vec<_>>()).unwrap().name
+    };
+    let tried: BTreeSet<&str> = AMPLIFIED.iter().map(|(form, _)| name_of(form)).collect();
     // Transactions and scripts only run the other commands.
     let runs_itself = |spec: &&CommandSpec| {
         !matches!(spec.route, Route::Session(_) | Route::Script(_))
@@ -185,7 +223,7 @@ fn every_command_is_metered_or_needs_no_limit() {
 #[test]
 fn amplified_commands_are_refused_and_write_nothing() {
     let (mut node, mut wrong) = (node_with_data(), Vec::new());
-    let versions = [words("RD.VERSION out marker text hash set zset list stream large")];
+    let versions = [words("RD.VERSION out marker text hash set zset list stream large deep layers")];
     let before = ask(&mut node, &versions);
     for (form, expected) in AMPLIFIED {
         let words_of_form = words(form);

@@ -22,7 +22,8 @@ const PROPORTIONAL_TO_ARGUMENTS: &str =
      zincrby zrem zcard zscore zmscore zrank zrevrank zcount zlexcount bzpopmin bzpopmax geoadd geopos geodist geohash
      xsetid xcfgset xidmprecord xlen xdel xack xnack xclaim xgroup|create xgroup|setid xgroup|createconsumer rd.xlastid
      rd.xwait rd.version rd.getv rd.getfenced rd.getsetnx rd.setv rd.cas rd.lock rd.lockwait rd.extend rd.unlock
-     rd.lockinfo rd.getwait rd.load rd.loaded rd.loadextend rd.loadcancel rd.limits rd.lwait rd.zwait";
+     rd.lockinfo rd.getwait rd.load rd.loaded rd.loadextend rd.loadcancel rd.limits rd.lwait rd.zwait bf.reserve bf.add
+     bf.exists bf.card bf.info bf.debug bf.scandump";
 
 /// Commands that are long work on the data of [`node_with_data`]. `word*n` stands for `n` repetitions of a word.
 const LONG: &str = "
@@ -53,7 +54,13 @@ const LONG: &str = "
     XACKDEL stream g ACKED IDS 9 1*9; XAUTOCLAIM stream g bob 0 0 COUNT 20000; XPENDING stream g - + 20000;
     XPENDING stream g IDLE 1 - + 1; XGROUP DESTROY stream g; XGROUP DELCONSUMER stream g ann; XINFO GROUPS stream;
     XINFO CONSUMERS stream behind; XINFO STREAM stream FULL COUNT 0; SORT set BY nosort LIMIT 0 1;
-    SORT list BY nosort LIMIT 1 -1; SINTERCARD 2 set set LIMIT 9000; GEOSEARCH zset FROMMEMBER 1 BYRADIUS 1 km COUNT 9000 ANY";
+    SORT list BY nosort LIMIT 1 -1; SINTERCARD 2 set set LIMIT 9000; GEOSEARCH zset FROMMEMBER 1 BYRADIUS 1 km COUNT 9000 ANY;
+    JSON.GET doc; JSON.MGET new doc $; JSON.TYPE doc $..a; JSON.RESP doc; JSON.OBJKEYS doc; JSON.OBJLEN doc $..a; JSON.SET new $ WIDE;
+    JSON.SET doc $.l 1; JSON.MSET doc $.l 1; JSON.MERGE doc $ 1; JSON.DEL doc $.l; JSON.FORGET doc $.l; JSON.CLEAR doc;
+    JSON.NUMINCRBY doc $.l[*] 1; JSON.NUMMULTBY doc $..a 1; JSON.NUMPOWBY doc $..a 1; JSON.TOGGLE doc $..a; JSON.STRAPPEND doc $..a 1;
+    JSON.STRLEN doc $..a; JSON.ARRAPPEND doc $.l WIDE; JSON.ARRINSERT doc $..a 0 1; JSON.ARRINDEX doc $.l 1; JSON.ARRLEN deep PATHS;
+    JSON.ARRPOP doc $..a; JSON.ARRTRIM doc $.l 0 0; JSON.DEBUG MEMORY doc $.l; DUMP filter; RD.PIECE filter 0 1; BF.MADD filter a*100;
+    BF.MEXISTS filter a*100; BF.INSERT new CAPACITY 1 EXPANSION 1 ITEMS a*50; BF.LOADCHUNK filter 60001 WIDE";
 
 /// Bounded uses of the same data.
 const SHORT: &str = "
@@ -70,7 +77,9 @@ const SHORT: &str = "
     XACK stream g 1; XPENDING stream g; XPENDING stream g - + 10; XAUTOCLAIM stream g bob 0 0 COUNT 10;
     XINFO STREAM stream; XINFO CONSUMERS stream g; XDELEX stream IDS 9 1*9; LRANGE set 0 -1; XRANGE list - +;
     SORT list BY nosort LIMIT 9000 2; SORT_RO zset BY nosort DESC LIMIT 0 2 GET #; SINTERCARD 2 set set LIMIT 40;
-    ZINTERCARD 2 set zset LIMIT 1; GEOSEARCH zset FROMMEMBER 1 BYRADIUS 1 km COUNT 2 ANY; XPENDING stream g IDLE 1 19990 + 1";
+    ZINTERCARD 2 set zset LIMIT 1; GEOSEARCH zset FROMMEMBER 1 BYRADIUS 1 km COUNT 2 ANY; XPENDING stream g IDLE 1 19990 + 1;
+    JSON.GET doc $.l[77]; JSON.GET doc $.l[0:9]; JSON.GET deep $..a; JSON.NUMINCRBY doc $.l[77] 1; JSON.ARRAPPEND doc $.l 1;
+    JSON.ARRLEN doc $.l; JSON.ARRPOP doc $.l; JSON.SET doc $.new 1; JSON.MERGE doc $ {\"new\":1}; JSON.DEL doc $.l[5]; BF.MADD filter a*10";
 
 fn node_with_data() -> TestNode {
     let mut node = TestNode::new(1);
@@ -89,6 +98,8 @@ fn node_with_data() -> TestNode {
     forms.extend((1..=LEN).map(|n| format!("XADD stream {n} f v")));
     let fixed = "SET text MIB; SETBIT zeros 8000000 0; SETRANGE page 1000 x; SADD few 1 2 3; XGROUP CREATE stream g 0; \
                  XGROUP CREATE stream behind 0; XREADGROUP GROUP g ann STREAMS stream >";
+    forms.push(format!("JSON.SET doc $ {{\"l\":[{}true]}}", "true,".repeat(LEN)));
+    forms.extend(["JSON.SET deep $ DEEP", "BF.RESERVE filter 0.01 1000000"].map(String::from));
     forms.extend(fixed.split(';').map(String::from));
     forms.extend((0..100).map(|n| format!("XGROUP CREATE stream {n} $")));
     forms.extend((0..100).map(|n| format!("XGROUP CREATECONSUMER stream behind {n}")));
@@ -164,7 +175,7 @@ fn long_work_is_told_from_short_work() {
 
     // Invalid arguments are refused later, by the command itself.
     for spec in commands() {
-        for key in ["text", "hash", "set", "list", "zset", "stream", "new"] {
+        for key in ["text", "hash", "set", "list", "zset", "stream", "doc", "filter", "new"] {
             for word in ["", "x", "0", "-9223372036854775808", "9223372036854775807", "COUNT", key] {
                 let names = spec.name.split('|').chain([key]).chain(std::iter::repeat(word));
                 let args: Vec<&[u8]> = names.take(spec.args_min() + 4).map(str::as_bytes).collect();

@@ -33,7 +33,9 @@ impl Reply {
                 | (OpOutcome::NotRun(Unavailable::NoReplicas), b"NOREPLICAS")
                 | (OpOutcome::NotRun(Unavailable::NoPrimary), b"CLUSTERDOWN") => Reply::Refused,
                 (OpOutcome::Answered, b"OOM" | b"MISCONF") => Reply::Full,
-                (OpOutcome::Answered, _) if is_script_refusal(error) => Reply::Refused,
+                (OpOutcome::Answered, _) if is_script_refusal(error) || is_below_level(error) => {
+                    Reply::Refused
+                }
                 (OpOutcome::InDoubt, b"INDOUBT") => Reply::InDoubt,
                 (OpOutcome::Forgotten, b"INDOUBT") => Reply::Forgotten,
                 _ => unexpected(),
@@ -76,6 +78,11 @@ fn is_script_refusal(error: &[u8]) -> bool {
         .any(|text| error.contains(text))
 }
 
+/// Whether an error says that the primary has not reached the level of a data type, which the client's node has.
+fn is_below_level(error: &[u8]) -> bool {
+    [&b"ERR JSON documents "[..], b"ERR Bloom filters "].iter().any(|start| error.starts_with(start))
+}
+
 fn next(rest: &mut &[u8]) -> Option<Reply> {
     let end = rest.windows(2).position(|window| window == b"\r\n")?;
     let (line, tail) = (&rest[..end], &rest[end + 2..]);
@@ -96,6 +103,7 @@ fn next(rest: &mut &[u8]) -> Option<Reply> {
             let count: usize = text.parse().ok()?;
             Reply::Array(Some((0..count).map(|_| next(rest)).collect::<Option<_>>()?))
         }
+        b'#' => Reply::Integer((text == "t").into()),
         b'_' => Reply::Bulk(None),
         _ => return None,
     })

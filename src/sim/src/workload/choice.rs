@@ -1,7 +1,9 @@
 //! The choice of a simulated client's next operation.
 
 use super::staged_hash::{self, StagedHash};
-use super::{Intent, Pending, Shape, WINDOW_US, Workload, multi_key, pairs, some_of, texts, transfers};
+use super::{
+    Intent, Pending, Shape, WINDOW_US, Workload, module_types, multi_key, pairs, some_of, texts, transfers,
+};
 use crate::cluster::Cluster;
 use crate::linearizability as lin;
 use bytes::Bytes;
@@ -18,6 +20,8 @@ const BUILT_PERCENT: u64 = 6;
 const SCRIPT_PERCENT: u64 = 8;
 /// The percentage of commands on long strings.
 const TEXT_PERCENT: u64 = 6;
+/// The percentage of commands on JSON documents and Bloom filters.
+const MODULE_PERCENT: u64 = 6;
 /// The number of time windows for which clients keep the same destination key for built hashes.
 const BUILT_WINDOWS: u64 = 2;
 
@@ -76,6 +80,13 @@ impl Workload {
             return texts::choose(cluster, &mut self.history, index, node, &fresh);
         }
         let table = cluster.engine(node).table().clone();
+        // After a split, recovery may merge the elements of two documents, which no register can describe.
+        if table.level >= Level::MODULE_TYPES
+            && !self.config.splits
+            && cluster.random.below(100) < MODULE_PERCENT
+        {
+            return module_types::choose(cluster, &mut self.history, index, node, &fresh);
+        }
         let random = &mut cluster.random;
         let choice = random.below(100);
         let mut record = |key: &str, op: lin::Op| {

@@ -21,6 +21,7 @@
 //! - A counter that is read at each of its replicas (`monotonic.rs`).
 //! - Hashes that are built under one name, and then renamed or copied.
 //! - Long strings that are changed in place (`texts.rs`).
+//! - JSON documents and Bloom filters (`module_types.rs`).
 //! - Transactions on keys of several partitions, which have their own clients (`transactions`).
 
 mod answer;
@@ -33,6 +34,7 @@ mod expiring_keys;
 mod front_ends;
 mod loads;
 mod locks;
+mod module_types;
 mod monotonic;
 mod multi_key;
 mod pairs;
@@ -136,6 +138,12 @@ enum Shape {
     Value,
     /// The values of all fields of a hash.
     Fields,
+    /// The matches of a path in a document.
+    Match,
+    /// Whether a filter has an item.
+    Presence,
+    /// An array with one boolean.
+    Inserted,
     Done,
     Removed,
     Sum,

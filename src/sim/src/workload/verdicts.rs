@@ -6,8 +6,8 @@ use super::expiring_keys::ExpiringKey;
 use super::locks::Token;
 use super::texts::TextOp;
 use super::{
-    Intent, Mark, Pending, REFUSED_US_MAX, Shape, Workload, WorkloadConfig, lin, multi_key, pairs,
-    staged_hash,
+    Intent, Mark, Pending, REFUSED_US_MAX, Shape, Workload, WorkloadConfig, lin, module_types, multi_key,
+    pairs, staged_hash,
 };
 use crate::clock::Clock;
 use crate::cluster::Cluster;
@@ -166,6 +166,17 @@ impl Workload {
                     (Shape::Value, Reply::Bulk(value)) => lin::Outcome::Value(value.clone()),
                     (Shape::Fields, Reply::Array(Some(fields))) => {
                         lin::Outcome::Value(staged_hash::value_of(fields).map_err(|detail| (WHOLE, detail))?)
+                    }
+                    (Shape::Match, Reply::Bulk(text)) => {
+                        lin::Outcome::Value(text.as_ref().and_then(module_types::match_in))
+                    }
+                    (Shape::Presence, Reply::Integer(found)) => {
+                        lin::Outcome::Value((*found == 1).then(|| module_types::PRESENT.into()))
+                    }
+                    (Shape::Inserted, Reply::Array(Some(added)))
+                        if matches!(added[..], [Reply::Integer(_)]) =>
+                    {
+                        lin::Outcome::Done
                     }
                     (Shape::Moved, Reply::Simple | Reply::Integer(1)) => lin::Outcome::Done,
                     (Shape::Done, Reply::Simple | Reply::Integer(_)) => lin::Outcome::Done,

@@ -18,7 +18,7 @@ use ringdove_families::rdb::{self, ShardWriter};
 use ringdove_session::{Call, Calls};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::import::Import;
-use ringdove_sim::testing::{SECOND_US, arrived, formed, seeds, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, formed, formed_with, seeds, whole};
 use ringdove_store::elements::Order;
 use ringdove_store::record::RecordLog;
 use ringdove_store::{Arena, EntryKind, EntryView, KeyRef, Keyspace, KeyspaceContext, Shape, Shard};
@@ -374,5 +374,23 @@ fn each_type_reaches_a_standby() {
             );
             stage.assert_held_by(&import.target);
         }
+    }
+}
+
+#[test]
+fn a_standby_refuses_the_types_of_a_later_level() {
+    let (mut stage, mut config) = (Stage::new(1), EngineConfig::default());
+    config.peers.level_max = Level::OBSERVERS;
+    let (target, _) =
+        formed_with(2, config, ClusterSettings { partitions: 4, ..*stage.cluster.settings() }, 2);
+    let mut import = Import::new(1, target, Default::default());
+    import.start();
+    assert!(!import.run_until(&mut stage.cluster, 20 * SECOND_US, |it, _| it.cuts > 0).unwrap());
+    for Sample { key, .. } in samples().filter(|sample| sample.data_type.level.0 > Level::OBSERVERS) {
+        assert!(
+            replicas(&import.target, &key)
+                .iter()
+                .all(|(shard, arena)| shard.get(arena, key_ref(&key)).is_none())
+        );
     }
 }

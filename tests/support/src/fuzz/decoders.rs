@@ -9,7 +9,8 @@ use ringdove_core::client_wire::{ClusterView, frame};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::dedup::{DedupLimits, DedupTable, DedupUpdate, NODE_REQUESTS_FROM};
 use ringdove_core::frame::{Class, FrameDecoder};
-use ringdove_core::ids::{Epoch, Incarnation, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::observer;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{Kind, Publication};
@@ -27,6 +28,7 @@ use ringdove_families::rdb;
 use ringdove_server::config::{NodeConfig, Settings};
 use ringdove_server::raft;
 use ringdove_store::record::{self, Limits};
+use ringdove_store::{Arena, Keyspace, KeyspaceContext, Shard};
 use std::collections::VecDeque;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -131,6 +133,65 @@ pub fn dump(input: &[u8]) {
     if let Ok(dumped) = dumped {
         assert!(dumped.items.iter().map(<[u8]>::len).sum::<usize>() <= BYTES_MAX);
     }
+}
+
+/// Evaluates the first line as a path in the document that follows it, and deletes the matches.
+pub fn json(input: &[u8]) {
+    let mut lines = input.splitn(2, |&byte| byte == b'\n');
+    let (path, text) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+    let replies = run_commands(&[
+        &[b"JSON.SET", b"k", b"$", text],
+        &[b"JSON.GET", b"k", path],
+        &[b"JSON.DEL", b"k", path],
+        &[b"JSON.GET", b"k"],
+    ]);
+    if let Reply::Bulk(rest) = &replies[3] {
+        assert_eq!(run_commands(&[&[b"JSON.SET", b"k", b"$", rest], &[b"JSON.GET", b"k"]])[1], replies[3]);
+    }
+}
+
+/// Decodes the header of a Bloom filter, and adds an item to that filter.
+pub fn bloom(input: &[u8]) {
+    let replies = run_commands(&[
+        &[b"BF.LOADCHUNK", b"k", b"1", input],
+        &[b"BF.ADD", b"k", b"a"],
+        &[b"BF.EXISTS", b"k", b"a"],
+    ]);
+    assert!(replies[1].error().is_some() || replies[2] == Reply::Integer(1));
+}
+
+/// Runs commands on an empty partition that allows little work.
+fn run_commands(commands: &[&[&[u8]]]) -> Vec<Reply> {
+    ringdove_families::install();
+    let context = KeyspaceContext {
+        now: Now::default(),
+        partition: PartitionId(0),
+        partition_count: 1,
+        key_groups: KeyGroups::NONE,
+        entropy: 0,
+        token: Default::default(),
+        maps: &Vec::new(),
+        places: &DatabaseMaps::UNSWAPPED,
+        limits: Limits { steps_max: 20_000_000, ..Limits::default() },
+        level: Level::NEWEST,
+    };
+    let (mut shard, mut arena, mut hlc, mut log) =
+        (Shard::new(), Arena::new(), Default::default(), record::RecordLog::new());
+    let mut keys = Keyspace::new(&mut shard, &mut arena, &mut hlc, &mut log, context);
+    let run = |&args: &&[&[u8]]| {
+        let request = command::Request {
+            args,
+            map: MapId(0),
+            proto: Proto::Resp2,
+            key_hash: None,
+            large: None,
+            sources: command::Sources::All,
+        };
+        let mut out: Vec<u8> = Vec::new();
+        command::execute(command::resolve(args).expect("a command"), request, &mut keys, &mut out);
+        Reply::parse(&out, &ReplyLimits::default()).expect("a valid reply").expect("a whole reply").0
+    };
+    commands.iter().map(run).collect()
 }
 
 /// Decodes frames between nodes, and the messages in those frames.

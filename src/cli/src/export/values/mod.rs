@@ -3,6 +3,8 @@
 //! Each file handles a [`Form`] of values. It can write a whole value, write the elements that differ from an older value, and
 //! read a value back. No command carries much more than a slice, unless a single element does.
 
+mod document;
+mod filter;
 mod list;
 mod members;
 mod stream;
@@ -14,7 +16,7 @@ use super::expiry::Expiries;
 use super::script::{Command, Expect, Partial, Script, runs};
 use members::Members;
 use ringdove_families::stream::Stream;
-use ringdove_families::{hash::HASH, list::LIST, set::SET, sorted_set::SORTED_SET};
+use ringdove_families::{bloom::BLOOM, hash::HASH, json::JSON, list::LIST, set::SET, sorted_set::SORTED_SET};
 use ringdove_store::elements::Element;
 use ringdove_store::value::collection::Collection;
 use ringdove_store::value::string::StringValue;
@@ -42,6 +44,8 @@ pub enum Form<'a> {
     Members(Members, Collection<'a>),
     List(Collection<'a>),
     Stream(Stream<'a>),
+    Document(Value<'a>),
+    Filter(Value<'a>),
 }
 
 impl<'a> Form<'a> {
@@ -52,6 +56,8 @@ impl<'a> Form<'a> {
             SET => Form::Members(Members::Set, elements()?),
             SORTED_SET => Form::Members(Members::SortedSet, elements()?),
             LIST => Form::List(elements()?),
+            JSON => Form::Document(*value),
+            BLOOM => Form::Filter(*value),
             _ => value.as_string().map(Form::String).or_else(|| Stream::of(value).map(Form::Stream))?,
         })
     }
@@ -116,6 +122,8 @@ impl Update {
             Form::Members(members, all) => Box::pin(members.put(script, all.iter(), self.expiries)).await,
             Form::List(items) => Box::pin(list::push(script, "RPUSH", items.iter())).await,
             Form::Stream(stream) => Box::pin(stream::write(script, stream)).await,
+            Form::Document(value) => Box::pin(document::write(script, value)).await,
+            Form::Filter(value) => Box::pin(filter::write(script, value)).await,
         }
     }
 
@@ -132,6 +140,9 @@ impl Update {
             (Some(Form::Stream(old)), Form::Stream(new)) => {
                 return stream::patch(script, old, new, names).await;
             }
+            (Some(Form::Document(old)), Form::Document(new)) => {
+                return document::patch(script, old, new).await;
+            }
             _ => return false,
         }
         true
@@ -147,6 +158,8 @@ impl Update {
             }
             Form::List(items) => list::verify(script, items).await,
             Form::Stream(stream) => Box::pin(stream::verify(script, stream)).await,
+            Form::Document(value) => Box::pin(document::verify(script, value)).await,
+            Form::Filter(value) => Box::pin(filter::verify(script, value)).await,
         }
     }
 }

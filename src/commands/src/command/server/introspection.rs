@@ -1,5 +1,6 @@
 //! COMMAND, ACL CAT and HELP: the command table as clients see it.
 
+use super::modules::MODULES;
 use crate::command::error::CommandError;
 use crate::command::permissions::{KeyFlags, categories_of, flags_of_key, keys_with_flags};
 use crate::command::spec::{CommandSpec, Flags, Route};
@@ -51,7 +52,8 @@ pub fn write_list(reply: &mut ReplyWriter<'_>, filter: &[&[u8]]) -> Result<(), C
                 let category = Category::parse(value);
                 Box::new(move |spec| category.is_some_and(|category| categories_of(spec).has(category)))
             } else if kind.eq_ignore_ascii_case(b"MODULE") {
-                Box::new(|_| false)
+                let module = MODULES.iter().find(|module| module.name.as_bytes() == *value);
+                Box::new(move |spec| module.is_some_and(|module| module.group == spec.group.name))
             } else {
                 return Err(CommandError::Syntax);
             }

@@ -11,6 +11,7 @@ pub mod info;
 pub(super) mod introspection;
 pub(super) mod maps;
 pub(super) mod mode;
+pub(super) mod modules;
 pub(super) mod monitor;
 pub(super) mod monitoring;
 pub(super) mod olric;

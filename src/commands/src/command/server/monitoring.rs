@@ -16,7 +16,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(S, "latency", -2, Flags::NONE, Op::Help, "2.8.13", "Inspect how long commands take, through subcommands").with_subcommands(LATENCY),
     CommandSpec::session(S, "module", -2, Flags::NONE, Op::Help, "4.0.0", "Answer tools that ask for modules, through subcommands").with_subcommands(&[
         help("module|help", "5.0.0"),
-        CommandSpec::session(S, "module|list", 2, NO_SCRIPT_ADMIN, Op::ModuleList, "4.0.0", "Answer with an empty list, because ringdove loads no modules"),
+        CommandSpec::session(S, "module|list", 2, NO_SCRIPT_ADMIN, Op::ModuleList, "4.0.0", "Name the modules of Redis whose commands are built in"),
     ]),
     CommandSpec::session(S, "role", 1, NO_SCRIPT.and(Flags::FAST).and(Flags::ADMIN), Op::Role, "2.8.12", "Report the role under which this node presents itself to Redis clients"),
     CommandSpec::session(S, "slowlog", -2, Flags::NONE, Op::Help, "2.2.12", "Inspect this node's log of slow commands, through subcommands").with_subcommands(SLOWLOG),

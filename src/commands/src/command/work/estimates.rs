@@ -28,10 +28,13 @@ pub const FIND_KEY: Work = Work::Custom(|e| {
     keys(e, count as u64, None)
 });
 /// Serializes the value at the first key, up to the number of bytes in the last required argument.
-pub const UP_TO_BYTES: Work = Work::Custom(|e| {
+pub const UP_TO_BYTES: Work = Work::Custom(up_to_bytes);
+
+/// The steps of [`UP_TO_BYTES`].
+pub fn up_to_bytes(e: &Estimation<'_>) -> u64 {
     let (value, bytes) = (e.first(), number(e.args[e.spec.args_min() - 1]).unwrap_or(0));
     value.all(READ_STEPS).min(bytes.saturating_mul(SKIP_STEPS))
-});
+}
 
 /// The steps for visiting up to `count` keys in a scan of the command's map.
 fn keys(e: &Estimation<'_>, count: u64, pattern: Option<&[u8]>) -> u64 {

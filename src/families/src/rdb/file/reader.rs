@@ -2,6 +2,8 @@
 
 use super::{ENCODING_FIELD, ENTRY_FIELD, EncodedEntry, MAP_FIELD, NamedMap, codes};
 use crate::hash::rdb::templates::Templates;
+use crate::json;
+use crate::rdb::module::ModuleId;
 use crate::rdb::{Dialect, RDB_MODULE, Scan, Scanner, codec, forks, unsupported};
 use ringdove_core::number::parse_integer;
 use std::collections::BTreeMap;
@@ -226,7 +228,7 @@ impl<R: Read> FileReader<R> {
                 codes::MODULE => {
                     let id: u64 = self.input.count()?;
                     self.input.discard_module_values()?;
-                    return Ok(Some(Part::ModuleSection(module_name(id))));
+                    return Ok(Some(Part::ModuleSection(ModuleId(id).name())));
                 }
                 forks::DRAGONFLY_FLAGS if self.is_of_dragonfly => {
                     if u32::from_le_bytes(self.input.array()?) & forks::HAS_MEMCACHED_FLAGS != 0 {
@@ -246,12 +248,16 @@ impl<R: Read> FileReader<R> {
             let (key, value) = (self.input.text()?, self.templates.resolve(number, &mut self.input)?);
             return Ok(Part::Entry(Entry { database, key, expire_at_ms, value }));
         }
+        if self.is_of_dragonfly && number == forks::DRAGONFLY_JSON {
+            let (key, value) = (self.input.text()?, json::rdb::of_text(&self.input.text()?));
+            return Ok(Part::Entry(Entry { database, key, expire_at_ms, value }));
+        }
         let (mut scan, mut unsupported) = self.layout(number, at)?;
         let key = self.input.text()?;
         self.input.part.clear();
         self.input.part.push(number);
         if number == RDB_MODULE
-            && let Some((.., known)) = codec::find(number, Some(self.input.count()?))
+            && let Some((.., known)) = codec::find(number, Some(ModuleId(self.input.count()?)))
         {
             (scan, unsupported) = (known.scan, None);
         }
@@ -363,10 +369,4 @@ fn hidden_entry(field: &[u8]) -> Option<Entry> {
     let EncodedEntry { expire_at_ms, number, key, value, .. } = EncodedEntry::parse(entry).ok()?;
     let value: Vec<u8> = [&[number], value].concat();
     Some(Entry { database: u16::from_le_bytes(*database).into(), key: key.to_vec(), expire_at_ms, value })
-}
-
-/// The name in the id of a module's type. The id consists of nine characters of 6 bits, and a version of 10 bits.
-fn module_name(id: u64) -> String {
-    const CHARACTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    (0..9).rev().map(|at| char::from(CHARACTERS[(id >> (10 + 6 * at)) as usize % 64])).collect()
 }

@@ -50,6 +50,7 @@ pub(in crate::stream) const RDB: Codec = Codec {
     // The loader checks how the parts relate to each other.
     is_valid: None,
     encode: encode::encode,
+    walked_bytes: None,
     restore: |e, items, _| crate::stream::restore::whole(e, items),
     commands: |items, key| batches::split_items("RD.XRESTORE", key, items),
 };

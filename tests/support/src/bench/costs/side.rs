@@ -255,6 +255,21 @@ fn commands_that_fill(name: &str, len: usize) -> Option<Vec<String>> {
         "names" => each("ZADD names", |n| format!(" 0 e{n}")),
         // The places are about 1 km apart, so a search finds equally many in both sets.
         "places" => each("GEOADD places", |n| format!(" {}e-2 {}e-2 e{n}", n % 1_000, n / 1_000)),
+        "document" => {
+            let members = (1..=len).map(|n| format!("JSON.SET document $.o.e{n} {n}"));
+            let start =
+                ["$ {}", "$.o {}", "$.l []", "$.b true"].map(|value| format!("JSON.SET document {value}"));
+            start
+                .into_iter()
+                .chain(members)
+                .chain(each("JSON.ARRAPPEND document $.l", |n| format!(" [{n}]")))
+                .collect()
+        }
+        "filter" => [
+            vec![format!("BF.RESERVE filter 0.01 {}", 4 * len)],
+            each("BF.MADD filter", |n| format!(" e{n}")),
+        ]
+        .concat(),
         "keys" => each("MSET", |n| format!(" k{n} {n}")),
         "stream" => {
             let entries = (1..=len).map(|n| format!("XADD stream {n} f v"));

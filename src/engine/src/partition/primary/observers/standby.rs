@@ -9,8 +9,9 @@ use super::{Asked, room, write_reply};
 use crate::context::{Release, ReleaseCondition};
 use crate::partition::RecordWork;
 use crate::waiting::ReplyTo;
+use ringdove_commands::command::type_level;
 use ringdove_core::database::home_slot;
-use ringdove_core::ids::{MapId, Sequence, Version};
+use ringdove_core::ids::{Level, MapId, Sequence, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::mutants::Mutant;
@@ -32,6 +33,7 @@ const SILENCE_MS: u64 = 30_000;
 const VISIT_STEPS: u64 = 256;
 const BYTE_STEPS: u64 = 4;
 const FULL: &str = "OOM The standby has too little memory for the data of its source; raise its maxmemory";
+const OUTDATED: &str = "ERR The source has values of a type that the standby's level lacks; upgrade the standby, and let its level rise";
 
 /// A stored value, with the import that has written it.
 #[derive(Default, Serialize, Deserialize)]
@@ -73,6 +75,18 @@ impl Context<'_> {
             && (apply.slots.0 > first
                 || apply.slots.1 < last
                 || (effect.map() == MapId(0) && source_groups(apply).is_some()))
+    }
+
+    /// Whether all nodes of this cluster know the data types in the records.
+    fn knows_types_of(&self, records: &[u8]) -> bool {
+        let level: Level = self.lane.view.table.level;
+        let is_known = |effect: Effect<'_>| match effect {
+            Effect::Put { kind, .. } | Effect::Change { kind, .. } | Effect::RangeDelete { kind, .. } => {
+                type_level(kind) <= level
+            }
+            _ => true,
+        };
+        level == Level::NEWEST || record::effects(records).all(is_known)
     }
 
     /// The work of applying records, beyond what [`RecordWork`] counts.
@@ -259,6 +273,9 @@ impl Primary {
         };
         if record::count(&apply.records).is_none() {
             return asked.refuse("ERR malformed records");
+        }
+        if !cx.knows_types_of(&apply.records) {
+            return asked.refuse(OUTDATED);
         }
         let stored: Option<Stamped<AppliedLogs>> = cx.stored(APPLIED_KEY);
         let is_new_import: bool = stored.as_ref().is_none_or(|stored| stored.import != import);

@@ -1,0 +1,86 @@
+//! The commands on numbers, booleans and strings.
+
+use super::access::{Outcome, Unmatched, change, edit_each, no_match, optional_path, read_each};
+use crate::json::document::{Kind, Node};
+use crate::json::edits::Edits;
+use crate::json::input::Compact;
+use crate::json::number::{Number, Operation};
+use crate::json::path::Path;
+use crate::json::text::unquoted;
+use ringdove_commands::command::{CommandError, Execution};
+use ringdove_core::resp::{Proto, ReplyWriter};
+use smallvec::SmallVec;
+
+pub(super) fn calculate(e: &mut Execution<'_, '_>, operation: Operation) -> Outcome {
+    let path: Path<'_> = Path::parse(e.args[2])?;
+    let operand: Number =
+        Number::of(&Compact::parse(e.args[3])?.text).ok_or_else(|| CommandError::err("bad input number"))?;
+    change(e, &mut |document, reply| {
+        let (mut edits, mut results) = (Edits::new(document), SmallVec::<[Option<Number>; 1]>::new());
+        for node in path.distinct_matches(document)? {
+            let result: Option<Number> =
+                node.number().map(|number| number.apply(operation, operand)).transpose()?;
+            result.map_or(Ok(()), |result| edits.replace(node, result.text(), 0))?;
+            results.push(result);
+        }
+        write_results(&path, &results, reply)?;
+        Ok(edits.plan()?.0)
+    })
+}
+
+/// RESP3 has an array for any path, and RESP2 has JSON text.
+fn write_results(path: &Path<'_>, results: &[Option<Number>], reply: &mut ReplyWriter<'_>) -> Outcome {
+    if reply.proto == Proto::Resp3 {
+        reply.array(results.len());
+        for result in results {
+            match result {
+                Some(number) => number.write(reply),
+                None => reply.null(),
+            }
+        }
+    } else if path.is_legacy {
+        let last = results.iter().flatten().next_back();
+        reply.bulk(&last.ok_or_else(|| no_match(path, " or does not contains a number"))?.text());
+    } else {
+        let texts: Vec<Vec<u8>> =
+            results.iter().map(|it| it.map_or_else(|| b"null".to_vec(), Number::text)).collect();
+        reply.bulk(&[b"[", &texts.join(&b',')[..], b"]"].concat());
+    }
+    Ok(())
+}
+
+pub(super) fn toggle(e: &mut Execution<'_, '_>) -> Outcome {
+    let path: Path<'_> = optional_path(e, 2, 0)?;
+    edit_each(e, &path, Kind::Boolean, &[], &|edits, node, _, reply| {
+        let is_true: bool = node.text() != b"true";
+        let text: &[u8] = if is_true { b"true" } else { b"false" };
+        if path.is_legacy {
+            reply.bulk(text)
+        } else {
+            reply.integer(is_true.into())
+        }
+        edits.replace(node, text, 0)
+    })
+}
+
+pub(super) fn strappend(e: &mut Execution<'_, '_>) -> Outcome {
+    let path: Path<'_> = if e.args.len() == 3 { Path::parse(b".")? } else { optional_path(e, 2, 1)? };
+    let suffix: Compact = Compact::parse(e.args[e.args.len() - 1])?;
+    if Node::of_text(&suffix.text).kind() != Kind::String {
+        return Err(CommandError::Text(
+            "WRONGTYPE the value to append must be a JSON string, with its quotes".to_owned(),
+        ));
+    }
+    edit_each(e, &path, Kind::String, &[suffix], &|edits, node, values, reply| {
+        let text: Vec<u8> = [&node.text()[..node.text().len() - 1], &values[0].text[1..]].concat();
+        reply.count(unquoted(&text).len() as u64);
+        edits.replace(node, text, 0)
+    })
+}
+
+pub(super) fn strlen(e: &mut Execution<'_, '_>) -> Outcome {
+    read_each(e, &optional_path(e, 2, 0)?, Kind::String, Unmatched::Error, &|document, node, reply| {
+        reply.count(unquoted(node.text()).len() as u64);
+        document.meter.spend(node.text().len() as u64)
+    })
+}

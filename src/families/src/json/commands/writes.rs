@@ -1,0 +1,183 @@
+//! The commands that write values of any kind.
+
+use super::access::{Outcome, change, optional_path, with_document};
+use crate::arguments::{is_second, optional};
+use crate::collections::collection_at;
+use crate::json::JSON;
+use crate::json::document::{Document, Kind, Node};
+use crate::json::edits::Edits;
+use crate::json::input::Compact;
+use crate::json::merge::{self, without_nulls};
+use crate::json::meter::Meter;
+use crate::json::path::Path;
+use crate::json::plan::Plan;
+use ringdove_commands::command::{CommandError, Execution};
+use ringdove_core::key::KeyRef;
+use ringdove_store::elements::{Change, Elements, Order};
+use ringdove_store::value::collection::Collection;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Set,
+    /// The option NX.
+    Add,
+    /// The option XX.
+    Replace,
+    Merge,
+}
+
+/// Plans to write the key, the path and the value from argument `at` on. Returns `None` if there is nothing to write.
+fn plan(e: &mut Execution<'_, '_>, at: usize, mode: Mode) -> Result<Option<Plan>, CommandError> {
+    let args: &[&[u8]] = &e.args[at..at + 3];
+    let (path, value): (Path<'_>, Compact) = (Path::parse(args[1])?, Compact::parse(args[2])?);
+    match with_document(e, e.key(at), args, |document, _| plan_in(document, &path, &value, mode))? {
+        Some(plan) => Ok(plan),
+        None if !path.is_root() => Err(CommandError::err("new objects must be created at the root")),
+        None if mode == Mode::Replace => Ok(None),
+        None => {
+            let empty = Document { elements: Collection::EMPTY, meter: Meter::of(e, args) };
+            Plan::of_root(&new_text(&empty, &value, mode)?, false).map(Some)
+        }
+    }
+}
+
+/// The text that a write stores where there is no value yet.
+fn new_text<'a>(
+    document: &Document<'a>,
+    value: &'a Compact,
+    mode: Mode,
+) -> Result<Cow<'a, [u8]>, CommandError> {
+    match mode {
+        Mode::Merge => without_nulls(document, Node::of_text(&value.text)),
+        _ => Ok(Cow::Borrowed(&value.text)),
+    }
+}
+
+fn plan_in<'a>(
+    document: &Document<'a>,
+    path: &'a Path<'_>,
+    value: &'a Compact,
+    mode: Mode,
+) -> Result<Option<Plan>, CommandError> {
+    let (matches, mut edits) = (path.distinct_matches(document)?, Edits::new(document));
+    match (matches.is_empty(), mode) {
+        (true, Mode::Replace) | (false, Mode::Add) => return Ok(None),
+        (true, _) => {
+            let Some((object, name)) = path.vacancy(document)? else { return Ok(None) };
+            edits.add(object, name, new_text(document, value, mode)?, value.depth)?;
+        }
+        (false, Mode::Merge) => merge::outermost(document, matches.into_vec())?
+            .into_iter()
+            .try_for_each(|node| merge::merge(&mut edits, node, Node::of_text(&value.text), value.depth))?,
+        (false, _) => {
+            matches.into_iter().try_for_each(|node| edits.replace(node, &value.text[..], value.depth))?
+        }
+    }
+    Ok(Some(edits.plan()?.0))
+}
+
+fn write(e: &mut Execution<'_, '_>, mode: Mode) -> Outcome {
+    match plan(e, 1, mode)? {
+        Some(plan) => plan.run(e, e.key(1)).map(|()| e.reply.ok())?,
+        None => e.reply.null(),
+    }
+    Ok(())
+}
+
+pub(super) fn set(e: &mut Execution<'_, '_>) -> Outcome {
+    let is_xx: Option<bool> =
+        optional(&e.args[4..])?.map(|word| is_second(word, ["NX", "XX"])).transpose()?;
+    write(e, is_xx.map_or(Mode::Set, |is_xx| if is_xx { Mode::Replace } else { Mode::Add }))
+}
+
+pub(super) fn merge(e: &mut Execution<'_, '_>) -> Outcome {
+    write(e, Mode::Merge)
+}
+
+/// All writes are planned before anything changes. A further write of a key is planned on a draft of its document, which shares
+/// most of its memory with the stored one.
+pub(super) fn mset(e: &mut Execution<'_, '_>) -> Outcome {
+    if e.args.len() % 3 != 1 {
+        return Err(CommandError::Arity(e.spec.name));
+    }
+    let last_writes: BTreeMap<&[u8], usize> =
+        (1..e.args.len()).step_by(3).map(|at| (e.args[at], at)).collect();
+    let mut drafts: BTreeMap<&[u8], Elements> = BTreeMap::new();
+    let mut plans: Vec<(usize, Plan)> = Vec::new();
+    for at in (1..e.args.len()).step_by(3) {
+        let key = e.key(at);
+        let plan: Option<Plan> = match drafts.get(key.key) {
+            Some(draft) => plan_on_draft(e, at, Collection::of(draft))?,
+            None => plan(e, at, Mode::Set)?,
+        };
+        let plan: Plan = plan.ok_or_else(|| {
+            CommandError::err("a path has no match, and no parent to which it could add a member")
+        })?;
+        plan.check(e, key)?;
+        // Together, the plans may take a quarter as many bytes as the budget has steps.
+        e.spend(4 * plan.built.changes.len() as u64)?;
+        if last_writes[key.key] > at {
+            plan.apply_to(drafts.entry(key.key).or_insert_with(|| draft_of(e, key)));
+        }
+        plans.push((at, plan));
+    }
+    drop(drafts);
+    plans.into_iter().try_for_each(|(at, plan)| plan.apply(e, e.key(at))).map(|()| e.reply.ok())
+}
+
+fn draft_of(e: &Execution<'_, '_>, key: KeyRef<'_>) -> Elements {
+    let stored: Collection<'_> =
+        e.keys.look(key).and_then(|entry| entry.value.collection(JSON)).unwrap_or(Collection::EMPTY);
+    stored.large().cloned().unwrap_or_else(|| {
+        let mut draft: Elements = Elements::of(Order::Name, &[]);
+        draft.change(stored.iter().map(Change::Put));
+        draft
+    })
+}
+
+fn plan_on_draft(
+    e: &Execution<'_, '_>,
+    at: usize,
+    elements: Collection<'_>,
+) -> Result<Option<Plan>, CommandError> {
+    let (path, value): (Path<'_>, Compact) = (Path::parse(e.args[at + 1])?, Compact::parse(e.args[at + 2])?);
+    let document = Document { elements, meter: Meter::of(e, &e.args[at..at + 3]).with_document(&elements) };
+    plan_in(&document, &path, &value, Mode::Set).inspect(|_| e.budget.add(document.meter.spent()))
+}
+
+pub(super) fn delete(e: &mut Execution<'_, '_>) -> Outcome {
+    let (path, key) = (optional_path(e, 2, 0)?, e.key(1));
+    let exists: bool = collection_at(e.keys, key, JSON)?.is_some();
+    if path.is_root() || !exists {
+        e.keys.delete(key);
+        e.reply.integer(exists.into());
+        return Ok(());
+    }
+    count_edits(e, &path, |edits, node| edits.remove(node))
+}
+
+pub(super) fn clear(e: &mut Execution<'_, '_>) -> Outcome {
+    count_edits(e, &optional_path(e, 2, 0)?, |edits, node| match (node.kind(), node.number()) {
+        (_, Some(number)) if number.as_float() != 0.0 => edits.replace(node, &b"0"[..], 0),
+        _ if edits.document.children(node).next().is_none() => Ok(()),
+        (Kind::Object, _) => edits.replace(node, &b"{}"[..], 1),
+        _ => edits.replace(node, &b"[]"[..], 1),
+    })
+}
+
+/// Edits all matches, and replies with the number of edits that take effect.
+fn count_edits(
+    e: &mut Execution<'_, '_>,
+    path: &Path<'_>,
+    edit: for<'a> fn(&mut Edits<'_, 'a>, Node<'a>) -> Outcome,
+) -> Outcome {
+    change(e, &mut |document, reply| {
+        let mut edits = Edits::new(document);
+        path.distinct_matches(document)?.into_iter().try_for_each(|node| edit(&mut edits, node))?;
+        let (plan, count) = edits.plan()?;
+        reply.count(count as u64);
+        Ok(plan)
+    })
+}

@@ -1,0 +1,211 @@
+//! Expresses a document, or the difference between two of its versions, as short commands. Imports and exports use them.
+
+use super::JSON;
+use super::document::{Document, Kind, Node};
+use super::layout::ordinal_in;
+use ringdove_store::Value;
+use ringdove_store::value::collection::Collection;
+use std::cmp::Ordering;
+
+/// A longer array or object is divided into parts.
+const PART_BYTES_MAX: usize = 32 << 10;
+/// A value with a longer path is not divided.
+const PATH_BYTES_MAX: usize = 1 << 10;
+/// A longer difference is not worth keeping in memory.
+const DIFFERENCE_BYTES_MAX: usize = 1 << 20;
+
+/// One command. Its first field is a path that has at most one match.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Part {
+    /// Sets a whole value to this text.
+    Set(Vec<u8>, Vec<u8>),
+    /// Sets an empty array, which later parts fill with this many items.
+    Array(Vec<u8>, usize),
+    /// Sets an empty object, which later parts fill with this many members.
+    Object(Vec<u8>, usize),
+    /// Inserts items at an index of an array.
+    Insert(Vec<u8>, usize, Vec<Vec<u8>>),
+    /// Appends an item to an array, which the next part replaces.
+    Reserve(Vec<u8>),
+    /// Deletes a value.
+    Delete(Vec<u8>),
+}
+
+impl Part {
+    /// The name of the command, and its arguments after the key.
+    pub fn into_command(self) -> (&'static str, Vec<Vec<u8>>) {
+        match self {
+            Part::Set(path, text) => ("JSON.SET", vec![path, text]),
+            Part::Array(path, _) => ("JSON.SET", vec![path, b"[]".to_vec()]),
+            Part::Object(path, _) => ("JSON.SET", vec![path, b"{}".to_vec()]),
+            Part::Insert(path, index, items) => {
+                ("JSON.ARRINSERT", [path, index.to_string().into_bytes()].into_iter().chain(items).collect())
+            }
+            Part::Reserve(path) => ("JSON.ARRAPPEND", vec![path, b"null".to_vec()]),
+            Part::Delete(path) => ("JSON.DEL", vec![path]),
+        }
+    }
+}
+
+/// The path of a child of the value at `parent`. `index` counts only for an item.
+fn path_of(parent: &[u8], child: Node<'_>, index: usize) -> Vec<u8> {
+    let index: String = index.to_string();
+    [parent, b"[", if child.label().is_empty() { index.as_bytes() } else { child.quoted_name() }, b"]"]
+        .concat()
+}
+
+fn text_of<'a>(document: &Document<'a>, node: Node<'a>) -> Vec<u8> {
+    let mut text: Vec<u8> = Vec::new();
+    document.write(node, &mut |piece| text.extend_from_slice(piece));
+    text
+}
+
+fn elements_of<'a>(value: &Value<'a>) -> Collection<'a> {
+    value.collection(JSON).unwrap_or(Collection::EMPTY)
+}
+
+/// The parts that build a stored document, in their order.
+pub fn parts<'a>(value: &Value<'a>) -> impl Iterator<Item = Part> + use<'a> {
+    let document: Document<'a> = Document::unmetered(elements_of(value));
+    let mut walk: Walk<'a> = Walk::new(document.root());
+    std::iter::from_fn(move || walk.next(&document))
+}
+
+/// Like [`parts`], for compact text.
+pub(super) fn parts_of_text(text: &[u8]) -> impl Iterator<Item = Part> {
+    let mut walk: Walk<'_> = Walk::new(Node::of_text(text));
+    std::iter::from_fn(move || walk.next(&Document::unmetered(Collection::EMPTY)))
+}
+
+struct Walk<'a> {
+    /// The value that the next part sets, with its path.
+    next: Option<(Vec<u8>, Node<'a>)>,
+    /// The arrays and objects that are being filled, from the outside inwards.
+    unfinished: Vec<Unfinished<'a>>,
+}
+
+struct Unfinished<'a> {
+    path: Vec<u8>,
+    node: Node<'a>,
+    /// The next child, and the number of children before it.
+    next: Option<Node<'a>>,
+    index: usize,
+}
+
+impl<'a> Walk<'a> {
+    fn new(root: Node<'a>) -> Walk<'a> {
+        Walk { next: Some((b"$".to_vec(), root)), unfinished: Vec::new() }
+    }
+
+    fn next(&mut self, document: &Document<'a>) -> Option<Part> {
+        let is_long = |node| Node::is_container(&node) && document.text_len(node) > PART_BYTES_MAX;
+        while self.next.is_none() {
+            let Unfinished { path, node, next, index } = self.unfinished.last_mut()?;
+            let (first, mut items, mut bytes): (usize, Vec<Vec<u8>>, usize) = (*index, Vec::new(), 0);
+            while let Some(child) = next.filter(|_| bytes < PART_BYTES_MAX && self.next.is_none()) {
+                if node.kind() == Kind::Array && !is_long(child) {
+                    items.push(text_of(document, child));
+                    bytes += size_of::<u64>() + items[items.len() - 1].len();
+                } else if items.is_empty() {
+                    self.next = Some((path_of(path, child, *index), child));
+                } else {
+                    break;
+                }
+                (*next, *index) = (document.children_after(*node, child).next(), *index + 1);
+            }
+            if !items.is_empty() {
+                return Some(Part::Insert(path.clone(), first, items));
+            }
+            if self.next.is_some() && node.kind() == Kind::Array {
+                return Some(Part::Reserve(path.clone()));
+            }
+            if self.next.is_none() {
+                self.unfinished.pop();
+            }
+        }
+        let (path, node) = self.next.take()?;
+        if path.len() > PATH_BYTES_MAX || !is_long(node) {
+            return Some(Part::Set(path, text_of(document, node)));
+        }
+        self.unfinished.push(Unfinished {
+            path: path.clone(),
+            node,
+            next: document.children(node).next(),
+            index: 0,
+        });
+        Some(if node.kind() == Kind::Array { Part::Array } else { Part::Object }(path, document.len(node)))
+    }
+}
+
+/// The parts that turn the document `old` into `new`, except for the order of members. Returns `None` if they would be long.
+pub fn difference(old: &Value<'_>, new: &Value<'_>) -> Option<Vec<Part>> {
+    let [old, new] = [old, new].map(|value| Document::unmetered(elements_of(value)));
+    let mut difference =
+        Difference { old: &old, new: &new, parts: Vec::new(), bytes_left: DIFFERENCE_BYTES_MAX };
+    difference.compare(b"$", old.root(), new.root()).map(|()| difference.parts)
+}
+
+struct Difference<'d, 'a> {
+    old: &'d Document<'a>,
+    new: &'d Document<'a>,
+    parts: Vec<Part>,
+    bytes_left: usize,
+}
+
+impl<'a> Difference<'_, 'a> {
+    fn spend(&mut self, path: &[u8], bytes: usize) -> Option<()> {
+        self.bytes_left = self.bytes_left.checked_sub(size_of::<Part>() + path.len() + bytes)?;
+        (path.len() <= PATH_BYTES_MAX).then_some(())
+    }
+
+    fn new_text(&mut self, path: &[u8], node: Node<'a>) -> Option<Vec<u8>> {
+        self.spend(path, self.new.text_len(node)).map(|()| text_of(self.new, node))
+    }
+
+    fn set(&mut self, path: &[u8], node: Node<'a>) -> Option<()> {
+        self.new_text(path, node).map(|text| self.parts.push(Part::Set(path.to_vec(), text)))
+    }
+
+    /// Children with the same ordinal and the same name are taken to be versions of each other.
+    fn compare(&mut self, path: &[u8], old: Node<'a>, new: Node<'a>) -> Option<()> {
+        if old.open.is_none() || new.open.is_none() || old.kind() != new.kind() {
+            return if is_unchanged(old, new) { Some(()) } else { self.set(path, new) };
+        }
+        let (mut olds, mut news) = (self.old.children(old).peekable(), self.new.children(new).peekable());
+        let (mut index, mut added): (usize, Vec<Node<'a>>) = (0, Vec::new());
+        let identity = |child: &Node<'a>| (ordinal_in(child.element), child.label());
+        loop {
+            let order: Ordering = match (olds.peek(), news.peek()) {
+                (None, None) => break,
+                (Some(old), Some(new)) => identity(old).cmp(&identity(new)),
+                (old, _) => {
+                    if old.is_some() {
+                        Ordering::Less
+                    } else {
+                        Ordering::Greater
+                    }
+                }
+            };
+            match (olds.next_if(|_| order.is_le()), news.next_if(|_| order.is_ge())) {
+                (Some(old), Some(new)) if is_unchanged(old, new) => {}
+                (Some(old), Some(new)) => self.compare(&path_of(path, new, index), old, new)?,
+                (Some(old), None) => {
+                    let path: Vec<u8> = path_of(path, old, index);
+                    self.spend(&path, 0).map(|()| self.parts.push(Part::Delete(path)))?;
+                }
+                // A later deletion may have the same name.
+                (None, Some(member)) if new.kind() == Kind::Object => added.push(member),
+                (None, item) => self
+                    .new_text(path, item?)
+                    .map(|text| self.parts.push(Part::Insert(path.to_vec(), index, vec![text])))?,
+            }
+            index += usize::from(order.is_ge());
+        }
+        added.into_iter().try_for_each(|member| self.set(&path_of(path, member, 0), member))
+    }
+}
+
+/// Whether both values are closed and equal.
+fn is_unchanged(old: Node<'_>, new: Node<'_>) -> bool {
+    old.open.or(new.open).is_none() && old.text() == new.text()
+}

@@ -1,0 +1,236 @@
+//! Finds the matches of a path.
+
+use super::patterns::Patterns;
+use super::{Condition, Operand, Path, Query, Segment, Selector, Slice};
+use crate::json::document::{Document, Kind, Node, Place};
+use crate::json::number::Number;
+use crate::json::text::unquoted;
+use ringdove_commands::command::{CommandError, SKIP_STEPS};
+use smallvec::{SmallVec, smallvec};
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+
+type Matches<'a> = SmallVec<[Node<'a>; 1]>;
+
+impl Path<'_> {
+    /// The matches, in the order of RFC 9535.
+    pub fn matches<'a>(&'a self, document: &Document<'a>) -> Result<Matches<'a>, CommandError> {
+        Evaluation::new(document).select(document.root(), &self.segments)
+    }
+
+    /// Like [`Path::matches`], without repetitions.
+    pub fn distinct_matches<'a>(&'a self, document: &Document<'a>) -> Result<Matches<'a>, CommandError> {
+        let mut matches: Matches<'a> = self.matches(document)?;
+        if matches.len() > 1 {
+            let mut seen: BTreeSet<Place<'a>> = BTreeSet::new();
+            document.meter.spend(8 * SKIP_STEPS * matches.len() as u64)?;
+            matches.retain(|node| seen.insert(node.place()));
+        }
+        Ok(matches)
+    }
+
+    /// For a path without matches, the object and the name of the member that a write would add. Returns `None` if that object is
+    /// missing too.
+    pub fn vacancy<'a>(
+        &'a self,
+        document: &Document<'a>,
+    ) -> Result<Option<(Node<'a>, &'a [u8])>, CommandError> {
+        let is_singular = |segment: &Segment<'_>| {
+            !segment.is_descendant
+                && matches!(segment.selectors[..], [Selector::Name(_) | Selector::Index(_)])
+        };
+        let Some((last, parents)) =
+            self.segments.split_last().filter(|_| self.segments.iter().all(is_singular))
+        else {
+            return Err(CommandError::err(
+                "wrong static path: a path that adds a value may only have names and indexes",
+            ));
+        };
+        let parent: Option<Node<'a>> = Evaluation::new(document).select(document.root(), parents)?.pop();
+        match (parent.map(|parent| parent.kind()), &last.selectors[0]) {
+            (Some(Kind::Object), Selector::Name(name)) => Ok(parent.map(|parent| (parent, &name[..]))),
+            (Some(Kind::Array), Selector::Index(_)) => Err(CommandError::err("array index out of range")),
+            _ => Ok(None),
+        }
+    }
+}
+
+/// The value of an operand.
+#[derive(Clone, Copy)]
+enum Value<'a> {
+    Nothing,
+    Number(Number),
+    Other(Node<'a>),
+}
+
+struct Evaluation<'d, 'a> {
+    document: &'d Document<'a>,
+    patterns: Patterns,
+    /// The number of nodes that the enclosing queries keep.
+    kept: usize,
+}
+
+impl<'d, 'a> Evaluation<'d, 'a> {
+    fn new(document: &'d Document<'a>) -> Evaluation<'d, 'a> {
+        Evaluation { document, patterns: Patterns::default(), kept: 0 }
+    }
+
+    fn select(&mut self, from: Node<'a>, segments: &'a [Segment<'_>]) -> Result<Matches<'a>, CommandError> {
+        let (mut nodes, outer): (Matches<'a>, usize) = (smallvec![from], self.kept);
+        for segment in segments {
+            // The next node is the last one.
+            let mut unvisited: Matches<'a> = std::mem::take(&mut nodes);
+            unvisited.reverse();
+            while let Some(node) = unvisited.pop() {
+                for selector in &segment.selectors {
+                    self.kept = outer + unvisited.len();
+                    self.apply(selector, node, &mut nodes)?;
+                    self.document.meter.check_matches(outer + unvisited.len() + nodes.len())?;
+                    self.document.meter.spend(SKIP_STEPS)?;
+                }
+                if segment.is_descendant {
+                    let first: usize = unvisited.len();
+                    unvisited.extend(self.document.children(node).filter(Node::is_container));
+                    unvisited[first..].reverse();
+                }
+            }
+            if nodes.is_empty() {
+                break;
+            }
+        }
+        self.kept = outer;
+        Ok(nodes)
+    }
+
+    fn apply(
+        &mut self,
+        selector: &'a Selector<'_>,
+        node: Node<'a>,
+        found: &mut Matches<'a>,
+    ) -> Result<(), CommandError> {
+        let document: &Document<'a> = self.document;
+        match selector {
+            Selector::Name(name) => found.extend(document.member(node, name)),
+            Selector::Index(index) => found.extend(document.item(node, *index)),
+            Selector::Wildcard => found.extend(document.children(node)),
+            Selector::Slice(slice) if node.kind() == Kind::Array && slice.step != 0 => {
+                slice.select(document, node, found)
+            }
+            Selector::Slice(_) => {}
+            Selector::Filter(condition) => {
+                let outer: usize = self.kept;
+                for child in document.children(node) {
+                    self.kept = outer + found.len();
+                    found.extend(self.holds(condition, child)?.then_some(child));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn holds(&mut self, condition: &'a Condition<'_>, current: Node<'a>) -> Result<bool, CommandError> {
+        let document: &Document<'a> = self.document;
+        document.meter.spend(2 * SKIP_STEPS)?;
+        match condition {
+            Condition::Any(conditions) | Condition::All(conditions) => {
+                let decisive: bool = matches!(condition, Condition::Any(_));
+                for condition in conditions {
+                    if self.holds(condition, current)? == decisive {
+                        return Ok(decisive);
+                    }
+                }
+                Ok(!decisive)
+            }
+            Condition::Not(condition) => Ok(!self.holds(condition, current)?),
+            Condition::Exists(query) => Ok(!self.query(query, current)?.is_empty()),
+            Condition::Equal(left, right) => {
+                are_equal(document, self.value(left, current)?, self.value(right, current)?)
+            }
+            Condition::Less { left, right, or_equal } => {
+                let (left, right) = (self.value(left, current)?, self.value(right, current)?);
+                Ok(order(left, right) == Some(Ordering::Less)
+                    || (*or_equal && are_equal(document, left, right)?))
+            }
+            Condition::Matches { string, pattern, is_whole } => {
+                let (string, pattern) =
+                    (self.value(string, current)?.string(), self.value(pattern, current)?.string());
+                let Some((string, pattern)) = string.zip(pattern) else { return Ok(false) };
+                self.patterns.is_match(&unquoted(pattern), *is_whole, &unquoted(string), &document.meter)
+            }
+        }
+    }
+
+    fn query(&mut self, query: &'a Query<'_>, current: Node<'a>) -> Result<Matches<'a>, CommandError> {
+        self.select(if query.is_absolute { self.document.root() } else { current }, &query.segments)
+    }
+
+    fn value(&mut self, operand: &'a Operand<'_>, current: Node<'a>) -> Result<Value<'a>, CommandError> {
+        let count = |count: usize| Value::Number(Number::Integer(count as i128));
+        let node: Node<'a> = match operand {
+            Operand::Literal(text) => Node::of_text(text),
+            Operand::Value(query) => match self.query(query, current)?[..] {
+                [only] => only,
+                _ => return Ok(Value::Nothing),
+            },
+            Operand::Count(query) => return Ok(count(self.query(query, current)?.len())),
+            Operand::Length(operand) => {
+                return Ok(match self.value(operand, current)? {
+                    Value::Other(node) if node.is_container() => count(self.document.len(node)),
+                    value => value.string().map_or(Value::Nothing, |text| {
+                        count(String::from_utf8_lossy(&unquoted(text)).chars().count())
+                    }),
+                });
+            }
+        };
+        self.document.meter.spend(node.text().len() as u64)?;
+        Ok(node.number().map_or(Value::Other(node), Value::Number))
+    }
+}
+
+impl<'a> Value<'a> {
+    /// The text of a string, with its quotes.
+    fn string(self) -> Option<&'a [u8]> {
+        match self {
+            Value::Other(node) if node.kind() == Kind::String => Some(node.text()),
+            _ => None,
+        }
+    }
+}
+
+fn are_equal<'a>(document: &Document<'a>, left: Value<'a>, right: Value<'a>) -> Result<bool, CommandError> {
+    match (left, right) {
+        (Value::Nothing, Value::Nothing) => Ok(true),
+        (Value::Other(left), Value::Other(right)) => document.are_equal(left, right, false),
+        _ => Ok(order(left, right) == Some(Ordering::Equal)),
+    }
+}
+
+/// Only numbers and strings have an order.
+fn order(left: Value<'_>, right: Value<'_>) -> Option<Ordering> {
+    match (left, right) {
+        (Value::Number(left), Value::Number(right)) => left.compare(right),
+        _ => Some(unquoted(left.string()?).cmp(&unquoted(right.string()?))),
+    }
+}
+
+impl Slice {
+    fn select<'a>(self, document: &Document<'a>, array: Node<'a>, found: &mut Matches<'a>) {
+        let (len, is_reversed): (i64, bool) = (document.len(array) as i64, self.step < 0);
+        // In the reverse direction, a bound lies after the item with its index.
+        let bound = |index: i64| {
+            (if index < 0 { index + len } else { index }).saturating_add(is_reversed.into()).clamp(0, len)
+        };
+        let (low, high) = if is_reversed { (self.end, self.start) } else { (self.start, self.end) };
+        let (low, high): (i64, i64) = (low.map_or(0, bound), high.map_or(len, bound));
+        let (first, origin): (usize, i64) = (found.len(), if is_reversed { high - 1 } else { low });
+        let items = (low..high).zip(document.children_from(array, low as usize));
+        found.extend(
+            items
+                .filter(|(index, _)| index.abs_diff(origin) % self.step.unsigned_abs() == 0)
+                .map(|(_, item)| item),
+        );
+        if is_reversed {
+            found[first..].reverse();
+        }
+    }
+}

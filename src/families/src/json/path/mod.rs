@@ -1,0 +1,99 @@
+//! Paths: JSONPath as RFC 9535 defines it, and the further forms that RedisJSON accepts.
+//!
+//! Those forms are any names after a dot (`$.a-b`, `$.1`), a dot before a bracket, the operator `=~`, and the *legacy* paths, which
+//! don't begin with `$`. `parser.rs` builds the types of this file, and `evaluation.rs` finds their matches.
+
+mod evaluation;
+mod parser;
+mod patterns;
+
+use smallvec::SmallVec;
+use std::borrow::Cow;
+
+#[derive(Debug)]
+pub(in crate::json) struct Path<'p> {
+    pub text: &'p str,
+    /// The reply for a legacy path is one value instead of an array.
+    pub is_legacy: bool,
+    segments: Segments<'p>,
+}
+
+type Segments<'p> = SmallVec<[Segment<'p>; 2]>;
+
+#[derive(Debug)]
+struct Segment<'p> {
+    /// Whether the selectors also apply to all descendants, as after `..`.
+    is_descendant: bool,
+    selectors: SmallVec<[Selector<'p>; 1]>,
+}
+
+#[derive(Debug)]
+enum Selector<'p> {
+    /// An escaped name.
+    Name(Cow<'p, [u8]>),
+    Wildcard,
+    Index(i64),
+    Slice(Slice),
+    Filter(Box<Condition<'p>>),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Slice {
+    start: Option<i64>,
+    end: Option<i64>,
+    step: i64,
+}
+
+#[derive(Debug)]
+enum Condition<'p> {
+    Any(Vec<Condition<'p>>),
+    All(Vec<Condition<'p>>),
+    Not(Box<Condition<'p>>),
+    Exists(Query<'p>),
+    Equal(Operand<'p>, Operand<'p>),
+    Less {
+        left: Operand<'p>,
+        right: Operand<'p>,
+        or_equal: bool,
+    },
+    /// A regular expression matches a part of a string, or the whole string.
+    Matches {
+        string: Operand<'p>,
+        pattern: Operand<'p>,
+        is_whole: bool,
+    },
+}
+
+#[derive(Debug)]
+enum Operand<'p> {
+    /// Compact text.
+    Literal(Vec<u8>),
+    /// The only match of the query.
+    Value(Query<'p>),
+    Length(Box<Operand<'p>>),
+    Count(Query<'p>),
+}
+
+/// A path within a filter.
+#[derive(Debug)]
+struct Query<'p> {
+    /// Whether the query begins with `$` instead of `@`.
+    is_absolute: bool,
+    segments: Box<Segments<'p>>,
+}
+
+impl Path<'_> {
+    pub fn is_root(&self) -> bool {
+        self.segments.is_empty()
+    }
+
+    pub fn is_legacy(text: &[u8]) -> bool {
+        !matches!(text, [b'$'] | [b'$', b'.' | b'[' | b' ' | b'\t' | b'\n' | b'\r', ..])
+    }
+
+    /// A quick test that needs no parsing. If it is true, the path has at most one match, and takes one lookup for each segment.
+    pub fn is_plain(text: &[u8]) -> bool {
+        !text.iter().any(|byte| matches!(byte, b'*' | b'?' | b',' | b':'))
+            && !text.windows(2).any(|pair| pair == b"..")
+    }
+}

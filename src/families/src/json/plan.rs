@@ -1,0 +1,76 @@
+//! The complete change of one document. Once a plan has been checked, applying it cannot fail.
+
+use super::builder::Builder;
+use super::layout::Name;
+use super::{JSON, TYPE};
+use crate::collections::remove_range;
+use ringdove_commands::command::{CommandError, Execution, REPLY_BYTES_MAX};
+use ringdove_core::key::KeyRef;
+use ringdove_store::elements::{Elements, Order, packed};
+use std::ops::Range;
+
+/// The most memory of a document. With this limit, one reply can hold its text.
+const DOCUMENT_BYTES_MAX: usize = REPLY_BYTES_MAX;
+
+pub(super) struct Plan {
+    /// Whether all earlier elements are deleted first.
+    pub replaces: bool,
+    /// The names of the elements that are deleted before `built` is applied.
+    pub deleted: Vec<Range<Name>>,
+    pub built: Builder,
+}
+
+impl Plan {
+    /// Stores a whole document.
+    pub fn of_root(text: &[u8], replaces: bool) -> Result<Plan, CommandError> {
+        Ok(Plan { replaces, deleted: Vec::new(), built: Builder::of_root(text)? })
+    }
+
+    pub fn check(&self, e: &Execution<'_, '_>, key: KeyRef<'_>) -> Result<(), CommandError> {
+        /// Shorter changes are not worth a further lookup. They let a document exceed its limit by little.
+        const MEASURED_BYTES_MIN: usize = 2 << 10;
+        TYPE.check_level(e)?;
+        e.check_value_len(self.built.longest_bytes)?;
+        let added: usize = self.built.changes.len();
+        let kept: usize = match self.replaces || added < MEASURED_BYTES_MIN {
+            true => 0,
+            false => e.keys.look(key).map_or(0, |entry| entry.value.len()),
+        };
+        if kept + added > DOCUMENT_BYTES_MAX {
+            return Err(CommandError::err(format_args!(
+                "a document may take at most {} MiB",
+                DOCUMENT_BYTES_MAX >> 20
+            )));
+        }
+        e.reserve(key, kept + added)
+    }
+
+    /// The key keeps its expiry.
+    pub fn apply(self, e: &mut Execution<'_, '_>, key: KeyRef<'_>) -> Result<(), CommandError> {
+        let mut expire_at_ms: u64 = e.default_expiry();
+        if self.replaces {
+            expire_at_ms = e.keys.look(key).map_or(expire_at_ms, |entry| entry.expire_at_ms);
+            e.keys.delete(key);
+        }
+        for names in &self.deleted {
+            let elements = e.keys.look(key).and_then(|entry| entry.value.collection(JSON));
+            let positions = elements.map(|all| all.count_before(&names.start)..all.count_before(&names.end));
+            remove_range(e, key, JSON, positions.unwrap_or_default())?;
+        }
+        e.budget.add(self.built.steps);
+        self.built.changes.apply_with_expiry(e, key, JSON, expire_at_ms).map(drop)
+    }
+
+    /// Changes elements that are not stored.
+    pub fn apply_to(&self, draft: &mut Elements) {
+        if self.replaces {
+            *draft = Elements::of(Order::Name, &[]);
+        }
+        self.deleted.iter().for_each(|names| _ = draft.delete_range(&names.start[..]..&names.end[..]));
+        draft.change(packed::changes(self.built.changes.bytes()));
+    }
+
+    pub fn run(self, e: &mut Execution<'_, '_>, key: KeyRef<'_>) -> Result<(), CommandError> {
+        self.check(e, key).and_then(|()| self.apply(e, key))
+    }
+}
