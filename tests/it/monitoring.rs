@@ -113,7 +113,6 @@ fn tools_get_the_replies_of_a_redis_server() {
         "ACL WHOAMI",
         "ACL USERS",
         "ACL LIST",
-        "ACL CAT",
         "ACL CAT nosuch",
         "ACL GETUSER default",
         "ACL GETUSER nosuch",
@@ -164,6 +163,10 @@ fn tools_get_the_replies_of_a_redis_server() {
         for resp in [&mut theirs, &mut ours] {
             resp.words("CONFIG SET slowlog-log-slower-than 10000").unwrap();
         }
+        // This Redis lacks the modules.
+        let Reply::Array(mut categories) = theirs.words("ACL CAT").unwrap() else { panic!("no array") };
+        categories.extend(["json", "bloom"].map(|name| Reply::Bulk(name.into())));
+        assert_eq!(ours.words("ACL CAT").unwrap(), Reply::Array(categories), "RESP{proto}");
         for command in same {
             let [expected, actual] = [&mut theirs, &mut ours].map(|resp| resp.words(command).unwrap());
             assert_eq!(actual, expected, "RESP{proto}: {command}");
