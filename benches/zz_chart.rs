@@ -114,7 +114,7 @@ fn embedded() -> Panel {
 }
 
 /// The beginnings of the cases of `command_costs` that the chart always shows.
-const EVERYDAY: &str = "GET k, SET out$0 v, MGET, INCR k, DEL out, EXISTS, EXPIRE hash, HGET hash, HSET, HGETALL, HINCRBY hash, \
+const EVERYDAY: &str = "GET k, SET out$0 v, MGET, INCR k, DEL out, EXISTS, EXPIRE hash, HGET hash, HSET hash, HGETALL, HINCRBY hash, \
     LPUSH list, RPOP list, LRANGE list 0 -1, LMOVE, LREM list -1, SADD, SISMEMBER, SMEMBERS, SINTER set few, ZADD, ZSCORE, \
     ZRANGE zset 0 -1, ZPOPMIN, XADD stream *, XRANGE stream $5 +, XREADGROUP GROUP behind, XACK, PFADD, PFCOUNT, SETBIT, BITCOUNT, \
     GEOSEARCH places FROMLONLAT 1, SCAN 0, RENAME out, EVALSHA 1";
