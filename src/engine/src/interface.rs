@@ -432,17 +432,16 @@ impl Engine {
         };
         if op.spec.flags.has(Flags::READONLY) {
             match attempt {
+                Executed::Held(_) => {}
                 Executed::Done => self.node.cx.stats.local_reads += 1,
                 _ if self.node.cx.view.is_led_here(op.partition) => self.node.cx.stats.local_reads += 1,
-                // A follower holds the reply, and counts the read when it leaves.
-                Executed::Waiting(1..) => {}
                 _ => self.node.cx.stats.remote_reads += 1,
             }
         }
         match attempt {
             Executed::Done => Submitted::Done,
             Executed::Failed(outcome) => Submitted::Failed(outcome),
-            Executed::Waiting(bytes) => Submitted::Pending(bytes),
+            Executed::Waiting(bytes) | Executed::Held(bytes) => Submitted::Pending(bytes),
             Executed::NotNow(reason) => {
                 self.schedule.stir(now);
                 self.park_submitted(request_id, op, deadline_us, reason, out)

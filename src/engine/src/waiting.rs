@@ -97,8 +97,6 @@ pub(crate) struct Waiting {
     pub swapped: Swapped,
     recalled: VecDeque<Parked>,
     steps: VecDeque<Parked>,
-    /// When the parked operations of each partition were last retried.
-    retried_us: BTreeMap<PartitionId, u64>,
     /// The number of operations in `parked`, `held` and `returned`.
     len: usize,
 }
@@ -180,20 +178,6 @@ impl Waiting {
         let queue: Queue = self.parked.remove(&partition).unwrap_or_default();
         self.len -= queue.len();
         queue
-    }
-
-    /// Like [`Waiting::unpark`], for operations that may run now.
-    pub fn retry(&mut self, partition: PartitionId, now_us: u64) -> Queue {
-        if self.parked.contains_key(&partition) {
-            self.retried_us.insert(partition, now_us);
-        }
-        self.unpark(partition)
-    }
-
-    /// Whether an operation of the partition has been parked at any time since `since_us`.
-    pub fn has_parked_since(&self, partition: PartitionId, since_us: u64) -> bool {
-        self.parked.contains_key(&partition)
-            || self.retried_us.get(&partition).is_some_and(|&at_us| at_us >= since_us)
     }
 
     /// Parks the rest of an [unparked](Waiting::unpark) queue again, behind the operations that were parked meanwhile.

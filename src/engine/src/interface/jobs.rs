@@ -202,7 +202,8 @@ impl Engine {
         // No later operation may be forwarded ahead of those reads.
         let Node { cx, ops, .. } = &mut self.node;
         ops.waiting.park_recalled(|partition| cx.queues.mark_runnable(partition));
-        let absence = Absence::new(lane, job, script);
+        let absence =
+            Absence::new(lane, job, script, &ops.waiting.partitions().chain([job.partition]).collect());
         let lane = self.lanes.lend(id, absence).expect("the lane is not busy");
         self.node.cx.stats.jobs += 1;
         self.jobs.ready.push_back(Job { id, lane, work, requester });

@@ -1,13 +1,14 @@
 //! The node's part in reads at followers (`partition/reads.rs`): their grants, the reads that they give up, and the uses that they report.
 
 use super::Engine;
-use crate::lane::{self, Committed, Lane};
+use crate::lane::{self, Committed};
 use crate::message::{GrantMessage, Use};
 use crate::partition::Partition;
 use crate::peers::Lag;
 use crate::waiting::{Parked, WaitReason};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
+use std::collections::BTreeSet;
 
 impl Engine {
     /// Counts the reads that another node has reported as uses of their keys.
@@ -49,16 +50,16 @@ impl Engine {
                 // During an installation, some lanes have a later table than the node.
                 if table_version == self.node.cx.peers.table_version && self.installation.is_none() {
                     let lags: Vec<Lag> = self.lags();
-                    self.node.cx.peers.give_grant(from, now_us, sent_us, &lags);
+                    self.node.cx.peers.give_grant(from, now_us, sent_us, lags);
                 }
             }
             GrantMessage::Grant { echo_us, table_version, lag_us } => {
                 self.node.cx.peers.take_grant(from, echo_us, table_version, lag_us, Vec::new());
                 self.update_lanes();
             }
-            GrantMessage::Partial { echo_us, table_version, lag_us, mut omitted } => {
-                omitted.retain(|_| !self.config().mutation.is(Mutant::GrantCoversOmitted));
-                self.node.cx.peers.take_grant(from, echo_us, table_version, lag_us, omitted);
+            GrantMessage::Partial { echo_us, table_version, mut lags } => {
+                lags.retain(|_| !self.config().mutation.is(Mutant::GrantCoversOmitted));
+                self.node.cx.peers.take_grant(from, echo_us, table_version, 0, lags);
                 self.update_lanes();
             }
             GrantMessage::Recall => {
@@ -72,32 +73,26 @@ impl Engine {
         }
     }
 
-    /// The partitions that lag. The lag is unlimited in these cases:
-    /// - The primary is sealed.
-    /// - A busy lane lacks the node's table, and therefore would not remember the readers of that table.
-    /// - An operation that has been parked, or that runs in a job, may not be committed yet. It may have arrived at any time.
+    /// The partitions that lag. A busy lane that lacks the node's table has an unlimited lag, because the lane would not remember
+    /// the readers of that table.
     fn lags(&mut self) -> Vec<Lag> {
-        let mut progress: Vec<Committed> = self.lanes().lanes_mut().flat_map(Lane::committed).collect();
-        let (view, waiting) = (&self.node.cx.view, &self.node.ops.waiting);
-        let ignores_parked: bool = view.config.mutation.is(Mutant::GrantIgnoresParked);
+        let queued: BTreeSet<PartitionId> = self.node.ops.waiting.partitions().collect();
+        let mut progress: Vec<Committed> =
+            self.lanes().lanes_mut().flat_map(|lane| lane.committed(&queued)).collect();
+        let view = &self.node.cx.view;
         for (id, absence) in self.lanes.absences() {
-            let of_job = |&(id, until_us): &Committed| {
-                (id, until_us.filter(|_| ignores_parked || id != absence.job.partition))
-            };
             match absence.table_version == view.table.version {
-                true => progress.extend(absence.committed.iter().map(of_job)),
+                true => progress.extend(&absence.committed),
                 false => {
                     progress.extend(self.partitions_in(id).into_iter().map(|partition| (partition, None)))
                 }
             }
         }
-        let lag_us = |id: PartitionId, until_us: u64| match view.config.mutation {
-            mutation if mutation.is(Mutant::GrantDespiteLag) => 0,
-            _ if waiting.has_parked_since(id, until_us) && !ignores_parked => u64::MAX,
-            _ => view.now.mono_us.saturating_sub(until_us),
+        let lag_us = |until_us: u64| match view.config.mutation.is(Mutant::GrantDespiteLag) {
+            true => 0,
+            false => view.now.mono_us.saturating_sub(until_us),
         };
-        let lags =
-            progress.into_iter().map(|(id, until_us)| (id, until_us.map_or(u64::MAX, |us| lag_us(id, us))));
+        let lags = progress.into_iter().map(|(id, until_us)| (id, until_us.map_or(u64::MAX, lag_us)));
         lags.filter(|&(_, lag_us)| lag_us > 0).collect()
     }
 

@@ -141,7 +141,7 @@ impl Engine {
     /// Retries the operations that are parked at a partition. Once all further operations would have to queue again, they
     /// stay in their queue unvisited.
     pub(super) fn run_parked(&mut self, id: PartitionId) {
-        let mut queue = self.node.ops.waiting.retry(id, self.node.cx.view.now.mono_us);
+        let mut queue = self.node.ops.waiting.unpark(id);
         if queue.len() > 1 && self.node.cx.view.config.mutation.is(Mutant::LoseLastQueued) {
             queue.pop_back();
         }

@@ -122,8 +122,13 @@ impl Absence {
         self.kill_switch.is_some()
     }
 
-    /// `script` is the script that the job starts or resumes.
-    pub(crate) fn new(lane: &mut Lane, job: BusyLane, script: Option<ScriptInProgress>) -> Absence {
+    /// `script` is the script that the job starts or resumes. `queued` is as for [`Lane::committed`].
+    pub(crate) fn new(
+        lane: &mut Lane,
+        job: BusyLane,
+        script: Option<ScriptInProgress>,
+        queued: &BTreeSet<PartitionId>,
+    ) -> Absence {
         let paused = lane.partitions.iter().filter_map(Partition::script_in_progress);
         let others =
             paused.filter(|paused| script.as_ref().is_none_or(|own| own.reply_to != paused.reply_to));
@@ -133,7 +138,7 @@ impl Absence {
             kill_switch: script.is_some().then(|| lane.state.scripts.kill_switch.clone()),
             partitions: lane.partitions.iter().map(Figures::of).collect(),
             table_version: lane.state.view.table.version,
-            committed: lane.committed().collect(),
+            committed: lane.committed(queued).collect(),
             survey: lane.survey(),
             stats: lane.state.stats,
             delayed_us: lane.state.delayed_us,

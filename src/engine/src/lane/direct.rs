@@ -78,16 +78,14 @@ impl Lane {
         }
         let deadline_us = view.next_deadline_us() + wait_us;
         let (partition, state) = self.enter(op.partition)?;
-        let is_at_follower: bool = op.may_use_replica && !partition.is_primary();
-        let executed: Executed = match is_at_follower {
+        let executed: Executed = match op.may_use_replica && !partition.is_primary() {
             true => partition.read_replica(state, op, request_id, out)?,
             false => partition.execute(state, op, ReplyTo::Local(request_id), deadline_us, out),
         };
         let submitted: Submitted = match executed {
             Executed::Done => Submitted::Done,
             Executed::Failed(outcome) => Submitted::Failed(outcome),
-            // A held read is counted when it leaves.
-            Executed::Waiting(bytes) if is_at_follower => return Some(Submitted::Pending(bytes)),
+            Executed::Held(bytes) => return Some(Submitted::Pending(bytes)),
             Executed::Waiting(bytes) => Submitted::Pending(bytes),
             Executed::NotNow(_) | Executed::Full | Executed::Long => return None,
         };

@@ -8,6 +8,7 @@ use crate::partition::{Partition, Role};
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_store::TimelySweep;
+use std::collections::BTreeSet;
 
 /// The number of steps of freeing memory per tick. The engine's caller runs more steps between requests.
 const FREED_STEPS: usize = 4;
@@ -272,11 +273,14 @@ impl Lane {
         survey
     }
 
-    /// The [`Partition::committed_until_us`] of each primary in this lane.
-    pub(crate) fn committed(&mut self) -> impl Iterator<Item = Committed> {
-        let now_us: u64 = self.state.view.now.mono_us;
-        let primaries = self.partitions.iter_mut().filter(|partition| partition.is_primary());
-        primaries.map(move |partition| (partition.id, partition.committed_until_us(now_us)))
+    /// The [`Partition::committed_until_us`] of each primary in this lane. The `queued` partitions have operations that have arrived
+    /// but not run, so their progress is unknown.
+    pub(crate) fn committed(&mut self, queued: &BTreeSet<PartitionId>) -> impl Iterator<Item = Committed> {
+        let (now_us, mutation) = (self.state.view.now.mono_us, self.state.view.config.mutation);
+        self.partitions.iter_mut().filter(|partition| partition.is_primary()).map(move |partition| {
+            let is_queued: bool = queued.contains(&partition.id) && !mutation.is(Mutant::GrantIgnoresParked);
+            (partition.id, if is_queued { None } else { partition.committed_until_us(now_us) })
+        })
     }
 
     /// Partitions with timers, held reads, memory that is left to be freed, and backlogs need every tick.

@@ -76,8 +76,9 @@ impl Message<'_> {
             Message::Delayed { partitions, .. } => {
                 partitions.len() <= usize::from(PARTITION_COUNT_MAX) && partitions.is_sorted()
             }
-            Message::Grants(GrantMessage::Partial { omitted, .. }) => {
-                omitted.len() <= usize::from(PARTITION_COUNT_MAX) && omitted.is_sorted()
+            Message::Grants(GrantMessage::Partial { lags, .. }) => {
+                lags.len() <= usize::from(PARTITION_COUNT_MAX)
+                    && lags.is_sorted_by(|one, next| one.0 < next.0)
             }
             Message::Returned(returned) => returned.processes.len() <= PROCESSES_MAX,
             Message::Store(DirectoryMessage::Descends(ancestry)) => ancestry.is_bounded(),

@@ -30,15 +30,14 @@ pub enum GrantMessage {
         /// When the grants were released.
         sent_us: u64,
     },
-    /// Like [`GrantMessage::Grant`], for all partitions except some.
+    /// Like [`GrantMessage::Grant`], with a lag for each partition.
     Partial {
         /// When the request was sent.
         echo_us: u64,
         /// The partition table of both nodes.
         table_version: TableVersion,
-        /// The lag of the partitions that the grant covers.
-        lag_us: u64,
-        /// The other partitions, in ascending order.
-        omitted: Vec<PartitionId>,
+        /// The partitions that lag, in ascending order, with their lags in microseconds. A lag of the grant's length or more leaves
+        /// its partition out.
+        lags: Vec<(PartitionId, u64)>,
     },
 }

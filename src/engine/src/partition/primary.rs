@@ -167,6 +167,8 @@ pub enum Executed {
     Failed(OpOutcome),
     /// The reply, of this many bytes, is held back and will be delivered later.
     Waiting(usize),
+    /// A follower holds the reply to a read, of this many bytes. The read counts as local or remote when it leaves.
+    Held(usize),
     /// Not executed; try again later.
     NotNow(WaitReason),
     /// Not executed, for lack of memory: make room, and try again.

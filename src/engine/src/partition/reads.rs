@@ -59,9 +59,13 @@ struct Uncommitted {
 }
 
 /// How far a primary has committed its writes, as a time. Writes carry no times, so it is sampled when a grant is requested.
+///
+/// **Invariant:** a sample is taken only while every operation that has reached the partition has run to its end. Each write that
+/// arrived before the sample therefore has its records by then, however long it has waited. A write that waits for its link or its
+/// route has not reached the partition, and a read at the primary does not wait for such a write either.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// All writes that were executed before this time are committed. It is 0 while inherited records may be uncommitted.
+    /// All writes that have reached the partition before this time are committed. It is 0 while inherited records may be uncommitted.
     committed_until_us: u64,
     /// The last record at an earlier sample, and the time of that sample.
     sample: (Sequence, u64),
@@ -313,7 +317,7 @@ impl Partition {
         move_reply(Some(op), out, start, &mut reply);
         let bytes: usize = reply.len();
         lane.hold_read(op, request_id, sequence, reply);
-        Some(Executed::Waiting(bytes))
+        Some(Executed::Held(bytes))
     }
 }
 

@@ -5,8 +5,8 @@
 //! - The giver has committed every write that is older than [`PeerConfig::grant_us`](super::PeerConfig::grant_us). For that,
 //!   the holder shortens the grant by the giver's lag.
 //!
-//! A grant leaves out the partitions for which its giver cannot make these promises, or whose lag would leave gaps between grants.
-//! The holder keeps the time of such a grant together with that list, so the time never covers a partition of the list.
+//! Each partition has a lag of its own, so a stalled partition shortens the grant for no other partition. An unlimited lag leaves out a
+//! partition for which the giver cannot make these promises. The holder keeps the time of a grant together with the lags of that grant.
 //!
 //! As with leases, the holder measures a grant from its request, and the giver from the request's arrival.
 
@@ -27,34 +27,61 @@ pub struct Grant {
     pub table_version: TableVersion,
     /// When the grants for all partitions end.
     pub until_us: u64,
-    /// The latest grant that leaves partitions out.
+    /// The latest grant in which some partitions lag.
     partial: Option<Arc<PartialGrant>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 struct PartialGrant {
-    until_us: u64,
+    term: Term,
     /// In ascending order.
-    omitted: Vec<PartitionId>,
+    lags: Vec<Lag>,
+    /// The earliest end among the partitions that the grant does not leave out.
+    first_end_us: u64,
+}
+
+/// The time of a grant, for a partition without a lag.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Term {
+    from_us: u64,
+    length_us: u64,
+}
+
+impl Term {
+    /// `None` if the lag leaves nothing of the grant.
+    fn end_us(self, lag_us: u64) -> Option<u64> {
+        (lag_us < self.length_us).then(|| self.from_us + self.length_us - lag_us)
+    }
+}
+
+impl PartialGrant {
+    #[inline(never)]
+    fn covers(&self, partition: PartitionId, at_us: u64) -> bool {
+        let lag_us: u64 =
+            self.lags.binary_search_by_key(&partition, |&(id, _)| id).map_or(0, |at| self.lags[at].1);
+        self.term.end_us(lag_us).is_some_and(|end_us| at_us < end_us)
+    }
 }
 
 impl Grant {
     /// Whether a grant covers a partition at the time `at_us`.
     #[inline(always)]
     pub fn covers(&self, partition: PartitionId, at_us: u64) -> bool {
-        let covers = |partial: &Arc<PartialGrant>| {
-            at_us < partial.until_us && partial.omitted.binary_search(&partition).is_err()
-        };
-        at_us < self.until_us || self.partial.as_ref().is_some_and(covers)
+        at_us < self.until_us || self.partial.as_ref().is_some_and(|partial| partial.covers(partition, at_us))
     }
 
-    fn latest_end_us(&self) -> u64 {
-        self.until_us.max(self.partial.as_ref().map_or(0, |partial| partial.until_us))
+    /// Until when the grants cover all partitions that are not left out.
+    fn first_end_us(&self) -> u64 {
+        self.until_us.max(self.partial.as_ref().map_or(0, |partial| partial.first_end_us))
     }
 }
 
-/// A partition's lag: all writes that its primary on this node has executed more than this long ago are committed.
+/// A partition's lag: all writes that have reached its primary more than this long ago are committed.
 pub(crate) type Lag = (PartitionId, u64);
+
+fn longest_us(lags: &[Lag]) -> u64 {
+    lags.iter().map(|&(_, lag_us)| lag_us).max().unwrap_or(0)
+}
 
 /// The grants from and to one peer.
 #[derive(Debug, Default)]
@@ -85,7 +112,7 @@ impl Peers {
         let (version, requested_us) = peer.grants.requested;
         let held: &Grant = &peer.grants.held;
         let suffices: bool = held.table_version == table_version
-            && held.latest_end_us() > needed_us + self.config.held_grant_us();
+            && held.first_end_us() > needed_us + self.config.held_grant_us();
         let pause_us: u64 = if suffices { self.config.grant_us / RENEWALS } else { RETRY_US };
         if version != table_version || now_us >= requested_us + pause_us {
             peer.grants.requested = (table_version, now_us);
@@ -95,47 +122,46 @@ impl Peers {
 
     /// Answers the request that `node` has sent at `echo_us`, with a grant for this node's table. `lags` omits the partitions
     /// without any lag.
-    pub(crate) fn give_grant(&mut self, node: NodeId, now_us: u64, echo_us: u64, lags: &[Lag]) {
+    pub(crate) fn give_grant(&mut self, node: NodeId, now_us: u64, echo_us: u64, mut lags: Vec<Lag>) {
         let (grant_us, table_version) = (self.config.grant_us, self.table_version);
-        let lag_us_max: u64 = match self.level(node) >= Level::PARTIAL_GRANTS {
-            true => grant_us - 2 * grant_us / RENEWALS,
-            false => u64::MAX,
+        let grant: GrantMessage = match longest_us(&lags) {
+            1.. if self.level(node) >= Level::PARTIAL_GRANTS => {
+                ringdove_core::sort::by_key(&mut lags, |&(id, _)| id);
+                GrantMessage::Partial { echo_us, table_version, lags }
+            }
+            lag_us if lag_us < grant_us => GrantMessage::Grant { echo_us, table_version, lag_us },
+            _ => return,
         };
-        let mut omitted: Vec<PartitionId> =
-            lags.iter().filter(|&&(_, lag_us)| lag_us > lag_us_max).map(|&(id, _)| id).collect();
-        ringdove_core::sort::by_key(&mut omitted, |&id| id);
-        let lag_us: u64 = lags.iter().map(|&(_, us)| us).filter(|&us| us <= lag_us_max).max().unwrap_or(0);
-        let Some(peer) = self.peers.get_mut(&node).filter(|_| lag_us < grant_us) else { return };
+        let Some(peer) = self.peers.get_mut(&node) else { return };
         peer.grants.given_until_us = now_us + grant_us;
         peer.grants.given_for_us = peer.grants.given_for_us.max(echo_us);
         self.note(node);
-        let grant: GrantMessage = match omitted.is_empty() {
-            true => GrantMessage::Grant { echo_us, table_version, lag_us },
-            false => GrantMessage::Partial { echo_us, table_version, lag_us, omitted },
-        };
         self.send_control(node, &Message::Grants(grant));
     }
 
-    /// Takes the answer to the request of `echo_us`.
+    /// Takes the answer to the request of `echo_us`. `lag_us` applies to all partitions, and `lags` to single ones.
     pub(crate) fn take_grant(
         &mut self,
         node: NodeId,
         echo_us: u64,
         table_version: TableVersion,
         lag_us: u64,
-        omitted: Vec<PartitionId>,
+        lags: Vec<Lag>,
     ) {
         let Some(grants) = self.peers.get_mut(&node).map(|peer| &mut peer.grants) else { return };
         if (grants.released_us + 1..=grants.requested.1).contains(&echo_us)
             && table_version == self.table_version
         {
-            let until_us: u64 = echo_us + self.config.held_grant_us().saturating_sub(lag_us);
+            let term =
+                Term { from_us: echo_us, length_us: self.config.held_grant_us().saturating_sub(lag_us) };
             if grants.held.table_version != table_version {
                 grants.held = Grant { table_version, ..Grant::default() };
             }
-            match omitted.is_empty() {
-                true => grants.held.until_us = grants.held.until_us.max(until_us),
-                false => grants.held.partial = Some(Arc::new(PartialGrant { until_us, omitted })),
+            grants.held.until_us = grants.held.until_us.max(term.end_us(longest_us(&lags)).unwrap_or(0));
+            if !lags.is_empty() {
+                let ends = lags.iter().filter_map(|&(_, lag_us)| term.end_us(lag_us));
+                let first_end_us: u64 = ends.min().unwrap_or(term.from_us + term.length_us);
+                grants.held.partial = Some(Arc::new(PartialGrant { term, lags, first_end_us }));
             }
             self.note(node);
         }
@@ -192,7 +218,7 @@ mod tests {
         for (echo_us, version, lag_us, until_us) in [
             (400, VERSION, 0, 950_400),
             (400, VERSION, 900_000, 50_400),
-            (400, VERSION, u64::MAX, 400),
+            (400, VERSION, u64::MAX, 0),
             (400, VERSION.next(), 0, 0),
             (300, VERSION, 0, 0),
             (u64::MAX, VERSION, 0, 0),
@@ -208,9 +234,9 @@ mod tests {
     fn the_time_of_a_grant_covers_no_partition_that_it_leaves_out() {
         let mut peers = peers();
         peers.take_grant(PEER, 100, VERSION, 0, Vec::new());
-        peers.take_grant(PEER, 400, VERSION, 0, vec![PartitionId(1)]);
+        peers.take_grant(PEER, 400, VERSION, 0, vec![(PartitionId(1), u64::MAX)]);
         // An earlier grant that arrives late must not lend its list to the time of the later one.
-        peers.take_grant(PEER, 200, VERSION, 0, vec![PartitionId(2)]);
+        peers.take_grant(PEER, 200, VERSION, 0, vec![(PartitionId(2), u64::MAX)]);
         let covered =
             |at_us| [0, 1, 2].map(|id| peers.peers[&PEER].grants.held.covers(PartitionId(id), at_us));
         assert_eq!(covered(950_099), [true; 3]);
@@ -219,9 +245,22 @@ mod tests {
     }
 
     #[test]
+    fn a_lag_shortens_a_grant_only_for_its_partition() {
+        let mut peers = peers();
+        peers.take_grant(PEER, 400, VERSION, 0, vec![(PartitionId(1), 300), (PartitionId(2), 200)]);
+        let held = &peers.peers[&PEER].grants.held;
+        for (id, end_us) in [(0, 950_400), (1, 950_100), (2, 950_200)] {
+            assert!(
+                held.covers(PartitionId(id), end_us - 1) && !held.covers(PartitionId(id), end_us),
+                "{id}"
+            );
+        }
+    }
+
+    #[test]
     fn a_late_release_ends_no_later_grant() {
         let mut peers = peers();
-        peers.give_grant(PEER, 1_000, 70, &[]);
+        peers.give_grant(PEER, 1_000, 70, Vec::new());
         for (sent_us, holders) in [(69, 1), (70, 0)] {
             peers.grant_released(PEER, sent_us);
             assert_eq!(peers.grant_holders(2_000).count(), holders);

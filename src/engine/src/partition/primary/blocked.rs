@@ -212,7 +212,13 @@ impl Primary {
         match executed {
             Ok(Executed::Done) => deliver(cx.lane, reply_to, out.into()),
             Ok(Executed::Failed(outcome)) => deliver(cx.lane, reply_to, ReplyBytes::of(outcome, out)),
-            Ok(Executed::Waiting(_) | Executed::NotNow(_) | Executed::Full | Executed::Long) => {}
+            Ok(
+                Executed::Waiting(_)
+                | Executed::Held(_)
+                | Executed::NotNow(_)
+                | Executed::Full
+                | Executed::Long,
+            ) => {}
             Err(retry) => return Some(again_us(cx.lane, deadline_us, retry)),
         }
         None

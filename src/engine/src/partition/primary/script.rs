@@ -142,7 +142,7 @@ impl Partition {
                 return None;
             }
             Sliced::Ended(Executed::Done | Executed::Failed(_)) => deliver(cx.lane, reply_to, out.into()),
-            Sliced::Ended(Executed::Waiting(_)) => {}
+            Sliced::Ended(Executed::Waiting(_) | Executed::Held(_)) => {}
             Sliced::Ended(Executed::NotNow(reason)) => cx.lane.outbox.to_retry(Parked::new(
                 reply_to,
                 op,

@@ -140,7 +140,7 @@ fn a_command_on_several_keys_only_waits_for_earlier_commands_of_its_partitions()
     assert_eq!(stage.remote_reads(), remote + 1);
 }
 
-/// The script has written the key, but has no records yet.
+/// The script has written the key, but has no records yet. The first read comes from a client that has connected since.
 #[test]
 fn a_grant_leaves_out_only_the_partition_that_is_stalled() {
     needs(Mutant::GrantCoversOmitted, |mut stage| {
@@ -151,8 +151,11 @@ fn a_grant_leaves_out_only_the_partition_that_is_stalled() {
         };
         let key = (0..).map(|number| format!("a{number}")).find(is_neighbour).unwrap();
         stage.send(stage.primary, "EVAL while\ttrue\tdo\tend 1 {k}");
-        stage.pass(1_200);
-        for _ in 0..10 {
+        stage.pass(20);
+        let new = stage.connections.connect(&stage.cluster, stage.follower);
+        stage.readers.push(new);
+        stage.pass(280);
+        for _ in 0..28 {
             assert_eq!(stage.local(&format!("GET {key}")).as_deref(), Some("$-1"));
             stage.pass(50);
         }
