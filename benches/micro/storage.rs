@@ -4,15 +4,11 @@
 //! `cargo bench --bench storage`
 
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
-use ringdove_core::ids::{Level, MapId, PartitionId, Slot};
+use ringdove_core::ids::{MapId, PartitionId, Slot};
 use ringdove_core::key::KeyRef;
-use ringdove_core::key_groups::KeyGroups;
-use ringdove_core::table::MapDefinition;
 use ringdove_core::time::Now;
-use ringdove_core::token::FencingToken;
-use ringdove_store::record::{Limits, RecordLog};
+use ringdove_store::record::RecordLog;
 use ringdove_store::{Arena, Keyspace, KeyspaceContext, Shard, Value};
 use std::hint::black_box;
 use std::time::Duration;
@@ -24,8 +20,6 @@ const PARTITIONS: u16 = ringdove_core::ids::PARTITION_COUNT_DEFAULT;
 const ENTRIES: u64 = 1_000_000;
 /// Commands that a server takes from its connections at a time.
 const BATCH: usize = 64;
-
-static NO_MAPS: Vec<MapDefinition> = Vec::new();
 
 /// A node's storage: all partitions over one arena.
 struct Node {
@@ -55,16 +49,10 @@ impl Node {
 
     fn keyspace(&mut self, partition: PartitionId) -> Keyspace<'_> {
         let context = KeyspaceContext {
-            now: Now { mono_us: 0, wall_ms: 1_700_000_000_000 },
             partition,
             partition_count: PARTITIONS,
-            key_groups: KeyGroups::NONE,
             entropy: self.hlc.last().0,
-            token: FencingToken::default(),
-            maps: &NO_MAPS,
-            places: &DatabaseMaps::UNSWAPPED,
-            limits: Limits::default(),
-            level: Level::NEWEST,
+            ..KeyspaceContext::detached(Now { mono_us: 0, wall_ms: 1_700_000_000_000 })
         };
         let shard = &mut self.shards[partition.index()];
         Keyspace::new(shard, &mut self.arena, &mut self.hlc, &mut self.log, context)

@@ -3,6 +3,12 @@
 use ringdove_commands::command::CommandError;
 use ringdove_core::number::parse_integer;
 
+/// Parses an integer, and refuses anything else with the usual error.
+#[inline]
+pub(crate) fn integer(text: &[u8]) -> Result<i64, CommandError> {
+    parse_integer(text).ok_or(CommandError::NotInteger)
+}
+
 /// Parses a number that is at least `min`, and refuses anything else with `error`.
 pub(crate) fn at_least(min: usize, text: &[u8], error: &str) -> Result<usize, CommandError> {
     let number = parse_integer(text).and_then(|number| usize::try_from(number).ok());

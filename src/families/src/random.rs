@@ -1,12 +1,11 @@
 //! Picks random elements of collections, for SRANDMEMBER, SPOP, HRANDFIELD and ZRANDMEMBER.
 
-use crate::arguments::has_flag;
+use crate::arguments::{has_flag, integer};
 use crate::collections::{check_reply_len, collection_at};
 use crate::set::SET;
 use crate::set::order::ascending;
 use crate::sorted_set::{SORTED_SET, Score};
 use ringdove_commands::command::{CommandError, Execution, LOOKUP_STEPS, Repeats, check_repeats};
-use ringdove_core::number::parse_integer;
 use ringdove_core::random::next_random;
 use ringdove_core::resp::Proto;
 use ringdove_store::EntryKind;
@@ -89,7 +88,7 @@ pub(super) fn random_with_values(
 
 /// Parses the count of [`random`].
 pub(super) fn parse_count(text: &[u8]) -> Result<i64, CommandError> {
-    match parse_integer(text).ok_or(CommandError::NotInteger)? {
+    match integer(text)? {
         i64::MIN => Err(CommandError::err(format_args!(
             "value is out of range, value must between -{0} and {0}",
             i64::MAX

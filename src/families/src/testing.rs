@@ -1,11 +1,9 @@
 //! One partition on which tests run commands.
 
-use ringdove_commands::command::{Request, Sources, execute, resolve};
-use ringdove_core::database::DatabaseMaps;
+use ringdove_commands::command::{Request, execute, resolve};
 use ringdove_core::hlc::Hlc;
-use ringdove_core::ids::{Level, MapId, PartitionId};
+use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
-use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits};
 use ringdove_core::time::Now;
 use ringdove_store::record::{Limits, RecordLog};
@@ -40,26 +38,11 @@ impl Stage {
 
     fn call_bytes(&mut self, args: &[&[u8]]) -> Reply {
         let context = KeyspaceContext {
-            now: Now { mono_us: 0, wall_ms: 1_700_000_000_000 },
-            partition: PartitionId(0),
-            partition_count: 1,
-            key_groups: KeyGroups::NONE,
-            entropy: 0,
-            token: Default::default(),
-            maps: &Vec::new(),
-            places: &DatabaseMaps::UNSWAPPED,
             limits: self.limits,
-            level: Level::NEWEST,
+            ..KeyspaceContext::detached(Now { mono_us: 0, wall_ms: 1_700_000_000_000 })
         };
         let (mut log, mut out) = (RecordLog::new(), Vec::new());
-        let request = Request {
-            args,
-            map: MapId(0),
-            proto: self.proto,
-            key_hash: None,
-            large: None,
-            sources: Sources::All,
-        };
+        let request = Request::new(args, MapId(0), self.proto);
         let mut keys = Keyspace::new(&mut self.shard, &mut self.arena, &mut self.hlc, &mut log, context);
         execute(resolve(args).unwrap(), request, &mut keys, &mut out);
         self.logged_bytes = log.records().len();

@@ -3,11 +3,9 @@
 
 use ringdove_commands::command::{CommandSpec, Flags, Request, Route, Sources, all, execute, resolve};
 use ringdove_commands::op::LargeArgs;
-use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
-use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, PartitionId, Sequence, Slot, Version};
+use ringdove_core::ids::{Epoch, Incarnation, MapId, Sequence, Slot, Version};
 use ringdove_core::key::KeyRef;
-use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::key_spec::{Access, KeySpec};
 use ringdove_core::large::{LargeInput, LargeValue};
 use ringdove_core::resp::Proto;
@@ -15,7 +13,7 @@ use ringdove_core::table::{MapDefaults, MapDefinition};
 use ringdove_core::time::Now;
 use ringdove_core::token::FencingToken;
 use ringdove_families::list::LIST;
-use ringdove_store::record::{Effect, Limits, RecordLog, decode, encode};
+use ringdove_store::record::{Effect, RecordLog, decode, encode};
 use ringdove_store::{Arena, EntryKind, Keyspace, KeyspaceContext, Shard, Value};
 use std::collections::BTreeSet;
 
@@ -415,10 +413,6 @@ impl Primary {
 
     fn keyspace(&mut self) -> Keyspace<'_> {
         let context = KeyspaceContext {
-            now: self.now,
-            partition: PartitionId(0),
-            partition_count: 1,
-            key_groups: KeyGroups::NONE,
             entropy: 7,
             token: FencingToken {
                 incarnation: Incarnation(1),
@@ -426,9 +420,7 @@ impl Primary {
                 sequence: Sequence(self.log.count() as u64 + 1),
             },
             maps: &self.maps,
-            places: &DatabaseMaps::UNSWAPPED,
-            limits: Limits::default(),
-            level: Level::NEWEST,
+            ..KeyspaceContext::detached(self.now)
         };
         Keyspace::new(&mut self.shard, &mut self.arena, &mut self.hlc, &mut self.log, context)
     }

@@ -300,7 +300,7 @@ impl Session {
         Err(CommandError::err(format_args!("no more than {WATCHED_MAX} keys can be watched at a time")))
     }
 
-    /// WATCH: adds keys whose versions have been requested.
+    /// WATCH: adds keys whose versions are not [known](Session::watches), and have been requested.
     pub(crate) fn watch(
         &mut self,
         keys: &[&[u8]],
@@ -313,7 +313,8 @@ impl Session {
         if table.level < Level::TRANSACTIONS && keys.iter().any(|key| spread.slot(key) != slot) {
             return Err(CommandError::CrossSlot);
         }
-        let stays = |it: &Watched| it.database != database || !keys.contains(&&*it.key);
+        let stays =
+            |it: &Watched| it.version != NO_VERSION || it.database != database || !keys.contains(&&*it.key);
         let count: usize = transaction.watched.iter().filter(|it| stays(it)).count() + keys.len();
         self.check_watched(count)?;
         let transaction = self.transaction.get_or_insert_default();

@@ -51,6 +51,23 @@ pub struct KeyspaceContext<'a> {
 }
 
 impl<'a> KeyspaceContext<'a> {
+    /// The context of a keyspace outside any cluster: one partition with all keys, the default limits and all features.
+    pub fn detached(now: Now) -> KeyspaceContext<'a> {
+        static NO_MAPS: Vec<MapDefinition> = Vec::new();
+        KeyspaceContext {
+            now,
+            partition: PartitionId(0),
+            partition_count: 1,
+            key_groups: KeyGroups::NONE,
+            entropy: 0,
+            token: FencingToken::default(),
+            maps: &NO_MAPS,
+            places: &DatabaseMaps::UNSWAPPED,
+            limits: Limits::default(),
+            level: Level::NEWEST,
+        }
+    }
+
     /// How the keys of a map are spread over the partitions.
     #[inline]
     pub fn spread_of(&self, map: MapId) -> Spread<'a> {

@@ -1,12 +1,10 @@
 //! Tests of the storage engine against a model, and of its guarantees for scans, digests and memory.
 
 use self::defragmentation::Driver;
-use crate::record::{Effect, Limits, RecordLog, decode};
+use crate::record::{Effect, RecordLog, decode};
 use crate::*;
-use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
-use ringdove_core::ids::{Level, MapId, PartitionId, Version};
-use ringdove_core::key_groups::KeyGroups;
+use ringdove_core::ids::{MapId, Version};
 use ringdove_core::table::{MapDefaults, MapDefinition};
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,16 +64,9 @@ impl Primary {
 
     fn keyspace(&mut self) -> Keyspace<'_> {
         let context = KeyspaceContext {
-            now: self.now,
-            partition: PartitionId(0),
-            partition_count: 1,
-            key_groups: KeyGroups::NONE,
             entropy: self.hlc.last().0,
-            token: FencingToken::default(),
             maps: &self.maps,
-            places: &DatabaseMaps::UNSWAPPED,
-            limits: Limits::default(),
-            level: Level::NEWEST,
+            ..KeyspaceContext::detached(self.now)
         };
         Keyspace::new(&mut self.shard, &mut self.arena, &mut self.hlc, &mut self.log, context)
     }

@@ -6,19 +6,15 @@ use super::{Command, borrowed, now_ms};
 use ringdove_commands::command::{Request, Route, Sources, execute, resolve};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
-use ringdove_core::ids::{Level, PartitionId};
-use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits};
-use ringdove_core::table::MapDefinition;
 use ringdove_core::time::Now;
 use ringdove_families::rdb::file::{FileWriter, push_entry};
 use ringdove_store::record::{Limits, RecordLog};
-use ringdove_store::{Arena, FencingToken, KeyRef, Keyspace, KeyspaceContext, Shard};
+use ringdove_store::{Arena, KeyRef, Keyspace, KeyspaceContext, Shard};
 use std::io::{self, Write};
 
 /// The time at which commands run. It is earlier than any real expiry.
 const FROZEN_MS: u64 = 1;
-static NO_MAPS: Vec<MapDefinition> = Vec::new();
 
 /// The 16 databases of a Redis server.
 pub struct Scratch {
@@ -38,16 +34,9 @@ impl Scratch {
 
     fn keys(&mut self, wall_ms: u64) -> Keyspace<'_> {
         let context = KeyspaceContext {
-            now: Now { mono_us: 0, wall_ms },
-            partition: PartitionId(0),
-            partition_count: 1,
-            key_groups: KeyGroups::NONE,
-            entropy: 0,
-            token: FencingToken::default(),
-            maps: &NO_MAPS,
             places: &self.places,
             limits: self.limits,
-            level: Level::NEWEST,
+            ..KeyspaceContext::detached(Now { mono_us: 0, wall_ms })
         };
         Keyspace::new(&mut self.shard, &mut self.arena, &mut self.hlc, &mut self.log, context)
     }

@@ -35,7 +35,7 @@ const PASSES: u64 = 8;
 pub const REPEATED_BYTES_MAX: usize = 64 << 20;
 /// A result that needs less memory than this is stored without a check. As in Redis, the command has been admitted
 /// because memory was not full when it began.
-const RESERVED_BYTES_MIN: usize = 256 << 10;
+pub const RESERVED_BYTES_MIN: usize = 256 << 10;
 
 /// The steps for one pass over a value, with a lookup for each element.
 pub(super) fn pass_steps(value: &Value<'_>) -> u64 {

@@ -4,22 +4,18 @@
 //! Each value is copied atomically, but the values are copied at different times. The reply may therefore combine
 //! values that never existed at the same time.
 
-use super::blocking::Sources;
 use super::error::CommandError;
 use super::execution::{Execution, Request, execute};
 use super::gather::number_of;
 use super::spec::{CommandSpec, Flags, Group};
 use super::work::{Stored, estimates};
-use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
-use ringdove_core::ids::{Level, MapId, PartitionId};
-use ringdove_core::key_groups::KeyGroups;
+use ringdove_core::ids::MapId;
 use ringdove_core::key_spec::Movable;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::time::Now;
-use ringdove_core::token::FencingToken;
-use ringdove_store::record::{self, Effect, Limits, RecordLog};
+use ringdove_store::record::{self, Effect, RecordLog};
 use ringdove_store::{Arena, Keyspace, KeyspaceContext, Shard};
 use std::collections::HashSet;
 
@@ -186,20 +182,9 @@ impl Copies {
             return ReplyWriter::new(out, proto).error(&error.to_string());
         }
         let Copies { map, shard, arena, hlc, log, .. } = self;
-        let context = KeyspaceContext {
-            // At time 0, no value counts as expired. The primaries have already left out the expired values.
-            now: Now::default(),
-            partition: PartitionId(0),
-            partition_count: 1,
-            key_groups: KeyGroups::NONE,
-            entropy: 0,
-            token: FencingToken::default(),
-            maps: &Vec::new(),
-            places: &DatabaseMaps::UNSWAPPED,
-            limits: Limits::default(),
-            level: Level::NEWEST,
-        };
-        let request = Request { args, map: *map, proto, key_hash: None, large: None, sources: Sources::All };
+        // At time 0, no value counts as expired. The primaries have already left out the expired values.
+        let context = KeyspaceContext::detached(Now::default());
+        let request = Request::new(args, *map, proto);
         execute(spec, request, &mut Keyspace::new(shard, arena, hlc, log, context), out);
     }
 }

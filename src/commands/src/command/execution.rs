@@ -30,6 +30,13 @@ pub struct Request<'a> {
     pub sources: Sources,
 }
 
+impl<'a> Request<'a> {
+    /// A request without a known hash or large values, whose pops may take from any key.
+    pub fn new(args: &'a [&'a [u8]], map: MapId, proto: Proto) -> Request<'a> {
+        Request { args, map, proto, key_hash: None, large: None, sources: Sources::All }
+    }
+}
+
 /// The context in which a command's function runs.
 pub struct Execution<'a, 'k> {
     /// The command.

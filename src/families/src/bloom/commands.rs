@@ -277,10 +277,10 @@ fn scandump(e: &mut Execution<'_, '_>) -> Outcome {
 fn loadchunk(e: &mut Execution<'_, '_>) -> Outcome {
     let (key, iterator, chunk) = (e.key(1), integer(e.args[2], "iterator", 1, i64::MAX)?, e.args[3]);
     let bad_data = |why: &str| CommandError::err(format_args!("received bad data: {why}"));
-    let mut changes: Changes = Changes::default();
-    match filter_at(e.keys, key)? {
+    let changes: Changes = match collection_at(e.keys, key, BLOOM)? {
         Some(_) if iterator == 1 => return Err(CommandError::err("item exists")),
-        Some(filter) => {
+        Some(elements) => {
+            let filter: Filter<'_> = Filter::of_elements(elements);
             let place =
                 (iterator - 1).checked_sub(chunk.len() as u64).and_then(|offset| filter.locate(offset));
             let place = place.filter(|(number, offset)| {
@@ -288,19 +288,17 @@ fn loadchunk(e: &mut Execution<'_, '_>) -> Outcome {
             });
             let (number, offset) =
                 place.ok_or_else(|| bad_data("the chunk lies outside the filter's layers"))?;
+            let mut changes: Changes = Changes::default();
             filter.overwrite(number, offset, chunk, &mut changes);
+            changes
         }
         None if iterator != 1 => return Err(not_found()),
-        None => {}
-    }
-    if iterator == 1 {
-        changes = create(
-            e,
-            Header::decode(chunk)
-                .ok_or_else(|| bad_data("the header is invalid, or its filter is too large"))?,
-        )?
-        .1;
-    }
+        None => {
+            let header: Header = Header::decode(chunk)
+                .ok_or_else(|| bad_data("the header is invalid, or its filter is too large"))?;
+            create(e, header)?.1
+        }
+    };
     e.budget.add(changes.len() as u64);
     changes.apply(e, key, BLOOM).map(|_| e.reply.ok())
 }

@@ -2,6 +2,7 @@
 
 use super::basic::{G, parse_point, parse_unit, point_of, write_distance, write_point};
 use super::geohash::{GeoPoint, Shape};
+use crate::arguments::integer;
 use crate::collections::{Changes, check_reply_len, collection_at, store};
 use crate::sorted_set::basic::parse_score;
 use crate::sorted_set::{SORTED_SET, Score};
@@ -12,7 +13,6 @@ use ringdove_commands::command::{
 };
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes as Changed, KeySpec, Movable};
-use ringdove_core::number::parse_integer;
 use ringdove_store::elements::Element;
 use ringdove_store::value::collection::Collection;
 
@@ -135,7 +135,7 @@ impl<'a> Query<'a> {
                 (b"DESC", _) => query.is_descending = Some(true),
                 (b"STOREDIST", _) if form == Form::SearchStore => query.stores_distance = true,
                 (b"COUNT", [count, tail @ ..]) => {
-                    let count = parse_integer(count).ok_or(CommandError::NotInteger)?;
+                    let count = integer(count)?;
                     let count = usize::try_from(count).ok().filter(|&count| count > 0);
                     query.count = count.ok_or_else(|| CommandError::err("COUNT must be > 0"))?;
                     rest = tail;

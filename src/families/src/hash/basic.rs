@@ -1,6 +1,7 @@
 //! The commands that read and write the fields of hashes: HSET, HGET and their variants.
 
 use super::{G, HASH};
+use crate::arguments::integer;
 use crate::collections::{
     Changes, check_reply_len, collection_at, contains, len, read, remove, scan as scan_elements,
 };
@@ -173,7 +174,7 @@ fn update(
 }
 
 fn hincrby(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let amount = parse_integer(e.args[3]).ok_or(CommandError::NotInteger)?;
+    let amount = integer(e.args[3])?;
     let mut sum = 0;
     update(e, |old| {
         let old = old.map_or(Some(0), parse_integer);

@@ -1,6 +1,7 @@
 //! Commands for the expiry of hash fields (HEXPIRE, HTTL and their variants), and HGETDEL, HGETEX and HSETEX.
 
 use super::{G, HASH, events};
+use crate::arguments::integer;
 use crate::collections::{Changes, check_reply_len, collection_at};
 use crate::keys::expiry::{Conditions, shown};
 use crate::string::options::{ExpiryUnit, expiry, unit_of};
@@ -101,7 +102,7 @@ fn last_fields<'a>(args: &'a [&'a [u8]]) -> Result<&'a [&'a [u8]], CommandError>
 
 /// Converts an expiry argument, which must not be negative, to an absolute wall-clock time in milliseconds.
 fn field_expiry(e: &Execution<'_, '_>, amount: &[u8], unit: ExpiryUnit) -> Result<u64, CommandError> {
-    let amount = parse_integer(amount).ok_or(CommandError::NotInteger)?;
+    let amount = integer(amount)?;
     if amount < 0 {
         return Err(CommandError::err("invalid expire time, must be >= 0"));
     }

@@ -14,6 +14,8 @@ use std::borrow::Cow;
 
 const TEXT: ModuleId = ModuleId::new(b"ReJSON-RL", 3);
 const CBOR: ModuleId = ModuleId::new(b"ReJSON-RL", 4);
+/// Each chunk takes a walk through the whole document, so a larger document has longer chunks instead of more.
+const CHUNKS_MAX: usize = 8;
 
 /// A decoded document has one item, its compact text.
 pub(super) const RDB: Codec = Codec {
@@ -64,8 +66,8 @@ fn encode(value: &Value<'_>, chunk: Chunk, out: &mut Vec<u8>) -> Encoded {
     if chunk.from == 0 {
         push_head(document.text_len(document.root()), out);
     }
-    let (end, mut at): (usize, usize) =
-        (chunk.from.saturating_add(chunk.bytes_max.unwrap_or(usize::MAX).max(1)), 0);
+    let bytes_max: usize = chunk.bytes_max.unwrap_or(usize::MAX).max(value.len() / CHUNKS_MAX + 1);
+    let (end, mut at): (usize, usize) = (chunk.from.saturating_add(bytes_max), 0);
     document.write(document.root(), &mut |piece| {
         let within = |offset: usize| offset.saturating_sub(at).min(piece.len());
         out.extend_from_slice(&piece[within(chunk.from)..within(end)]);

@@ -1,6 +1,7 @@
 //! Keys of any kind: DEL, EXISTS, TYPE, RENAME, COPY, OBJECT, MEMORY USAGE.
 
 use super::events;
+use crate::arguments::integer;
 use crate::{DataType, estimates};
 use ringdove_commands::command::distributed::excerpt;
 use ringdove_commands::command::{
@@ -9,7 +10,6 @@ use ringdove_commands::command::{
 };
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes, KeySpec};
-use ringdove_core::number::parse_integer;
 use ringdove_store::{EntryView, EvictionPolicy};
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
@@ -284,7 +284,7 @@ fn memory_usage(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     match &e.args[3..] {
         [] => {}
         [samples, count] if samples.eq_ignore_ascii_case(b"SAMPLES") => {
-            let count = parse_integer(count).ok_or(CommandError::NotInteger)?;
+            let count = integer(count)?;
             if count < 0 {
                 return Err(CommandError::Syntax);
             }

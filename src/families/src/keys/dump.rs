@@ -1,11 +1,11 @@
 //! DUMP and RESTORE, which move values between clusters, or between ringdove and Redis.
 
 use super::events;
+use crate::arguments::integer;
 use crate::{estimates, rdb};
 use ringdove_commands::command::{
     CommandError, CommandSpec, Events, Execution, Flags, Group, KeyUse, REPLY_BYTES_MAX, check_unguarded,
 };
-use ringdove_core::number::parse_integer;
 
 const G: Group = Group::GENERIC;
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
@@ -59,7 +59,7 @@ impl Options {
                 (b"REPLACE", _) => options.replaces = true,
                 (b"ABSTTL", _) => options.is_absolute = true,
                 (b"IDLETIME", [seconds, tail @ ..]) if options.frequency.is_none() => {
-                    let seconds = parse_integer(seconds).ok_or(CommandError::NotInteger)?;
+                    let seconds = integer(seconds)?;
                     if seconds < 0 {
                         return Err(CommandError::err("Invalid IDLETIME value, must be >= 0"));
                     }
@@ -67,7 +67,7 @@ impl Options {
                     rest = tail;
                 }
                 (b"FREQ", [number, tail @ ..]) if options.idle_s.is_none() => {
-                    let number = u8::try_from(parse_integer(number).ok_or(CommandError::NotInteger)?);
+                    let number = u8::try_from(integer(number)?);
                     let number = number
                         .map_err(|_| CommandError::err("Invalid FREQ value, must be >= 0 and <= 255"))?;
                     options.frequency = Some(number);
@@ -85,7 +85,7 @@ fn restore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     if check_unguarded(e.keys, key)? && !options.replaces {
         return Err(CommandError::Text("BUSYKEY Target key name already exists.".to_owned()));
     }
-    let ttl_ms = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    let ttl_ms = integer(e.args[2])?;
     let ttl_ms = u64::try_from(ttl_ms).map_err(|_| CommandError::err("Invalid TTL value, must be >= 0"))?;
     // A compressed payload can be far shorter than its value. The decoder counts compressed strings twice.
     let room_bytes =

@@ -1,11 +1,11 @@
 //! Expiry: the EXPIRE and TTL families.
 
 use super::events;
+use crate::arguments::integer;
 use crate::string::options::{ExpiryUnit, expiry};
 use ringdove_commands::command::{
     CommandError, CommandSpec, Events, Execution, Flags, Group, KeyUse, check_unguarded,
 };
-use ringdove_core::number::parse_integer;
 use std::borrow::Cow;
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
@@ -101,7 +101,7 @@ impl Conditions {
 fn set(e: &mut Execution<'_, '_>, unit: ExpiryUnit) -> Result<(), CommandError> {
     let key = e.key(1);
     let conditions = Conditions::parse(&e.args[3..])?;
-    let amount = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    let amount = integer(e.args[2])?;
     let now_ms = e.keys.now_ms();
     let at_ms = expiry(amount, unit, now_ms, e.spec.name)?;
     check_unguarded(e.keys, key)?;

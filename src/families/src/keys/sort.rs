@@ -1,5 +1,6 @@
 //! SORT and SORT_RO: the elements of a list, set or sorted set, ordered by their own or by other keys' values.
 
+use crate::arguments::integer;
 use crate::collections::{check_reply_len, store};
 use crate::estimates::COMBINE_STEPS;
 use crate::hash::HASH;
@@ -19,7 +20,6 @@ use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::key_spec::{Changes, KeySpec, Movable};
-use ringdove_core::number::parse_integer;
 use ringdove_store::Keyspace;
 use ringdove_store::value::string::StringValue;
 use std::collections::HashMap;
@@ -195,8 +195,8 @@ impl<'a> Options<'a> {
                 (b"DESC", _) => options.is_descending = true,
                 (b"ALPHA", _) => options.is_alphabetic = true,
                 (b"LIMIT", [offset, count, tail @ ..]) => {
-                    options.offset = parse_integer(offset).ok_or(CommandError::NotInteger)?;
-                    options.count = parse_integer(count).ok_or(CommandError::NotInteger)?;
+                    options.offset = integer(offset)?;
+                    options.count = integer(count)?;
                     rest = tail;
                 }
                 (b"STORE", [to, tail @ ..]) if stores => (options.to, rest) = (Some(*to), tail),

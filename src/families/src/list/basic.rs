@@ -4,7 +4,7 @@
 //! order (see `ordinals.rs`).
 
 use super::{G, LIST, NOT_EMPTY, events, work};
-use crate::arguments::{at_least, is_second};
+use crate::arguments::{at_least, integer, is_second};
 use crate::collections::{Changes, check_reply_len, collection_at, len, remove_range};
 use crate::estimates;
 use crate::ordinals::{GAP, MIDDLE, Room, make_room};
@@ -16,7 +16,6 @@ use ringdove_commands::command::{
 };
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{KeySpec, Movable};
-use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::timeout::Timeout;
 use ringdove_store::elements::Element;
@@ -332,7 +331,7 @@ fn lindex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     let list = collection_at(e.keys, key, LIST)?;
     let index = match &list {
-        Some(_) => parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?,
+        Some(_) => integer(e.args[2])?,
         None => 0,
     };
     let item = list.and_then(|list| list.at(position(index, list.len())?));
@@ -341,7 +340,7 @@ fn lindex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 }
 
 fn limits(args: &[&[u8]]) -> Result<(i64, i64), CommandError> {
-    let [start, stop] = [2, 3].map(|index| parse_integer(args[index]).ok_or(CommandError::NotInteger));
+    let [start, stop] = [2, 3].map(|index| integer(args[index]));
     Ok((start?, stop?))
 }
 
@@ -416,7 +415,7 @@ fn lpos(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 fn lset(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     let list = collection_at(e.keys, key, LIST)?.ok_or(CommandError::NoSuchKey)?;
-    let index = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    let index = integer(e.args[2])?;
     let item = position(index, list.len()).and_then(|position| list.at(position));
     let name = item.ok_or_else(|| CommandError::err("index out of range"))?.name.to_vec();
     Changes::of(e, [Element::new(&name, e.args[3])])?.apply(e, key, LIST)?;
@@ -451,7 +450,7 @@ fn linsert(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 }
 
 fn lrem(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let count = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    let count = integer(e.args[2])?;
     let key = e.key(1);
     let mut changes = Changes::default();
     if let Some(list) = collection_at(e.keys, key, LIST)? {

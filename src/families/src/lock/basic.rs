@@ -3,11 +3,11 @@
 //! A lock is a separate kind of entry ([`Lock`]) that expires when its lease ends. The fencing tokens of a key always
 //! increase, so the protected resource can reject a former holder that didn't notice the end of its lease.
 
+use crate::arguments::integer;
 use ringdove_commands::command::{
     AwaitedKeys, CommandError, CommandSpec, Events, Execution, Flags, Group, Until,
 };
 use ringdove_core::key::KeyRef;
-use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::timeout::{Timeout, parse_millis};
 use ringdove_core::token::FencingToken;
@@ -49,7 +49,7 @@ fn write_token(reply: &mut ReplyWriter<'_>, token: FencingToken) {
 
 /// The wall-clock time at which a lease ends. The argument at `index` is its duration in milliseconds.
 pub(super) fn lease_end(e: &Execution<'_, '_>, index: usize) -> Result<u64, CommandError> {
-    let lease_ms = parse_integer(e.args[index]).ok_or(CommandError::NotInteger)?;
+    let lease_ms = integer(e.args[index])?;
     let lease_ms =
         u64::try_from(lease_ms).ok().filter(|&ms| ms > 0).ok_or(CommandError::Lease(e.spec.name))?;
     e.keys

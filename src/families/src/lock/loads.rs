@@ -4,13 +4,13 @@
 //! write of the key. The loaded value is only stored while that reservation lasts, so it never replaces a later write.
 
 use super::basic::{lease_end, lock_wait_ms};
+use crate::arguments::integer;
 use crate::string::entry::{reply_range, string_at};
 use ringdove_commands::command::{
     AwaitedKeys, CommandError, CommandSpec, Events, Exec, Execution, Flags, Group, Until,
 };
 use ringdove_core::ids::Level;
 use ringdove_core::key::KeyRef;
-use ringdove_core::number::parse_integer;
 use ringdove_core::timeout::Timeout;
 use ringdove_store::value::lock::Lock;
 
@@ -63,7 +63,7 @@ fn load(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 fn loaded(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, expire_at_ms): (KeyRef<'_>, u64) =
         (e.key(1), lease_end(e, 3).map_err(|_| CommandError::InvalidExpire(e.spec.name))?);
-    let ticket: i64 = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    let ticket: i64 = integer(e.args[2])?;
     e.check_value_len(e.args[4].len())?;
     let is_reserved: bool = e.keys.reservation(key).is_some_and(|it| it.ticket == ticket.cast_unsigned());
     if is_reserved {

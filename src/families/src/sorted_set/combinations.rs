@@ -3,7 +3,7 @@
 
 use super::basic::{READ, array_len, parse_score, write_member};
 use super::{G, SORTED_SET, Score};
-use crate::arguments::limit;
+use crate::arguments::{integer, limit};
 use crate::collections::{Changes, check_reply_len, store, store_shared};
 use crate::estimates;
 use crate::set::SET;
@@ -14,7 +14,6 @@ use ringdove_commands::command::{
 };
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes as Changed, KeySpec, Movable};
-use ringdove_core::number::parse_integer;
 use ringdove_store::elements::Element;
 use ringdove_store::{Keyspace, Value};
 use std::collections::HashMap;
@@ -83,7 +82,7 @@ fn keys_at<'a>(
     e: &mut Execution<'a, '_>,
     at: usize,
 ) -> Result<(Vec<KeyRef<'a>>, &'a [&'a [u8]]), CommandError> {
-    let count = parse_integer(e.args[at]).ok_or(CommandError::NotInteger)?;
+    let count = integer(e.args[at])?;
     let count = usize::try_from(count).ok().filter(|&count| count > 0).ok_or_else(|| {
         CommandError::err(format!("at least 1 input key is needed for '{}' command", e.spec.name))
     })?;

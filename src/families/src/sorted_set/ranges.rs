@@ -2,6 +2,7 @@
 
 use super::basic::{READ, array_len, write_member};
 use super::{G, SORTED_SET, Score};
+use crate::arguments::integer;
 use crate::collections::{Changes, check_reply_len, collection_at, remove_range, store, store_shared};
 use crate::list::basic::range_of;
 use ringdove_commands::command::distributed::excerpt;
@@ -94,8 +95,7 @@ impl Options {
                 b"WITHSCORES" => self.with_scores = true,
                 b"LIMIT" => {
                     let [offset, count, tail @ ..] = rest else { return Err(CommandError::Syntax) };
-                    let [offset, count] =
-                        [offset, count].map(|number| parse_integer(number).ok_or(CommandError::NotInteger));
+                    let [offset, count] = [offset, count].map(|number| integer(number));
                     self.limit = Some((offset?, count?));
                     rest = tail;
                 }

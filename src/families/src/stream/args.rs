@@ -2,8 +2,8 @@
 
 use super::quoted;
 use super::value::StreamId;
+use crate::arguments::integer;
 use ringdove_commands::command::CommandError;
-use ringdove_core::number::parse_integer;
 use smallvec::SmallVec;
 use std::ops::RangeInclusive;
 
@@ -16,10 +16,6 @@ pub(super) type Ids = SmallVec<[StreamId; 8]>;
 #[inline]
 pub(super) fn is(arg: &[u8], word: &str) -> bool {
     arg.eq_ignore_ascii_case(word.as_bytes())
-}
-
-pub(super) fn integer(text: &[u8]) -> Result<i64, CommandError> {
-    parse_integer(text).ok_or(CommandError::NotInteger)
 }
 
 /// Parses an integer, and refuses a negative one with `error`.

@@ -6,6 +6,7 @@ use super::pending::owner;
 use super::reply::{self, List};
 use super::value::{Consumer, Group, Stream, StreamId};
 use super::{G, READ, no_group, stream_at, work};
+use crate::arguments::integer;
 use crate::collections::check_reply_len;
 use ringdove_commands::command::{CommandError, CommandSpec, Execution, Flags, SessionOp};
 use ringdove_core::key_spec::KeySpec;
@@ -55,7 +56,7 @@ fn stream(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let full_count = match e.args[3..] {
         [] => None,
         [full] if is(full, "FULL") => Some(FULL_COUNT_DEFAULT),
-        [full, word, count] if is(full, "FULL") && is(word, "COUNT") => match args::integer(count)? {
+        [full, word, count] if is(full, "FULL") && is(word, "COUNT") => match integer(count)? {
             0 => Some(usize::MAX),
             count => Some(usize::try_from(count).unwrap_or(FULL_COUNT_DEFAULT)),
         },

@@ -4,6 +4,7 @@ use super::bits::{B, offset};
 use super::edit::Edit;
 use super::entry::string_or_empty;
 use super::events;
+use crate::arguments::integer;
 use crate::estimates;
 use ringdove_commands::command::{
     CommandError, CommandSpec, Estimation, Events, Execution, Flags, KeyUse, Work,
@@ -128,7 +129,7 @@ fn parse(args: &[&[u8]], bytes_max: usize, may_write: bool) -> Result<Vec<Operat
             }
             [kind, at, value, ..] if is("SET") || is("INCRBY") => {
                 let field = Field::parse(kind, at, bytes_max)?;
-                let value = parse_integer(value).ok_or(CommandError::NotInteger)?;
+                let value = integer(value)?;
                 operations.push(match is("SET") {
                     true => Operation::Set(field, value, overflow),
                     false => Operation::Increment(field, value, overflow),

@@ -1,6 +1,7 @@
 //! Strings as arrays of bits: GETBIT, SETBIT, BITCOUNT, BITPOS, BITOP. (BITFIELD is in `bit_fields.rs`.)
 
 use super::entry::{StringEntry, string_at, string_or_empty};
+use crate::arguments::integer;
 use crate::estimates;
 use ringdove_commands::command::distributed::excerpt;
 use ringdove_commands::command::{
@@ -115,9 +116,7 @@ struct Bounds {
 impl Bounds {
     /// If several arguments are invalid, Redis reports the unit before the end in BITPOS, but not in BITCOUNT.
     fn parse(args: &[&[u8]], checks_unit_first: bool) -> Result<Bounds, CommandError> {
-        let integer = |at: usize, default: i64| {
-            args.get(at).map_or(Ok(default), |text| parse_integer(text).ok_or(CommandError::NotInteger))
-        };
+        let integer = |at: usize, default: i64| args.get(at).map_or(Ok(default), |text| integer(text));
         let unit_bits = match args.get(2..).unwrap_or_default() {
             [] => Ok(8),
             [unit] if unit.eq_ignore_ascii_case(b"BYTE") => Ok(8),
@@ -196,7 +195,7 @@ fn bitcount(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 
 fn bitpos(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, args) = (e.key(1), e.args);
-    let wanted = match parse_integer(args[2]).ok_or(CommandError::NotInteger)? {
+    let wanted = match integer(args[2])? {
         0 => false,
         1 => true,
         _ => return Err(CommandError::err("The bit argument must be 1 or 0.")),

@@ -7,6 +7,7 @@
 use super::basic;
 use super::entry::{StringEntry, reply_range, string_at};
 use super::options::{Grammar, SetOptions};
+use crate::arguments::integer;
 use ringdove_commands::command::{
     AwaitedKeys, CommandError, CommandSpec, Events, Execution, Flags, Gathering, Group, KeyUse, Misses,
     Route, Until, check_unguarded,
@@ -60,7 +61,7 @@ fn getv(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 /// `RD.GETWAIT key version wait-ms` replies with null if the key keeps that version. Waiting is no use of the key.
 fn getwait(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     e.spec.check_level(e.keys.context().level)?;
-    let known: i64 = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    let known: i64 = integer(e.args[2])?;
     let (key, wait_ms) = (e.key(1), parse_millis(e.args[3]).ok_or(CommandError::NotInteger)?);
     let entry: Option<StringEntry<'_>> = e.keys.peek(key).map(|view| StringEntry::of(&view)).transpose()?;
     let (version, expire_at_ms): (u64, u64) = entry.map_or((0, 0), |it| (it.version.0, it.expire_at_ms));

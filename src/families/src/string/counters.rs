@@ -3,8 +3,8 @@
 use super::G;
 use super::entry::string_at;
 use super::long_double::Extended;
+use crate::arguments::integer;
 use ringdove_commands::command::{CommandError, CommandSpec, Events, Execution, Flags};
-use ringdove_core::number::parse_integer;
 use ringdove_store::Value;
 
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST);
@@ -24,12 +24,12 @@ pub(crate) const SPECS: &[CommandSpec] = &[
 ];
 
 fn incrby(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let amount = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    let amount = integer(e.args[2])?;
     add(e, amount)
 }
 
 fn decrby(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let amount = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    let amount = integer(e.args[2])?;
     add(e, amount.checked_neg().ok_or(CommandError::DecrementOverflow)?)
 }
 
@@ -37,9 +37,7 @@ fn add(e: &mut Execution<'_, '_>, amount: i64) -> Result<(), CommandError> {
     let key = e.key(1);
     let default_expiry = e.default_expiry();
     let (old, expire_at_ms) = match string_at(e.keys, key)? {
-        Some(view) => {
-            (parse_integer(&view.number_text()).ok_or(CommandError::NotInteger)?, view.expire_at_ms)
-        }
+        Some(view) => (integer(&view.number_text())?, view.expire_at_ms),
         None => (0, default_expiry),
     };
     let sum = old.checked_add(amount).ok_or(CommandError::Overflow)?;

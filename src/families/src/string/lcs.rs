@@ -2,10 +2,10 @@
 
 use super::G;
 use super::entry::string_at;
+use crate::arguments::integer;
 use crate::estimates;
 use ringdove_commands::command::{CommandError, CommandSpec, Execution, Flags, Route};
 use ringdove_core::key_spec::KeySpec;
-use ringdove_core::number::parse_integer;
 use ringdove_store::value::string::StringValue;
 
 const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES);
@@ -91,7 +91,7 @@ fn lcs(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             (b"LEN", _) => len_only = true,
             (b"WITHMATCHLEN", _) => with_len = true,
             (b"MINMATCHLEN", [len, tail @ ..]) => {
-                len_min = parse_integer(len).ok_or(CommandError::NotInteger)?;
+                len_min = integer(len)?;
                 rest = tail;
             }
             _ => return Err(CommandError::Syntax),

@@ -1,8 +1,8 @@
 //! The options of SET, MSETEX and GETEX, and expiry arguments in general.
 
 use super::comparison::{Comparison, Operator};
+use crate::arguments::integer;
 use ringdove_commands::command::CommandError;
-use ringdove_core::number::parse_integer;
 
 /// The unit and the origin of an expiry argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,7 +107,7 @@ pub(super) fn positive_expiry(
     now_ms: u64,
     command: &'static str,
 ) -> Result<u64, CommandError> {
-    let amount = parse_integer(amount).ok_or(CommandError::NotInteger)?;
+    let amount = integer(amount)?;
     if amount <= 0 {
         return Err(CommandError::InvalidExpire(command));
     }

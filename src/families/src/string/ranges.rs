@@ -2,9 +2,9 @@
 
 use super::entry::{reply_range, string_at, string_or_empty};
 use super::{G, events};
+use crate::arguments::integer;
 use crate::estimates;
 use ringdove_commands::command::{CommandError, CommandSpec, Events, Execution, Flags, KeyUse, Work};
-use ringdove_core::number::parse_integer;
 use ringdove_store::Patch;
 use std::ops::Range;
 
@@ -45,8 +45,8 @@ fn strlen(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 
 fn getrange(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
-    let start = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
-    let end = parse_integer(e.args[3]).ok_or(CommandError::NotInteger)?;
+    let start = integer(e.args[2])?;
+    let end = integer(e.args[3])?;
     let (string, _) = string_or_empty(e.keys, key, 0)?;
     reply_range(&mut e.reply, &string, range(string.len(), start, end));
     Ok(())
@@ -65,7 +65,7 @@ fn range(len: usize, start: i64, end: i64) -> Range<usize> {
 
 fn setrange(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, bytes, default_ms) = (e.key(1), e.args[3], e.default_expiry());
-    let offset = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    let offset = integer(e.args[2])?;
     let at = usize::try_from(offset).map_err(|_| CommandError::Offset)?;
     let bytes_max = e.keys.context().limits.value_bytes_max as usize;
     if !bytes.is_empty() && at <= bytes_max {

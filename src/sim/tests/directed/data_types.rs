@@ -3,10 +3,8 @@
 
 use crate::disks::{empty_cluster_with, node_spec};
 use ringdove_commands::command::{Request, Sources, execute, resolve};
-use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot};
-use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits};
 use ringdove_core::table::{ClusterSettings, Table};
 use ringdove_core::time::Now;
@@ -217,16 +215,8 @@ impl Stage {
 fn with_keyspace(level: Level, test: impl FnOnce(&mut Keyspace<'_>)) {
     ringdove_families::install();
     let context = KeyspaceContext {
-        now: Now { mono_us: 0, wall_ms: 1_700_000_000_000 },
-        partition: PartitionId(0),
-        partition_count: 1,
-        key_groups: KeyGroups::NONE,
-        entropy: 0,
-        token: Default::default(),
-        maps: &Vec::new(),
-        places: &DatabaseMaps::UNSWAPPED,
-        limits: Default::default(),
         level,
+        ..KeyspaceContext::detached(Now { mono_us: 0, wall_ms: 1_700_000_000_000 })
     };
     let (mut shard, mut arena, mut log) = (Shard::new(), Arena::new(), RecordLog::new());
     test(&mut Keyspace::new(&mut shard, &mut arena, &mut Hlc::default(), &mut log, context));

@@ -9,8 +9,7 @@ use ringdove_core::client_wire::{ClusterView, frame};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::dedup::{DedupLimits, DedupTable, DedupUpdate, NODE_REQUESTS_FROM};
 use ringdove_core::frame::{Class, FrameDecoder};
-use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Slot};
-use ringdove_core::key_groups::KeyGroups;
+use ringdove_core::ids::{Epoch, Incarnation, MapId, NodeId, PartitionId, Slot};
 use ringdove_core::observer;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{Kind, Publication};
@@ -164,29 +163,14 @@ pub fn bloom(input: &[u8]) {
 fn run_commands(commands: &[&[&[u8]]]) -> Vec<Reply> {
     ringdove_families::install();
     let context = KeyspaceContext {
-        now: Now::default(),
-        partition: PartitionId(0),
-        partition_count: 1,
-        key_groups: KeyGroups::NONE,
-        entropy: 0,
-        token: Default::default(),
-        maps: &Vec::new(),
-        places: &DatabaseMaps::UNSWAPPED,
         limits: Limits { steps_max: 20_000_000, ..Limits::default() },
-        level: Level::NEWEST,
+        ..KeyspaceContext::detached(Now::default())
     };
     let (mut shard, mut arena, mut hlc, mut log) =
         (Shard::new(), Arena::new(), Default::default(), record::RecordLog::new());
     let mut keys = Keyspace::new(&mut shard, &mut arena, &mut hlc, &mut log, context);
     let run = |&args: &&[&[u8]]| {
-        let request = command::Request {
-            args,
-            map: MapId(0),
-            proto: Proto::Resp2,
-            key_hash: None,
-            large: None,
-            sources: command::Sources::All,
-        };
+        let request = command::Request::new(args, MapId(0), Proto::Resp2);
         let mut out: Vec<u8> = Vec::new();
         command::execute(command::resolve(args).expect("a command"), request, &mut keys, &mut out);
         Reply::parse(&out, &ReplyLimits::default()).expect("a valid reply").expect("a whole reply").0

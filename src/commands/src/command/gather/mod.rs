@@ -12,6 +12,7 @@ use super::spec::{CommandSpec, Flags, Gathering, Route};
 use ringdove_core::database::Spread;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::number::parse_integer;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -572,6 +573,5 @@ fn append(entries: &mut usize, body: &mut Vec<u8>, reply: &[u8]) -> Result<(), C
 pub(super) fn number_of(reply: &[u8], kind: u8) -> Option<(i64, &[u8])> {
     let rest = reply.strip_prefix(&[kind])?;
     let end = rest.iter().position(|&byte| byte == b'\r')?;
-    let number = std::str::from_utf8(&rest[..end]).ok()?.parse().ok()?;
-    Some((number, rest.get(end + 2..)?))
+    Some((parse_integer(&rest[..end])?, rest.get(end + 2..)?))
 }

@@ -10,7 +10,6 @@ use crate::json::path::Path;
 use crate::json::plan::Plan;
 use ringdove_commands::command::{CommandError, Execution};
 use ringdove_core::key::KeyRef;
-use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
 
 pub(super) type Outcome = Result<(), CommandError>;
@@ -62,10 +61,6 @@ pub(super) fn optional_path<'a>(
         return Err(CommandError::Arity(e.spec.name));
     }
     Path::parse(e.args.get(at).copied().unwrap_or(b"."))
-}
-
-pub(super) fn integer(text: &[u8]) -> Result<i64, CommandError> {
-    parse_integer(text).ok_or(CommandError::NotInteger)
 }
 
 pub(super) fn type_name(node: Node<'_>) -> &'static str {

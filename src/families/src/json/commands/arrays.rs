@@ -1,6 +1,7 @@
 //! The commands on arrays.
 
-use super::access::{Outcome, Unmatched, edit_each, integer, optional_path, read_each};
+use super::access::{Outcome, Unmatched, edit_each, optional_path, read_each};
+use crate::arguments::integer;
 use crate::json::document::{Document, Kind, Node};
 use crate::json::input::Compact;
 use crate::json::path::Path;

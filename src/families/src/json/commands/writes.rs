@@ -28,10 +28,20 @@ enum Mode {
     Merge,
 }
 
-/// Plans to write the key, the path and the value from argument `at` on. Returns `None` if there is nothing to write.
-fn plan(e: &mut Execution<'_, '_>, at: usize, mode: Mode) -> Result<Option<Plan>, CommandError> {
+/// Plans to write the key, the path and the value from argument `at` on. A `draft` stands in for the stored document.
+/// Returns `None` if there is nothing to write.
+fn plan(
+    e: &mut Execution<'_, '_>,
+    at: usize,
+    mode: Mode,
+    draft: Option<&Elements>,
+) -> Result<Option<Plan>, CommandError> {
     let args: &[&[u8]] = &e.args[at..at + 3];
     let (path, value): (Path<'_>, Compact) = (Path::parse(args[1])?, Compact::parse(args[2])?);
+    if let Some(elements) = draft.map(Collection::of) {
+        let document = Document { elements, meter: Meter::of(e, args).with_document(&elements) };
+        return plan_in(&document, &path, &value, mode).inspect(|_| e.budget.add(document.meter.spent()));
+    }
     match with_document(e, e.key(at), args, |document, _| plan_in(document, &path, &value, mode))? {
         Some(plan) => Ok(plan),
         None if !path.is_root() => Err(CommandError::err("new objects must be created at the root")),
@@ -79,7 +89,7 @@ fn plan_in<'a>(
 }
 
 fn write(e: &mut Execution<'_, '_>, mode: Mode) -> Outcome {
-    match plan(e, 1, mode)? {
+    match plan(e, 1, mode, None)? {
         Some(plan) => plan.run(e, e.key(1)).map(|()| e.reply.ok())?,
         None => e.reply.null(),
     }
@@ -108,11 +118,7 @@ pub(super) fn mset(e: &mut Execution<'_, '_>) -> Outcome {
     let mut plans: Vec<(usize, Plan)> = Vec::new();
     for at in (1..e.args.len()).step_by(3) {
         let key = e.key(at);
-        let plan: Option<Plan> = match drafts.get(key.key) {
-            Some(draft) => plan_on_draft(e, at, Collection::of(draft))?,
-            None => plan(e, at, Mode::Set)?,
-        };
-        let plan: Plan = plan.ok_or_else(|| {
+        let plan: Plan = plan(e, at, Mode::Set, drafts.get(key.key))?.ok_or_else(|| {
             CommandError::err("a path has no match, and no parent to which it could add a member")
         })?;
         plan.check(e, key)?;
@@ -135,16 +141,6 @@ fn draft_of(e: &Execution<'_, '_>, key: KeyRef<'_>) -> Elements {
         draft.change(stored.iter().map(Change::Put));
         draft
     })
-}
-
-fn plan_on_draft(
-    e: &Execution<'_, '_>,
-    at: usize,
-    elements: Collection<'_>,
-) -> Result<Option<Plan>, CommandError> {
-    let (path, value): (Path<'_>, Compact) = (Path::parse(e.args[at + 1])?, Compact::parse(e.args[at + 2])?);
-    let document = Document { elements, meter: Meter::of(e, &e.args[at..at + 3]).with_document(&elements) };
-    plan_in(&document, &path, &value, Mode::Set).inspect(|_| e.budget.add(document.meter.spent()))
 }
 
 pub(super) fn delete(e: &mut Execution<'_, '_>) -> Outcome {

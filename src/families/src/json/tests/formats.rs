@@ -5,7 +5,9 @@ use crate::json::document::Document;
 use crate::json::edits::Edits;
 use crate::json::path::Path;
 use crate::rdb::{self, push_string};
+use crate::testing::Stage;
 use proptest::prelude::*;
+use ringdove_core::resp::Reply;
 use ringdove_store::elements::{Change, Element, Elements, Order, packed};
 use ringdove_store::value::collection::Collection;
 
@@ -44,6 +46,23 @@ fn text_and_cbor_are_decoded() {
     ] {
         assert_eq!(decoded(4, cbor).as_deref(), expected, "{cbor:x?}");
     }
+}
+
+#[test]
+fn a_large_document_is_read_in_few_pieces() {
+    let (mut stage, text) = (Stage::new(), format!("[{}0]", "\"item\",".repeat(2_000)));
+    stage.call(&["JSON.SET", "k", "$", &text]);
+    let (mut position, mut entry) = (0, Vec::new());
+    let has_ended = (0..8).any(|_| {
+        let Reply::Array(reply) = stage.call(&["RD.PIECE", "k", &position.to_string(), "100"]) else {
+            panic!()
+        };
+        let [Reply::Integer(next), _, _, Reply::Bulk(piece)] = &reply[..] else { panic!("{reply:?}") };
+        entry.extend_from_slice(piece);
+        position = *next;
+        position == 0
+    });
+    assert!(has_ended && entry.ends_with(format!("{text}\0").as_bytes()));
 }
 
 proptest! {
