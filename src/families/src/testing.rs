@@ -15,6 +15,7 @@ pub(crate) struct Stage {
     hlc: Hlc,
     pub limits: Limits,
     pub proto: Proto,
+    pub arena_bytes_max: u64,
     /// The size of the last command's records.
     pub logged_bytes: usize,
 }
@@ -28,6 +29,7 @@ impl Stage {
             hlc: Hlc::default(),
             limits: Limits::default(),
             proto: Proto::Resp2,
+            arena_bytes_max: u64::MAX,
             logged_bytes: 0,
         }
     }
@@ -44,6 +46,7 @@ impl Stage {
         let (mut log, mut out) = (RecordLog::new(), Vec::new());
         let request = Request::new(args, MapId(0), self.proto);
         let mut keys = Keyspace::new(&mut self.shard, &mut self.arena, &mut self.hlc, &mut log, context);
+        keys.arena_bytes_max = self.arena_bytes_max;
         execute(resolve(args).unwrap(), request, &mut keys, &mut out);
         self.logged_bytes = log.records().len();
         let (reply, len) = Reply::parse(&out, &ReplyLimits::default()).unwrap().unwrap();

@@ -76,7 +76,7 @@ impl<T, C: Caller> Document<T, C> {
             .map_or(Ok(Vec::new()), decode)
     }
 
-    /// Creates or replaces the document. The key keeps its expiry.
+    /// Creates or replaces the document. The key keeps its expiry. As in `serde_json`, a float that is not finite becomes null.
     ///
     /// # Errors
     /// Returns [`Error::WrongType`] if the key holds another type of value, or [`Error::Encode`] if JSON cannot express the value.

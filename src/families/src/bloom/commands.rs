@@ -277,10 +277,9 @@ fn scandump(e: &mut Execution<'_, '_>) -> Outcome {
 fn loadchunk(e: &mut Execution<'_, '_>) -> Outcome {
     let (key, iterator, chunk) = (e.key(1), integer(e.args[2], "iterator", 1, i64::MAX)?, e.args[3]);
     let bad_data = |why: &str| CommandError::err(format_args!("received bad data: {why}"));
-    let changes: Changes = match collection_at(e.keys, key, BLOOM)? {
+    let changes: Changes = match filter_at(e.keys, key)? {
         Some(_) if iterator == 1 => return Err(CommandError::err("item exists")),
-        Some(elements) => {
-            let filter: Filter<'_> = Filter::of_elements(elements);
+        Some(filter) => {
             let place =
                 (iterator - 1).checked_sub(chunk.len() as u64).and_then(|offset| filter.locate(offset));
             let place = place.filter(|(number, offset)| {
@@ -296,7 +295,8 @@ fn loadchunk(e: &mut Execution<'_, '_>) -> Outcome {
         None => {
             let header: Header = Header::decode(chunk)
                 .ok_or_else(|| bad_data("the header is invalid, or its filter is too large"))?;
-            create(e, header)?.1
+            // Only the bits that are set need room, so a node can load all filters that it could hold.
+            Filter::create(header).1
         }
     };
     e.budget.add(changes.len() as u64);

@@ -134,3 +134,15 @@ fn damaged_headers_and_dumps_are_refused_or_usable() {
         }
     }
 }
+
+#[test]
+fn loading_a_filter_needs_room_only_for_its_set_bits() {
+    let mut stage = Stage::new();
+    stage.check("BF.RESERVE f 0.01 1000000 => OK\nBF.ADD f a => :1");
+    stage.arena_bytes_max = 1 << 20;
+    let chunks: Vec<_> = super::filter::Filter::of(&stage.value("f")).unwrap().chunks().collect();
+    for (iterator, chunk) in chunks {
+        stage.call(&[&b"BF.LOADCHUNK"[..], b"copy", iterator.to_string().as_bytes(), &chunk]);
+    }
+    stage.check("BF.EXISTS copy a => :1\nBF.RESERVE new 0.01 1000000 => -OOM");
+}

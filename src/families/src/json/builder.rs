@@ -1,5 +1,7 @@
 //! Turns compact text into elements, and opens the arrays and objects that are too long to stay closed.
 
+use super::document::Document;
+use super::growth::Growth;
 use super::input::check_depth;
 use super::layout::{CLOSED_BYTES_MAX, ContainerId, OPEN, ROOT, VECTOR_BYTES_MAX};
 use super::text::{after_name, name_in, value_end};
@@ -7,12 +9,16 @@ use crate::collections::Changes;
 use crate::ordinals::{GAP, MIDDLE};
 use ringdove_commands::command::{CommandError, WRITE_STEPS};
 use ringdove_store::elements::Element;
-use ringdove_store::value::collection::Collection;
+
+/// The changes may take this many times the steps that their command has left. That suffices for storing any argument once.
+const STEPS_FACTOR: u64 = 8;
 
 pub(super) struct Builder {
     pub changes: Changes,
     /// The work of applying the changes.
     pub steps: u64,
+    steps_max: u64,
+    pub growth: Growth,
     /// The length of the longest value of an element.
     pub longest_bytes: usize,
     last_id: Option<ContainerId>,
@@ -26,23 +32,32 @@ pub(super) enum Vector {
 }
 
 impl Builder {
-    /// Builds on these elements.
-    pub fn new(elements: &Collection<'_>) -> Builder {
+    /// Builds on the elements of a document, within the limits of its meter.
+    pub fn new(Document { elements, meter }: &Document<'_>) -> Builder {
         let last: Option<Element<'_>> = elements.at(elements.positions().saturating_sub(1));
-        let last_id: Option<ContainerId> = last.and_then(|last| ContainerId::at(last.name));
-        Builder { changes: Changes::default(), steps: 0, longest_bytes: 0, last_id }
+        Builder {
+            changes: Changes::default(),
+            steps: 0,
+            steps_max: meter.steps_left().saturating_mul(STEPS_FACTOR),
+            growth: Growth::new(elements.large().map_or(0, |large| large.bytes()), meter.room_bytes),
+            longest_bytes: 0,
+            last_id: last.and_then(|last| ContainerId::at(last.name)),
+        }
     }
 
-    /// The elements of a new document.
-    pub fn of_root(text: &[u8]) -> Result<Builder, CommandError> {
-        let mut builder: Builder = Builder::new(&Collection::EMPTY);
+    /// The elements of a document that takes the place of `old`.
+    pub fn of_root(old: &Document<'_>, text: &[u8]) -> Result<Builder, CommandError> {
+        let mut builder: Builder = Builder::new(old);
+        (builder.growth, builder.last_id) = (builder.growth.emptied(), None);
         builder.put_slot(ROOT, b"", text, Vector::Keep).map(|_| builder)
     }
 
-    pub fn put(&mut self, name: &[u8], value: &[u8]) {
+    pub fn put(&mut self, name: &[u8], value: &[u8]) -> Result<(), CommandError> {
         self.steps += WRITE_STEPS / 2 + value.len() as u64;
         self.longest_bytes = self.longest_bytes.max(value.len());
         self.changes.put_unchecked(Element::new(name, value));
+        self.growth.add(Element::new(name, value));
+        if self.steps > self.steps_max { Err(CommandError::TooMuchWork) } else { self.growth.check() }
     }
 
     pub fn remove(&mut self, name: &[u8]) {
@@ -60,7 +75,7 @@ impl Builder {
     ) -> Result<Vec<u8>, CommandError> {
         let mut value: Vec<u8> = label.to_vec();
         self.push_slot(text, vector, 0, &mut value)?;
-        self.put(name, &value);
+        self.put(name, &value)?;
         Ok(value)
     }
 
@@ -72,14 +87,15 @@ impl Builder {
         label: &[u8],
         text: &[u8],
     ) -> Result<(), CommandError> {
-        self.put_index(id, ordinal, label);
+        self.put_index(id, ordinal, label)?;
         self.put_slot(&id.child(ordinal), label, text, Vector::Keep).map(drop)
     }
 
-    fn put_index(&mut self, id: ContainerId, ordinal: u64, label: &[u8]) {
+    fn put_index(&mut self, id: ContainerId, ordinal: u64, label: &[u8]) -> Result<(), CommandError> {
         if id.is_object() {
-            self.put(&id.index(name_in(label)), &ordinal.to_be_bytes());
+            self.put(&id.index(name_in(label)), &ordinal.to_be_bytes())?;
         }
+        Ok(())
     }
 
     /// Appends the slot of the value with which `text` begins, and returns the length of that value.
@@ -101,16 +117,16 @@ impl Builder {
         self.steps += CLOSED_BYTES_MAX as u64;
         out.push(OPEN);
         out.extend_from_slice(&id.name());
-        self.put(&id.name(), b"");
+        self.put(&id.name(), b"")?;
         let (mut at, mut ordinal, mut value): (usize, u64, Vec<u8>) = (0, MIDDLE, Vec::new());
         while matches!(text.get(at).ok_or_else(damaged)?, b'[' | b'{' | b',') {
             let start: usize =
                 if id.is_object() { after_name(text, at + 1).ok_or_else(damaged)? } else { at + 1 };
             value.clear();
             value.extend_from_slice(&text[at + 1..start]);
-            self.put_index(id, ordinal, &value);
+            self.put_index(id, ordinal, &value)?;
             at = start + self.push_slot(&text[start..], Vector::Keep, depth + 1, &mut value)?;
-            self.put(&id.child(ordinal), &value);
+            self.put(&id.child(ordinal), &value)?;
             ordinal += GAP;
         }
         Ok(at + 1)

@@ -287,7 +287,9 @@ impl<'a> Iterator for Children<'_, 'a> {
             Rest::Elements(elements, prefix) => {
                 let element: Element<'a> =
                     elements.next().filter(|element| element.name.starts_with(prefix))?;
-                Some(Node::of_slot(element, parent.open, depth))
+                let child: Node<'a> = Node::of_slot(element, parent.open, depth);
+                self.meter.add(child.label().len() as u64);
+                Some(child)
             }
             Rest::Text(at) if *at + 1 >= parent.end => None,
             Rest::Text(at) => {

@@ -11,6 +11,8 @@ use super::text::{after_name, join, label_of, name_in};
 use crate::ordinals::{Room, make_room};
 use ringdove_commands::command::{CommandError, READ_STEPS};
 use ringdove_core::sort;
+use ringdove_store::elements::Element;
+use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -171,24 +173,34 @@ impl<'d, 'a> Edits<'d, 'a> {
         if let Some(first) =
             self.splices.first().filter(|it| it.node.element == ROOT && it.node.open.is_some())
         {
-            return Ok((Plan::of_root(&first.text, true)?, 1));
+            return Ok((Plan::of_root(self.document, &first.text)?, 1));
         }
-        let (mut built, mut count): (Builder, usize) = (Builder::new(&self.document.elements), 0);
+        let (mut built, mut count): (Builder, usize) = (Builder::new(self.document), 0);
+        let trimmed = self.trimmed.iter().map(|(from, until)| from.clone()..until.clone());
+        let deleted: Vec<Range<Name>> = self.dropped.iter().map(|id| id.elements()).chain(trimmed).collect();
+        // All that the plan frees is counted first, so that the document only grows from here on.
+        for names in &deleted {
+            let elements = self.document.elements.iter_from_name(&names.start);
+            elements
+                .take_while(|element| element.name < &names.end[..])
+                .for_each(|element| built.growth.remove(element));
+        }
+        let by_element = self.splices.chunk_by(|one, other| one.node.element == other.node.element);
+        let rewritten: SmallVec<[&[Splice<'a>]; 1]> =
+            by_element.filter(|splices| !self.is_removed(splices[0].node.element)).collect();
+        rewritten.iter().for_each(|splices| {
+            built.growth.remove(Element::new(splices[0].node.element, splices[0].node.stored))
+        });
         // An insertion may have to move the elements that a splice has changed.
         let mut changed: BTreeMap<&[u8], Option<Vec<u8>>> = BTreeMap::new();
-        for splices in self.splices.chunk_by(|one, other| one.node.element == other.node.element) {
-            if !self.is_removed(splices[0].node.element) {
-                let value: Option<Vec<u8>> = rewrite(splices, &mut count, &mut built)?;
-                changed.extend((!self.insertions.is_empty()).then_some((splices[0].node.element, value)));
-            }
+        for splices in rewritten {
+            let value: Option<Vec<u8>> = rewrite(splices, &mut count, &mut built)?;
+            changed.extend((!self.insertions.is_empty()).then_some((splices[0].node.element, value)));
         }
         for (&id, insertion) in self.insertions.iter().filter(|(id, _)| !self.dropped.contains(id)) {
             self.insert_children(id, insertion, &changed, &mut built)?;
         }
         self.document.meter.spend(0)?;
-        let dropped = self.dropped.iter().map(|id| id.elements());
-        let deleted: Vec<Range<Name>> =
-            dropped.chain(self.trimmed.into_iter().map(|(from, until)| from..until)).collect();
         Ok((Plan { replaces: false, deleted, built }, count))
     }
 
@@ -210,7 +222,10 @@ impl<'d, 'a> Edits<'d, 'a> {
         }
         for (item, ordinal) in from(index).take(moved).zip(ordinals) {
             let value: Option<&[u8]> = changed.get(item.element).map_or(Some(item.stored), Option::as_deref);
-            value.into_iter().for_each(|value| built.put(&id.child(ordinal), value));
+            if let Some(value) = value {
+                built.growth.remove(Element::new(item.element, value));
+                built.put(&id.child(ordinal), value)?;
+            }
         }
         Ok(())
     }

@@ -1,6 +1,8 @@
 //! Limits the work and the memory of one command on one document. A short path can visit a small document very often.
 
-use ringdove_commands::command::{CommandError, Execution, REPEATED_BYTES_MAX, REPLY_BYTES_MAX};
+use ringdove_commands::command::{
+    CommandError, Execution, REPEATED_BYTES_MAX, REPLY_BYTES_MAX, RESERVED_BYTES_MIN,
+};
 use ringdove_store::value::collection::Collection;
 use std::cell::Cell;
 
@@ -15,16 +17,25 @@ pub(super) struct Meter {
     produced_bytes: Cell<usize>,
     /// The size of the document and the arguments.
     input_bytes: usize,
+    /// The memory by which the node lets a document grow.
+    pub room_bytes: u64,
 }
 
 impl Meter {
     pub fn new(steps_max: u64, input_bytes: usize) -> Meter {
-        Meter { spent: Cell::new(0), steps_max, produced_bytes: Cell::new(0), input_bytes }
+        Meter {
+            spent: Cell::new(0),
+            steps_max,
+            produced_bytes: Cell::new(0),
+            input_bytes,
+            room_bytes: u64::MAX,
+        }
     }
 
     /// The meter of a command, before its document is known.
     pub fn of(e: &Execution<'_, '_>, args: &[&[u8]]) -> Meter {
-        let meter: Meter = Meter::new(e.keys.context().limits.steps_max.into(), 0);
+        let room_bytes: u64 = e.keys.room_bytes().max(RESERVED_BYTES_MIN as u64);
+        let meter = Meter { room_bytes, ..Meter::new(e.keys.context().limits.steps_max.into(), 0) };
         meter.with_input(args.iter().map(|arg| arg.len()).sum())
     }
 
@@ -40,6 +51,10 @@ impl Meter {
 
     pub fn spent(&self) -> u64 {
         self.spent.get()
+    }
+
+    pub fn steps_left(&self) -> u64 {
+        self.steps_max.saturating_sub(self.spent())
     }
 
     /// Counts steps without checking the limit.

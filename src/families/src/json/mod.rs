@@ -10,6 +10,7 @@ mod commands;
 mod document;
 mod edits;
 mod format;
+mod growth;
 mod input;
 mod layout;
 mod merge;

@@ -2,13 +2,13 @@
 
 use super::JSON;
 use super::document::{Document, Kind, Node};
-use super::layout::ordinal_in;
+use super::layout::{VECTOR_BYTES_MAX, ordinal_in};
 use ringdove_store::Value;
 use ringdove_store::value::collection::Collection;
 use std::cmp::Ordering;
 
-/// A longer array or object is divided into parts.
-const PART_BYTES_MAX: usize = 32 << 10;
+/// A longer array or object is divided into parts. A vector stays whole, and so takes no more memory in the copy.
+const PART_BYTES_MAX: usize = VECTOR_BYTES_MAX;
 /// A value with a longer path is not divided.
 const PATH_BYTES_MAX: usize = 1 << 10;
 /// A longer difference is not worth keeping in memory.

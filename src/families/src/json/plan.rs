@@ -1,16 +1,14 @@
 //! The complete change of one document. Once a plan has been checked, applying it cannot fail.
 
 use super::builder::Builder;
+use super::document::Document;
 use super::layout::Name;
 use super::{JSON, TYPE};
 use crate::collections::remove_range;
-use ringdove_commands::command::{CommandError, Execution, REPLY_BYTES_MAX};
+use ringdove_commands::command::{CommandError, Execution};
 use ringdove_core::key::KeyRef;
 use ringdove_store::elements::{Elements, Order, packed};
 use std::ops::Range;
-
-/// The most memory of a document. With this limit, one reply can hold its text.
-const DOCUMENT_BYTES_MAX: usize = REPLY_BYTES_MAX;
 
 pub(super) struct Plan {
     /// Whether all earlier elements are deleted first.
@@ -21,28 +19,19 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Stores a whole document.
-    pub fn of_root(text: &[u8], replaces: bool) -> Result<Plan, CommandError> {
-        Ok(Plan { replaces, deleted: Vec::new(), built: Builder::of_root(text)? })
+    /// Stores a whole document in the place of `old`, which has no elements if the key is missing.
+    pub fn of_root(old: &Document<'_>, text: &[u8]) -> Result<Plan, CommandError> {
+        Ok(Plan {
+            replaces: old.elements.positions() > 0,
+            deleted: Vec::new(),
+            built: Builder::of_root(old, text)?,
+        })
     }
 
     pub fn check(&self, e: &Execution<'_, '_>, key: KeyRef<'_>) -> Result<(), CommandError> {
-        /// Shorter changes are not worth a further lookup. They let a document exceed its limit by little.
-        const MEASURED_BYTES_MIN: usize = 2 << 10;
         TYPE.check_level(e)?;
         e.check_value_len(self.built.longest_bytes)?;
-        let added: usize = self.built.changes.len();
-        let kept: usize = match self.replaces || added < MEASURED_BYTES_MIN {
-            true => 0,
-            false => e.keys.look(key).map_or(0, |entry| entry.value.len()),
-        };
-        if kept + added > DOCUMENT_BYTES_MAX {
-            return Err(CommandError::err(format_args!(
-                "a document may take at most {} MiB",
-                DOCUMENT_BYTES_MAX >> 20
-            )));
-        }
-        e.reserve(key, kept + added)
+        e.reserve(key, self.built.growth.after_bytes as usize)
     }
 
     /// The key keeps its expiry.

@@ -2,6 +2,7 @@
 
 use super::document::Document;
 use super::input::Compact;
+use super::meter::Meter;
 use super::parts::{Part, parts_of_text};
 use super::plan::Plan;
 use super::{JSON, cbor};
@@ -27,7 +28,10 @@ pub(super) const RDB: Codec = Codec {
     encode,
     walked_bytes: Some(|value| value.len()),
     restore: |e, items, _| {
-        let (plan, key) = (Plan::of_root(items.iter().next().unwrap_or_default(), true)?, e.key(1));
+        let (text, key) = (items.iter().next().unwrap_or_default(), e.key(1));
+        let elements =
+            e.keys.look(key).and_then(|entry| entry.value.collection(JSON)).unwrap_or(Collection::EMPTY);
+        let plan: Plan = Plan::of_root(&Document { elements, meter: Meter::of(e, &[text]) }, text)?;
         plan.check(e, key)?;
         e.keys.delete(key);
         plan.apply(e, key)

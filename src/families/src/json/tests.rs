@@ -80,6 +80,9 @@ fn paths_select_like_rfc_9535() {
         $.o[?@.s=~"(?i)B$"].n => [1,2.0]
         $.o[?match(@.s,'.')].n => [2.0]
         $.o[?search(@.s,'(')] => []
+        $.o[?match(@.s,'a)|(x')] => []
+        $.o[?match(@.s,'a|ab')].n => [1]
+        $.a-b[?search(@,'\\bé2\\b')] => ["é2"]
         $.o[?count(@.*)==3].n => [2.0]
         $..[?length(@)==2 && @<'ü'] => ["é2","ab"]
         o[0].s => "ab"
@@ -195,9 +198,55 @@ fn ordinary_regular_expressions_search_many_items() {
 #[test]
 fn nested_filters_share_the_limit_of_matches() {
     let text = format!("[{}0]", "0,".repeat(30_000));
-    let elements = Elements::of(Order::Name, Builder::of_root(text.as_bytes()).unwrap().changes.bytes());
+    let elements = Elements::of(
+        Order::Name,
+        Builder::of_root(&Document::unmetered(Collection::EMPTY), text.as_bytes()).unwrap().changes.bytes(),
+    );
     let document = Document { elements: Collection::of(&elements), meter: Meter::new(1 << 27, text.len()) };
     let path = format!("${}{}", "[*,?$".repeat(30), "]".repeat(30));
     assert!(Path::parse(path.as_bytes()).unwrap().matches(&document).is_err());
     assert!(document.meter.spent() < 1 << 23, "the fifth list of matches is one too many");
+}
+
+#[test]
+fn a_full_node_refuses_only_growth() {
+    let mut stage = Stage::new();
+    let (items, objects) =
+        (r#""x","#.repeat(40_000), format!(r#"{{"a":"{}","b":1}},"#, "x".repeat(500)).repeat(1_000));
+    stage.check(&format!(r#"JSON.SET k $ {{"l":[{items}0],"o":[{objects}0]}} => OK"#));
+    stage.arena_bytes_max = 0;
+    stage.check(&format!(
+        "JSON.SET k $.new [{items}0] => -OOM
+         JSON.SET k $.l [{items}1] => OK
+         JSON.DEL k $.l[0:30000] => :30000
+         JSON.DEL k $.o[*].b => :1000"
+    ));
+}
+
+#[test]
+fn long_names_and_new_elements_count_as_work() {
+    let mut stage = Stage::new();
+    stage.limits.steps_max = 3_000_000;
+    stage.check(&format!(
+        r#"JSON.SET k $ {{"{name}":1,"b":[null{zeros}]}} => OK
+           JSON.TYPE k $[?$[?$[?$[?$[?$[?$[?$[?$.*]]]]]]]] => -ERR the command repeats too much work
+           JSON.SET k $.b[*] [null{zeros}] => -ERR the command repeats too much work"#,
+        name = "x".repeat(65_000),
+        zeros = ",0".repeat(1_000),
+    ));
+}
+
+#[test]
+fn a_regular_expression_costs_little_for_further_documents_and_strings() {
+    let mut stage = Stage::new();
+    stage.limits.steps_max = 10_000_000;
+    stage.check(&format!(
+        r#"JSON.SET k $ ["Ann\t2020"] => OK
+           JSON.MGET {keys}$[?@=~'(?i)^[\\w.]+\\s\\d{{5}}'] => ({none}[])
+           JSON.SET k $ [{strings}""] => OK
+           JSON.GET k $[?!match(@,'.{{1,255}}')] => [""]"#,
+        keys = "k ".repeat(100),
+        none = "[] ".repeat(99),
+        strings = format!(r#""{}","#, "x".repeat(200)).repeat(3_000),
+    ));
 }

@@ -93,7 +93,7 @@ fn backup(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 }
 
 /// `RD.PIECE key position bytes [version now-ms]` reads about `bytes` bytes of an entry in RDB format, starting with
-/// the element at `position`.
+/// the element at `position`. A piece of a large JSON document is longer, up to an eighth of the document.
 ///
 /// The reply contains the next position (0 at the end), the version and the time to pass when asking for the next
 /// piece, and the bytes. The reply is null if the key no longer exists or has another version.

@@ -2,6 +2,7 @@
 
 use super::file::{FileWriter, NamedMap, push_entry};
 use ringdove_core::ids::MapId;
+use ringdove_core::sort;
 use ringdove_core::table::Table;
 use ringdove_store::{Arena, EntryView, ScanLimit, Shard};
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ pub struct ShardWriter {
     table: Table,
     /// The cluster's time, in milliseconds.
     now_ms: u64,
-    /// The database number that the backup file uses for each map seen so far.
+    /// The database number that the backup file uses for each named map seen so far.
     databases: BTreeMap<MapId, u16>,
     keys: u64,
 }
@@ -44,30 +45,35 @@ impl ShardWriter {
         cursor: u64,
         file: &mut FileWriter<W>,
     ) -> io::Result<u64> {
-        let mut records: Vec<(u16, Vec<u8>)> = Vec::new();
-        let visit = |entry: &EntryView<'_>| {
-            let mut record = Vec::new();
+        let mut entries: Vec<EntryView<'_>> = Vec::new();
+        let next: u64 =
+            shard.scan_range(arena, cursor..Shard::CURSOR_END, STEP, |entry| entries.push(*entry));
+        sort::by_key(&mut entries, |entry| entry.map);
+        // Only one record is kept at a time, because a record can be far longer than its entry.
+        let mut record: Vec<u8> = Vec::new();
+        for entry in &entries {
+            record.clear();
             if entry.map == MapId::TRANSACTIONS
                 || self.table.is_destroyed(entry.map)
                 || entry.has_expired(self.now_ms)
                 || !push_entry(entry, self.now_ms, &mut record)
             {
-                return;
+                continue;
             }
-            let database = *self.databases.entry(entry.map).or_insert_with(|| {
-                self.table.places.number_of(entry.map).unwrap_or_else(|| {
-                    let map = NamedMap::new(entry.map, &self.table.maps);
-                    records.push((map.database, map.record().split_off(size_of::<u16>())));
-                    map.database
-                })
-            });
-            records.push((database, record));
+            let database: u16 = self.database_of(entry.map, file)?;
+            file.entry(database, &record)?;
             self.keys += 1;
-        };
-        let next: u64 = shard.scan_range(arena, cursor..Shard::CURSOR_END, STEP, visit);
-        // The sort is stable, so the definition of a map stays before its entries.
-        records.sort_by_key(|(database, _)| *database);
-        records.iter().try_for_each(|(database, record)| file.entry(*database, record))?;
+        }
         Ok(next)
+    }
+
+    /// The database that holds a map in the file. Writes the definition of a named map when the map first occurs.
+    fn database_of<W: Write>(&mut self, id: MapId, file: &mut FileWriter<W>) -> io::Result<u16> {
+        if let Some(database) = self.table.places.number_of(id).or_else(|| self.databases.get(&id).copied()) {
+            return Ok(database);
+        }
+        let map = NamedMap::new(id, &self.table.maps);
+        self.databases.insert(id, map.database);
+        file.entry(map.database, &map.record()[size_of::<u16>()..]).map(|()| map.database)
     }
 }

@@ -48,7 +48,7 @@ fn plan(
         None if mode == Mode::Replace => Ok(None),
         None => {
             let empty = Document { elements: Collection::EMPTY, meter: Meter::of(e, args) };
-            Plan::of_root(&new_text(&empty, &value, mode)?, false).map(Some)
+            Plan::of_root(&empty, &new_text(&empty, &value, mode)?).map(Some)
         }
     }
 }

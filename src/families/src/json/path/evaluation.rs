@@ -7,6 +7,7 @@ use crate::json::number::Number;
 use crate::json::text::unquoted;
 use ringdove_commands::command::{CommandError, SKIP_STEPS};
 use smallvec::{SmallVec, smallvec};
+use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ type Matches<'a> = SmallVec<[Node<'a>; 1]>;
 impl Path<'_> {
     /// The matches, in the order of RFC 9535.
     pub fn matches<'a>(&'a self, document: &Document<'a>) -> Result<Matches<'a>, CommandError> {
-        Evaluation::new(document).select(document.root(), &self.segments)
+        Evaluation::new(self, document).select(document.root(), &self.segments)
     }
 
     /// Like [`Path::matches`], without repetitions.
@@ -46,7 +47,8 @@ impl Path<'_> {
                 "wrong static path: a path that adds a value may only have names and indexes",
             ));
         };
-        let parent: Option<Node<'a>> = Evaluation::new(document).select(document.root(), parents)?.pop();
+        let parent: Option<Node<'a>> =
+            Evaluation::new(self, document).select(document.root(), parents)?.pop();
         match (parent.map(|parent| parent.kind()), &last.selectors[0]) {
             (Some(Kind::Object), Selector::Name(name)) => Ok(parent.map(|parent| (parent, &name[..]))),
             (Some(Kind::Array), Selector::Index(_)) => Err(CommandError::err("array index out of range")),
@@ -65,14 +67,14 @@ enum Value<'a> {
 
 struct Evaluation<'d, 'a> {
     document: &'d Document<'a>,
-    patterns: Patterns,
+    patterns: &'d RefCell<Patterns>,
     /// The number of nodes that the enclosing queries keep.
     kept: usize,
 }
 
 impl<'d, 'a> Evaluation<'d, 'a> {
-    fn new(document: &'d Document<'a>) -> Evaluation<'d, 'a> {
-        Evaluation { document, patterns: Patterns::default(), kept: 0 }
+    fn new(path: &'d Path<'_>, document: &'d Document<'a>) -> Evaluation<'d, 'a> {
+        Evaluation { document, patterns: &path.patterns, kept: 0 }
     }
 
     fn select(&mut self, from: Node<'a>, segments: &'a [Segment<'_>]) -> Result<Matches<'a>, CommandError> {
@@ -155,7 +157,12 @@ impl<'d, 'a> Evaluation<'d, 'a> {
                 let (string, pattern) =
                     (self.value(string, current)?.string(), self.value(pattern, current)?.string());
                 let Some((string, pattern)) = string.zip(pattern) else { return Ok(false) };
-                self.patterns.is_match(&unquoted(pattern), *is_whole, &unquoted(string), &document.meter)
+                self.patterns.borrow_mut().is_match(
+                    &unquoted(pattern),
+                    *is_whole,
+                    &unquoted(string),
+                    &document.meter,
+                )
             }
         }
     }

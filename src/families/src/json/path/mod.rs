@@ -5,10 +5,13 @@
 
 mod evaluation;
 mod parser;
+mod pattern_size;
 mod patterns;
 
+use patterns::Patterns;
 use smallvec::SmallVec;
 use std::borrow::Cow;
+use std::cell::RefCell;
 
 #[derive(Debug)]
 pub(in crate::json) struct Path<'p> {
@@ -16,6 +19,8 @@ pub(in crate::json) struct Path<'p> {
     /// The reply for a legacy path is one value instead of an array.
     pub is_legacy: bool,
     segments: Segments<'p>,
+    /// The regular expressions that evaluations have compiled, which serve for all documents of a command.
+    patterns: RefCell<Patterns>,
 }
 
 type Segments<'p> = SmallVec<[Segment<'p>; 2]>;

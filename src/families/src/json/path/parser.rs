@@ -30,7 +30,7 @@ impl<'p> Path<'p> {
         }
         parser.segments(&mut segments)?;
         match parser.at == text.len() {
-            true => Ok(Path { text, is_legacy, segments }),
+            true => Ok(Path { text, is_legacy, segments, patterns: Default::default() }),
             false => Err(parser.expected("`.` or `[`")),
         }
     }

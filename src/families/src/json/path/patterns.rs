@@ -1,55 +1,58 @@
-//! The regular expressions of one evaluation. The work of a pattern follows from its syntax, and is counted before it is done.
+//! The regular expressions of one path. The work of compiling and of searching is bounded before it is done.
 
+use super::pattern_size::Size;
 use crate::json::meter::Meter;
-use regex::{Regex, RegexBuilder};
+use regex_automata::Input;
+use regex_automata::hybrid::dfa::{self, DFA};
+use regex_automata::nfa::thompson::pikevm::{self, PikeVM};
+use regex_automata::nfa::thompson::{NFA, WhichCaptures};
 use regex_syntax::ast::parse::Parser;
-use regex_syntax::ast::{
-    Ast, ClassSetBinaryOp, ClassSetItem, Flag, RepetitionKind, RepetitionRange, Visitor, visit,
-};
+use regex_syntax::hir::translate::TranslatorBuilder;
+use regex_syntax::hir::{Hir, Look};
 use ringdove_commands::command::CommandError;
 use std::collections::BTreeMap;
 
 /// The longest pattern.
 const PATTERN_BYTES_MAX: usize = 1_024;
-/// The most memory of a compiled pattern, and of the cache of its searches.
-const COMPILED_BYTES_MAX: usize = 16 << 20;
+/// The most memory of a compiled pattern, and of the cache of its DFA.
+const COMPILED_BYTES_MAX: u64 = 16 << 20;
 const CACHE_BYTES_MAX: usize = 512 << 10;
-/// The most patterns that stay compiled.
-const KEPT_MAX: usize = 100;
+/// The most patterns of each kind that stay compiled.
+const KEPT_MAX: usize = 50;
 
-/// The steps for compiling any pattern, for each of its states, and for each state that matches a wide class of Unicode.
+/// The steps for compiling any pattern, and for each byte of the result.
 const COMPILE_STEPS: u64 = 200_000;
-const STATE_STEPS: u64 = 2_000;
-const WIDE_STATE_STEPS: u64 = 1_000_000;
-/// The steps for finding the other cases of all characters in a wide class.
-const FOLD_STEPS: u64 = 20_000_000;
+const COMPILED_BYTE_STEPS: u64 = 16;
+/// The steps in which a DFA follows a transition that it has cached.
+const TRANSITION_STEPS: u64 = 2;
 
-/// Each pattern has the steps for one byte of a string. An invalid pattern is `None`, and matches nothing, as RFC 9535 demands.
-#[derive(Default)]
-pub(super) struct Patterns(BTreeMap<String, Option<(Regex, u64)>>);
+/// The patterns that match a part of a string, and those that match a whole string. An invalid pattern is `None`, and matches
+/// nothing, as RFC 9535 demands.
+#[derive(Debug, Default)]
+pub(super) struct Patterns([BTreeMap<Vec<u8>, Option<Box<Pattern>>>; 2]);
 
 impl Patterns {
     pub fn is_match(
         &mut self,
-        pattern: &[u8],
+        text: &[u8],
         is_whole: bool,
         string: &[u8],
         meter: &Meter,
     ) -> Result<bool, CommandError> {
-        if pattern.len() > PATTERN_BYTES_MAX {
+        if text.len() > PATTERN_BYTES_MAX {
             return Err(too_large());
         }
-        let pattern = String::from_utf8_lossy(pattern);
-        let text: &str = &if is_whole { format!("^(?:{pattern})$").into() } else { pattern };
-        if !self.0.contains_key(text) {
-            if self.0.len() == KEPT_MAX {
-                self.0.clear();
+        let kept = &mut self.0[usize::from(is_whole)];
+        if !kept.contains_key(text) {
+            if kept.len() == KEPT_MAX {
+                kept.clear();
             }
-            self.0.insert(text.to_owned(), compile(text, meter)?);
+            kept.insert(text.to_owned(), Pattern::compile(&String::from_utf8_lossy(text), is_whole, meter)?);
         }
-        let Some((regex, steps)) = &self.0[text] else { return Ok(false) };
-        meter.spend(steps.saturating_mul(string.len() as u64 + 1))?;
-        Ok(str::from_utf8(string).is_ok_and(|string| regex.is_match(string)))
+        match (kept.get_mut(text), str::from_utf8(string)) {
+            (Some(Some(pattern)), Ok(string)) => pattern.is_match(string, meter),
+            _ => Ok(false),
+        }
     }
 }
 
@@ -57,108 +60,64 @@ fn too_large() -> CommandError {
     CommandError::err("the regular expression is too long, or has too many repetitions or classes")
 }
 
-fn compile(text: &str, meter: &Meter) -> Result<Option<(Regex, u64)>, CommandError> {
-    meter.spend(COMPILE_STEPS)?;
-    let Some(size) = Parser::new().parse(text).ok().and_then(|syntax| visit(&syntax, Size::default()).ok())
-    else {
-        return Ok(None);
-    };
-    let folds: u64 = if size.ignores_case && size.wide_states > 0 { size.classes } else { 0 };
-    let steps = [(size.states, STATE_STEPS), (size.wide_states, WIDE_STATE_STEPS), (folds, FOLD_STEPS)];
-    steps
-        .into_iter()
-        .try_for_each(|(count, steps)| meter.spend(count.saturating_mul(steps)))
-        .map_err(|_| too_large())?;
-    match RegexBuilder::new(text)
-        .crlf(true)
-        .size_limit(COMPILED_BYTES_MAX)
-        .dfa_size_limit(CACHE_BYTES_MAX)
-        .build()
-    {
-        Err(regex::Error::CompiledTooBig(_)) => Err(too_large()),
-        built => Ok(built.ok().map(|regex| (regex, size.states))),
-    }
+#[derive(Debug)]
+struct Pattern {
+    /// A lazy DFA, which gives up a search instead of clearing its cache. It therefore computes a limited number of transitions.
+    fast: Option<(DFA, dfa::Cache)>,
+    /// The transitions that the DFA may still compute, and whose work has not been counted.
+    transitions_left: u64,
+    slow: (PikeVM, pikevm::Cache),
+    /// The steps for one byte of a string without a cached transition.
+    byte_steps: u64,
 }
 
-/// Measures a pattern in which each counted repetition is written out.
-#[derive(Default)]
-struct Size {
-    /// The most states that a search has to follow at once.
-    states: u64,
-    wide_states: u64,
-    /// The number of classes in the text, including nested ones.
-    classes: u64,
-    ignores_case: bool,
-    /// The number of copies within each enclosing repetition.
-    copies: Vec<u64>,
-}
-
-impl Size {
-    fn copies(&self) -> u64 {
-        self.copies.last().copied().unwrap_or(1)
-    }
-
-    fn add_class(&mut self, is_wide: bool) {
-        self.classes += 1;
-        self.wide_states = self.wide_states.saturating_add(if is_wide { self.copies() } else { 0 });
-    }
-}
-
-impl Visitor for Size {
-    type Output = Size;
-    type Err = ();
-
-    fn finish(self) -> Result<Size, ()> {
-        Ok(self)
-    }
-
-    fn visit_pre(&mut self, syntax: &Ast) -> Result<(), ()> {
-        self.states = self.states.saturating_add(self.copies());
-        let flags = match syntax {
-            Ast::Flags(set) => Some(&set.flags),
-            Ast::Group(group) => group.flags(),
-            _ => None,
+impl Pattern {
+    fn compile(text: &str, is_whole: bool, meter: &Meter) -> Result<Option<Box<Pattern>>, CommandError> {
+        meter.spend(COMPILE_STEPS)?;
+        let Ok(syntax) = Parser::new().parse(text) else { return Ok(None) };
+        let size: Size = Size::of(&syntax);
+        meter.spend(size.steps()).map_err(|_| too_large())?;
+        let Ok(mut hir) = TranslatorBuilder::new().crlf(true).build().translate(text, &syntax) else {
+            return Ok(None);
         };
-        self.ignores_case |= flags.is_some_and(|flags| flags.flag_state(Flag::CaseInsensitive) == Some(true));
-        match syntax {
-            Ast::Repetition(repetition) => {
-                use RepetitionRange::{AtLeast, Bounded, Exactly};
-                let count: u32 = match repetition.op.kind {
-                    RepetitionKind::Range(Exactly(count) | AtLeast(count) | Bounded(_, count)) => {
-                        count.max(1)
-                    }
-                    _ => 1,
-                };
-                self.copies.push(self.copies().saturating_mul(count.into()));
-            }
-            Ast::ClassUnicode(_) | Ast::ClassPerl(_) => self.add_class(true),
-            Ast::ClassBracketed(_) => self.add_class(false),
-            _ => {}
+        if is_whole {
+            hir = Hir::concat(vec![Hir::look(Look::Start), hir, Hir::look(Look::End)]);
         }
-        Ok(())
+        let bytes_max: u64 = COMPILED_BYTES_MAX.min(meter.steps_left() / COMPILED_BYTE_STEPS);
+        // Each capturing group would take memory in every state of a search.
+        let config =
+            NFA::config().which_captures(WhichCaptures::Implicit).nfa_size_limit(Some(bytes_max as usize));
+        let nfa: Option<NFA> = NFA::compiler().configure(config).build_from_hir(&hir).ok();
+        meter.add(COMPILED_BYTE_STEPS * nfa.as_ref().map_or(bytes_max, |nfa| nfa.memory_usage() as u64));
+        let nfa: NFA = nfa.ok_or_else(too_large)?;
+
+        let config = DFA::config()
+            .cache_capacity(CACHE_BYTES_MAX)
+            .minimum_cache_clear_count(Some(0))
+            .unicode_word_boundary(true);
+        let fast: Option<DFA> = DFA::builder().configure(config).build_from_nfa(nfa.clone()).ok();
+        let slow: PikeVM = PikeVM::new_from_nfa(nfa).map_err(|_| too_large())?;
+        let caches = (fast.as_ref().map(DFA::create_cache), slow.create_cache());
+        Ok(Some(Box::new(Pattern {
+            fast: fast.zip(caches.0),
+            transitions_left: (CACHE_BYTES_MAX / size_of::<u32>()) as u64,
+            slow: (slow, caches.1),
+            byte_steps: size.states,
+        })))
     }
 
-    fn visit_post(&mut self, syntax: &Ast) -> Result<(), ()> {
-        self.copies.pop_if(|_| matches!(syntax, Ast::Repetition(_)));
-        Ok(())
-    }
-
-    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), ()> {
-        match item {
-            ClassSetItem::Unicode(_) | ClassSetItem::Perl(_) | ClassSetItem::Bracketed(_) => {
-                self.add_class(true)
+    fn is_match(&mut self, string: &str, meter: &Meter) -> Result<bool, CommandError> {
+        let (input, bytes): (Input<'_>, u64) = (Input::new(string).earliest(true), string.len() as u64 + 1);
+        if let Some((fast, cache)) = &mut self.fast {
+            let computed: u64 = bytes.min(self.transitions_left);
+            self.transitions_left -= computed;
+            meter.add(bytes * TRANSITION_STEPS);
+            meter.spend(computed.saturating_mul(self.byte_steps))?;
+            if let Ok(found) = fast.try_search_fwd(cache, &input) {
+                return Ok(found.is_some());
             }
-            ClassSetItem::Ascii(class) if class.negated => self.add_class(true),
-            ClassSetItem::Range(range) if u32::from(range.end.c) > u32::from(range.start.c) + 256 => {
-                self.add_class(true)
-            }
-            _ => {}
         }
-        Ok(())
-    }
-
-    fn visit_class_set_binary_op_pre(&mut self, _: &ClassSetBinaryOp) -> Result<(), ()> {
-        self.classes += 2;
-        Ok(())
+        meter.spend(bytes.saturating_mul(self.byte_steps))?;
+        Ok(self.slow.0.is_match(&mut self.slow.1, input))
     }
 }

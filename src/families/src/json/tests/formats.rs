@@ -73,7 +73,7 @@ proptest! {
             let name = if place < 4 { vec![0] } else { vec![1, 2 + place % 2, 0, place] };
             let value = if place < 2 { vec![1, 1, 2 + place] } else { value.into_bytes() };
             packed::push(&Change::Put(Element::new(&name, &value)), &mut bytes);
-            _ = Builder::of_root(&value);
+            _ = Builder::of_root(&Document::unmetered(Collection::EMPTY), &value);
         }
         let (elements, path) = (Elements::of(Order::Name, &bytes), Path::parse(b"$..*").unwrap());
         let document = Document::unmetered(Collection::of(&elements));
