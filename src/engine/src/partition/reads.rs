@@ -60,9 +60,9 @@ struct Uncommitted {
 
 /// How far a primary has committed its writes, as a time. Writes carry no times, so it is sampled when a grant is requested.
 ///
-/// **Invariant:** a sample is taken only while every operation that has reached the partition has run to its end. Each write that
-/// arrived before the sample therefore has its records by then, however long it has waited. A write that waits for its link or its
-/// route has not reached the partition, and a read at the primary does not wait for such a write either.
+/// **Invariant:** no sample is taken while a read at the primary would wait behind an operation that has no records yet: one that is
+/// parked, runs in a job, or is a paused script. A sample therefore covers all writes that such a read would see, however long they
+/// have waited. Neither waits for a write that is held up by its link or its route, or whose transaction has not locked the key.
 #[derive(Default)]
 pub(super) struct Progress {
     /// All writes that have reached the partition before this time are committed. It is 0 while inherited records may be uncommitted.

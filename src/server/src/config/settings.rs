@@ -313,7 +313,7 @@ settings! {
         sync: SyncPolicy,
         /// How long the cluster waits for a failed member that has a data directory before rebuilding its replicas on
         /// other nodes. New writes are fully replicated in the meantime. Partitions whose primary has failed are rebuilt at
-        /// once. Use the same value on all nodes [default: 60s]
+        /// once, unless a cache would have to evict keys. Use the same value on all nodes [default: 60s]
         #[arg(long, value_name = "TIME", help_heading = "Disk")]
         rebuild_after: Millis,
 
@@ -349,7 +349,7 @@ settings! {
         /// standalone with --standalone]
         #[arg(long, value_name = "MODE", help_heading = "Clients")]
         announce_mode: ServerMode,
-        /// Reply with MOVED instead of forwarding commands, for cluster-aware Redis clients
+        /// Reply with MOVED instead of forwarding commands, for cluster-aware Redis clients. Commands on key groups are still forwarded
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]
         resp_redirect: Switch,
@@ -414,11 +414,11 @@ settings! {
         /// 0]
         #[arg(long, value_name = "SIZE", help_heading = "Operation")]
         copy_rate: ByteSize,
-        /// Maximum bytes per second that this node sends to `ringdove backup` and `ringdove import`; 0 means no limit
+        /// Maximum bytes per second that this node sends to backups, imports and exports; 0 means no limit
         /// [default: 100MiB]
         #[arg(long, value_name = "SIZE", help_heading = "Operation")]
         observer_rate: ByteSize,
-        /// Memory in which this node keeps recent writes while a backup or an import reads the cluster. It is not part of
+        /// Memory in which this node keeps recent writes while a backup, an import or an export reads the cluster. It is not part of
         /// --max-memory [default: 128MiB, or an eighth of --max-memory if that is less]
         #[arg(long, value_name = "SIZE", help_heading = "Operation")]
         observer_buffer: ByteSize,
