@@ -29,9 +29,10 @@ pub(super) const RDB: Codec = Codec {
     walked_bytes: Some(|value| value.len()),
     restore: |e, items, _| {
         let (text, key) = (items.iter().next().unwrap_or_default(), e.key(1));
-        let elements =
-            e.keys.look(key).and_then(|entry| entry.value.collection(JSON)).unwrap_or(Collection::EMPTY);
-        let plan: Plan = Plan::of_root(&Document { elements, meter: Meter::of(e, &[text]) }, text)?;
+        let mut empty = Document { elements: Collection::EMPTY, meter: Meter::of(e, &[text]) };
+        let freed_bytes: u64 = e.keys.look(key).map_or(0, |entry| entry.value.len() as u64);
+        empty.meter.room_bytes = empty.meter.room_bytes.saturating_add(freed_bytes);
+        let plan: Plan = Plan::of_root(&empty, text)?;
         plan.check(e, key)?;
         e.keys.delete(key);
         plan.apply(e, key)

@@ -6,7 +6,7 @@ use super::document::Document;
 use super::meter::Meter;
 use super::path::Path;
 use crate::testing::Stage;
-use ringdove_core::resp::Proto;
+use ringdove_core::resp::{Proto, Reply};
 use ringdove_store::elements::{Elements, Order};
 use ringdove_store::value::collection::Collection;
 
@@ -214,7 +214,10 @@ fn a_full_node_refuses_only_growth() {
     let (items, objects) =
         (r#""x","#.repeat(40_000), format!(r#"{{"a":"{}","b":1}},"#, "x".repeat(500)).repeat(1_000));
     stage.check(&format!(r#"JSON.SET k $ {{"l":[{items}0],"o":[{objects}0]}} => OK"#));
+    stage.call(&["SET", "string", &"x".repeat(2 << 20)]);
     stage.arena_bytes_max = 0;
+    let Reply::Bulk(dump) = stage.call(&["DUMP", "k"]) else { panic!("the key exists") };
+    assert_eq!(stage.call(&[&b"RESTORE"[..], b"string", b"0", &dump, b"REPLACE"]).error(), None);
     stage.check(&format!(
         "JSON.SET k $.new [{items}0] => -OOM
          JSON.SET k $.l [{items}1] => OK

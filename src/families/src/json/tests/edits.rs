@@ -289,7 +289,7 @@ fn insertions_at_one_place_renumber_items_that_change_too() {
 #[test]
 fn a_large_document_is_built_from_short_parts() {
     let long = |count: usize| (0..count).map(|n| json!({ "n": n, "null": null })).collect::<Value>();
-    let model = json!({ "é\"": [1, long(3_000), 2, { "b": long(2_000) }], "c": null });
+    let model = json!({ "é\"": [1, long(3_000), 2, { "b": long(3_000) }], "c": null });
     let mut stage = Stage::new();
     stage.call(&["JSON.SET", "k", "$", &model.to_string()]);
     let all: Vec<Part> = parts(&stage.value("k")).collect();
