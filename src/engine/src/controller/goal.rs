@@ -4,7 +4,7 @@
 //! A change of the members, their limits or the replica count is planned at once, and so is a setback. Learners count as placed,
 //! so a replica that is being built is not started again elsewhere. New sizes wait for a review, when no replica is moving.
 
-use super::memory::{Sizes, candidates, footprints};
+use super::memory::{BOOKKEEPING_PART, Sizes, candidates, footprints};
 use super::message::Forecast;
 use super::observed::Observed;
 use super::placement::{Candidate, Holding, plan, startable};
@@ -103,7 +103,9 @@ impl Goal {
             }
             for member in &mut forecast.members {
                 let (held, planned) = sums.get(&member.node).copied().unwrap_or_default();
-                (member.bytes, member.bytes_after) = (member.bytes.max(held), planned);
+                // One outdated report can remove the bookkeeping from all footprints, so each member keeps its own excess.
+                let excess: u64 = member.bytes.saturating_sub(held).min(held / BOOKKEEPING_PART);
+                (member.bytes, member.bytes_after) = (member.bytes.max(held), planned + excess);
             }
         }
         forecast

@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 
 /// The weight of the member with the highest memory limit.
 const WEIGHT_MAX: u64 = 1_000;
+/// The memory that a member uses beyond the sizes of its replicas counts as bookkeeping, up to this fraction of those sizes.
+pub(super) const BOOKKEEPING_PART: u64 = 16;
 
 /// The memory of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -77,7 +79,7 @@ pub(super) fn candidates(table: &Table, memories: &Memories) -> Vec<Candidate> {
 }
 
 /// The memory that a replica of each partition takes. The `reported` sizes leave out some bookkeeping, so they are raised by the
-/// fraction that every member uses beyond them, up to a sixteenth.
+/// fraction that every member uses beyond them.
 pub(super) fn footprints(table: &Table, memories: &Memories, reported: &Sizes) -> Vec<u64> {
     let sizes = sizes(table, memories, |id| reported.get(&id).copied().or(reported.is_empty().then_some(0)));
     let mut sums: SmallMap<NodeId, u64> = SmallMap::new();
@@ -85,6 +87,6 @@ pub(super) fn footprints(table: &Table, memories: &Memories, reported: &Sizes) -
         held.isr.iter().for_each(|&node| *sums.entry(node).or_default() += size);
     }
     let parts = sums.iter().filter_map(|(node, &sum)| (memories.get(node)?.bytes << 8).checked_div(sum));
-    let parts: u64 = parts.min().unwrap_or(0).clamp(256, 272);
+    let parts: u64 = parts.min().unwrap_or(0).clamp(256, 256 + 256 / BOOKKEEPING_PART);
     sizes.iter().map(|size| size * parts / 256).collect()
 }

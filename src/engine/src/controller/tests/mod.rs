@@ -2,5 +2,6 @@
 
 pub(super) mod cluster;
 mod random;
+mod reserve;
 mod rules;
 mod small;
