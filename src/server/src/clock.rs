@@ -90,7 +90,18 @@ fn wall_us() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64
 }
 
+/// The boot-time clock, shifted so that its milliseconds begin with those of the wall clock. The cluster's time, which advances
+/// with this clock, then shows the same millisecond as the wall clock.
 fn boot_us() -> u64 {
+    static SHIFT_US: LazyLock<u64> = LazyLock::new(|| {
+        // A pause between the two readings only adds to their difference.
+        let offsets_us = (0..TRIES).map(|_| -unshifted_boot_us().cast_signed() + wall_us().cast_signed());
+        offsets_us.min().map_or(0, |offset_us| offset_us.rem_euclid(1_000).cast_unsigned())
+    });
+    *SHIFT_US + unshifted_boot_us()
+}
+
+fn unshifted_boot_us() -> u64 {
     let time = rustix::time::clock_gettime(BOOT);
     time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000
 }
@@ -111,6 +122,12 @@ mod tests {
             assert!((offset_ms(now) - first_ms).abs() <= 2 * READ_GAP_US_MAX / 1_000 + 1, "{now:?}");
             before = now;
         }
+    }
+
+    #[test]
+    fn the_milliseconds_of_both_clocks_begin_together() {
+        let apart_us = (0..1_000).map(|_| wall_us().abs_diff(boot_us()) % 1_000);
+        assert!(apart_us.map(|us| us.min(1_000 - us)).min() < Some(10));
     }
 
     #[test]

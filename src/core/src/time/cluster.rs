@@ -55,9 +55,14 @@ struct ClockMapping {
 }
 
 impl ClockMapping {
+    /// The cluster's milliseconds begin with those of the boot-time clock, so that no fraction is rounded down twice.
     fn new(mono_us: u64, offset_ms: i64) -> ClockMapping {
-        let from_ms = (mono_us / 1_000).saturating_add_signed(offset_ms);
-        ClockMapping { from_us: mono_us, from_ms, slow_until_us: 0 }
+        let mono_ms: u64 = mono_us / 1_000;
+        ClockMapping {
+            from_us: mono_ms * 1_000,
+            from_ms: mono_ms.saturating_add_signed(offset_ms),
+            slow_until_us: 0,
+        }
     }
 
     fn at(&self, mono_us: u64) -> u64 {
@@ -316,6 +321,18 @@ mod tests {
         time.notice(reading(0, 0));
         time.begin(reading(0, 0), CLUSTER);
         time
+    }
+
+    /// Regression: the time, and so the id of XADD, could be a millisecond behind the clock of a client on the same machine.
+    #[test]
+    fn the_time_equals_a_steady_wall_clock() {
+        let at = |mono_us: u64| Now { mono_us, wall_ms: START_MS + mono_us / 1_000 };
+        let mut time = ClusterTime::default();
+        time.notice(at(900));
+        time.begin(at(900), CLUSTER);
+        for mono_us in [999, 1_000, 1_899, 7_001] {
+            assert_eq!(time.read(at(mono_us)), at(mono_us));
+        }
     }
 
     #[test]
