@@ -7,7 +7,7 @@ use ringdove_core::key::KeyRef;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits};
 use ringdove_core::time::Now;
 use ringdove_store::record::{Limits, RecordLog};
-use ringdove_store::{Arena, Keyspace, KeyspaceContext, Shard, Value};
+use ringdove_store::{Arena, EntryView, Keyspace, KeyspaceContext, Shard, Value};
 
 pub(crate) struct Stage {
     shard: Shard,
@@ -73,7 +73,11 @@ impl Stage {
     }
 
     pub fn value(&self, key: &str) -> Value<'_> {
-        self.shard.get(&self.arena, KeyRef::new(MapId(0), key.as_bytes())).unwrap().value
+        self.entry(key).value
+    }
+
+    pub fn entry(&self, key: &str) -> EntryView<'_> {
+        self.shard.get(&self.arena, KeyRef::new(MapId(0), key.as_bytes())).unwrap()
     }
 }
 

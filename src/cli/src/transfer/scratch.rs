@@ -8,7 +8,7 @@ use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits};
 use ringdove_core::time::Now;
-use ringdove_families::rdb::file::{FileWriter, push_entry};
+use ringdove_families::rdb::file::FileWriter;
 use ringdove_store::record::{Limits, RecordLog};
 use ringdove_store::{Arena, KeyRef, Keyspace, KeyspaceContext, Shard};
 use std::io::{self, Write};
@@ -58,8 +58,8 @@ impl Scratch {
         if let Some((key, _)) = expiring {
             self.keys(FROZEN_MS).set_expiry(key, 0);
         }
-        let (proto, sources, mut out) = (Proto::Resp2, Sources::NonBlocking, Vec::new());
-        let request = Request { args: &args, map, proto, key_hash: None, large: None, sources };
+        let request = Request { sources: Sources::NonBlocking, ..Request::new(&args, map, Proto::Resp2) };
+        let mut out: Vec<u8> = Vec::new();
         execute(spec, request, &mut self.keys(if is_of_group { now_ms() } else { FROZEN_MS }), &mut out);
         if let Some((key, expire_at_ms)) = expiring {
             self.keys(FROZEN_MS).set_expiry(key, expire_at_ms);
@@ -88,15 +88,13 @@ impl Scratch {
 
     /// Writes all keys to an RDB file.
     pub fn export(&mut self, writer: &mut FileWriter<impl Write>) -> io::Result<()> {
-        let (places, mut cursor, mut entry, mut result) = (self.places, 0, Vec::new(), Ok(()));
+        let (places, mut cursor, mut result) = (self.places, 0, Ok(()));
         loop {
             cursor = self.keys(FROZEN_MS).scan(cursor, 1_024, |view| {
-                entry.clear();
                 if let Some(database) = places.number_of(view.map)
                     && result.is_ok()
-                    && push_entry(view, FROZEN_MS, &mut entry)
                 {
-                    result = writer.entry(database, &entry);
+                    result = writer.stored_entry(database, view, FROZEN_MS);
                 }
             });
             if cursor == 0 || result.is_err() {

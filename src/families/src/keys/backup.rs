@@ -4,7 +4,7 @@
 
 use crate::estimates;
 use crate::rdb::file::{LARGE, NamedMap, push_chunk, push_entry};
-use crate::rdb::walked_bytes;
+use crate::rdb::handled_bytes;
 use ringdove_commands::command::{
     CommandError, CommandSpec, Events, Execution, Flags, Gathering, Group, KeyUse, REPLY_BYTES_MAX, ScanArgs,
     SessionOp, per_partition, reply_page,
@@ -77,7 +77,7 @@ fn backup(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         });
         record.clear();
         record.extend_from_slice(&database.to_le_bytes());
-        if view.value.kind().is_aggregate() && view.value.len().max(walked_bytes(&view.value)) > LARGE_BYTES {
+        if view.value.kind().is_aggregate() && handled_bytes(&view.value) > LARGE_BYTES {
             record.push(LARGE);
             record.extend_from_slice(view.key);
             push(&record);

@@ -1,8 +1,9 @@
 //! Tests with files that are truncated or corrupted at any offset, or consist of random bytes.
 
-use super::file::{Entry, FileError, FileReader, FileWriter, NamedMap, Part};
-use super::push_string;
+use super::file::{Entry, FileError, FileReader, FileWriter, NamedMap, Part, push_entry};
+use super::{Dialect, push_string};
 use crate::string::rdb::RDB_STRING;
+use crate::testing::Stage;
 use proptest::prelude::*;
 use ringdove_core::ids::MapId;
 use ringdove_core::table::{MapDefaults, MapDefinition};
@@ -85,6 +86,43 @@ fn only_files_of_redis_have_hashes_with_templates() {
     assert!(matches!(parts(dragonfly, b"\x1e\x01j\x02{}").as_deref(), Ok([Part::Entry(_)])));
     for entry in [&b"\x1f\x01h\x01\x01f\x01v\x02-1"[..], b"\x20\x01s\x01\x01m\x02-1"] {
         assert!(matches!(parts(dragonfly, entry).as_deref(), Ok([Part::Unsupported { .. }])));
+    }
+}
+
+/// Keeps a file, and the length of the longest write.
+#[derive(Default)]
+struct Recorder(Vec<u8>, usize);
+
+impl std::io::Write for Recorder {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.1 = self.1.max(bytes.len());
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn a_long_encoding_is_written_in_chunks() {
+    let (mut stage, text) = (Stage::new(), "x".repeat(500_000));
+    stage.check("BF.RESERVE sparse 0.01 2000000 => OK\nBF.ADD sparse a => :1");
+    for _ in 0..5 {
+        stage.call(&["RPUSH", "list", &text]);
+    }
+    stage.call(&["JSON.SET", "document", "$", &serde_json::to_string(&[&text; 5]).unwrap()]);
+    for dialect in [Dialect::Redis, Dialect::Valkey] {
+        for entry in ["sparse", "list", "document"].map(|key| stage.entry(key)) {
+            let [mut chunked, mut whole] =
+                [(); 2].map(|()| FileWriter::with_dialect(Recorder::default(), dialect, &[]).unwrap());
+            let mut record = Vec::new();
+            assert!(push_entry(&entry, 1, &mut record));
+            whole.entry(0, &record).unwrap();
+            chunked.stored_entry(0, &entry, 1).unwrap();
+            let (chunked, whole) = (chunked.end().unwrap(), whole.end().unwrap());
+            assert!(chunked.0 == whole.0 && chunked.1 < 1_600_000 && whole.1 > 2_500_000, "{dialect:?}");
+        }
     }
 }
 

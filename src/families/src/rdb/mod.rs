@@ -82,6 +82,11 @@ pub(crate) fn walked_bytes(value: &Value<'_>) -> usize {
     crate::DataType::of(value.kind()).rdb.and_then(|codec| codec.walked_bytes).map_or(0, |bytes| bytes(value))
 }
 
+/// About the larger of the size of a value and the size of its encoding.
+pub(crate) fn handled_bytes(value: &Value<'_>) -> usize {
+    value.len().max(walked_bytes(value))
+}
+
 /// Appends the dump of a value, without the elements that have expired at the wall time `now_ms`. Returns false if
 /// Redis has no such type.
 pub fn encode(value: &Value<'_>, now_ms: u64, out: &mut Vec<u8>) -> bool {

@@ -1,6 +1,7 @@
 //! Writes the entries of shards to a backup file.
 
-use super::file::{FileWriter, NamedMap, push_entry};
+use super::file::{FileWriter, NamedMap};
+use crate::DataType;
 use ringdove_core::ids::MapId;
 use ringdove_core::sort;
 use ringdove_core::table::Table;
@@ -49,19 +50,16 @@ impl ShardWriter {
         let next: u64 =
             shard.scan_range(arena, cursor..Shard::CURSOR_END, STEP, |entry| entries.push(*entry));
         sort::by_key(&mut entries, |entry| entry.map);
-        // Only one record is kept at a time, because a record can be far longer than its entry.
-        let mut record: Vec<u8> = Vec::new();
         for entry in &entries {
-            record.clear();
             if entry.map == MapId::TRANSACTIONS
                 || self.table.is_destroyed(entry.map)
                 || entry.has_expired(self.now_ms)
-                || !push_entry(entry, self.now_ms, &mut record)
+                || DataType::of(entry.value.kind()).rdb.is_none()
             {
                 continue;
             }
             let database: u16 = self.database_of(entry.map, file)?;
-            file.entry(database, &record)?;
+            file.stored_entry(database, entry, self.now_ms)?;
             self.keys += 1;
         }
         Ok(next)

@@ -1,14 +1,42 @@
 //! Writes RDB files. Entries arrive in the dialect of Redis, and are converted if the file is for Valkey.
 
-use super::{ENCODING_FIELD, ENTRY_FIELD, EncodedEntry, NamedMap, codes};
-use crate::rdb::{CHECKSUM, Dialect, RDB_MODULE, Reader, codec, push_len, push_string};
+use super::{ENCODING_FIELD, ENTRY_FIELD, EncodedEntry, NamedMap, codes, push_entry_chunk};
+use crate::rdb::{CHECKSUM, Chunk, Dialect, RDB_MODULE, Reader, codec, handled_bytes, push_len, push_string};
 use crc::{Digest, Table};
 use ringdove_core::catalog::Encodings;
+use ringdove_store::EntryView;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 /// The most keys that are named for one difference.
 const EXAMPLES_MAX: usize = 10;
+/// A stored collection is encoded in chunks of about this size.
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// The chunks of an entry that follow its first one.
+#[derive(Clone, Copy, Default)]
+struct Rest<'e> {
+    /// The entry, and its next chunk.
+    next: Option<(&'e EntryView<'e>, Chunk)>,
+}
+
+impl<'e> Rest<'e> {
+    /// Encodes a chunk of an entry. Returns `None` if Redis has no such type.
+    fn split(entry: &'e EntryView<'e>, chunk: Chunk) -> Option<(Vec<u8>, Rest<'e>)> {
+        let mut bytes: Vec<u8> = Vec::new();
+        let from: usize = push_entry_chunk(entry, chunk, &mut bytes)?;
+        Some((bytes, Rest { next: (from > 0).then_some((entry, Chunk { from, ..chunk })) }))
+    }
+
+    fn chunks(mut self) -> impl Iterator<Item = Vec<u8>> {
+        std::iter::from_fn(move || {
+            let (bytes, rest) = self.next.and_then(|(entry, chunk)| Rest::split(entry, chunk))?;
+            self = rest;
+            Some(bytes)
+        })
+    }
+}
 
 /// A way in which the data that Valkey loads from a file differs from the cluster's data.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,37 +112,52 @@ impl<W: Write> FileWriter<W> {
     /// Writes an entry of a database, or a definition of a map.
     #[allow(clippy::missing_errors_doc)]
     pub fn entry(&mut self, database: u16, entry: &[u8]) -> io::Result<()> {
+        self.write_entry(database, entry, Rest::default())
+    }
+
+    /// Writes a stored entry as it is at the wall time `now_ms`, unless Redis has no such type. The encoding can be far longer than
+    /// the entry, so only one chunk of a collection is in memory at a time, unless the collection must be converted for Valkey.
+    #[allow(clippy::missing_errors_doc)]
+    pub fn stored_entry(&mut self, database: u16, entry: &EntryView<'_>, now_ms: u64) -> io::Result<()> {
+        let is_long: bool = handled_bytes(&entry.value) > CHUNK_BYTES;
+        let chunk = Chunk { from: 0, bytes_max: is_long.then_some(CHUNK_BYTES), now_ms };
+        Rest::split(entry, chunk).map_or(Ok(()), |(first, rest)| self.write_entry(database, &first, rest))
+    }
+
+    fn write_entry(&mut self, database: u16, first: &[u8], rest: Rest<'_>) -> io::Result<()> {
         match self.dialect {
-            Dialect::Redis => self.write_in(database, entry),
-            Dialect::Valkey => self.entry_for_valkey(database, entry),
+            Dialect::Redis => self.write_in(database, first, rest),
+            Dialect::Valkey => self.write_for_valkey(database, first, rest),
         }
     }
 
-    fn entry_for_valkey(&mut self, database: u16, entry: &[u8]) -> io::Result<()> {
-        if let Some(map) = NamedMap::of_record(entry) {
+    fn write_for_valkey(&mut self, database: u16, first: &[u8], rest: Rest<'_>) -> io::Result<()> {
+        if let Some(map) = NamedMap::of_record(first) {
             self.maps.insert(database, map.definition.name);
-            return self.write(entry);
+            return self.write(first);
         }
         let EncodedEntry { type_at, number, key, value, .. } =
-            EncodedEntry::parse(entry).map_err(io::Error::other)?;
+            EncodedEntry::parse(first).map_err(io::Error::other)?;
         if let Some(name) = self.maps.get(&database) {
             self.note(Difference::HiddenMap(name.clone()), database, key);
-            return self.write_hidden(database, entry);
+            return self.write_hidden(database, first, rest);
         }
         if number != RDB_MODULE && Dialect::Valkey.shares_type(number) {
-            return self.write_in(database, entry);
+            return self.write_in(database, first, rest);
         }
         let Some(convert) = codec::find(number, None).and_then(|(.., rdb_type)| rdb_type.to_valkey) else {
             self.note(Difference::HiddenType, database, key);
-            return self.write_hidden(database, entry);
+            return self.write_hidden(database, first, rest);
         };
-        let mut out: Vec<u8> = entry[..entry.len() - value.len()].to_vec();
-        let converted = convert(&mut Reader::new(value), &mut out).map_err(io::Error::other)?;
+        let mut whole: Cow<'_, [u8]> = Cow::Borrowed(value);
+        rest.chunks().for_each(|chunk| whole.to_mut().extend(chunk));
+        let mut out: Vec<u8> = first[..first.len() - value.len()].to_vec();
+        let converted = convert(&mut Reader::new(&whole), &mut out).map_err(io::Error::other)?;
         out[type_at] = converted.number;
         if let Some(how) = converted.difference {
             self.note(Difference::Changed(how), database, key);
         }
-        self.write_in(database, &out)
+        self.write_in(database, &out, Rest::default())
     }
 
     fn note(&mut self, difference: Difference, database: u16, key: &[u8]) {
@@ -125,23 +168,30 @@ impl<W: Write> FileWriter<W> {
         }
     }
 
-    fn write_hidden(&mut self, database: u16, entry: &[u8]) -> io::Result<()> {
+    fn write_hidden(&mut self, database: u16, first: &[u8], rest: Rest<'_>) -> io::Result<()> {
         let mut head = vec![codes::FIELD];
         push_string(ENTRY_FIELD, &mut head);
-        push_len(size_of::<u16>() + entry.len(), &mut head);
+        // The length precedes the entry, so the further chunks are encoded twice.
+        let len: usize = first.len() + rest.chunks().map(|chunk| chunk.len()).sum::<usize>();
+        push_len(size_of::<u16>() + len, &mut head);
         head.extend_from_slice(&database.to_le_bytes());
         self.write(&head)?;
-        self.write(entry)
+        self.write_chunks(first, rest)
     }
 
-    fn write_in(&mut self, database: u16, entry: &[u8]) -> io::Result<()> {
+    fn write_in(&mut self, database: u16, first: &[u8], rest: Rest<'_>) -> io::Result<()> {
         if self.database != Some(database) {
             let mut select = vec![codes::DATABASE];
             push_len(database.into(), &mut select);
             self.write(&select)?;
             self.database = Some(database);
         }
-        self.write(entry)
+        self.write_chunks(first, rest)
+    }
+
+    fn write_chunks(&mut self, first: &[u8], rest: Rest<'_>) -> io::Result<()> {
+        self.write(first)?;
+        rest.chunks().try_for_each(|chunk| self.write(&chunk))
     }
 
     /// Writes the encodings of named maps.
