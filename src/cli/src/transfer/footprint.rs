@@ -4,6 +4,7 @@ use super::skipped::Skipped;
 use super::{Command, borrowed, number};
 use ringdove_commands::command::{Route, resolve};
 use ringdove_core::key_spec::Access;
+use ringdove_families::json::replay::deletes_key;
 
 /// The reason for a key whose value depends on a skipped key.
 pub const DEPENDENT: &str = "keys that were changed together with a skipped key";
@@ -72,7 +73,8 @@ impl Footprint {
                 .map(|(prefix, suffix)| (prefix.to_vec(), suffix.to_vec()))
                 .collect(),
             replaces: matches!(&command[0][..], b"DEL" | b"RESTORE")
-                || (command[0] == b"SET" && !keeps_expiry),
+                || (command[0] == b"SET" && !keeps_expiry)
+                || deletes_key(&command[0], &command[1..]),
         })
     }
 

@@ -15,6 +15,7 @@ use super::{Command, command, now_ms, number, shown};
 use crate::Failure;
 use ringdove_client::Error;
 use ringdove_core::database::DATABASES;
+use ringdove_families::json::replay::has_ambiguous_effect;
 
 /// A change to the data.
 #[derive(Debug, PartialEq, Eq)]
@@ -140,6 +141,9 @@ impl Replay {
         if is_dependent {
             return Err(DEPENDENT.into());
         }
+        if has_ambiguous_effect(&command[0], &command[1..]) {
+            return Err("documents that were changed through a path whose matches may overlap".into());
+        }
         if command[0] == b"RESTORE" {
             let decoded = Decoded::new(&command[1], &command[3], number(&command[2]).unwrap_or(0))?;
             decoded.check(self.capabilities)?;
@@ -194,6 +198,17 @@ mod tests {
             ("DEL union", "0 DEL union"),
             ("SET 12345678901 v", ""),
             ("ARSET array 0 x", "0 DEL array"),
+            ("JSON.TOGGLE j $..[0,1]", "0 JSON.TOGGLE j $..[0,1]"),
+            ("JSON.SET j $[0,0] 1", "0 JSON.SET j $[0,0] 1"),
+            ("JSON.TOGGLE j $[0,-1]", "0 DEL j"),
+            // A write at the root keeps the expiry, which the cluster no longer knows.
+            ("JSON.SET j $ 1", ""),
+            ("JSON.DEL j $", "0 JSON.DEL j $"),
+            ("JSON.NUMINCRBY j $..a..b 1", "0 DEL j"),
+            ("JSON.DEL j $.a", ""),
+            ("JSON.FORGET j", "0 JSON.FORGET j"),
+            ("JSON.MERGE j $..a 1", "0 DEL j"),
+            ("DEL j", "0 DEL j"),
             ("SWAPDB 0 1", "Swap([0, 1])"),
             ("SADD set short", "0 SADD set short"),
             ("MOVE set 16", "0 DEL set"),

@@ -33,9 +33,9 @@ const PASSES: u64 = 8;
 
 /// The maximum bytes of values that a result may repeat.
 pub const REPEATED_BYTES_MAX: usize = 64 << 20;
-/// A result that needs less memory than this is stored without a check. As in Redis, the command has been admitted
-/// because memory was not full when it began.
-pub const RESERVED_BYTES_MIN: usize = 256 << 10;
+/// A command may always grow the data by this much. As in Redis, the command has been admitted because memory was not full
+/// when it began.
+const ROOM_BYTES_MIN: u64 = (256 << 10) - 1;
 
 /// The steps for one pass over a value, with a lookup for each element.
 pub(super) fn pass_steps(value: &Value<'_>) -> u64 {
@@ -149,13 +149,19 @@ impl Execution<'_, '_> {
         self.spend(entries.map(|entry| pass_steps(&entry.value)).fold(0, u64::saturating_add))
     }
 
+    /// The bytes by which the command may grow the stored data.
+    pub fn room_bytes(&self) -> u64 {
+        self.keys.room_bytes().max(ROOM_BYTES_MIN)
+    }
+
+    /// The size of the largest value that may take the place of the value at `key`.
+    pub fn room_bytes_at(&self, key: KeyRef<'_>) -> u64 {
+        self.room_bytes().saturating_add(self.keys.look(key).map_or(0, |entry| entry.value.len() as u64))
+    }
+
     /// Refuses to replace the value at `key` by a value of `bytes` bytes if the node's memory has no room for that.
     pub fn reserve(&self, key: KeyRef<'_>, bytes: usize) -> Result<(), CommandError> {
-        if bytes < RESERVED_BYTES_MIN {
-            return Ok(());
-        }
-        let growth = bytes.saturating_sub(self.keys.look(key).map_or(0, |entry| entry.value.len()));
-        match growth < RESERVED_BYTES_MIN || growth as u64 <= self.keys.room_bytes() {
+        match bytes as u64 <= ROOM_BYTES_MIN || bytes as u64 <= self.room_bytes_at(key) {
             true => Ok(()),
             false => Err(CommandError::ResultExceedsMemory),
         }

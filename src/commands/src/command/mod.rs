@@ -82,10 +82,7 @@ pub use work::Stored;
 
 // What only the families of commands use.
 pub use blocking::{AwaitedGroup, AwaitedKeys, Blocking, StreamReads, Until, timeout_ms};
-pub use budget::{
-    Budget, KEY_STEPS, LOOKUP_STEPS, REPEATED_BYTES_MAX, RESERVED_BYTES_MIN, Repeats, VISIT_STEPS,
-    share_steps,
-};
+pub use budget::{Budget, KEY_STEPS, LOOKUP_STEPS, REPEATED_BYTES_MAX, Repeats, VISIT_STEPS, share_steps};
 pub use events::{Events, Misses, Notifier};
 pub use execution::{check_repeats, check_unguarded};
 pub use number::pop_count;

@@ -171,7 +171,7 @@ fn add(e: &mut Execution<'_, '_>, request: Option<Request>, first: usize) -> Out
         Some(filter) => (filter, Changes::default()),
         None => create(e, Header::new(request.ok_or_else(not_found)?)?)?,
     };
-    let mut insertion = Insertion::new(filter, e.keys.room_bytes());
+    let mut insertion = Insertion::new(filter, e.room_bytes());
     let (mut added, mut refusal): (SmallVec<[bool; 16]>, Option<CommandError>) = (SmallVec::new(), None);
     for item in &e.args[first..] {
         match insertion.add(item) {

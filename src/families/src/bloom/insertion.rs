@@ -3,7 +3,7 @@
 use super::filter::{BLOCK_BYTES_MAX, BlockName, Filter, LayerNumber, Place};
 use super::header::Hashes;
 use crate::collections::Changes;
-use ringdove_commands::command::{CommandError, RESERVED_BYTES_MIN};
+use ringdove_commands::command::CommandError;
 use ringdove_store::elements::Element;
 use std::collections::BTreeMap;
 
@@ -56,13 +56,13 @@ impl<'a> Insertion<'a> {
 
     fn grow(&mut self) -> Result<(), CommandError> {
         let bytes: u64 = self.filter.header.grow()?;
-        if bytes >= RESERVED_BYTES_MIN as u64 && bytes > self.room_bytes {
+        if bytes > self.room_bytes {
             self.filter.header.layers.pop();
             return Err(CommandError::Text(
                 "OOM the next layer of the filter does not fit within 'maxmemory'".to_owned(),
             ));
         }
-        self.room_bytes = self.room_bytes.saturating_sub(bytes);
+        self.room_bytes -= bytes;
         Ok(())
     }
 

@@ -1,24 +1,27 @@
 //! Turns compact text into elements, and opens the arrays and objects that are too long to stay closed.
 
 use super::document::Document;
-use super::growth::Growth;
 use super::input::check_depth;
 use super::layout::{CLOSED_BYTES_MAX, ContainerId, OPEN, ROOT, VECTOR_BYTES_MAX};
 use super::text::{after_name, name_in, value_end};
 use crate::collections::Changes;
 use crate::ordinals::{GAP, MIDDLE};
 use ringdove_commands::command::{CommandError, WRITE_STEPS};
-use ringdove_store::elements::Element;
+use ringdove_store::elements::{Change, Element, packed};
 
 /// The changes may take this many times the steps that their command has left. That suffices for storing any argument once.
 const STEPS_FACTOR: u64 = 8;
+/// The most that the changes may take. The elements of short values are several times as long as their text.
+const CHANGES_BYTES_MAX: usize = 512 << 20;
 
 pub(super) struct Builder {
     pub changes: Changes,
     /// The work of applying the changes.
     pub steps: u64,
     steps_max: u64,
-    pub growth: Growth,
+    /// The memory that further elements may take. It includes what the changes free, so only net growth is refused, and a change
+    /// that shrinks a document works on a full node.
+    pub room_bytes: u64,
     /// The length of the longest value of an element.
     pub longest_bytes: usize,
     last_id: Option<ContainerId>,
@@ -39,7 +42,7 @@ impl Builder {
             changes: Changes::default(),
             steps: 0,
             steps_max: meter.steps_left().saturating_mul(STEPS_FACTOR),
-            growth: Growth::new(elements.large().map_or(0, |large| large.bytes()), meter.room_bytes),
+            room_bytes: meter.room_bytes,
             longest_bytes: 0,
             last_id: last.and_then(|last| ContainerId::at(last.name)),
         }
@@ -48,16 +51,30 @@ impl Builder {
     /// The elements of a document that takes the place of `old`.
     pub fn of_root(old: &Document<'_>, text: &[u8]) -> Result<Builder, CommandError> {
         let mut builder: Builder = Builder::new(old);
-        (builder.growth, builder.last_id) = (builder.growth.emptied(), None);
+        let freed_bytes: u64 = old.elements.large().map_or(0, |large| large.bytes());
+        (builder.room_bytes, builder.last_id) = (builder.room_bytes.saturating_add(freed_bytes), None);
         builder.put_slot(ROOT, b"", text, Vector::Keep).map(|_| builder)
     }
 
     pub fn put(&mut self, name: &[u8], value: &[u8]) -> Result<(), CommandError> {
         self.steps += WRITE_STEPS / 2 + value.len() as u64;
         self.longest_bytes = self.longest_bytes.max(value.len());
-        self.changes.put_unchecked(Element::new(name, value));
-        self.growth.add(Element::new(name, value));
-        if self.steps > self.steps_max { Err(CommandError::TooMuchWork) } else { self.growth.check() }
+        let element: Element<'_> = Element::new(name, value);
+        if self.changes.len() + name.len() + value.len() > CHANGES_BYTES_MAX {
+            return Err(CommandError::err(format_args!(
+                "one command may write at most {} MiB of memory to a document; write it in parts",
+                CHANGES_BYTES_MAX >> 20
+            )));
+        }
+        self.changes.put_unchecked(element);
+        self.room_bytes =
+            self.room_bytes.checked_sub(bytes_of(element)).ok_or(CommandError::ResultExceedsMemory)?;
+        if self.steps > self.steps_max { Err(CommandError::TooMuchWork) } else { Ok(()) }
+    }
+
+    /// Counts the memory of an element that is removed or overwritten.
+    pub fn free(&mut self, element: Element<'_>) {
+        self.room_bytes = self.room_bytes.saturating_add(bytes_of(element));
     }
 
     pub fn remove(&mut self, name: &[u8]) {
@@ -131,6 +148,10 @@ impl Builder {
         }
         Ok(at + 1)
     }
+}
+
+fn bytes_of(element: Element<'_>) -> u64 {
+    packed::len_of(&Change::Put(element)) as u64
 }
 
 /// The length of the value with which `text` begins, if that value stays closed.

@@ -5,7 +5,7 @@ use super::layout::{ContainerId, Name, OPEN, ROOT, ordinal_in};
 use super::meter::Meter;
 use super::number::Number;
 use super::text::{after_name, name_in, value_end};
-use ringdove_commands::command::{CommandError, LOOKUP_STEPS, SKIP_STEPS};
+use ringdove_commands::command::{CommandError, LOOKUP_STEPS, REPLY_BYTES_MAX, SKIP_STEPS};
 use ringdove_store::elements::{Element, Iter};
 use ringdove_store::value::collection::Collection;
 use std::collections::BTreeSet;
@@ -227,9 +227,15 @@ impl<'a> Document<'a> {
 
     /// Appends the compact text of a value.
     pub fn push_text(&self, node: Node<'a>, out: &mut Vec<u8>) -> Result<(), CommandError> {
-        let start: usize = out.len();
-        self.write(node, &mut |piece| out.extend_from_slice(piece));
-        self.meter.produce(out.len() - start)
+        let mut len: usize = 0;
+        self.write(node, &mut |piece| {
+            len += piece.len();
+            // The meter refuses a longer text.
+            if len <= REPLY_BYTES_MAX {
+                out.extend_from_slice(piece);
+            }
+        });
+        self.meter.produce(len)
     }
 
     /// The length of the compact text of a value.

@@ -26,6 +26,12 @@ struct Splice<'a> {
     text: Cow<'a, [u8]>,
 }
 
+impl Splice<'_> {
+    fn removes_element(&self) -> bool {
+        self.range == (0..self.node.stored.len()) && self.text.is_empty()
+    }
+}
+
 /// New children of an open container.
 struct Insertion<'a> {
     container: Node<'a>,
@@ -178,19 +184,19 @@ impl<'d, 'a> Edits<'d, 'a> {
         let (mut built, mut count): (Builder, usize) = (Builder::new(self.document), 0);
         let trimmed = self.trimmed.iter().map(|(from, until)| from.clone()..until.clone());
         let deleted: Vec<Range<Name>> = self.dropped.iter().map(|id| id.elements()).chain(trimmed).collect();
-        // All that the plan frees is counted first, so that the document only grows from here on.
-        for names in &deleted {
-            let elements = self.document.elements.iter_from_name(&names.start);
-            elements
-                .take_while(|element| element.name < &names.end[..])
-                .for_each(|element| built.growth.remove(element));
-        }
         let by_element = self.splices.chunk_by(|one, other| one.node.element == other.node.element);
         let rewritten: SmallVec<[&[Splice<'a>]; 1]> =
             by_element.filter(|splices| !self.is_removed(splices[0].node.element)).collect();
-        rewritten.iter().for_each(|splices| {
-            built.growth.remove(Element::new(splices[0].node.element, splices[0].node.stored))
-        });
+        // A plan that stores anything first counts all that it frees, so that the document only grows from here on.
+        if !self.insertions.is_empty() || !rewritten.iter().all(|splices| splices[0].removes_element()) {
+            for names in &deleted {
+                let elements = self.document.elements.iter_from_name(&names.start);
+                elements.take_while(|it| it.name < &names.end[..]).for_each(|element| built.free(element));
+            }
+            for splices in &rewritten {
+                built.free(Element::new(splices[0].node.element, splices[0].node.stored));
+            }
+        }
         // An insertion may have to move the elements that a splice has changed.
         let mut changed: BTreeMap<&[u8], Option<Vec<u8>>> = BTreeMap::new();
         for splices in rewritten {
@@ -223,7 +229,7 @@ impl<'d, 'a> Edits<'d, 'a> {
         for (item, ordinal) in from(index).take(moved).zip(ordinals) {
             let value: Option<&[u8]> = changed.get(item.element).map_or(Some(item.stored), Option::as_deref);
             if let Some(value) = value {
-                built.growth.remove(Element::new(item.element, value));
+                built.free(Element::new(item.element, value));
                 built.put(&id.child(ordinal), value)?;
             }
         }
@@ -242,7 +248,7 @@ fn rewrite(
     let parent: Option<ContainerId> = ContainerId::at(element);
     let is_member: bool = parent.is_some_and(ContainerId::is_object);
     let label: &[u8] = &stored[..if is_member { after_name(stored, 0).unwrap_or(stored.len()) } else { 0 }];
-    if splices[0].range == (0..stored.len()) && splices[0].text.is_empty() {
+    if splices[0].removes_element() {
         built.remove(element);
         parent.filter(|_| is_member).into_iter().for_each(|id| built.remove(&id.index(name_in(label))));
         *count += 1;

@@ -32,10 +32,7 @@ pub(super) fn merge<'a>(
 }
 
 /// The result of merging a patch into nothing.
-pub(super) fn without_nulls<'a>(
-    document: &Document<'a>,
-    patch: Node<'a>,
-) -> Result<Cow<'a, [u8]>, CommandError> {
+fn without_nulls<'a>(document: &Document<'a>, patch: Node<'a>) -> Result<Cow<'a, [u8]>, CommandError> {
     if patch.kind() != Kind::Object {
         return Ok(Cow::Borrowed(patch.text()));
     }

@@ -1,8 +1,6 @@
 //! Limits the work and the memory of one command on one document. A short path can visit a small document very often.
 
-use ringdove_commands::command::{
-    CommandError, Execution, REPEATED_BYTES_MAX, REPLY_BYTES_MAX, RESERVED_BYTES_MIN,
-};
+use ringdove_commands::command::{CommandError, Execution, REPEATED_BYTES_MAX, REPLY_BYTES_MAX};
 use ringdove_store::value::collection::Collection;
 use std::cell::Cell;
 
@@ -10,7 +8,10 @@ use std::cell::Cell;
 const STEPS_PER_BYTE: u64 = 64;
 /// The matches that a path and its filters may have at one time, in addition to one for each value that the document could hold.
 const EXTRA_MATCHES_MAX: usize = 100_000;
+/// The same limit for a document of any size, because a match takes far more memory than a short value.
+const MATCHES_MAX: usize = 1_000_000;
 
+#[derive(Clone)]
 pub(super) struct Meter {
     spent: Cell<u64>,
     steps_max: u64,
@@ -32,16 +33,19 @@ impl Meter {
         }
     }
 
-    /// The meter of a command, before its document is known.
+    /// The meter of a command, before its document is known. `args` are the arguments that concern that document.
     pub fn of(e: &Execution<'_, '_>, args: &[&[u8]]) -> Meter {
-        let room_bytes: u64 = e.keys.room_bytes().max(RESERVED_BYTES_MIN as u64);
-        let meter = Meter { room_bytes, ..Meter::new(e.keys.context().limits.steps_max.into(), 0) };
+        let meter: Meter = Meter::new(e.keys.context().limits.steps_max.into(), 0).with_room(e.room_bytes());
         meter.with_input(args.iter().map(|arg| arg.len()).sum())
     }
 
     pub fn with_document(self, elements: &Collection<'_>) -> Meter {
         let small = || elements.iter().map(|element| element.value.len()).sum();
         self.with_input(elements.large().map_or_else(small, |large| large.bytes() as usize))
+    }
+
+    pub fn with_room(self, room_bytes: u64) -> Meter {
+        Meter { room_bytes, ..self }
     }
 
     fn with_input(self, bytes: usize) -> Meter {
@@ -80,10 +84,12 @@ impl Meter {
     }
 
     pub fn check_matches(&self, count: usize) -> Result<(), CommandError> {
-        if count <= EXTRA_MATCHES_MAX + self.input_bytes / 2 {
-            Ok(())
-        } else {
-            Err(CommandError::TooMuchWork)
+        match count {
+            _ if count > EXTRA_MATCHES_MAX + self.input_bytes / 2 => Err(CommandError::TooMuchWork),
+            ..=MATCHES_MAX => Ok(()),
+            _ => Err(CommandError::err(format_args!(
+                "a path may have at most {MATCHES_MAX} matches; select fewer values at a time"
+            ))),
         }
     }
 }

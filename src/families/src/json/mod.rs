@@ -10,7 +10,6 @@ mod commands;
 mod document;
 mod edits;
 mod format;
-mod growth;
 mod input;
 mod layout;
 mod merge;
@@ -20,6 +19,7 @@ pub mod parts;
 mod path;
 mod plan;
 pub(crate) mod rdb;
+pub mod replay;
 #[cfg(test)]
 mod tests;
 mod text;

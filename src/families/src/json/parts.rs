@@ -3,14 +3,19 @@
 use super::JSON;
 use super::document::{Document, Kind, Node};
 use super::layout::{VECTOR_BYTES_MAX, ordinal_in};
+use super::path::PATH_BYTES_MAX;
 use ringdove_store::Value;
 use ringdove_store::value::collection::Collection;
 use std::cmp::Ordering;
 
 /// A longer array or object is divided into parts. A vector stays whole, and so takes no more memory in the copy.
 const PART_BYTES_MAX: usize = VECTOR_BYTES_MAX;
-/// A value with a longer path is not divided.
-const PATH_BYTES_MAX: usize = 1 << 10;
+/// The part for each member repeats the path of its object. Up to this length, the path is no reason to keep the object whole.
+const SHORT_PATH_BYTES_MAX: usize = 1 << 10;
+/// A longer value is divided whatever its parts cost, because it might not fit into one argument.
+const WHOLE_BYTES_MAX: usize = 32 << 20;
+/// The most that the index or the slice of a child, or the brackets around its name, add to a path.
+const SELECTOR_BYTES_MAX: usize = 64;
 /// A longer difference is not worth keeping in memory.
 const DIFFERENCE_BYTES_MAX: usize = 1 << 20;
 
@@ -64,6 +69,17 @@ fn elements_of<'a>(value: &Value<'a>) -> Collection<'a> {
     value.collection(JSON).unwrap_or(Collection::EMPTY)
 }
 
+/// Whether a value is built in parts, if its path has this length.
+fn is_divided<'a>(document: &Document<'a>, node: Node<'a>, path_bytes: usize) -> bool {
+    let bytes: usize = if node.is_container() { document.text_len(node) } else { 0 };
+    if bytes <= PART_BYTES_MAX || path_bytes <= SHORT_PATH_BYTES_MAX {
+        return bytes > PART_BYTES_MAX;
+    }
+    let labels = || document.children(node).map(|child| child.label().len()).filter(|&len| len > 0);
+    (labels().count() * path_bytes <= bytes || bytes > WHOLE_BYTES_MAX)
+        && path_bytes + SELECTOR_BYTES_MAX + labels().max().unwrap_or(0) <= PATH_BYTES_MAX
+}
+
 /// The parts that build a stored document, in their order.
 pub fn parts<'a>(value: &Value<'a>) -> impl Iterator<Item = Part> + use<'a> {
     let document: Document<'a> = Document::unmetered(elements_of(value));
@@ -98,12 +114,12 @@ impl<'a> Walk<'a> {
     }
 
     fn next(&mut self, document: &Document<'a>) -> Option<Part> {
-        let is_long = |node| Node::is_container(&node) && document.text_len(node) > PART_BYTES_MAX;
         while self.next.is_none() {
             let Unfinished { path, node, next, index } = self.unfinished.last_mut()?;
             let (first, mut items, mut bytes): (usize, Vec<Vec<u8>>, usize) = (*index, Vec::new(), 0);
             while let Some(child) = next.filter(|_| bytes < PART_BYTES_MAX && self.next.is_none()) {
-                if node.kind() == Kind::Array && !is_long(child) {
+                if node.kind() == Kind::Array && !is_divided(document, child, path.len() + SELECTOR_BYTES_MAX)
+                {
                     items.push(text_of(document, child));
                     bytes += size_of::<u64>() + items[items.len() - 1].len();
                 } else if items.is_empty() {
@@ -124,7 +140,7 @@ impl<'a> Walk<'a> {
             }
         }
         let (path, node) = self.next.take()?;
-        if path.len() > PATH_BYTES_MAX || !is_long(node) {
+        if !is_divided(document, node, path.len()) {
             return Some(Part::Set(path, text_of(document, node)));
         }
         self.unfinished.push(Unfinished {

@@ -28,10 +28,9 @@ impl Plan {
         })
     }
 
-    pub fn check(&self, e: &Execution<'_, '_>, key: KeyRef<'_>) -> Result<(), CommandError> {
+    pub fn check(&self, e: &Execution<'_, '_>) -> Result<(), CommandError> {
         TYPE.check_level(e)?;
-        e.check_value_len(self.built.longest_bytes)?;
-        e.reserve(key, self.built.growth.after_bytes as usize)
+        e.check_value_len(self.built.longest_bytes)
     }
 
     /// The key keeps its expiry.
@@ -60,6 +59,6 @@ impl Plan {
     }
 
     pub fn run(self, e: &mut Execution<'_, '_>, key: KeyRef<'_>) -> Result<(), CommandError> {
-        self.check(e, key).and_then(|()| self.apply(e, key))
+        self.check(e).and_then(|()| self.apply(e, key))
     }
 }

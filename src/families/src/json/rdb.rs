@@ -9,13 +9,15 @@ use super::{JSON, cbor};
 use crate::rdb::batches::{Command, Commands};
 use crate::rdb::module::{self, ModuleId};
 use crate::rdb::{Chunk, Codec, DumpError, Encoded, Items, Reader, VERSION, push_len};
+use ringdove_commands::command::REPLY_BYTES_MAX;
 use ringdove_store::Value;
 use ringdove_store::value::collection::Collection;
 use std::borrow::Cow;
 
 const TEXT: ModuleId = ModuleId::new(b"ReJSON-RL", 3);
 const CBOR: ModuleId = ModuleId::new(b"ReJSON-RL", 4);
-/// Each chunk takes a walk through the whole document, so a larger document has longer chunks instead of more.
+/// Each chunk takes a walk through the whole document, so a larger document has longer chunks instead of more, as far
+/// as a reply can hold them.
 const CHUNKS_MAX: usize = 8;
 
 /// A decoded document has one item, its compact text.
@@ -29,11 +31,9 @@ pub(super) const RDB: Codec = Codec {
     walked_bytes: Some(|value| value.len()),
     restore: |e, items, _| {
         let (text, key) = (items.iter().next().unwrap_or_default(), e.key(1));
-        let mut empty = Document { elements: Collection::EMPTY, meter: Meter::of(e, &[text]) };
-        let freed_bytes: u64 = e.keys.look(key).map_or(0, |entry| entry.value.len() as u64);
-        empty.meter.room_bytes = empty.meter.room_bytes.saturating_add(freed_bytes);
-        let plan: Plan = Plan::of_root(&empty, text)?;
-        plan.check(e, key)?;
+        let meter: Meter = Meter::of(e, &[text]).with_room(e.room_bytes_at(key));
+        let plan: Plan = Plan::of_root(&Document { elements: Collection::EMPTY, meter }, text)?;
+        plan.check(e)?;
         e.keys.delete(key);
         plan.apply(e, key)
     },
@@ -71,7 +71,8 @@ fn encode(value: &Value<'_>, chunk: Chunk, out: &mut Vec<u8>) -> Encoded {
     if chunk.from == 0 {
         push_head(document.text_len(document.root()), out);
     }
-    let bytes_max: usize = chunk.bytes_max.unwrap_or(usize::MAX).max(value.len() / CHUNKS_MAX + 1);
+    let bytes_min: usize = (value.len() / CHUNKS_MAX + 1).min(REPLY_BYTES_MAX / 2);
+    let bytes_max: usize = chunk.bytes_max.unwrap_or(usize::MAX).max(bytes_min);
     let (end, mut at): (usize, usize) = (chunk.from.saturating_add(bytes_max), 0);
     document.write(document.root(), &mut |piece| {
         let within = |offset: usize| offset.saturating_sub(at).min(piece.len());

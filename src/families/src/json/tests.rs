@@ -52,7 +52,11 @@ fn replies_depend_on_the_kind_of_path() {
            JSON.MSET k $.a 5 k $.a.b 2 => -ERR a path has no match
            JSON.MGET k n a => (1 2)
            JSON.MSET n $.a [1] n $.a[0] 3 n $.b 4 => OK
-           JSON.GET n => {"a":[3],"b":4}"#,
+           JSON.GET n => {"a":[3],"b":4}
+           JSON.MERGE m $ {"a":null,"b":{}} => OK
+           JSON.MERGE m $.c {"d":null} => OK
+           JSON.MERGE m $.b {"e":{"f":null}} => OK
+           JSON.GET m => {"a":null,"b":{"e":{}},"c":{"d":null}}"#,
     );
     stage.proto = Proto::Resp3;
     stage.check("JSON.TYPE k $.* => ((integer object object))\nJSON.NUMINCRBY k .a 1.5 => (Double(2.5))");
@@ -209,6 +213,31 @@ fn nested_filters_share_the_limit_of_matches() {
 }
 
 #[test]
+fn a_large_document_has_a_fixed_limit_of_matches() {
+    let vector = format!("[{}0]", "0,".repeat(29_999));
+    let mut stage = Stage::new();
+    stage.call(&["JSON.SET", "k", "$", &format!("[{}]", vec![vector; 34].join(","))]);
+    stage.check("JSON.DEL k $[*][*] => -ERR a path may have at most 1000000 matches");
+}
+
+#[test]
+fn one_plan_has_a_fixed_limit() {
+    let mut builder = Builder::new(&Document::unmetered(Collection::EMPTY));
+    assert!(builder.put(b"name", &vec![0; 512 << 20]).is_err());
+}
+
+#[test]
+fn a_descent_counts_only_its_matches() {
+    let mut stage = Stage::new();
+    stage.call(&["JSON.SET", "k", "$", &format!("[{}[[1]]]", "[],".repeat(101_000))]);
+    let document = Document {
+        elements: stage.value("k").collection(super::JSON).unwrap(),
+        meter: Meter::new(1 << 40, 0),
+    };
+    assert_eq!(Path::parse(b"$..[?@==1]").unwrap().matches(&document).unwrap().len(), 1);
+}
+
+#[test]
 fn a_full_node_refuses_only_growth() {
     let mut stage = Stage::new();
     let (items, objects) =
@@ -222,7 +251,11 @@ fn a_full_node_refuses_only_growth() {
         "JSON.SET k $.new [{items}0] => -OOM
          JSON.SET k $.l [{items}1] => OK
          JSON.DEL k $.l[0:30000] => :30000
-         JSON.DEL k $.o[*].b => :1000"
+         JSON.DEL k $.o[*].b => :1000
+         JSON.MSET a $ {text} b $ {text} => -OOM
+         JSON.MSET a $ {text} => OK
+         JSON.MSET a $ 1 b $ {text} c $ {text} => OK",
+        text = format_args!(r#""{}""#, "x".repeat(200_000)),
     ));
 }
 
@@ -242,6 +275,12 @@ fn long_names_and_new_elements_count_as_work() {
 #[test]
 fn a_regular_expression_costs_little_for_further_documents_and_strings() {
     let mut stage = Stage::new();
+    let patterns: Vec<String> = (0..60).map(|n| format!("@=~'x{n}'")).collect();
+    stage.limits.steps_max = 30_000_000;
+    stage.check(&format!(
+        "JSON.SET k $ [\"a\",\"b\",\"c\",\"d\"] => OK\nJSON.GET k $[?{}] => []",
+        patterns.join("||")
+    ));
     stage.limits.steps_max = 10_000_000;
     stage.check(&format!(
         r#"JSON.SET k $ ["Ann\t2020"] => OK

@@ -88,10 +88,8 @@ fn restore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let ttl_ms = integer(e.args[2])?;
     let ttl_ms = u64::try_from(ttl_ms).map_err(|_| CommandError::err("Invalid TTL value, must be >= 0"))?;
     // A compressed payload can be far shorter than its value. The decoder counts compressed strings twice.
-    let room_bytes =
-        e.keys.room_bytes().saturating_add(e.keys.look(key).map_or(0, |entry| entry.value.len() as u64));
     let bytes_max =
-        room_bytes.saturating_add(DECODED_BYTES_MIN).saturating_mul(2).min(REPLY_BYTES_MAX as u64);
+        e.room_bytes_at(key).saturating_add(DECODED_BYTES_MIN).saturating_mul(2).min(REPLY_BYTES_MAX as u64);
     let dumped = rdb::decode(e.args[3], bytes_max as usize).map_err(CommandError::err)?;
     e.reserve(key, dumped.items.iter().map(<[u8]>::len).sum())?;
     let expire_at_ms = match ttl_ms {

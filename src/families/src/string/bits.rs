@@ -116,7 +116,7 @@ struct Bounds {
 impl Bounds {
     /// If several arguments are invalid, Redis reports the unit before the end in BITPOS, but not in BITCOUNT.
     fn parse(args: &[&[u8]], checks_unit_first: bool) -> Result<Bounds, CommandError> {
-        let integer = |at: usize, default: i64| args.get(at).map_or(Ok(default), |text| integer(text));
+        let bound = |at: usize, default: i64| args.get(at).map_or(Ok(default), |text| integer(text));
         let unit_bits = match args.get(2..).unwrap_or_default() {
             [] => Ok(8),
             [unit] if unit.eq_ignore_ascii_case(b"BYTE") => Ok(8),
@@ -124,11 +124,11 @@ impl Bounds {
             [_] => Err(CommandError::Syntax),
             _ => return Err(CommandError::Syntax),
         };
-        let start = integer(0, 0)?;
+        let start = bound(0, 0)?;
         if checks_unit_first {
             unit_bits.clone()?;
         }
-        Ok(Bounds { start, end: integer(1, -1)?, unit_bits: unit_bits? })
+        Ok(Bounds { start, end: bound(1, -1)?, unit_bits: unit_bits? })
     }
 
     /// The range in a string of this length; `None` if the range is empty.

@@ -14,15 +14,15 @@ use ringdove_core::resp::ReplyWriter;
 
 pub(super) type Outcome = Result<(), CommandError>;
 
-/// Calls `run` with the document at a key, unless the key is missing. `args` are the arguments that concern this key. If `run`
-/// fails, what it has written to the reply is removed.
+/// Calls `run` with the document at a key, unless the key is missing. If `run` fails,
+/// what it has written to the reply is removed.
 pub(super) fn with_document<R>(
     e: &mut Execution<'_, '_>,
     key: KeyRef<'_>,
-    args: &[&[u8]],
+    meter: Meter,
     run: impl FnOnce(&Document<'_>, &mut ReplyWriter<'_>) -> Result<R, CommandError>,
 ) -> Result<Option<R>, CommandError> {
-    let (meter, start): (Meter, usize) = (Meter::of(e, args), e.reply.out.len());
+    let start: usize = e.reply.out.len();
     let Some(elements) = collection_at(e.keys, key, JSON)? else { return Ok(None) };
     let document = Document { elements, meter: meter.with_document(&elements) };
     let result: Result<R, CommandError> = run(&document, &mut e.reply);
@@ -36,7 +36,7 @@ pub(super) fn change(
     run: &mut dyn FnMut(&Document<'_>, &mut ReplyWriter<'_>) -> Result<Plan, CommandError>,
 ) -> Outcome {
     let (key, start): (KeyRef<'_>, usize) = (e.key(1), e.reply.out.len());
-    let plan: Plan = with_document(e, key, e.args, run)?.ok_or_else(no_key)?;
+    let plan: Plan = with_document(e, key, Meter::of(e, e.args), run)?.ok_or_else(no_key)?;
     plan.run(e, key).inspect_err(|_| e.reply.out.truncate(start))
 }
 
@@ -104,7 +104,7 @@ pub(super) fn read_each(
     unmatched: Unmatched,
     read: Reader<'_>,
 ) -> Outcome {
-    let replied = with_document(e, e.key(1), e.args, |document, reply| {
+    let replied = with_document(e, e.key(1), Meter::of(e, e.args), |document, reply| {
         let matches = path.matches(document)?;
         if !path.is_legacy {
             reply.array(matches.len());

@@ -4,6 +4,7 @@ use super::access::{Outcome, Unmatched, no_match, optional_path, read_each, type
 use crate::collections::check_reply_len;
 use crate::json::document::{Document, Kind, Node};
 use crate::json::format::{Format, write_resp};
+use crate::json::meter::Meter;
 use crate::json::path::Path;
 use crate::json::text::{push_quoted, unquoted};
 use ringdove_commands::command::{CommandError, Execution, Repeats};
@@ -60,7 +61,7 @@ pub(super) fn get(e: &mut Execution<'_, '_>) -> Outcome {
     let (format, paths) = get_arguments(e.args)?;
     // A parsed path is much larger than its text, so only one is kept at a time.
     let is_legacy: bool = paths.iter().all(|path| Path::is_legacy(path));
-    let replied = with_document(e, e.key(1), e.args, |document, reply| {
+    let replied = with_document(e, e.key(1), Meter::of(e, e.args), |document, reply| {
         let (mut text, mut seen, is_object) = (Vec::new(), BTreeSet::new(), paths.len() > 1);
         for path in paths.iter().filter(|path| !is_object || seen.insert(**path)) {
             let path: Path<'_> = Path::parse(path)?;
@@ -92,7 +93,7 @@ pub(super) fn mget(e: &mut Execution<'_, '_>) -> Outcome {
         let push = |document: &Document<'_>, _: &mut ReplyWriter<'_>| {
             push_matches(document, &path, path.is_legacy, &mut text)
         };
-        match with_document(e, key, &e.args[last..], push) {
+        match with_document(e, key, Meter::of(e, &e.args[last..]), push) {
             Ok(Some(true)) => e.reply.bulk(&text),
             Ok(_) | Err(CommandError::WrongType) => e.reply.null(),
             Err(error) => return Err(error),
@@ -111,7 +112,7 @@ fn read_any(
     path: &Path<'_>,
     read: &dyn for<'a> Fn(&Document<'a>, Node<'a>, &mut ReplyWriter<'_>) -> Outcome,
 ) -> Result<Option<bool>, CommandError> {
-    with_document(e, e.key(key_at), e.args, |document, reply| {
+    with_document(e, e.key(key_at), Meter::of(e, e.args), |document, reply| {
         let matches = path.matches(document)?;
         if path.is_legacy {
             return matches.first().map_or(Ok(false), |&first| read(document, first, reply).map(|()| true));

@@ -7,7 +7,7 @@ use crate::json::JSON;
 use crate::json::document::{Document, Kind, Node};
 use crate::json::edits::Edits;
 use crate::json::input::Compact;
-use crate::json::merge::{self, without_nulls};
+use crate::json::merge;
 use crate::json::meter::Meter;
 use crate::json::path::Path;
 use crate::json::plan::Plan;
@@ -28,40 +28,27 @@ enum Mode {
     Merge,
 }
 
-/// Plans to write the key, the path and the value from argument `at` on. A `draft` stands in for the stored document.
-/// Returns `None` if there is nothing to write.
+/// Plans to write the key, the path and the value from argument `at` on, within `room_bytes` of further memory. A `draft` stands in
+/// for the stored document. Returns `None` if there is nothing to write.
 fn plan(
     e: &mut Execution<'_, '_>,
     at: usize,
     mode: Mode,
+    room_bytes: u64,
     draft: Option<&Elements>,
 ) -> Result<Option<Plan>, CommandError> {
     let args: &[&[u8]] = &e.args[at..at + 3];
     let (path, value): (Path<'_>, Compact) = (Path::parse(args[1])?, Compact::parse(args[2])?);
+    let meter: Meter = Meter::of(e, args).with_room(room_bytes);
     if let Some(elements) = draft.map(Collection::of) {
-        let document = Document { elements, meter: Meter::of(e, args).with_document(&elements) };
+        let document = Document { elements, meter: meter.with_document(&elements) };
         return plan_in(&document, &path, &value, mode).inspect(|_| e.budget.add(document.meter.spent()));
     }
-    match with_document(e, e.key(at), args, |document, _| plan_in(document, &path, &value, mode))? {
+    match with_document(e, e.key(at), meter.clone(), |document, _| plan_in(document, &path, &value, mode))? {
         Some(plan) => Ok(plan),
         None if !path.is_root() => Err(CommandError::err("new objects must be created at the root")),
         None if mode == Mode::Replace => Ok(None),
-        None => {
-            let empty = Document { elements: Collection::EMPTY, meter: Meter::of(e, args) };
-            Plan::of_root(&empty, &new_text(&empty, &value, mode)?).map(Some)
-        }
-    }
-}
-
-/// The text that a write stores where there is no value yet.
-fn new_text<'a>(
-    document: &Document<'a>,
-    value: &'a Compact,
-    mode: Mode,
-) -> Result<Cow<'a, [u8]>, CommandError> {
-    match mode {
-        Mode::Merge => without_nulls(document, Node::of_text(&value.text)),
-        _ => Ok(Cow::Borrowed(&value.text)),
+        None => Plan::of_root(&Document { elements: Collection::EMPTY, meter }, &value.text).map(Some),
     }
 }
 
@@ -76,7 +63,7 @@ fn plan_in<'a>(
         (true, Mode::Replace) | (false, Mode::Add) => return Ok(None),
         (true, _) => {
             let Some((object, name)) = path.vacancy(document)? else { return Ok(None) };
-            edits.add(object, name, new_text(document, value, mode)?, value.depth)?;
+            edits.add(object, name, Cow::Borrowed(&value.text), value.depth)?;
         }
         (false, Mode::Merge) => merge::outermost(document, matches.into_vec())?
             .into_iter()
@@ -89,7 +76,7 @@ fn plan_in<'a>(
 }
 
 fn write(e: &mut Execution<'_, '_>, mode: Mode) -> Outcome {
-    match plan(e, 1, mode, None)? {
+    match plan(e, 1, mode, e.room_bytes(), None)? {
         Some(plan) => plan.run(e, e.key(1)).map(|()| e.reply.ok())?,
         None => e.reply.null(),
     }
@@ -115,13 +102,14 @@ pub(super) fn mset(e: &mut Execution<'_, '_>) -> Outcome {
     let last_writes: BTreeMap<&[u8], usize> =
         (1..e.args.len()).step_by(3).map(|at| (e.args[at], at)).collect();
     let mut drafts: BTreeMap<&[u8], Elements> = BTreeMap::new();
-    let mut plans: Vec<(usize, Plan)> = Vec::new();
+    let (mut plans, mut room_bytes): (Vec<(usize, Plan)>, u64) = (Vec::new(), e.room_bytes());
     for at in (1..e.args.len()).step_by(3) {
         let key = e.key(at);
-        let plan: Plan = plan(e, at, Mode::Set, drafts.get(key.key))?.ok_or_else(|| {
+        let plan: Plan = plan(e, at, Mode::Set, room_bytes, drafts.get(key.key))?.ok_or_else(|| {
             CommandError::err("a path has no match, and no parent to which it could add a member")
         })?;
-        plan.check(e, key)?;
+        plan.check(e)?;
+        room_bytes = plan.built.room_bytes;
         // Together, the plans may take a quarter as many bytes as the budget has steps.
         e.spend(4 * plan.built.changes.len() as u64)?;
         if last_writes[key.key] > at {

@@ -2,7 +2,7 @@
 
 use super::patterns::Patterns;
 use super::{Condition, Operand, Path, Query, Segment, Selector, Slice};
-use crate::json::document::{Document, Kind, Node, Place};
+use crate::json::document::{Children, Document, Kind, Node, Place};
 use crate::json::number::Number;
 use crate::json::text::unquoted;
 use ringdove_commands::command::{CommandError, SKIP_STEPS};
@@ -68,7 +68,7 @@ enum Value<'a> {
 struct Evaluation<'d, 'a> {
     document: &'d Document<'a>,
     patterns: &'d RefCell<Patterns>,
-    /// The number of nodes that the enclosing queries keep.
+    /// The number of nodes in all lists but the one that is being extended.
     kept: usize,
 }
 
@@ -80,20 +80,17 @@ impl<'d, 'a> Evaluation<'d, 'a> {
     fn select(&mut self, from: Node<'a>, segments: &'a [Segment<'_>]) -> Result<Matches<'a>, CommandError> {
         let (mut nodes, outer): (Matches<'a>, usize) = (smallvec![from], self.kept);
         for segment in segments {
-            // The next node is the last one.
-            let mut unvisited: Matches<'a> = std::mem::take(&mut nodes);
-            unvisited.reverse();
-            while let Some(node) = unvisited.pop() {
+            let mut unvisited = std::mem::take(&mut nodes).into_iter();
+            // The remaining children at each level of a descent.
+            let mut levels: Vec<Children<'d, 'a>> = Vec::new();
+            while let Some(node) = next_container(&mut levels).or_else(|| unvisited.next()) {
+                self.kept = outer + unvisited.len();
                 for selector in &segment.selectors {
-                    self.kept = outer + unvisited.len();
                     self.apply(selector, node, &mut nodes)?;
-                    self.document.meter.check_matches(outer + unvisited.len() + nodes.len())?;
                     self.document.meter.spend(SKIP_STEPS)?;
                 }
                 if segment.is_descendant {
-                    let first: usize = unvisited.len();
-                    unvisited.extend(self.document.children(node).filter(Node::is_container));
-                    unvisited[first..].reverse();
+                    levels.push(self.document.children(node));
                 }
             }
             if nodes.is_empty() {
@@ -104,6 +101,19 @@ impl<'d, 'a> Evaluation<'d, 'a> {
         Ok(nodes)
     }
 
+    /// Extends a list of nodes, unless all lists together would exceed the limit on matches.
+    fn add(
+        &self,
+        list: &mut Matches<'a>,
+        nodes: impl IntoIterator<Item = Node<'a>>,
+    ) -> Result<(), CommandError> {
+        for node in nodes {
+            self.document.meter.check_matches(self.kept + list.len() + 1)?;
+            list.push(node);
+        }
+        Ok(())
+    }
+
     fn apply(
         &mut self,
         selector: &'a Selector<'_>,
@@ -112,18 +122,24 @@ impl<'d, 'a> Evaluation<'d, 'a> {
     ) -> Result<(), CommandError> {
         let document: &Document<'a> = self.document;
         match selector {
-            Selector::Name(name) => found.extend(document.member(node, name)),
-            Selector::Index(index) => found.extend(document.item(node, *index)),
-            Selector::Wildcard => found.extend(document.children(node)),
+            Selector::Name(name) => self.add(found, document.member(node, name))?,
+            Selector::Index(index) => self.add(found, document.item(node, *index))?,
+            Selector::Wildcard => self.add(found, document.children(node))?,
             Selector::Slice(slice) if node.kind() == Kind::Array && slice.step != 0 => {
-                slice.select(document, node, found)
+                let first: usize = found.len();
+                self.add(found, slice.items(document, node))?;
+                if slice.step < 0 {
+                    found[first..].reverse();
+                }
             }
             Selector::Slice(_) => {}
             Selector::Filter(condition) => {
                 let outer: usize = self.kept;
                 for child in document.children(node) {
                     self.kept = outer + found.len();
-                    found.extend(self.holds(condition, child)?.then_some(child));
+                    let holds: bool = self.holds(condition, child)?;
+                    self.kept = outer;
+                    self.add(found, holds.then_some(child))?;
                 }
             }
         }
@@ -204,6 +220,16 @@ impl<'a> Value<'a> {
     }
 }
 
+/// The next array or object of a descent, from the innermost level that has one.
+fn next_container<'a>(levels: &mut Vec<Children<'_, 'a>>) -> Option<Node<'a>> {
+    loop {
+        match levels.last_mut()?.find(Node::is_container) {
+            None => _ = levels.pop(),
+            found => return found,
+        }
+    }
+}
+
 fn are_equal<'a>(document: &Document<'a>, left: Value<'a>, right: Value<'a>) -> Result<bool, CommandError> {
     match (left, right) {
         (Value::Nothing, Value::Nothing) => Ok(true),
@@ -221,7 +247,8 @@ fn order(left: Value<'_>, right: Value<'_>) -> Option<Ordering> {
 }
 
 impl Slice {
-    fn select<'a>(self, document: &Document<'a>, array: Node<'a>, found: &mut Matches<'a>) {
+    /// The selected items, in the order of the array.
+    fn items<'a>(self, document: &Document<'a>, array: Node<'a>) -> impl Iterator<Item = Node<'a>> {
         let (len, is_reversed): (i64, bool) = (document.len(array) as i64, self.step < 0);
         // In the reverse direction, a bound lies after the item with its index.
         let bound = |index: i64| {
@@ -229,15 +256,10 @@ impl Slice {
         };
         let (low, high) = if is_reversed { (self.end, self.start) } else { (self.start, self.end) };
         let (low, high): (i64, i64) = (low.map_or(0, bound), high.map_or(len, bound));
-        let (first, origin): (usize, i64) = (found.len(), if is_reversed { high - 1 } else { low });
-        let items = (low..high).zip(document.children_from(array, low as usize));
-        found.extend(
-            items
-                .filter(|(index, _)| index.abs_diff(origin) % self.step.unsigned_abs() == 0)
-                .map(|(_, item)| item),
-        );
-        if is_reversed {
-            found[first..].reverse();
-        }
+        let origin: i64 = if is_reversed { high - 1 } else { low };
+        (low..high)
+            .zip(document.children_from(array, low as usize))
+            .filter(move |(index, _)| index.abs_diff(origin) % self.step.unsigned_abs() == 0)
+            .map(|(_, item)| item)
     }
 }

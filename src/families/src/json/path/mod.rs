@@ -12,6 +12,10 @@ use patterns::Patterns;
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+/// The longest path.
+pub(in crate::json) const PATH_BYTES_MAX: usize = 128 << 10;
 
 #[derive(Debug)]
 pub(in crate::json) struct Path<'p> {
@@ -30,6 +34,22 @@ struct Segment<'p> {
     /// Whether the selectors also apply to all descendants, as after `..`.
     is_descendant: bool,
     selectors: SmallVec<[Selector<'p>; 1]>,
+}
+
+impl Segment<'_> {
+    /// Whether two selectors could select the same child.
+    fn may_repeat(&self) -> bool {
+        let (mut names, mut indexes) = (BTreeSet::<&[u8]>::new(), BTreeSet::<i64>::new());
+        let mut is_new = self.selectors.iter().map(|selector| match selector {
+            Selector::Name(name) => names.insert(name),
+            // An index from the start and one from the end can stand for the same item.
+            Selector::Index(index) => {
+                indexes.first().is_none_or(|first| (*first < 0) == (*index < 0)) && indexes.insert(*index)
+            }
+            _ => false,
+        });
+        self.selectors.len() > 1 && is_new.any(|is_new| !is_new)
+    }
 }
 
 #[derive(Debug)]
@@ -90,6 +110,16 @@ struct Query<'p> {
 impl Path<'_> {
     pub fn is_root(&self) -> bool {
         self.segments.is_empty()
+    }
+
+    /// The number of segments with `..`, which can match both a value and a value within it.
+    pub fn descents(&self) -> usize {
+        self.segments.iter().filter(|segment| segment.is_descendant).count()
+    }
+
+    /// Whether the path could match one value several times.
+    pub fn may_repeat(&self) -> bool {
+        self.descents() > 1 || self.segments.iter().any(Segment::may_repeat)
     }
 
     pub fn is_legacy(text: &[u8]) -> bool {

@@ -1,14 +1,12 @@
 //! Parses paths.
 
-use super::{Condition, Operand, Path, Query, Segment, Segments, Selector, Slice};
+use super::{Condition, Operand, PATH_BYTES_MAX, Path, Query, Segment, Segments, Selector, Slice};
 use crate::json::input::Compact;
 use crate::json::text::string_end;
 use ringdove_commands::command::CommandError;
 use smallvec::smallvec;
 use std::borrow::Cow;
 
-/// The longest path.
-const PATH_BYTES_MAX: usize = 128 << 10;
 /// The most filters, parentheses and function calls that may enclose each other.
 const NESTING_MAX: usize = 32;
 

@@ -17,8 +17,8 @@ const PATTERN_BYTES_MAX: usize = 1_024;
 /// The most memory of a compiled pattern, and of the cache of its DFA.
 const COMPILED_BYTES_MAX: u64 = 16 << 20;
 const CACHE_BYTES_MAX: usize = 512 << 10;
-/// The most patterns of each kind that stay compiled.
-const KEPT_MAX: usize = 50;
+/// The most patterns that stay compiled.
+const KEPT_MAX: usize = 100;
 
 /// The steps for compiling any pattern, and for each byte of the result.
 const COMPILE_STEPS: u64 = 200_000;
@@ -42,14 +42,15 @@ impl Patterns {
         if text.len() > PATTERN_BYTES_MAX {
             return Err(too_large());
         }
-        let kept = &mut self.0[usize::from(is_whole)];
-        if !kept.contains_key(text) {
-            if kept.len() == KEPT_MAX {
-                kept.clear();
+        let kind: usize = is_whole.into();
+        if !self.0[kind].contains_key(text) {
+            if self.0.iter().map(BTreeMap::len).sum::<usize>() == KEPT_MAX {
+                *self = Patterns::default();
             }
-            kept.insert(text.to_owned(), Pattern::compile(&String::from_utf8_lossy(text), is_whole, meter)?);
+            let pattern = Pattern::compile(&String::from_utf8_lossy(text), is_whole, meter)?;
+            self.0[kind].insert(text.to_owned(), pattern);
         }
-        match (kept.get_mut(text), str::from_utf8(string)) {
+        match (self.0[kind].get_mut(text), str::from_utf8(string)) {
             (Some(Some(pattern)), Ok(string)) => pattern.is_match(string, meter),
             _ => Ok(false),
         }

@@ -298,3 +298,17 @@ fn a_large_document_is_built_from_short_parts() {
     send(&mut stage, "copy", all);
     assert_eq!(read(&mut stage, "copy"), model);
 }
+
+#[test]
+fn a_value_with_a_long_path_is_divided_unless_its_parts_would_repeat_the_path_too_often() {
+    let (name, text) = ("n".repeat(40_000), "x".repeat(1_000));
+    let members: Value = (0..100).map(|n| (n.to_string(), json!(text))).collect();
+    let model = json!({ &name: { &name: vec![&text; 400], "whole": members } });
+    let mut stage = Stage::new();
+    stage.call(&["JSON.SET", "k", "$", &model.to_string()]);
+    let all: Vec<Part> = parts(&stage.value("k")).collect();
+    let count = |is: fn(&Part) -> bool| all.iter().filter(|part| is(part)).count();
+    assert_eq!((count(|it| matches!(it, Part::Set(..))), count(|it| matches!(it, Part::Insert(..)))), (1, 7));
+    send(&mut stage, "copy", all);
+    assert_eq!(read(&mut stage, "copy"), model);
+}
