@@ -15,7 +15,7 @@ use super::{Command, command, now_ms, number, shown};
 use crate::Failure;
 use ringdove_client::Error;
 use ringdove_core::database::DATABASES;
-use ringdove_families::json::replay::has_ambiguous_effect;
+use ringdove_families::json::replay::{deletes_key, has_ambiguous_effect};
 
 /// A change to the data.
 #[derive(Debug, PartialEq, Eq)]
@@ -104,7 +104,8 @@ impl Replay {
         };
         let is_dependent = footprint.meets(&mut self.skipped);
         let is_storable = |operand: &Operand| self.can_store(operand.database, &operand.key);
-        if command[0] == b"DEL" && !footprint.operands.iter().all(is_storable) {
+        let deletes: bool = command[0] == b"DEL" || deletes_key(&command[0], &command[1..]);
+        if deletes && !footprint.operands.iter().all(is_storable) {
             return;
         }
         if let Err(reason) = self.try_write(command, &footprint.operands, is_dependent, changes) {
@@ -207,6 +208,9 @@ mod tests {
             ("JSON.NUMINCRBY j $..a..b 1", "0 DEL j"),
             ("JSON.DEL j $.a", ""),
             ("JSON.FORGET j", "0 JSON.FORGET j"),
+            ("JSON.DEL 12345678901", ""),
+            ("JSON.DEL j $[0,0]", "0 DEL j"),
+            ("DEL j", "0 DEL j"),
             ("JSON.MERGE j $..a 1", "0 DEL j"),
             ("DEL j", "0 DEL j"),
             ("SWAPDB 0 1", "Swap([0, 1])"),

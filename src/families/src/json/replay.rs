@@ -8,9 +8,9 @@ pub fn has_ambiguous_effect(name: &[u8], args: &[Vec<u8>]) -> bool {
     let path = || args.get(1).and_then(|text| Path::parse(text).ok());
     match name {
         b"JSON.STRAPPEND" if args.len() < 3 => false,
-        // These commands change a value further if they are applied to it twice.
+        // These commands can change a document further if they are applied twice to one match.
         b"JSON.NUMINCRBY" | b"JSON.NUMMULTBY" | b"JSON.NUMPOWBY" | b"JSON.TOGGLE" | b"JSON.STRAPPEND"
-        | b"JSON.ARRAPPEND" => path().is_some_and(|path| path.may_repeat()),
+        | b"JSON.ARRAPPEND" | b"JSON.DEL" | b"JSON.FORGET" => path().is_some_and(|path| path.may_repeat()),
         // These commands also move or replace the matches within a match.
         b"JSON.ARRINSERT" | b"JSON.ARRPOP" | b"JSON.ARRTRIM" | b"JSON.MERGE" => {
             path().is_some_and(|path| path.may_repeat() || path.descents() > 0)

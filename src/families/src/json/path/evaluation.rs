@@ -80,10 +80,16 @@ impl<'d, 'a> Evaluation<'d, 'a> {
     fn select(&mut self, from: Node<'a>, segments: &'a [Segment<'_>]) -> Result<Matches<'a>, CommandError> {
         let (mut nodes, outer): (Matches<'a>, usize) = (smallvec![from], self.kept);
         for segment in segments {
-            let mut unvisited = std::mem::take(&mut nodes).into_iter();
+            // The next node is the last one.
+            let mut unvisited: Matches<'a> = std::mem::take(&mut nodes);
+            unvisited.reverse();
             // The remaining children at each level of a descent.
             let mut levels: Vec<Children<'d, 'a>> = Vec::new();
-            while let Some(node) = next_container(&mut levels).or_else(|| unvisited.next()) {
+            while let Some(node) = next_container(&mut levels).or_else(|| unvisited.pop()) {
+                // Visited nodes no longer count towards the limit, so they must not keep their memory.
+                if unvisited.len() < unvisited.capacity() / 2 {
+                    unvisited.shrink_to_fit();
+                }
                 self.kept = outer + unvisited.len();
                 for selector in &segment.selectors {
                     self.apply(selector, node, &mut nodes)?;
