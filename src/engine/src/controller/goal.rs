@@ -3,8 +3,9 @@
 //!
 //! A change of the members, their limits or the replica count is planned at once, and so is a setback. Learners count as placed,
 //! so a replica that is being built is not started again elsewhere. New sizes wait for a review, when no replica is moving.
+//! The members' reports of their memory match the table only then, so a cluster with memory limits reviews each finished plan.
 
-use super::memory::{BOOKKEEPING_PART, Sizes, candidates, footprints};
+use super::memory::{Sizes, candidates, excess, excesses, footprints, held_bytes};
 use super::message::Forecast;
 use super::observed::Observed;
 use super::placement::{Candidate, Holding, plan, startable};
@@ -30,6 +31,8 @@ pub(super) struct Goal {
     candidates: Vec<Candidate>,
     replicas: u8,
     pub(super) sizes: Sizes,
+    /// The [`excesses`] at the last plan before which no replica had moved.
+    excesses: SmallMap<NodeId, u64>,
     /// The members that have reported an outdated replica of each partition, while that partition lacks replicas.
     old_replicas: Vec<Vec<NodeId>>,
     pub(super) setbacks: Setbacks,
@@ -95,17 +98,15 @@ impl Goal {
         let size = |id: PartitionId| self.sizes.get(&id).copied();
         let mut forecast = Forecast::new(table, &observed.memories, &size, &self.owners);
         if !self.sizes.is_empty() {
-            let mut sums: SmallMap<NodeId, (u64, u64)> = SmallMap::new();
-            for (id, bytes) in table.partition_ids().zip(footprints(table, &observed.memories, &self.sizes)) {
-                let held: &Assignment = &table.partitions[id.index()];
-                held.isr.iter().for_each(|&node| sums.entry(node).or_default().0 += bytes);
-                self.of(id).iter().for_each(|&node| sums.entry(node).or_default().1 += bytes);
+            let sizes: Vec<u64> = footprints(table, &observed.memories, &self.sizes);
+            let (held, mut planned) = (held_bytes(table, &sizes), SmallMap::<NodeId, u64>::new());
+            for (id, bytes) in table.partition_ids().zip(sizes) {
+                self.of(id).iter().for_each(|&node| *planned.entry(node).or_default() += bytes);
             }
             for member in &mut forecast.members {
-                let (held, planned) = sums.get(&member.node).copied().unwrap_or_default();
-                // One outdated report can remove the bookkeeping from all footprints, so each member keeps its own excess.
-                let excess: u64 = member.bytes.saturating_sub(held).min(held / BOOKKEEPING_PART);
-                (member.bytes, member.bytes_after) = (member.bytes.max(held), planned + excess);
+                let [held, planned] = [&held, &planned].map(|it| it.get(&member.node).copied().unwrap_or(0));
+                (member.bytes, member.bytes_after) =
+                    (member.bytes.max(held), planned + excess(member.bytes, held));
             }
         }
         forecast
@@ -137,21 +138,39 @@ impl Goal {
         }
         if served(table).any(|it| self.is_moving(it)) {
             self.review_us = now.mono_us + REVIEW_US;
+            self.needs_review |= observed.memories.values().any(|memory| memory.bytes_max > 0);
         }
         let is_due = take(&mut self.is_outdated) || members != self.candidates || replicas != self.replicas;
         if is_due || (self.needs_review && now.mono_us >= self.review_us) {
             let (holdings, is_partial) = (self.holdings(table, observed), self.is_stalled && !is_due);
             let obstacles = self.setbacks.obstacles(table, &holdings);
-            self.owners = plan(&members, replicas.into(), &holdings, &obstacles, is_partial);
+            if now.mono_us >= self.review_us {
+                self.excesses = excesses(table, &observed.memories, &self.sizes);
+            }
+            self.owners = plan(
+                &self.less_excesses(members.clone()),
+                replicas.into(),
+                &holdings,
+                &obstacles,
+                is_partial,
+            );
             self.needs_review = is_partial || holdings.iter().any(|it| it.is_pinned);
             (self.candidates, self.replicas, self.review_us) = (members, replicas, now.mono_us + REVIEW_US);
             self.sizes_due_us.get_or_insert(now.mono_us + SIZES_WITHIN_US);
         }
     }
 
+    /// Leaves each member only the writable memory that its replicas can have.
+    fn less_excesses(&self, mut members: Vec<Candidate>) -> Vec<Candidate> {
+        for Candidate { node, limits, .. } in &mut members {
+            limits.writable = limits.writable.saturating_sub(self.excesses.get(node).copied().unwrap_or(0));
+        }
+        members
+    }
+
     /// The owners that a plan for `table` would name.
     pub(super) fn forecast(&self, table: &Table, observed: &Observed) -> Vec<Vec<NodeId>> {
-        let members: Vec<Candidate> = candidates(table, &observed.memories);
+        let members: Vec<Candidate> = self.less_excesses(candidates(table, &observed.memories));
         plan(&members, table.settings.replicas.into(), &self.holdings(table, observed), &|_, _| None, false)
     }
 

@@ -1,7 +1,7 @@
 //! The controller in a tiny virtual cluster: one test per rule, and random histories.
 
+mod bookkeeping;
 pub(super) mod cluster;
 mod random;
-mod reserve;
 mod rules;
 mod small;
