@@ -59,6 +59,8 @@ pub fn sort_patterns(command: &Command) -> impl Iterator<Item = (&[u8], &[u8])> 
 pub struct Footprint {
     pub operands: Vec<Operand>,
     patterns: Vec<(Vec<u8>, Vec<u8>)>,
+    /// Whether the command does nothing but delete keys.
+    pub deletes: bool,
     /// Whether the result is independent of the earlier value of the command's only key.
     replaces: bool,
 }
@@ -67,14 +69,14 @@ impl Footprint {
     /// Returns `None` unless the command is known and works on keys.
     pub fn of(database: u64, command: &Command) -> Option<Footprint> {
         let keeps_expiry = command.get(3).is_some_and(|option| option == b"KEEPTTL");
+        let deletes: bool = command[0] == b"DEL" || deletes_key(&command[0], &command[1..]);
         Some(Footprint {
             operands: operands(database, command)?,
             patterns: sort_patterns(command)
                 .map(|(prefix, suffix)| (prefix.to_vec(), suffix.to_vec()))
                 .collect(),
-            replaces: matches!(&command[0][..], b"DEL" | b"RESTORE")
-                || (command[0] == b"SET" && !keeps_expiry)
-                || deletes_key(&command[0], &command[1..]),
+            deletes,
+            replaces: deletes || command[0] == b"RESTORE" || (command[0] == b"SET" && !keeps_expiry),
         })
     }
 

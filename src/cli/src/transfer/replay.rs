@@ -15,7 +15,7 @@ use super::{Command, command, now_ms, number, shown};
 use crate::Failure;
 use ringdove_client::Error;
 use ringdove_core::database::DATABASES;
-use ringdove_families::json::replay::{deletes_key, has_ambiguous_effect};
+use ringdove_families::json::replay::has_ambiguous_effect;
 
 /// A change to the data.
 #[derive(Debug, PartialEq, Eq)]
@@ -104,8 +104,7 @@ impl Replay {
         };
         let is_dependent = footprint.meets(&mut self.skipped);
         let is_storable = |operand: &Operand| self.can_store(operand.database, &operand.key);
-        let deletes: bool = command[0] == b"DEL" || deletes_key(&command[0], &command[1..]);
-        if deletes && !footprint.operands.iter().all(is_storable) {
+        if footprint.deletes && !footprint.operands.iter().all(is_storable) {
             return;
         }
         if let Err(reason) = self.try_write(command, &footprint.operands, is_dependent, changes) {

@@ -75,9 +75,11 @@ fn is_divided<'a>(document: &Document<'a>, node: Node<'a>, path_bytes: usize) ->
     if bytes <= PART_BYTES_MAX || path_bytes <= SHORT_PATH_BYTES_MAX {
         return bytes > PART_BYTES_MAX;
     }
-    let labels = || document.children(node).map(|child| child.label().len()).filter(|&len| len > 0);
-    (labels().count() * path_bytes <= bytes || bytes > WHOLE_BYTES_MAX)
-        && path_bytes + SELECTOR_BYTES_MAX + labels().max().unwrap_or(0) <= PATH_BYTES_MAX
+    let labels = document.children(node).map(|child| child.label().len()).filter(|&len| len > 0);
+    let (count, longest): (usize, usize) =
+        labels.fold((0, 0), |(count, longest), len| (count + 1, len.max(longest)));
+    (count * path_bytes <= bytes || bytes > WHOLE_BYTES_MAX)
+        && path_bytes + SELECTOR_BYTES_MAX + longest <= PATH_BYTES_MAX
 }
 
 /// The parts that build a stored document, in their order.

@@ -28,18 +28,16 @@ enum Mode {
     Merge,
 }
 
-/// Plans to write the key, the path and the value from argument `at` on, within `room_bytes` of further memory. A `draft` stands in
-/// for the stored document. Returns `None` if there is nothing to write.
+/// Plans to write the key, the path and the value from argument `at` on. A `draft` stands in for the stored document.
+/// Returns `None` if there is nothing to write.
 fn plan(
     e: &mut Execution<'_, '_>,
     at: usize,
     mode: Mode,
-    room_bytes: u64,
+    meter: Meter,
     draft: Option<&Elements>,
 ) -> Result<Option<Plan>, CommandError> {
-    let args: &[&[u8]] = &e.args[at..at + 3];
-    let (path, value): (Path<'_>, Compact) = (Path::parse(args[1])?, Compact::parse(args[2])?);
-    let meter: Meter = Meter::of(e, args).with_room(room_bytes);
+    let (path, value): (Path<'_>, Compact) = (Path::parse(e.args[at + 1])?, Compact::parse(e.args[at + 2])?);
     if let Some(elements) = draft.map(Collection::of) {
         let document = Document { elements, meter: meter.with_document(&elements) };
         return plan_in(&document, &path, &value, mode).inspect(|_| e.budget.add(document.meter.spent()));
@@ -76,7 +74,7 @@ fn plan_in<'a>(
 }
 
 fn write(e: &mut Execution<'_, '_>, mode: Mode) -> Outcome {
-    match plan(e, 1, mode, e.room_bytes(), None)? {
+    match plan(e, 1, mode, Meter::of(e, &e.args[1..4]), None)? {
         Some(plan) => plan.run(e, e.key(1)).map(|()| e.reply.ok())?,
         None => e.reply.null(),
     }
@@ -104,8 +102,8 @@ pub(super) fn mset(e: &mut Execution<'_, '_>) -> Outcome {
     let mut drafts: BTreeMap<&[u8], Elements> = BTreeMap::new();
     let (mut plans, mut room_bytes): (Vec<(usize, Plan)>, u64) = (Vec::new(), e.room_bytes());
     for at in (1..e.args.len()).step_by(3) {
-        let key = e.key(at);
-        let plan: Plan = plan(e, at, Mode::Set, room_bytes, drafts.get(key.key))?.ok_or_else(|| {
+        let (key, meter) = (e.key(at), Meter::of(e, &e.args[at..at + 3]).with_room(room_bytes));
+        let plan: Plan = plan(e, at, Mode::Set, meter, drafts.get(key.key))?.ok_or_else(|| {
             CommandError::err("a path has no match, and no parent to which it could add a member")
         })?;
         plan.check(e)?;

@@ -22,17 +22,16 @@ struct Rest<'e> {
 }
 
 impl<'e> Rest<'e> {
-    /// Encodes a chunk of an entry. Returns `None` if Redis has no such type.
-    fn split(entry: &'e EntryView<'e>, chunk: Chunk) -> Option<(Vec<u8>, Rest<'e>)> {
-        let mut bytes: Vec<u8> = Vec::new();
-        let from: usize = push_entry_chunk(entry, chunk, &mut bytes)?;
-        Some((bytes, Rest { next: (from > 0).then_some((entry, Chunk { from, ..chunk })) }))
+    /// Appends a chunk of an entry to `out`. Returns `None` if Redis has no such type.
+    fn after(entry: &'e EntryView<'e>, chunk: Chunk, out: &mut Vec<u8>) -> Option<Rest<'e>> {
+        let from: usize = push_entry_chunk(entry, chunk, out)?;
+        Some(Rest { next: (from > 0).then_some((entry, Chunk { from, ..chunk })) })
     }
 
     fn chunks(mut self) -> impl Iterator<Item = Vec<u8>> {
         std::iter::from_fn(move || {
-            let (bytes, rest) = self.next.and_then(|(entry, chunk)| Rest::split(entry, chunk))?;
-            self = rest;
+            let ((entry, chunk), mut bytes) = (self.next?, Vec::new());
+            self = Rest::after(entry, chunk, &mut bytes)?;
             Some(bytes)
         })
     }
@@ -66,6 +65,8 @@ pub struct FileWriter<W> {
     database: Option<u16>,
     /// In a file for Valkey, the names of the maps that are defined so far, by database.
     maps: BTreeMap<u16, String>,
+    /// An empty buffer, which the stored entries use in turn.
+    buffer: Vec<u8>,
     /// The number of bytes written so far.
     pub bytes: u64,
     /// In a file for Valkey, the differences of the entries written so far.
@@ -90,6 +91,7 @@ impl<W: Write> FileWriter<W> {
             checksum: CHECKSUM.digest(),
             database: None,
             maps: BTreeMap::new(),
+            buffer: Vec::new(),
             bytes: 0,
             differences: BTreeMap::new(),
         };
@@ -121,7 +123,13 @@ impl<W: Write> FileWriter<W> {
     pub fn stored_entry(&mut self, database: u16, entry: &EntryView<'_>, now_ms: u64) -> io::Result<()> {
         let is_long: bool = handled_bytes(&entry.value) > CHUNK_BYTES;
         let chunk = Chunk { from: 0, bytes_max: is_long.then_some(CHUNK_BYTES), now_ms };
-        Rest::split(entry, chunk).map_or(Ok(()), |(first, rest)| self.write_entry(database, &first, rest))
+        let mut first: Vec<u8> = std::mem::take(&mut self.buffer);
+        Rest::after(entry, chunk, &mut first)
+            .map_or(Ok(()), |rest| self.write_entry(database, &first, rest))?;
+        first.clear();
+        first.shrink_to(CHUNK_BYTES);
+        self.buffer = first;
+        Ok(())
     }
 
     fn write_entry(&mut self, database: u16, first: &[u8], rest: Rest<'_>) -> io::Result<()> {
