@@ -267,7 +267,7 @@ impl Replica {
     }
 
     /// The sequence after which `tail` has all records, provided that no record is waiting to be sent.
-    fn kept_after(&self) -> Sequence {
+    pub fn kept_after(&self) -> Sequence {
         let first = self.tail.first().filter(|_| self.tail.last() == Some(self.last));
         first.map_or(self.last, |first| Sequence(first.0 - 1))
     }

@@ -113,6 +113,9 @@ pub fn unsettled(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
                 true if !equal => {
                     return Some(format!("{id} at {node} is not what {} has", assignment.primary));
                 }
+                true if replica.as_ref().is_some_and(|it| it.kept_after() > it.commit) => {
+                    return Some(format!("{id} at {node} lacks the commit position"));
+                }
                 false if replica.is_some() => return Some(format!("{id} is still kept by {node}")),
                 _ => {}
             }

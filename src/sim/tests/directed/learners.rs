@@ -126,3 +126,24 @@ fn a_stalled_delta_releases_its_send_window() {
         audit(&mut cluster, learner, 1);
     }
 }
+
+/// Regression: a replica that got no write after its snapshot never learned the commit position. As the next primary it reported a
+/// gap, so a full cluster evicted keys for a rebuild during a rolling restart.
+#[test]
+fn a_replica_learns_the_commit_position_after_its_snapshot() {
+    for seed in seeds(0..6) {
+        let settings =
+            ClusterSettings { partitions: 2, replicas: 2, min_copies: 1, survival: Survival::Auto };
+        let (mut cluster, nodes) = formed(seed, settings, 1);
+        assert_eq!(call(&mut cluster, nodes[0], 1, &[b"INCR", b"key"]), b":1\r\n");
+        let (id, learner) =
+            (cluster.engine(nodes[0]).table().partition_of(Slot::of(b"key")), cluster.start());
+        // The snapshot takes longer than a tick, in which the primary sends the commit position.
+        cluster.network.slow_down(learner, 100_000);
+        step_until(&mut cluster, seed, |cluster| {
+            cluster.engine(learner).table().assignment(id).is_some_and(|held| held.isr.contains(&learner))
+        });
+        let replica = cluster.engine(learner).partitions()[id.index()].replica.as_ref().unwrap();
+        assert!(replica.last.0 > 0 && replica.commit == replica.last, "seed {seed}: {}", replica.commit);
+    }
+}

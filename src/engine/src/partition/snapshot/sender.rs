@@ -356,6 +356,9 @@ impl Partition {
                 sending.last_progress_us = cx.lane.view.now.mono_us;
                 stage.advance();
                 cx.lane.stats.snapshots_sent += 1;
+                // An incomplete replica ignores the commit position. Without that position, the replica could not tell as a
+                // primary that its records are committed, and would report a gap.
+                primary.followers.probe(&mut cx, index);
                 cx.report_complete(from, since);
             }
             SnapshotVerdict::NotYet => sending.end_sent_us = None,
