@@ -6,12 +6,13 @@
 //! **Invariant:** a forecast includes the changes that this leader has found to fit, until the table shows them. Two members
 //! that ask at the same time are therefore not promised the same memory.
 
-use super::NodeMemory;
+use super::memory::{Memories, NodeMemory};
 use super::message::{CapacityQuestion, Forecast, MemberForecast};
 use super::reserve::{MemoryBounds, Share};
-use ringdove_core::ids::{NodeId, PartitionId};
+use super::usage::Usage;
+use ringdove_core::ids::NodeId;
 use ringdove_core::small_map::SmallMap;
-use ringdove_core::table::{Assignment, MemberStatus, ReserveBasis, Table, TableChange};
+use ringdove_core::table::{MemberStatus, ReserveBasis, Table, TableChange};
 use ringdove_core::time::Now;
 
 /// A change that fits is assumed to be abandoned if the table does not show it within this time.
@@ -61,12 +62,7 @@ impl Permits {
 
 impl Forecast {
     /// Computes the memory of the live members once each partition is on its planned `owners`.
-    pub(super) fn new(
-        table: &Table,
-        memories: &SmallMap<NodeId, NodeMemory>,
-        reported_size: &dyn Fn(PartitionId) -> Option<u64>,
-        owners: &[Vec<NodeId>],
-    ) -> Forecast {
+    pub(super) fn new(table: &Table, memories: &Memories, usage: &Usage, owners: &[Vec<NodeId>]) -> Forecast {
         let evicts: bool = memories.values().any(|memory| memory.eviction.evicts_any_key());
         let share = Share::usual(table);
         let mut members: SmallMap<NodeId, MemberForecast> = SmallMap::new();
@@ -78,22 +74,7 @@ impl Forecast {
                 MemberForecast { node, bytes, bytes_max, bytes_writable, ..MemberForecast::default() },
             );
         }
-        let sizes: Vec<u64> = sizes(table, memories, reported_size);
-        // A member without an in-sync replica has only old replicas, which it reuses or drops.
-        let stays = |node: &&NodeId| table.members.get(*node).is_some_and(|member| member.is_owner());
-        for node in table.partitions.iter().flat_map(|held| &held.isr).filter(stays) {
-            members.get_mut(node).into_iter().for_each(|it| it.bytes_after = it.bytes);
-        }
-        // The memory that remains after this loop belongs to no replica, and is assumed to stay.
-        for (held, &size) in table.partitions.iter().zip(&sizes) {
-            for node in held.ack_set() {
-                members
-                    .get_mut(&node)
-                    .into_iter()
-                    .for_each(|it| it.bytes_after = it.bytes_after.saturating_sub(size));
-            }
-        }
-        for ((owners, held), &size) in owners.iter().zip(&table.partitions).zip(&sizes) {
+        for ((owners, held), &size) in owners.iter().zip(&table.partitions).zip(&usage.sizes) {
             for node in owners {
                 let Some(member) = members.get_mut(node) else { continue };
                 member.bytes_after = member.bytes_after.saturating_add(size);
@@ -103,6 +84,7 @@ impl Forecast {
                 }
             }
         }
+        members.values_mut().for_each(|it| it.bytes_after = usage.with(it.node, it.bytes_after));
         Forecast { members: members.values().copied().collect(), evicts }
     }
 
@@ -119,32 +101,4 @@ impl Forecast {
     pub fn fits(&self) -> bool {
         self.evicts || self.missing_bytes() == 0
     }
-}
-
-/// The size of each partition. A new leader has no reports yet, and neither has a cluster below level 5. An unreported partition
-/// therefore gets an equal share of the memory on its primary that the reported ones do not explain.
-pub(super) fn sizes(
-    table: &Table,
-    memories: &SmallMap<NodeId, NodeMemory>,
-    reported_size: impl Fn(PartitionId) -> Option<u64>,
-) -> Vec<u64> {
-    let mut unexplained: SmallMap<NodeId, (u64, u64)> =
-        memories.iter().map(|(&node, memory)| (node, (memory.bytes, 0))).collect();
-    for (id, held) in table.partition_ids().zip(&table.partitions) {
-        for node in &held.isr {
-            let (bytes, replicas) = unexplained.entry(*node).or_default();
-            match reported_size(id) {
-                Some(size) => *bytes = bytes.saturating_sub(size),
-                None => *replicas += 1,
-            }
-        }
-    }
-    let share = |held: &Assignment| {
-        unexplained.get(&held.primary).map_or(0, |&(bytes, replicas)| bytes / replicas.max(1))
-    };
-    table
-        .partition_ids()
-        .zip(&table.partitions)
-        .map(|(id, held)| reported_size(id).unwrap_or_else(|| share(held)))
-        .collect()
 }

@@ -2,10 +2,10 @@
 //! plan. Nothing else changes the goal.
 //!
 //! A change of the members, their limits or the replica count is planned at once, and so is a setback. Learners count as placed,
-//! so a replica that is being built is not started again elsewhere. New sizes wait for a review, when no replica is moving.
-//! The members' reports of their memory match the table only then, so a cluster with memory limits reviews each finished plan.
+//! so a replica that is being built is not started again elsewhere. New sizes and new figures for the members'
+//! bookkeeping wait for a review, when no replica is moving.
 
-use super::memory::{Sizes, candidates, excess, excesses, footprints, held_bytes};
+use super::memory::candidates;
 use super::message::Forecast;
 use super::observed::Observed;
 use super::placement::{Candidate, Holding, plan, startable};
@@ -13,8 +13,8 @@ use super::reconcile::{complete_replicas, served};
 use super::reserve::next_basis;
 use super::setbacks::Setback::{self, Lagged, Paused, Refused};
 use super::setbacks::{Key, Setbacks};
+use super::usage::{Bookkeeping, Sizes, Usage};
 use ringdove_core::ids::{Level, NodeId, PartitionId};
-use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Member, ReserveBasis, Table};
 use ringdove_core::time::Now;
 use std::collections::BTreeSet;
@@ -30,9 +30,8 @@ pub(super) struct Goal {
     owners: Vec<Vec<NodeId>>,
     candidates: Vec<Candidate>,
     replicas: u8,
-    pub(super) sizes: Sizes,
-    /// The [`excesses`] at the last plan before which no replica had moved.
-    excesses: SmallMap<NodeId, u64>,
+    sizes: Sizes,
+    bookkeeping: Bookkeeping,
     /// The members that have reported an outdated replica of each partition, while that partition lacks replicas.
     old_replicas: Vec<Vec<NodeId>>,
     pub(super) setbacks: Setbacks,
@@ -92,24 +91,18 @@ impl Goal {
         next_basis(table, &observed.memories, eviction, &|| self.planned_memory(table, observed))
     }
 
-    /// The members' memory at present and under the plan. Their reported usage may lag behind the table in both directions, so the
-    /// sizes of the partitions correct it once they are known.
+    /// The members' memory at present and under the plan. A member's report may not show the replicas that it has just received.
     fn planned_memory(&self, table: &Table, observed: &Observed) -> Forecast {
-        let size = |id: PartitionId| self.sizes.get(&id).copied();
-        let mut forecast = Forecast::new(table, &observed.memories, &size, &self.owners);
-        if !self.sizes.is_empty() {
-            let sizes: Vec<u64> = footprints(table, &observed.memories, &self.sizes);
-            let (held, mut planned) = (held_bytes(table, &sizes), SmallMap::<NodeId, u64>::new());
-            for (id, bytes) in table.partition_ids().zip(sizes) {
-                self.of(id).iter().for_each(|&node| *planned.entry(node).or_default() += bytes);
-            }
-            for member in &mut forecast.members {
-                let [held, planned] = [&held, &planned].map(|it| it.get(&member.node).copied().unwrap_or(0));
-                (member.bytes, member.bytes_after) =
-                    (member.bytes.max(held), planned + excess(member.bytes, held));
-            }
+        let usage: Usage = self.usage(table, observed);
+        let mut forecast = Forecast::new(table, &observed.memories, &usage, &self.owners);
+        for member in forecast.members.iter_mut().filter(|_| !self.sizes.is_empty()) {
+            member.bytes = member.bytes.max(usage.at_present(member.node));
         }
         forecast
+    }
+
+    fn usage(&self, table: &Table, observed: &Observed) -> Usage {
+        Usage::new(table, &observed.memories, &self.sizes, &self.bookkeeping)
     }
 
     /// Records a setback, and returns whether a new plan is due.
@@ -138,40 +131,36 @@ impl Goal {
         }
         if served(table).any(|it| self.is_moving(it)) {
             self.review_us = now.mono_us + REVIEW_US;
-            self.needs_review |= observed.memories.values().any(|memory| memory.bytes_max > 0);
         }
+        self.needs_review |= self.bookkeeping.measure(now, table, &observed.memories, &self.sizes);
         let is_due = take(&mut self.is_outdated) || members != self.candidates || replicas != self.replicas;
         if is_due || (self.needs_review && now.mono_us >= self.review_us) {
-            let (holdings, is_partial) = (self.holdings(table, observed), self.is_stalled && !is_due);
+            let (usage, is_partial) = (self.usage(table, observed), self.is_stalled && !is_due);
+            let holdings: Vec<Holding> = self.holdings(table, observed, &usage);
             let obstacles = self.setbacks.obstacles(table, &holdings);
-            if now.mono_us >= self.review_us {
-                self.excesses = excesses(table, &observed.memories, &self.sizes);
-            }
-            self.owners = plan(
-                &self.less_excesses(members.clone()),
-                replicas.into(),
-                &holdings,
-                &obstacles,
-                is_partial,
-            );
+            self.owners = plan(&usage.room_of(&members), replicas.into(), &holdings, &obstacles, is_partial);
             self.needs_review = is_partial || holdings.iter().any(|it| it.is_pinned);
             (self.candidates, self.replicas, self.review_us) = (members, replicas, now.mono_us + REVIEW_US);
             self.sizes_due_us.get_or_insert(now.mono_us + SIZES_WITHIN_US);
         }
     }
 
-    /// Leaves each member only the writable memory that its replicas can have.
-    fn less_excesses(&self, mut members: Vec<Candidate>) -> Vec<Candidate> {
-        for Candidate { node, limits, .. } in &mut members {
-            limits.writable = limits.writable.saturating_sub(self.excesses.get(node).copied().unwrap_or(0));
-        }
-        members
+    /// The owners that a plan for `table` would name.
+    pub(super) fn owners_for(&self, table: &Table, observed: &Observed) -> Vec<Vec<NodeId>> {
+        let usage: Usage = self.usage(table, observed);
+        let members: Vec<Candidate> = usage.room_of(&candidates(table, &observed.memories));
+        let holdings: Vec<Holding> = self.holdings(table, observed, &usage);
+        plan(&members, table.settings.replicas.into(), &holdings, &|_, _| None, false)
     }
 
-    /// The owners that a plan for `table` would name.
-    pub(super) fn forecast(&self, table: &Table, observed: &Observed) -> Vec<Vec<NodeId>> {
-        let members: Vec<Candidate> = self.less_excesses(candidates(table, &observed.memories));
-        plan(&members, table.settings.replicas.into(), &self.holdings(table, observed), &|_, _| None, false)
+    /// The members' memory under a plan for `table`.
+    pub(super) fn forecast(&self, table: &Table, observed: &Observed) -> Forecast {
+        Forecast::new(
+            table,
+            &observed.memories,
+            &self.usage(table, observed),
+            &self.owners_for(table, observed),
+        )
     }
 
     /// Returns the partitions whose moves fit now. A new leader first waits for the sizes that matter.
@@ -182,7 +171,9 @@ impl Goal {
             && self.candidates.iter().any(|it| observed.bytes_of(it.node) > it.limits.negligible());
         let mut admitted: BTreeSet<usize> = BTreeSet::new();
         if is_waiting && !awaits_sizes {
-            admitted.extend(startable(&self.candidates, &self.holdings(table, observed), &self.owners));
+            let usage: Usage = self.usage(table, observed);
+            let holdings: Vec<Holding> = self.holdings(table, observed, &usage);
+            admitted.extend(startable(&usage.room_of(&self.candidates), &holdings, &self.owners));
         }
         // A replica that is needed waits only while moves are making room for it. Then its learner evicts, or refuses.
         let mut shedding: BTreeSet<NodeId> = BTreeSet::new();
@@ -201,7 +192,8 @@ impl Goal {
     }
 
     pub(super) fn alarms_us(&self) -> impl Iterator<Item = u64> {
-        self.needs_review.then_some(self.review_us).into_iter().chain(self.setbacks.alarm_us())
+        let review_us: Option<u64> = self.needs_review.then_some(self.review_us);
+        review_us.into_iter().chain(self.setbacks.alarm_us()).chain(self.bookkeeping.alarms_us())
     }
 
     /// Whether a learner of the partition is being filled, or a surplus replica is about to be removed.
@@ -217,9 +209,8 @@ impl Goal {
     }
 
     /// Describes the partitions to the planner. A member that returns with its data takes the place of the learners that stood in
-    /// for it. Otherwise, the missing replicas stay where the last plan has put them.
-    fn holdings(&self, table: &Table, observed: &Observed) -> Vec<Holding> {
-        let bytes: Vec<u64> = footprints(table, &observed.memories, &self.sizes);
+    /// for it. Otherwise, the missing replicas stay where the last plan has put them. Without any report of a size, only counts matter.
+    fn holdings(&self, table: &Table, observed: &Observed, usage: &Usage) -> Vec<Holding> {
         let holding = |id: PartitionId| {
             let held: &Assignment = &table.partitions[id.index()];
             let successor = |node: NodeId| observed.returned.get(&node).copied();
@@ -254,7 +245,8 @@ impl Goal {
             let former: Vec<NodeId> = held.copies().map(|it| successor(it).unwrap_or(it)).collect();
             let lagged: Vec<NodeId> = self.setbacks.of(Lagged, id).filter(|&it| !held.holds(it)).collect();
             let is_offline: bool = !in_sync.iter().any(|&node| table.is_live(node));
-            Holding { bytes: bytes[id.index()], in_sync, learners, is_pinned, is_offline, former, lagged }
+            let bytes: u64 = if self.sizes.is_empty() { 0 } else { usage.sizes[id.index()] };
+            Holding { bytes, in_sync, learners, is_pinned, is_offline, former, lagged }
         };
         table.partition_ids().map(holding).collect()
     }

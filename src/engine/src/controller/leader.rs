@@ -278,10 +278,7 @@ impl LeaderState {
         from: NodeId,
         question: CapacityQuestion,
     ) -> Forecast {
-        self.permits.answer(now, &self.table, (from, question), |table| {
-            let owners: Vec<Vec<NodeId>> = self.goal.forecast(table, observed);
-            Forecast::new(table, &observed.memories, &|id| self.goal.sizes.get(&id).copied(), &owners)
-        })
+        self.permits.answer(now, &self.table, (from, question), |table| self.goal.forecast(table, observed))
     }
 
     pub(super) fn sealed(&mut self, now: Now, from: NodeId, sealed: &Sealed) {

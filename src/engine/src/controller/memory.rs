@@ -1,21 +1,14 @@
-//! Derives the planner's weights, limits and sizes from the memory that the members report.
-//!
-//! **Invariant:** the [`footprints`] of a member's replicas and its [`excess`] add up to the memory that it uses. Whoever compares a
-//! plan with a member's limit counts both, because the bookkeeping of a member does not shrink in proportion to its replicas.
+//! Derives the planner's weights and limits from the memory that the members report.
 
-use super::capacity::sizes;
 use super::placement::{Candidate, Limits};
 use super::reserve::{MemoryBounds, Reserve, Share};
-use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Member, Table};
 use ringdove_store::EvictionPolicy;
-use std::collections::BTreeMap;
 
 /// The weight of the member with the highest memory limit.
 const WEIGHT_MAX: u64 = 1_000;
-/// The memory that a member uses beyond the sizes of its replicas counts as bookkeeping, up to this fraction of those sizes.
-const BOOKKEEPING_PART: u64 = 16;
 
 /// The memory of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,8 +42,6 @@ impl NodeMemory {
 
 /// The memory of the members that have reported it.
 pub(super) type Memories = SmallMap<NodeId, NodeMemory>;
-/// The size of each partition, as far as its primary has reported it.
-pub(super) type Sizes = BTreeMap<PartitionId, u64>;
 
 /// The members that are given partitions, sorted by id. If their weights are equal and all have a memory limit, the limits serve
 /// as weights. A member that has not reported its memory is assumed to have the median limit.
@@ -79,39 +70,4 @@ pub(super) fn candidates(table: &Table, memories: &Memories) -> Vec<Candidate> {
         }
     };
     owners.iter().map(candidate).collect()
-}
-
-/// The memory that a replica of each partition takes. The `reported` sizes leave out some bookkeeping, so they are raised by the
-/// fraction that every member uses beyond them.
-pub(super) fn footprints(table: &Table, memories: &Memories, reported: &Sizes) -> Vec<u64> {
-    let sizes = sizes(table, memories, |id| reported.get(&id).copied().or(reported.is_empty().then_some(0)));
-    let sums: SmallMap<NodeId, u64> = held_bytes(table, &sizes);
-    let parts = sums.iter().filter_map(|(node, &sum)| (memories.get(node)?.bytes << 8).checked_div(sum));
-    let parts: u64 = parts.min().unwrap_or(0).clamp(256, 256 + 256 / BOOKKEEPING_PART);
-    sizes.iter().map(|size| size * parts / 256).collect()
-}
-
-/// Adds up the `sizes` of each member's in-sync replicas.
-pub(super) fn held_bytes(table: &Table, sizes: &[u64]) -> SmallMap<NodeId, u64> {
-    let mut sums: SmallMap<NodeId, u64> = SmallMap::new();
-    for (held, size) in table.partitions.iter().zip(sizes) {
-        held.isr.iter().for_each(|&node| *sums.entry(node).or_default() += size);
-    }
-    sums
-}
-
-/// The bookkeeping of a member that uses `bytes`, as far as the footprints of the replicas that it has `held` leave it out.
-pub(super) fn excess(bytes: u64, held: u64) -> u64 {
-    bytes.saturating_sub(held).min(held / BOOKKEEPING_PART)
-}
-
-/// The [`excess`] of each member that has a memory limit.
-pub(super) fn excesses(table: &Table, memories: &Memories, reported: &Sizes) -> SmallMap<NodeId, u64> {
-    let mut excesses: SmallMap<NodeId, u64> = SmallMap::new();
-    for (&node, &held) in held_bytes(table, &footprints(table, memories, reported)).iter() {
-        if let Some(memory) = memories.get(&node).filter(|memory| memory.bytes_max > 0) {
-            excesses.insert(node, excess(memory.bytes, held).min(memory.bytes_max / BOOKKEEPING_PART));
-        }
-    }
-    excesses
 }

@@ -52,6 +52,7 @@ mod setbacks;
 mod swaps;
 #[cfg(test)]
 mod tests;
+mod usage;
 mod voters;
 
 pub use memory::NodeMemory;
@@ -414,7 +415,7 @@ impl Controller {
 
     /// The partitions that a new leader would place on this node, in ascending order.
     pub fn planned_partitions(&self, table: &Table) -> Vec<PartitionId> {
-        let owners: Vec<Vec<NodeId>> = Goal::default().forecast(table, &self.observed);
+        let owners: Vec<Vec<NodeId>> = Goal::default().owners_for(table, &self.observed);
         table.partition_ids().filter(|&id| owners[id.index()].contains(&self.config.me)).collect()
     }
 

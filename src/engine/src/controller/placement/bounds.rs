@@ -25,6 +25,13 @@ impl Limits {
     pub const NONE: Limits =
         Limits { writable: BYTES_MAX, for_balance: BYTES_MAX, for_needed: BYTES_MAX, evicts: false };
 
+    /// The limits that remain if the member uses `bytes` for something other than replicas.
+    pub fn less(self, bytes: u64) -> Limits {
+        let [writable, for_balance, for_needed] = [self.writable, self.for_balance, self.for_needed]
+            .map(|limit| if limit == BYTES_MAX { limit } else { limit.saturating_sub(bytes) });
+        Limits { writable, for_balance, for_needed, ..self }
+    }
+
     /// The sizes of its partitions don't matter while the member holds less than this.
     pub fn negligible(&self) -> u64 {
         (self.for_needed / 4).min(64 << 20)
