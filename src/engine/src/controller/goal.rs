@@ -153,14 +153,17 @@ impl Goal {
         plan(&members, table.settings.replicas.into(), &holdings, &|_, _| None, false)
     }
 
-    /// The members' memory under a plan for `table`.
+    /// The members' memory under a plan for `table`. An operator may ask just after writes that the sizes do not show yet.
     pub(super) fn forecast(&self, table: &Table, observed: &Observed) -> Forecast {
-        Forecast::new(
-            table,
-            &observed.memories,
-            &self.usage(table, observed),
-            &self.owners_for(table, observed),
-        )
+        let usage: Usage = self.usage(table, observed);
+        let mut forecast =
+            Forecast::new(table, &observed.memories, &usage, &self.owners_for(table, observed));
+        for member in &mut forecast.members {
+            if table.members[&member.node].is_owner() {
+                member.bytes_after += usage.unaccounted(table, member.node, member.bytes);
+            }
+        }
+        forecast
     }
 
     /// Returns the partitions whose moves fit now. A new leader first waits for the sizes that matter.

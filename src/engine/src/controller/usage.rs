@@ -4,8 +4,10 @@
 //! A member uses the sizes of its replicas and its *bookkeeping*, which is the memory that those sizes leave out. The bookkeeping does
 //! not grow or shrink in proportion to the replicas, so each member has one figure for it.
 //!
-//! **Invariant:** a member's bookkeeping is measured only while that member's report of its memory describes the replicas that the
-//! table lists. Reports lag behind the table, so the figure stays as it is while replicas of the member come or go.
+//! **Invariant:** a member's bookkeeping is measured only while that member's replicas are unchanged, because its reports lag behind
+//! the table. The figure stays as it is while replicas come or go. A new leader counts the replicas that it finds as unchanged.
+//!
+//! A primary does not report small changes of a size at once, so a figure may be wrong by that much until the next measurement.
 
 use super::memory::{Memories, NodeMemory};
 use super::placement::Candidate;
@@ -16,11 +18,12 @@ use ringdove_core::time::Now;
 use std::collections::BTreeMap;
 
 /// A member's reports show a change of its replicas within this time.
-const REPORTED_WITHIN_US: u64 = 1_000_000;
-/// At most this fraction of a member's limit counts as bookkeeping. A larger difference means that the sizes are outdated.
+const REPORTED_WITHIN_US: u64 = 2_000_000;
+/// The bookkeeping is at most this fraction of a member's replicas, and of its limit. A larger difference has another cause, such as
+/// outdated sizes or old replicas.
 const BOOKKEEPING_PART: u64 = 16;
 /// A figure has changed once it differs by this fraction of the member's limit.
-const CHANGE_PART: u64 = 1_024;
+const PRECISION_PART: u64 = 1_024;
 
 /// The size of each partition, as far as its primary has reported it.
 pub(super) type Sizes = BTreeMap<PartitionId, u64>;
@@ -88,16 +91,16 @@ impl Account {
         let held: Option<u64> =
             known.sum::<Option<u64>>().filter(|&it| it > 0 && self.lags_until_us.is_none());
         let is_new =
-            |&bytes: &u64| self.bytes.is_none_or(|it| it.abs_diff(bytes) > memory.bytes_max / CHANGE_PART);
-        let measured: Option<u64> = held.map(|held| unexplained(memory, held)).filter(is_new);
+            |&bytes: &u64| self.bytes.is_none_or(|it| it.abs_diff(bytes) > memory.bytes_max / PRECISION_PART);
+        let measured: Option<u64> = held.map(|held| difference(memory, held)).filter(is_new);
         self.bytes = measured.or(self.bytes);
         measured.is_some()
     }
 }
 
 /// The bookkeeping of a member, if its `memory` includes replicas of `held` bytes and no others.
-fn unexplained(memory: NodeMemory, held: u64) -> u64 {
-    memory.bytes.saturating_sub(held).min(memory.bytes_max.max(memory.bytes) / BOOKKEEPING_PART)
+fn difference(memory: NodeMemory, held: u64) -> u64 {
+    memory.bytes.saturating_sub(held).min(held / BOOKKEEPING_PART)
 }
 
 /// The estimates for one table.
@@ -106,9 +109,8 @@ pub(super) struct Usage {
     pub(super) sizes: Vec<u64>,
     /// The sum of the sizes of each member's in-sync replicas.
     held: SmallMap<NodeId, u64>,
-    measured: SmallMap<NodeId, u64>,
-    /// The bookkeeping of a member that has not been measured.
-    median: u64,
+    /// The bookkeeping of each member. A member that has not been measured gets the median of the others.
+    bookkeeping: SmallMap<NodeId, u64>,
 }
 
 impl Usage {
@@ -128,15 +130,19 @@ impl Usage {
         // Without any measurement, the median leaves out the few members whose reports lag the most.
         let mut figures: Vec<u64> = measured.values().copied().collect();
         if figures.is_empty() {
-            figures.extend(held.iter().filter_map(|(node, &it)| Some(unexplained(*memories.get(node)?, it))));
+            figures.extend(held.iter().filter_map(|(node, &it)| Some(difference(*memories.get(node)?, it))));
         }
         figures.sort_unstable();
         let median: u64 = figures.get(figures.len() / 2).copied().unwrap_or(0);
-        Usage { sizes, held, measured, median }
+        let figure = |node: NodeId| {
+            let limit: Option<u64> = memories.get(&node).map(|it| it.bytes_max).filter(|&it| it > 0);
+            measured.get(&node).copied().unwrap_or(median).min(limit.unwrap_or(u64::MAX) / BOOKKEEPING_PART)
+        };
+        Usage { sizes, held, bookkeeping: table.members.keys().map(|&node| (node, figure(node))).collect() }
     }
 
     fn bookkeeping(&self, node: NodeId) -> u64 {
-        self.measured.get(&node).copied().unwrap_or(self.median)
+        self.bookkeeping.get(&node).copied().unwrap_or(0)
     }
 
     /// The memory that a member uses with replicas of `bytes` in all.
@@ -147,6 +153,15 @@ impl Usage {
     /// The memory that a member uses with its in-sync replicas.
     pub(super) fn at_present(&self, node: NodeId) -> u64 {
         self.with(node, self.held.get(&node).copied().unwrap_or(0))
+    }
+
+    /// The part of a member's reported `bytes` that its replicas and learners in `table` do not account for. That is mostly data
+    /// which is newer than the sizes. A member without an in-sync replica has only old replicas, which it reuses or drops.
+    pub(super) fn unaccounted(&self, table: &Table, node: NodeId, bytes: u64) -> u64 {
+        let learned =
+            table.partitions.iter().zip(&self.sizes).filter(|(held, _)| held.learners.contains(&node));
+        let accounted: u64 = self.at_present(node) + learned.map(|(_, size)| size).sum::<u64>();
+        if self.held.contains_key(&node) { bytes.saturating_sub(accounted) } else { 0 }
     }
 
     /// Leaves the members only the memory that their replicas can have.

@@ -94,6 +94,9 @@ impl Partition {
             if staging.replica.last > before && is_kept {
                 lane.journal_learned(message);
             }
+            if taken.is_ok() {
+                staging.replica.committed(message.commit);
+            }
             staging.take_early_chunks(lane, self.replica.as_mut(), self.id);
             return taken;
         }

@@ -145,10 +145,33 @@ fn a_member_is_measured_again_once_its_reports_show_its_replicas() {
     leader.place(&[&[2, 3], &[3, 2], &[1, 2], &[1, 3]]);
     leader.report_memory(1, 32 * SIZE + 30_000);
     leader.update(5_000);
-    let bytes_after = leader.goal.forecast(&leader.table, &leader.observed).members[0].bytes_after;
-    assert_eq!(bytes_after, 32 * SIZE, "the report may include a replica that the member has dropped");
-    assert!(leader.goal.alarms_us().any(|at_us| at_us == 6_000_000));
+    leader.report_sizes(SIZE + 1);
     leader.update(6_000);
+    assert_eq!(leader.planned_on(1), 32, "the report may include a replica that the member has dropped");
+    assert!(leader.goal.alarms_us().any(|at_us| at_us == 7_000_000));
     leader.update(7_000);
     assert_eq!(leader.planned_on(1), 31);
+}
+
+#[test]
+fn a_capacity_check_counts_the_writes_since_the_last_report_of_the_sizes() {
+    let mut leader = cache(0);
+    leader.report_sizes(SIZE);
+    leader.update(0);
+    leader.report_memory(2, 48 * SIZE + 100_000);
+    assert_eq!(
+        leader.goal.forecast(&leader.table, &leader.observed).members[1].bytes_after,
+        48 * SIZE + 100_000
+    );
+}
+
+#[test]
+fn a_small_member_that_joins_is_not_charged_the_bookkeeping_of_large_ones() {
+    let large = (None, 32 * SIZE + 30_000, 4 << 20);
+    let mut leader = Leader::new(1, EvictionPolicy::AllKeysRandom, &[large, large, (None, 0, 30_000)]);
+    leader.table.apply(&[TableChange::PutMember(Member { weight: 50, ..member(3) })]);
+    leader.place(&[&[1], &[2]]);
+    leader.report_sizes(SIZE);
+    leader.update(0);
+    assert_eq!(leader.planned_on(3), 1);
 }

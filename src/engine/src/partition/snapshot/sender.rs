@@ -211,6 +211,8 @@ impl Followers {
         if self.unsent() > 0 {
             self.send_log(cx);
         }
+        // The replica must know the commit position once it is complete. As the next primary, it would otherwise report a gap.
+        self.probe(cx, index);
         let end = Message::SnapshotEnd { partition, attempt, sequence, count, digest, clock };
         cx.lane.outbox.send_behind_records(node, &end);
     }
@@ -356,9 +358,6 @@ impl Partition {
                 sending.last_progress_us = cx.lane.view.now.mono_us;
                 stage.advance();
                 cx.lane.stats.snapshots_sent += 1;
-                // An incomplete replica ignores the commit position. Without that position, the replica could not tell as a
-                // primary that its records are committed, and would report a gap.
-                primary.followers.probe(&mut cx, index);
                 cx.report_complete(from, since);
             }
             SnapshotVerdict::NotYet => sending.end_sent_us = None,

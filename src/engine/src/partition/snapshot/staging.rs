@@ -275,7 +275,7 @@ impl Replica {
 impl Staging {
     /// Creates an empty staging replica, which receives the records after `after`.
     pub(crate) fn new(epoch: Epoch, primary: NodeId, attempt: u64, after: Sequence) -> Staging {
-        // The commit position stays at 0 until the snapshot is complete.
+        // The commit position stays at 0 until the primary sends it.
         let replica = Replica { last: after, ..Replica::empty(epoch) };
         Staging { replica, attempt, primary, after, is_journaled: true, ..Staging::default() }
     }
