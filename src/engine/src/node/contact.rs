@@ -190,7 +190,8 @@ impl Contact {
         }
     }
 
-    /// The members next to this node in the order of ids that form a majority, or all members if too many of those are silent.
+    /// The members next to this node in the order of ids that form a majority. If too many of those are silent, or if there is no
+    /// time left to find that out, the result is all members.
     fn members_to_ask(&self, cx: &Context) -> BTreeSet<NodeId> {
         let (members, now_us) = (&self.members, cx.view.now.mono_us);
         let (at, count) = (members.partition_point(|&node| node < cx.view.me), members.len());
@@ -202,7 +203,9 @@ impl Contact {
             .collect();
         let is_silent =
             |node: &&NodeId| cx.peers.is_silent(**node, now_us, cx.view.config.peers.lease_us / 3);
-        match nearest.iter().filter(is_silent).count() > SPARE_MEMBERS {
+        let lapses_soon: bool =
+            (now_us..now_us + cx.view.config.peers.lease_us / 6).contains(&cx.view.majority_until_us);
+        match lapses_soon || nearest.iter().filter(is_silent).count() > SPARE_MEMBERS {
             true => members.iter().copied().collect(),
             false => nearest,
         }

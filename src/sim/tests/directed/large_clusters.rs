@@ -10,7 +10,7 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::{Cluster, SimSeeds};
 use ringdove_sim::faults::sever;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, formed_with, submit_call, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed_with, seeds, submit_call, whole};
 
 /// A settled cluster with two partitions for each node. Returns the leader, and the members that are no voters.
 fn settled(seed: u64, count: usize, mutation: Mutation) -> (Cluster, NodeId, Vec<NodeId>) {
@@ -80,11 +80,13 @@ fn the_members_keep_their_majority_without_a_leader() {
 
 #[test]
 fn the_majority_keeps_serving_when_the_leader_dies_with_many_members() {
-    let (mut cluster, leader, members) = settled(1, 40, Mutation::default());
-    let (dead, alive) = members.split_at(17);
-    dead.iter().chain([&leader]).for_each(|&node| cluster.pause(node, 60 * SECOND_US));
-    let has_lapsed = |cluster: &Cluster| alive.iter().any(|&node| !cluster.engine(node).sees_majority());
-    assert!(!cluster.run_until(3 * SECOND_US, has_lapsed));
+    for seed in seeds(0..6) {
+        let (mut cluster, leader, members) = settled(seed, 40, Mutation::default());
+        let (dead, alive) = members.split_at(17);
+        dead.iter().chain([&leader]).for_each(|&node| cluster.pause(node, 60 * SECOND_US));
+        let has_lapsed = |cluster: &Cluster| alive.iter().any(|&node| !cluster.engine(node).sees_majority());
+        assert!(!cluster.run_until(3 * SECOND_US, has_lapsed), "seed {seed}");
+    }
 }
 
 /// The minority has the leader and most voters, so it even keeps a working Raft group.
