@@ -277,6 +277,11 @@ impl Controller {
             .for_each(|leading| leading.memory_reported(now, before.unwrap_or_default(), memory));
     }
 
+    /// Whether [`Controller::set_memory`] has been called for `node`.
+    pub(crate) fn knows_memory(&self, node: NodeId) -> bool {
+        self.observed.memories.contains_key(&node)
+    }
+
     /// Records that a member is stopping, so that this node hands no partition to it after becoming the leader.
     pub(crate) fn note_stop(&mut self, node: NodeId) {
         self.observed.stopping.insert(node);

@@ -19,7 +19,7 @@ use crate::partition::Partition;
 use crate::partition::snapshot::Growth;
 use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::table::Assignment;
+use ringdove_core::table::{Assignment, Member};
 
 /// The reservations are added up at most this often, because that takes a pass over the partitions.
 const COUNT_US: u64 = 20_000;
@@ -254,11 +254,9 @@ impl Engine {
         let (node, last) = (&mut self.node, &mut self.reported_sizes);
         let now_us: u64 = node.cx.view.now.mono_us;
         if now_us < last.measures_at_us {
-            // The reserve returns only when the controller knows the limit of a new member.
-            let table = &node.cx.view.table;
-            if node.voting.is_leader()
-                && (1..table.owners().count()).contains(&usize::from(table.reserve.owners))
-            {
+            // Until the controller knows the limit of a new member, its plan is a guess, and the reserve does not return.
+            let is_unknown = |member: &Member| !node.controller.knows_memory(member.node);
+            if node.voting.is_leader() && node.cx.view.table.owners().any(is_unknown) {
                 node.note_memory();
             }
             return;
