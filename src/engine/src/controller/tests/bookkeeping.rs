@@ -6,7 +6,7 @@ use crate::controller::memory::NodeMemory;
 use crate::controller::observed::Observed;
 use crate::controller::reserve::{MemoryBounds, Reserve};
 use ringdove_core::ids::{Incarnation, Level, NodeId};
-use ringdove_core::table::{Member, MemberStatus, Table, TableChange};
+use ringdove_core::table::{Member, Table, TableChange};
 use ringdove_core::time::Now;
 use ringdove_store::EvictionPolicy;
 use std::sync::Arc;
@@ -103,10 +103,7 @@ fn the_share_after_a_leave_includes_the_bookkeeping_although_the_reports_lag() {
     leader.update(0);
 
     leader.place(&[&[1, 2], &[2, 3], &[3, 1]]);
-    leader.table.apply(&[
-        TableChange::SetStatus(NodeId(4), MemberStatus::Down),
-        TableChange::RemoveMember(NodeId(4)),
-    ]);
+    leader.table.members.remove(&NodeId(4));
     (1..4).for_each(|node| leader.report_memory(node, 40 * size + bookkeeping));
     leader.update(500);
     let (kept, used) = (leader.kept_by(1), 43 * size + bookkeeping);
