@@ -495,7 +495,9 @@ fn a_lower_limit_evicts_only_if_no_other_node_has_room() {
 #[ignore = "it simulates many configurations; CI runs it"]
 fn a_cache_waits_for_crashed_members() {
     let zoned = Case { nodes: 4, zones: "abab", lanes: 4, level: Level(5), ..CACHE };
-    for_each(&[CACHE, zoned, Case { nodes: 5, replicas: 3, ..CACHE }], |cluster, nodes, case| {
+    // With three replicas, few partitions are left with a single copy, and a less full cache has room to rebuild them all.
+    let triple = Case { nodes: 5, replicas: 3, percent: 96, ..CACHE };
+    for_each(&[CACHE, zoned, triple], |cluster, nodes, case| {
         let machines = 1..u16::from(case.replicas);
         machines.clone().for_each(|machine| crash(cluster, nodes[usize::from(machine)]));
         serves(cluster, 2);
