@@ -153,7 +153,8 @@ impl Goal {
         plan(&members, table.settings.replicas.into(), &holdings, &|_, _| None, false)
     }
 
-    /// The members' memory under a plan for `table`. An operator may ask just after writes that the sizes do not show yet.
+    /// The members' memory under a plan for `table`. An operator may ask just after writes that the sizes do not show yet. Those
+    /// writes count on the owners that have them now, but not in new replicas.
     pub(super) fn forecast(&self, table: &Table, observed: &Observed) -> Forecast {
         let usage: Usage = self.usage(table, observed);
         let mut forecast =

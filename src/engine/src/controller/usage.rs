@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 
 /// A member's reports show a change of its replicas within this time.
 const REPORTED_WITHIN_US: u64 = 2_000_000;
-/// The bookkeeping is at most this fraction of a member's replicas, and of its limit. A larger difference has another cause, such as
-/// outdated sizes or old replicas.
+/// A measurement is at most this fraction of the member's replicas, because a larger difference has another cause, such as outdated
+/// sizes or old replicas. No member is charged more than this fraction of its limit.
 const BOOKKEEPING_PART: u64 = 16;
 /// A figure has changed once it differs by this fraction of the member's limit.
 const PRECISION_PART: u64 = 1_024;

@@ -203,8 +203,9 @@ impl Contact {
             .collect();
         let is_silent =
             |node: &&NodeId| cx.peers.is_silent(**node, now_us, cx.view.config.peers.lease_us / 3);
-        let lapses_soon: bool =
-            (now_us..now_us + cx.view.config.peers.lease_us / 6).contains(&cx.view.majority_until_us);
+        // A strained node asks so rarely that its majority is always about to lapse.
+        let lapses_soon: bool = self.slowdown() == 1
+            && (now_us..now_us + cx.view.config.peers.lease_us / 6).contains(&cx.view.majority_until_us);
         match lapses_soon || nearest.iter().filter(is_silent).count() > SPARE_MEMBERS {
             true => members.iter().copied().collect(),
             false => nearest,

@@ -211,7 +211,7 @@ impl Followers {
         if self.unsent() > 0 {
             self.send_log(cx);
         }
-        // The replica must know the commit position once it is complete. As the next primary, it would otherwise report a gap.
+        // The replica must know the commit position once it is complete. As the next primary, it would otherwise report a false gap.
         self.probe(cx, index);
         let end = Message::SnapshotEnd { partition, attempt, sequence, count, digest, clock };
         cx.lane.outbox.send_behind_records(node, &end);
