@@ -158,7 +158,13 @@ async fn await_switch(
             (ClusterRole::Standby { since, .. }, Some(progress)) => (since, progress),
             _ => return failed("the cluster is not a standby"),
         };
-        standby.get_or_insert(since);
+        // The cluster may have been opened, and have become a standby again, since the last request. The wish applies to the new standby.
+        if standby
+            .replace(since)
+            .is_some_and(|earlier| earlier != since && status.switched_as == Some(earlier))
+        {
+            return Ok(());
+        }
         *obstacle = match (progress.switch_failure, progress.problem) {
             (Some(why), _) => return failed(&why),
             (_, problem) if status.now_ms >= progress.recorded_ms + SILENCE_MS => {

@@ -85,6 +85,8 @@ pub struct Import {
     pub delay_us: u64,
     /// Whether that link drops all requests.
     pub is_cut_off: bool,
+    /// Whether the process of `ringdove promote` is suspended.
+    pub is_switch_suspended: bool,
     /// The longest delay of a request to the standby. Each request has a random delay.
     pub target_delay_us_max: u64,
     /// The chance that the import is killed and started again after it has sent a request to the standby.
@@ -191,6 +193,7 @@ impl Import {
             options: Options { source: "source".to_owned(), follows: true, ..Options::default() },
             delay_us: 200,
             is_cut_off: false,
+            is_switch_suspended: false,
             target_delay_us_max: 0,
             kills_per_million: 0,
             dies_before: |_| false,
@@ -364,7 +367,9 @@ impl Import {
             self.serve_links(source);
             self.follower.poll();
             self.export.poll();
-            self.switch.poll();
+            if !self.is_switch_suspended {
+                self.switch.poll();
+            }
             self.promotion.poll();
             self.check_reports(source).map_err(|detail| Violation {
                 invariant: "a cut is one moment",

@@ -412,6 +412,24 @@ fn a_forced_promotion_is_not_reported_as_a_switch() {
     assert_eq!(stage.import.switched(), Some(&Err(Error::Fenced)));
 }
 
+/// Regression: `ringdove promote` caused the switch of the new standby, and then reported that there had been none.
+#[test]
+fn a_switch_is_reported_although_the_standby_was_copied_anew_meanwhile() {
+    let mut stage = Stage::following(19, EngineConfig::default(), (4, 4));
+    stage.import.is_cut_off = true;
+    stage.import.request_switch();
+    stage.pass(500);
+    stage.import.is_switch_suspended = true;
+    stage.promote();
+    (stage.import.is_cut_off, stage.import.options.replaces) = (false, true);
+    stage.import.start();
+    stage.catch_up();
+    stage.import.is_switch_suspended = false;
+    stage.until("the switch ends", |import, _| import.switched().is_some());
+    assert_eq!(stage.import.switched(), Some(&Ok(())));
+    assert!(matches!(role(&stage.source), ClusterRole::Retired { .. }));
+}
+
 #[test]
 fn an_import_stops_when_another_standby_has_replaced_its_source() {
     let mut stage = Stage::following(20, EngineConfig::default(), (4, 4));
