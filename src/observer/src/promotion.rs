@@ -121,9 +121,9 @@ pub(crate) async fn open(
 /// withdraws the request after a second.
 ///
 /// # Errors
-/// [`Error::Failed`] if the cluster is no standby, no import is running, or the switch has failed. [`Error::Unavailable`], with the
-/// obstacle, if the time is up; a switch that has begun may still succeed then. [`Error::Fenced`] if the cluster was opened without a
-/// switch meanwhile.
+/// [`Error::Failed`] if the cluster is no standby, no import is running, the switch has failed, or the cluster has retired or become
+/// another standby meanwhile. [`Error::Unavailable`], with the obstacle, if the time is up; a switch that has begun may still succeed
+/// then. [`Error::Fenced`] if the cluster was opened without a switch meanwhile.
 pub async fn request_switch(link: &impl Link, host: &impl Host, wait_us: u64) -> Result<(), Error> {
     let mut obstacle: String = "the cluster, which does not answer".to_owned();
     // The wish ends early, so that a switch which begins at its last moment normally ends in time.
@@ -142,29 +142,32 @@ async fn await_switch(
     loop {
         let is_new: bool = standby.is_none();
         let request: Request = match is_new || host.now_us() < wished_until_us {
-            true => Request::Wish(Wish::Switch { is_new }),
+            true => Request::Wish(Wish::Switch { is_new, standby }),
             false => Request::Status { with_resume: false },
         };
         let status: Status = call(link, host, HOME, &request).await?;
         let news = status.findings.warnings.iter().filter(|warning| !warned.contains(warning));
         news.for_each(|warning| host.report(Event::Warning(warning)));
         warned = status.findings.warnings;
-        let failed = |why: &str| Err(Error::Failed(why.to_owned()));
-        let (since, progress): (ImportId, Progress) = match (status.role, status.progress) {
-            (ClusterRole::Open, _) if !is_new => {
-                return (status.switched_as == standby).then_some(()).ok_or(Error::Fenced);
-            }
-            (ClusterRole::Standby { .. }, None) => return failed("no import is running"),
-            (ClusterRole::Standby { since, .. }, Some(progress)) => (since, progress),
-            _ => return failed("the cluster is not a standby"),
+        let since: Option<ImportId> = match status.role {
+            ClusterRole::Standby { since, .. } => Some(since),
+            _ => None,
         };
-        // The cluster may have been opened, and have become a standby again, since the last request. The wish applies to the new standby.
-        if standby
-            .replace(since)
-            .is_some_and(|earlier| earlier != since && status.switched_as == Some(earlier))
-        {
-            return Ok(());
+        let failed = |why: &str| Err(Error::Failed(why.to_owned()));
+        if !is_new && since != standby {
+            return match (status.role, status.switched_as == standby) {
+                (ClusterRole::Open, true) => Ok(()),
+                (ClusterRole::Open, false) => Err(Error::Fenced),
+                (_, true) => failed("the cluster was switched, but it is no longer open"),
+                (_, false) => failed("the standby was opened or copied anew meanwhile"),
+            };
         }
+        let progress: Progress = match (since, status.progress) {
+            (Some(_), Some(progress)) => progress,
+            (Some(_), None) => return failed("no import is running"),
+            (None, _) => return failed("the cluster is not a standby"),
+        };
+        standby = since;
         *obstacle = match (progress.switch_failure, progress.problem) {
             (Some(why), _) => return failed(&why),
             (_, problem) if status.now_ms >= progress.recorded_ms + SILENCE_MS => {

@@ -216,6 +216,9 @@ pub enum Wish {
     Switch {
         /// False for a renewal, which has no effect once the switch has failed.
         is_new: bool,
+        /// The standby for which the wish is renewed. The renewal has no effect on a later standby of the same cluster.
+        #[serde(with = "appended")]
+        standby: Option<ImportId>,
     },
     /// The end of the import, once it is not in the middle of applying writes. Only an operator asks for that.
     Close,

@@ -414,7 +414,7 @@ fn a_forced_promotion_is_not_reported_as_a_switch() {
 
 /// Regression: `ringdove promote` caused the switch of the new standby, and then reported that there had been none.
 #[test]
-fn a_switch_is_reported_although_the_standby_was_copied_anew_meanwhile() {
+fn a_request_for_a_switch_does_not_reach_a_standby_that_was_copied_anew() {
     let mut stage = Stage::following(19, EngineConfig::default(), (4, 4));
     stage.import.is_cut_off = true;
     stage.import.request_switch();
@@ -426,8 +426,35 @@ fn a_switch_is_reported_although_the_standby_was_copied_anew_meanwhile() {
     stage.catch_up();
     stage.import.is_switch_suspended = false;
     stage.until("the switch ends", |import, _| import.switched().is_some());
-    assert_eq!(stage.import.switched(), Some(&Ok(())));
-    assert!(matches!(role(&stage.source), ClusterRole::Retired { .. }));
+    assert_eq!(
+        stage.import.switched(),
+        Some(&Err(Error::Failed("the standby was opened or copied anew meanwhile".to_owned())))
+    );
+    stage.pass(3_000);
+    assert_eq!(role(&stage.source), ClusterRole::Open);
+}
+
+#[test]
+fn a_switch_is_neither_repeated_nor_a_success_if_the_cluster_is_a_standby_again() {
+    let mut stage = Stage::following(19, EngineConfig::default(), (4, 4));
+    stage.import.request_switch();
+    stage.pass(20);
+    stage.import.is_switch_suspended = true;
+    stage.until("the import ends", |import, _| import.ending().is_some());
+    let retired = role(&stage.source);
+    assert!(matches!(retired, ClusterRole::Retired { .. }));
+    stage.ask(Request::Change(Change::Role(RoleChange::new(retired, ClusterRole::Open))));
+    stage.import.options.replaces = true;
+    stage.import.start();
+    stage.catch_up();
+    stage.import.is_switch_suspended = false;
+    stage.until("the switch ends", |import, _| import.switched().is_some());
+    assert_eq!(
+        stage.import.switched(),
+        Some(&Err(Error::Failed("the cluster was switched, but it is no longer open".to_owned())))
+    );
+    stage.pass(3_000);
+    assert_eq!(role(&stage.source), ClusterRole::Open);
 }
 
 #[test]

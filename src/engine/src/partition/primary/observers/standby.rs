@@ -233,7 +233,8 @@ impl Update {
         };
         let (progress, now_ms) = (&mut stored.value.progress, cx.lane.view.now.wall_ms);
         match wish {
-            Wish::Switch { is_new } if is_new || progress.switch_failure.is_none() => {
+            Wish::Switch { standby: Some(since), .. } if since != progress.since => {}
+            Wish::Switch { is_new, .. } if is_new || progress.switch_failure.is_none() => {
                 (progress.switch_until_ms, progress.switch_failure) = (now_ms + WISH_MS, None);
             }
             Wish::Switch { .. } => {}
