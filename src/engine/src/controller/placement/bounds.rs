@@ -133,6 +133,8 @@ pub(super) fn bounds(
             let tolerance: u64 =
                 limits.tolerance(even).min(if spare >= even / 64 { spare / 2 } else { u64::MAX });
             let full: u64 = (limits.writable - margin).max(even + tolerance);
+            // The tolerance lets a member keep bytes above its writable memory, but gives it no room for more while the data fits.
+            let top: u64 = if spare > 0 { full.min(limits.writable) } else { full };
             let (min, max) = (due.min as u64 * weight / sum, (due.max as u64 * weight).div_ceil(sum));
             let [min, max] = [min, max].map(|share| (share as usize).saturating_sub(lagged[node]));
             let max: usize = count.min(max + all_lagged - lagged[node]);
@@ -141,7 +143,7 @@ pub(super) fn bounds(
                 count_wanted: if lagged[node] > 0 { min } else { max },
                 fair: scale(copy, due.max as u64 * weight, count as u64 * sum),
                 full,
-                room: (full - ((full - even) / 2).min(limits.writable / 32)).min(limits.for_balance),
+                room: (top - ((top - even) / 2).min(limits.writable / 32)).min(limits.for_balance),
                 for_zone: full.max(if fits_apart { limits.writable } else { 0 }).min(limits.for_balance),
                 evicts_for_zone: limits.evicts && nearly_fits_apart,
             };

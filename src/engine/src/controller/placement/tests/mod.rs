@@ -404,3 +404,20 @@ fn slow_members_do_not_get_each_others_replicas() {
         assert!(owners.iter().all(|node| held.in_sync.contains(node) || !slow.contains(node)), "{held:?}");
     }
 }
+
+/// Regression: a move for the counts filled a member of a cache up to the level at which it evicts.
+#[test]
+fn a_move_for_the_counts_leaves_room_for_writes_while_the_data_fits() {
+    let limits = Limits { writable: 10_000, for_balance: 10_000, for_needed: 10_000, evicts: true };
+    let members: Vec<Candidate> = (0..3).map(|id| Candidate { limits, ..node(id) }).collect();
+    // Each member holds 9,900 bytes, in 66, 99 and 132 partitions.
+    let held = |member: &Candidate, bytes: u64| {
+        vec![Holding { bytes, in_sync: vec![member.node], ..Holding::default() }; (9_900 / bytes) as usize]
+    };
+    let partitions = [held(&members[0], 150), held(&members[1], 100), held(&members[2], 75)].concat();
+    let placed = plan(&members, 1, &partitions, &|_, _| None, false);
+    for member in &members {
+        let owned = partitions.iter().zip(&placed).filter(|(_, owners)| owners.contains(&member.node));
+        assert!(owned.map(|(it, _)| it.bytes).sum::<u64>() <= 9_950);
+    }
+}
