@@ -91,13 +91,11 @@ impl Goal {
         next_basis(table, &observed.memories, eviction, &|| self.planned_memory(table, observed))
     }
 
-    /// The members' memory at present and under the plan. A member's report may not show the replicas that it has just received.
+    /// The members' memory at present and under the plan.
     fn planned_memory(&self, table: &Table, observed: &Observed) -> Forecast {
         let usage: Usage = self.usage(table, observed);
         let mut forecast = Forecast::new(table, &observed.memories, &usage, &self.owners);
-        for member in forecast.members.iter_mut().filter(|_| !self.sizes.is_empty()) {
-            member.bytes = member.bytes.max(usage.at_present(member.node));
-        }
+        forecast.members.iter_mut().for_each(|it| it.bytes = usage.at_present(it.node, it.bytes));
         forecast
     }
 
@@ -147,9 +145,12 @@ impl Goal {
 
     /// The owners that a plan for `table` would name.
     pub(super) fn owners_for(&self, table: &Table, observed: &Observed) -> Vec<Vec<NodeId>> {
-        let usage: Usage = self.usage(table, observed);
+        self.owners_with(table, observed, &self.usage(table, observed))
+    }
+
+    fn owners_with(&self, table: &Table, observed: &Observed, usage: &Usage) -> Vec<Vec<NodeId>> {
         let members: Vec<Candidate> = usage.room_of(&candidates(table, &observed.memories));
-        let holdings: Vec<Holding> = self.holdings(table, observed, &usage);
+        let holdings: Vec<Holding> = self.holdings(table, observed, usage);
         plan(&members, table.settings.replicas.into(), &holdings, &|_, _| None, false)
     }
 
@@ -158,10 +159,10 @@ impl Goal {
     pub(super) fn forecast(&self, table: &Table, observed: &Observed) -> Forecast {
         let usage: Usage = self.usage(table, observed);
         let mut forecast =
-            Forecast::new(table, &observed.memories, &usage, &self.owners_for(table, observed));
+            Forecast::new(table, &observed.memories, &usage, &self.owners_with(table, observed, &usage));
         for member in &mut forecast.members {
             if table.members[&member.node].is_owner() {
-                member.bytes_after += usage.unaccounted(table, member.node, member.bytes);
+                member.bytes_after += usage.unaccounted(member.node, member.bytes);
             }
         }
         forecast
@@ -249,7 +250,7 @@ impl Goal {
             let former: Vec<NodeId> = held.copies().map(|it| successor(it).unwrap_or(it)).collect();
             let lagged: Vec<NodeId> = self.setbacks.of(Lagged, id).filter(|&it| !held.holds(it)).collect();
             let is_offline: bool = !in_sync.iter().any(|&node| table.is_live(node));
-            let bytes: u64 = if self.sizes.is_empty() { 0 } else { usage.sizes[id.index()] };
+            let bytes: u64 = if usage.has_sizes { usage.sizes[id.index()] } else { 0 };
             Holding { bytes, in_sync, learners, is_pinned, is_offline, former, lagged }
         };
         table.partition_ids().map(holding).collect()

@@ -109,8 +109,12 @@ pub(super) struct Usage {
     pub(super) sizes: Vec<u64>,
     /// The sum of the sizes of each member's in-sync replicas.
     held: SmallMap<NodeId, u64>,
+    /// The same for the replicas of which each member is a learner.
+    learned: SmallMap<NodeId, u64>,
     /// The bookkeeping of each member. A member that has not been measured gets the median of the others.
     bookkeeping: SmallMap<NodeId, u64>,
+    /// Whether any primary has reported a size. Otherwise, `sizes` are derived from the members' memory.
+    pub(super) has_sizes: bool,
 }
 
 impl Usage {
@@ -121,9 +125,10 @@ impl Usage {
         bookkeeping: &Bookkeeping,
     ) -> Usage {
         let sizes: Vec<u64> = all_sizes(table, memories, reported);
-        let mut held: SmallMap<NodeId, u64> = SmallMap::new();
+        let [mut held, mut learned]: [SmallMap<NodeId, u64>; 2] = Default::default();
         for (assignment, size) in table.partitions.iter().zip(&sizes) {
             assignment.isr.iter().for_each(|&node| *held.entry(node).or_default() += size);
+            assignment.learners.iter().for_each(|&node| *learned.entry(node).or_default() += size);
         }
         let measured: SmallMap<NodeId, u64> =
             bookkeeping.0.iter().filter_map(|(&node, account)| Some((node, account.bytes?))).collect();
@@ -138,7 +143,8 @@ impl Usage {
             let limit: Option<u64> = memories.get(&node).map(|it| it.bytes_max).filter(|&it| it > 0);
             measured.get(&node).copied().unwrap_or(median).min(limit.unwrap_or(u64::MAX) / BOOKKEEPING_PART)
         };
-        Usage { sizes, held, bookkeeping: table.members.keys().map(|&node| (node, figure(node))).collect() }
+        let bookkeeping = table.members.keys().map(|&node| (node, figure(node))).collect();
+        Usage { sizes, held, learned, bookkeeping, has_sizes: !reported.is_empty() }
     }
 
     fn bookkeeping(&self, node: NodeId) -> u64 {
@@ -151,17 +157,20 @@ impl Usage {
     }
 
     /// The memory that a member uses with its in-sync replicas.
-    pub(super) fn at_present(&self, node: NodeId) -> u64 {
+    fn in_sync(&self, node: NodeId) -> u64 {
         self.with(node, self.held.get(&node).copied().unwrap_or(0))
     }
 
-    /// The part of a member's reported `bytes` that its replicas and learners in `table` do not account for. That is mostly data
-    /// which is newer than the sizes. A member without an in-sync replica has only old replicas, which it reuses or drops.
-    pub(super) fn unaccounted(&self, table: &Table, node: NodeId, bytes: u64) -> u64 {
-        let learned =
-            table.partitions.iter().zip(&self.sizes).filter(|(held, _)| held.learners.contains(&node));
-        let accounted: u64 = self.at_present(node) + learned.map(|(_, size)| size).sum::<u64>();
-        if self.held.contains_key(&node) { bytes.saturating_sub(accounted) } else { 0 }
+    /// The memory that a member uses now. Its `reported` memory may not show the replicas that it has just received.
+    pub(super) fn at_present(&self, node: NodeId, reported: u64) -> u64 {
+        if self.has_sizes { reported.max(self.in_sync(node)) } else { reported }
+    }
+
+    /// The part of a member's `reported` memory that its replicas and learners do not account for. That is mostly data which is
+    /// newer than the sizes. A member without an in-sync replica has only old replicas, which it reuses or drops.
+    pub(super) fn unaccounted(&self, node: NodeId, reported: u64) -> u64 {
+        let accounted: u64 = self.in_sync(node) + self.learned.get(&node).unwrap_or(&0);
+        if self.held.contains_key(&node) { reported.saturating_sub(accounted) } else { 0 }
     }
 
     /// Leaves the members only the memory that their replicas can have.

@@ -283,6 +283,11 @@ impl Tail {
         self.groups.front().map(|group| group.first)
     }
 
+    /// The sequence that precedes the first record held.
+    pub fn begins_after(&self) -> Option<Sequence> {
+        self.first().map(|first| Sequence(first.0.saturating_sub(1)))
+    }
+
     /// The sequence of the last record held.
     pub fn last(&self) -> Option<Sequence> {
         self.groups.back().map(Group::last)

@@ -268,8 +268,7 @@ impl Replica {
 
     /// The sequence after which `tail` has all records, provided that no record is waiting to be sent.
     pub fn kept_after(&self) -> Sequence {
-        let first = self.tail.first().filter(|_| self.tail.last() == Some(self.last));
-        first.map_or(self.last, |first| Sequence(first.0 - 1))
+        self.tail.begins_after().filter(|_| self.tail.last() == Some(self.last)).unwrap_or(self.last)
     }
 
     /// Applies one or more records that follow `last`. All records are validated first, so either all or none are

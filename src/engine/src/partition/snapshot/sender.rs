@@ -99,8 +99,8 @@ impl Followers {
         // Send the learner the uncommitted records too, so that it has a record of every write that is acknowledged
         // from now on. The learner's records never start before the commit position, because a learner's last record is
         // used as an upper bound on the acknowledged writes.
-        let kept_from = replica.tail.first().map(|first| Sequence(first.0.saturating_sub(1)));
-        follower.sent = kept_from.filter(|&after| after >= replica.commit).unwrap_or(executed);
+        follower.sent =
+            replica.tail.begins_after().filter(|&after| after >= replica.commit).unwrap_or(executed);
         let now_us = lane.view.now.mono_us;
         // Below this protocol level, the learner may run a build that drops its records without saying so.
         let may_forget = is_repeated && lane.view.table.level < Level::STAND_INS;
