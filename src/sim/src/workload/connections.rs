@@ -68,7 +68,7 @@ pub struct Connections {
     opened: u64,
     /// See [`Connections::with_old_tables`].
     has_old_tables: bool,
-    operations: PendingRequests,
+    pub(super) operations: PendingRequests,
     /// See [`Connections::with_budget`].
     budget_bytes: Option<usize>,
     /// See [`Connections::with_withheld_replies`].
@@ -174,6 +174,7 @@ impl Connections {
 
     /// Begins to close a connection from the node's side, as a stopping node does.
     pub fn wind_down(&mut self, cluster: &mut Cluster, id: ConnectionId) {
+        self.operations.cancel_client(id.0);
         self.run(cluster, id, |connection, host| connection.wind_down(host.backend()));
     }
 

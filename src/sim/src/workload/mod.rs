@@ -348,10 +348,11 @@ impl Workload {
         }
     }
 
-    /// Whether the client of an operation may have cancelled it, which can leave the operation in doubt.
+    /// Whether an operation may have been cancelled for its client, which can leave the operation in doubt.
     pub(crate) fn cancels(&self, node: NodeId, request_id: RequestId, blocks: bool) -> bool {
+        let cancelling = [&self.streams.operations, &self.visits.connections.operations];
         self.users.connections.owns(request_id.sink)
-            || (blocks && self.streams.operations.is_cancelled(node, request_id))
+            || (blocks && cancelling.iter().any(|operations| operations.is_cancelled(node, request_id)))
     }
 
     /// Stops the retries at these partitions, where they would never succeed.

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 #[derive(Debug, Default)]
 pub(super) struct PendingRequests {
     open: BTreeSet<(NodeId, RequestId)>,
-    /// The operations that were open when their clients cancelled their blocked commands.
+    /// The operations that were open when the blocked commands of their clients were cancelled.
     cancelled: BTreeSet<(NodeId, RequestId)>,
     /// What has not been reported to the cluster yet.
     kinds: Vec<(RequestId, OpKind)>,
@@ -26,6 +26,11 @@ impl PendingRequests {
     /// Records that the clients of `node` have cancelled their blocked commands.
     pub(super) fn cancel(&mut self, node: NodeId) {
         self.cancelled.extend(self.open.iter().filter(|(owing, _)| *owing == node));
+    }
+
+    /// Like [`PendingRequests::cancel`], for the client with this sink.
+    pub(super) fn cancel_client(&mut self, sink: u64) {
+        self.cancelled.extend(self.open.iter().filter(|(_, request_id)| request_id.sink == sink));
     }
 
     pub(super) fn is_cancelled(&self, node: NodeId, request_id: RequestId) -> bool {

@@ -56,8 +56,10 @@ impl Visits {
             let replies: Vec<String> = self.connections.take(worker);
             let is_ordered: bool =
                 !cluster.network.config.reorder && cluster.network.unordered_frames == visit.unordered_frames;
-            let is_wrong =
-                |reply: &String| reply.starts_with("-TRYAGAIN") || (reply.contains("late") && is_ordered);
+            let is_wrong = |reply: &String| {
+                ["-TRYAGAIN", "-INDOUBT"].iter().any(|error| reply.starts_with(error))
+                    || (reply.contains("late") && is_ordered)
+            };
             if visit.steps == 1 {
                 self.connections.wind_down(cluster, worker);
                 self.send(cluster, producer, "RPUSH visit:# late");
