@@ -321,7 +321,7 @@ fn without_empty_fields(said: &str) -> String {
     said.replace("history: h", "lossless_since: e").replace("(h", "(e")
 }
 
-const ADDED_AT_LEVEL_6: [&str; 9] = [
+const ADDED_AT_LEVEL_6: [&str; 10] = [
     ", key_groups: []",
     ", source_groups: None",
     ", encodings: {}, parameters: {}",
@@ -330,6 +330,7 @@ const ADDED_AT_LEVEL_6: [&str; 9] = [
     ", subscriber: None",
     ", details: None",
     ", terms: None",
+    ", standby: None",
     ", findings: Findings { equal_ms: None, warnings: [] }",
 ];
 
