@@ -53,9 +53,9 @@ fn explain(error: Error, args: &PromoteArgs) -> Failure {
             visible(&what)
         ),
         error if args.force => error.to_string(),
-        Error::Fenced => {
-            "the cluster has been opened without a switch, so it may lack writes, and its source may still accept some".to_owned()
-        }
+        Error::Fenced => "another command has changed the role of the cluster meanwhile, so look at `ringdove status`. If the cluster has \
+             been opened without a switch, it may lack writes, and its source may still accept some"
+            .to_owned(),
         why => format!(
             "cannot switch: {}. Start the other cluster and the import if you can. Only if that cluster is lost, open this one \
              with --force, which gives up the writes that have not arrived",

@@ -121,9 +121,9 @@ pub(crate) async fn open(
 /// withdraws the request after a second.
 ///
 /// # Errors
-/// [`Error::Failed`] if the cluster is no standby, no import is running, the switch has failed, or the cluster has retired or become
-/// another standby meanwhile. [`Error::Unavailable`], with the obstacle, if the time is up; a switch that has begun may still succeed
-/// then. [`Error::Fenced`] if the cluster was opened without a switch meanwhile.
+/// [`Error::Failed`] if the cluster is no standby, no import is running, or the switch has failed. [`Error::Unavailable`], with the
+/// obstacle, if the time is up; a switch that has begun may still succeed then. [`Error::Fenced`] if the cluster was opened without a
+/// switch meanwhile, has retired, or has become another standby.
 pub async fn request_switch(link: &impl Link, host: &impl Host, wait_us: u64) -> Result<(), Error> {
     let mut obstacle: String = "the cluster, which does not answer".to_owned();
     // The wish ends early, so that a switch which begins at its last moment normally ends in time.
@@ -153,15 +153,11 @@ async fn await_switch(
             ClusterRole::Standby { since, .. } => Some(since),
             _ => None,
         };
-        let failed = |why: &str| Err(Error::Failed(why.to_owned()));
         if !is_new && since != standby {
-            return match (status.role, status.switched_as == standby) {
-                (ClusterRole::Open, true) => Ok(()),
-                (ClusterRole::Open, false) => Err(Error::Fenced),
-                (_, true) => failed("the cluster was switched, but it is no longer open"),
-                (_, false) => failed("the standby was opened or copied anew meanwhile"),
-            };
+            let has_succeeded: bool = status.role == ClusterRole::Open && status.switched_as == standby;
+            return has_succeeded.then_some(()).ok_or(Error::Fenced);
         }
+        let failed = |why: &str| Err(Error::Failed(why.to_owned()));
         let progress: Progress = match (since, status.progress) {
             (Some(_), Some(progress)) => progress,
             (Some(_), None) => return failed("no import is running"),

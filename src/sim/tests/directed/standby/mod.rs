@@ -426,10 +426,7 @@ fn a_request_for_a_switch_does_not_reach_a_standby_that_was_copied_anew() {
     stage.catch_up();
     stage.import.is_switch_suspended = false;
     stage.until("the switch ends", |import, _| import.switched().is_some());
-    assert_eq!(
-        stage.import.switched(),
-        Some(&Err(Error::Failed("the standby was opened or copied anew meanwhile".to_owned())))
-    );
+    assert_eq!(stage.import.switched(), Some(&Err(Error::Fenced)));
     stage.pass(3_000);
     assert_eq!(role(&stage.source), ClusterRole::Open);
 }
@@ -449,10 +446,7 @@ fn a_switch_is_neither_repeated_nor_a_success_if_the_cluster_is_a_standby_again(
     stage.catch_up();
     stage.import.is_switch_suspended = false;
     stage.until("the switch ends", |import, _| import.switched().is_some());
-    assert_eq!(
-        stage.import.switched(),
-        Some(&Err(Error::Failed("the cluster was switched, but it is no longer open".to_owned())))
-    );
+    assert_eq!(stage.import.switched(), Some(&Err(Error::Fenced)));
     stage.pass(3_000);
     assert_eq!(role(&stage.source), ClusterRole::Open);
 }
