@@ -149,10 +149,7 @@ async fn await_switch(
         let news = status.findings.warnings.iter().filter(|warning| !warned.contains(warning));
         news.for_each(|warning| host.report(Event::Warning(warning)));
         warned = status.findings.warnings;
-        let since: Option<ImportId> = match status.role {
-            ClusterRole::Standby { since, .. } => Some(since),
-            _ => None,
-        };
+        let since: Option<ImportId> = status.role.standby_id();
         if !is_new && since != standby {
             let has_succeeded: bool = status.role == ClusterRole::Open && status.switched_as == standby;
             return has_succeeded.then_some(()).ok_or(Error::Fenced);
