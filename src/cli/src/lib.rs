@@ -54,11 +54,11 @@ struct Cli {
 }
 
 /// Nodes with the same protocol version can form a cluster, whatever their builds.
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (protocol 6)");
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (protocol 7)");
 
 /// `VERSION` plus the supported feature levels and the commit, for bug reports. `build.rs` sets `RINGDOVE_COMMIT`.
 const LONG_VERSION: &str =
-    concat!(env!("CARGO_PKG_VERSION"), " (protocol 6)\nlevels 2 to 6, commit ", env!("RINGDOVE_COMMIT"));
+    concat!(env!("CARGO_PKG_VERSION"), " (protocol 7)\nlevels 2 to 7, commit ", env!("RINGDOVE_COMMIT"));
 
 const EXAMPLES: &str = "\
 Examples:

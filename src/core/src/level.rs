@@ -12,7 +12,7 @@ impl Level {
     pub const FIRST: Level = Level(2);
     /// The newest level that this build supports. Raise it when the messages between nodes first change after a
     /// release; a test detects such changes.
-    pub const NEWEST: Level = Level(6);
+    pub const NEWEST: Level = Level(7);
     /// From this level on, nodes ask each other for the time.
     pub const TIME: Level = Level(3);
     /// From this level on, databases other than 0 exist.
@@ -139,6 +139,8 @@ impl Level {
     pub const PARTIAL_GRANTS: Level = Level(6);
     /// From this level on, JSON documents and Bloom filters exist.
     pub const MODULE_TYPES: Level = Level(6);
+    /// From this level on, the member of a set or a sorted set, and the name of a hash field, may be as long as a value.
+    pub const LONG_ELEMENTS: Level = Level(7);
 
     /// The next level.
     pub fn next(self) -> Level {
@@ -153,6 +155,7 @@ impl Level {
             4 => "0.2.0 or later",
             5 => "0.3.0 or later",
             6 => "0.4.0 or later",
+            7 => "0.5.0 or later",
             _ => "a later version",
         }
     }
