@@ -18,6 +18,7 @@ use ringdove_core::observer::{
 };
 use ringdove_store::Shard;
 use ringdove_store::differences::{RANGE_BYTES, encode_listed};
+use ringdove_store::elements::bounds::{BOUND_BYTES_MAX, separator};
 use ringdove_store::elements::{Change, SortKey, packed};
 use ringdove_store::record::{self, Effect};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -394,18 +395,20 @@ impl Staged {
             true => sink.read_staged(&self.key, &self.from).await?,
             false => Elements::default(),
         };
-        if let Some(Effect::Change { changes, kind, .. }) = record::effects(&record).next() {
+        if next.as_ref().is_some_and(|next| next.len().min(self.from.len()) > BOUND_BYTES_MAX) {
+            // Two such sort keys may not fit into a request. Without a kind, the value is copied from its beginning.
+            (self.kind, self.is_outdated) = (None, false);
+        } else if let Some(Effect::Change { changes, kind, .. }) = record::effects(&record).next() {
             let mut elements: Vec<_> =
                 packed::elements(changes).map(|it| (kind.order().read_key(&it), it)).collect();
             elements.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
             let (mut range, mut digest, mut bytes): (Vec<(SortKey, Vec<u8>)>, u64, usize) =
                 Default::default();
             for (sort_key, element) in elements {
-                if bytes >= RANGE_BYTES && range.last().is_some_and(|(last, _)| *last != sort_key) {
-                    digests.push(RangeDigest {
-                        until: Some(sort_key[..].into()),
-                        digest: std::mem::take(&mut digest),
-                    });
+                let last = range.last().filter(|(last, _)| bytes >= RANGE_BYTES && *last != sort_key);
+                if let Some(until) = last.and_then(|(last, _)| separator(last, &sort_key)) {
+                    digests
+                        .push(RangeDigest { until: Some(until.into()), digest: std::mem::take(&mut digest) });
                     self.ranges.push(std::mem::take(&mut range));
                     bytes = 0;
                 }

@@ -6,6 +6,7 @@
 
 use smallvec::SmallVec;
 
+pub mod bounds;
 pub mod packed;
 mod tree;
 
@@ -16,6 +17,10 @@ pub use tree::{BULK_LOAD_BYTES_MIN, Elements, Hint, Iter};
 /// The maximum size of a small collection, in bytes. It also limits the size of a leaf in a large collection, except
 /// that the leaves of lists and streams are larger, and a leaf with a single element may have any size.
 pub(crate) const LEAF_BYTES_MAX: usize = 1_024;
+
+/// A leaf of more bytes has a single element, unless the names of its elements have the same hash. No leaf is therefore much
+/// larger than the longest element, and every leaf fits into a record.
+pub(crate) const SHARED_LEAF_BYTES_MAX: usize = 64 << 10;
 
 /// The order of a collection's elements.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

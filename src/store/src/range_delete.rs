@@ -92,20 +92,14 @@ impl Shard {
 
 impl Keyspace<'_> {
     /// Removes a range of positions from a large list, or a range of ranks from a large sorted set. Returns false, and
-    /// changes nothing, if the range is empty or out of bounds.
+    /// changes nothing, if the range is empty or out of bounds, or if no short bounds describe it.
     pub fn delete_range(&mut self, key: KeyRef<'_>, positions: Range<usize>) -> bool {
         let Some(found) = self.live(&key).filter(|_| !positions.is_empty()) else {
             return false;
         };
         let Found { position, id, kind, expire_at_ms, .. } = found;
-        let elements = self.arena.elements(id);
-        let sort_key_at = |rank| kind.order().range_key(&elements?.at(rank)?);
-        let (Some(from), Some(mut until)) = (sort_key_at(positions.start), sort_key_at(positions.end - 1))
-        else {
-            return false;
-        };
-        // Appending a zero byte gives the smallest sort key after the last element, which is the exclusive end.
-        until.push(0);
+        let bounds = self.arena.elements(id).and_then(|elements| elements.bounds_of(positions.clone()));
+        let Some(Range { start: from, end: until }) = bounds else { return false };
         let usage = self.usage_after_write(Some(found.usage), key.hash);
         let head = self.changed_head(key, kind, expire_at_ms, usage);
         let (KeyRef { map, key, hash }, version) = (key, head.version);

@@ -19,15 +19,17 @@
 //! | 7 share | `version u64, expire_at_ms u64, source_map u16, key_len u32, source_len u32`, key, source; from level 3 on |
 //! | 8 range delete | `version u64, expire_at_ms u64, key_len u32, from_len u32, until_len u32`, key, from, until; from level 3 on |
 //!
-//! From level 5 on, a put or a change may have the kind of a [paged string](crate::value::paged_string).
+//! From level 5 on, a put or a change may have the kind of a [paged string](crate::value::paged_string). From level 7 on, the name
+//! of an element may be longer than a key.
 
 use crate::EntryKind;
+use crate::elements::bounds::BOUND_BYTES_MAX;
 use crate::elements::{Order, packed};
 use crate::value::paged_string::are_pages;
 use ringdove_core::dedup::DedupUpdate;
 use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
-use ringdove_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use ringdove_core::limits::{KEY_BYTES_MAX, OPERATION_BYTES_MAX, VALUE_BYTES_MAX};
 use thiserror::Error;
 
 mod log;
@@ -50,11 +52,9 @@ const CHANGE: u8 = 6;
 const SHARE: u8 = 7;
 const RANGE_DELETE: u8 = 8;
 
-/// The maximum size of the changes in one record: enough for one element with the longest name and value.
-const CHANGES_BYTES_MAX: u32 = KEY_BYTES_MAX + VALUE_BYTES_MAX + packed::OVERHEAD_BYTES_MAX as u32;
-/// The maximum length of a range delete's bound: a score, the longest member name, and one byte to make the bound
-/// exclusive.
-const SORT_KEY_BYTES_MAX: u32 = 8 + KEY_BYTES_MAX + 1;
+/// The maximum size of the changes in one record. A part of a collection ends with the element that brings the part to its
+/// size, so the longest element may follow many others.
+const CHANGES_BYTES_MAX: u32 = OPERATION_BYTES_MAX as u32;
 
 /// The effect of one record, borrowing from the buffer that it was decoded from or is to be encoded from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -407,7 +407,7 @@ pub fn decode<'a>(input: &mut &'a [u8]) -> Result<Effect<'a>, RecordError> {
             let expire_at_ms = u64::from_le_bytes(take(&mut rest)?);
             let key_len = key_len(&mut rest)?;
             let lens = [u32::from_le_bytes(take(&mut rest)?), u32::from_le_bytes(take(&mut rest)?)];
-            if let Some(&len) = lens.iter().find(|&&len| len > SORT_KEY_BYTES_MAX) {
+            if let Some(&len) = lens.iter().find(|&&len| len as usize > BOUND_BYTES_MAX) {
                 return Err(RecordError::ValueTooLong(len));
             }
             let key = take_slice(&mut rest, key_len)?;

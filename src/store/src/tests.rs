@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 mod defragmentation;
 mod expiring_elements;
 mod listings;
+mod long_elements;
 mod paged_strings;
 mod range_deletes;
 mod sharing;

@@ -457,7 +457,7 @@ pub fn digest(bytes: &[u8]) -> u64 {
     elements(bytes).fold(0, |sum, element| sum.wrapping_add(element.hash()))
 }
 
-/// Splits encoded changes into parts of about `bytes_max` bytes, each with at least one change.
+/// Splits encoded changes into parts, each of which ends with the change that brings it to `bytes_max` bytes.
 pub fn parts(bytes: &[u8], bytes_max: usize) -> impl Iterator<Item = &[u8]> {
     let mut rest = bytes;
     std::iter::from_fn(move || {

@@ -7,7 +7,7 @@
 //! Leaves are copy-on-write: clones of a collection share them until one clone changes.
 
 use super::packed::{self, Change, Element};
-use super::{Changed, LEAF_BYTES_MAX, Order, SortKey};
+use super::{Changed, LEAF_BYTES_MAX, Order, SortKey, bounds};
 use crate::ScanLimit;
 use crate::due::NEVER_S;
 use crate::heap::heap_bytes;
@@ -423,9 +423,10 @@ impl Elements {
         (next, count.get())
     }
 
-    /// The sort key of the last element, as [`Elements::read`] uses it; `None` if the collection is ordered by hash.
+    /// The sort key of the last element, as [`Elements::read`] uses it, or a [short bound](bounds::upper_bound) above a long
+    /// one. Returns `None` if the collection is ordered by hash.
     pub fn last_sort_key(&self) -> Option<SortKey> {
-        self.order.range_key(&self.at(self.len().checked_sub(1)?)?)
+        self.order.range_key(&self.at(self.len().checked_sub(1)?)?).map(|last| bounds::upper_bound(&last))
     }
 
     /// Applies the changes in order.

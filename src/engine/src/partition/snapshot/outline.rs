@@ -17,7 +17,7 @@ use ringdove_core::key::KeyRef;
 use ringdove_core::limits::NUMBER_MAX;
 use ringdove_core::mutants::Mutant;
 use ringdove_store::differences::copy_elements;
-use ringdove_store::elements::{SortKey, packed};
+use ringdove_store::elements::{SortKey, bounds, packed};
 use ringdove_store::record::{self, Effect};
 use ringdove_store::value::paged_string::packed_pages_from;
 use ringdove_store::{EntryKind, EntryView, ScanLimit, Value};
@@ -36,7 +36,8 @@ pub(super) struct Outline<'a> {
     kind: u8,
     expire_at_ms: u64,
     version: Version,
-    /// The sort keys of the first and the last element. Both are empty for a whole string.
+    /// The sort keys of the first and the last element, or short bounds around long ones. If such bounds enclose further
+    /// elements, the digest differs. Both are empty for a whole string.
     first: &'a [u8],
     last: &'a [u8],
     count: usize,
@@ -75,8 +76,8 @@ pub(super) fn describe(entry: &EntryView<'_>, from: &SortKey, bytes_max: usize) 
         kind: value.kind().number(),
         expire_at_ms,
         version,
-        first,
-        last,
+        first: bounds::lower_bound(first),
+        last: &bounds::upper_bound(last),
         count,
         bytes,
         digest,

@@ -5,7 +5,7 @@
 use ringdove_core::ids::{MapId, Version};
 use ringdove_core::sort;
 use ringdove_store::EntryKind;
-use ringdove_store::elements::{Change, Element, Order, SortKey, packed};
+use ringdove_store::elements::{Change, Element, Order, SortKey, bounds, packed};
 use ringdove_store::record::Effect;
 use ringdove_store::value::collection::Collection;
 use std::collections::{BTreeMap, HashSet};
@@ -116,16 +116,28 @@ impl Overridden {
             let mut start = Some(SortKey::from_slice(from));
             while let Some(from) = &start.take() {
                 changes.clear();
-                while let Some((_, element)) = added.next_if(|_| changes.len() < part_bytes.max(1)) {
+                while start.is_none()
+                    && let Some((sort_key, element)) = added.next()
+                {
                     packed::push(&Change::Put(element), &mut changes);
+                    let next = added.peek().filter(|_| changes.len() >= part_bytes);
+                    start = next
+                        .and_then(|(next, _)| bounds::separator(&sort_key, next))
+                        .map(SortKey::from_slice);
                 }
-                start = added.peek().map(|(sort_key, _)| sort_key.clone());
-                let (until, changes) = (start.as_deref().unwrap_or(until), &changes[..]);
-                let deleted = Effect::RangeDelete { map, key, from, until, kind, expire_at_ms, version };
-                match changes {
-                    [] => visit(&[deleted]),
-                    _ => visit(&[deleted, Effect::Change { map, key, changes, kind, expire_at_ms, version }]),
-                }
+                let until: &[u8] = start.as_deref().unwrap_or(until);
+                let mut effects =
+                    vec![Effect::RangeDelete { map, key, from, until, kind, expire_at_ms, version }];
+                let parts = packed::parts(&changes, part_bytes.max(1));
+                effects.extend(parts.map(|changes| Effect::Change {
+                    map,
+                    key,
+                    changes,
+                    kind,
+                    expire_at_ms,
+                    version,
+                }));
+                visit(&effects);
             }
         }
     }
@@ -243,6 +255,34 @@ mod tests {
             reader.read(&primary.shard, &arena, 1 << 20, |_| true, chunks.push_back_mut(Vec::new()));
             chunks.iter().for_each(|chunk| staging.chunk(&mut lane, chunk).expect("a chunk"));
             assert_eq!(staging.replica.shard.digest(), primary.shard.digest(), "the learner of seed {seed}");
+        }
+    }
+
+    #[test]
+    fn the_delta_of_long_members_has_valid_bounds() {
+        let (map, key, kind, score) = (MapId(0), &b"k"[..], SORTED_SET, &[1; 8]);
+        for is_prefix_common in [false, true] {
+            let (mut changes, mut overridden) = (Vec::new(), Overridden::new(kind));
+            for number in 0..4 {
+                let mut name = vec![7; 70_000];
+                name.insert(if is_prefix_common { name.len() } else { 0 }, number);
+                packed::push(&Change::Put(Element::new(&name, score)), &mut changes);
+            }
+            let (now, mut arena, version) = (Now::default(), Arena::new(), Version(1));
+            let [mut learner, mut other] = [(); 2].map(|()| Replica::empty(Epoch(1)));
+            learner.shard.apply(
+                &mut arena,
+                &Effect::Change { map, key, changes: &changes, kind, expire_at_ms: 0, version },
+                now,
+            );
+            overridden.note_range_delete(&[0][..]..&[2][..]);
+            let held = learner.shard.get(&arena, KeyRef::new(map, key)).unwrap().value.collection(kind);
+            let mut delta = Vec::new();
+            overridden.each_effect((map, key), (version, 0), held, 100, |effects| {
+                effects.iter().for_each(|effect| record::encode(effect, &mut delta))
+            });
+            other.replay(&mut arena, now, &delta).expect("records");
+            assert_eq!(other.shard.digest(), learner.shard.digest());
         }
     }
 

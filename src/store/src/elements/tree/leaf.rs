@@ -4,7 +4,7 @@ use super::bound::Bound;
 use super::buffer::Buffer;
 use super::hashed;
 use crate::elements::packed::{self, Change, Element};
-use crate::elements::{LEAF_BYTES_MAX, Order};
+use crate::elements::{LEAF_BYTES_MAX, Order, SHARED_LEAF_BYTES_MAX};
 use std::ops::Range;
 
 #[derive(Clone, Debug)]
@@ -144,7 +144,21 @@ impl Leaf {
         self.count -= count as u32;
     }
 
-    /// Moves the upper half of the elements into a new leaf; `None` if there is no valid split point.
+    /// Whether the leaf has to be split because a long element shares it with others.
+    pub(super) fn is_overfull(&self) -> bool {
+        self.count > 1 && self.bytes.len() > SHARED_LEAF_BYTES_MAX
+    }
+
+    /// How many of the encoded `elements`, which are sorted, a split should leave in this leaf. That is half of them, but
+    /// an [overfull](Leaf::is_overfull) leaf is split next to its longest element, so that this element is copied at most twice.
+    fn split_point<'a>(&self, elements: impl Iterator<Item = &'a [u8]>) -> usize {
+        match self.is_overfull() {
+            true => elements.enumerate().max_by_key(|(_, it)| it.len()).map_or(0, |(at, _)| at).max(1),
+            false => self.count as usize / 2,
+        }
+    }
+
+    /// Moves the upper part of the elements into a new leaf; `None` if there is no valid split point.
     pub(super) fn split(&mut self, order: Order) -> Option<Leaf> {
         let (lower, upper) =
             if order == Order::Name { self.halves_by_name() } else { self.halves_by_hash() }?;
@@ -153,7 +167,7 @@ impl Leaf {
     }
 
     fn halves_by_name(&self) -> Option<(Leaf, Leaf)> {
-        let middle = self.after((self.count as usize / 2).checked_sub(1)?);
+        let middle = self.after(self.split_point(packed::parts(&self.bytes, 1)).checked_sub(1)?);
         let mut names = packed::elements(middle).map(|element| element.name);
         let from = Bound::between(names.next()?, names.next()?);
         let (lower, upper) = self.bytes.split_at(self.bytes.len() - packed::after(middle, 1).len());
@@ -167,7 +181,8 @@ impl Leaf {
         sorted.sort_unstable_by_key(|&(sort_key, _)| sort_key);
         // Elements with the same sort key must stay in the same leaf.
         let split_points = (1..sorted.len()).filter(|&at| sorted[at - 1].0 != sorted[at].0);
-        let middle = split_points.min_by_key(|at| at.abs_diff(sorted.len() / 2))?;
+        let wanted: usize = self.split_point(sorted.iter().map(|&(_, part)| part));
+        let middle = split_points.min_by_key(|at| at.abs_diff(wanted))?;
         let from = Bound::new(&sorted[middle].0.to_be_bytes());
         let parts: Vec<&[u8]> = sorted.iter().map(|&(_, part)| part).collect();
         Some((Leaf::new(self.from.clone(), &parts[..middle]), Leaf::new(from, &parts[middle..])))

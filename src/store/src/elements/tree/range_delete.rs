@@ -6,6 +6,7 @@
 
 use super::{Bound, Elements, GROUP_LEN_MAX, HINTS_MAX, Leaf, fit, member_of, ranked};
 use crate::due::NEVER_S;
+use crate::elements::bounds::{self, SHORT_BYTES_MAX};
 use crate::elements::packed::{self, Change, Element};
 use crate::elements::{Changed, Order, SortKey};
 use std::ops::Range;
@@ -29,6 +30,26 @@ impl Order {
 }
 
 impl Elements {
+    /// The range of [sort keys](Order::range_key) that selects exactly the elements at `positions`, of which there is at least
+    /// one. Returns `None` if an element is missing, or if no record could contain the bounds.
+    pub(crate) fn bounds_of(&self, positions: Range<usize>) -> Option<Range<SortKey>> {
+        let sort_key_at = |position: usize| self.order.range_key(&self.at(position)?);
+        let (mut from, mut until) = (sort_key_at(positions.start)?, sort_key_at(positions.end - 1)?);
+        if from.len() > SHORT_BYTES_MAX {
+            let below: SortKey = positions.start.checked_sub(1).and_then(sort_key_at).unwrap_or_default();
+            from = SortKey::from_slice(bounds::separator(&below, &from)?);
+        }
+        if until.len() <= SHORT_BYTES_MAX {
+            // Appending a zero byte gives the smallest sort key after the last element, which is the exclusive end.
+            until.push(0);
+        } else if positions.end < self.len() {
+            until = SortKey::from_slice(bounds::separator(&until, &sort_key_at(positions.end)?)?);
+        } else {
+            until = Some(bounds::upper_bound(&until)).filter(|bound| *bound > until)?;
+        }
+        Some(from..until)
+    }
+
     /// Removes the elements whose [sort keys](Order::range_key) are in a range. Call [`Elements::lazy_free_step`] later
     /// to free the remaining memory.
     pub fn delete_range(&mut self, sort_keys: Range<&[u8]>) -> Changed {

@@ -1,7 +1,7 @@
 //! Leaves and groups are split and merged as they grow and shrink.
 
-use super::{Bound, Elements, Expiries, GROUP_LEN_MAX, Group, Leaf, OVERHEAD_BYTES, fit};
-use crate::elements::LEAF_BYTES_MAX;
+use super::{Bound, Elements, Expiries, GROUP_LEN_MAX, Group, Leaf, OVERHEAD_BYTES, Tally, fit};
+use crate::elements::{LEAF_BYTES_MAX, Order};
 use std::sync::Arc;
 
 /// A leaf that gets smaller than this is merged with a neighbour.
@@ -15,6 +15,23 @@ pub(super) fn is_few_large(count: u32, bytes: usize, leaf_bytes_max: usize) -> b
     leaf_bytes_max > LEAF_BYTES_MAX && count <= COUNT_MAX && bytes <= 2 * leaf_bytes_max + OVERHEAD_BYTES
 }
 
+/// Splits a leaf, and splits its parts again until none is [overfull](Leaf::is_overfull).
+fn split_leaf(leaves: &mut Vec<Leaf>, at: usize, order: Order, bytes: &mut Tally) {
+    let leaf: &mut Leaf = &mut leaves[at];
+    bytes.remove(leaf);
+    let upper: Option<Leaf> = leaf.split(order);
+    bytes.add(leaf);
+    let Some(upper) = upper else { return };
+    bytes.add(&upper);
+    fit(leaves, 1);
+    leaves.insert(at + 1, upper);
+    for part in [at + 1, at] {
+        if leaves[part].is_overfull() {
+            split_leaf(leaves, part, order, bytes);
+        }
+    }
+}
+
 impl Elements {
     /// Splits or merges the leaf at a position, if a change has made it too large or too small.
     pub(super) fn rebalance(&mut self, group_at: usize, at: usize, has_shrunk: bool) {
@@ -24,14 +41,7 @@ impl Elements {
             && leaf.count > 1
             && !is_few_large(leaf.count, leaf.bytes.len(), self.leaf_bytes_max)
         {
-            self.bytes.remove(leaf);
-            let upper = leaf.split(self.order);
-            self.bytes.add(leaf);
-            if let Some(upper) = upper {
-                self.bytes.add(&upper);
-                fit(leaves, 1);
-                leaves.insert(at + 1, upper);
-            }
+            split_leaf(leaves, at, self.order, &mut self.bytes);
             if leaves.len() > GROUP_LEN_MAX {
                 self.split_group(group_at, GROUP_LEN_MAX / 2);
             }
