@@ -79,12 +79,18 @@ fn follows_all_writes(program: &str) {
         let (cluster, mut client) = (Cluster::with_flags(1, flags), source.connect());
         let large: String = (0..4_000).map(|field| format!(" field{field} value{field}")).collect();
         run(&mut client, &["SELECT 9", &format!("HSET large{large}"), "EXPIRE large 140", "SELECT 0"]);
+        let long = "x".repeat(100_000);
+        run(
+            &mut client,
+            &[&format!("ZADD long-members 1 {long}a 1 {long}b"), &format!("HSET long-field {long} 1")],
+        );
         load_library(&mut client, "early");
         source.write(seed, 1_000);
         let mut import = Import::follow(&source, &cluster.nodes[0], &[]);
         import.child.lines.wait_for("loading");
         source.write(seed + 1, 1_000);
         load_library(&mut client, "late");
+        run(&mut client, &[&format!("SADD long-member {long}"), &format!("ZADD long-members 2 {long}a")]);
         run(&mut client, &["FUNCTION DELETE early", "SWAPDB 0 1", "SELECT 2", "FLUSHDB", "SELECT 9"]);
         let Reply::Bulk(dump) = run(&mut client, &["DUMP large"]) else { panic!("no dump") };
         client.call(&[&b"RESTORE"[..], b"restored", b"140000", &dump]).expect("a reply");
@@ -207,7 +213,8 @@ fn a_failover_in_the_cluster_neither_repeats_nor_loses_a_write() {
 #[test]
 fn unsupported_data_is_refused_or_skipped() {
     let Some(source) = Source::start("redis-server-8", &["--databases", "17"]) else { return };
-    let (cluster, mut client) = (Cluster::with_flags(1, &["--max-key-size", "1kb"]), source.connect());
+    let (cluster, mut client) =
+        (Cluster::with_flags(1, &["--max-key-size", "1kb", "--max-value-size", "1kb"]), source.connect());
     let (node, long) = (&cluster.nodes[0], "x".repeat(2_000));
     run(
         &mut client,

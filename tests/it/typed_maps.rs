@@ -272,7 +272,7 @@ async fn transactions_change_collections<C: Caller + 'static>(
     assert!(matches!(map.ttl("jobs").await?, TimeToLive::For(_)));
 
     // One change that cannot be applied keeps the others from being applied.
-    let (wrong, long) = (map.list::<u32, _>("done")?, "x".repeat(100_000));
+    let (wrong, long) = (map.list::<u32, _>("done")?, "x".repeat((64 << 20) + 1));
     for is_too_long in [false, true] {
         let refused = map.transaction(async |tx| {
             tx.on(&jobs).push_back(&0)?;
@@ -284,6 +284,10 @@ async fn transactions_change_collections<C: Caller + 'static>(
         ));
         assert_eq!(jobs.len().await?, 2);
     }
+    // A member may be longer than a key.
+    let member: String = long[..100_000].to_owned();
+    map.transaction(async |tx| tx.on(&ranks).insert(&member, 1.0)).await?;
+    assert_eq!(ranks.score(&member).await?, Some(1.0));
     Ok(())
 }
 

@@ -22,6 +22,8 @@ use std::sync::Arc;
 /// The longest name of a channel, and the longest pattern, in bytes. Every message is matched against every pattern,
 /// which may take as many steps as the product of their lengths.
 pub const NAME_BYTES_MAX: usize = 1 << 10;
+/// The error for a message that cannot be published because of its size.
+pub const TOO_LONG: &str = "ERR The channel's name or the message is too long";
 /// Maximum number of subscriptions of one connection.
 pub const SUBSCRIPTIONS_MAX: usize = 100_000;
 /// Maximum number of subscriptions of a connection that may only use the node as a sentinel.

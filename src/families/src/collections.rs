@@ -9,20 +9,27 @@ use ringdove_commands::command::{
     CollectionRead, CommandError, Execution, LOOKUP_STEPS, REPLY_BYTES_MAX, ScanArgs, VISIT_STEPS,
 };
 use ringdove_core::glob::Glob;
+use ringdove_core::ids::Level;
 use ringdove_core::key::KeyRef;
+use ringdove_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use ringdove_core::resp::ReplyWriter;
 use ringdove_store::elements::{Change, Changed, Element, Elements, Order, packed};
+use ringdove_store::record::Limits;
 use ringdove_store::value::collection::Collection;
-use ringdove_store::{EntryKind, Keyspace, Value};
+use ringdove_store::{EntryKind, Keyspace, KeyspaceContext, Value};
 use std::ops::Range;
 
 /// The minimum number of sorted set members for a range delete, which removes a whole range with one record. Shorter
 /// ranges are removed member by member, because updating the digest after a range delete may require hashing the groups
 /// of members at both ends of the range.
 const RANGE_DELETE_MEMBERS_MIN: usize = 512;
+/// Fewer members are removed by a range delete if their names may have this many bytes together.
+const RANGE_DELETE_BYTES_MIN: usize = 1 << 20;
 /// The minimum number of list items for a range delete. The minimum is low because ranges are deleted at the ends of a
 /// list, where only the removed items have to be hashed to update the digest.
 const RANGE_DELETE_ITEMS_MIN: usize = 2;
+/// The most bytes of an element's name and value together, so that one record can hold the element.
+const ELEMENT_BYTES_MAX: usize = (KEY_BYTES_MAX + VALUE_BYTES_MAX) as usize;
 /// The size of the first allocation, once the changes of a command no longer fit on the stack.
 const HEAP_BYTES_MIN: usize = 1 << 10;
 
@@ -56,6 +63,13 @@ impl Changes {
     ) -> Result<Changes, CommandError> {
         let mut changes = Changes::default();
         elements.into_iter().try_for_each(|element| changes.put(e, element)).map(|()| changes)
+    }
+
+    /// The changes that remove the elements at these positions.
+    fn removing(all: &Collection<'_>, positions: Range<usize>) -> Changes {
+        let mut changes = Changes::default();
+        all.iter_from(positions.start).take(positions.len()).for_each(|element| changes.remove(element.name));
+        changes
     }
 
     #[inline(always)]
@@ -93,11 +107,10 @@ impl Changes {
     /// Adds or replaces an element. Refuses an element whose name or value is too long.
     #[inline(always)]
     pub fn put(&mut self, e: &Execution<'_, '_>, element: Element<'_>) -> Result<(), CommandError> {
-        let bytes_max = e.keys.context().limits.key_bytes_max as usize;
-        if element.name.len() > bytes_max {
-            return Err(CommandError::ElementTooLong { bytes_max });
-        }
         e.check_value_len(element.value.len())?;
+        if element.name.len() > e.keys.context().limits.key_bytes_max as usize {
+            check_long_name(e.keys.context(), element.name.len(), element.value.len())?;
+        }
         self.push(&Change::Put(element));
         Ok(())
     }
@@ -147,6 +160,33 @@ impl Changes {
         }
         e.keys.change(key, kind, self.bytes(), expire_at_ms).ok_or(CommandError::WrongType)
     }
+}
+
+/// The most bytes of a set's member, a sorted set's member or the name of a hash field.
+pub(super) fn name_bytes_max(context: &KeyspaceContext<'_>) -> usize {
+    let Limits { key_bytes_max, value_bytes_max, .. } = context.limits;
+    (if context.level >= Level::LONG_ELEMENTS { value_bytes_max.max(key_bytes_max) } else { key_bytes_max })
+        as usize
+}
+
+/// Checks the size of an element whose name is longer than a key may be.
+#[cold]
+fn check_long_name(
+    context: &KeyspaceContext<'_>,
+    name_bytes: usize,
+    value_bytes: usize,
+) -> Result<(), CommandError> {
+    let bytes_max: usize = name_bytes_max(context).min(ELEMENT_BYTES_MAX - value_bytes);
+    if name_bytes <= bytes_max {
+        return Ok(());
+    }
+    let until: String = match context.level < Level::LONG_ELEMENTS {
+        true => format!(" until all nodes run ringdove {}", Level::LONG_ELEMENTS.release()),
+        false => String::new(),
+    };
+    Err(CommandError::limit(format_args!(
+        "field or member exceeds maximum allowed size ({bytes_max} bytes){until}"
+    )))
 }
 
 /// If the reply that begins at `start` has become too long, removes it from the output and returns an error.
@@ -209,10 +249,17 @@ pub(super) fn remove_range(
     {
         return Ok(());
     }
-    let (all, mut changes) = (collection_at(e.keys, key, kind)?, Changes::default());
-    let removed = all.unwrap_or(Collection::EMPTY).iter_from(positions.start).take(positions.len());
-    removed.for_each(|element| changes.remove(element.name));
-    changes.apply(e, key, kind).map(drop)
+    let all: Collection<'_> = collection_at(e.keys, key, kind)?.unwrap_or(Collection::EMPTY);
+    let name_bytes_max: usize =
+        all.large().filter(|_| kind.order() == Order::Value).map_or(0, Elements::element_bytes_max);
+    if name_bytes_max.saturating_mul(positions.len()) < RANGE_DELETE_BYTES_MIN {
+        return Changes::removing(&all, positions).apply(e, key, kind).map(drop);
+    }
+    if e.keys.delete_range(key, positions.clone()) {
+        return Ok(());
+    }
+    let all: Collection<'_> = collection_at(e.keys, key, kind)?.unwrap_or(Collection::EMPTY);
+    Changes::removing(&all, positions).apply(e, key, kind).map(drop)
 }
 
 /// Replaces any value at a key by a collection, and returns its length.
@@ -329,7 +376,7 @@ pub(super) fn scan(
 /// Whether Redis would store a hash or a sorted set as a listpack, for OBJECT ENCODING.
 pub(super) fn is_listpack(value: &Value<'_>) -> bool {
     const LEN_MAX: usize = 128;
-    const ELEMENT_BYTES_MAX: usize = 64;
-    let is_short = |element: Element<'_>| element.name.len().max(element.value.len()) <= ELEMENT_BYTES_MAX;
+    const TEXT_BYTES_MAX: usize = 64;
+    let is_short = |element: Element<'_>| element.name.len().max(element.value.len()) <= TEXT_BYTES_MAX;
     value.collection(value.kind()).is_some_and(|all| all.len() <= LEN_MAX && all.iter().all(is_short))
 }

@@ -69,7 +69,7 @@ impl DataType {
     #[cold]
     fn needs_upgrade(&self) -> CommandError {
         let (release, values) = (self.level.0.release(), self.level.1);
-        CommandError::err(format_args!(
+        CommandError::limit(format_args!(
             "{values} can be used once all nodes of the cluster run ringdove {release}"
         ))
     }

@@ -124,7 +124,7 @@ pub(super) fn random(
     let (wanted, len) = (count.unsigned_abs() as usize, collection.len());
     let replies = if count < 0 { wanted } else { wanted.min(len) };
     if count < 0 && wanted > REPEATING_DRAWS_MAX {
-        return Err(CommandError::err(format_args!(
+        return Err(CommandError::limit(format_args!(
             "value is out of range, a command can draw at most {REPEATING_DRAWS_MAX} elements with repeats"
         )));
     }

@@ -58,8 +58,8 @@ impl Calls {
         let Sandbox { lua, watchdog, .. } = sandbox;
         let (_, only_checks, a, b, c, d, e, f, command) = request;
         let failure = |text: &str| Ok((values::tagged(lua, "err", text)?, true, None));
-        if let Err(text) = self.collect_arguments(command) {
-            return failure(text);
+        if !self.collect_arguments(command).map_err(|cause| watchdog.abort(cause))? {
+            return failure("ERR Lua redis lib command arguments must be strings or integers");
         }
         let mut args = SmallVec::<[&[u8]; 16]>::new();
         args.extend([a, b, c, d, e, f].into_iter().map_while(|plain| Some(plain.as_ref()?.as_slice())));
@@ -90,7 +90,8 @@ impl Calls {
         Ok((value, self.reply.starts_with(b"-"), elements))
     }
 
-    fn collect_arguments(&mut self, values: &MultiValue) -> std::result::Result<(), &'static str> {
+    /// Returns false if a value cannot be an argument.
+    fn collect_arguments(&mut self, values: &MultiValue) -> std::result::Result<bool, Cause> {
         self.arguments.clear();
         self.ends.clear();
         for value in values {
@@ -98,18 +99,18 @@ impl Calls {
                 Value::String(text) => {
                     let text = text.as_bytes();
                     if self.arguments.len() + text.len() > OPERATION_BYTES_MAX {
-                        return Err("ERR The arguments of this redis lib call are too long");
+                        return Err(Cause::ArgumentsSize);
                     }
                     self.arguments.extend_from_slice(&text);
                 }
                 Value::Integer(integer) => number::write_shortest(&mut self.arguments, *integer as f64),
                 // The addition turns a negative zero into zero.
                 Value::Number(number) => number::write_shortest(&mut self.arguments, number + 0.0),
-                _ => return Err("ERR Lua redis lib command arguments must be strings or integers"),
+                _ => return Ok(false),
             }
             self.ends.push(self.arguments.len());
         }
-        Ok(())
+        Ok(true)
     }
 
     pub fn free_large_buffers(&mut self) {

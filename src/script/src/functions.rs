@@ -38,9 +38,10 @@ pub fn inspect_library(code: &[u8], stopwatch: &Arc<dyn Stopwatch>) -> Result<Li
     let registry =
         load(&sandbox, &bytecode).map_err(|error| match errors::cause_of(&sandbox.watchdog, &error) {
             Some(Cause::Time) => failed("ERR FUNCTION LOAD timeout"),
-            Some(_) => failed(&format!(
+            Some(Cause::Memory) => failed(&format!(
                 "ERR a library may use at most {INSPECTION_BYTES_MAX} bytes of memory to load"
             )),
+            Some(cause) => failed(&format!("ERR the library was aborted, because {cause}")),
             None => failed(&errors::text_of(&error)),
         })?;
     if registry.infos.is_empty() {

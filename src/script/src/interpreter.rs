@@ -10,7 +10,6 @@ use crate::sandbox::Sandbox;
 use crate::watchdog::{Cause, KillSwitch, Overrun, with_deferred_memory_check};
 use crate::{errors, source, values};
 use mlua::{Error, Function, LuaString, Result, Table, Thread, Value};
-use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::script::{Library, ScriptHash, Stopwatch};
 use std::fmt;
@@ -322,7 +321,7 @@ impl Interpreter {
                 run.heap_growth = usize::MAX;
                 format!("scripts may use at most {} bytes of memory", run.sandbox.watchdog.memory_limit())
             }
-            Cause::ReplySize => format!("its reply is longer than {OPERATION_BYTES_MAX} bytes"),
+            cause => cause.to_string(),
         };
         let error = format!("ERR The script was aborted and its writes were undone, because {reason}");
         Step::Aborted(Abort::Limit(error))
@@ -427,7 +426,11 @@ impl Interpreter {
                 if let Some(loaded) = self.scripts.get(&hash) {
                     return Ok(loaded.clone());
                 }
-                let bytecode = source::compile_script(body).map_err(Error::runtime)?;
+                let bytecode =
+                    source::compile_script(body).map_err(|error| match source::is_limit(&error) {
+                        true => sandbox.watchdog.abort(Cause::SourceSize),
+                        false => Error::runtime(error),
+                    })?;
                 let loaded = (sandbox.load_script(&bytecode)?, Arc::from(body));
                 self.scripts.insert(hash, loaded.clone(), bytecode.as_bytes().len() + body.len(), bytes_max);
                 Ok(loaded)

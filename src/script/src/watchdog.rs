@@ -1,10 +1,13 @@
-//! Pauses scripts, and aborts those that exceed the limit of time or memory.
+//! Pauses scripts, and aborts those that exceed a limit.
 //!
 //! Luau calls [`Watchdog::interrupt`] at every call, return, loop iteration and step of a pattern match. The fields are
 //! atomic only because mlua requires callbacks to be `Send`; one thread at a time uses them.
 
+use crate::libraries::OUTPUT_BYTES_MAX;
 use mlua::{Error, Lua, Result, Thread, VmState};
+use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::script::Stopwatch;
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
@@ -19,6 +22,7 @@ const COLLECTOR_STEPS_MAX: usize = 1000;
 /// Only unoptimised builds get this far before Luau's own limit of 200 nested C functions.
 const STACK_BYTES_MAX: usize = 640 << 10;
 const NEVER: u64 = u64::MAX;
+const ABORTED: &str = "the script was aborted";
 
 /// Limits code that cannot pause, such as a library function, a pattern match, a metamethod or a script's own coroutine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +63,46 @@ pub(crate) enum Cause {
     Time,
     Memory,
     ReplySize,
+    ArgumentsSize,
+    EncodedSize,
+    EncodedDepth,
+    Pattern,
+    SourceSize,
+}
+
+impl Cause {
+    /// All causes, in the order of their numbers.
+    const ALL: [Cause; 9] = [
+        Cause::Refused,
+        Cause::Time,
+        Cause::Memory,
+        Cause::ReplySize,
+        Cause::ArgumentsSize,
+        Cause::EncodedSize,
+        Cause::EncodedDepth,
+        Cause::Pattern,
+        Cause::SourceSize,
+    ];
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Cause::Refused => write!(f, "a command was refused"),
+            Cause::Time => write!(f, "it has run for too long"),
+            Cause::Memory => write!(f, "it has used too much memory"),
+            Cause::ReplySize => write!(f, "its reply is longer than {OPERATION_BYTES_MAX} bytes"),
+            Cause::ArgumentsSize => {
+                write!(f, "the arguments of a command are longer than {OPERATION_BYTES_MAX} bytes")
+            }
+            Cause::EncodedSize => write!(f, "an encoded value is larger than {} MiB", OUTPUT_BYTES_MAX >> 20),
+            Cause::EncodedDepth => write!(f, "a table has too many levels to be encoded"),
+            Cause::Pattern => write!(f, "it has used a pattern too complex for its subject"),
+            Cause::SourceSize => {
+                write!(f, "its source code, or code that it loads, is too long or has too many tokens")
+            }
+        }
+    }
 }
 
 pub(crate) struct Watchdog {
@@ -88,6 +132,12 @@ pub(crate) struct Watchdog {
 /// Fails if the running script must be aborted. Long loops in Rust call this function now and then.
 pub(crate) fn check(lua: &Lua) -> Result<()> {
     lua.app_data_ref::<Arc<Watchdog>>().map_or(Ok(()), |watchdog| watchdog.check(lua))
+}
+
+/// [Aborts](Watchdog::abort) the running script, for code that has only the interpreter.
+pub(crate) fn abort(lua: &Lua, cause: Cause) -> Error {
+    lua.app_data_ref::<Arc<Watchdog>>()
+        .map_or_else(|| Error::runtime(ABORTED), |watchdog| watchdog.abort(cause))
 }
 
 impl Watchdog {
@@ -230,14 +280,12 @@ impl Watchdog {
     pub fn abort(&self, cause: Cause) -> Error {
         self.cause.store(self.cause().unwrap_or(cause) as u8, Relaxed);
         self.expect_slow_steps();
-        Error::runtime("the script was aborted")
+        Error::runtime(ABORTED)
     }
 
     pub fn cause(&self) -> Option<Cause> {
         let stored = self.cause.load(Relaxed);
-        [Cause::Refused, Cause::Time, Cause::Memory, Cause::ReplySize]
-            .into_iter()
-            .find(|&cause| cause as u8 == stored)
+        Cause::ALL.get(usize::from(stored).checked_sub(1)?).copied()
     }
 }
 

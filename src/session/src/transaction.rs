@@ -6,7 +6,7 @@
 use super::state::{Access, Session};
 use ringdove_commands::command::distributed::Writer;
 use ringdove_commands::command::{
-    CommandError, CommandList, CommandSpec, Flags, Locality, NO_VERSION, Route, SessionOp,
+    CommandError, CommandList, CommandSpec, Flags, Locality, NO_VERSION, Route, SessionOp, check_channel,
     is_answered_anywhere,
 };
 use ringdove_core::database::Spread;
@@ -191,6 +191,10 @@ impl Session {
             return Err(CommandError::err(
                 "the transaction is too large: the limit is 64 MiB; send fewer commands at a time",
             ));
+        }
+        // The message is published after the writes, which could then no longer be undone.
+        if matches!(spec.route, Route::Session(SessionOp::Publish(_))) {
+            check_channel(args[1])?;
         }
         transaction.commands.push(args);
         transaction.values += crate::calls::values_of(spec, args.len());

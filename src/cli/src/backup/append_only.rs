@@ -38,7 +38,7 @@ pub struct AppendOnly {
 impl AppendOnly {
     pub fn new(capabilities: Capabilities) -> AppendOnly {
         AppendOnly {
-            scratch: Scratch::new(capabilities.limits),
+            scratch: Scratch::new(capabilities),
             replay: Replay { database: 0, skipped: Skipped::default(), capabilities },
             libraries: BTreeMap::new(),
             progress: Progress::new(),

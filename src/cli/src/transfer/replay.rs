@@ -152,7 +152,7 @@ impl Replay {
         }
         // Trying a SETRANGE would build the whole string up to its offset, so only the cluster checks that command.
         if command[0] != b"SETRANGE" && command.iter().any(|arg| arg.len() > self.capabilities.safe_bytes()) {
-            let tried = Scratch::new(self.capabilities.limits).run(database, &command);
+            let tried = Scratch::new(self.capabilities).run(database, &command);
             if tried.is_err_and(|text| matches!(Error::of_reply(&text), Error::TooLarge(_))) {
                 return Err(OVERSIZED.into());
             }
@@ -183,11 +183,12 @@ mod tests {
     fn a_key_stays_skipped_until_the_source_replaces_it() {
         ringdove_families::install();
         let limits = Limits { key_bytes_max: 10, value_bytes_max: 20, ..Limits::default() };
-        let capabilities = Capabilities { limits, level: ringdove_core::ids::Level::NEWEST };
+        let capabilities = Capabilities { limits, ..Capabilities::default() };
         let mut replay = Replay { database: 0, skipped: Skipped::default(), capabilities };
         for (command, expected) in [
             ("RPUSH list 12345678901", "0 RPUSH list 12345678901"),
-            ("SADD set 12345678901", "0 DEL set"),
+            ("SADD set 12345678901", "0 SADD set 12345678901"),
+            ("SADD set 123456789012345678901", "0 DEL set"),
             ("SADD set short", ""),
             ("SUNIONSTORE union set other", "0 DEL union"),
             ("SET union new", "0 SET union new"),

@@ -118,6 +118,9 @@ impl Contents {
             level if level < Level::MODULE_TYPES => {
                 " JSON documents and Bloom filters can be used once all nodes have been upgraded."
             }
+            level if level < Level::LONG_ELEMENTS => {
+                " Fields and members can be longer than keys once all nodes have been upgraded."
+            }
             _ => "",
         };
         Err(Failure(format!(

@@ -48,8 +48,15 @@ const KEYS_WITHOUT_ROOM_MAX: usize = 16;
 #[derive(Clone, Copy)]
 pub struct Capabilities {
     pub limits: Limits,
-    /// The latest level of the cluster that has introduced a data type.
+    /// The latest level of the cluster that has introduced a data type, or has raised a limit.
     pub level: Level,
+}
+
+impl Default for Capabilities {
+    /// The capabilities of a new cluster with default settings.
+    fn default() -> Capabilities {
+        Capabilities { limits: Limits::default(), level: Level::NEWEST }
+    }
 }
 
 impl Capabilities {
@@ -61,12 +68,15 @@ impl Capabilities {
             Err(error) if !error.needs_upgrade() => return Err(error.into()),
             _ => Limits::default(),
         };
-        // These commands are invalid, and so change nothing. A node checks the level before the arguments.
-        let probes: [(Level, &[u8]); 2] =
-            [(Level::STREAMS, b"RD.XRESTORE"), (Level::MODULE_TYPES, b"JSON.ARRLEN")];
+        // These commands change nothing, because they only read or are invalid. A node checks the level before the arguments.
+        let probes: [(Level, &[&[u8]]); 3] = [
+            (Level::STREAMS, &[b"RD.XRESTORE", b"", b""]),
+            (Level::MODULE_TYPES, &[b"JSON.ARRLEN", b"", b""]),
+            (Level::LONG_ELEMENTS, &[b"RD.MAXMEMBER", b""]),
+        ];
         let mut level: Level = Level::COLLECTIONS;
         for (needed, command) in probes {
-            let probe = with_retries(async || client.command(&[command, b"", b""]).await).await;
+            let probe = with_retries(async || client.command(command).await).await;
             level = if probe.is_err_and(|error| error.needs_upgrade()) { level } else { needed };
         }
         Ok(Capabilities { limits, level })

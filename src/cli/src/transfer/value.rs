@@ -40,7 +40,7 @@ impl<'a> Decoded<'a> {
         // A value that might be refused is first stored locally, by the same code that a node runs.
         let has_long_items = self.dumped.items.iter().any(|item| item.len() > capabilities.safe_bytes());
         if !self.dumped.is_checked() || has_long_items {
-            let mut scratch = Scratch::new(capabilities.limits);
+            let mut scratch = Scratch::new(capabilities);
             if self.commands().any(|command| scratch.run(0, &command).is_err()) {
                 return Err(if has_long_items { OVERSIZED } else { UNDECODABLE }.into());
             }

@@ -51,23 +51,16 @@ pub fn share_steps(value: &Value<'_>) -> u64 {
     bytes.min(KEY_STEPS) + bytes / BYTES_PER_STEP
 }
 
-/// A limit that a command has exceeded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Limit {
-    Work,
-    Memory,
-    Reply,
-}
-
 /// The work of one command, or of all commands of a transaction.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Budget<'a> {
     /// The arguments of `RD.EXEC`, if the budget belongs to a transaction.
     transaction: &'a [&'a [u8]],
     spent: Cell<u64>,
     /// The steps that are allowed beyond `Limits::steps_max`. Most operations never need to calculate them.
     credit: Cell<u64>,
-    exceeded: Cell<Option<Limit>>,
+    /// The error of a command that has met a [limit](CommandError::is_limit).
+    exceeded: Cell<Option<Box<CommandError>>>,
 }
 
 impl<'a> Budget<'a> {
@@ -96,18 +89,17 @@ impl<'a> Budget<'a> {
     }
 
     /// Records the error of a command, if that error reports a limit.
-    pub(super) fn note(&self, error: &CommandError) {
-        self.exceeded.set(match error {
-            CommandError::TooMuchWork => Some(Limit::Work),
-            CommandError::ResultExceedsMemory => Some(Limit::Memory),
-            CommandError::ReplyTooLong | CommandError::TooManyRepeats => Some(Limit::Reply),
-            _ => return,
-        });
+    #[cold]
+    pub fn note(&self, error: &CommandError) {
+        if error.is_limit() {
+            self.exceeded.set(Some(Box::new(error.clone())));
+        }
     }
 
-    /// The limit that a command has exceeded last.
-    pub(super) fn exceeded(&self) -> Option<Limit> {
-        self.exceeded.get()
+    /// Fails with the error of a limit that a command has met since the last call.
+    #[inline]
+    pub(super) fn check_limits(&self) -> Result<(), Box<CommandError>> {
+        self.exceeded.take().map_or(Ok(()), Err)
     }
 }
 

@@ -8,6 +8,12 @@ use thiserror::Error;
 /// The maximum bytes of a reply that consists of many values.
 pub const REPLY_BYTES_MAX: usize = 512 << 20;
 
+/// The longest string that Redis accepts by default. Ringdove's own limit is lower.
+pub const REDIS_VALUE_BYTES_MAX: usize = 512 << 20;
+
+/// Follows the error of a limit that has ended a script or a transaction.
+pub(super) const UNDONE: &str = ". The script or transaction has ended, and its writes were undone";
+
 /// A command that was refused *before* it changed anything. Its `Display` is the RESP error.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CommandError {
@@ -95,12 +101,6 @@ pub enum CommandError {
         /// The maximum size, in bytes.
         bytes_max: usize,
     },
-    /// A field of a hash or a member of a set exceeds the maximum length.
-    #[error("ERR field or member exceeds maximum allowed size ({bytes_max} bytes)")]
-    ElementTooLong {
-        /// The maximum size, in bytes.
-        bytes_max: usize,
-    },
     /// A reply exceeds the maximum length.
     #[error("ERR reply exceeds maximum allowed size ({} bytes)", REPLY_BYTES_MAX)]
     ReplyTooLong,
@@ -151,6 +151,9 @@ pub enum CommandError {
     /// A subscription exceeds a limit.
     #[error(transparent)]
     Subscribe(#[from] SubscribeError),
+    /// Any other [limit that Redis does not have](CommandError::is_limit). The text begins with the error code.
+    #[error("{0}")]
+    Limit(String),
     /// Any other error. The text begins with the error code, such as `ERR`.
     #[error("{0}")]
     Text(String),
@@ -160,5 +163,47 @@ impl CommandError {
     /// Creates an error with the code `ERR` and this text.
     pub fn err(text: impl std::fmt::Display) -> CommandError {
         CommandError::Text(format!("ERR {text}"))
+    }
+
+    /// Like [`CommandError::err`], for a limit that Redis does not have. The text must belong to a [`Limit`](super::Limit).
+    #[cold]
+    pub fn limit(text: impl std::fmt::Display) -> CommandError {
+        CommandError::Limit(format!("ERR {text}"))
+    }
+
+    /// Whether the command was refused because of a limit that Redis does not have. Programs do not expect such an error
+    /// between two of their writes, so it undoes the whole script or transaction.
+    pub fn is_limit(&self) -> bool {
+        use CommandError::*;
+        matches!(
+            self,
+            Limit(_)
+                | KeyTooLong { .. }
+                | ValueTooLong
+                | ReplyTooLong
+                | TooManyRepeats
+                | TooMuchWork
+                | ResultExceedsMemory
+                | NeedsUpgrade(..)
+        )
+    }
+
+    /// The error of a limit for a command that needs `bytes` bytes. If Redis would refuse that many too, it is an ordinary error.
+    pub fn unless_redis_refuses(self, bytes: usize) -> CommandError {
+        if bytes <= REDIS_VALUE_BYTES_MAX { self } else { CommandError::Text(self.to_string()) }
+    }
+
+    /// The error of a script or a transaction that is undone because one of its commands has met this limit.
+    #[cold]
+    pub(super) fn undoing(self) -> CommandError {
+        let error: CommandError = match self {
+            CommandError::ResultExceedsMemory => self,
+            _ => CommandError::Limit(format!("{self}{UNDONE}")),
+        };
+        debug_assert!(
+            super::Limit::named_by(error.to_string().as_bytes()).is_some(),
+            "no limit for: {error}"
+        );
+        error
     }
 }

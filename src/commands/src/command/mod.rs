@@ -37,6 +37,7 @@ mod error;
 mod events;
 mod execution;
 mod gather;
+mod limits;
 mod number;
 pub mod permissions;
 mod plan;
@@ -49,9 +50,10 @@ mod transaction;
 mod work;
 
 pub use blocking::{Awaited, PopWait, Sources, Supply, awaited, is_pop, timeout_of, wait_ms};
-pub use error::{CommandError, REPLY_BYTES_MAX};
+pub use error::{CommandError, REDIS_VALUE_BYTES_MAX, REPLY_BYTES_MAX};
 pub use execution::{Execution, Request, execute};
 pub use gather::{Gather, InlineGather, LongWork, PartRequest, Step};
+pub use limits::Limit;
 pub use number::database;
 pub use permissions::{AclFileError, format_acl_file, parse_acl_file};
 pub use plan::{Plan, has_many_slots, plan};
@@ -70,6 +72,7 @@ pub use server::introspection::{
 pub use server::modules::{MODULES, Module, write_modules};
 pub use server::monitor::monitor_line;
 pub use server::olric::{DMapOp, has_dmap_prefix};
+pub use server::pubsub::check_channel;
 pub use server::{administration::AdminOp, sentinel::SentinelOp};
 pub use server::{info, mode::ServerMode};
 pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};

@@ -121,7 +121,7 @@ fn check_pattern(pattern: &[u8]) -> Result<(), CommandError> {
     if wildcard_len(pattern) <= WILDCARD_BYTES_MAX {
         return Ok(());
     }
-    Err(CommandError::err(format_args!(
+    Err(CommandError::limit(format_args!(
         "a pattern may have at most {WILDCARD_BYTES_MAX} bytes from its first wildcard on"
     )))
 }

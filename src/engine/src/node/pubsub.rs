@@ -16,7 +16,7 @@ use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::notifications::{Classes, WireEvent};
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
-use ringdove_core::pubsub::{Delivery, NAME_BYTES_MAX, Publication, Registry, TopicsVersion};
+use ringdove_core::pubsub::{Delivery, NAME_BYTES_MAX, Publication, Registry, TOO_LONG, TopicsVersion};
 use ringdove_core::time::Now;
 pub(crate) use sharing::{Leasing, TopicSharing};
 
@@ -220,7 +220,7 @@ impl Node {
         self.cx.view.set_now(now);
         let &Publication { channel, payload, .. } = publication;
         if channel.len() > NAME_BYTES_MAX || channel.len() + payload.len() + AROUND > OPERATION_BYTES_MAX {
-            append_error(out, "ERR The channel's name or the message is too long");
+            append_error(out, TOO_LONG);
             return Submitted::Done;
         }
         if let Some(reason) = self.cx.view.out_of_service {

@@ -178,6 +178,7 @@ fn add(e: &mut Execution<'_, '_>, request: Option<Request>, first: usize) -> Out
             Ok(is_new) => added.push(is_new),
             Err(error) if e.spec.arity > 0 => return Err(error),
             Err(error) => {
+                e.budget.note(&error);
                 refusal = Some(error);
                 break;
             }

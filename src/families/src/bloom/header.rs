@@ -207,7 +207,7 @@ impl Header {
 }
 
 fn too_large() -> CommandError {
-    CommandError::err(format_args!(
+    CommandError::limit(format_args!(
         "a filter may have at most {} MiB of bits in {LAYERS_MAX} layers",
         FILTER_BYTES_MAX >> 20
     ))

@@ -26,6 +26,6 @@ pub(crate) const TYPE: DataType = DataType {
     encoding: |value| if is_listpack(value) { "listpack" } else { "hashtable" },
     rdb: Some(&rdb::RDB),
     commands: &[basic::SPECS, expiry::SPECS],
-    example_writes: "HSET $key a$n $text b$n 1 c 2; HEXPIRE $key 100000 FIELDS 1 b$n; HDEL $key c",
+    example_writes: "HSET $key a$n $text b$n 1 c 2 d$text$n 3; HEXPIRE $key 100000 FIELDS 1 b$n; HDEL $key c",
     example_read: "HGETALL $key",
 };

@@ -61,7 +61,7 @@ impl Builder {
         self.longest_bytes = self.longest_bytes.max(value.len());
         let element: Element<'_> = Element::new(name, value);
         if self.changes.len() + name.len() + value.len() > CHANGES_BYTES_MAX {
-            return Err(CommandError::err(format_args!(
+            return Err(CommandError::limit(format_args!(
                 "one command may write at most {} MiB of memory to a document; write it in parts",
                 CHANGES_BYTES_MAX >> 20
             )));

@@ -28,11 +28,16 @@ impl Compact {
     pub fn parse(json: &[u8]) -> Result<Compact, CommandError> {
         let json: &[u8] = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
         let compact = Compact { text: Vec::with_capacity(json.len()), depth: 0 };
-        let (mut writer, mut input) =
-            (Writer { compact, depth: 0, members: Vec::new() }, serde_json::Deserializer::from_slice(json));
+        let (mut writer, mut input) = (
+            Writer { compact, depth: 0, members: Vec::new(), has_long_name: false },
+            serde_json::Deserializer::from_slice(json),
+        );
         input.disable_recursion_limit();
-        writer.deserialize(&mut input).and_then(|()| input.end()).map_err(CommandError::err)?;
-        Ok(writer.compact)
+        match writer.deserialize(&mut input).and_then(|()| input.end()) {
+            Ok(()) => Ok(writer.compact),
+            Err(error) if writer.has_long_name => Err(CommandError::limit(error)),
+            Err(error) => Err(CommandError::err(error)),
+        }
     }
 }
 
@@ -42,7 +47,7 @@ pub(super) fn check_depth(outer: usize, inner: usize) -> Result<(), CommandError
 }
 
 pub(super) fn check_name(name: &[u8]) -> Result<(), CommandError> {
-    if name.len() <= NAME_BYTES_MAX { Ok(()) } else { Err(CommandError::err(NameTooLong)) }
+    if name.len() <= NAME_BYTES_MAX { Ok(()) } else { Err(CommandError::limit(NameTooLong)) }
 }
 
 struct TooDeep;
@@ -67,6 +72,8 @@ type Member = [usize; 3];
 struct Writer {
     compact: Compact,
     depth: usize,
+    /// Whether parsing has failed with [`NameTooLong`].
+    has_long_name: bool,
     /// The members of all objects that have not ended yet.
     members: Vec<Member>,
 }
@@ -174,6 +181,7 @@ impl<'de> Visitor<'de> for &mut Writer {
         let (first, mut start): (usize, usize) = (self.members.len(), self.compact.text.len());
         while members.next_key_seed(&mut *self)?.is_some() {
             if self.compact.text.len() - start > NAME_BYTES_MAX + 2 {
+                self.has_long_name = true;
                 return Err(A::Error::custom(NameTooLong));
             }
             self.push(b":")?;

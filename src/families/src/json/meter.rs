@@ -87,7 +87,7 @@ impl Meter {
         match count {
             _ if count > EXTRA_MATCHES_MAX + self.input_bytes / 2 => Err(CommandError::TooMuchWork),
             ..=MATCHES_MAX => Ok(()),
-            _ => Err(CommandError::err(format_args!(
+            _ => Err(CommandError::limit(format_args!(
                 "a path may have at most {MATCHES_MAX} matches; select fewer values at a time"
             ))),
         }

@@ -1,6 +1,6 @@
 //! The commands that `ringdove backup` and `ringdove import` use. RD.OBSERVE, RD.FOLLOW and RD.ROLE carry the requests of
 //! observers. Where no observer can be used, RD.BACKUP reads the entries of all databases and named maps page by page, and
-//! RD.PIECE reads a large collection in pieces. RD.LIMITS lets `ringdove restore` check data before it writes.
+//! RD.PIECE reads a large collection in pieces. RD.LIMITS and RD.MAXMEMBER let `ringdove restore` check data before it writes.
 
 use crate::estimates;
 use crate::rdb::file::{LARGE, NamedMap, push_chunk, push_entry};
@@ -30,6 +30,8 @@ pub(crate) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Group::RINGDOVE, "rd.piece", -4, FLAGS, piece, "0.1.1", "Read a part of a collection, as `ringdove backup` does")
         .with_work(estimates::PIECE),
     CommandSpec::key(Group::RINGDOVE, "rd.limits", 2, Flags::READONLY.and(Flags::FAST).and(Flags::AT_PRIMARY), limits, "0.2.0", "Report the largest key and the largest value that the primary of a key accepts"),
+    CommandSpec::key(Group::RINGDOVE, "rd.maxmember", 2, Flags::READONLY.and(Flags::FAST).and(Flags::AT_PRIMARY), max_member, "0.5.0", "Report the largest member of a set or a sorted set, and the largest name of a hash field, that the primary of a key accepts")
+        .with_level(Level::LONG_ELEMENTS, "Members that are longer than keys"),
     observer("rd.observe", Flags::NONE, "Read the log of a partition, or take a cut. For internal use"),
     observer("rd.follow", Flags::WRITE.and(Flags::REPEATABLE), "Write to a partition of a standby. For internal use")
         .with_events(Events::Silent),
@@ -49,6 +51,12 @@ fn limits(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     e.reply.array(2);
     e.reply.count(limits.key_bytes_max.into());
     e.reply.count(limits.value_bytes_max.into());
+    Ok(())
+}
+
+/// `RD.MAXMEMBER key` replies with the maximum bytes of a member. Below the command's level, members have the limit of keys.
+fn max_member(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    e.reply.count(crate::collections::name_bytes_max(e.keys.context()) as u64);
     Ok(())
 }
 

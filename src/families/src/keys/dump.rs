@@ -90,7 +90,7 @@ fn restore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     // A compressed payload can be far shorter than its value. The decoder counts compressed strings twice.
     let bytes_max =
         e.room_bytes_at(key).saturating_add(DECODED_BYTES_MIN).saturating_mul(2).min(REPLY_BYTES_MAX as u64);
-    let dumped = rdb::decode(e.args[3], bytes_max as usize).map_err(CommandError::err)?;
+    let dumped = rdb::decode(e.args[3], bytes_max as usize).map_err(rdb::refusal)?;
     e.reserve(key, dumped.items.iter().map(<[u8]>::len).sum())?;
     let expire_at_ms = match ttl_ms {
         0 => e.default_expiry(),

@@ -33,6 +33,7 @@ pub use ringdove_store::rdb::*;
 pub(crate) use scanner::{Scan, Scanner};
 pub use shard_writer::ShardWriter;
 
+use ringdove_commands::command::CommandError;
 use ringdove_store::{EntryKind, Value};
 
 /// A decoded value.
@@ -75,6 +76,11 @@ pub fn decode(dump: &[u8], bytes_max: usize) -> Result<Dumped, DumpError> {
     (rdb_type.decode)(&mut reader, &mut items)?;
     let is_valid = reader.is_empty() && codec.is_valid.is_none_or(|is_valid| is_valid(&items));
     if is_valid { Ok(Dumped { kind, items, codec }) } else { Err(DumpError::Format) }
+}
+
+/// The error of a command whose payload cannot be stored.
+pub(crate) fn refusal(error: DumpError) -> CommandError {
+    if error == DumpError::TooLarge { CommandError::limit(error) } else { CommandError::err(error) }
 }
 
 /// See [`Codec::walked_bytes`]. Returns 0 for the other types.

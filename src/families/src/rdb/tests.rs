@@ -121,7 +121,7 @@ fn every_encoding_is_read() {
         let dump = bytes(dump);
         let dumped = decode(&dump, 10_000).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert_eq!(shown(&dumped), expected, "{name}");
-        assert_eq!(decode(&dump, 1).map(|_| ()), Err(DumpError::Format), "{name}");
+        assert_eq!(decode(&dump, 1).map(|_| ()), Err(DumpError::TooLarge), "{name}");
         for at in 0..dump.len() {
             let mut other = dump.clone();
             other[at] ^= 4;

@@ -135,7 +135,7 @@ pub(crate) fn entry_fits(pairs: &[&[u8]]) -> bool {
 fn check_entry(e: &Execution<'_, '_>, pairs: &[&[u8]]) -> Result<(), CommandError> {
     pairs.iter().try_for_each(|text| e.check_value_len(text.len()))?;
     if !entry_fits(pairs) {
-        return Err(CommandError::err(format_args!(
+        return Err(CommandError::limit(format_args!(
             "stream entry exceeds maximum allowed size ({ENTRY_BYTES_MAX} bytes)"
         )));
     }

@@ -114,7 +114,7 @@ fn quoted(arg: &[u8]) -> Cow<'_, str> {
 /// Refuses the name of a group or a consumer if it is longer than a key may be.
 fn check_name(e: &Execution<'_, '_>, name: &[u8]) -> Result<(), CommandError> {
     match e.keys.context().limits.key_bytes_max as usize {
-        bytes_max if name.len() > bytes_max => Err(CommandError::err(format_args!(
+        bytes_max if name.len() > bytes_max => Err(CommandError::limit(format_args!(
             "group or consumer name exceeds maximum allowed size ({bytes_max} bytes)"
         ))),
         _ => Ok(()),

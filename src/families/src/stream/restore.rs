@@ -4,7 +4,7 @@ use super::add::entry_fits;
 use super::value::load_parts;
 use super::{STREAM, TYPE, WRITE, stream_at};
 use crate::estimates;
-use crate::rdb::Items;
+use crate::rdb::{Items, refusal};
 use ringdove_commands::command::{CommandError, CommandSpec, Events, Execution, Flags, Group};
 
 #[rustfmt::skip] // One row per line.
@@ -19,7 +19,7 @@ pub(crate) const SPECS: &[CommandSpec] = &[
 pub(super) fn whole(e: &mut Execution<'_, '_>, items: &Items) -> Result<(), CommandError> {
     TYPE.check_level(e)?;
     let (key, expire_at_ms, limits) = (e.key(1), e.default_expiry(), e.keys.context().limits);
-    let mut update = load_parts(None, items.iter(), limits, entry_fits).map_err(CommandError::err)?;
+    let mut update = load_parts(None, items.iter(), limits, entry_fits).map_err(refusal)?;
     e.keys.delete(key);
     e.keys.change(key, STREAM, update.bytes(), expire_at_ms);
     Ok(())
@@ -32,7 +32,7 @@ fn parts(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, expire_at_ms, limits) = (e.key(1), e.default_expiry(), e.keys.context().limits);
     let existing = stream_at(e.keys, key)?;
     let mut update =
-        load_parts(existing, e.args[2..].iter().copied(), limits, entry_fits).map_err(CommandError::err)?;
+        load_parts(existing, e.args[2..].iter().copied(), limits, entry_fits).map_err(refusal)?;
     e.keys.change(key, STREAM, update.bytes(), expire_at_ms);
     e.reply.ok();
     Ok(())

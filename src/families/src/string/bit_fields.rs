@@ -46,7 +46,7 @@ enum Operation {
 }
 
 impl Field {
-    fn parse(kind: &[u8], at: &[u8], bytes_max: usize) -> Result<Field, CommandError> {
+    fn parse(kind: &[u8], at: &[u8]) -> Result<Field, CommandError> {
         let error = || {
             CommandError::err(
                 "Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
@@ -63,7 +63,7 @@ impl Field {
             [b'#', index @ ..] => parse_integer(index).and_then(|index| index.checked_mul(i64::from(bits))),
             at => parse_integer(at),
         };
-        Ok(Field { is_signed, bits, offset: offset(first, bytes_max)? })
+        Ok(Field { is_signed, bits, offset: offset(first)? })
     }
 
     /// The length that a string needs to hold the field.
@@ -109,13 +109,13 @@ impl Field {
     }
 }
 
-fn parse(args: &[&[u8]], bytes_max: usize, may_write: bool) -> Result<Vec<Operation>, CommandError> {
+fn parse(args: &[&[u8]], may_write: bool) -> Result<Vec<Operation>, CommandError> {
     let (mut operations, mut overflow, mut rest) = (Vec::new(), Overflow::Wrap, args);
     while let [name, tail @ ..] = rest {
         let is = |word: &str| name.eq_ignore_ascii_case(word.as_bytes());
         let taken = match tail {
             [kind, at, ..] if is("GET") => {
-                operations.push(Operation::Get(Field::parse(kind, at, bytes_max)?));
+                operations.push(Operation::Get(Field::parse(kind, at)?));
                 2
             }
             [mode, ..] if is("OVERFLOW") => {
@@ -128,7 +128,7 @@ fn parse(args: &[&[u8]], bytes_max: usize, may_write: bool) -> Result<Vec<Operat
                 1
             }
             [kind, at, value, ..] if is("SET") || is("INCRBY") => {
-                let field = Field::parse(kind, at, bytes_max)?;
+                let field = Field::parse(kind, at)?;
                 let value = integer(value)?;
                 operations.push(match is("SET") {
                     true => Operation::Set(field, value, overflow),
@@ -156,22 +156,20 @@ fn needed(operations: &[Operation]) -> usize {
 }
 
 fn steps(e: &Estimation<'_>) -> u64 {
-    match parse(&e.args[2..], VALUE_BYTES_MAX as usize, true).map_or(0, |operations| needed(&operations)) {
+    match parse(&e.args[2..], true).map_or(0, |operations| needed(&operations)) {
         0 => 0,
-        end => estimates::patch(e, end as u64),
+        end => estimates::patch(e, end.min(VALUE_BYTES_MAX as usize) as u64),
     }
 }
 
 fn bitfield(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let (key, bytes_max) = (e.key(1), e.keys.context().limits.value_bytes_max as usize);
-    let operations = parse(&e.args[2..], bytes_max, true)?;
+    let key = e.key(1);
+    let operations = parse(&e.args[2..], true)?;
     let needed = needed(&operations);
     if needed == 0 {
         return read_all(e, &operations);
     }
-    if needed > bytes_max {
-        return Err(CommandError::ValueTooLong);
-    }
+    e.check_value_len(needed)?;
     e.reserve(key, needed)?;
     let default_ms: u64 = e.default_expiry();
     let ((string, expire_at_ms), mut edit) = (string_or_empty(e.keys, key, default_ms)?, Edit::default());
@@ -205,8 +203,7 @@ fn bitfield(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 }
 
 fn bitfield_ro(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let bytes_max = e.keys.context().limits.value_bytes_max as usize;
-    let operations = parse(&e.args[2..], bytes_max, false)?;
+    let operations = parse(&e.args[2..], false)?;
     read_all(e, &operations)
 }
 

@@ -5,7 +5,8 @@ use crate::arguments::integer;
 use crate::estimates;
 use ringdove_commands::command::distributed::excerpt;
 use ringdove_commands::command::{
-    CommandError, CommandSpec, Estimation, Events, Execution, Flags, Group, KeyUse, Work, check_unguarded,
+    CommandError, CommandSpec, Estimation, Events, Execution, Flags, Group, KeyUse, REDIS_VALUE_BYTES_MAX,
+    Work, check_unguarded,
 };
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes as Changed, KeySpec};
@@ -37,11 +38,11 @@ pub(crate) const SPECS: &[CommandSpec] = &[
         .with_events(Events::Stored("set")),
 ];
 
-/// Checks that a bit offset lies within a string of `bytes_max` bytes.
-pub(super) fn offset(number: Option<i64>, bytes_max: usize) -> Result<usize, CommandError> {
+/// Checks a bit offset as Redis does. A write must also check the length that its string would get.
+pub(super) fn offset(number: Option<i64>) -> Result<usize, CommandError> {
     number
         .and_then(|offset| usize::try_from(offset).ok())
-        .filter(|offset| offset / 8 < bytes_max)
+        .filter(|offset| offset / 8 < REDIS_VALUE_BYTES_MAX)
         .ok_or_else(|| CommandError::err("bit offset is not an integer or out of range"))
 }
 
@@ -70,8 +71,7 @@ fn byte_of(string: &StringValue<'_>, offset: usize) -> u8 {
 }
 
 fn getbit(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let (key, bytes_max) = (e.key(1), e.keys.context().limits.value_bytes_max as usize);
-    let offset = offset(parse_integer(e.args[2]), bytes_max)?;
+    let (key, offset) = (e.key(1), offset(parse_integer(e.args[2]))?);
     let (string, _) = string_or_empty(e.keys, key, 0)?;
     let is_set: bool = byte_of(&string, offset) & mask(offset) != 0;
     e.reply.integer(i64::from(is_set));
@@ -79,13 +79,13 @@ fn getbit(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 }
 
 fn setbit(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let (key, bytes_max) = (e.key(1), e.keys.context().limits.value_bytes_max as usize);
-    let offset = offset(parse_integer(e.args[2]), bytes_max)?;
+    let (key, offset) = (e.key(1), offset(parse_integer(e.args[2]))?);
     let is_set = match parse_integer(e.args[3]) {
         Some(0) => false,
         Some(1) => true,
         _ => return Err(CommandError::err("bit is not an integer or out of range")),
     };
+    e.check_value_len(offset / 8 + 1)?;
     e.reserve(key, offset / 8 + 1)?;
     let default_ms: u64 = e.default_expiry();
     let (string, expire_at_ms) = string_or_empty(e.keys, key, default_ms)?;

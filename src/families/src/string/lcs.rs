@@ -108,9 +108,9 @@ fn lcs(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     // Limiting the size of the table also limits the running time.
     let table_bytes = (a.len() + 1).saturating_mul(b.len() + 1).saturating_mul(size_of::<u32>());
     if table_bytes > e.keys.context().limits.value_bytes_max as usize {
-        return Err(CommandError::err(
-            "Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
-        ));
+        let error =
+            CommandError::limit("Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");
+        return Err(error.unless_redis_refuses(table_bytes));
     }
     e.spend(table_bytes as u64)?;
     let (a, b) = (&a.read(0..a.len())[..], &b.read(0..b.len())[..]);

@@ -74,8 +74,9 @@ fn setrange(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (old, expire_at_ms) = string_or_empty(e.keys, key, default_ms)?;
     let mut len: usize = old.len();
     if !bytes.is_empty() {
-        let end = at.checked_add(bytes.len()).filter(|&end| end <= bytes_max);
-        len = len.max(end.ok_or(CommandError::ValueTooLong)?);
+        let end: usize = at.saturating_add(bytes.len());
+        e.check_value_len(end).map_err(|error| error.unless_redis_refuses(end))?;
+        len = len.max(end);
         e.patch(key, len, &[Patch { at, bytes }], expire_at_ms)?;
     }
     e.reply.integer(len as i64);

@@ -1,10 +1,11 @@
 //! Bounds on the time and the output of one call of a library function.
 
-use mlua::{Error, Lua, Result};
+use crate::watchdog::{Cause, abort};
+use mlua::{Lua, Result};
 
 /// The longest string that an encoder produces. An encoder's buffer does not count towards the interpreter's memory
 /// limit, and a small table that refers to the same subtable many times can have a huge encoding.
-const OUTPUT_BYTES_MAX: usize = 64 << 20;
+pub(crate) const OUTPUT_BYTES_MAX: usize = 64 << 20;
 
 /// The number of values that Lua 5.1 lets a native function hold. It bounds the results and the depth of the decoders.
 pub(super) const STACK_SLOTS_MAX: usize = 8000;
@@ -15,20 +16,17 @@ pub(super) const CHECK_INTERVAL_BYTES: usize = 64 << 10;
 /// Reading or creating a Lua value counts as much work as this number of bytes.
 const VALUE_COST_BYTES: usize = 256;
 
-/// Fails if `additional` more bytes would make an encoder's output too long.
-pub(super) fn check_output(out: &[u8], additional: usize) -> Result<()> {
+/// Aborts the script if `additional` more bytes would make an encoder's output too long.
+pub(super) fn check_output(lua: &Lua, out: &[u8], additional: usize) -> Result<()> {
     if out.len().saturating_add(additional) > OUTPUT_BYTES_MAX {
-        return Err(Error::runtime(format_args!(
-            "encoded value is larger than {} MiB",
-            OUTPUT_BYTES_MAX >> 20
-        )));
+        return Err(abort(lua, Cause::EncodedSize));
     }
     Ok(())
 }
 
 /// Counts work and asks the watchdog at intervals, because Luau cannot interrupt a native function.
 pub(super) struct Meter<'a> {
-    lua: &'a Lua,
+    pub lua: &'a Lua,
     unchecked_bytes: usize,
 }
 

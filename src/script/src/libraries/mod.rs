@@ -16,6 +16,7 @@ mod tests;
 use mlua::{Lua, Result, Table};
 
 pub(crate) use cjson::{Settings, swap_settings};
+pub(crate) use limits::OUTPUT_BYTES_MAX;
 
 /// Creates the libraries, and returns each with the name of its global variable.
 pub(crate) fn create(lua: &Lua) -> Result<Vec<(&'static str, Table)>> {

@@ -146,7 +146,7 @@ fn pack(lua: &Lua, mut args: Arguments<'_>) -> Result<LuaString> {
                 let size = if size == 0 { string.len() } else { size };
                 // Redis names the following argument in this message.
                 let bytes = string.get(..size).ok_or_else(|| args.error(position + 1, "string too short"))?;
-                check_output(&out, size)?;
+                check_output(lua, &out, size)?;
                 out.extend_from_slice(bytes);
                 if kind == Kind::Terminated {
                     out.push(0);
@@ -156,7 +156,7 @@ fn pack(lua: &Lua, mut args: Arguments<'_>) -> Result<LuaString> {
             Kind::Control => {}
             Kind::Unknown(option) => return Err(unknown_option(&args, option)),
         }
-        check_output(&out, 0)?;
+        check_output(lua, &out, 0)?;
     }
     lua.create_string(out)
 }

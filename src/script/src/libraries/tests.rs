@@ -43,7 +43,7 @@ fn expect(lua: &mut Interpreter, script: &str, expected: &str) {
 #[test]
 fn the_deepest_values_fit_on_the_stack_of_a_thread() {
     let lua = &mut interpreter(0);
-    expect(lua, "cjson.encode_max_depth(1e9) local t = {} t.t = {t} cjson.encode(t)", "nesting (1001)");
+    expect(lua, "cjson.encode_max_depth(1e9) local t = {} t.t = {t} cjson.encode(t)", "too many levels");
     expect(lua, "cjson.decode_max_depth(1e9) cjson.decode(('['):rep(1e6))", "structures (8001)");
     expect(lua, r"cmsgpack.unpack(('\145\129'):rep(1e6))", "too many nested tables");
     expect(lua, "local t = {} t[t] = 1 return #cmsgpack.pack(t)", ":33");

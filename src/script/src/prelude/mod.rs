@@ -8,7 +8,7 @@ mod log;
 mod patterns;
 mod run_state;
 
-use crate::watchdog::Watchdog;
+use crate::watchdog::{Cause, Watchdog};
 use crate::{errors, libraries, reply, sandbox, source, values};
 use mlua::chunk::Compiler;
 use mlua::{BorrowedBytes, FromLuaMulti, Function, IntoLuaMulti, Lua, Result, Table};
@@ -106,6 +106,7 @@ fn compile(
     let name = errors::excerpt(reply::until_nul(&name));
     Ok(match source::compile(&code) {
         Ok(bytecode) => (Some(sandbox::load(lua, &bytecode, &name, &environment)?), None),
+        Err(error) if source::is_limit(&error) => return Err(watchdog.abort(Cause::SourceSize)),
         Err(error) => match name.strip_prefix(['=', '@']) {
             Some(name) => (None, Some(format!("{name}:{error}"))),
             None => (None, Some(format!("[string \"{name}\"]:{error}"))),

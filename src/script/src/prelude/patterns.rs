@@ -2,8 +2,8 @@
 //! text, and the repetition of a long set such as `[abc]*`.
 
 use super::Native;
-use crate::watchdog::Watchdog;
-use mlua::{BorrowedBytes, Error, Result};
+use crate::watchdog::{Cause, Watchdog};
+use mlua::{BorrowedBytes, Result};
 use std::sync::Arc;
 
 /// The limit for the length of the subject times the length of a repeated set or class.
@@ -27,7 +27,7 @@ pub(super) fn register(native: &Native<'_>, watchdog: &Arc<Watchdog>) -> Result<
         |_, watchdog, (subject_bytes, pattern): (u64, BorrowedBytes)| {
             let comparisons = subject_bytes.saturating_mul(longest_repeated_set(&pattern) as u64);
             if comparisons > SET_COMPARISONS_MAX {
-                return Err(Error::runtime("pattern too complex"));
+                return Err(watchdog.abort(Cause::Pattern));
             }
             if comparisons > SHORT_COMPARISONS_MAX / 4 {
                 watchdog.expect_slow_steps();

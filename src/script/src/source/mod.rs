@@ -95,9 +95,18 @@ pub(crate) fn compile(source: &[u8]) -> Result<Bytecode, String> {
     })
 }
 
+/// Whether an error of the compiler reports a limit on the size of the code, which Redis does not have.
+pub(crate) fn is_limit(error: &str) -> bool {
+    error.ends_with(parser::TOO_MANY_TOKENS) || error.ends_with(&too_long())
+}
+
+fn too_long() -> String {
+    format!("1: the source code is longer than {SOURCE_BYTES_MAX} bytes")
+}
+
 fn check_size(source: &[u8]) -> Result<(), String> {
     if source.len() > SOURCE_BYTES_MAX {
-        return Err(format!("1: the source code is longer than {SOURCE_BYTES_MAX} bytes"));
+        return Err(too_long());
     }
     Ok(())
 }

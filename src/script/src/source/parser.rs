@@ -11,6 +11,7 @@ const NESTING_MAX: usize = 200;
 const HEIGHT_MAX: usize = 500;
 /// The limit for the size of a program, which bounds the time to compile it.
 const TOKENS_MAX: usize = 250_000;
+pub(super) const TOO_MANY_TOKENS: &str = "the source code has too many tokens or functions";
 /// A function takes about as long to compile as this many tokens.
 const TOKENS_PER_FUNCTION: usize = 20;
 /// How many possibly slow operators may run between two checkpoints.
@@ -82,7 +83,7 @@ impl Parser<'_> {
     pub fn copy(&mut self) -> Parsed {
         self.tokens += 1;
         if self.tokens > TOKENS_MAX {
-            return Err(format!("{}: the source code has too many tokens or functions", self.token.line));
+            return Err(format!("{}: {TOO_MANY_TOKENS}", self.token.line));
         }
         self.longest_string_bytes = self.longest_string_bytes.max(self.token.literal.len());
         self.out.resize(self.out.len() + self.token.first_line - self.out_line, b'\n');

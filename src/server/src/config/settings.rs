@@ -287,7 +287,7 @@ settings! {
         /// Maximum size of a key, up to 64kb [default: 64kb]
         #[arg(long, value_name = "SIZE", help_heading = "Memory")]
         max_key_size: ByteSize,
-        /// Maximum size of a value, up to 64mb [default: 64mb]
+        /// Maximum size of a value, a member or the name of a hash field, up to 64mb [default: 64mb]
         #[arg(long, value_name = "SIZE", help_heading = "Memory")]
         max_value_size: ByteSize,
 

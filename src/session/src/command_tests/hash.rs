@@ -214,10 +214,10 @@ fn large_hashes_free_their_memory_in_steps() {
 fn a_wrong_type_is_refused_before_a_long_field() {
     let mut node = TestNode::new(16);
     let mut connection = node.connect();
-    let field = "f".repeat(65_537);
+    let field = "f".repeat((1 << 20) + 1);
     script_on(&mut node, &mut connection, "SET s v => +OK");
     for (key, expected) in [("s", "-WRONGTYPE"), ("h", "-ERR")] {
-        let command = format!("*4\r\n$4\r\nHSET\r\n$1\r\n{key}\r\n$65537\r\n{field}\r\n$1\r\nv\r\n");
+        let command = format!("*4\r\n$4\r\nHSET\r\n$1\r\n{key}\r\n$1048577\r\n{field}\r\n$1\r\nv\r\n");
         connection.receive(command.as_bytes(), &mut node);
         assert!(sent(&mut connection).starts_with(expected), "{key}");
     }

@@ -117,7 +117,7 @@ fn random_commands_of_one_script_are_independent() {
         SADD s 1 2 3 4 => :4
         EVAL "for i = 1, 99 do redis.call('sadd', '{s}2', redis.call('srandmember', 's')) end" 1 s => $-1
         SCARD {s}2 => :4
-        EVAL "return redis.pcall('srandmember', 's', -2e6)" 1 s => -ERR value is out of range, a command can draw at most 1000000 elements with repeats
+        EVAL "return redis.pcall('srandmember', 's', -2e6)" 1 s => -ERR value is out of range, a command can draw at most 1000000 elements with repeats. The script or transaction has ended, and its writes were undone
         "#,
     );
 }

@@ -1,4 +1,4 @@
-//! The conformance test of data types. It takes a small and a large value of every registered type through all that copies
+//! The conformance test of data types. It takes values of each [`Size`] and of every registered type through all that copies
 //! or stores values, and knows of each type only its [`DataType`].
 
 use crate::disks::{empty_cluster_with, node_spec};
@@ -25,18 +25,30 @@ const TEXT_BYTES: usize = 5_000;
 /// After this many rounds of writes, a collection no longer fits into one record.
 const LARGE_ROUNDS: usize = 60;
 
+/// A member of this length is longer than a key may be.
+const LONG_TEXT_BYTES: usize = 70_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Size {
+    Small,
+    /// The value has many elements.
+    Large,
+    /// The value has a few long elements.
+    Long,
+}
+
 /// One key of one type.
 struct Sample {
     data_type: &'static DataType,
     key: String,
-    is_large: bool,
+    size: Size,
 }
 
 fn samples() -> impl Iterator<Item = Sample> {
     DataType::all().flat_map(|data_type| {
-        [("small", false), ("large", true)].map(|(size, is_large)| {
-            let key = format!("{{{size}-{}-{}}}", data_type.name, data_type.kind.number());
-            Sample { data_type, key, is_large }
+        [Size::Small, Size::Large, Size::Long].map(|size| {
+            let key = format!("{{{size:?}-{}-{}}}", data_type.name, data_type.kind.number());
+            Sample { data_type, key, size }
         })
     })
 }
@@ -44,14 +56,14 @@ fn samples() -> impl Iterator<Item = Sample> {
 impl Sample {
     /// The commands of one round of writes.
     fn writes(&self, round: usize) -> Vec<String> {
-        let text: String = "x".repeat(if self.is_large { TEXT_BYTES } else { 1 });
+        let text: String = "x".repeat([1, TEXT_BYTES, LONG_TEXT_BYTES][self.size as usize]);
         let all = self.data_type.example_writes.replace("$key", &self.key).replace("$n", &round.to_string());
         all.split("; ").map(|command| command.replace("$text", &text)).collect()
     }
 
     /// The commands that create the value.
     fn creation(&self) -> Vec<String> {
-        (1..=if self.is_large { LARGE_ROUNDS } else { 1 }).flat_map(|round| self.writes(round)).collect()
+        (1..=[1, LARGE_ROUNDS, 5][self.size as usize]).flat_map(|round| self.writes(round)).collect()
     }
 
     /// Whether the value must stay at its key, and out of backups.
@@ -235,7 +247,7 @@ fn run_all(keys: &mut Keyspace<'_>, commands: &[String]) {
 
 #[test]
 fn each_type_matches_its_description() {
-    for sample in samples() {
+    for sample in samples().filter(|sample| sample.size != Size::Long) {
         let (&DataType { kind, shape, level: (level, _), group, commands, .. }, key) =
             (sample.data_type, &sample.key);
         with_keyspace(level, |keys| {
@@ -243,7 +255,7 @@ fn each_type_matches_its_description() {
             let value = keys.look(key_ref(key)).expect(key).value;
             assert_eq!((value.kind(), value.kind().shape()), (kind, shape), "{key}");
             assert!(
-                !(sample.is_large && kind.is_collection()) || value.is_large_collection(),
+                !(sample.size == Size::Large && kind.is_collection()) || value.is_large_collection(),
                 "{key} is small"
             );
         });
@@ -368,19 +380,22 @@ fn each_type_reaches_a_standby() {
 }
 
 #[test]
-fn a_standby_refuses_the_types_of_a_later_level() {
-    let (mut stage, mut config) = (Stage::new(1), EngineConfig::default());
-    config.peers.level_max = Level::OBSERVERS;
-    let (target, _) =
-        formed_with(2, config, ClusterSettings { partitions: 4, ..*stage.cluster.settings() }, 2);
-    let mut import = Import::new(1, target, Default::default());
-    import.start();
-    assert!(!import.run_until(&mut stage.cluster, 20 * SECOND_US, |it, _| it.cuts > 0).unwrap());
-    for Sample { key, .. } in samples().filter(|sample| sample.data_type.level.0 > Level::OBSERVERS) {
-        assert!(
-            replicas(&import.target, &key)
-                .iter()
-                .all(|(shard, arena)| shard.get(arena, key_ref(&key)).is_none())
-        );
+fn a_standby_refuses_the_values_of_a_later_level() {
+    for level in [Level::OBSERVERS, Level::MODULE_TYPES] {
+        let (mut stage, mut config) = (Stage::new(1), EngineConfig::default());
+        config.peers.level_max = level;
+        let (target, _) =
+            formed_with(2, config, ClusterSettings { partitions: 4, ..*stage.cluster.settings() }, 2);
+        let mut import = Import::new(1, target, Default::default());
+        import.start();
+        assert!(!import.run_until(&mut stage.cluster, 20 * SECOND_US, |it, _| it.cuts > 0).unwrap());
+        let is_later = |Sample { data_type, size, .. }: &Sample| {
+            data_type.level.0 > level
+                || (*size == Size::Long && ["set", "zset", "hash"].contains(&data_type.name))
+        };
+        for Sample { key, .. } in samples().filter(is_later) {
+            let replicas = replicas(&import.target, &key);
+            assert!(replicas.iter().all(|(shard, arena)| shard.get(arena, key_ref(&key)).is_none()), "{key}");
+        }
     }
 }

@@ -26,9 +26,12 @@ pub enum DumpError {
     /// The footer is missing, or the checksum is wrong.
     #[error("DUMP payload version or checksum are wrong")]
     Footer,
-    /// The payload is malformed, has an unsupported type, or exceeds the size limit.
+    /// The payload is malformed, or has an unsupported type.
     #[error("Bad data format")]
     Format,
+    /// The value, or a part of it, exceeds a limit.
+    #[error("Bad data format, or the value exceeds a size limit")]
+    TooLarge,
 }
 
 /// A sequence of byte strings, stored in one buffer.
@@ -95,7 +98,7 @@ impl Items {
 
     /// Subtracts an upcoming allocation from `bytes_left`. Fails if too few bytes are left.
     fn spend(&mut self, bytes: usize) -> Result<(), DumpError> {
-        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(DumpError::Format)?;
+        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(DumpError::TooLarge)?;
         Ok(())
     }
 

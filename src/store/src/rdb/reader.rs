@@ -3,6 +3,9 @@
 use super::{DumpError, Items};
 use std::borrow::Cow;
 
+/// The most bytes that a back-reference of LZF copies.
+const REFERENCE_BYTES_MAX: usize = 264;
+
 /// A length, or how a string is encoded.
 pub enum Length {
     /// A length.
@@ -103,6 +106,9 @@ impl<'a> Reader<'a> {
             Length::Special(3) => {
                 let (packed_len, len) = (self.count()?, self.count()?);
                 let packed = self.take(packed_len)?;
+                if len > packed_len.saturating_mul(REFERENCE_BYTES_MAX) {
+                    return Err(DumpError::Format);
+                }
                 items.spend(len)?;
                 return decompress(packed, len).map(Cow::Owned).ok_or(DumpError::Format);
             }
@@ -143,10 +149,6 @@ fn to_usize(number: u64) -> Result<usize, DumpError> {
 /// Decompresses LZF, which consists of literal runs of up to 32 bytes and back-references that copy up to 264 of the
 /// last 8,192 bytes. Returns `None` unless the result has exactly `len` bytes.
 fn decompress(packed: &[u8], len: usize) -> Option<Vec<u8>> {
-    const REFERENCE_BYTES_MAX: usize = 264;
-    if len > packed.len().saturating_mul(REFERENCE_BYTES_MAX) {
-        return None;
-    }
     let (mut out, mut rest) = (Vec::with_capacity(len), packed.iter());
     while let Some(&control) = rest.next() {
         let control = usize::from(control);

@@ -348,6 +348,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("rd.lockinfo", 2).keys(1, 1, 1),
     command("rd.lockwait", 5).keys(1, 1, 1).effects().idempotent().timeout(Timeout::Millis(4)),
     command("rd.lwait", 3).keys(1, 1, 1).timeout(Timeout::SecondsLast),
+    command("rd.maxmember", 2).keys(1, 1, 1),
     command("rd.observe", 3),
     command("rd.openmap", 7),
     command("rd.piece", -4).keys(1, 1, 1),

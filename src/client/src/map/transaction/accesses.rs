@@ -229,7 +229,14 @@ async fn check_sizes(caller: &impl Caller, (map, key): &Place, sizes: [usize; 2]
     if sizes[0] <= key.len().max(UNCHECKED_NAME_BYTES_MAX) && sizes[1] <= UNCHECKED_VALUE_BYTES_MAX {
         return Ok(());
     }
-    let limits: [Reply; 2] = reply::exactly(caller.call(*map, &[b"RD.LIMITS", key]).await?)?;
+    let mut limits: [Reply; 2] = reply::exactly(caller.call(*map, &[b"RD.LIMITS", key]).await?)?;
+    if sizes[0] as u64 > reply::unsigned(limits[0].clone())? {
+        match caller.call(*map, &[b"RD.MAXMEMBER", key]).await {
+            // Until the cluster has been upgraded, names have the limit of keys.
+            Err(error) if error.needs_upgrade() => {}
+            limit => limits[0] = limit?,
+        }
+    }
     for ((what, bytes), limit) in ["a field or a member", "a value"].into_iter().zip(sizes).zip(limits) {
         let bytes_max: u64 = reply::unsigned(limit)?;
         if bytes as u64 > bytes_max {

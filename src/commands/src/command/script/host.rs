@@ -3,7 +3,6 @@
 use super::operation::redirection;
 use super::read_keys::ReadKeys;
 use crate::command::ServerMode;
-use crate::command::budget::Budget;
 use crate::command::error::CommandError;
 use crate::command::info::write_static_info;
 use crate::command::number::database;
@@ -11,13 +10,14 @@ use crate::command::permissions::check_permission;
 use crate::command::scan::listed_prefix;
 use crate::command::server::basic::is_answered_anywhere;
 use crate::command::server::monitor::monitor_line;
+use crate::command::server::pubsub::check_channel;
 use crate::command::spec::{CommandSpec, Flags, Group, Route, SessionOp};
 use crate::command::table::resolve;
 use crate::command::transaction::{WRITTEN_BYTES_MAX, run_part};
 use crate::command::work::Stored;
 use ringdove_core::acl::User;
 use ringdove_core::ids::{MapId, Slot, hashed_text};
-use ringdove_core::pubsub::{Census, Kind, NAME_BYTES_MAX, OwnedPublication, Publication};
+use ringdove_core::pubsub::{Census, Kind, OwnedPublication, Publication};
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_script::{Host, Refused};
 use ringdove_store::Keyspace;
@@ -201,7 +201,7 @@ impl ScriptHost<'_, '_> {
                 reply.integer(self.keys.context().spread_of(self.script.map).announced_slot(args[2]).0.into())
             }
             Route::Session(op) if is_answered_anywhere(op) => {
-                run_part(&Budget::default(), self.keys, self.script.map, spec, args, reply)
+                run_part(self.keys, self.script.map, spec, args, reply).map_err(CallError::Abort)?
             }
             Route::Session(_) | Route::Slot | Route::Script(_) => return Err(not_allowed()),
         }
@@ -233,9 +233,9 @@ impl ScriptHost<'_, '_> {
         }
         self.script.ignores_memory |= spec.is_write();
         self.keys.spans_slots = self.operation.declared.is_some() && spec.flags.has(Flags::ANY_KEY);
-        run_part(&Budget::default(), self.keys, self.script.map, spec, args, reply);
+        let outcome: Result<(), CommandError> = run_part(self.keys, self.script.map, spec, args, reply);
         self.keys.spans_slots = false;
-        Ok(())
+        outcome.map_err(CallError::Abort)
     }
 
     /// Fails unless all keys of a command are in the script's slot.
@@ -283,9 +283,7 @@ impl ScriptHost<'_, '_> {
     /// Queues a message until the commit. The reply is the present number of subscribers.
     fn publish(&mut self, kind: Kind, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Result<(), CallError> {
         let (channel, payload) = (args[1], args[2]);
-        if channel.len() > NAME_BYTES_MAX {
-            return Err(reply_error("The channel's name or the message is too long"));
-        }
+        check_channel(channel).map_err(|error| CallError::Abort(error.undoing()))?;
         self.operation.published_bytes += channel.len() + payload.len() + PUBLICATION_OVERHEAD_BYTES;
         let sharded = kind == Kind::Shard;
         reply.count(self.operation.census.count(&Publication { sharded, channel, payload }));

@@ -5,7 +5,6 @@ use super::host::{OperationState, ScriptHost, ScriptState};
 use super::operation::{ScriptCall, redirected_slot, restricted_user, slot_of, user_named, wrapped_command};
 use super::read_keys::ReadKeys;
 use crate::command::ServerMode;
-use crate::command::budget::Budget;
 use crate::command::error::CommandError;
 use crate::command::number::database;
 use crate::command::spec::{CommandSpec, Flags, Route, SessionOp};
@@ -164,7 +163,7 @@ impl ScriptRun {
             _ => self
                 .operation
                 .check_work(keys, op.map, spec, op.args)
-                .map(|()| run_part(&Budget::default(), keys, op.map, spec, op.args, reply)),
+                .and_then(|()| run_part(keys, op.map, spec, op.args, reply)),
         };
         if self.operation.is_long || self.current.is_some() { Ok(false) } else { result.map(|()| true) }
     }
@@ -258,7 +257,7 @@ impl ScriptRun {
                 Route::Script(_) => self.start_script(env, op, spec, args, keys, reply)?,
                 _ => {
                     self.operation.check_work(keys, op.map, spec, args)?;
-                    run_part(&Budget::default(), keys, op.map, spec, args, reply);
+                    run_part(keys, op.map, spec, args, reply)?;
                 }
             }
             self.operation.check_size(keys)?;

@@ -1,9 +1,10 @@
 //! The rows of the command table for publish/subscribe. Connections handle these commands without a partition.
 
 use super::basic::help;
+use crate::command::error::CommandError;
 use crate::command::spec::{CommandSpec, Flags, Group, SessionOp as Op};
 use ringdove_core::key_spec::KeySpec;
-use ringdove_core::pubsub::Kind;
+use ringdove_core::pubsub::{Kind, NAME_BYTES_MAX, TOO_LONG};
 
 const QUERY: Flags = Flags::PUBSUB.and(Flags::STALE);
 const SUBSCRIBE: Flags = QUERY.and(Flags::NOSCRIPT);
@@ -35,3 +36,11 @@ const PUBSUB: &[CommandSpec] = &[
     CommandSpec::session(P, "pubsub|shardchannels", -2, QUERY, Op::PubSubChannels(Kind::Shard), "7.0.0", "As PUBSUB CHANNELS, for shard channels"),
     CommandSpec::session(P, "pubsub|shardnumsub", -2, QUERY, Op::PubSubNumSub(Kind::Shard), "7.0.0", "As PUBSUB NUMSUB, for shard channels"),
 ];
+
+/// Refuses the channel of a message that a script or a transaction is going to publish, if its name is too long.
+///
+/// # Errors
+/// The error is that of `PUBLISH`.
+pub fn check_channel(channel: &[u8]) -> Result<(), CommandError> {
+    if channel.len() <= NAME_BYTES_MAX { Ok(()) } else { Err(CommandError::Limit(TOO_LONG.to_owned())) }
+}

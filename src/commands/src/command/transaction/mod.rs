@@ -198,7 +198,7 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let mut guard = Guard::begin(e, &parts);
     e.reply.array(parts.len());
     for Part { spec, args } in parts {
-        run_part(&guard.budget, e.keys, e.map, spec, args, &mut e.reply);
+        run_within(&guard.budget, e.keys, e.map, spec, args, &mut e.reply);
         guard.check(e, spec)?;
     }
     guard.end(e);
@@ -272,8 +272,25 @@ pub(super) fn has_changed(
     Ok(false)
 }
 
-/// Runs one command of a transaction or a script. The command never blocks.
+/// Runs one command of a script, or of a transaction that is not an `RD.EXEC`. The command never blocks.
+///
+/// # Errors
+/// If the command has met a [limit](CommandError::is_limit). The caller must then undo the whole operation.
+#[inline]
 pub(super) fn run_part(
+    keys: &mut Keyspace<'_>,
+    map: MapId,
+    spec: &'static CommandSpec,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), CommandError> {
+    let budget = Budget::default();
+    run_within(&budget, keys, map, spec, args, reply);
+    budget.check_limits().map_err(|error| error.undoing())
+}
+
+/// Like [`run_part`], with a budget that also receives the error of a limit.
+fn run_within(
     budget: &Budget<'_>,
     keys: &mut Keyspace<'_>,
     map: MapId,
@@ -287,7 +304,10 @@ pub(super) fn run_part(
         _ => None,
     };
     if let Some(result) = answered {
-        return result.unwrap_or_else(|error| reply.error(&error.to_string()));
+        return result.unwrap_or_else(|error| {
+            budget.note(&error);
+            reply.error(&error.to_string())
+        });
     }
     let (counted, logged) = (keys.lookups_and_hits(), keys.logged());
     let request =

@@ -15,7 +15,7 @@ type Parsed<T> = Result<T, CommandError>;
 impl<'p> Path<'p> {
     pub fn parse(text: &'p [u8]) -> Parsed<Path<'p>> {
         if text.len() > PATH_BYTES_MAX {
-            return Err(CommandError::err(format_args!("a path may have at most {PATH_BYTES_MAX} bytes")));
+            return Err(CommandError::limit(format_args!("a path may have at most {PATH_BYTES_MAX} bytes")));
         }
         let text: &str =
             str::from_utf8(text).map_err(|_| CommandError::err("invalid path: it is not UTF-8"))?;
@@ -75,7 +75,7 @@ impl<'p> Parser<'p> {
 
     fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
         if self.nesting == NESTING_MAX {
-            return Err(CommandError::err(format_args!(
+            return Err(CommandError::limit(format_args!(
                 "a path may have at most {NESTING_MAX} levels of filters and parentheses"
             )));
         }

@@ -58,7 +58,7 @@ impl Patterns {
 }
 
 fn too_large() -> CommandError {
-    CommandError::err("the regular expression is too long, or has too many repetitions or classes")
+    CommandError::limit("the regular expression is too long, or has too many repetitions or classes")
 }
 
 #[derive(Debug)]

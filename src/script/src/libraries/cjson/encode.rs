@@ -11,6 +11,7 @@ use crate::libraries::arguments::{as_number, type_name};
 use crate::libraries::limits::{CHECK_INTERVAL_BYTES, Meter, check_output};
 use crate::libraries::shape::ArrayShape;
 use crate::number;
+use crate::watchdog::{Cause, abort};
 
 /// The encoder is recursive, so `encode_max_depth` cannot raise the depth above this limit.
 const DEPTH_MAX: u32 = 1000;
@@ -21,7 +22,7 @@ pub(super) fn encode(lua: &Lua, value: &Value, settings: Settings) -> Result<Vec
         Value::Table(table) => encoder.table(table, 1).map_err(|error| *error)?,
         scalar => encoder.scalar(scalar)?,
     }
-    check_output(&encoder.out, 0)?;
+    check_output(lua, &encoder.out, 0)?;
     Ok(encoder.out)
 }
 
@@ -52,8 +53,10 @@ impl Encoder<'_> {
 
     #[inline(never)]
     fn open<'t>(&mut self, table: &'t Table, depth: u32) -> SmallResult<Entries<'t>> {
-        if depth > self.settings.get(Setting::EncodeDepth).min(DEPTH_MAX) {
+        if depth > self.settings.get(Setting::EncodeDepth) {
             return Err(Error::runtime(format_args!("Cannot serialise, excessive nesting ({depth})")).into());
+        } else if depth > DEPTH_MAX {
+            return Err(abort(self.meter.lua, Cause::EncodedDepth).into());
         }
         let (bracket, entries) = match self.array_length(table)? {
             Some(length) => (b'[', Entries::Array(table, 1..=length)),
@@ -116,7 +119,7 @@ impl Encoder<'_> {
         if !matches!(self.out.last(), Some(b'[' | b'{')) {
             self.out.push(b',');
         }
-        check_output(&self.out, 0)?;
+        check_output(self.meter.lua, &self.out, 0)?;
         self.meter.charge(0)
     }
 
@@ -160,10 +163,10 @@ impl Encoder<'_> {
     }
 
     fn string(&mut self, bytes: &[u8]) -> Result<()> {
-        check_output(&self.out, bytes.len())?;
+        check_output(self.meter.lua, &self.out, bytes.len())?;
         self.out.push(b'"');
         for mut chunk in bytes.chunks(CHECK_INTERVAL_BYTES) {
-            check_output(&self.out, chunk.len())?;
+            check_output(self.meter.lua, &self.out, chunk.len())?;
             self.meter.charge(chunk.len())?;
             while let Some(at) =
                 chunk.iter().position(|byte| matches!(byte, ..0x20 | b'"' | b'\\' | b'/' | 0x7f))

@@ -31,14 +31,14 @@ impl Encoder<'_> {
             Value::Number(number) => self.number(*number),
             Value::String(string) => {
                 let bytes = string.as_bytes();
-                check_output(self.out.as_slice(), bytes.len())?;
+                check_output(self.meter.lua, self.out.as_slice(), bytes.len())?;
                 _ = encode::write_str_len(&mut self.out, bytes.len() as u32);
                 self.out.as_mut_vec().extend_from_slice(&bytes);
             }
             Value::Table(table) if depth < DEPTH_MAX => self.table(table, depth + 1)?,
             _ => _ = encode::write_nil(&mut self.out),
         }
-        check_output(self.out.as_slice(), 0)
+        check_output(self.meter.lua, self.out.as_slice(), 0)
     }
 
     /// Uses the first of integer, float and double that represents the number exactly.

@@ -71,13 +71,17 @@ fn known(number: u64) -> Option<u64> {
     (number <= NUMBER_MAX).then_some(number)
 }
 
+fn fits(is_within_limit: bool) -> Result<(), DumpError> {
+    if is_within_limit { Ok(()) } else { Err(DumpError::TooLarge) }
+}
+
 impl<'a> Loader<'a> {
     fn add(&mut self, part: Part<'a>, limits: Limits) -> Result<(), DumpError> {
         match part {
             Part::Header(_) => return Err(DumpError::Format),
             Part::Entry { id, pairs } => {
                 ensure(self.last_entry_id < id && id <= self.header.last_id)?;
-                ensure(
+                fits(
                     pairs.iter().all(|text| text.len() <= limits.value_bytes_max as usize)
                         && (self.entry_fits)(&pairs),
                 )?;
@@ -89,7 +93,8 @@ impl<'a> Loader<'a> {
                 self.field_lists.extend(added);
             }
             Part::Group { name, last_delivered_id, entries_read } => {
-                ensure(name.len() <= limits.key_bytes_max as usize && self.group(name).is_err())?;
+                fits(name.len() <= limits.key_bytes_max as usize)?;
+                ensure(self.group(name).is_err())?;
                 let is_taken =
                     |id| self.added.group_ids.contains(&id) || !self.stream.group_positions(id).is_empty();
                 let group = Group {
@@ -103,7 +108,8 @@ impl<'a> Loader<'a> {
             }
             Part::Consumer { group, name, seen_ms, active_ms } => {
                 let group = self.group(group)?.id;
-                ensure(name.len() <= limits.key_bytes_max as usize && self.consumer(group, name).is_err())?;
+                fits(name.len() <= limits.key_bytes_max as usize)?;
+                ensure(self.consumer(group, name).is_err())?;
                 let new = Consumer::new(name, known(seen_ms).unwrap_or(0), |id| {
                     self.added.consumer_ids.contains(&(group, id))
                         || self.stream.consumer_name(group, id).is_some()
