@@ -221,6 +221,13 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }} is valid for {{ $value | humanizeDuration }} more"
           action: Put a new one in its place; nodes read it within a minute.
+      - alert: RingdoveLimitExceeded
+        expr: max without (kind) (ringdove_finding{kind="LimitExceeded"}) > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Commands fail at a limit that Redis does not have, as seen by {{ $labels.instance }}"
+          action: "`ringdove status` names the limit and the remedy. Client libraries may hide these errors."
       - alert: RingdoveInvariantBroken
         expr: increase(ringdove_events_total{kind="invariant_alarms"}[10m]) > 0
         labels: { severity: ticket }

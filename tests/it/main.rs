@@ -45,6 +45,7 @@ mod large_collections;
 mod large_transactions;
 mod leaving;
 mod levels;
+mod limits;
 mod logins;
 mod long_scripts;
 mod long_work;

@@ -76,6 +76,7 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
         is_cache: false,
         certificate_left_s: None,
         slow_commands: None,
+        exceeded_limits: Vec::new(),
         node: id(0),
         level: 3,
         level_obstacle: None,

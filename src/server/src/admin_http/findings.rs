@@ -90,6 +90,7 @@ kinds! {
     StandbyWarns Warning,
     CertificateExpires Warning,
     InvariantBroken Warning,
+    LimitExceeded Warning,
     SlowCommands Notice,
     ThreadSaturated Notice,
     ScriptsCrossSlots Notice,

@@ -17,9 +17,10 @@ pub use memory::MemoryView;
 pub use metrics::{Family, Kind, Metrics, describe};
 pub use status::{
     AsideView, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DataDirectoryView,
-    DatabaseView, Health, History, HistorySample, HotPartitionView, LocksView, LongCommandView, MemberView,
-    MigrationStatus, MisfitView, PartitionView, PartitionsStatus, Readiness, RefusalView, ReplayView,
-    SettingsStatus, SlowCommandsView, StandbyView, Standing, SubscriberView, ThreadView, WaitingView,
+    DatabaseView, ExceededLimitView, Health, History, HistorySample, HotPartitionView, LocksView,
+    LongCommandView, MemberView, MigrationStatus, MisfitView, PartitionView, PartitionsStatus, Readiness,
+    RefusalView, ReplayView, SettingsStatus, SlowCommandsView, StandbyView, Standing, SubscriberView,
+    ThreadView, WaitingView,
 };
 
 use crate::scheduler;

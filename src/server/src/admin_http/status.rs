@@ -70,6 +70,9 @@ pub struct ClusterStatus {
     /// The commands of the answering node's clients that have run for 10 ms or more in the last minute, according to the slow log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slow_commands: Option<SlowCommandsView>,
+    /// The limits that the clients of the answering node have exceeded in the last ten minutes. Redis does not have these limits.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exceeded_limits: Vec<ExceededLimitView>,
     /// The threads of the answering node.
     #[serde(default)]
     pub threads: Vec<ThreadView>,
@@ -160,6 +163,22 @@ impl RefusalView {
             }
         }
     }
+}
+
+/// A limit at which commands, scripts or transactions have failed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExceededLimitView {
+    /// What the limit applies to, such as `the size of a key`.
+    pub limit: String,
+    /// What to do.
+    pub remedy: String,
+    /// The number of errors since the limit was last absent from this list.
+    pub count: u64,
+    /// The name of the last command that has failed. Absent if the command was too long to be read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// The seconds since that command.
+    pub age_s: u64,
 }
 
 /// A summary of slow commands.

@@ -3,6 +3,7 @@
 
 mod condition;
 mod history;
+mod limits;
 mod load;
 mod metrics;
 mod readiness;

@@ -11,6 +11,7 @@ mod hash;
 mod hash_expiry;
 mod key_groups;
 mod keys;
+mod limits;
 mod list;
 mod lock;
 mod script;

@@ -1,10 +1,11 @@
-//! Telemetry of commands: calls, durations and errors, the slow log, and samples of keys and clients.
+//! Telemetry of commands: calls, durations and errors, the slow log, exceeded limits, and samples of keys and clients.
 //!
 //! All connections of a thread share one [`Telemetry`], and all threads share a [`TelemetryStore`]. Neither reads a
 //! clock; the callers pass in the durations. Short commands that were received together are timed together, and each
 //! gets an equal share of the time, because reading the clock for every command would slow a pipeline by 5%.
 
 mod commands;
+mod exceeded;
 mod histogram;
 mod rate;
 mod sample;
@@ -13,6 +14,7 @@ mod store;
 mod waits;
 
 pub use commands::{CommandKind, CommandStats, CommandTotals, Commands};
+pub use exceeded::Exceeded;
 pub use histogram::Histogram;
 use rate::Rate;
 pub use sample::{ClientUse, KeyUse, Sample, Tally};
@@ -24,7 +26,7 @@ pub use store::{CallStats, Logs, SLOWER_THAN_US_DEFAULT, TelemetryStore};
 pub use waits::Waits;
 
 use crate::host::ClientInfo;
-use ringdove_commands::command::CommandSpec;
+use ringdove_commands::command::{CommandSpec, Limit};
 use ringdove_core::ids::{Level, MapId};
 use ringdove_core::time::Now;
 use std::cell::{Cell, RefCell};
@@ -168,14 +170,23 @@ impl Telemetry {
     /// Counts an error reply, which may begin with `-`. `name` is the command's name, if it is in the command table.
     #[cold]
     pub fn note_error(&self, name: Option<&'static str>, has_run: bool, text: &[u8]) {
+        let text: &[u8] = text.strip_prefix(b"-").unwrap_or(text);
+        if let Some(limit) = Limit::named_by(text) {
+            self.with_logs(|logs| logs.exceeded.note(limit, name, text));
+        }
         self.store.with_own_calls(&mut |CallStats { commands, .. }| {
             let commands: &mut Commands = &mut commands[self.listener as usize];
-            commands.note_error(text.strip_prefix(b"-").unwrap_or(text));
+            commands.note_error(text);
             if let Some(name) = name {
                 let stats = commands.of(name);
                 *if has_run { &mut stats.failed } else { &mut stats.rejected } += 1;
             }
         });
+    }
+
+    /// The limits that commands on any thread have exceeded since the last call.
+    pub fn take_exceeded(&self) -> Vec<Exceeded> {
+        self.with_logs(|logs| logs.exceeded.take())
     }
 
     /// Whether a command that took `us` microseconds belongs in the slow log.

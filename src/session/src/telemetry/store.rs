@@ -1,5 +1,6 @@
 //! Where telemetry is kept. A driver with several threads implements [`TelemetryStore`] with locks.
 
+use super::exceeded::ExceededLimits;
 use super::{Commands, Rate, SlowLog};
 use crate::acl::AclLog;
 use std::cell::{Cell, RefCell};
@@ -24,12 +25,19 @@ pub struct Logs {
     pub(crate) slow: SlowLog,
     pub(crate) slow_len_max: usize,
     pub(crate) acl: AclLog,
+    pub(super) exceeded: ExceededLimits,
 }
 
 impl Default for Logs {
     /// Keeps 128 slow commands, as Redis does.
     fn default() -> Logs {
-        Logs { counts_waits: false, slow: SlowLog::default(), slow_len_max: 128, acl: AclLog::default() }
+        Logs {
+            counts_waits: false,
+            slow: SlowLog::default(),
+            slow_len_max: 128,
+            acl: AclLog::default(),
+            exceeded: ExceededLimits::default(),
+        }
     }
 }
 

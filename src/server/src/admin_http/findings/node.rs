@@ -60,6 +60,19 @@ pub(super) fn find(status: &ClusterStatus, findings: &mut Findings<'_>) {
             "Please report the bug, with the error in the node's log.",
         );
     }
+    for exceeded in &status.exceeded_limits {
+        let last: String =
+            exceeded.command.as_ref().map_or_else(String::new, |name| format!(", last with {name}"));
+        findings.add(
+            Kind::LimitExceeded,
+            format!(
+                "clients of {name} have exceeded the limit on {} {}{last}, and their libraries may hide the error",
+                exceeded.limit,
+                counted(exceeded.count as usize, "time", "times")
+            ),
+            &exceeded.remedy,
+        );
+    }
 }
 
 fn load(status: &ClusterStatus, name: &str, findings: &mut Findings<'_>) {

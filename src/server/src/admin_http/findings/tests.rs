@@ -71,6 +71,7 @@ fn each_fault_has_its_finding_and_no_other() {
         ("StandbyWarns", |it| standby(it).warnings.push("a user is missing".into())),
         ("CertificateExpires", |it| it.certificate_left_s = Some(86_400)),
         ("InvariantBroken", |it| _ = it.counters.insert("invariant_alarms".into(), 1)),
+        ("LimitExceeded", |it| it.exceeded_limits.push(Default::default())),
         ("SlowCommands", |it| {
             it.slow_commands = Some(SlowCommandsView { total_ms: 500, ..Default::default() })
         }),

@@ -1,5 +1,6 @@
 //! Collects the parts of the status that concern this node alone. They are cheap enough to be judged every second.
 
+use super::limits::RecentLimits;
 use super::load::{self, Load};
 use super::{Sources, counters};
 use crate::admin_http::{
@@ -24,6 +25,7 @@ pub(super) struct Condition {
     /// When each recent sync was noticed, and its duration.
     syncs: VecDeque<(u64, u64)>,
     last_sync_us: u64,
+    limits: RecentLimits,
 }
 
 impl Condition {
@@ -35,6 +37,7 @@ impl Condition {
         let data_folder =
             data_directory::view(core).map(|directory| self.note_sync(directory, core.mono_us()));
         let (threads, slow_commands) = (load.threads(core), slow_commands(sources));
+        let exceeded_limits = self.limits.update(sources.front.statistics().take_exceeded(), core.mono_us());
         core.inspect(|engine, now| ClusterStatus {
             node: engine.me().to_string(),
             members: vec![MemberView {
@@ -58,6 +61,7 @@ impl Condition {
             data_folder,
             threads,
             slow_commands,
+            exceeded_limits,
             ..ClusterStatus::default()
         })
     }
