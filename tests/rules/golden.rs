@@ -422,6 +422,11 @@ fn what_is_new_at_level_5_is_understood_and_said_as_recorded() {
     compare(Level(5), str::to_owned);
 }
 
+#[test]
+fn what_is_new_at_level_6_is_understood_and_said_as_recorded() {
+    compare(Level(6), str::to_owned);
+}
+
 /// The newest level needs samples only once it has messages of its own.
 fn newest_if_recorded() -> Option<Level> {
     std::path::Path::new(&path(Level::NEWEST)).exists().then_some(Level::NEWEST)
