@@ -1,8 +1,12 @@
 //! Tests `ringdove export` against real servers of Redis and Valkey.
 
+mod interruptions;
+mod relay;
+
 use crate::redis_source::{
     DEADLINE, Source as Server, WRITES, assert_same, load_library, random_commands, run,
 };
+use relay::Relay;
 use ringdove::types::Reply;
 use ringdove_testkit::child::Child;
 use ringdove_testkit::cluster::Cluster;
@@ -755,33 +759,6 @@ fn a_target_with_tls_and_a_password_gets_one_moment() {
     assert_same(node.resp, target.address, 7);
 }
 
-/// Relays connections to a node, and hides from their clients that the node is ringdove.
-fn disguise(node: SocketAddr) -> SocketAddr {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = listener.local_addr().expect("an address");
-    let copy = |mut from: TcpStream, mut to: TcpStream| {
-        std::thread::spawn(move || {
-            let mut buffer = vec![0; 1 << 20];
-            while let Ok(len @ 1..) = std::io::Read::read(&mut from, &mut buffer) {
-                if let Some(at) = buffer[..len].windows(16).position(|it| it == b"ringdove_version") {
-                    buffer[at] = b'_';
-                }
-                _ = to.write_all(&buffer[..len]);
-            }
-            _ = to.shutdown(std::net::Shutdown::Both);
-        })
-    };
-    std::thread::spawn(move || {
-        for (client, server) in
-            listener.incoming().map_while(|client| client.ok().zip(TcpStream::connect(node).ok()))
-        {
-            copy(client.try_clone().expect("a socket"), server.try_clone().expect("a socket"));
-            copy(server, client);
-        }
-    });
-    address
-}
-
 /// The packages of Redis and Valkey lack the modules, so another node stands in for the target.
 #[test]
 fn documents_and_filters_reach_a_target_that_has_their_commands() {
@@ -799,7 +776,7 @@ JSON.SET j# $ [%]|JSON.ARRTRIM J $.l # -2|BF.MADD F % %%|BF.ADD f# %";
             "BF.RESERVE F 0.01 200000",
         ],
     );
-    let mut export = Export::follow(node, disguise(target.resp));
+    let mut export = Export::follow(node, Relay::to(target.resp).address);
     for seed in 0..3 {
         write(node, CHANGES, seed, &[]);
         export.catches_up();
@@ -809,4 +786,28 @@ JSON.SET j# $ [%]|JSON.ARRTRIM J $.l # -2|BF.MADD F % %%|BF.ADD f# %";
     let said = export.finish(node, &[]);
     assert!(!said.contains("repaired") && !said.contains("differs"), "{said}");
     assert!(reads.map(|read| run(&mut copy, &[read])) == expected);
+}
+
+/// The words ` PREFIX0`, ` PREFIX1` and so on.
+fn numbered(prefix: &str, count: usize) -> String {
+    (0..count).map(|number| format!(" {prefix}{number}")).collect()
+}
+
+/// The export would otherwise keep, and send, the names of up to a thousand members that have come and gone.
+#[test]
+fn a_short_value_is_written_again_instead_of_many_long_names() {
+    let Some(target) = Server::start("redis-server", &[]) else { return };
+    let cluster = Cluster::with_flags(1, &["--standalone"]);
+    let (node, mut client) = (&cluster.nodes[0], cluster.connect(0));
+    run(&mut client, &["SADD jobs first"]);
+    let mut export = Export::follow(node, target.address);
+    run(&mut client, &["MULTI"]);
+    for job in numbered(&"x".repeat(30_000), 6).split_whitespace() {
+        run(&mut client, &[&format!("SADD jobs {job}"), &format!("SREM jobs {job}")]);
+    }
+    run(&mut client, &["SADD jobs last", "EXEC"]);
+    let said = export.finish(node, &[]);
+    let Reply::Bulk(counts) = run(&mut target.connect(), &["INFO commandstats"]) else { panic!("no text") };
+    assert!(!String::from_utf8_lossy(&counts).contains("cmdstat_srem"));
+    assert_retired_and_same(node, target.address, &said, 1);
 }

@@ -156,6 +156,8 @@ fn value(read: &mut impl FnMut(String) -> Vec<String>, key: &str) -> Vec<String>
             }
             items
         }
+        "ReJSON-RL" => read(format!("JSON.GET {key}")),
+        "MBbloom--" => read(format!("EVAL_RO return(redis.sha1hex(redis.call('DUMP',KEYS[1]))) 1 {key}")),
         other => vec![other.to_owned()],
     }
 }

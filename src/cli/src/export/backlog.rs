@@ -32,6 +32,8 @@ const BATCH_BYTES: usize = 8 * SLICE_BYTES;
 const MOVES_MAX: usize = 16 << 10;
 /// A value is sent as a whole once the number of its changed elements exceeds its length by this many.
 const EXCESS_NAMES_MAX: usize = 1_024;
+/// It is also sent as a whole once their names exceed its size by this much.
+const EXCESS_NAME_BYTES_MAX: usize = SLICE_BYTES;
 /// How often in a row a key is written again before the export gives up.
 const REPAIRS_MAX: u8 = 3;
 /// How many partly written keys the marker names.
@@ -43,6 +45,16 @@ type Name = (MapId, Rc<[u8]>);
 pub struct Visit {
     pub writes: bool,
     pub verifies: bool,
+}
+
+/// What the sender knows about the target's keys.
+#[derive(Clone, Copy)]
+pub struct Knowledge {
+    pub expiries: Expiries,
+    /// Whether keys may have other expiries than `expiries` gives.
+    pub retimes: bool,
+    /// Whether a sweep has visited all keys since this backlog was created.
+    pub is_verified: bool,
 }
 
 /// Why a key has a turn.
@@ -166,10 +178,11 @@ impl Backlog {
         };
         let Some(value) = value.filter(is_patched) else { return *difference = Difference::Whole };
         if let Difference::None = difference {
-            *difference = Difference::Elements { old: Box::new(value.to_buf()), names: Names::new() };
+            *difference =
+                Difference::Elements { old: Box::new(value.to_buf()), names: Names::new(), name_bytes: 0 };
         }
-        if let Difference::Elements { names, .. } = difference
-            && !add_names(names, effect, &value)
+        if let Difference::Elements { names, name_bytes, .. } = difference
+            && !add_names(names, name_bytes, effect, &value)
         {
             *difference = Difference::Whole;
         }
@@ -211,14 +224,8 @@ impl Backlog {
         true
     }
 
-    /// Adds the moves and the next slices to a batch. `retimes` says that keys may have other expiries than `expiries` gives.
-    pub fn fill(
-        &mut self,
-        batch: &mut Batch,
-        contents: &Contents,
-        expiries: Expiries,
-        retimes: bool,
-    ) -> Vec<Sent> {
+    /// Adds the moves and the next slices to a batch.
+    pub fn fill(&mut self, batch: &mut Batch, contents: &Contents, knowledge: Knowledge) -> Vec<Sent> {
         let mut sent: Vec<Sent> = self.moves.drain(..).filter_map(|it| it.add_to(batch)).collect();
         let mut weight: usize = 0;
         while weight < BATCH_BYTES
@@ -229,7 +236,7 @@ impl Backlog {
             };
             let (mut slices, cause) = work.turn.take().unwrap_or_else(|| {
                 let Work { difference, next, .. } = std::mem::take(&mut work);
-                let update: Update = self.update(contents, &name, (difference, &next), (expiries, retimes));
+                let update: Update = self.update(contents, &name, (difference, &next), knowledge);
                 (Slices::of(async move |script| update.run(script).await), next)
             });
             if marker::is_reserved(name.0, &name.1) {
@@ -266,7 +273,7 @@ impl Backlog {
         contents: &Contents,
         (map, key): &Name,
         (difference, cause): (Difference, &Cause),
-        (expiries, retimes): (Expiries, bool),
+        Knowledge { expiries, retimes, is_verified }: Knowledge,
     ) -> Update {
         let (entry, visit) = (contents.get(*map, key), cause.visit.as_deref());
         let is_whole: bool = self.skipped.remove(*map, key) || visit.is_some_and(|visit| visit.writes);
@@ -280,6 +287,7 @@ impl Backlog {
             expiries,
             retimes: retimes && visit.is_some(),
             verifies: visit.is_some_and(|visit| visit.verifies),
+            is_inherited: !is_verified && visit.is_some(),
             has_field_expiry: self.abilities.has_field_expiry,
             nonce: self.nonce,
         }
@@ -359,17 +367,19 @@ impl Move {
 }
 
 /// Adds the names of the elements of `value` that an effect changes. Returns false if sending the whole value is cheaper.
-fn add_names(names: &mut Names, effect: &Effect<'_>, value: &Value<'_>) -> bool {
+fn add_names(names: &mut Names, name_bytes: &mut usize, effect: &Effect<'_>, value: &Value<'_>) -> bool {
+    let mut add = |name: &[u8]| *name_bytes += if names.insert(name.into()) { name.len() } else { 0 };
     match (*effect, value.large_collection()) {
         (Effect::Change { changes, .. }, elements) => {
-            names.extend(packed::changes(changes).map(|change| change.name().into()));
+            packed::changes(changes).for_each(|change| add(change.name()));
             names.len() <= elements.map_or(0, |elements| elements.len()) + EXCESS_NAMES_MAX
+                && *name_bytes <= value.len() + EXCESS_NAME_BYTES_MAX
         }
         (Effect::RangeDelete { from, until, .. }, Some(elements)) => {
             let range = elements.count_before(from)..elements.count_before(until);
             let is_cheaper: bool = range.len() <= elements.len() / 2;
             if is_cheaper {
-                names.extend(elements.iter_from(range.start).take(range.len()).map(|it| it.name.into()));
+                elements.iter_from(range.start).take(range.len()).for_each(|it| add(it.name));
             }
             is_cheaper
         }

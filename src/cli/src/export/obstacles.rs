@@ -8,6 +8,7 @@ use ringdove_core::ids::MapId;
 use ringdove_core::table::Table;
 use ringdove_families::DataType;
 use ringdove_store::EntryView;
+use ringdove_store::elements::Element;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What differs between targets.
@@ -37,9 +38,10 @@ pub enum Obstacle {
 
 impl Abilities {
     pub fn obstacle(&self, EntryView { map, key, value, .. }: &EntryView<'_>) -> Option<Obstacle> {
+        let is_long = |element: Element<'_>| element.name.len().max(element.value.len()) > self.bytes_max;
         let has_long_element = || {
             let elements = value.large_collection().filter(|it| it.element_bytes_max() > self.bytes_max);
-            elements.is_some_and(|elements| elements.iter().any(|it| it.value.len() > self.bytes_max))
+            elements.is_some_and(|elements| elements.iter().any(is_long))
         };
         match Form::of(value) {
             _ if marker::is_reserved(*map, key) => Some(Obstacle::Name),

@@ -3,7 +3,7 @@
 //! A new connection assumes nothing about the target, which may have missed a batch or restarted with older data. It begins with
 //! an empty backlog and a sweep.
 
-use super::backlog::Backlog;
+use super::backlog::{Backlog, Knowledge};
 use super::batch::Batch;
 use super::expiry::Expiries;
 use super::marker::{Condition, FORCED_RUN, MARKER, Marker, REQUEST, Request};
@@ -38,7 +38,7 @@ pub struct Sender<'a> {
     sweep: Sweep,
     /// When the sweep has begun or, for a patrol, will begin.
     sweep_at: Instant,
-    /// When a sweep has last been completed.
+    /// When a sweep has last been completed with the present backlog.
     pub verified_at: Option<Instant>,
     /// The libraries that the target has been given, and those that it has refused.
     libraries: Option<Vec<Blob>>,
@@ -223,8 +223,12 @@ impl<'a> Sender<'a> {
         } else if !self.has_work() {
             return Ok(());
         }
-        let sent =
-            backlog.borrow_mut().fill(&mut batch, &contents.borrow(), self.expiries, self.is_sweeping());
+        let knowledge = Knowledge {
+            expiries: self.expiries,
+            retimes: self.is_sweeping(),
+            is_verified: self.verified_at.is_some(),
+        };
+        let sent = backlog.borrow_mut().fill(&mut batch, &contents.borrow(), knowledge);
         self.add_condition(&mut batch);
         let scans: Option<Vec<usize>> = sweeps.then(|| self.sweep.scan(&mut batch, &backlog.borrow()));
         let replies: Vec<Reply> = self.target.run(batch).await?;

@@ -13,6 +13,8 @@ pub async fn write(script: &Script, value: Value<'_>) {
     }
 }
 
+/// Only notices the insertions of other clients, because the first chunk alone sets the count. The bits are not read back:
+/// BF.SCANDUMP lets the target choose the length of its reply, which is up to 16 MiB with RedisBloom.
 pub async fn verify(script: &Script, value: Value<'_>) {
     let items: u64 = Filter::of(&value).map_or(0, |filter| filter.items());
     script.send(Command::new("BF.CARD").expecting(Expect::count(items as usize))).await;

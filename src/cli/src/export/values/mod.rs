@@ -2,6 +2,9 @@
 //!
 //! Each file handles a [`Form`] of values. It can write a whole value, write the elements that differ from an older value, and
 //! read a value back. No command carries much more than a slice, unless a single element does.
+//!
+//! **Invariant:** every part of a verified value has been read back, or has been written on the present connection. See
+//! [`write_unverified`].
 
 mod document;
 mod filter;
@@ -32,7 +35,7 @@ pub enum Difference {
     #[default]
     None,
     /// The target has the value `old`, which differs at most in the elements with these names.
-    Elements { old: Box<ValueBuf>, names: Names },
+    Elements { old: Box<ValueBuf>, names: Names, name_bytes: usize },
     /// The target may have anything.
     Whole,
 }
@@ -75,6 +78,8 @@ pub struct Update {
     /// Whether the target's expiries may stem from other [`Expiries`].
     pub retimes: bool,
     pub verifies: bool,
+    /// Whether the target's value may stem from an earlier connection, which may have left it outdated or partly written.
+    pub is_inherited: bool,
     /// Whether the target has commands for the expiry of fields.
     pub has_field_expiry: bool,
     /// A random number, for values that no client has written.
@@ -86,22 +91,21 @@ impl Update {
         let Some(new) = self.value.as_ref().and_then(|value| Form::of(&value.into())) else {
             return script.send(Command::new("UNLINK")).await;
         };
-        if !matches!(self.difference, Difference::None) {
-            script.partial.set(Some(Partial { expire_at_ms: Expiries::HELD.at_target(self.expire_at_ms) }));
-        }
         // The boxes keep this future small for the most frequent update, that of a short string.
         let is_whole: bool = match &self.difference {
             Difference::None => false,
-            Difference::Elements { old, names } => !Box::pin(self.patch(script, old, new, names)).await,
+            Difference::Elements { old, names, .. } => !Box::pin(self.patch(script, old, new, names)).await,
             Difference::Whole => true,
         };
+        let is_whole: bool =
+            is_whole || (self.is_inherited && !Box::pin(write_unverified(script, new)).await);
         if is_whole {
             self.write(script, new).await;
         } else if let (true, Form::Members(Members::Hash, fields)) = (self.retimes, new) {
             Box::pin(members::retime(script, fields, self.expiries)).await;
         }
         match self.expiries.at_target(self.expire_at_ms) {
-            Some(at_ms) if self.is_changed || self.retimes => {
+            Some(at_ms) if is_whole || self.is_changed || self.retimes => {
                 script.attach(Command::new("PEXPIREAT").number(at_ms))
             }
             None if self.is_changed && !is_whole => script.attach(Command::new("PERSIST")),
@@ -113,7 +117,12 @@ impl Update {
         }
     }
 
+    fn begin_change(&self, script: &Script) {
+        script.partial.set(Some(Partial { expire_at_ms: Expiries::HELD.at_target(self.expire_at_ms) }));
+    }
+
     async fn write(&self, script: &Script, new: Form<'_>) {
+        self.begin_change(script);
         if !matches!(new, Form::String(_)) {
             script.send(Command::new("UNLINK")).await;
         }
@@ -129,6 +138,7 @@ impl Update {
 
     /// Returns false if the whole value has to be written instead.
     async fn patch(&self, script: &Script, old: &ValueBuf, new: Form<'_>, names: &Names) -> bool {
+        self.begin_change(script);
         match (Form::of(&old.into()), new) {
             (Some(Form::String(_)), Form::String(new)) => string::patch(script, new, names).await,
             (Some(Form::Members(..)), Form::Members(members, new)) => {
@@ -162,6 +172,17 @@ impl Update {
             Form::Filter(value) => Box::pin(filter::verify(script, value)).await,
         }
     }
+}
+
+/// Writes the parts of a value that [`Update::verify`] does not read back. Returns false if the whole value has to be written
+/// instead.
+async fn write_unverified(script: &Script, value: Form<'_>) -> bool {
+    match value {
+        Form::String(_) | Form::Members(..) | Form::List(_) | Form::Document(_) => {}
+        Form::Stream(stream) => stream::write_delivery_times(script, stream).await,
+        Form::Filter(_) => return false,
+    }
+    true
 }
 
 fn element_runs<'a>(elements: impl Iterator<Item = Element<'a>>) -> impl Iterator<Item = Vec<Element<'a>>> {

@@ -143,10 +143,7 @@ async fn change_group(
     }
     for pending in ids.iter().filter_map(|&id| new.pending(group, id)) {
         let command: Command = match owner(new, group, &pending) {
-            Some(owner) => {
-                let claim = Command::new("XCLAIM").arg(name).arg(owner).arg("0").arg(pending.id.text());
-                claim.args(["JUSTID", "TIME"]).number(pending.delivered_ms)
-            }
+            Some(owner) => claim(name, owner, &pending),
             None => Command::new("XNACK").arg(name).args(["FAIL", "IDS", "1"]).arg(pending.id.text()),
         };
         script.send(command.arg("RETRYCOUNT").number(deliveries(&pending)).arg("FORCE")).await;
@@ -156,6 +153,24 @@ async fn change_group(
     for run in runs(acknowledged.map(|id| id.text()), |id| id.len()) {
         script.send(Command::new("XACK").arg(name).args(run)).await;
     }
+}
+
+/// Sets the delivery times of the pending entries. XPENDING only shows idle times, so [`verify`] cannot compare them.
+pub async fn write_delivery_times(script: &Script, stream: Stream<'_>) {
+    for (name, group) in stream.groups() {
+        for pending in stream.pending_in(group.id, StreamId::ALL) {
+            // A claim of a deleted entry would remove it from the group.
+            match owner(stream, group.id, &pending).filter(|_| stream.entry(pending.id).is_some()) {
+                Some(owner) => script.send(claim(name, owner, &pending)).await,
+                None => script.spend(OVERHEAD_BYTES).await,
+            }
+        }
+    }
+}
+
+fn claim(group: &[u8], owner: &[u8], pending: &Pending) -> Command {
+    let claim = Command::new("XCLAIM").arg(group).arg(owner).arg("0").arg(pending.id.text());
+    claim.args(["JUSTID", "TIME"]).number(pending.delivered_ms)
 }
 
 fn owner<'a>(stream: Stream<'a>, group: GroupId, pending: &Pending) -> Option<&'a [u8]> {
