@@ -39,7 +39,7 @@ fn a_script_works_after_a_backup_has_moved_its_keys_to_the_group_that_the_log_na
 }
 
 #[test]
-fn programs_that_have_had_no_upgrade_write_grouped_keys_but_cannot_import_them() {
+fn programs_that_have_had_no_upgrade_write_grouped_keys_and_import_them_only_if_they_know_groups() {
     let Some(path) = released() else { return };
     let old = || without_settings(Command::new(&path));
     let _permit = permit();
@@ -58,7 +58,12 @@ fn programs_that_have_had_no_upgrade_write_grouped_keys_but_cannot_import_them()
             "--quic",
             &target.quic.to_string(),
         ]));
-        assert!(String::from_utf8_lossy(&output.stderr).contains("key groups"), "{output:?}");
+        if content(old().args(["node", "--help"])).contains("--key-groups") {
+            assert!(output.status.success(), "{output:?}");
+            assert_eq!(target.connect().words("DBSIZE").unwrap(), Reply::Integer(2_000));
+        } else {
+            assert!(String::from_utf8_lossy(&output.stderr).contains("key groups"), "{output:?}");
+        }
         assert_eq!(target.connect().words("SET still open").unwrap().error(), None);
     }
 }

@@ -154,14 +154,41 @@ def installation(directory):
     eventually("the manifest's pods", lambda: len(get("pods", "--namespace=plain")["items"]) == 3)
 
 
-def upgrade(directory):
-    """Releases of the chart of 0.3.0 keep their volumes, their secret, their cluster name and their data."""
-    old_chart, old_program = Path(os.environ["OLD_CHART"]), Path(os.environ["OLD_PROGRAM"])
-    release = Installed("sessions", directory, False, {"ringdove": SECRET}, [])
-    release.chart, release.path = old_chart, f"{old_program.parent}:{release.path}"
+def old_release(directory, secret):
+    """Three nodes with data, from the chart and the program of an earlier version."""
+    release = Installed("sessions", directory, False, {secret: SECRET}, [])
+    release.chart, release.path = Path(os.environ["OLD_CHART"]), f"{Path(os.environ['OLD_PROGRAM']).parent}:{release.path}"
     release.scale(3)
     client(release.pods[0]).mset(KEYS)
     settle(release, 3)
+    return release
+
+
+def restart_all(release):
+    for ordinal in [2, 1, 0]:
+        release.restart(ordinal)
+        settle(release, 3)
+
+
+def upgrade_from_latest(directory):
+    """A release of the latest chart keeps its StatefulSet, its volumes, its names and its data."""
+    release = old_release(directory, "sessions")
+
+    def state():
+        stateful_set = get("statefulset/sessions")
+        return stateful_set["metadata"]["uid"], identity(stateful_set), uids("pvc", "sessions", 3), release.pods[0].status()["incarnation"]
+
+    before = state()
+    release.chart, release.path = CHART, os.environ["PATH"]
+    release.apply(3)
+    restart_all(release)
+    assert state() == before
+
+
+def upgrade_from_0_3_0(directory):
+    """Releases of the chart of 0.3.0 keep their volumes, their secret, their cluster name and their data."""
+    release = old_release(directory, "ringdove")
+    old_chart = release.chart
     incarnation = release.pods[0].status()["incarnation"]
     volumes = uids("pvc", "sessions", 3)
     old_pods = uids("pods", "sessions", 3)
@@ -175,9 +202,7 @@ def upgrade(directory):
     release.apply(3)
     run("kubectl", "delete", "pod", "sessions-0", "sessions-1")
     assert not set(old_pods.values()) & set(uids("pods", "sessions", 3).values())
-    for ordinal in [2, 1, 0]:
-        release.restart(ordinal)
-        settle(release, 3)
+    restart_all(release)
     assert release.pods[0].status()["incarnation"] == incarnation
 
     # Later upgrades remember the defaults, even without the StatefulSet, and after a rollback.
@@ -192,9 +217,7 @@ def upgrade(directory):
     release.values = ["--set=secrets.cluster=ringdove"]
     Release.apply(release, 3)
     assert identity(release.objects["StatefulSet", "sessions"]) == ("ringdove", f"sessions.{NAMESPACE}")
-    for ordinal in [2, 1, 0]:
-        release.restart(ordinal)
-        settle(release, 3)
+    restart_all(release)
     assert release.pods[0].status()["incarnation"] == incarnation
 
     own = "--set=secrets.cluster=mine,settings.cluster=ours,persistence.size=9Gi"
@@ -218,4 +241,4 @@ def upgrade(directory):
 
 
 if __name__ == "__main__":
-    main(installation, upgrade)
+    main(installation, upgrade_from_latest, upgrade_from_0_3_0)

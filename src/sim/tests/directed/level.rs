@@ -92,6 +92,12 @@ fn a_cluster_at_level_5_keeps_its_features_and_rises() {
     keeps_its_features_and_rises(Level(5));
 }
 
+/// Version 0.4.0 supports level 6.
+#[test]
+fn a_cluster_at_level_6_keeps_its_features_and_rises() {
+    keeps_its_features_and_rises(Level(6));
+}
+
 /// The features of a release work while nodes of both builds are members, and after the level has risen.
 fn keeps_its_features_and_rises(released: Level) {
     let (mut cluster, _) = three_at(40, EngineConfig::default(), released);
