@@ -522,6 +522,7 @@ fn directories_of_earlier_builds_become_backups() {
             Some("513a220") => " 22 keys",
             Some("adb3b3e8") => " 27 keys",
             Some("c19634b5") => " 35 keys",
+            Some("9b22a85e") => " 42 keys",
             _ => " 9 keys",
         };
         assert!(saved && said.contains(keys), "{directory:?}: {said}");

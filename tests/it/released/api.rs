@@ -1,4 +1,4 @@
-//! A program that uses the public Rust items of versions 0.1.0 to 0.3.0 that need no running node; the
+//! A program that uses the public Rust items of versions 0.1.0 to 0.4.0 that need no running node; the
 //! neighbouring files use the others. It is written like programs that rely on the items: names, arguments and
 //! results are those of the releases, enums are matched in full, and structs without a default are written out. If
 //! something no longer compiles here, it breaks such programs.
@@ -6,7 +6,8 @@
 
 use bytes::Bytes;
 use ringdove::config::{
-    AclFile, EvictionPolicy, FileMode, MasterNames, SentinelConfig, ServerMode, ThreadCount, UnixSocketConfig,
+    AclFile, EvictionPolicy, FileMode, KeyGroups, MasterNames, SentinelConfig, ServerMode, ThreadCount,
+    UnixSocketConfig,
 };
 use ringdove::config::{
     Bounded, ByteSize, ConfigError, Conflict, Credentials, CredentialsError, Eviction, HostPort, Label,
@@ -156,6 +157,23 @@ fn the_types_of_0_2_0_can_do_what_they_could() {
     is_parsed::<MasterNames>();
     is_parsed::<ServerMode>();
     is_parsed::<ThreadCount>();
+}
+
+#[test]
+fn the_types_of_0_4_0_can_do_what_they_could() {
+    use ringdove::codec::{Binary, Json, Postcard, Utf8};
+    use ringdove::map::{
+        BloomFilter, Document, InTransaction, JsonKey, LoadOptions, OpenMap, ValueCodec, Watch,
+    };
+    fn is_ordered<T: Ord + Hash>() {}
+    is_handle::<(ringdove::JsonMap<str, u64>, Document<u64, Client>, BloomFilter<str, LocalCaller>)>();
+    is_shared::<(OpenMap<str, u64, Client>, Watch<u64>, ringdove::LockGuard)>();
+    is_shared::<InTransaction<'static, Set<str, Client>, Client>>();
+    is_small::<(Json, Postcard, Utf8, Binary, ValueCodec, JsonKey<u8>, LoadOptions)>();
+    has_default::<(Json, Postcard, Utf8, Binary, ValueCodec, JsonKey<u8>, KeyGroups)>();
+    is_ordered::<JsonKey<u8>>();
+    is_value::<KeyGroups>();
+    is_parsed::<KeyGroups>();
 }
 
 #[test]
@@ -499,6 +517,10 @@ fn configurations_are_written_and_checked() {
         announce_replicas: true,
         observer_bytes_per_s: 1u64 << 20,
         observer_buffer_bytes: Some(1u64 << 20),
+        key_groups: KeyGroups::job_queues(),
+        advertise_resp_name: Some(seed.clone()),
+        work_bytes_max: 1u64 << 20,
+        subscriber_bytes_max: 1u64 << 20,
         ..NodeConfig::default()
     };
     assert_eq!(config.check(), Ok(()));
@@ -706,6 +728,11 @@ fn layers_of_settings_are_written_out() {
         announce_replicas: Some(Switch(true)),
         observer_rate: Some(ByteSize(0)),
         observer_buffer: Some(ByteSize(1 << 20)),
+        key_groups: Some(KeyGroups::job_queues()),
+        advertise_resp_host: Some(host()),
+        previous_secret_file: path(),
+        max_work_memory: Some(ByteSize(1 << 20)),
+        max_subscriber_buffer: Some(ByteSize(1 << 20)),
         ..Settings::default()
     };
     let refused =

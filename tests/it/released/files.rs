@@ -5,7 +5,8 @@
 //! a backup can hold: both have a lock, and that of 0.2.0 has a script, a user, a stored parameter and a Raft log.
 //!
 //! Those of version 0.3.0 hold all of that, and also paged strings. `standbys/` has the directory of a standby of that
-//! cluster, with another number of partitions.
+//! cluster, with another number of partitions. Those of version 0.4.0 add documents, filters, and two maps with idle times
+//! and encodings. Its directories also have key groups.
 
 use super::lists::changed;
 use super::resp::{arguments, shown};
@@ -31,11 +32,50 @@ const INCARNATION: u64 = 0x5d2d_140e_0000_0000;
 /// The voter id in its Raft log.
 const VOTER: &str = "a261658af80bf12f";
 
-const DIRECTORY_OF_0_3_0: &str = "folders/c19634b5";
-pub const STANDBY_OF_0_3_0: &str = "released/standbys/c19634b5";
-/// The lists that read what every file of 0.3.0 holds.
-const STORED_BY_0_3_0: [&str; 3] = ["stored.txt", "stored-0.2.0.txt", "stored-0.3.0.txt"];
 const DEADLINE: Duration = Duration::from_secs(60);
+
+/// A release that has left the directory of a cluster, that of its standby, and a backup.
+///
+/// The cluster's journal was compacted after a restart. Then two members joined and left, and some values changed again.
+pub struct Release {
+    commit: &'static str,
+    level: Level,
+    incarnation: u64,
+    voter: &'static str,
+    /// The lists that read what all three hold, apart from `stored.txt`.
+    stored: &'static [&'static str],
+    /// The lists that read what only the two directories hold.
+    fixed: &'static [&'static str],
+    /// The lists that change the stored values, and those that read the results.
+    writes: &'static [&'static str],
+    results: &'static [&'static str],
+    /// The named maps with an idle time of 300 ms.
+    idle_maps: &'static [&'static str],
+}
+
+pub const RELEASE_0_3_0: Release = Release {
+    commit: "c19634b5",
+    level: Level(5),
+    incarnation: 0x5179_0bc7_0000_0000,
+    voter: "b9177b7bbc565ff7",
+    stored: &["stored-0.2.0.txt", "stored-0.3.0.txt"],
+    fixed: &[],
+    writes: &["paged-writes.txt"],
+    results: &["paged-reads.txt"],
+    idle_maps: &[],
+};
+
+const RELEASE_0_4_0: Release = Release {
+    commit: "9b22a85e",
+    level: Level(6),
+    incarnation: 0x4634_a153_0000_0000,
+    voter: "37e2804117070b35",
+    stored: &["stored-0.2.0.txt", "stored-0.3.0.txt", "stored-0.4.0.txt"],
+    fixed: &["stored-0.4.0-groups.txt"],
+    writes: &["paged-writes.txt", "module-writes.txt"],
+    results: &["paged-reads.txt", "module-reads.txt"],
+    idle_maps: &["brief"],
+};
 
 fn recorded(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it").join(path)
@@ -102,7 +142,7 @@ fn without_its_raft_log_that_directory_begins_another_incarnation() {
     expect_recorded_data(&node, &["stored.txt", "stored-0.2.0.txt"]);
 }
 
-/// Starts a node on a directory of 0.3.0, and waits until its cluster is at `level`, which is 5 or the newest.
+/// Starts a node on a released directory, and waits until its cluster is at `level`, which is that of the release or the newest.
 fn serve_at(level: Level, data: &Path) -> Process {
     let holds = format!("--hold-level={}", level < Level::NEWEST);
     let flags = ["--data", data.to_str().expect("UTF-8"), &holds];
@@ -135,75 +175,140 @@ fn expect_standby(node: &Process) {
     assert_eq!(shown(&node.connect().words("SET dove grey").expect("a reply")), "error READONLY");
 }
 
-/// The journal was compacted after a restart. Then two members joined and left, and the strings changed again.
+impl Release {
+    fn directory(&self) -> String {
+        format!("folders/{}", self.commit)
+    }
+
+    pub fn standby(&self) -> String {
+        format!("released/standbys/{}", self.commit)
+    }
+
+    /// Checks that the maps have kept their idle times.
+    fn expect_idle_keys_to_end(&self, node: &Process) {
+        for map in self.idle_maps {
+            let mut client: Resp = node.connect();
+            assert_eq!(shown(&client.call(&["DM.PUT", map, "key", "value"]).expect("a reply")), "OK");
+            eventually("the idle key ends", DEADLINE, || {
+                // A read uses the key, so the reads must be further apart than the idle time and its tolerance.
+                std::thread::sleep(Duration::from_millis(1_500));
+                let found: String = shown(&client.call(&["DM.GET", map, "key"]).expect("a reply"));
+                (found == "error KEYNOTFOUND").then_some(()).ok_or(found)
+            });
+        }
+    }
+
+    fn directory_is_opened_and_its_values_change(&self) {
+        let _permit = permit();
+        for level in [self.level, Level::NEWEST] {
+            let (_root, data) = copied(&self.directory());
+            let mut node = serve_at(level, &data);
+            assert_eq!(node.status().expect("a status").incarnation, self.incarnation);
+            node.lines.wait_for(&format!("voter={}", self.voter));
+            expect_recorded_data(
+                &node,
+                &[&["stored.txt", "stored-0.2.0-directory.txt"], self.stored, self.fixed].concat(),
+            );
+            expect_recorded_data(&node, &[self.writes, self.results].concat());
+            expect_lock(&node);
+            node.stop(DEADLINE);
+            let node = serve_at(level, &data);
+            expect_recorded_data(&node, &[&["stored.txt"], self.fixed, self.results].concat());
+            self.expect_idle_keys_to_end(&node);
+        }
+    }
+
+    fn standby_refuses_writes_until_it_is_promoted(&self) {
+        let _permit = permit();
+        for level in [self.level, Level::NEWEST] {
+            let (_root, data) = copied(&self.standby());
+            let mut node = serve_at(level, &data);
+            expect_standby(&node);
+            // `stored.txt` uses `SORT`, which counts as a write.
+            expect_recorded_data(&node, &[self.stored, self.fixed].concat());
+            expect_lock(&node);
+            run(&["promote", "--force"], &node);
+            expect_recorded_data(&node, self.writes);
+            node.stop(DEADLINE);
+            let node = serve_at(level, &data);
+            assert_eq!(role(&node), None);
+            expect_recorded_data(&node, &[&["stored.txt"], self.results].concat());
+            self.expect_idle_keys_to_end(&node);
+        }
+    }
+
+    /// Without `--over`, the import accepts the standby only because it recognises the source.
+    fn standby_follows_its_source_again_at_another_level(&self) {
+        let _permit = permit();
+        for (source_level, standby_level) in [(self.level, Level::NEWEST), (Level::NEWEST, self.level)] {
+            let [(_first, source), (_second, standby)] =
+                [self.directory(), self.standby()].map(|path| copied(&path));
+            let (source, standby) = (serve_at(source_level, &source), serve_at(standby_level, &standby));
+            let url = format!("ringdove://{}", source.quic);
+            let mut import = Child::start(&mut command(&["import", &url, "--follow"], &standby));
+            import.lines.wait_for("has caught up");
+            expect_standby(&standby);
+            expect_recorded_data(&source, self.writes);
+            // A switch that takes too long, as on a busy machine, fails and may be repeated.
+            eventually("the clusters switch", DEADLINE, || {
+                let output = command(&["promote"], &standby).output().expect("the program runs");
+                output.status.success().then_some(()).ok_or(format!("{output:?}"))
+            });
+            assert!(import.wait(DEADLINE).success());
+            assert_eq!((role(&source).as_deref(), role(&standby)), (Some("retired"), None));
+            expect_recorded_data(
+                &standby,
+                &[&["stored.txt", "stored-0.2.0.txt"], self.fixed, self.results].concat(),
+            );
+        }
+    }
+}
+
 #[test]
 fn the_data_directory_of_0_3_0_is_opened_and_its_paged_strings_change() {
-    let _permit = permit();
-    for level in [Level(5), Level::NEWEST] {
-        let (_root, data) = copied(DIRECTORY_OF_0_3_0);
-        let mut node = serve_at(level, &data);
-        assert_eq!(node.status().expect("a status").incarnation, 0x5179_0bc7_0000_0000);
-        node.lines.wait_for("voter=b9177b7bbc565ff7");
-        expect_recorded_data(&node, &STORED_BY_0_3_0);
-        expect_recorded_data(&node, &["stored-0.2.0-directory.txt", "paged-writes.txt", "paged-reads.txt"]);
-        expect_lock(&node);
-        node.stop(DEADLINE);
-        expect_recorded_data(&serve_at(level, &data), &["stored.txt", "paged-reads.txt"]);
-    }
+    RELEASE_0_3_0.directory_is_opened_and_its_values_change();
+}
+
+#[test]
+fn the_data_directory_of_0_4_0_is_opened_with_its_groups_documents_filters_and_idle_times() {
+    RELEASE_0_4_0.directory_is_opened_and_its_values_change();
 }
 
 #[test]
 fn the_standby_of_0_3_0_refuses_writes_until_it_is_promoted() {
-    let _permit = permit();
-    for level in [Level(5), Level::NEWEST] {
-        let (_root, data) = copied(STANDBY_OF_0_3_0);
-        let mut node = serve_at(level, &data);
-        expect_standby(&node);
-        // `stored.txt` uses `SORT`, which counts as a write.
-        expect_recorded_data(&node, &["stored-0.2.0.txt", "stored-0.3.0.txt"]);
-        expect_lock(&node);
-        run(&["promote", "--force"], &node);
-        expect_recorded_data(&node, &["paged-writes.txt"]);
-        node.stop(DEADLINE);
-        let node = serve_at(level, &data);
-        assert_eq!(role(&node), None);
-        expect_recorded_data(&node, &["stored.txt", "paged-reads.txt"]);
-    }
+    RELEASE_0_3_0.standby_refuses_writes_until_it_is_promoted();
 }
 
-/// Without `--over`, the import accepts the standby only because it recognises the source.
+#[test]
+fn the_standby_of_0_4_0_refuses_writes_until_it_is_promoted() {
+    RELEASE_0_4_0.standby_refuses_writes_until_it_is_promoted();
+}
+
 #[test]
 fn the_standby_of_0_3_0_follows_its_source_again_at_another_level() {
-    let _permit = permit();
-    for (source_level, standby_level) in [(Level(5), Level::NEWEST), (Level::NEWEST, Level(5))] {
-        let [(_first, source), (_second, standby)] = [DIRECTORY_OF_0_3_0, STANDBY_OF_0_3_0].map(copied);
-        let (source, standby) = (serve_at(source_level, &source), serve_at(standby_level, &standby));
-        let url = format!("ringdove://{}", source.quic);
-        let mut import = Child::start(&mut command(&["import", &url, "--follow"], &standby));
-        import.lines.wait_for("has caught up");
-        expect_standby(&standby);
-        expect_recorded_data(&source, &["paged-writes.txt"]);
-        // A switch that takes too long, as on a busy machine, fails and may be repeated.
-        eventually("the clusters switch", DEADLINE, || {
-            let output = command(&["promote"], &standby).output().expect("the program runs");
-            output.status.success().then_some(()).ok_or(format!("{output:?}"))
-        });
-        assert!(import.wait(DEADLINE).success());
-        assert_eq!((role(&source).as_deref(), role(&standby)), (Some("retired"), None));
-        expect_recorded_data(&standby, &["stored.txt", "stored-0.2.0.txt", "paged-reads.txt"]);
-    }
+    RELEASE_0_3_0.standby_follows_its_source_again_at_another_level();
+}
+
+#[test]
+fn the_standby_of_0_4_0_follows_its_source_again_at_another_level() {
+    RELEASE_0_4_0.standby_follows_its_source_again_at_another_level();
+}
+
+fn restored(commit: &str) -> Cluster {
+    let cluster = Cluster::start(1);
+    let file: PathBuf = recorded(&format!("released/backups/{commit}.rdb"));
+    run(&["restore", file.to_str().expect("UTF-8")], &cluster.nodes[0]);
+    expect_recorded_data(&cluster.nodes[0], &["stored.txt"]);
+    cluster
 }
 
 #[test]
 fn released_backups_are_restored() {
-    for (commit, lists) in [
-        ("513a220", &["stored.txt"][..]),
-        ("adb3b3e8", &["stored.txt", "stored-0.2.0.txt"]),
-        ("c19634b5", &[&STORED_BY_0_3_0[..], &["paged-writes.txt", "paged-reads.txt"]].concat()),
-    ] {
-        let cluster = Cluster::start(1);
-        let node = &cluster.nodes[0];
-        run(&["restore", recorded(&format!("released/backups/{commit}.rdb")).to_str().expect("UTF-8")], node);
-        expect_recorded_data(node, lists);
+    restored("513a220");
+    expect_recorded_data(&restored("adb3b3e8").nodes[0], &["stored-0.2.0.txt"]);
+    for release in [RELEASE_0_3_0, RELEASE_0_4_0] {
+        let cluster: Cluster = restored(release.commit);
+        expect_recorded_data(&cluster.nodes[0], &[release.stored, release.writes, release.results].concat());
+        release.expect_idle_keys_to_end(&cluster.nodes[0]);
     }
 }

@@ -1,10 +1,11 @@
 //! The HTTP interface: routes, JSON and metrics.
 
-use super::files::{STANDBY_OF_0_3_0, copied};
+use super::files::{RELEASE_0_3_0, copied};
 use super::lists::{changed, missing};
 use crate::data_directory::serve;
 use ringdove::drivers::admin_http::{
-    AsideView, ClusterStatus, CriticalZoneView, DataDirectoryView, LocksView, StandbyView, WaitingView,
+    AsideView, ClusterStatus, CriticalZoneView, DataDirectoryView, FindingView, LocksView, MisfitView,
+    RefusalView, SlowCommandsView, StandbyView, SubscriberView, WaitingView,
 };
 use ringdove::drivers::pki::{Role, files};
 use ringdove_testkit::http::{get, send};
@@ -15,7 +16,8 @@ use ringdove_testkit::wait::eventually;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 /// Labels whose values depend on the node and on the commands that it has run.
@@ -90,10 +92,10 @@ fn metrics(text: &str, found: &mut BTreeSet<String>) {
     }
 }
 
-fn bench(address: SocketAddr) -> Value {
-    let words = ["bench", "--requests", "100", "--clients", "2", "--json", "--resp"];
+/// The JSON that a command prints. `words` ends with the flag for the address.
+fn printed(words: &str, address: SocketAddr) -> Value {
     let output = ringdove_testkit::program::ringdove()
-        .args(words)
+        .args(words.split(' '))
         .arg(address.to_string())
         .output()
         .expect("the program runs");
@@ -193,9 +195,50 @@ fn parts_under_load(found: &mut BTreeSet<String>, samples: &mut BTreeSet<String>
     metrics(&get(node.admin, "/metrics").expect("an answer").body, samples);
 }
 
+/// The JSON fields of the history and of `ringdove top`, and the metrics of QUIC clients.
+fn parts_about_clients(found: &mut BTreeSet<String>, samples: &mut BTreeSet<String>) {
+    let node = process::start(&["--partitions", "4"]);
+    node.serve();
+    let (mut resp, is_over) = (node.connect(), AtomicBool::new(false));
+    resp.words("CONFIG SET slowlog-log-slower-than 0").expect("a reply");
+    std::thread::scope(|scope| {
+        // The load ends at the latest when the deadline of the wait below has passed.
+        scope.spawn(|| {
+            let began: Instant = Instant::now();
+            while !is_over.load(Ordering::Relaxed) && began.elapsed() < DEADLINE {
+                resp.words("INCR key").expect("a reply");
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        });
+        eventually("the load is shown", DEADLINE, || {
+            let (top, history) =
+                (printed("top --json --largest --quic", node.quic), json(&node, "/v1/history"));
+            let mut all = BTreeSet::new();
+            fields("top --json ", &top, &mut all);
+            fields("/v1/history ", &history, &mut all);
+            let is_filled =
+                |list: &String| all.iter().any(|field| field.starts_with(&list.replace(": array", "[]")));
+            if !all.iter().filter(|field| field.ends_with(": array")).all(is_filled)
+                || !all.contains("/v1/history .samples[].p50_us: integer")
+            {
+                return Err(format!("{top} {history}"));
+            }
+            found.extend(all.into_iter().filter(|field| !field.ends_with(": null")));
+            Ok(())
+        });
+        is_over.store(true, Ordering::Relaxed);
+    });
+    let mut failing = ringdove_testkit::program::ringdove();
+    failing
+        .args(["call", "--quic", &node.quic.to_string(), "LLEN", "key"])
+        .output()
+        .expect("the program runs");
+    metrics(&get(node.admin, "/metrics").expect("an answer").body, samples);
+}
+
 /// The JSON fields of a standby, and of a script that has failed with `CROSSSLOT`.
 fn parts_of_a_standby(found: &mut BTreeSet<String>) {
-    let (_root, data) = copied(STANDBY_OF_0_3_0);
+    let (_root, data) = copied(&RELEASE_0_3_0.standby());
     let node = serve(&data, &[]);
     let reply =
         node.connect().call(&["EVAL_RO", "return redis.call('GET', 'b')", "1", "a"]).expect("a reply");
@@ -210,8 +253,13 @@ fn parts_of_a_standby(found: &mut BTreeSet<String>) {
 
 /// The JSON fields that only a cluster in trouble reports.
 fn parts_in_trouble(found: &mut BTreeSet<String>) {
-    let standby =
-        StandbyView { copied_percent: Some(1), problem: Some(String::new()), ..StandbyView::default() };
+    let standby = StandbyView {
+        copied_percent: Some(1),
+        problem: Some(String::new()),
+        equal_age_ms: Some(1),
+        warnings: vec![String::new()],
+        ..StandbyView::default()
+    };
     let status = ClusterStatus {
         remedy: Some(String::new()),
         second_cluster: Some(String::new()),
@@ -220,6 +268,15 @@ fn parts_in_trouble(found: &mut BTreeSet<String>) {
         stop_obstacles: Some(vec![String::new()]),
         critical_zones: vec![CriticalZoneView::default()],
         standby: Some(standby),
+        findings: Some(vec![FindingView { node: Some(String::new()), ..FindingView::default() }]),
+        refusals: vec![RefusalView::default()],
+        slow_commands: Some(SlowCommandsView::default()),
+        misfits: vec![MisfitView {
+            copied_bytes: Some(1),
+            group: Some(String::new()),
+            ..MisfitView::default()
+        }],
+        followed_by: vec![SubscriberView { lag_ms: Some(1), ..SubscriberView::default() }],
         ..ClusterStatus::default()
     };
     fields("/v1/cluster ", &serde_json::to_value(status).expect("JSON"), found);
@@ -242,12 +299,17 @@ fn http_clients_find_what_they_found() {
     });
 
     let (mut found, mut samples) = (BTreeSet::new(), BTreeSet::new());
-    fields("bench --json ", &bench(first.resp), &mut found);
+    fields(
+        "bench --json ",
+        &printed("bench --requests 100 --clients 2 --json --resp", first.resp),
+        &mut found,
+    );
     let second = join_slowly(&first);
     fields_of_copying(&first, &mut found);
     fields_with(&second, "/ignored_settings", &mut found);
     optional_parts(&mut found, &mut samples);
     parts_under_load(&mut found, &mut samples);
+    parts_about_clients(&mut found, &mut samples);
     parts_of_a_standby(&mut found);
     parts_in_trouble(&mut found);
     fields("/v1/cluster ", &json(&waiting, "/v1/cluster"), &mut found);

@@ -1,7 +1,7 @@
 //! Every operation of versions 0.1.0 to 0.2.0 on maps, through the client and through a node in this process.
 #![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
-use super::{atomic, collections, streams};
+use super::{atomic, collections, open_maps, streams};
 use ringdove::config::NodeConfig;
 use ringdove::drivers::node::serve::Addresses;
 use ringdove::drivers::pki::{Secret, SecretError, TlsError, Trust};
@@ -152,6 +152,7 @@ async fn use_client(client: Client) -> Result<(), Error> {
     streams::use_all(&again).await?;
     atomic::run_scripts(&client, &again).await?;
     atomic::run_transaction(&client, &again).await?;
+    open_maps::use_all(&client).await?;
     client.command(&[b"FLUSHDB"]).await?;
     count_and_lock(client.unnamed()).await?;
     run_commands(client.clone(), client.bytes()).await?;

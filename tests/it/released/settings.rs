@@ -2,8 +2,8 @@
 
 use clap::{Args, Command, FromArgMatches};
 use ringdove::config::{
-    Credentials, Eviction, EvictionPolicy, FileMode, LogFormat, NodeConfig, RespTls, ServerMode, Settings,
-    SyncPolicy, ThreadCount,
+    Credentials, Eviction, EvictionPolicy, FileMode, KeyGroups, LogFormat, NodeConfig, RespTls, ServerMode,
+    Settings, SyncPolicy, ThreadCount,
 };
 use ringdove::engine::table::Survival;
 use std::io::Write;
@@ -24,7 +24,7 @@ fn is_witness(config: &NodeConfig) -> bool {
     config.is_witness() && config.weight == 0
 }
 
-/// The meaning of each setting of versions 0.1.0 to 0.3.0. `word` and `users` are the paths of a password file and of
+/// The meaning of each setting of versions 0.1.0 to 0.4.0. `word` and `users` are the paths of a password file and of
 /// an ACL file.
 fn cases(word: &str, users: &str) -> Vec<Case> {
     let seed = ("seed", "db1.lan:7379");
@@ -149,6 +149,20 @@ fn cases(word: &str, users: &str) -> Vec<Case> {
         case(&[("observer-rate", "10mb")], |c| c.observer_bytes_per_s == 10 << 20),
         case(&[("observer-rate", "0")], |c| c.observer_bytes_per_s == 0),
         case(&[("observer-buffer", "1gb")], |c| c.observer_buffer_bytes == Some(1 << 30)),
+        case(&[("key-groups", "none")], |c| c.key_groups.is_empty()),
+        case(&[("key-groups", "default")], |c| c.key_groups == KeyGroups::job_queues()),
+        case(&[("key-groups", "shop:,tenant:*:")], |c| c.key_groups.as_slice() == ["shop:", "tenant:*:"]),
+        case(&[("key-groups", "default,shop:")], |c| {
+            c.key_groups.contains(b"bull:1") && c.key_groups.contains(b"shop:1")
+        }),
+        case(&[("advertise-resp", "cache.lan:9")], |c| {
+            c.advertise_resp_name.as_ref().is_some_and(|at| at.to_string() == "cache.lan:9")
+        }),
+        case(&[("previous-secret-file", word), ("secret-file", word)], |c| {
+            matches!(c.credentials, Credentials::Secret(_))
+        }),
+        case(&[("max-work-memory", "64mb")], |c| c.work_bytes_max == 64 << 20),
+        case(&[("max-subscriber-buffer", "1mb")], |c| c.subscriber_bytes_max == 1 << 20),
         case(&[("name", &longest), ("zone", &longest)], |c| {
             [&c.name, &c.zone].iter().all(|label| label.as_ref().is_some_and(|label| label.len() == 253))
         }),
@@ -280,6 +294,10 @@ fn what_is_not_set_is_as_it_was() {
     assert!(config.sentinel.password.is_none() && !config.sentinel.is_open && config.acl_file.is_none());
     assert!(config.replica_reads && !config.local_keyspace && !config.announce_replicas);
     assert_eq!((config.observer_bytes_per_s, config.observer_buffer_bytes), (100 << 20, None));
+    assert_eq!((config.work_bytes_max, config.subscriber_bytes_max), (32 << 20, 32 << 20));
+    assert_eq!(config.advertise_resp_name, None);
+    let groups = ["*queues:", "bq:*:", "bull:", "docket:", "dramatiq", "resque:", "rq:", "rsmq:", "saq:"];
+    assert_eq!(config.key_groups.as_slice(), groups);
 }
 
 #[test]

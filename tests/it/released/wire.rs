@@ -1,12 +1,15 @@
-//! The protocol between nodes and programs with the Rust client of versions 0.1.0 to 0.3.0, byte for byte.
+//! The protocol between nodes and programs with the Rust client of versions 0.1.0 to 0.4.0, byte for byte.
 
 use super::lists::missing;
+use ringdove::drivers::quic::hello::{Hello, Introduction, Login};
 use ringdove::engine::client_wire::frame::{OFFLINE, encode_request};
+use ringdove::engine::client_wire::session::CANCEL_REQUEST;
 use ringdove::engine::client_wire::view::ZONE_REQUEST;
 use ringdove::engine::client_wire::{ClusterView, FromNode, Outcome, Refusal, RequestHead, ToNode};
 use ringdove::engine::dedup::RequestTag;
 use ringdove::engine::ids::{ClientId, Incarnation, MapId, NodeId, PartitionId, TableVersion};
 use ringdove::engine::table::MapDefaults;
+use ringdove::types::Role;
 use std::collections::BTreeSet;
 
 #[test]
@@ -31,6 +34,22 @@ fn clients_and_nodes_understand_each_other() {
     let head = RequestHead { id: 6, map: MapId(0), partition: None, exactly_once: None };
     encode_request(&mut bytes, &head, &[ZONE_REQUEST, b"east"]);
     add("state the zone", bytes);
+    let mut bytes = Vec::new();
+    encode_request(&mut bytes, &head, &[CANCEL_REQUEST, &5u64.to_le_bytes()]);
+    add("cancel a blocking command", bytes);
+    let mut introduction = Introduction::of(Hello {
+        protocol_min: 2,
+        protocol_max: 6,
+        role: Role::Client,
+        node: NodeId(1),
+        incarnation: Incarnation(0),
+        quic: ([127, 0, 0, 1], 7).into(),
+        name: "client".to_owned(),
+        expects: None,
+        wall_ms: 0,
+    });
+    introduction.login = Some(Login { user: "shop".to_owned(), password: b"sesame".to_vec() });
+    add("hello with a login", introduction.encode());
     let defaults = MapDefaults { ttl_ms: 1, idle_ms: 2, bytes_max: 3 };
     for (name, frame) in [
         ("ask for the table", ToNode::TableRequest),
