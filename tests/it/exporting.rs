@@ -811,3 +811,32 @@ fn a_short_value_is_written_again_instead_of_many_long_names() {
     assert!(!String::from_utf8_lossy(&counts).contains("cmdstat_srem"));
     assert_retired_and_same(node, target.address, &said, 1);
 }
+
+#[test]
+fn members_and_field_names_of_megabytes_travel_unless_the_target_limits_them() {
+    let Some(target) = Server::start("valkey-server", &["--proto-max-bulk-len", "2mb"]) else { return };
+    let cluster = Cluster::with_flags(1, SMALL);
+    let (node, mut client) = (&cluster.nodes[0], cluster.connect(0));
+    let long: String = "x".repeat(3 << 19);
+    let mut run_with_long =
+        |commands: &str| run(&mut client, &commands.replace('%', &long).split('|').collect::<Vec<_>>());
+    run_with_long("HSET hash %a 1 %b 2|HEXPIRE hash 9000 FIELDS 1 %a|SADD set %a %b|ZADD scores 1 %a 2 %b");
+    let mut export = Export::follow(node, target.address);
+    run_with_long("HDEL hash %b|SADD set %c|ZINCRBY scores 2 %a|ZPOPMIN scores|SADD too-long %%");
+    export.catches_up();
+    assert_ends(export.finishing(node, &[]), 1, &["`too-long`", "proto-max-bulk-len"]);
+    run_with_long("DEL too-long");
+    export.catches_up();
+    let said = export.finish(node, &[]);
+    assert!(!said.contains("repaired") && !said.contains("differs"), "{said}");
+    undo_delay(target.address, &said);
+    assert_ends(command(&["promote", "--force"], node), 0, &[]);
+    for read in [
+        "HGETALL hash",
+        "SORT set ALPHA",
+        "ZRANGE scores 0 -1 WITHSCORES",
+        &format!("HPEXPIRETIME hash FIELDS 1 {long}a"),
+    ] {
+        assert!(run(&mut target.connect(), &[read]) == run(&mut node.connect(), &[read]), "{read:.20}");
+    }
+}
