@@ -1,13 +1,18 @@
 //! Tests how clusters of one, two and three nodes form.
 
+use ringdove::config::NodeConfig;
+use ringdove::{Client, ClientConfig, Node};
 use ringdove_core::ids::PARTITION_COUNT_DEFAULT;
 use ringdove_core::resp::Reply;
 use ringdove_server::admin_http::{Health, Standing};
 use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
 use ringdove_testkit::http;
 use ringdove_testkit::load::touch_everything;
+use ringdove_testkit::permits::{all_permits, permit};
 use ringdove_testkit::ports::free_port;
+use ringdove_testkit::resp::Resp;
 use ringdove_testkit::wait::eventually;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 const PARTITIONS: u32 = PARTITION_COUNT_DEFAULT as u32;
@@ -73,18 +78,58 @@ fn nodes_started_at_once_form_one_cluster_whatever_seeds_they_name() {
     }
 }
 
+/// Regression: the node first served an empty cluster, whose writes it then dropped.
 #[test]
-fn the_first_node_rejoins_after_a_restart_without_seeds() {
+fn the_first_node_restarts_into_its_cluster() {
+    // The other nodes have to answer while the first one listens.
+    let _permits = all_permits();
     let mut cluster = Cluster::start(3);
-    touch_everything("kept", cluster.nodes[0].resp);
-    let mut first = cluster.nodes.remove(0);
-    let quic = first.quic.to_string();
-    first.kill();
-    let again = ringdove_testkit::process::start(&["--quic", &quic]);
-    cluster.nodes.push(again);
-    cluster.settle();
-    let mut resp = cluster.connect(2);
-    assert_eq!(resp.words("DBSIZE").unwrap(), Reply::Integer(3_000));
+    let (quic, directory) = (cluster.nodes[0].quic.to_string(), tempfile::tempdir().unwrap());
+    cluster.connect(1).words("SET count 10").unwrap();
+    let variants: [&[&str]; 3] = [&[], &["--seed", &quic], &["--data", directory.path().to_str().unwrap()]];
+    for (round, flags) in (1..).zip(variants) {
+        match round {
+            2 => cluster.nodes[0].stop(HEAL_DEADLINE),
+            _ => _ = cluster.nodes[0].kill(),
+        }
+        cluster.nodes[0] = ringdove_testkit::process::start(&[&["--quic", &quic], flags].concat());
+        let mut early = cluster.connect(0);
+        // A slow disk may need longer to create the directory than a loading node lets commands wait.
+        let (count, _) =
+            eventually("the directory is read", HEAL_DEADLINE, || match early.words("INCR count") {
+                Ok(Reply::Error(error)) if error.starts_with("LOADING") => Err(error),
+                reply => Ok(reply.unwrap()),
+            });
+        assert_eq!(count, Reply::Integer(10 + round), "{flags:?}");
+        cluster.settle();
+    }
+}
+
+/// The port is fixed, so the node listens for a cluster before it forms one.
+#[test]
+fn all_kinds_of_early_commands_wait_for_a_new_node() {
+    let _permit = permit();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let mut config = NodeConfig::default();
+        let [quic, resp, admin] = [(); 3].map(|()| SocketAddr::from(([127, 0, 0, 1], free_port())));
+        (config.quic, config.resp, config.admin) = (quic, resp, admin);
+        let node = Node::builder().config(config).partitions(8).start().await.unwrap();
+        let [mut waiting, mut leaving] = [(); 2].map(|()| Resp::connect(resp).unwrap());
+        waiting.send(b"CLUSTER SLOTS\r\nSET a 1\r\n").unwrap();
+        leaving.send(b"RPUSH left 1\r\n").unwrap();
+        drop(leaving);
+        let over_quic = async {
+            let client = Client::connect(ClientConfig::new([quic.to_string()])).await?;
+            client.command(&[b"MSET", b"b", b"1", b"c", b"1"]).await
+        };
+        let ok = Reply::Simple("OK".to_owned());
+        let replies = tokio::join!(over_quic, node.command(&[b"SET", b"d", b"1"]));
+        assert_eq!(replies, (Ok(ok.clone()), Ok(ok.clone())));
+        assert!(matches!(waiting.reply().unwrap(), Reply::Array(slots) if !slots.is_empty()));
+        assert_eq!(waiting.reply().unwrap(), ok);
+        assert!(matches!(waiting.words("BLPOP left 10").unwrap(), Reply::Array(popped) if popped.len() == 2));
+    });
 }
 
 #[test]

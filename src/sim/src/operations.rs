@@ -103,6 +103,7 @@ pub fn run(seed: u64, mutation: Mutation) -> Result<OperationCounts, Violation> 
     }
     match run.cluster.random.below(10) {
         _ if seed % 8 == 3 && machines > 2 => run.restart_seeds()?,
+        _ if seed % 16 == 7 => run.restart_first_node()?,
         0..4 => run.kill_and_restart(),
         4..6 => run.restart_in_a_row(),
         6..8 => run.replace_all()?,
@@ -274,6 +275,22 @@ impl Run {
         let survivors: Vec<NodeId> = self.cluster.live();
         self.wait_below(10 * SECOND_US);
         let again: Vec<NodeId> = (0..count).map(|machine| self.start(machine, seeds.clone())).collect();
+        self.check_rejoining(&again, &survivors)
+    }
+
+    /// Makes the first machine the only seed, and restarts its node without seeds.
+    fn restart_first_node(&mut self) -> Result<(), Violation> {
+        let seeds = SimSeeds { machines: vec![0], ..SimSeeds::default() };
+        self.cluster.live().into_iter().for_each(|node| self.cluster.set_seeds(node, seeds.clone()));
+        self.runs_on(0).into_iter().for_each(|node| self.kill(node));
+        let survivors: Vec<NodeId> = self.cluster.live();
+        self.wait_below(10 * SECOND_US);
+        let again = self.cluster.start_first(NodeSpec { machine: 0, weight: 100, clock: Clock::TRUE }, true);
+        self.check_rejoining(&[again], &survivors)
+    }
+
+    /// Checks that the restarted seeds `again` serve no cluster without the `survivors`.
+    fn check_rejoining(&mut self, again: &[NodeId], survivors: &[NodeId]) -> Result<(), Violation> {
         let serves_apart = |cluster: &Cluster| {
             again.iter().map(|&node| cluster.engine(node)).any(|engine| {
                 engine.is_ready() && !survivors.iter().any(|node| engine.table().members.contains_key(node))

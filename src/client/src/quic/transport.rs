@@ -10,6 +10,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The flow-control window of a single stream. It is large enough for a fast network, but only a quarter of the
@@ -74,21 +75,38 @@ pub fn bind(addr: SocketAddr) -> io::Result<UdpSocket> {
 /// The settings of the endpoint that peers reach at `addr`.
 pub fn endpoint_config(trust: &Trust, addr: SocketAddr) -> EndpointConfig {
     let mut config = EndpointConfig::new(Arc::new(trust.reset_key(addr)));
-    config.cid_generator(|| Box::new(RandomCids));
+    config.cid_generator(|| Box::new(RandomCids::default()));
     if config.max_udp_payload_size(MTU_BYTES_MAX).is_err() {
         unreachable!("the largest packet is within QUIC's bounds");
     }
     config
 }
 
+/// Returns a flag that an endpoint with these settings sets when it receives a packet of a connection that it does not know.
+pub fn watch_for_strays(config: &mut EndpointConfig) -> Arc<AtomicBool> {
+    let cids = RandomCids::default();
+    let has_met_stray: Arc<AtomicBool> = cids.has_met_stray.clone();
+    config.cid_generator(move || Box::new(cids.clone()));
+    has_met_stray
+}
+
 /// Generates purely random connection ids. quinn's default ids identify the process that issued them, and quinn ignores
 /// packets with another process's ids. With random ids, quinn answers an unknown id with a stateless reset, so a
 /// restarted node immediately ends the connections from before its restart.
-struct RandomCids;
+#[derive(Clone, Default)]
+struct RandomCids {
+    has_met_stray: Arc<AtomicBool>,
+}
 
 impl ConnectionIdGenerator for RandomCids {
     fn generate_cid(&mut self) -> ConnectionId {
         ConnectionId::new(&rand::random::<u64>().to_le_bytes())
+    }
+
+    /// quinn asks only about the ids of unknown connections.
+    fn validate(&self, _: &ConnectionId) -> Result<(), quinn_proto::InvalidCid> {
+        self.has_met_stray.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     fn cid_len(&self) -> usize {

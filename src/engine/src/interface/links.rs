@@ -113,6 +113,12 @@ impl Engine {
         self.node.clock.observe(&mut self.node.cx, reading)
     }
 
+    /// Records that this node has started. Call this before any client connects. Unless the system has chosen the node's
+    /// port, the node may be the restarted seed of a cluster, and listens for that cluster before it forms one.
+    pub fn start(&mut self, now: Now, has_fixed_port: bool) {
+        self.node.joining.start(now, has_fixed_port);
+    }
+
     /// Records that this node was given seeds. Call this before the first seed has answered.
     pub fn has_seeds(&mut self) {
         self.node.joining.expect_seeds();

@@ -300,7 +300,10 @@ impl<'a> EngineView<'a> {
     /// Whether this node knows the users of its cluster.
     pub fn users_state(&self) -> UsersState {
         let (table, catalog) = (self.table(), &self.node.catalog);
-        if table.incarnation.0 != 0 && !catalog.awaits_seeding(table) {
+        let are_imminent: bool = self.node.joining.is_about_to_serve(&self.node.cx.view);
+        // The commands that have waited must not find a cluster whose partitions have no primaries yet.
+        if table.incarnation.0 != 0 && !catalog.awaits_seeding(table) && (!are_imminent || table.has_begun())
+        {
             return UsersState::Known;
         }
         let stored = self.journal_state.replay.as_ref().and_then(|replay| replay.table.as_ref());
@@ -308,6 +311,7 @@ impl<'a> EngineView<'a> {
         UsersState::Unknown {
             is_loading: self.is_loading(),
             are_expected: has_users || catalog.has_acl_file(),
+            are_imminent,
         }
     }
 

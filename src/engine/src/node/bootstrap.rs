@@ -9,7 +9,8 @@
 //!   may have shrunk to that seed.
 //! - Among the candidates, the node with the lowest address forms the cluster. The others wait for it for a limited
 //!   time.
-//! - A node without seeds, or whose only seed is its own literal address, is meant to run alone.
+//! - A node without seeds, or whose only seed is its own literal address, is meant to run alone. It first listens for a
+//!   cluster that has it as a seed, like any other node (`join.rs`).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -87,6 +88,8 @@ pub enum Reason {
     },
     /// Some addresses have not answered yet, and may be in a cluster.
     Silence,
+    /// The node has just started, and the members of a running cluster may be about to dial it.
+    Listening,
     /// The data directory has left a cluster, which may still exist at the addresses that have not answered.
     FormerCluster,
     /// The node at this address forms the cluster. That node has the lowest address or, after a restart with data
@@ -126,6 +129,7 @@ impl fmt::Display for Reason {
                 "{answered} of {needed} nodes that a new cluster needs have answered, this one included"
             ),
             Reason::Silence => f.write_str("some seeds have not answered, and may be in a cluster"),
+            Reason::Listening => f.write_str("this node has just started, and listens for a cluster that has it as a seed"),
             Reason::FormerCluster => f.write_str(
                 "the data directory has left a cluster, which may still exist at the seeds that have not answered: \
                  start those nodes. To form a new cluster instead, start with an empty directory",

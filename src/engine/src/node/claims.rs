@@ -4,6 +4,9 @@
 //! seeds, and send them a *claim*: the addresses that the sender's own seeds resolve to. A claim *holds* if most of its
 //! addresses are seeds of the receiver, or if it has most of the receiver's seeds. The sender then counts as a seed. One
 //! shared address among several is not enough, because another cluster may have reused the address of a dead member.
+//!
+//! A node that is meant to run alone sends an empty claim while it listens for such members. That claim never holds, and
+//! keeps new nodes that have the sender as their seed from forming a cluster of their own meanwhile.
 
 use super::{Context, Joining};
 use crate::message::{CLAIMED_SEEDS_MAX, Message};
@@ -26,6 +29,8 @@ pub(crate) struct Claims {
     seeds: Vec<SocketAddr>,
     /// `seeds` and this node's address.
     known: BTreeSet<SocketAddr>,
+    /// Whether this node is meant to run alone.
+    is_alone: bool,
     received: SmallMap<NodeId, BTreeSet<SocketAddr>>,
     /// The node for whose cluster this node has abandoned an empty one, and until when that node may take to dial again.
     rival: Option<(SocketAddr, u64)>,
@@ -63,6 +68,11 @@ impl Claims {
         self.received.get(&node).is_some_and(|claim| holds(claim, &self.known))
     }
 
+    /// Whether `node` has said that it is meant to run alone.
+    pub(super) fn runs_alone(&self, node: NodeId) -> bool {
+        self.received.get(&node).is_some_and(BTreeSet::is_empty)
+    }
+
     /// The addresses and clusters of the linked members that count as seeds of this node.
     pub(super) fn claimants(&self, peers: &Peers) -> impl Iterator<Item = (SocketAddr, Incarnation)> {
         peers.links().filter_map(move |(node, peer)| {
@@ -90,6 +100,17 @@ impl Joining {
         let claims = &mut self.claims;
         claims.seeds = addresses.iter().copied().take(CLAIMED_SEEDS_MAX).collect();
         claims.known = addresses.iter().copied().chain([cx.process.member().quic]).collect();
+        self.repeat_claim(cx);
+    }
+
+    /// Records whether this node is meant to run alone.
+    pub(super) fn set_alone(&mut self, cx: &mut Context, is_alone: bool) {
+        if std::mem::replace(&mut self.claims.is_alone, is_alone) != is_alone {
+            self.repeat_claim(cx);
+        }
+    }
+
+    fn repeat_claim(&mut self, cx: &mut Context) {
         let outside = cx.peers.iter().filter(|(_, peer)| peer.stated == Some(Incarnation(0)));
         for node in outside.map(|(node, _)| node).collect::<Vec<NodeId>>() {
             self.send_claim(cx, node);
@@ -99,7 +120,9 @@ impl Joining {
     /// Sends this node's claim to `node`, which is in no cluster or may still abandon its cluster.
     pub(crate) fn send_claim(&mut self, cx: &mut Context, node: NodeId) {
         let seeds: &[SocketAddr] = &self.claims.seeds;
-        if !seeds.is_empty() && !self.is_provisional(&cx.view) {
+        if self.claims.is_alone && cx.view.table.incarnation.0 == 0 {
+            cx.peers.send_control(node, &Message::ClaimSeeds(Vec::new()));
+        } else if !seeds.is_empty() && !self.is_provisional(&cx.view) {
             cx.peers.send_control(node, &Message::ClaimSeeds(seeds.to_vec()));
         }
     }

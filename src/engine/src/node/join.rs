@@ -26,9 +26,12 @@ use std::net::SocketAddr;
 /// How often a request to join is repeated.
 const JOIN_REPEAT_US: u64 = 500_000;
 
-/// A node with seeds only helps to form a cluster once it has run for this long. In that time, the members of a running
-/// cluster notice that one of their seeds has restarted.
+/// A node that may be a seed only helps to form a cluster once it has run for this long. In that time, the members of a
+/// running cluster notice that one of their seeds has restarted.
 const LISTEN_US: u64 = 500_000;
+/// A node that is meant to run alone listens this much longer while it [is sought](Seeds::is_sought). After a quick restart, the
+/// members only notice the end of their links with their next heartbeat, and have little time left to dial.
+const SOUGHT_US: u64 = 1_000_000;
 /// How long after forming a single-node cluster the node still abandons it for any other cluster that it meets.
 const PROVISIONAL_US: u64 = 60_000_000;
 /// The minimum time between two warnings about a table from another cluster.
@@ -77,6 +80,8 @@ pub struct Seeds {
     pub alone: bool,
     /// How many nodes the operator expects, if the seeds don't name them all.
     pub expected: Option<usize>,
+    /// Whether there is a sign that a cluster may be about to link with this node, such as a packet for an earlier process.
+    pub is_sought: bool,
 }
 
 /// How this node finds or forms a cluster, and whether it may still abandon that cluster for another one.
@@ -92,6 +97,10 @@ pub(crate) struct Joining {
     pub(crate) claims: Claims,
     /// The time before which this node forms no cluster; `None` until the seeds have been dialled once.
     listens_until_us: Option<u64>,
+    /// Whether an earlier process may have had this node's address, so that a cluster may have the node as its seed.
+    has_fixed_port: bool,
+    /// Until this time, commands wait for this node's first cluster instead of failing.
+    holds_commands_until_us: u64,
     /// The cluster that this node has asked to join, and the time until which this node asks no other cluster.
     asked: Option<(Incarnation, u64)>,
     /// The latest tables of the clusters that linked nodes are in.
@@ -209,6 +218,26 @@ impl Joining {
         self.entered_us
     }
 
+    /// Notes that the node has started, and has yet to learn whether it is meant to run alone.
+    pub(crate) fn start(&mut self, now: Now, has_fixed_port: bool) {
+        (self.has_fixed_port, self.holds_commands_until_us) = (has_fixed_port, now.mono_us + LISTEN_US);
+    }
+
+    /// Whether this node has just started, and is likely to serve soon. A node whose seeds name other nodes, or that returns
+    /// with a data directory, may have to wait for long, so this holds only until it knows that, and for at most [`LISTEN_US`].
+    pub(crate) fn is_about_to_serve(&self, view: &NodeView) -> bool {
+        view.now.mono_us < self.holds_commands_until_us
+    }
+
+    /// Begins to listen for a cluster after the first round of dialling the seeds, and returns when that ends.
+    fn listen(&mut self, view: &NodeView, is_alone: bool) -> u64 {
+        let listen_us: u64 = if self.has_seeds() || self.has_fixed_port { LISTEN_US } else { 0 };
+        let until_us: u64 = *self.listens_until_us.insert(view.now.mono_us + listen_us);
+        self.holds_commands_until_us =
+            if is_alone { view.now.mono_us + LISTEN_US + SOUGHT_US + view.config.op_timeout_us } else { 0 };
+        until_us
+    }
+
     /// Notes that there are seeds, before the first of them has answered.
     pub(crate) fn expect_seeds(&mut self) {
         self.seeds = Some(BTreeSet::new());
@@ -229,8 +258,9 @@ impl Joining {
         seeds: &Seeds,
     ) -> BootstrapStep {
         let now_us = cx.view.now.mono_us;
-        let listen_us: u64 = if self.has_seeds() { LISTEN_US } else { 0 };
-        let listens_until_us: u64 = *self.listens_until_us.get_or_insert(now_us + listen_us);
+        let listens_until_us: u64 =
+            self.listens_until_us.unwrap_or_else(|| self.listen(&cx.view, seeds.alone))
+                + if seeds.alone && seeds.is_sought && self.has_fixed_port { SOUGHT_US } else { 0 };
         let found: BTreeSet<SocketAddr> = seeds.found.iter().map(|&(addr, _)| addr).collect();
         let names_others = !found.is_empty() || seeds.unresolved > 0;
         self.seeds = names_others.then_some(found);
@@ -241,7 +271,7 @@ impl Joining {
                     self.seed_nodes.insert(node);
                     // Identify the node by its advertised address, whichever address the seed resolves to.
                     let known = cx.peers.get(node).and_then(|peer| peer.quic);
-                    others.insert(known.unwrap_or(addr), answer_of(cx, directories, node));
+                    others.insert(known.unwrap_or(addr), self.answer_of(cx, directories, node));
                 }
                 DialResult::Refused | DialResult::OtherCluster => drop(others.insert(addr, Answer::Refuses)),
                 DialResult::Silent => drop(others.entry(addr).or_insert(Answer::Silent)),
@@ -253,7 +283,7 @@ impl Joining {
         if seeds.alone || seeds.expected.is_some() {
             let linked = cx.peers.links();
             for (addr, node) in linked.filter_map(|(node, peer)| Some((peer.quic?, node))) {
-                others.entry(addr).or_insert(answer_of(cx, directories, node));
+                others.entry(addr).or_insert(self.answer_of(cx, directories, node));
             }
         }
         others.remove(&own);
@@ -276,7 +306,7 @@ impl Joining {
                 BootstrapStep::Wait(Reason::Claimed(member))
             }
             (BootstrapStep::Form { .. }, None) if now_us < listens_until_us => {
-                BootstrapStep::Wait(Reason::Silence)
+                BootstrapStep::Wait(Reason::Listening)
             }
             (step, None) => step,
         };
@@ -617,21 +647,23 @@ impl Joining {
         let is_over = founder_switched || cx.view.now.mono_us >= heard_us + silence_us;
         is_over.then_some("the founder left before the cluster began to serve")
     }
-}
 
-fn answer_of(cx: &Context, directories: &Directories, node: NodeId) -> Answer {
-    let Some(peer) = cx.peers.get(node) else { return Answer::Silent };
-    match peer.stated {
-        None => Answer::Silent,
-        // The peer is about to restart its cluster from its data directory, and the local node can then join that
-        // cluster.
-        Some(Incarnation(0)) if directories.has_cluster_data(node) => Answer::InCluster,
-        // The node may have a data directory that it hasn't announced yet.
-        Some(Incarnation(0)) if !cx.peers.builds.has_reported(node) => Answer::Silent,
-        // The node may have just restarted, and its cluster may be about to find it.
-        Some(Incarnation(0)) if cx.view.now.mono_us < peer.linked_us + LISTEN_US => Answer::Silent,
-        Some(Incarnation(0)) => Answer::NoCluster,
-        Some(_) => Answer::InCluster,
+    fn answer_of(&self, cx: &Context, directories: &Directories, node: NodeId) -> Answer {
+        let Some(peer) = cx.peers.get(node) else { return Answer::Silent };
+        match peer.stated {
+            None => Answer::Silent,
+            // The peer is about to restart its cluster from its data directory, and the local node can then join that
+            // cluster.
+            Some(Incarnation(0)) if directories.has_cluster_data(node) => Answer::InCluster,
+            // The node may have a data directory that it hasn't announced yet.
+            Some(Incarnation(0)) if !cx.peers.builds.has_reported(node) => Answer::Silent,
+            // The node may have just restarted, and its cluster may be about to find it.
+            Some(Incarnation(0)) if cx.view.now.mono_us < peer.linked_us + LISTEN_US => Answer::Silent,
+            // The node is about to form a cluster by itself, with its own settings.
+            Some(Incarnation(0)) if self.claims.runs_alone(node) => Answer::Silent,
+            Some(Incarnation(0)) => Answer::NoCluster,
+            Some(_) => Answer::InCluster,
+        }
     }
 }
 
@@ -662,6 +694,7 @@ impl Node {
             }
             return BootstrapStep::Wait(self.joining.last_wait_reason());
         }
+        self.joining.set_alone(&mut self.cx, seeds.alone);
         let own: SocketAddr = self.cx.process.member().quic;
         let step = self.joining.evaluate_seeds(&self.cx, &self.directories, own, seeds);
         if let BootstrapStep::Form { needed } = step

@@ -157,7 +157,7 @@ settings! {
     lists {
         /// QUIC address of another node, or a DNS name that resolves to all nodes; may be repeated, or be a list
         /// separated by commas. Give all nodes the same list: they form a cluster once a majority of them is reachable.
-        /// Without seeds, the node starts a cluster of its own
+        /// Without seeds, the node starts a cluster of its own, unless a running cluster has it as a seed
         #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', help_heading = "Cluster")]
         seed: HostPort,
     }

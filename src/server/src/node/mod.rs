@@ -313,6 +313,16 @@ impl NodeCore {
         self.0.tables.subscribe()
     }
 
+    /// Waits while the node is [about to serve](ringdove_session::UsersState::holds_commands).
+    pub(crate) async fn await_start(&self) {
+        /// How often to check whether the node's patience has ended.
+        const PERIOD: Duration = Duration::from_millis(100);
+        let mut tables = self.tables();
+        while self.inspect(|engine, _| engine.users_state().holds_commands()) {
+            let _is_unchanged = tokio::time::timeout(PERIOD, tables.changed()).await;
+        }
+    }
+
     /// Returns a receiver whose value becomes true once the node has handed over its partitions and left the cluster.
     pub fn left(&self) -> watch::Receiver<bool> {
         self.0.left.subscribe()

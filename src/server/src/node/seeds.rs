@@ -294,8 +294,9 @@ impl Dialler {
         let unresolved: usize = names.unresolved.len();
         let alone: bool = is_literal && found.is_empty() && unresolved == 0;
         let faults = errors.iter().map(|(addr, error)| (addr.to_string(), error.to_string()));
+        let expected: Option<usize> = self.config.expected_nodes.map(usize::from);
         Round {
-            seeds: Seeds { found, unresolved, alone, expected: self.config.expected_nodes.map(usize::from) },
+            seeds: Seeds { found, unresolved, alone, expected, is_sought: self.mesh.is_sought() },
             faults: faults.chain(names.unresolved.iter().cloned()).collect(),
             outdated: errors.values().find_map(|error| match error {
                 DialError::Version(reason) => Some(reason.clone()),

@@ -299,6 +299,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         admin_source,
         client_connections,
     )));
+    core.with(|engine, now| engine.start(now, config.quic.port() != 0));
     if !config.seeds.is_empty() {
         core.with(|engine, _| engine.has_seeds());
     }

@@ -31,6 +31,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 
@@ -219,6 +220,8 @@ pub(super) struct Shared {
     link_lost: Notify,
     last_serial: Cell<u64>,
     pub(super) handshakes: Rc<Cell<usize>>,
+    /// Whether a packet of an unknown connection has arrived.
+    has_met_stray: Arc<AtomicBool>,
     pub(super) admission: RefCell<Admission>,
     pub(super) clients: Rc<Cell<usize>>,
     pub(super) counters: Counters,
@@ -248,12 +251,10 @@ impl Mesh {
         if advertise.port() == 0 {
             advertise.set_port(bound.port());
         }
-        let endpoint = Endpoint::new(
-            transport::endpoint_config(&config.trust, advertise),
-            Some(server),
-            socket,
-            Arc::new(super::drivers::MeshRuntime),
-        )?;
+        let mut endpoint_config = transport::endpoint_config(&config.trust, advertise);
+        let has_met_stray: Arc<AtomicBool> = transport::watch_for_strays(&mut endpoint_config);
+        let endpoint =
+            Endpoint::new(endpoint_config, Some(server), socket, Arc::new(super::drivers::MeshRuntime))?;
         let shared = Rc::new(Shared {
             config,
             advertise,
@@ -272,6 +273,7 @@ impl Mesh {
             link_lost: Notify::new(),
             last_serial: Cell::new(0),
             handshakes: Rc::default(),
+            has_met_stray,
             admission,
             clients: Rc::default(),
             counters: Counters::default(),
@@ -364,6 +366,11 @@ impl Mesh {
     /// This node or the linked peer that advertises `addr`.
     pub fn node_at(&self, addr: SocketAddr) -> Option<NodeId> {
         if self.0.is_own(addr) { Some(self.node()) } else { self.0.peer_at(addr) }
+    }
+
+    /// Whether a link may be about to come up: a handshake is in progress, or a packet for an earlier process has arrived.
+    pub fn is_sought(&self) -> bool {
+        self.0.handshakes.get() > 0 || self.0.has_met_stray.load(Ordering::Relaxed)
     }
 
     /// Opens a socket for probes.

@@ -31,7 +31,16 @@ pub enum UsersState {
         is_loading: bool,
         /// Whether the node has an ACL file, or has found users in its data directory.
         are_expected: bool,
+        /// Whether the node has just started, and is about to form or to join a cluster.
+        are_imminent: bool,
     },
+}
+
+impl UsersState {
+    /// Whether all commands wait, because the node is about to serve. That state lasts for a limited time.
+    pub fn holds_commands(self) -> bool {
+        matches!(self, UsersState::Unknown { are_imminent: true, .. })
+    }
 }
 
 /// The client's user was deleted, or may no longer receive what the client has subscribed to.
@@ -123,6 +132,11 @@ impl Session {
     /// Whether the node knew its users when the login was last compared with them.
     pub(crate) fn knows_users(&self) -> bool {
         self.login.users == UsersState::Known
+    }
+
+    /// Whether the node was about to serve when the login was last compared with its users.
+    pub(crate) fn is_early(&self) -> bool {
+        self.login.users.holds_commands()
     }
 
     /// Whether the client receives messages that it has not asked for one by one.

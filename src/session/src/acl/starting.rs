@@ -3,7 +3,7 @@
 //!
 //! The invariant is that no command of a library's handshake fails for that reason. Libraries ignore such an error and
 //! carry on with the wrong state, or take the error for final. Such a command runs if that is harmless, and otherwise
-//! waits in the input, together with all later commands.
+//! waits in the input, together with all later commands. While the node is about to serve, every command waits.
 
 use super::login::UsersState;
 use crate::NodeInfo;
@@ -18,6 +18,9 @@ const USERS_UNKNOWN: &str = "LOADING This node does not know the users of its cl
 impl Session {
     /// Whether a command has to wait until the node knows its users.
     pub(crate) fn awaits_users(&self, spec: &CommandSpec, args: &[&[u8]], node: &impl NodeInfo) -> bool {
+        if self.is_early() {
+            return true;
+        }
         let (Route::Session(op), false) = (spec.route, self.knows_users()) else { return false };
         if crate::sentinel::may_admit(self, op, node) {
             return false;
@@ -44,7 +47,7 @@ impl Session {
         spec: &CommandSpec,
         node: &impl NodeInfo,
     ) -> Result<(), CommandError> {
-        let UsersState::Unknown { is_loading, are_expected } = self.login.users else { return Ok(()) };
+        let UsersState::Unknown { is_loading, are_expected, .. } = self.login.users else { return Ok(()) };
         let is_allowed = match spec.route {
             Route::Session(Op::Auth | Op::Hello) => !are_expected,
             _ if spec.flags.has(Flags::NO_AUTH) => true,

@@ -326,7 +326,7 @@ fn the_default_user_keeps_the_password_of_the_node_until_a_rule_removes_it() {
 fn early_clients_are_verified_once_the_users_are_known() {
     let mut node = TestNode::new(1);
     node.table.incarnation = Incarnation(0);
-    node.users_state = UsersState::Unknown { is_loading: false, are_expected: false };
+    node.users_state = UsersState::Unknown { is_loading: false, are_expected: false, are_imminent: false };
     let [mut idle, mut subscriber, mut with_password] = [(); 3].map(|()| node.connect());
     let no_cluster = "-CLUSTERDOWN This node has not joined a cluster yet";
     script_on(
@@ -364,7 +364,7 @@ fn early_clients_are_verified_once_the_users_are_known() {
 #[test]
 fn a_node_that_expects_users_runs_nothing_without_them() {
     let mut pair = Pair::new("");
-    pair.node.users_state = UsersState::Unknown { is_loading: true, are_expected: true };
+    pair.node.users_state = UsersState::Unknown { is_loading: true, are_expected: true, are_imminent: false };
     for (spec, words) in every_command().filter(|(spec, _)| !["quit", "reset", "select"].contains(&spec.name))
     {
         pair.user = pair.node.connect();
@@ -378,10 +378,26 @@ fn a_node_that_expects_users_runs_nothing_without_them() {
 }
 
 #[test]
+fn commands_wait_while_their_node_is_about_to_serve() {
+    let unknown = |are_imminent| UsersState::Unknown { is_loading: false, are_expected: false, are_imminent };
+    let no_cluster = "-CLUSTERDOWN This node has not joined a cluster yet";
+    for (later, reply) in [(UsersState::Known, "+OK"), (unknown(false), no_cluster)] {
+        let mut node = TestNode::new(1);
+        node.users_state = unknown(true);
+        let mut client = node.connect();
+        script_on(&mut node, &mut client, "PING =>\nSET a 1 =>");
+        assert!(client.awaits_start());
+        node.users_state = later;
+        client.process(&mut node);
+        assert_eq!(sent(&mut client), format!("+PONG {reply}"));
+    }
+}
+
+#[test]
 fn a_login_that_the_node_cannot_confirm_waits_for_the_users() {
     let mut node = TestNode::new(1);
     node.password = Some(b"own".to_vec());
-    node.users_state = UsersState::Unknown { is_loading: false, are_expected: false };
+    node.users_state = UsersState::Unknown { is_loading: false, are_expected: false, are_imminent: false };
     let [mut own, mut other, mut named] = [(); 3].map(|()| node.connect());
     script_on(&mut node, &mut own, "AUTH own => +OK");
     script_on(&mut node, &mut other, "AUTH other =>\nPING =>");

@@ -30,6 +30,12 @@ impl Connection {
         self.pipeline.is_held
     }
 
+    /// Whether the next command [is held](Connection::is_held) only because its node is about to serve. Such a command runs
+    /// even if its client has gone.
+    pub fn awaits_start(&self) -> bool {
+        self.pipeline.is_held && self.pipeline.session.is_early()
+    }
+
     /// Moves the invalidations that the node has to the output, ahead of a reply that has just arrived. The reply may reveal
     /// their writes, and a client may turn to its cache as soon as it has read the reply.
     #[inline]

@@ -14,13 +14,28 @@ pub struct SimSeeds {
     pub unresolved: usize,
     /// The value of `--expect-nodes`.
     pub expected: Option<usize>,
+    /// Whether the seeds are addresses rather than names. A node without other addresses is meant to run alone.
+    pub are_literal: bool,
+    /// See [`Seeds::is_sought`].
+    pub is_sought: bool,
 }
 
 impl Cluster {
     /// Starts a node that finds the others, and forms a cluster with them, only through its seeds.
     pub fn start_seeded(&mut self, node_spec: NodeSpec, seeds: SimSeeds) -> NodeId {
         let node = self.start_unlinked(node_spec, false);
+        self.input(node, |engine, now| engine.start(now, true));
         self.input(node, |engine, _| engine.has_seeds());
+        self.set_seeds(node, seeds);
+        node
+    }
+
+    /// Starts a node without seeds, which forms a cluster unless a cluster finds it first.
+    pub fn start_first(&mut self, node_spec: NodeSpec, has_fixed_port: bool) -> NodeId {
+        let node = self.start_unlinked(node_spec, false);
+        self.input(node, |engine, now| engine.start(now, has_fixed_port));
+        let seeds = SimSeeds { are_literal: true, ..SimSeeds::default() };
+        self.dial_seeds(node, &seeds);
         self.set_seeds(node, seeds);
         node
     }
@@ -29,6 +44,13 @@ impl Cluster {
     pub fn set_seeds(&mut self, node: NodeId, seeds: SimSeeds) {
         if let Some(sim) = self.nodes.get_mut(&node) {
             sim.seeds = Some(seeds);
+        }
+    }
+
+    /// Lets a node begin no round of dialling, and so form no cluster, until its seeds are set again.
+    pub fn stop_dialling(&mut self, node: NodeId) {
+        if let Some(sim) = self.nodes.get_mut(&node) {
+            sim.seeds = None;
         }
     }
 
@@ -56,8 +78,9 @@ impl Cluster {
             };
             found.push((addr, dialled));
         }
-        let SimSeeds { unresolved, expected, .. } = *seeds;
-        let (settings, seeds) = (self.settings, Seeds { found, unresolved, alone: false, expected });
+        let SimSeeds { unresolved, expected, are_literal, is_sought, .. } = *seeds;
+        let alone: bool = are_literal && found.is_empty() && unresolved == 0;
+        let (settings, seeds) = (self.settings, Seeds { found, unresolved, alone, expected, is_sought });
         self.input(node, |engine, now| Some(engine.seeds_answered(now, &seeds, settings)));
     }
 

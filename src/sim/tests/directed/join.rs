@@ -203,6 +203,80 @@ fn a_joining_node_prefers_the_cluster_that_its_neighbours_are_in_to_that_of_a_re
     }
 }
 
+/// Restarts the first node of a cluster without seeds. Returns whether the first command that it lets run finds the cluster's key.
+fn first_node_restarts_into_its_cluster(seed: u64, has_fixed_port: bool) -> bool {
+    let mut cluster = empty(seed);
+    let first = cluster.start_first(node_spec(0), true);
+    (1..2 + (seed % 3) as u16).for_each(|machine| _ = cluster.start_seeded(node_spec(machine), seeds([0])));
+    expect_one(&mut cluster, 10, "formed");
+    assert_eq!(call(&mut cluster, first, 1, &[b"SET", b"kept", b"1"]), b"+OK\r\n");
+    cluster.run(5 * SECOND_US);
+    if seed % 2 == 1 {
+        cluster.leave(first);
+        assert!(cluster.run_until(60 * SECOND_US, |cluster| !cluster.live().contains(&first)));
+    } else {
+        cluster.crash(first);
+    }
+    let away_us = cluster.random.below(10 * SECOND_US);
+    cluster.run(away_us);
+    let again = cluster.start_first(node_spec(0), has_fixed_port);
+    assert!(cluster.run_until(10 * SECOND_US, |cluster| !holds_commands(cluster, again)), "seed {seed}");
+    call(&mut cluster, again, 2, &[b"GET", b"kept"]) == b"$1\r\n1\r\n"
+}
+
+fn holds_commands(cluster: &Cluster, node: NodeId) -> bool {
+    cluster.engine(node).users_state().holds_commands()
+}
+
+#[test]
+fn the_first_node_serves_nothing_before_it_is_back_in_its_cluster() {
+    for seed in testing::seeds_at_least(3, 0..60) {
+        assert!(first_node_restarts_into_its_cluster(seed, true), "seed {seed}");
+    }
+    assert!((0..3).any(|seed| !first_node_restarts_into_its_cluster(seed, false)), "it need not listen");
+}
+
+/// The second node has the lower address, so it would be the one to form a cluster of two.
+#[test]
+fn a_node_leaves_it_to_its_seed_without_seeds_to_form_the_cluster() {
+    for seed in testing::seeds(0..20) {
+        let mut cluster = empty(seed);
+        let first = cluster.start_first(node_spec(1), true);
+        // The first node answers, but is late for its next round.
+        let alone = SimSeeds { are_literal: true, ..SimSeeds::default() };
+        cluster.stop_dialling(first);
+        let second = cluster.start_seeded(node_spec(0), seeds([1]));
+        let has_formed = |cluster: &Cluster| cluster.engine(second).table().incarnation.0 != 0;
+        assert!(!cluster.run_until(2 * SECOND_US, has_formed), "seed {seed}");
+        cluster.set_seeds(first, alone);
+        expect_one(&mut cluster, 5, &format!("seed {seed}"));
+    }
+}
+
+#[test]
+fn early_commands_wait_for_a_limited_time() {
+    let mut cluster = empty(1);
+    let first = cluster.start_first(node_spec(0), true);
+    cluster.stop_dialling(first);
+    let timeout_us: u64 = EngineConfig::default().op_timeout_us;
+    assert!(!cluster.run_until(timeout_us, |cluster| !holds_commands(cluster, first)));
+    assert!(cluster.run_until(2 * SECOND_US, |cluster| !holds_commands(cluster, first)));
+}
+
+#[test]
+fn a_node_that_is_sought_listens_longer_but_not_for_ever() {
+    for is_sought in [false, true] {
+        let mut cluster = empty(1);
+        let first = cluster.start_first(node_spec(0), true);
+        cluster.set_seeds(first, SimSeeds { are_literal: true, is_sought, ..SimSeeds::default() });
+        assert_eq!(
+            cluster.run_until(SECOND_US * 7 / 5, |cluster| !holds_commands(cluster, first)),
+            !is_sought
+        );
+        expect_one(&mut cluster, 1, "it forms a cluster");
+    }
+}
+
 /// Forms a cluster whose seeds are the machines 0 to 2, and writes a key that survives the loss of those machines.
 fn grown(seed: u64, count: u16, level_max: Level) -> (Cluster, Vec<NodeId>) {
     let settings = ClusterSettings { replicas: 4, ..SETTINGS };

@@ -2,7 +2,6 @@
 
 use super::{Needs, PLAIN, Scenario, ms, secs};
 use crate::hosts::SERVICE;
-use crate::operations::clients::Outcome;
 use crate::operations::trial::{Done, Trial};
 use std::time::{Duration, Instant};
 
@@ -82,12 +81,6 @@ fn first_restart(trial: &mut Trial, seeds: &[usize]) -> Done {
     trial.start([0], Duration::ZERO);
     trial.recover()?;
     let requests = clients.stop();
-    if seeds.is_empty() {
-        // By design, a node without seeds serves alone, so only the data on the other nodes is guaranteed.
-        let missing = requests.iter().filter(|request| request.outcome == Outcome::Missing).count();
-        trial.figure("reads while alone", missing as f64);
-    } else {
-        trial.check_requests(&requests)?;
-    }
+    trial.check_requests(&requests)?;
     trial.check_keys()
 }
