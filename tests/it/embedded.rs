@@ -1,13 +1,15 @@
 //! Calls of an embedded node, most of which run on the caller's thread.
 #![allow(deprecated, reason = "the released ways to open a map must keep working")]
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, TryStreamExt};
 use ringdove::config::NodeConfig;
 use ringdove::embed::LocalCaller;
 use ringdove::engine::resp::Reply;
-use ringdove::map::Text;
-use ringdove::{Error, Event, Map, Node};
+use ringdove::map::{SetOptions, Text};
+use ringdove::{Client, ClientConfig, Error, Event, Map, Node};
+use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::resp::Resp;
+use rustix::process::Signal;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -214,4 +216,80 @@ async fn a_shutdown_cancels_blocked_calls() {
     let jobs = map.list::<u64, _>("jobs").unwrap();
     let (popped, _) = tokio::join!(biased; jobs.pop_front_within(PATIENCE), node.shutdown());
     assert_eq!(popped, Err(Error::ShutDown));
+}
+
+/// The other member is paused while the restarted node listens. That node therefore forms a cluster, in which its maps get other
+/// ids than in the cluster that it joins afterwards.
+#[tokio::test]
+async fn handles_keep_their_maps_when_the_node_changes_its_cluster() -> Result<(), Error> {
+    const LEASE: Duration = Duration::from_secs(600);
+    let mut cluster = Cluster::with_flags(2, &["--partitions", "8"]);
+    let client = Client::connect(ClientConfig::new([cluster.nodes[1].quic.to_string()])).await?;
+    let their_sessions = client.open::<str, u64>("sessions").await?;
+    let their_prices = client.open::<str, u64>("prices").await?;
+    their_sessions.set("key", &1).await?;
+    their_prices.set("key", &2).await?;
+    cluster.nodes[0].stop(PATIENCE);
+    cluster.nodes[1].signal(Signal::STOP);
+    let mut config = NodeConfig::default();
+    let any = "127.0.0.1:0".parse().unwrap();
+    (config.quic, config.resp, config.admin) = (cluster.nodes[0].quic, any, any);
+    let node = Node::builder().config(config).partitions(8).start().await.unwrap();
+    let carts = node.open::<str, u64>("carts").await?;
+    let sessions = node.open::<str, u64>("sessions").await?;
+    assert_eq!((carts.id(), sessions.id()), (their_sessions.id(), their_prices.id()));
+    is_direct(async || carts.get("key").await, None).await;
+    let nearby = Client::connect(ClientConfig::new([node.client_address().to_string()])).await?;
+    let remote = nearby.open::<str, u64>("sessions").await?;
+    let mut watches = [sessions.watch("key")?, remote.watch("key")?];
+    for watch in &mut watches {
+        assert_eq!(watch.next().await, Some(Ok(None)));
+        assert_eq!(watch.next().now_or_never(), None);
+    }
+
+    cluster.nodes[1].signal(Signal::CONT);
+    for watch in &mut watches {
+        let changed = async {
+            loop {
+                if let Some(Ok(Some(value))) = watch.next().await {
+                    break value;
+                }
+            }
+        };
+        assert_eq!(tokio::time::timeout(PATIENCE, changed).await, Ok(1));
+    }
+    assert_eq!((carts.get("key").await?, sessions.get("key").await?), (None, Some(1)));
+    assert_eq!(carts.get_many(["key", "other"]).await?, [None, None]);
+    let prices = node.open::<str, u64>("prices").await?;
+    carts.set("key", &3).await?;
+    carts.set_many([("batch", &4)], SetOptions::new()).await?;
+    carts.get_or_load("loaded", LEASE, async || 5).await?;
+    node.transaction(async |tx| {
+        let sum = tx.get(&sessions, "key").await?.unwrap() + tx.get(&prices, "key").await?.unwrap();
+        tx.put(&carts, "sum", &(2 * sum))
+    })
+    .await?;
+    let mut keys: Vec<String> = carts.scan().try_collect().await?;
+    keys.sort();
+    assert_eq!(keys, ["batch", "key", "loaded", "sum"]);
+    let _guard = carts.acquire("lock", LEASE).await?;
+
+    let their_carts = client.open::<str, u64>("carts").await?;
+    assert_eq!(their_carts.get_many(["key", "batch", "loaded", "sum"]).await?, [3, 4, 5, 6].map(Some));
+    assert!(their_carts.acquire_within("lock", LEASE, Duration::ZERO).await?.is_none());
+    assert_eq!((their_sessions.get("key").await?, their_sessions.len().await?), (Some(1), 1));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_transaction_reaches_the_map_of_another_nodes_handle() -> Result<(), Error> {
+    let (first, counts) = start().await;
+    let second = Node::builder().ephemeral_ports().start().await.unwrap();
+    let other: Counts = second.map("other").await?;
+    assert_eq!(other.id(), counts.id());
+    second.transaction(async |tx| tx.put(&counts, "key", &1)).await?;
+    let same: Counts = second.map("counts").await?;
+    assert_eq!((same.get("key").await?, other.get("key").await?), (Some(1), None));
+    drop(first);
+    Ok(())
 }

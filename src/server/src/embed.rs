@@ -4,6 +4,7 @@
 //! primary is this node runs on the caller's thread. The handles send all other calls to the node over a channel.
 
 mod commands;
+mod link;
 mod queue_space;
 
 use crate::config::{NodeConfig, ThreadCount};
@@ -14,25 +15,27 @@ use crate::node::{NodeCore, ReplySink, maps};
 use crate::scheduler;
 use commands::{Command, Commands};
 use futures_util::future::OptionFuture;
-use queue_space::QueueSpace;
-use ringdove_client::client::WriteSequence;
+use link::{Link, reply_of};
+use ringdove_client::client::{NodeLink, OpenedMaps, Translation, WriteSequence};
 use ringdove_client::error::Error;
 use ringdove_client::map::{
     Answer, Caller, Key, Libraries, Map, MapOpener, MapOptions, OpenMap, Raw, ReplyBuffer, Transaction,
-    Value, ValueCodec,
+    Value, ValueCodec, WantedEncoding,
 };
 use ringdove_client::subscription::{self, Feed, Message, Subscription, subscription};
 use ringdove_commands::command::CommandError;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::MapId;
+use ringdove_core::ids::{Incarnation, MapId};
 use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::pubsub::{Delivery, Kind};
 use ringdove_core::resp::Reply;
-use ringdove_core::table::{MapDefaults, MemberStatus};
+use ringdove_core::table::{MapDefaults, MapDefinition, MemberStatus};
 use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -136,7 +139,8 @@ impl NodeBuilder {
 
     /// Starts the node on its own thread, and returns once the node is listening. If seeds are configured, the node
     /// joins the cluster in the background. [`Node::open`] waits until the node is in a cluster, while commands fail with
-    /// [`Error::ClusterDown`] before that.
+    /// [`Error::ClusterDown`] before that. Without seeds, a node on a fixed port briefly listens for a cluster that
+    /// has it as a seed, and all calls wait meanwhile.
     ///
     /// # Errors
     /// Returns a [`NodeError`] if the node can't start. In that case nothing is left running.
@@ -146,23 +150,16 @@ impl NodeBuilder {
     pub async fn start(self) -> Result<Node, NodeError> {
         self.config.check().map_err(|conflict| NodeError::Config(conflict.to_string()))?;
         let (started, start) = oneshot::channel();
-        let (calls, requests) = mpsc::channel(CALLS_MAX);
         let (stop, stopping) = oneshot::channel();
         let config = self.config;
         let thread = std::thread::Builder::new()
             .name("ringdove".to_owned())
-            .spawn(move || run(config, started, requests, stopping))
+            .spawn(move || run(config, started, stopping))
             .map_err(|error| NodeError::Thread(error.to_string()))?;
-        let (addresses, direct) =
+        let (addresses, caller) =
             start.await.map_err(|_| NodeError::Thread("exited during startup".to_owned()))??;
-        let closer = Closer(direct.clone());
-        Ok(Node {
-            addresses,
-            caller: LocalCaller { calls, direct, space: Arc::default(), commits: Arc::default() },
-            closer,
-            stop,
-            thread,
-        })
+        let closer = Closer(caller.link.direct.clone());
+        Ok(Node { addresses, caller, closer, stop, thread })
     }
 }
 
@@ -376,7 +373,7 @@ impl Node {
     /// Dropping the future changes no data.
     pub async fn members(&self) -> usize {
         let (reply, members) = oneshot::channel();
-        match self.caller.calls.send(Call::Members { reply }).await {
+        match self.caller.link.send(Call::Members { reply }).await {
             Ok(()) => members.await.unwrap_or(0),
             Err(_) => 0,
         }
@@ -412,9 +409,8 @@ impl Node {
 /// Runs commands at a node in the same process.
 #[derive(Clone, Debug)]
 pub struct LocalCaller {
-    calls: mpsc::Sender<Call>,
-    direct: Arc<Direct>,
-    space: Arc<QueueSpace>,
+    link: Link,
+    maps: Arc<OpenedMaps>,
     /// Numbers the commits of transactions.
     commits: Arc<WriteSequence>,
 }
@@ -441,22 +437,6 @@ enum Call {
         listener: Listener,
         reply: oneshot::Sender<Result<(), Error>>,
     },
-}
-
-/// Tells the node's thread if the caller stops waiting for a reply.
-struct AwaitedReply<'a> {
-    answer: oneshot::Receiver<ReplyBytes>,
-    /// `None` once the reply has arrived.
-    calls: Option<&'a mpsc::Sender<Call>>,
-}
-
-impl Drop for AwaitedReply<'_> {
-    fn drop(&mut self) {
-        if let Some(calls) = self.calls {
-            self.answer.close();
-            let _a_full_queue_counts_as_a_request = calls.try_send(Call::Cancel);
-        }
-    }
 }
 
 /// A request to subscribe, sent to the node's thread.
@@ -495,13 +475,6 @@ impl ReplySink for FeedSink {
 }
 
 impl LocalCaller {
-    async fn send(&self, call: Call) -> Result<(), Error> {
-        if self.direct.is_closed() {
-            return Err(Error::ShutDown);
-        }
-        self.calls.send(call).await.map_err(|_| Error::ShutDown)
-    }
-
     /// Completes a call that has failed, or for which the caller's thread did not get a final reply.
     async fn finish(&self, ran: Ran, bytes: Vec<u8>, map: MapId, args: &[&[u8]]) -> Result<Reply, Error> {
         let (reply, mut answer) = oneshot::channel();
@@ -509,7 +482,7 @@ impl LocalCaller {
             Ran::Pending(pending) => answer = pending,
             Ran::Done(outcome) => return reply_of(&ReplyBytes::of(outcome, bytes)),
             Ran::Uncommitted(outcome) => {
-                self.send(Call::Commit { bytes: ReplyBytes::of(outcome, bytes), reply }).await?;
+                self.link.send(Call::Commit { bytes: ReplyBytes::of(outcome, bytes), reply }).await?;
             }
             // The tag lets a commit be repeated if its coordinator fails.
             Ran::Declined if matches!(args, [b"RD.TX", ..]) => {
@@ -527,27 +500,15 @@ impl LocalCaller {
         args: &[&[u8]],
         exactly_once: Option<RequestTag>,
     ) -> Result<Reply, Error> {
-        let (reply, answer) = oneshot::channel();
-        let space = Some(self.space.take(args.iter().map(|arg| arg.len()).sum()).await);
-        let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
-        self.send(Call::Command(Command { map, args, exactly_once, reply, space })).await?;
-        let mut awaited = AwaitedReply { answer, calls: Some(&self.calls) };
-        let answer = (&mut awaited.answer).await;
-        awaited.calls = None;
-        match reply_of(&answer.map_err(|_| Error::InDoubt)?) {
-            Err(Error::TryAgain) if self.direct.is_closed() => Err(Error::ShutDown),
-            result => result,
+        loop {
+            let translation: Translation = match self.maps.translate(&self.link, map, args).await {
+                Err(_) if self.link.direct.is_closed() => return Err(Error::ShutDown),
+                translation => translation?,
+            };
+            if let Some(reply) = self.link.submit(translation, args, exactly_once).await? {
+                return Ok(reply);
+            }
         }
-    }
-
-    async fn open_map(&self, name: &str, defaults: MapDefaults) -> Result<MapId, Error> {
-        if name.is_empty() || name.len() > 255 {
-            return Err(Error::MapRefused("a name has 1 to 255 bytes".to_owned()));
-        }
-        let (reply, opened) = oneshot::channel();
-        let call = Call::OpenMap { name: name.to_owned(), defaults, reply };
-        self.send(call).await?;
-        opened.await.map_err(|_| Error::ShutDown)?
     }
 
     async fn open_for_values<K: Key + ?Sized, V: Value>(
@@ -555,9 +516,9 @@ impl LocalCaller {
         name: &str,
         defaults: MapDefaults,
     ) -> Result<Map<K, V, LocalCaller>, Error> {
-        let map: MapId = self.open_map(name, defaults).await?;
+        let map: MapId = self.map_id(name, defaults).await?;
         if V::IS_POSTCARD {
-            ringdove_client::map::check_postcard(self, name).await?;
+            self.maps.use_postcard(self, name, map).await?;
         }
         Ok(Map::with_id(self.clone(), map, ValueCodec))
     }
@@ -571,27 +532,33 @@ impl LocalCaller {
         let (subscription, feed, ended) = subscription();
         let (reply, subscribed) = oneshot::channel();
         let call = Call::Subscribe { listener: Listener { kind, names, feed, ended }, reply };
-        self.send(call).await?;
+        self.link.send(call).await?;
         subscribed.await.map_err(|_| Error::ShutDown)??;
         Ok(subscription)
     }
-}
-
-fn reply_of(bytes: &ReplyBytes) -> Result<Reply, Error> {
-    Error::of_outcome(bytes.outcome()).map_or_else(|| Answer::parse(bytes), Err)
 }
 
 impl MapOpener for LocalCaller {
     const PATIENCE: Duration = maps::TIMEOUT;
 
     async fn map_id(&self, name: &str, defaults: MapDefaults) -> Result<MapId, Error> {
-        self.open_map(name, defaults).await
+        let cluster: Incarnation = self.link.cluster();
+        let id: MapId = self.link.map_id(name, defaults).await?;
+        self.maps.add(MapDefinition { name: name.to_owned(), defaults }, (cluster, id))
+    }
+
+    fn note_opened(&self, map: MapId, wanted: &WantedEncoding, is_recorded: bool) {
+        self.maps.note_encoding(map, wanted, is_recorded);
     }
 }
 
 impl Caller for LocalCaller {
     async fn call(&self, map: MapId, args: &[&[u8]]) -> Result<Reply, Error> {
         self.answer(map, args).await?.into_reply()
+    }
+
+    fn id_of(&self, owner: &LocalCaller, map: MapId) -> Result<MapId, Error> {
+        self.maps.adopt(&owner.maps, map)
     }
 
     async fn call_after_drops(&self, map: MapId, args: &[&[u8]]) -> Result<Reply, Error> {
@@ -609,7 +576,7 @@ impl Caller for LocalCaller {
         }
         let rest = {
             let mut buffer = ReplyBuffer::default();
-            match self.direct.run(map, args, &mut buffer.0) {
+            match self.link.direct.run(map, args, &mut buffer.0) {
                 Ran::Done(OpOutcome::Answered) => return Ok(Answer::Encoded(buffer)),
 
                 // The box keeps the future of a direct call small.
@@ -636,8 +603,7 @@ impl Drop for Entrance {
 /// The main function of the node's thread.
 fn run(
     config: NodeConfig,
-    started: oneshot::Sender<Result<(Addresses, Arc<Direct>), NodeError>>,
-    requests: mpsc::Receiver<Call>,
+    started: oneshot::Sender<Result<(Addresses, LocalCaller), NodeError>>,
     stopping: oneshot::Receiver<oneshot::Sender<bool>>,
 ) {
     let runtime = match crate::runtime() {
@@ -657,10 +623,16 @@ fn run(
         };
         let sink = Arc::new(EmbeddedSink::new(node.core().budget()));
         let number = node.core().open_sink(sink.clone());
-        let entrance =
-            Entrance { direct: Arc::new(Direct::open(node.core(), &sink, number)), sink: sink.clone() };
-        let _ = started.send(Ok((node.addresses().clone(), entrance.direct.clone())));
-        scheduler::spawn(take_calls(node.core().clone(), sink, number, requests));
+        let (maps, cluster): (Arc<OpenedMaps>, Arc<AtomicU64>) = Default::default();
+        let entrance = Entrance {
+            direct: Arc::new(Direct::open(node.core(), &sink, number, &maps)),
+            sink: sink.clone(),
+        };
+        let (calls, requests) = mpsc::channel(CALLS_MAX);
+        let link = Link::new(calls, entrance.direct.clone(), cluster.clone());
+        let _ =
+            started.send(Ok((node.addresses().clone(), LocalCaller { link, maps, commits: Arc::default() })));
+        scheduler::spawn(take_calls(node.core().clone(), sink, number, requests, cluster));
         let mut end_reason = node.core().end_reason();
         // Drop the watch channel's guard, so that it isn't held while the node stops.
         let has_ended = async { end_reason.wait_for(Option::is_some).await.map(drop) };
@@ -686,18 +658,26 @@ async fn drain(node: &RunningNode) -> bool {
     node.drain(|held| tracing::info!(held, "handing partitions over")).await
 }
 
-/// Executes the calls that the handles send, until the last handle is dropped. `number` is the id of `sink`.
+/// Executes the calls that the handles send, until the last handle is dropped. `number` is the id of `sink`, and `cluster`
+/// tells the handles the node's incarnation.
 async fn take_calls(
     core: NodeCore,
     sink: Arc<EmbeddedSink>,
     number: u64,
     mut requests: mpsc::Receiver<Call>,
+    cluster: Arc<AtomicU64>,
 ) {
     let woken: Arc<EmbeddedSink> = sink.clone();
     let mut commands = Commands::new(core.budget().open(move || woken.wake()));
     let sink = &sink.queue;
     let (mut batch, mut summary) = (Vec::new(), core.summary());
     let mut closing: Option<Closing> = Some(Closing::new(&core));
+    tokio::select! {
+        () = core.await_start() => {}
+        _ = OptionFuture::from(closing.as_mut().map(Closing::begun)) => {
+            commands.close(&mut core.access(&mut summary, number));
+        }
+    }
     loop {
         scheduler::yield_if_due().await;
         closing.take_if(|_| commands.is_closing() && !commands.is_awaited() && requests.is_empty());
@@ -711,6 +691,7 @@ async fn take_calls(
         let was_full: bool = requests.len() + batch.len() >= CALLS_MAX;
         let has_changed = {
             let mut backend = core.access(&mut summary, number);
+            cluster.store(backend.table().incarnation.0, Relaxed);
             let mut has_replies = false;
             while let Some((operation, reply)) = sink.next() {
                 has_replies = true;

@@ -11,7 +11,7 @@ use crate::deadline::deadline_after;
 use crate::error::Error;
 use crate::map::{
     Caller, Key, Libraries, Map, MapOpener, MapOptions, OpenMap, Raw, Transaction, Value, ValueCodec,
-    WantedEncoding, check_postcard,
+    WantedEncoding,
 };
 use crate::pki::{Secret, Trust};
 use crate::quic::ClientDialer;
@@ -281,9 +281,8 @@ impl Client {
         defaults: MapDefaults,
     ) -> Result<Map<K, V, Client>, Error> {
         let map: MapId = self.open_map(name, defaults).await?;
-        if V::IS_POSTCARD && !self.inner.maps.suits_postcard(map) {
-            check_postcard(self, name).await?;
-            self.inner.maps.note_postcard(map);
+        if V::IS_POSTCARD {
+            self.inner.maps.use_postcard(self, name, map).await?;
         }
         Ok(Map::with_id(self.clone(), map, ValueCodec))
     }
@@ -604,7 +603,7 @@ impl Attempts<'_> {
                 Ok(translation) => translation,
                 Err(error) => return self.after_opening(error, link.address()),
             },
-            _ => Translation { map: MapId(0), words: Vec::new() },
+            _ => Translation::default(),
         };
         let Some(pending) = self.send(&link, &translation) else {
             // The link has closed in the meantime. The next attempt dials again.
@@ -664,7 +663,7 @@ impl Attempts<'_> {
     /// Decides the next step after the call's map could not be opened again. The call itself has not been sent.
     fn after_opening(&mut self, error: Error, from: SocketAddr) -> Next {
         let is_temporary: bool = error.is_temporary();
-        self.last = Some(if error == Error::InDoubt { Error::TryAgain } else { error });
+        self.last = Some(error);
         self.avoided.push(from);
         if is_temporary { Next::Again(self.next_backoff()) } else { Next::Done(Err(self.give_up())) }
     }
@@ -809,11 +808,7 @@ impl Caller for Client {
     }
 
     fn id_of(&self, owner: &Client, map: MapId) -> Result<MapId, Error> {
-        if Arc::ptr_eq(&self.inner, &owner.inner) {
-            Ok(map)
-        } else {
-            self.inner.maps.adopt(&owner.inner.maps, map)
-        }
+        self.inner.maps.adopt(&owner.inner.maps, map)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The named maps that a client has opened.
+//! The named maps that a client or an embedded node has opened.
 //!
 //! **Invariant:** a handle only reaches the map with its name. A map's id is valid in one incarnation of a cluster, and a cluster
 //! that restarts without its data gives the same ids to other maps. A handle therefore keeps the id that it got first, and each request is
@@ -16,11 +16,24 @@ use ringdove_core::table::{MapDefaults, MapDefinition};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::runtime::Handle;
 
 /// A map's id in the cluster with this incarnation.
-pub(super) type Location = (Incarnation, MapId);
+pub type Location = (Incarnation, MapId);
 
-#[derive(Clone)]
+/// A way to one node, which takes the ids of that node's cluster.
+pub trait NodeLink: MapOpener {
+    /// The node's cluster, as far as the node has told it; 0 if none is known.
+    fn cluster(&self) -> Incarnation;
+
+    /// Asks the node for its cluster.
+    fn request_cluster(&self) {}
+
+    /// The runtime on which maps are opened again.
+    fn runtime(&self) -> Handle;
+}
+
+#[derive(Clone, Debug)]
 struct Opened {
     definition: MapDefinition,
     /// The encoding with which the program has opened the map, and whether the map has recorded it.
@@ -30,21 +43,32 @@ struct Opened {
     suits_postcard: bool,
 }
 
-#[derive(Default)]
+impl Opened {
+    fn id_in(&self, cluster: Incarnation) -> Option<MapId> {
+        (cluster.0 != 0 && cluster == self.location.0).then_some(self.location.1)
+    }
+}
+
+#[derive(Debug, Default)]
 struct State {
     handles: HashMap<String, MapId>,
     opened: BTreeMap<MapId, Opened>,
 }
 
-#[derive(Default)]
-pub(super) struct OpenedMaps {
+/// The maps of all handles that share a caller.
+#[derive(Debug, Default)]
+pub struct OpenedMaps {
     state: Mutex<State>,
     /// Lets one call open a map again, while the others wait for the result.
     reopening: tokio::sync::Mutex<()>,
 }
 
 /// The ids in a request that differ in the cluster of a link.
-pub(super) struct Translation {
+#[derive(Debug, Default)]
+pub struct Translation {
+    /// The only cluster in which the ids are valid; `None` if the request has no named map.
+    pub cluster: Option<Incarnation>,
+    /// The map of the request.
     pub map: MapId,
     /// The positions of arguments, each with its new text.
     pub words: Vec<(usize, String)>,
@@ -55,11 +79,14 @@ impl OpenedMaps {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn handle_of(&self, name: &str) -> Option<MapId> {
+    pub(super) fn handle_of(&self, name: &str) -> Option<MapId> {
         self.state().handles.get(name).copied()
     }
 
     /// Adds a map, and returns the id for its handles. That is the map's own id, unless an earlier handle has it.
+    ///
+    /// # Errors
+    /// Returns [`Error::MapRefused`] if no id is left.
     pub fn add(&self, definition: MapDefinition, location: Location) -> Result<MapId, Error> {
         let State { handles, opened } = &mut *self.state();
         if let Some(&handle) = handles.get(&definition.name) {
@@ -76,7 +103,13 @@ impl OpenedMaps {
     }
 
     /// Returns the id for a handle that `owner` has opened.
+    ///
+    /// # Errors
+    /// As for [`OpenedMaps::add`].
     pub fn adopt(&self, owner: &OpenedMaps, handle: MapId) -> Result<MapId, Error> {
+        if std::ptr::eq(self, owner) {
+            return Ok(handle);
+        }
         let Some(theirs) = owner.state().opened.get(&handle).cloned() else { return Ok(handle) };
         let handle: MapId = self.add(theirs.definition, theirs.location)?;
         self.state().opened.entry(handle).and_modify(|ours| {
@@ -86,34 +119,56 @@ impl OpenedMaps {
         Ok(handle)
     }
 
+    /// See [`MapOpener::note_opened`].
     pub fn note_encoding(&self, handle: MapId, wanted: &WantedEncoding, is_recorded: bool) {
         self.state().opened.entry(handle).and_modify(|it| it.encoding = Some((wanted.clone(), is_recorded)));
     }
 
     /// The handle of a map that has been opened in this way, and has recorded the encoding.
-    pub fn opened_with(&self, name: &str, wanted: &WantedEncoding) -> Option<MapId> {
+    pub(super) fn opened_with(&self, name: &str, wanted: &WantedEncoding) -> Option<MapId> {
         let handle: MapId = self.handle_of(name)?;
         matches!(&self.state().opened.get(&handle)?.encoding, Some((known, true)) if known == wanted)
             .then_some(handle)
     }
 
-    pub fn suits_postcard(&self, handle: MapId) -> bool {
-        self.state().opened.get(&handle).is_some_and(|it| it.suits_postcard)
+    /// Checks that a deprecated `map` method may use a map for values in postcard, now and in each later cluster.
+    ///
+    /// # Errors
+    /// Returns [`Error::Encoding`] if the map has recorded another encoding. Also fails if the cluster is unavailable.
+    ///
+    /// # Cancel safety
+    /// Dropping the future changes no data.
+    pub async fn use_postcard(&self, caller: &impl Caller, name: &str, handle: MapId) -> Result<(), Error> {
+        if !self.state().opened.get(&handle).is_some_and(|it| it.suits_postcard) {
+            check_postcard(caller, name).await?;
+            self.state().opened.entry(handle).and_modify(|it| it.suits_postcard = true);
+        }
+        Ok(())
     }
 
-    pub fn note_postcard(&self, handle: MapId) {
-        self.state().opened.entry(handle).and_modify(|it| it.suits_postcard = true);
+    /// The id of a handle's map in `cluster`, if the map has been opened there.
+    pub fn id_in(&self, cluster: Incarnation, handle: MapId) -> Option<MapId> {
+        self.state().opened.get(&handle)?.id_in(cluster)
     }
 
     /// Translates the map of a request, and the maps that a transaction names.
-    pub(super) async fn translate(
+    ///
+    /// # Errors
+    /// Fails if a map cannot be opened again.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, a map may still be created.
+    pub async fn translate(
         self: &Arc<Self>,
-        link: &Link,
+        link: &impl NodeLink,
         map: MapId,
         args: &[&[u8]],
     ) -> Result<Translation, Error> {
-        let mut translation = Translation { map: self.id_at(link, map).await?, words: Vec::new() };
-        for (position, handle) in maps_of_transaction(args) {
+        let others: Vec<(usize, MapId)> = maps_of_transaction(args);
+        let is_named: bool = map.slot().is_some() || others.iter().any(|(_, map)| map.slot().is_some());
+        let cluster: Option<Incarnation> = is_named.then(|| link.cluster());
+        let mut translation = Translation { cluster, map: self.id_at(link, map).await?, words: Vec::new() };
+        for (position, handle) in others {
             let id: MapId = self.id_at(link, handle).await?;
             translation.words.extend((id != handle).then(|| (position, id.0.to_string())));
         }
@@ -121,19 +176,14 @@ impl OpenedMaps {
     }
 
     /// The id of a map in the cluster of `link`, or else what is needed to open the map there.
-    fn look_up(&self, link: &Link, handle: MapId) -> Result<MapId, Box<Opened>> {
+    fn look_up(&self, link: &impl NodeLink, handle: MapId) -> Result<MapId, Box<Opened>> {
         match self.state().opened.get(&handle) {
             None => Ok(handle),
-            Some(&Opened { location: (cluster, id), .. })
-                if cluster.0 != 0 && cluster == link.incarnation() =>
-            {
-                Ok(id)
-            }
-            Some(opened) => Err(Box::new(opened.clone())),
+            Some(opened) => opened.id_in(link.cluster()).ok_or_else(|| Box::new(opened.clone())),
         }
     }
 
-    async fn id_at(self: &Arc<Self>, link: &Link, handle: MapId) -> Result<MapId, Error> {
+    async fn id_at(self: &Arc<Self>, link: &impl NodeLink, handle: MapId) -> Result<MapId, Error> {
         if handle.slot().is_none() {
             return Ok(handle);
         }
@@ -141,20 +191,23 @@ impl OpenedMaps {
             Ok(id) => Ok(id),
             Err(_) => {
                 let (maps, link) = (self.clone(), link.clone());
-                Task::spawn(async move { maps.open_again(&link, handle).await }).await?
+                let opened =
+                    Task::spawn_on(&link.runtime(), async move { maps.open_again(&link, handle).await });
+                // The request itself has not been sent, so it is not in doubt.
+                opened.await?.map_err(|error| if error == Error::InDoubt { Error::TryAgain } else { error })
             }
         }
     }
 
-    async fn open_again(&self, link: &Link, handle: MapId) -> Result<MapId, Error> {
+    async fn open_again(&self, link: &impl NodeLink, handle: MapId) -> Result<MapId, Error> {
         let _turn = self.reopening.lock().await;
         let Opened { definition, encoding, suits_postcard, .. } = match self.look_up(link, handle) {
             Ok(id) => return Ok(id),
             Err(opened) => *opened,
         };
-        let cluster: Incarnation = link.incarnation();
+        let cluster: Incarnation = link.cluster();
         if cluster.0 == 0 {
-            link.request_table();
+            link.request_cluster();
         }
         let id: MapId = match &encoding {
             Some((wanted, _)) => open_encoded(link, &definition, wanted).await?,
@@ -191,6 +244,20 @@ impl MapOpener for Link {
             Answer::Other(Outcome::Refused(Refusal::MapRefused), cause) => Err(Error::MapRefused(cause)),
             _ => Err(Error::ClusterDown),
         }
+    }
+}
+
+impl NodeLink for Link {
+    fn cluster(&self) -> Incarnation {
+        self.incarnation()
+    }
+
+    fn request_cluster(&self) {
+        self.request_table();
+    }
+
+    fn runtime(&self) -> Handle {
+        Handle::current()
     }
 }
 

@@ -6,7 +6,7 @@
 //! - `calls`: [`Client`] and its retry loop;
 //! - `routing` and `commands`: which node receives a command, and whether the command can be retried;
 //! - `write_numbers`: the sequence numbers of writes;
-//! - `maps`: the named maps that have been opened, and their ids;
+//! - `maps`: the named maps that have been opened, and their ids, also for an embedded node;
 //! - `nodes`: one link per node, and the latest view of the partition table;
 //! - `link`: a single connection;
 //! - `dial`: opening connections;
@@ -29,5 +29,7 @@ mod write_numbers;
 
 pub use calls::Client;
 pub use config::ClientConfig;
+#[doc(hidden)]
+pub use maps::{Location, NodeLink, OpenedMaps, Translation};
 #[doc(hidden)]
 pub use write_numbers::WriteSequence;

@@ -6,6 +6,7 @@
 use super::{Engine, PendingSeals};
 use crate::lane::{LaneId, LaneSet};
 use crate::message::TableStep;
+use crate::node::renumbers_maps;
 use ringdove_core::catalog::TableDelta;
 use ringdove_core::ids::{Epoch, NodeId, TableVersion};
 use ringdove_core::mutants::Mutant;
@@ -157,6 +158,9 @@ impl Engine {
         if self.node.activate_table(&before, table.clone()) {
             self.live_members_changed();
         }
+        if renumbers_maps(&before, &table) {
+            self.refuse_operations_of(&before);
+        }
         self.node.pubsub.publish_cluster_events(&mut self.node.cx, &before, &table);
         if before.places != table.places {
             self.node.clients.empty_outdated_caches(&mut self.node.cx);
@@ -166,6 +170,15 @@ impl Engine {
         self.journal().write_entry();
         // A node that enters a cluster may have forgotten an ended history, which must not return after a kill.
         self.journal().write_notes();
+    }
+
+    /// Refuses the operations that are left from the incarnation of `former`, and name its maps. The lanes have returned theirs.
+    fn refuse_operations_of(&mut self, former: &Table) {
+        for &node in former.members.keys() {
+            self.node.ops.abort_forwarded_to(&mut self.node.cx, node);
+        }
+        self.requeue();
+        self.node.refuse_parked();
     }
 
     fn enter_incarnation(&mut self, table: &Table) {

@@ -329,6 +329,11 @@ impl Node {
     /// Refuses the requests that are left from a cluster which this node has abandoned.
     pub(super) fn refuse_pending_requests(&mut self) {
         self.requests.drop_all();
+        self.refuse_parked();
+    }
+
+    /// Refuses all parked operations.
+    pub(crate) fn refuse_parked(&mut self) {
         for partition in self.ops.waiting.partitions().collect::<Vec<_>>() {
             for parked in self.ops.waiting.unpark(partition).iter() {
                 self.ops.expire_parked(&mut self.cx, parked, WaitReason::NoPrimary);
@@ -370,4 +375,10 @@ impl Node {
             false => self.membership.change_cluster(self.cx.view.now, table.incarnation),
         }
     }
+}
+
+/// Whether `after` belongs to another incarnation than `before`, in which the id of a map may stand for another map.
+#[inline]
+pub fn renumbers_maps(before: &Table, after: &Table) -> bool {
+    before.incarnation != after.incarnation && !after.maps.starts_with(&before.maps)
 }

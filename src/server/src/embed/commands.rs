@@ -5,19 +5,27 @@ use super::queue_space::Taken;
 use crate::node::access::Access;
 use crate::node::budget::Account;
 use ringdove_commands::command::{lookup, resolve, wait_ms};
-use ringdove_commands::op::{ReplyBytes, Submitted};
+use ringdove_commands::op::{Failure, ReplyBytes, Submitted};
 use ringdove_core::clients::PauseMode;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::flow::{Charge, Holdings, Meter, UNKNOWN_REPLY_BYTES};
 use ringdove_core::hashed_map::HashedMap;
-use ringdove_core::ids::MapId;
+use ringdove_core::ids::{Incarnation, MapId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_session::{Backend, Call, Calls, ClientRequest};
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
+/// The reply to a command whose maps have the ids of another cluster. The handle translates the ids again.
+pub(super) const OTHER_CLUSTER: Failure = Failure {
+    outcome: OpOutcome::NotRun(Unavailable::TryAgain),
+    error: "TRYAGAIN This node has changed its cluster; the command was not run",
+};
+
 #[derive(Debug)]
 pub(super) struct Command {
+    /// The cluster in which the ids of the command's named maps are valid, if it has any.
+    pub cluster: Option<Incarnation>,
     pub map: MapId,
     pub args: Vec<Vec<u8>>,
     pub exactly_once: Option<RequestTag>,
@@ -149,6 +157,9 @@ impl Commands {
 
     fn begin(&mut self, length: usize, command: Command, backend: &mut Access<'_>) {
         self.begun += 1;
+        if command.cluster.is_some_and(|cluster| cluster != backend.table().incarnation) {
+            return self.replies.push((command.reply, OTHER_CLUSTER.into()));
+        }
         let (args, mut bytes): (Vec<&[u8]>, Vec<u8>) =
             (command.args.iter().map(Vec::as_slice).collect(), Vec::new());
         // An element that is popped for a caller who has given up would be lost.

@@ -25,6 +25,7 @@ use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::Kind;
 use ringdove_core::table::{MapDefaults, Table};
+use ringdove_engine::node::renumbers_maps;
 use ringdove_session::{Backend, Call, CallAccounts, CallUser, Calls, LoginChange};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,6 +44,7 @@ pub async fn accept(
 ) {
     let sampler: Arc<Sampler> = Arc::default();
     while let Some((connection, user)) = clients.recv().await {
+        core.await_start().await;
         let (seat, served, admin) = (core.threads().seat(), core.clone(), admin.clone());
         let sampler: Arc<Sampler> = sampler.clone();
         front.spawn_caller(seat.thread, move |thread| async move {
@@ -79,7 +81,9 @@ async fn serve(
     };
     let mut windows = ClientWindows::new(connection.clone(), core.budget().clone());
     let mut tables = core.tables();
-    let first_view = view_of(&tables.borrow_and_update(), None);
+    // The client takes the ids of its maps from this table's cluster.
+    let mut announced: Arc<Table> = tables.borrow_and_update().clone();
+    let first_view = view_of(&announced, None);
     let mut zone: Option<String> = None;
     let mut session = ClientSession::new(limits, first_view);
     let mut calls = Calls::at_primaries(user).with_address(addr);
@@ -171,6 +175,10 @@ async fn serve(
                     break Ok(());
                 }
                 let table = tables.borrow_and_update().clone();
+                if renumbers_maps(&announced, &table) {
+                    break Ok(());
+                }
+                announced = table.clone();
                 // The client subscribes again, and is told why that fails.
                 if table.catalog.out_of_service().is_some()
                     && core.inspect(|engine, _| !engine.registry().counts(number).is_none())
@@ -211,7 +219,8 @@ async fn serve(
                 core: &core,
                 access: core.access(&mut summary, number),
             };
-            if !host.follow_users() {
+            // Requests that are on their way would reach other maps. On a new connection, the client translates their ids.
+            if !host.follow_users() || renumbers_maps(&announced, host.access.table()) {
                 break Ok(());
             }
             host.accounts.begin_turn(host.access.now());

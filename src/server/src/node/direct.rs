@@ -14,12 +14,14 @@ use super::reply_queue::ReplyQueue;
 use super::{NodeCore, ReplySink};
 use crate::handoff::{Cached, Padded};
 use parking_lot::{Mutex, MutexGuard};
+use ringdove_client::client::{Location, OpenedMaps};
 use ringdove_commands::command::{
     CommandSpec, Flags, Gathering, InlineGather, Plan, Route, lookup, plan, resolve,
 };
 use ringdove_commands::op::{Op, ReplyBytes, Submitted};
 use ringdove_core::flow::{Charge, Holdings, Meter, cost_of};
-use ringdove_core::ids::{MapId, PartitionId, Slot};
+use ringdove_core::hashed_map::HashedMap;
+use ringdove_core::ids::{Incarnation, MapId, PartitionId, Slot};
 use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::resp::Proto;
@@ -82,6 +84,34 @@ struct Seat {
     sink: Arc<EmbeddedSink>,
     /// The id of this seat's next pending operation. Each seat has its own remainder modulo [`SEATS`].
     next: RequestId,
+    maps: MapIds,
+}
+
+/// A seat's copy of the ids that the maps of the handles have in the node's cluster.
+struct MapIds {
+    all: Arc<OpenedMaps>,
+    known: HashedMap<Location>,
+}
+
+impl MapIds {
+    /// The id of a handle's map; `None` if the map has to be opened again in `cluster`.
+    #[inline(always)]
+    fn translate(&mut self, cluster: Incarnation, handle: MapId) -> Option<MapId> {
+        if handle.slot().is_none() {
+            return Some(handle);
+        }
+        match self.known.get(&handle.0.into()) {
+            Some(&(known, id)) if known == cluster => Some(id),
+            _ => self.look_up(cluster, handle),
+        }
+    }
+
+    #[cold]
+    fn look_up(&mut self, cluster: Incarnation, handle: MapId) -> Option<MapId> {
+        let id: MapId = self.all.id_in(cluster, handle)?;
+        self.known.insert(handle.0.into(), (cluster, id));
+        Some(id)
+    }
 }
 
 /// Receives the replies for all handles of an embedded node.
@@ -158,7 +188,12 @@ impl ReplySink for EmbeddedSink {
 
 impl Direct {
     /// Lets callers enter the lanes of a node. `sink` must be registered under `number`.
-    pub(crate) fn open(core: &NodeCore, sink: &Arc<EmbeddedSink>, number: u64) -> Direct {
+    pub(crate) fn open(
+        core: &NodeCore,
+        sink: &Arc<EmbeddedSink>,
+        number: u64,
+        maps: &Arc<OpenedMaps>,
+    ) -> Direct {
         let seat = |index: u64| {
             let next = RequestId { sink: number, number: DIRECT << DIRECT_SHIFT | index };
             Padded(Mutex::new(Some(Seat {
@@ -166,6 +201,7 @@ impl Direct {
                 summary: core.summary(),
                 sink: sink.clone(),
                 next,
+                maps: MapIds { all: maps.clone(), known: HashedMap::default() },
             })))
         };
         Direct { seats: (0..SEATS as u64).map(seat).collect(), is_closed: AtomicBool::new(false) }
@@ -184,7 +220,7 @@ impl Direct {
         self.is_closed.load(Acquire)
     }
 
-    /// Tries to run a command on this thread. `out` must be empty.
+    /// Tries to run a command on this thread, in the map of the handle with the id `map`. `out` must be empty.
     #[inline]
     pub(crate) fn run(&self, map: MapId, args: &[&[u8]], out: &mut Vec<u8>) -> Ran {
         let seat = self.seats[SEAT.get()].0.try_lock().or_else(|| self.change_seat());
@@ -233,6 +269,7 @@ impl Seat {
         if spec.is_write() && summary.table().notifications.is_on() && summary.table().members.len() == 1 {
             return None;
         }
+        let map: MapId = self.maps.translate(summary.table().incarnation, map)?;
         let spread = summary.table().spread_of(map);
         let partition = match spec.route {
             Route::Key if spec.has_one_key() => spread.partition(args.get(1)?),
@@ -266,8 +303,8 @@ impl Seat {
         // The lane declines if it cannot serve the partition. Asking the table first would cost a cache miss.
         let id = LaneId::of(op.partition, self.summary.get().config().lanes);
         let mut lane = self.core.0.lanes.as_ref()?.slots.enter_within(id.index(), LANE_WAIT_MAX)?;
-        // The node may have just joined another cluster, which assigns keys to other partitions.
-        if !lane.state.view.table.incarnation.same_lineage(self.summary.get().table().incarnation) {
+        // The node may have just entered another incarnation, which has other ids for maps, or other partitions.
+        if lane.state.view.table.incarnation != self.summary.get().table().incarnation {
             return None;
         }
         let submitted = lane.submit(reading, self.next, &op, out);

@@ -1,27 +1,29 @@
-//! Tests what becomes of the entries and the late requests of a destroyed map.
+//! Tests what becomes of the entries and the late requests of a destroyed map, and of a map whose id passes to another map.
 
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{ClusterSettings, MapChange, MapDefaults, Survival, Table};
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, arrived, formed, op_of};
+use ringdove_sim::testing::{SECOND_US, arrived, formed, op_of, seeds};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 8, replicas: 2, min_copies: 2, survival: Survival::Auto };
 
 fn set(cluster: &mut Cluster, node: NodeId, map: MapId, number: u64) -> Vec<u8> {
-    let (key, mut out) = (number.to_string(), Vec::new());
+    submit(cluster, node, map, number, &format!("SET {number} v"))
+        .or_else(|| arrived(cluster, number))
+        .expect("an answer")
+}
+
+/// Returns the reply if the command is answered at once.
+fn submit(cluster: &mut Cluster, node: NodeId, map: MapId, number: u64, command: &str) -> Option<Vec<u8>> {
+    let (args, mut out): (Vec<&[u8]>, _) = (command.split(' ').map(str::as_bytes).collect(), Vec::new());
     let submitted = cluster.input(node, |engine, now| {
-        let args: [&[u8]; 3] = [b"SET", key.as_bytes(), b"v"];
         let op = Op { map, ..op_of(engine, &args, None) };
         Some(engine.submit(now, RequestId { sink: 1, number }, &op, &mut out))
     });
-    submitted
-        .and_then(Submitted::outcome)
-        .map(|_| out)
-        .or_else(|| arrived(cluster, number))
-        .expect("an answer")
+    submitted.and_then(Submitted::outcome).map(|_| out)
 }
 
 fn await_table(cluster: &mut Cluster, check: impl Fn(&Table) -> bool) {
@@ -67,4 +69,30 @@ fn a_map_that_a_rust_client_has_opened_stays() {
     await_table(&mut cluster, |table| table.permanent_map_id("m") == Some(map));
     assert_eq!(cluster.engine(nodes[2]).table().map_defaults(map), MapDefaults::default());
     assert_eq!(set(&mut cluster, nodes[2], map, 1), b"+OK\r\n");
+}
+
+/// Both halves of a split pair give the same id to different maps. One half then joins the other.
+#[test]
+fn a_blocked_command_does_not_move_to_the_map_that_has_its_id_in_another_incarnation() {
+    for seed in seeds(0..10) {
+        let (mut cluster, nodes) = formed(seed, SETTINGS, 2);
+        let sides: [(u64, NodeId); 2] = [(0, nodes[0]), (1, nodes[1])];
+        cluster.network.cut(nodes[0], nodes[1]);
+        cluster.network.cut(nodes[1], nodes[0]);
+        cluster.run(20 * SECOND_US);
+        for (side, node) in sides {
+            let (name, map) = (format!("map {side}"), MapId(1));
+            cluster.input(node, |engine, now| engine.admin(now).open_map(&name, MapDefaults::default()));
+            assert!(
+                cluster.run_until(5 * SECOND_US, |it| it.engine(node).table().map_id(&name) == Some(map))
+            );
+            let pushed = submit(&mut cluster, node, map, side, &format!("RPUSH q{side} job"));
+            assert_eq!(pushed.or_else(|| arrived(&mut cluster, side)).unwrap(), b":1\r\n");
+            assert_eq!(submit(&mut cluster, node, map, 2 + side, &format!("BLPOP q{} 0", 1 - side)), None);
+        }
+        cluster.network.heal();
+        assert!(cluster.run_until(30 * SECOND_US, |cluster| !cluster.replies.is_empty()), "seed {seed}");
+        let reply = String::from_utf8_lossy(&cluster.replies[0].2);
+        assert!(reply.starts_with("-CLUSTERDOWN"), "seed {seed}: {reply}");
+    }
 }
