@@ -27,6 +27,7 @@ mod differential_scripts;
 mod differential_streams;
 mod distributed;
 mod embedded;
+mod endings;
 mod examples;
 mod expiring_fields;
 mod exporting;

@@ -9,14 +9,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Sends a command over TLS and returns the reply. The client supports only `versions`, and trusts
-/// only the authority in `directory`.
-pub fn ask(
+/// A connection whose handshake happens with its first use.
+pub type TlsStream = rustls::StreamOwned<rustls::ClientConnection, TcpStream>;
+
+/// Connects a client that supports only `versions`, and trusts only the authority in `directory`.
+pub fn connect(
     address: SocketAddr,
     directory: &Path,
     versions: &[&'static rustls::SupportedProtocolVersion],
-    command: &str,
-) -> Result<String> {
+) -> Result<TlsStream> {
     let authority =
         CertificateDer::from_pem_file(directory.join(files::CA_CERTIFICATE)).expect("an authority");
     let mut roots = rustls::RootCertStore::empty();
@@ -28,10 +29,20 @@ pub fn ask(
         .with_root_certificates(roots)
         .with_no_client_auth();
     let name = NODE_NAME.try_into().expect("a name");
-    let mut tls = rustls::ClientConnection::new(Arc::new(config), name).expect("a configuration");
-    let mut stream = TcpStream::connect(address)?;
+    let tls = rustls::ClientConnection::new(Arc::new(config), name).expect("a configuration");
+    let stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(Duration::from_secs(20)))?;
-    let mut stream = rustls::Stream::new(&mut tls, &mut stream);
+    Ok(TlsStream::new(tls, stream))
+}
+
+/// Sends a command on a [new connection](connect), and returns the reply.
+pub fn ask(
+    address: SocketAddr,
+    directory: &Path,
+    versions: &[&'static rustls::SupportedProtocolVersion],
+    command: &str,
+) -> Result<String> {
+    let mut stream: TlsStream = connect(address, directory, versions)?;
     write!(stream, "{command}\r\n")?;
     let mut reply = vec![0; 64 << 10];
     let length = stream.read(&mut reply)?;

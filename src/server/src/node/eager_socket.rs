@@ -12,13 +12,21 @@ use tokio::net::TcpStream;
 
 /// A TCP stream, or its writing half. The caller decides how often to poll a write that is pending.
 #[derive(Debug)]
-pub(super) struct EagerSocket<S>(pub S);
+pub(super) struct EagerSocket<S> {
+    pub stream: S,
+    /// Whether a vectored write, as TLS makes it, counts as complete if it fails. The end of the input then shows the failure.
+    pub ignores_failures: bool,
+}
 
 impl<S: AsRef<TcpStream>> EagerSocket<S> {
+    pub fn new(stream: S) -> EagerSocket<S> {
+        EagerSocket { stream, ignores_failures: false }
+    }
+
     /// Writes regardless of the socket's readiness. The caller must have registered its waker.
     #[cold]
     fn write_anyway(&self, pieces: &[IoSlice<'_>]) -> Poll<Result<usize>> {
-        match SockRef::from(self.0.as_ref()).send_vectored(pieces) {
+        match SockRef::from(self.stream.as_ref()).send_vectored(pieces) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
             result => Poll::Ready(result),
         }
@@ -28,7 +36,7 @@ impl<S: AsRef<TcpStream>> EagerSocket<S> {
 impl<S: AsyncWrite + AsRef<TcpStream> + Unpin> AsyncWrite for EagerSocket<S> {
     #[inline]
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
-        match Pin::new(&mut self.0).poll_write(context, bytes) {
+        match Pin::new(&mut self.stream).poll_write(context, bytes) {
             Poll::Pending => self.write_anyway(&[IoSlice::new(bytes)]),
             ready => ready,
         }
@@ -39,9 +47,15 @@ impl<S: AsyncWrite + AsRef<TcpStream> + Unpin> AsyncWrite for EagerSocket<S> {
         context: &mut Context<'_>,
         pieces: &[IoSlice<'_>],
     ) -> Poll<Result<usize>> {
-        match Pin::new(&mut self.0).poll_write_vectored(context, pieces) {
+        let written = match Pin::new(&mut self.stream).poll_write_vectored(context, pieces) {
             Poll::Pending => self.write_anyway(pieces),
             ready => ready,
+        };
+        match written {
+            Poll::Ready(Err(_)) if self.ignores_failures => {
+                Poll::Ready(Ok(pieces.iter().map(|it| it.len()).sum()))
+            }
+            written => written,
         }
     }
 
@@ -51,11 +65,11 @@ impl<S: AsyncWrite + AsRef<TcpStream> + Unpin> AsyncWrite for EagerSocket<S> {
 
     #[inline]
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
+        Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
 
@@ -65,7 +79,7 @@ impl AsyncRead for EagerSocket<TcpStream> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, buffer)
+        Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 
@@ -81,7 +95,7 @@ mod tests {
     async fn a_full_socket_accepts_bytes_once_its_peer_has_read_a_few() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut reader = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let mut socket = EagerSocket(listener.accept().await.unwrap().0);
+        let mut socket = EagerSocket::new(listener.accept().await.unwrap().0);
         let mut write =
             async || timeout(Duration::from_millis(300), socket.write(&[0; 64 << 10])).await.is_ok();
         while write().await {}

@@ -100,7 +100,9 @@ async fn run_handshake(
     if timeout_at(deadline, stream.peek(&mut [0])).await.map_err(timed_out)?? == 0 {
         return Ok(None);
     }
-    let hello = timeout_at(deadline, LazyConfigAcceptor::new(Acceptor::default(), EagerSocket(stream)))
+    // A client may send its commands and close before the node has sent the session tickets, which end the handshake.
+    let socket = EagerSocket { stream, ignores_failures: true };
+    let hello = timeout_at(deadline, LazyConfigAcceptor::new(Acceptor::default(), socket))
         .await
         .map_err(timed_out)??;
     let queued_at = Instant::now();
@@ -108,7 +110,7 @@ async fn run_handshake(
     // The other hellos that have arrived line up behind the permit.
     tokio::task::yield_now().await;
     // Clients that time out and connect again would otherwise keep the node busy with useless signatures.
-    if matches!(SockRef::from(&hello.io.0).peek(&mut [MaybeUninit::uninit()]), Ok(0)) {
+    if matches!(SockRef::from(&hello.io.stream).peek(&mut [MaybeUninit::uninit()]), Ok(0)) {
         return Err(Error::new(
             ErrorKind::UnexpectedEof,
             "the client left before the node answered its hello",
@@ -116,7 +118,9 @@ async fn run_handshake(
     }
     let rest = hello.into_stream(acceptor.config().clone());
     drop(permit);
-    timeout_at(deadline + queued_at.elapsed(), rest).await.map_err(timed_out)?.map(Some)
+    let mut stream = timeout_at(deadline + queued_at.elapsed(), rest).await.map_err(timed_out)??;
+    stream.get_mut().0.ignores_failures = false;
+    Ok(Some(stream))
 }
 
 #[cfg(test)]

@@ -6,6 +6,9 @@
 //!
 //! If such a pipeline exceeds the limit, neither side can continue. The node then discards the requests that have not
 //! begun, so that the client can finish sending, and reads the earlier replies followed by an error.
+//!
+//! The requests have one kind of end. A reset, a TLS connection that ends without `close_notify`, and any other error of the
+//! socket all look like the end of the input, because the commands that precede them have to run in each case.
 
 use crate::config::ByteSize;
 use crate::process;
@@ -15,7 +18,7 @@ use std::io::Result;
 use std::pin::{Pin, pin};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::time::timeout;
@@ -199,7 +202,6 @@ impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
                 // Wake the task instead of looping, so that other connections can run between reads.
                 context.waker().wake_by_ref();
             }
-            // End of input, or an error. The first socket read after the buffered data will report it.
             Poll::Ready(_) => self.has_ended = true,
         }
     }
@@ -211,7 +213,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for Requests<'_, R> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<Result<()>> {
-        let Requests { socket, ahead, ahead_bytes, .. } = self.get_mut();
+        let Requests { socket, ahead, ahead_bytes, has_ended, .. } = self.get_mut();
         while let Some(chunk) = ahead.front_mut() {
             let count = chunk.len().min(buffer.remaining());
             buffer.put_slice(&chunk[..count]);
@@ -224,7 +226,11 @@ impl<R: AsyncRead + Unpin> AsyncRead for Requests<'_, R> {
                 return Poll::Ready(Ok(()));
             }
         }
-        Pin::new(socket).poll_read(context, buffer)
+        if !*has_ended && let Err(error) = ready!(Pin::new(socket).poll_read(context, buffer)) {
+            tracing::debug!(%error, "the input of a RESP connection has ended");
+            *has_ended = true;
+        }
+        Poll::Ready(Ok(()))
     }
 }
 

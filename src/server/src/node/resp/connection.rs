@@ -51,6 +51,14 @@ const DRAIN_TOTAL_MAX: Duration = Duration::from_secs(30);
 /// command before it has read them.
 const LINGER_IDLE_MAX: Duration = Duration::from_millis(50);
 
+/// What has become of a connection's output.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Written {
+    Sent,
+    /// The socket has failed, so the client is gone.
+    Discarded,
+}
+
 impl RespThread {
     /// Serves a client until its connection ends.
     pub(super) async fn serve(
@@ -147,9 +155,8 @@ impl RespThread {
         let mut waits_until: Option<Instant> = None;
         let has_departed: Cell<bool> = Cell::new(false);
         let depart = || {
-            if !has_departed.replace(true) {
-                self.end_input(client);
-            }
+            has_departed.set(true);
+            self.end_input(client);
         };
         loop {
             if client.sink.is_killed() {
@@ -162,16 +169,9 @@ impl RespThread {
             }
             // Write the output that is due before reading more input.
             while client.connection.borrow().output_is_due() {
-                match self.deliver(read, &mut write, client).await {
-                    // The client is gone. Its replies are discarded, but the commands that have been read still run.
-                    Err(error)
-                        if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) =>
-                    {
-                        client.connection.borrow_mut().output_written();
-                        depart();
-                        ends_at.get_or_insert_with(|| Instant::now() + CLOSE_TIMEOUT);
-                    }
-                    delivered => delivered?,
+                // The commands of a client that has gone still run, up to the end of its input.
+                if self.deliver(read, &mut write, client).await? == Written::Discarded {
+                    depart();
                 }
                 held_since = None;
                 if client.connection.borrow().turn_is_over() {
@@ -201,7 +201,8 @@ impl RespThread {
             let (wants_input, runs_long, receives_large, holds_output, patience_us) = {
                 let connection: &mut Connection = &mut client.connection.borrow_mut();
                 self.check_overdraft(client, connection)?;
-                let is_over = |at| !(keeps_waiting || connection.is_waiting()) || Instant::now() >= at;
+                let has_work = || keeps_waiting || connection.is_waiting() || connection.awaits_start();
+                let is_over = |at| !has_work() || Instant::now() >= at;
                 if connection.is_closed() || client.sink.is_killed() || ends.is_some_and(is_over) {
                     break;
                 }
@@ -244,12 +245,16 @@ impl RespThread {
                     true => read.read_ahead(context),
                     false => read.watch_for_end(context, false),
                 };
-                if client.connection.borrow().is_held() && has_given_up() {
+                let is_held_long: bool = {
+                    let connection: &Connection = &client.connection.borrow();
+                    connection.is_held() && !connection.awaits_start()
+                };
+                if is_held_long && (has_departed.get() || has_given_up()) {
                     // The client may retry on a new connection, so the commands that were held back must not run too.
                     client.sink.kill();
                     return Poll::Ready(None);
                 }
-                if runs_long && read.read_ahead(context) {
+                if runs_long && (has_departed.get() || read.read_ahead(context)) {
                     // The client has disconnected. Cancel its long-running commands; its other commands still run.
                     self.cancel_waiting(client);
                 } else if !wants_input && !has_departed.get() {
@@ -417,13 +422,13 @@ impl RespThread {
         count
     }
 
-    /// Writes the output and updates the counters.
+    /// Writes the output and updates the counters. Fails only if the node itself has to end the connection.
     async fn deliver(
         &self,
         read: &mut Requests<'_, impl AsyncRead + Unpin>,
         write: &mut (impl AsyncWrite + Unpin),
         client: &Client,
-    ) -> std::io::Result<()> {
+    ) -> std::io::Result<Written> {
         if self.server.core.keeps_data() {
             let waited_us: u64 =
                 self.server.core.commit(client.has_changed.take()).await.map_err(std::io::Error::other)?;
@@ -431,7 +436,7 @@ impl RespThread {
         }
         let whole = client.connection.borrow().output_len();
         self.stats().output_bytes.add_alone(whole as u64);
-        self.write(read, write, client, whole).await?;
+        let written: Written = self.write(read, write, client, whole).await?;
         let mut connection = client.connection.borrow_mut();
         connection.output_written();
         if self.has_other_threads()
@@ -448,7 +453,7 @@ impl RespThread {
             connection.refuse_rest(&self.server.core.budget().read_ahead.refusal());
         }
         self.spare_output.take_back(connection.output());
-        Ok(())
+        Ok(written)
     }
 
     /// Writes all of the output. Fails if the client reads none of it for too long, or if unread output takes too
@@ -459,7 +464,7 @@ impl RespThread {
         write: &mut (impl AsyncWrite + Unpin),
         client: &Client,
         whole: usize,
-    ) -> std::io::Result<()> {
+    ) -> std::io::Result<Written> {
         let mut written = 0;
         let turn_bytes = if whole < LARGE_BYTES_MIN { whole } else { SENT_BYTES_MAX };
         let mut turn_ends = turn_bytes;
@@ -484,10 +489,10 @@ impl RespThread {
                     () = stall.check_due() => Poll::Pending,
                 },
             };
-            match delivered? {
-                Poll::Ready(None) => return Ok(()),
-                Poll::Ready(Some(0)) => return Err(ErrorKind::WriteZero.into()),
-                Poll::Ready(Some(count)) => {
+            match delivered {
+                Poll::Ready(Ok(None)) => return Ok(Written::Sent),
+                Poll::Ready(Ok(Some(0)) | Err(_)) => return Ok(Written::Discarded),
+                Poll::Ready(Ok(Some(count))) => {
                     written += count;
                     if written >= turn_ends && written < whole {
                         turn_ends = written + turn_bytes;

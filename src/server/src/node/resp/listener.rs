@@ -116,7 +116,7 @@ impl RespThread {
             None => {
                 let (read, write) = stream.split();
                 scheduler::establish();
-                self.serve(read, EagerSocket(write), remote).await;
+                self.serve(read, EagerSocket::new(write), remote).await;
             }
             Some(acceptor) => {
                 let now_us = || self.server.core.now().mono_us;
