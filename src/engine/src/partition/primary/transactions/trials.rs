@@ -9,6 +9,7 @@ use crate::waiting::{ReplyTo, WaitReason};
 use ringdove_commands::command::distributed::{Changes, LockSet, Request, Trial, TrialError, TrialLimits};
 use ringdove_commands::command::{CommandError, Environment};
 use ringdove_commands::op::Op;
+use ringdove_core::ids::MapId;
 use ringdove_core::time::Now;
 
 /// A first pass runs at most this much earlier or later than the participant's own clock says.
@@ -74,9 +75,10 @@ impl Primary {
         (request, locks): (&Request<'_>, &LockSet<'_>),
         (borrowed, time_ms): (&[u8], u64),
     ) -> Result<(Trial, Option<String>), NoTrial> {
-        // A read in a map with an idle timeout logs the access.
-        let may_log: bool =
-            locks.keys.iter().any(|&(map, _)| cx.lane.view.table.map_defaults(map).idle_ms > 0);
+        // A read in a map with an idle time logs the use.
+        let has_idle_time = |map: MapId| cx.lane.view.table.map_defaults(map).idle_ms > 0;
+        let may_log: bool = locks.keys.iter().any(|&(map, _)| has_idle_time(map))
+            || (locks.is_whole && cx.replica.shard.named_maps().any(has_idle_time));
         if let Some(reason) = self.obstacle_to_housekeeping(cx).filter(|_| may_log) {
             return Err(NoTrial::NotRun(Executed::NotNow(reason)));
         }
