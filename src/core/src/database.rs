@@ -16,6 +16,15 @@ impl MapId {
     /// The reserved map in which a partition keeps the state of distributed transactions. Its entries are replicated and
     /// journaled like keys, but clients, backups and eviction never see them.
     pub const TRANSACTIONS: MapId = MapId(BEFORE_FIRST);
+    /// The reserved map that says when the keys of maps with an idle time end. Its entries are replicated, journaled and copied to
+    /// standbys like keys, but clients and eviction never see them.
+    pub const DEADLINES: MapId = MapId(BEFORE_FIRST - 1);
+
+    /// Whether this is one of the maps whose entries are no keys of clients.
+    #[inline]
+    pub fn is_reserved(self) -> bool {
+        self == MapId::TRANSACTIONS || self == MapId::DEADLINES
+    }
 
     /// The map of a database.
     ///

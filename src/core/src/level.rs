@@ -141,6 +141,8 @@ impl Level {
     pub const MODULE_TYPES: Level = Level(6);
     /// From this level on, the member of a set or a sorted set, and the name of a hash field, may be as long as a value.
     pub const LONG_ELEMENTS: Level = Level(7);
+    /// From this level on, each key of a map with an idle time has a replicated deadline.
+    pub const IDLE_DEADLINES: Level = Level(7);
 
     /// The next level.
     pub fn next(self) -> Level {

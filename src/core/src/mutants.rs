@@ -226,6 +226,14 @@ pub enum Mutant {
     RepeatForDeparted,
     /// A write that finds its key missing leaves the reservation of that key in place.
     KeepReservation,
+    /// A read that soon follows another use of its key does not restart the key's idle time at the other replicas.
+    SkipBusyKeys,
+    /// Primaries keep no deadlines, so each of them begins the idle times anew.
+    IgnoreDeadlines,
+    /// A read is answered while the deadline on which it relies is not committed.
+    ReadAheadOfDeadline,
+    /// A new primary takes a key without a deadline for idle, although its predecessor may have answered reads of that key.
+    TrustOwnUses,
     /// A write that may have run follows its database to another partition.
     RepeatAfterSwap,
     /// Commands do not wait for the earlier commands that SWAPDB has sent to another partition.
@@ -288,7 +296,9 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that the random simulations of the long run must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 55] = [
+    pub const ALL: [Mutant; 57] = [
+        Mutant::SkipBusyKeys,
+        Mutant::IgnoreDeadlines,
         Mutant::RepeatOvertaken,
         Mutant::InvalidateBeforeReply,
         Mutant::AnnounceBeforeCommit,

@@ -21,7 +21,6 @@ use defragmentation::Unreported;
 use large::{Large, LargeBody};
 use prefetch_index::prefetch_index;
 use ringdove_core::ids::{MapId, Version};
-use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
 mod defragmentation;
@@ -213,8 +212,6 @@ pub struct Arena {
     maps: BTreeMap<MapId, u64>,
     /// See [`Arena::set_map_bytes_elsewhere`].
     maps_elsewhere: Vec<(MapId, u64)>,
-    /// The wall time, in milliseconds, at which idle timeouts were last restarted. Earlier time doesn't count as idle time.
-    used_since_ms: u64,
     pub(crate) memo: crate::memo::Memo,
 }
 
@@ -249,7 +246,6 @@ impl Arena {
             unreported: Unreported::default(),
             maps: BTreeMap::new(),
             maps_elsewhere: Vec::new(),
-            used_since_ms: 0,
         };
         // Block 0 is never used: slot 0 of page 0 would be the id zero, which means "no entry".
         arena.allocate_block_number();
@@ -259,16 +255,6 @@ impl Arena {
     /// Calls `prepared` to get a pre-faulted block for later use, unless the arena already has one.
     pub fn stock(&mut self, prepared: impl FnOnce() -> Option<PreparedBlock>) {
         self.prepared = self.prepared.take().or_else(prepared);
-    }
-
-    /// Restarts the idle timeouts: every entry counts as having been used at `now` or later.
-    pub fn reset_idle_times(&mut self, now: Now) {
-        self.used_since_ms = now.wall_ms;
-    }
-
-    #[inline]
-    pub(crate) fn used_since_ms(&self) -> u64 {
-        self.used_since_ms
     }
 
     /// The number of bytes that the stored entries take: their slots or allocations including slack, the page

@@ -221,7 +221,7 @@ impl Keyspace<'_> {
             None => (None, expire_at_ms, None),
         };
         let renewed = found.map_or(0, |found| self.count_renewed(found, changes));
-        let used = self.usage_after_write(old, key.hash);
+        let used = self.usage_after_write(old, &key);
         let done = self.change_at(found, key, kind, changes, expire_at_ms, used);
         Some(Changed { added: done.added + renewed, ..done })
     }

@@ -11,6 +11,7 @@
 //! A small entry of the unnamed map that never expires takes 16 bytes besides key and value.
 
 use crate::digest::entry_hash;
+use crate::idle;
 use crate::record::Effect;
 use crate::usage::Usage;
 use crate::{EntryKind, Value};
@@ -87,6 +88,12 @@ impl<'a> EntryView<'a> {
     /// elements have expired.
     pub fn has_expired(&self, now_ms: u64) -> bool {
         (1..=now_ms).contains(&self.expire_at_ms) || self.value.has_expired(now_ms)
+    }
+
+    /// The earliest expiry within the value, rounded up to wall seconds: that of an element, or a deadline of idle keys.
+    #[inline]
+    pub(crate) fn elements_due_s(&self) -> u32 {
+        if self.map == MapId::DEADLINES { idle::due_s_of(&self.value) } else { self.value.elements_due_s() }
     }
 
     /// The new entry that an effect creates; `None` if it creates none.

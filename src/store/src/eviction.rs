@@ -154,8 +154,7 @@ impl Keyspace<'_> {
         let sample =
             entries.filter(|(_, view)| view.map == map && view.value.kind() != EntryKind::LOCK).take(SAMPLES);
         let coldest = sample.max_by_key(|(_, view)| {
-            let is_dead = self.is_expired_or_idle(map, view.value.kind(), view.expire_at_ms, view.usage);
-            (is_dead, view.usage.idle_ms(self.now_ms()), Reverse(view.usage.frequency))
+            (self.is_dead(view), view.usage.idle_ms(self.now_ms()), Reverse(view.usage.frequency))
         });
         coldest.map(|(position, _)| position)
     }

@@ -12,6 +12,7 @@ use crate::index::IndexPosition;
 use crate::keyspace::Keyspace;
 use crate::shard::now_s;
 use crate::value::Value;
+use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
 use ringdove_core::notifications::Classes;
 use std::collections::BTreeSet;
@@ -30,7 +31,8 @@ pub struct Swept {
 
 impl Keyspace<'_> {
     /// Removes expired elements, doing at most about as much work as deleting `budget` entries. If all elements of a
-    /// collection have expired, the collection is deleted at once and its memory is freed in steps.
+    /// collection have expired, the collection is deleted at once and its memory is freed in steps. Also deletes the keys whose
+    /// idle time has passed.
     ///
     /// This is very cheap while nothing has expired. Call it as often as [`sweep_expired`](Keyspace::sweep_expired).
     pub fn sweep_elements(&mut self, budget: usize) -> Swept {
@@ -57,6 +59,10 @@ impl Keyspace<'_> {
     fn expire_elements(&mut self, position: IndexPosition, count_max: usize) -> Swept {
         let (now_ms, id) = (self.now_ms(), self.shard.id(position));
         let view = self.arena.view(id);
+        if view.map == MapId::DEADLINES {
+            self.end_idle_keys(position);
+            return Swept { elements: 0, work: 2 };
+        }
         let (bytes, mut changes) = (view.key.to_vec(), Vec::new());
         let key = KeyRef::new(view.map, &bytes);
         if view.value.has_expired(now_ms) {

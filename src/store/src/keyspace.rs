@@ -4,6 +4,7 @@ use crate::arena::{Arena, EntryId};
 use crate::due::Expiring;
 use crate::entry::{self, EntryView};
 use crate::eviction::EvictionPolicy;
+use crate::idle::{Touch, Touched};
 use crate::index::IndexPosition;
 use crate::record::{Effect, Limits, RecordLog};
 use crate::shard::{ScanLimit, Shard, now_s};
@@ -100,12 +101,14 @@ pub struct Keyspace<'a> {
     pub(crate) context: KeyspaceContext<'a>,
     /// The undo log of the transaction in progress, if there is one.
     pub(crate) undo_log: Option<Box<UndoLog>>,
+    /// The keys with an idle time that the operation has used or deleted, if there are any.
+    pub(crate) touched: Option<Box<Touched>>,
     /// The number of lookups of keys by commands.
     lookups: u64,
     /// The number of lookups that found a live entry.
     hits: u64,
-    /// The number of lookups that found an expired entry, and deleted it.
-    expired: u64,
+    /// The number of expired entries that lookups have deleted, and of idle ones that sweeps have deleted.
+    pub(crate) expired: u64,
     /// The hash of the key whose use was counted last.
     last_used_hash: u64,
     /// Whether reads count as uses of their keys. They don't for a client that has sent `CLIENT NO-TOUCH ON`.
@@ -147,6 +150,7 @@ impl<'a> Keyspace<'a> {
             log,
             context,
             undo_log: None,
+            touched: None,
             lookups: 0,
             hits: 0,
             expired: 0,
@@ -169,7 +173,7 @@ impl<'a> Keyspace<'a> {
         (self.lookups, self.hits)
     }
 
-    /// The number of expired entries that lookups have deleted.
+    /// The number of expired entries that were deleted, apart from those that a sweep has counted in its result.
     #[inline]
     pub fn expired_by_lookups(&self) -> u64 {
         self.expired
@@ -264,9 +268,6 @@ impl<'a> Keyspace<'a> {
 
     /// The live entry of a key; counts as a use of it. An entry that has expired, or was idle for
     /// longer than its map allows, is deleted first.
-    ///
-    /// In a map with an idle timeout, a read may append a record so that the other replicas learn of the use. This
-    /// happens at most four times per idle timeout.
     pub fn get(&mut self, key: KeyRef<'_>) -> Option<EntryView<'_>> {
         let found = self.live(&key)?;
         self.record_access(&found, &key);
@@ -294,9 +295,7 @@ impl<'a> Keyspace<'a> {
     /// caller can borrow several entries at once.
     pub fn look(&self, key: KeyRef<'_>) -> Option<EntryView<'_>> {
         let view = self.shard.get(self.arena, key)?;
-        let is_dead: bool =
-            self.is_expired_or_idle(view.map, view.value.kind(), view.expire_at_ms, view.usage);
-        (!is_dead && !view.value.is_reservation()).then_some(view)
+        (!self.is_dead(&view) && !view.value.is_reservation()).then_some(view)
     }
 
     /// Stores a value with an absolute expiry (0 means never), replacing any existing entry.
@@ -352,7 +351,7 @@ impl<'a> Keyspace<'a> {
         debug_assert!(key.key.len() <= Limits::default().key_bytes_max as usize);
         debug_assert!(value.bytes.len() <= Limits::default().value_bytes_max as usize);
         let version = self.hlc.tick(self.now_ms());
-        let usage = self.usage_after_write(found.map(|(_, id)| entry::usage(self.arena.bytes(id))), key.hash);
+        let usage = self.usage_after_write(found.map(|(_, id)| entry::usage(self.arena.bytes(id))), &key);
         let view = EntryView { map: key.map, key: key.key, value, expire_at_ms, version, usage };
         let found = if self.undo_log.is_some() {
             if source.is_none() {
@@ -376,7 +375,7 @@ impl<'a> Keyspace<'a> {
         if self.undo_log.is_some() {
             self.change_with_undo(id, &key);
         }
-        let usage = self.usage_after_write(Some(usage), key.hash);
+        let usage = self.usage_after_write(Some(usage), &key);
         self.arena.set_used(id, usage);
         let version = self.hlc.tick(self.now_ms());
         self.shard.set_expiry(self.arena, position, key.hash, expire_at_ms, version);
@@ -386,13 +385,15 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Sets the idle time of an entry, and its access frequency. Without a `frequency`, the entry gets that of a new
-    /// entry. The change is not replicated.
+    /// entry. Of these changes, only that of the key's deadline in a map with an idle time is replicated.
     pub fn set_used(&mut self, key: KeyRef<'_>, idle_s: u32, frequency: Option<u8>) {
         let Some((_, id)) = self.shard.find(self.arena, &key) else { return };
         if self.undo_log.is_some() {
             self.change_with_undo(id, &key);
         }
-        self.arena.set_used(id, Usage::restored(self.now_ms(), u64::from(idle_s) * 1_000, frequency));
+        let idle_ms: u64 = u64::from(idle_s) * 1_000;
+        self.arena.set_used(id, Usage::restored(self.now_ms(), idle_ms, frequency));
+        self.set_last_use(key, self.now_ms().saturating_sub(idle_ms));
     }
 
     /// The access frequency by which eviction judges an entry with this usage.
@@ -502,8 +503,7 @@ impl<'a> Keyspace<'a> {
     /// expired. Call it about once a second: entries are then deleted within a second or two of their expiry, even if
     /// nobody reads them. It takes longer if more than `budget` entries expire between two calls.
     ///
-    /// It also [frees](Shard::tidy) some memory, and checks some entries of maps that have an idle
-    /// timeout.
+    /// It also [frees](Shard::tidy) some memory, and checks some entries of maps that have an idle time.
     pub fn sweep_expired(&mut self, budget: usize) -> usize {
         const TIDY_BUDGET: usize = 1_024;
         /// The number of entries prefetched at a time, so that their cache misses overlap.
@@ -527,42 +527,7 @@ impl<'a> Keyspace<'a> {
             deleted += 1;
             from = position;
         }
-        deleted + self.sweep_idle(budget - deleted, &|_| false)
-    }
-
-    /// Deletes entries that have exceeded their map's idle timeout, and returns how many. Each call checks the next
-    /// entries in hash order, and continues as long as it finds many idle ones.
-    pub(crate) fn sweep_idle(&mut self, budget: usize, is_spared: &dyn Fn(&[u8]) -> bool) -> usize {
-        const STEP: usize = 128;
-        const IDLE_MIN: usize = 8;
-        let has_idle = |map| self.context.map_defaults(map).idle_ms > 0;
-        if budget == 0 || !self.shard.named_maps().any(has_idle) {
-            return 0;
-        }
-        let mut deleted = 0;
-        while deleted < budget {
-            let (positions, next) = self.shard.index().positions_from(self.shard.idle_from(), STEP);
-            self.shard.set_idle_from(next.unwrap_or(0));
-            let mut keys = Vec::new();
-            for (_, id) in positions {
-                let view = self.arena.view(id);
-                if self.is_expired_or_idle(view.map, view.value.kind(), view.expire_at_ms, view.usage)
-                    && !is_spared(view.key)
-                {
-                    keys.push((view.map, view.key.to_vec()));
-                }
-            }
-            for (map, key) in &keys {
-                let key = KeyRef::new(*map, key);
-                if let Some((position, _)) = self.shard.find(self.arena, &key) {
-                    self.remove(position, key.hash);
-                    deleted += 1;
-                }
-            }
-            if keys.len() < IDLE_MIN || next.is_none() {
-                break;
-            }
-        }
+        self.sweep_idle(budget - deleted, &|_| false);
         deleted
     }
 
@@ -574,7 +539,7 @@ impl<'a> Keyspace<'a> {
         let (position, id, bytes) = self.shard.index().find(self.arena, key)?;
         let (kind, usage) = (entry::kind(bytes), entry::usage(bytes));
         let expire_at_ms = entry::expire_at_ms(bytes);
-        if self.is_expired_or_idle(key.map, kind, expire_at_ms, usage) {
+        if self.has_passed(expire_at_ms) || self.is_idle(key.map, key.key, kind, usage) {
             if self.may_expire {
                 self.expired += 1;
                 self.remove_as(Classes::EXPIRED, "expired", position);
@@ -616,26 +581,16 @@ impl<'a> Keyspace<'a> {
         is_reservation
     }
 
-    /// Whether an entry is expired, or idle for too long. An entry may outlive its idle timeout by a second, but is
-    /// never deleted early. A lock is never idle, because its holder relies on the lease.
+    /// Whether an expiry (0 means never) has been reached.
     #[inline]
-    pub(crate) fn is_expired_or_idle(
-        &self,
-        map: MapId,
-        kind: EntryKind,
-        expire_at_ms: u64,
-        usage: Usage,
-    ) -> bool {
-        const GRACE_MS: u64 = 1_000;
-        if expire_at_ms != 0 && expire_at_ms <= self.now_ms() {
-            return true;
-        }
-        if map == MapId(0) || kind == EntryKind::LOCK {
-            return false;
-        }
-        let idle_ms = self.context.map_defaults(map).idle_ms;
-        let restarted_ms = self.now_ms().saturating_sub(self.arena.used_since_ms());
-        idle_ms > 0 && usage.idle_ms(self.now_ms()).min(restarted_ms).saturating_sub(GRACE_MS) >= idle_ms
+    fn has_passed(&self, expire_at_ms: u64) -> bool {
+        expire_at_ms != 0 && expire_at_ms <= self.now_ms()
+    }
+
+    /// Whether an entry is expired, or idle for too long.
+    #[inline]
+    pub(crate) fn is_dead(&self, view: &EntryView<'_>) -> bool {
+        self.has_passed(view.expire_at_ms) || self.is_idle(view.map, view.key, view.value.kind(), view.usage)
     }
 
     /// Whether all elements of a collection have expired.
@@ -644,8 +599,8 @@ impl<'a> Keyspace<'a> {
     }
 
     fn is_live(&self, view: &EntryView<'_>) -> bool {
-        view.map != MapId::TRANSACTIONS
-            && !self.is_expired_or_idle(view.map, view.value.kind(), view.expire_at_ms, view.usage)
+        !view.map.is_reserved()
+            && !self.is_dead(view)
             && !view.value.has_expired(self.now_ms())
             && !view.value.is_reservation()
     }
@@ -656,6 +611,9 @@ impl<'a> Keyspace<'a> {
         let view = self.arena.view(self.shard.id(position));
         let effect = Effect::Delete { map: view.map, key: view.key, version };
         self.log.push_hashed(&effect, Some(hash));
+        if view.map != MapId(0) {
+            self.touch_by_removal(position);
+        }
         if self.undo_log.is_some() {
             self.take_out_with_undo(position, hash);
             return 0;
@@ -681,7 +639,7 @@ impl<'a> Keyspace<'a> {
             return;
         }
         if key.map != MapId(0) {
-            self.replicate_access(found, key);
+            self.touch_by_read(key, found.usage);
         }
         let usage = self.count_use(found.usage, key.hash);
         if usage != found.usage {
@@ -703,7 +661,9 @@ impl<'a> Keyspace<'a> {
     /// The usage of an entry after a write. `old` is the usage of the live entry that the write changes or replaces. A
     /// command that reads an entry and then writes it, such as INCR, counts as one use.
     #[inline(always)]
-    pub(crate) fn usage_after_write(&mut self, old: Option<Usage>, hash: u64) -> Usage {
+    pub(crate) fn usage_after_write(&mut self, old: Option<Usage>, key: &KeyRef<'_>) -> Usage {
+        let KeyRef { map, key, hash } = *key;
+        self.touch(map, key, Touch::Written);
         match old {
             Some(old) if self.last_used_hash == hash => old,
             Some(old) => self.count_use(old, hash),
@@ -711,17 +671,6 @@ impl<'a> Keyspace<'a> {
                 self.last_used_hash = hash;
                 Usage::new(self.now_ms())
             }
-        }
-    }
-
-    /// Logs a record of the access if the other replicas need it to track the entry's idle time.
-    #[inline(never)]
-    fn replicate_access(&mut self, found: &Found, key: &KeyRef<'_>) {
-        let idle_ms = self.context.map_defaults(key.map).idle_ms;
-        if self.may_expire && idle_ms > 0 && found.usage.idle_ms(self.now_ms()) > idle_ms / 4 {
-            let EntryView { map, key: bytes, expire_at_ms, version, .. } = self.arena.view(found.id);
-            let effect = Effect::Expire { map, key: bytes, expire_at_ms, version };
-            self.log.push_hashed(&effect, Some(key.hash));
         }
     }
 }

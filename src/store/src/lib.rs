@@ -10,6 +10,7 @@
 //! - A long string that commands change in place (`patch.rs`) becomes a collection of pages.
 //! - The [`Defragmenter`] moves data, in the arena and on the heap, so that freed memory can return to the system.
 //! - A missing key can have a [`Reservation`], which commands do not see (`reservation.rs`).
+//! - A key of a map with an idle time has a deadline, which is an entry of its own (`idle.rs`).
 //! - Every [`Value`] has an [`EntryKind`], which is the number of its data type. Of that type, the store knows only the [`Shape`].
 //! - The [`Keyspace`] runs on the primary. It decides which entries expire or are evicted, and logs every change as a
 //!   record. The other replicas apply those records with [`Shard::apply`].
@@ -45,6 +46,7 @@ mod entry;
 mod eviction;
 mod expiry;
 mod heap;
+mod idle;
 mod index;
 mod keyspace;
 mod kind;

@@ -105,7 +105,7 @@ impl Keyspace<'_> {
             push_page(number, &bytes, &mut changes);
         }
         let used: Usage =
-            self.usage_after_write(found.map(|(_, id)| entry::usage(self.arena.bytes(id))), key.hash);
+            self.usage_after_write(found.map(|(_, id)| entry::usage(self.arena.bytes(id))), &key);
         if self.undo_log.is_none() {
             self.change_at(found, key, EntryKind::PAGED_STRING, &changes, expire_at_ms, used);
         } else {

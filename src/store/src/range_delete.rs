@@ -100,7 +100,7 @@ impl Keyspace<'_> {
         let Found { position, id, kind, expire_at_ms, .. } = found;
         let bounds = self.arena.elements(id).and_then(|elements| elements.bounds_of(positions.clone()));
         let Some(Range { start: from, end: until }) = bounds else { return false };
-        let usage = self.usage_after_write(Some(found.usage), key.hash);
+        let usage = self.usage_after_write(Some(found.usage), &key);
         let head = self.changed_head(key, kind, expire_at_ms, usage);
         let (KeyRef { map, key, hash }, version) = (key, head.version);
         let effect =

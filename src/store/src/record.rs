@@ -91,7 +91,7 @@ pub enum Effect<'a> {
         version: Version,
     },
     /// The key keeps its value and gets a new expiry. If the version and the expiry are unchanged, the record only
-    /// reports that the key was accessed, which resets its idle time.
+    /// reports that the key was read, as primaries do below level 7 in a map with an idle time.
     Expire {
         /// The map of the key.
         map: MapId,

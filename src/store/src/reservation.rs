@@ -40,9 +40,8 @@ impl Value<'_> {
 impl Keyspace<'_> {
     /// The reservation of a key.
     pub fn reservation(&self, key: KeyRef<'_>) -> Option<Reservation<'_>> {
-        let EntryView { value, expire_at_ms, usage, .. } = self.shard.get(self.arena, key)?;
-        let is_live: bool =
-            value.is_reservation() && !self.is_expired_or_idle(key.map, value.kind(), expire_at_ms, usage);
+        let view @ EntryView { value, expire_at_ms, .. } = self.shard.get(self.arena, key)?;
+        let is_live: bool = value.is_reservation() && !self.is_dead(&view);
         let lock: Lock<'_> = Lock::of(&value).filter(|_| is_live)?;
         Some(Reservation { owner: lock.owner, ticket: xxh3_64(value.bytes) >> 1, expire_at_ms })
     }

@@ -36,6 +36,8 @@ pub(crate) use transaction::TakenOut;
 const PREFIX_END: u64 = 1 << 32;
 /// The number of cleared entries to free each time a record is applied.
 const FREED_PER_RECORD: usize = 16;
+/// The idle time that eviction assumes for the entries of a new primary.
+const ASSUMED_IDLE_MS: u64 = 5_000;
 
 /// The limit of one step of a [`Shard::scan_range`]. A step stops when either bound is reached, and
 /// always visits at least one entry.
@@ -67,7 +69,7 @@ pub struct Shard {
     noted_freeing: u64,
     /// The size in bytes of the index, as last reported to the arena.
     noted_bytes: u64,
-    /// The hash prefix from which the search for idle entries continues.
+    /// The hash prefix from which the search for idle keys without deadlines continues.
     idle_from: u32,
     /// The keys whose collections may have memory to free after a [range delete](crate::range_delete). Most shards
     /// never have any.
@@ -117,7 +119,10 @@ impl Shard {
 
     /// The number of entries, in all maps, in which at least one element has an expiry.
     pub fn with_expiring_elements(&self) -> usize {
-        self.index.expiring(Expiring::Elements)
+        match self.index.expiring(Expiring::Elements) {
+            0 => 0,
+            count => count.saturating_sub(self.len_of(MapId::DEADLINES)),
+        }
     }
 
     /// The number of entries in one map.
@@ -125,14 +130,14 @@ impl Shard {
         self.named.len_of(map, self.len())
     }
 
-    /// The number of entries that clients can see, which excludes the state of distributed transactions.
+    /// The number of entries that clients can see, which excludes the [reserved](MapId::is_reserved) maps.
     pub fn key_count(&self) -> usize {
-        self.len() - self.len_of(MapId::TRANSACTIONS)
+        self.len() - self.len_of(MapId::TRANSACTIONS) - self.len_of(MapId::DEADLINES)
     }
 
     /// The named maps that have entries here.
     pub fn named_maps(&self) -> impl Iterator<Item = MapId> + '_ {
-        self.named.maps().filter(|&map| map != MapId::TRANSACTIONS)
+        self.named.maps().filter(|map| !map.is_reserved())
     }
 
     /// The number of bytes taken: the entries, including the unused space in their slots, and the index. Cleared
@@ -222,7 +227,6 @@ impl Shard {
     /// all entries as if they had been created shortly before `now`. They rank behind the keys that the node's other
     /// partitions have served in the last few seconds, and ahead of all older ones.
     pub fn begin_serving_reads(&mut self, now: Now) {
-        const ASSUMED_IDLE_MS: u64 = 5_000;
         if !self.is_empty() {
             self.usage_known_since_ms = now.wall_ms.saturating_sub(ASSUMED_IDLE_MS);
         }
@@ -231,6 +235,11 @@ impl Shard {
     #[inline(always)]
     pub(crate) fn usage_known_since_ms(&self) -> u64 {
         self.usage_known_since_ms
+    }
+
+    /// The wall time from which this replica has seen all reads of its entries.
+    pub(crate) fn serving_since_ms(&self) -> u64 {
+        self.usage_known_since_ms + ASSUMED_IDLE_MS
     }
 
     /// A lower bound on the next expiry of an entry or an element, rounded up to wall seconds.
@@ -556,7 +565,7 @@ impl Shard {
         view: &EntryView<'_>,
         hash: u64,
     ) {
-        let (value_hash, elements_due_s) = (view.value.hash(), view.value.elements_due_s());
+        let (value_hash, elements_due_s) = (view.value.hash(), view.elements_due_s());
         self.put_known(
             arena,
             found,
@@ -683,7 +692,7 @@ impl Shard {
         let bytes = arena.bytes(id);
         let due_s = due_s(entry::expire_at_ms(bytes));
         let position = self.list(arena, id, entry::map(bytes), hash, entry::value_hash(bytes), due_s);
-        self.index.set_due_s(Expiring::Elements, position, arena.view(id).value.elements_due_s());
+        self.index.set_due_s(Expiring::Elements, position, arena.view(id).elements_due_s());
     }
 
     /// Queues index segments and their entries to be freed in steps. `bytes` is the size of the entries.

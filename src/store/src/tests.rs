@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 mod defragmentation;
 mod expiring_elements;
+mod idle_times;
 mod listings;
 mod long_elements;
 mod paged_strings;
@@ -378,28 +379,6 @@ fn expired_entries_go_without_reads_and_with_records() {
     assert_eq!(primary.keyspace().sweep_expired(usize::MAX), 2_500);
     assert_eq!(primary.keyspace().len(UNNAMED), 5_000);
     primary.shard.check();
-}
-
-#[test]
-fn idle_entries_go_unless_they_are_used() {
-    let mut primary = Primary::new();
-    let (mut backup, mut backup_arena) = (Shard::new(), Arena::new());
-    for name in [b"used", b"idle"] {
-        primary.keyspace().put(KeyRef::new(SESSIONS, name), Value::string(b"v"), 0);
-    }
-    for _ in 0..10 {
-        primary.advance_ms(4_000);
-        assert!(primary.keyspace().get(KeyRef::new(SESSIONS, b"used")).is_some());
-        primary.keyspace().sweep_expired(10);
-    }
-    assert_eq!(primary.shard.len(), 1);
-    primary.replicate(&mut backup, &mut backup_arena);
-    assert_same((&primary.shard, &primary.arena), (&backup, &backup_arena));
-    // The access was replicated, so the follower would not treat the entry as idle if it became the primary.
-    let usage = backup.get(&backup_arena, KeyRef::new(SESSIONS, b"used")).map(|view| view.usage);
-    assert!(usage.is_some_and(|usage| usage.idle_ms(primary.now.wall_ms) < 100));
-    primary.advance_ms(12_000);
-    assert!(primary.keyspace().get(KeyRef::new(SESSIONS, b"used")).is_none());
 }
 
 #[test]

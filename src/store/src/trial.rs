@@ -4,9 +4,10 @@
 //! are [applied](Keyspace::apply_stored) later if the distributed transaction commits. The keys stay locked meanwhile,
 //! so the records still fit.
 
+use crate::idle::Touch;
 use crate::record::{self, Effect, RecordError, RecordLog};
 use crate::{Keyspace, Usage, Value};
-use ringdove_core::ids::Version;
+use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::notifications::Notice;
@@ -46,10 +47,14 @@ impl Keyspace<'_> {
         Ok(())
     }
 
-    /// Ends the trial and undoes all its changes. Returns its records and its keyspace notifications.
+    /// Ends the trial and undoes all its changes, but its uses restart idle times. Returns its records and its keyspace
+    /// notifications.
     pub fn end_trial(&mut self) -> (RecordLog, Vec<Notice>) {
-        let events = self.take_transaction_events();
-        (self.roll_back_with(self.mutation), events)
+        let (events, touched) = (self.take_transaction_events(), self.touched.take());
+        touched.iter().for_each(|touched| self.log_chosen_deadlines(touched));
+        let log: RecordLog = self.roll_back_with(self.mutation);
+        touched.iter().for_each(|touched| self.keep_uses(touched));
+        (log, events)
     }
 
     /// Applies and logs an effect that was computed earlier, possibly on another node. The effect gets a new version,
@@ -58,11 +63,14 @@ impl Keyspace<'_> {
     /// As on a follower, the effect applies even if the key has expired meanwhile.
     pub fn apply_stored(&mut self, mut effect: Effect<'_>) {
         debug_assert!(self.undo_log.is_none(), "stored effects cannot be undone");
-        let new: Version = self.hlc.tick(self.now_ms());
+        let (ran_ms, new): (u64, Version) = (effect.version().wall_ms(), self.hlc.tick(self.now_ms()));
         let keeps_version: bool =
             self.mutation.is(Mutant::KeepTrialVersions) && effect.version() != Version(0);
         match effect {
             Effect::Share { .. } | Effect::Remember(_) => return,
+            Effect::Put { map: MapId::DEADLINES, key, value, kind, .. } => {
+                return self.adopt_deadlines(key, &Value::new(kind, value));
+            }
             _ if keeps_version => {}
             _ => effect = effect.with_version(new),
         }
@@ -70,11 +78,14 @@ impl Keyspace<'_> {
         let usage: Option<Usage> = key.and_then(|key| self.shard.get(self.arena, key)).map(|view| view.usage);
         self.log.push_hashed(&effect, key.map(|key| key.hash));
         self.shard.apply(self.arena, &effect, self.context.now);
-        if let Some(key) = key
-            && let Some((_, id)) = self.shard.find(self.arena, &key)
-        {
-            let usage: Usage = self.usage_after_write(usage, key.hash);
-            self.arena.set_used(id, usage);
+        let Some(key) = key else { return };
+        match self.shard.find(self.arena, &key) {
+            Some((_, id)) => {
+                let usage: Usage = self.usage_after_write(usage, &key);
+                self.arena.set_used(id, usage);
+                self.touch(key.map, key.key, Touch::WrittenAt(ran_ms));
+            }
+            None => self.touch(key.map, key.key, Touch::Removed),
         }
     }
 }

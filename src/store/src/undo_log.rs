@@ -10,6 +10,7 @@
 //! - `effects.rs`: the records of a transaction.
 //! - `pages.rs`: the changed pages of strings, which are logged last.
 
+use crate::idle::Touched;
 use crate::keyspace::Keyspace;
 use crate::record::RecordLog;
 use effects::Copies;
@@ -43,6 +44,10 @@ pub struct UndoLog {
     events: Vec<Notice>,
     /// The number of notifications that were queued before the transaction started or resumed.
     events_before: usize,
+    /// The keys with an idle time that had been touched when the transaction started.
+    touched_before: Option<Box<Touched>>,
+    /// Those that have been touched since too, while the transaction is paused.
+    touched: Option<Box<Touched>>,
     hlc: Hlc,
     token: FencingToken,
     lookups_and_hits: (u64, u64),
@@ -65,6 +70,8 @@ impl Keyspace<'_> {
             pages: DeferredPages::default(),
             events: Vec::new(),
             events_before: 0,
+            touched_before: self.touched.clone(),
+            touched: None,
             hlc: *self.hlc,
             token: self.context.token,
             lookups_and_hits: self.lookups_and_hits(),
@@ -74,7 +81,10 @@ impl Keyspace<'_> {
     /// Pauses the transaction, to resume it in another keyspace of the same partition. Until then the shard
     /// [is paused](crate::Shard::is_paused). `None` if there is no transaction.
     pub fn pause_transaction(&mut self) -> Option<Box<UndoLog>> {
-        self.leave_transaction().inspect(|_| self.shard.pause())
+        let mut undo_log: Box<UndoLog> = self.leave_transaction()?;
+        undo_log.touched = self.touched.take();
+        self.shard.pause();
+        Some(undo_log)
     }
 
     /// Gives the keyspace its own log back, and moves the transaction's effects and notifications into the undo log.
@@ -91,6 +101,9 @@ impl Keyspace<'_> {
     pub fn resume_transaction(&mut self, mut undo_log: Box<UndoLog>) {
         debug_assert!(self.undo_log.is_none(), "transactions cannot be nested");
         self.shard.resume(self.arena);
+        if undo_log.touched.is_some() {
+            self.touched = undo_log.touched.take();
+        }
         undo_log.log.set_sharing(effects::accepts_references(self.log));
         std::mem::swap(self.log, &mut undo_log.log);
         let events = std::mem::take(&mut undo_log.events);
@@ -143,6 +156,7 @@ impl Keyspace<'_> {
         self.apply_inverses(&mut undo_log.inverses, mutation);
         undo_log.copies.free(self.arena);
         *self.hlc = undo_log.hlc;
+        self.touched = undo_log.touched_before.take();
         self.context.token = undo_log.token;
         self.set_lookups_and_hits(undo_log.lookups_and_hits);
         undo_log.log

@@ -1,5 +1,5 @@
-//! How recently and how often an entry was used. Eviction and idle timeouts rely on these figures, which each replica
-//! keeps for itself in five bytes of the entry's header.
+//! How recently and how often an entry was used. Eviction relies on these figures, which each replica keeps for itself
+//! in five bytes of the entry's header.
 
 /// The access clock ticks `1 << MINUTE_BITS` times per minute, or about every 59 ms. A cache under heavy load can replace
 /// its whole contents within a few seconds, so a clock of whole seconds could not tell its entries apart.
@@ -9,6 +9,8 @@ const SECOND_BITS: u32 = 4;
 /// `TICKS` ticks of the access clock take `TICKS_MS` milliseconds.
 const TICKS: u64 = 32;
 const TICKS_MS: u64 = 1_875;
+/// The length of a tick, rounded up.
+pub(crate) const TICK_MS_MAX: u64 = TICKS_MS.div_ceil(TICKS);
 /// The longest idle time that can be recorded, about three years. The clock wraps around after eight years, and half of
 /// its range stands for times in the future, which occur when the wall clock is set back.
 const IDLE_MS_MAX: u64 = 3 * 365 * 86_400_000;

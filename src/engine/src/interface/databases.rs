@@ -66,7 +66,7 @@ impl<'a> EngineView<'a> {
         for partition in self.lanes.iter() {
             let (Some(replica), is_led) = (&partition.replica, partition.is_primary()) else { continue };
             let shard = &replica.shard;
-            for map in shard.named_maps().chain([MapId(0)]) {
+            for map in shard.named_maps().chain([MapId(0), MapId::DEADLINES]) {
                 let (count, keys) = (counts.entry(map).or_default(), shard.len_of(map) as u64);
                 count.held += keys;
                 if is_led && keys > 0 {
@@ -91,7 +91,7 @@ impl<'a> EngineView<'a> {
                 if map == MapId(0) { entry_bytes.saturating_sub(named_bytes) } else { bytes_of(map, count) };
             (map, count.led, bytes + count.index_bytes)
         };
-        counts.iter().filter(|(_, count)| count.led > 0).map(size).collect()
+        counts.iter().filter(|(map, count)| count.led > 0 && !map.is_reserved()).map(size).collect()
     }
 
     /// The databases with keys in the partitions that this node is the primary of.

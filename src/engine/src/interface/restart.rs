@@ -319,7 +319,6 @@ impl Engine {
             let next = table.incarnation;
             self.journal_state.record_discarded(DiscardedData { former, next, keys, reason });
         }
-        let now = self.node.cx.view.now;
         for Replayed { id, mut replica, is_whole, is_reverted, known_loss, learner: (state, since) } in
             replay.into_replicas(&mut self.lanes)
         {
@@ -331,8 +330,6 @@ impl Engine {
             partition.known_loss = known_loss;
             match is_whole {
                 true => {
-                    // It is unknown when the entries were last used before the restart, so idle times count from now.
-                    lane.memory.arena.reset_idle_times(now);
                     replica.is_back = true;
                     partition.replica = Some(replica);
                 }

@@ -256,7 +256,7 @@ impl Lane {
             partition.report_gap(state);
             let Some(replica) = &partition.replica else { continue };
             let expiring = replica.shard.expiring() + replica.shard.with_expiring_elements();
-            let has_work: bool = expiring > 0 || replica.shard.has_trash();
+            let has_work: bool = expiring > 0 || replica.shard.has_deadlines() || replica.shard.has_trash();
             survey.deadline = survey.deadline.min(Deadline::NextTick.when(has_work));
             let Role::Primary(primary) = &partition.role else { continue };
             // This is only a fallback, because busy partitions schedule their own ticks.

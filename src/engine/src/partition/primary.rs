@@ -533,7 +533,8 @@ impl Primary {
         limit.map_or(Sequence(0), |limit| self.freezer.limit(lane, limit))
     }
 
-    /// Calls `run` with the partition's keyspace. Returns the number of effects that it logged, and its result.
+    /// Calls `run` with the partition's keyspace. Returns the number of effects that it logged, including the deadlines of the
+    /// keys that it has used, and its result.
     #[inline(always)]
     fn with_keyspace<R>(
         &mut self,
@@ -566,6 +567,7 @@ impl Primary {
             keys.notifications = Some(notifications);
         }
         let result = run(&mut keys);
+        keys.settle();
         lane.stats.expired += keys.expired_by_lookups();
         (log.count() - before, result)
     }

@@ -30,7 +30,8 @@ impl Keyspace<'_> {
         // The sweep also spends its budget on entries that are not due yet, so each call begins at another segment.
         let segment: usize = self.next_entropy() as usize % self.shard.index().segments().len().max(1);
         let (entries, elements) = self.sweep_timely(&mut TimelySweep { budget, segment }, is_spared);
-        (entries + self.sweep_idle(budget.saturating_sub(entries), is_spared), elements)
+        self.sweep_idle(budget.saturating_sub(entries), is_spared);
+        (entries, elements)
     }
 
     /// Deletes expired entries and elements until the partition is finished or the budget is used up. Returns the

@@ -45,12 +45,17 @@ impl Partition {
         sweep: impl FnOnce(&mut Keyspace<'_>, Option<&Locks>) -> (usize, usize, usize),
     ) -> Option<usize> {
         let (primary, mut cx) = self.as_writable_primary(lane)?;
-        let (logged, (entries, elements, work)) = primary.with_locks(&mut cx, sweep);
+        let arena_bytes_max: u64 = cx.lane.arena_bytes_max();
+        let (logged, (entries, elements, work)) = primary.with_locks(&mut cx, |keys, locks| {
+            // Keys that have no deadline yet get one only if it fits.
+            keys.arena_bytes_max = arena_bytes_max;
+            sweep(keys, locks)
+        });
         cx.lane.stats.expired += entries as u64;
         cx.lane.stats.fields_expired += elements as u64;
         primary.account_as_housekeeping(&mut cx, logged);
         primary.serve(&mut cx);
-        Some(work)
+        Some(work.max(logged))
     }
 
     /// The weight of this partition when candidates for eviction are drawn; 0 if it can evict nothing now.
@@ -108,13 +113,15 @@ impl Partition {
         evict: impl FnOnce(&mut Keyspace<'_>, &dyn Fn(&[u8]) -> bool),
     ) -> usize {
         let Some((primary, mut cx)) = self.as_writable_primary(lane) else { return 0 };
-        let (logged, ()) = primary.with_locks(&mut cx, |keys, locks| {
-            evict(keys, &|key| locks.is_some_and(|locks| locks.all.covers(key)))
+        let (logged, evicted) = primary.with_locks(&mut cx, |keys, locks| {
+            let before: usize = keys.logged();
+            evict(keys, &|key| locks.is_some_and(|locks| locks.all.covers(key)));
+            keys.logged() - before
         });
-        cx.lane.stats.evicted += logged as u64;
+        cx.lane.stats.evicted += evicted as u64;
         primary.account(&mut cx, logged);
         primary.serve(&mut cx);
-        logged
+        evicted
     }
 }
 

@@ -6,7 +6,7 @@ use arrayvec::ArrayVec;
 use ringdove_commands::command::{self, Flags, Route};
 use ringdove_commands::op::Op;
 use ringdove_core::hashed_map::HashedMap;
-use ringdove_core::ids::{MapId, Sequence};
+use ringdove_core::ids::Sequence;
 use ringdove_core::key::KeyRef;
 use ringdove_store::record::Effect;
 
@@ -81,7 +81,7 @@ impl Pending {
             for (sequence, effect) in group.effects() {
                 let key = effect.key_ref();
                 let is_internal: bool = matches!(effect, Effect::Remember(_))
-                    || key.as_ref().is_some_and(|key| key.map == MapId::TRANSACTIONS);
+                    || key.as_ref().is_some_and(|key| key.map.is_reserved());
                 if !is_stalled || !(is_internal || replica.housekeeping.contains(sequence)) {
                     written = written.max(last);
                     self.insert(key.map_or(WHOLE_PARTITION, |key| key.hash), written, replica.commit);
@@ -94,7 +94,22 @@ impl Pending {
             written = replica.last;
             self.insert(WHOLE_PARTITION, written, replica.commit);
         }
+        if !is_stalled {
+            self.mark_deadlines(replica);
+        }
         written
+    }
+
+    /// Marks the keys as pending whose idle times an uncommitted record has restarted, because their next reads may log nothing.
+    pub(super) fn mark_deadlines(&mut self, replica: &Replica) {
+        for group in replica.tail.groups() {
+            let last: Sequence = group.last();
+            for (_, effect) in group.effects() {
+                effect.each_key_with_deadline(|key| {
+                    self.insert(key.hash, self.get(key.hash).map_or(last, |it| it.max(last)), replica.commit);
+                });
+            }
+        }
     }
 
     /// The sequence that must be committed before a read of the operation's keys may be answered. If none of the keys

@@ -5,7 +5,7 @@
 //!
 //! Reads continue meanwhile. A read that an uncommitted write of a client affects waits for replicas, as a write does.
 //! *Housekeeping* affects
-//! no read: it consists of the records of expiry and of access times, the stored replies of exactly-once writes, and
+//! no read: it consists of the records of expiry and of idle times, the stored replies of exactly-once writes, and
 //! the locks of distributed transactions. The effects of a `COMMIT` count as housekeeping too, because any other replica
 //! that becomes the primary applies them as well.
 
@@ -49,6 +49,11 @@ impl Stall {
 }
 
 impl Primary {
+    /// Whether this primary is stalled.
+    pub fn is_stalled(&self) -> bool {
+        self.stall.is_some()
+    }
+
     /// The end of the log for an observer. A stalled primary may offer its commit position, unless that lacks inherited
     /// records, which an earlier primary may have acknowledged.
     pub(super) fn observable_end(&mut self, replica: &Replica, reads_entries: bool) -> Sequence {
@@ -64,6 +69,7 @@ impl Primary {
         }
         if !is_stalled {
             self.stall = None;
+            self.pending.mark_deadlines(cx.replica);
             return self.replies.end_stall(cx.lane);
         }
         self.pending.clear();

@@ -4,7 +4,7 @@ use super::{ENTRIES_MAX, place_of_entries, shown_key};
 use crate::node::NodeCore;
 use crate::scheduler;
 use ringdove_commands::command::type_name;
-use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::ids::PartitionId;
 use ringdove_core::time::Now;
 use ringdove_engine::interface::EngineView;
 use serde::{Deserialize, Serialize};
@@ -88,7 +88,7 @@ impl Search {
                 let bytes: u64 = (entry.key.len() + entry.value.len()) as u64;
                 let rank: usize = self.keys.partition_point(|other| other.bytes >= bytes);
                 if rank < ENTRIES_MAX
-                    && entry.map != MapId::TRANSACTIONS
+                    && !entry.map.is_reserved()
                     && !(1..=now.wall_ms).contains(&entry.expire_at_ms)
                 {
                     let (key, place) =

@@ -28,7 +28,7 @@ impl Primary {
         if step.is_some_and(|step| step != b"RUN") && !is_prepare {
             return None;
         }
-        if !op.spec.is_write() {
+        if !op.spec.is_write() && !is_use_during_switch(&cx.lane.view, op) {
             return refuse_read(&cx.lane.view, asked.out);
         }
         if cx.is_sealed {
@@ -50,6 +50,16 @@ impl Primary {
             }
         }
     }
+}
+
+/// Whether a read may restart an idle time while the cluster is paused for a switch. Such a read waits like a write, because the
+/// successor would not learn of it.
+fn is_use_during_switch(view: &NodeView, op: &Op<'_>) -> bool {
+    let may_use: bool = match op.spec.flags.has(Flags::DISTRIBUTED) {
+        true => view.table.maps.iter().any(|map| map.defaults.idle_ms > 0),
+        false => view.table.map_defaults(op.map).idle_ms > 0,
+    };
+    may_use && matches!(ClusterRole::of(&view.table.catalog), ClusterRole::Switching { .. })
 }
 
 fn refuse_read(view: &NodeView, out: &mut Vec<u8>) -> Option<Executed> {

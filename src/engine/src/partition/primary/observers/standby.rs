@@ -385,8 +385,8 @@ impl Primary {
         }
         let has_staged: bool = cx.replica.transaction_entries(&cx.lane.memory.arena) > 0;
         let is_open: bool = !cx.lane.view.is_read_only;
-        // The standby has missed the reads of the source while no import was following.
-        cx.lane.memory.arena.reset_idle_times(cx.lane.view.now);
+        // The standby has not seen the reads of the source.
+        cx.replica.shard.begin_serving_reads(cx.lane.view.now);
         let (logged, ()) = self.with_keyspace(cx, |keys| {
             keys.raise_clock(clock.min(Version(Version::MAX.0 / 2)));
             if has_staged {
