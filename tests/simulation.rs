@@ -20,6 +20,7 @@ fn every_seed_keeps_every_promise() {
     println!("{report}");
     assert!(report.broken.is_empty(), "{report}");
     assert_eq!(report.totals.undecided, 0, "histories must be decidable: {report}");
+    assert!(report.runs < 10 || report.totals.work.sessions > 0, "idle times must end some keys: {report}");
     let full = report.totals.capacity;
     let has_promised: bool = full.promised_writes > 0 && full.tasks_without_eviction > 0;
     assert!(full.runs < 10 || has_promised, "nearly full runs must promise something: {report}");

@@ -104,6 +104,8 @@ ringdove_core::counters! {
         cuts,
         /// Outages of more than a second during which no client was allowed to get an error.
         pauses,
+        /// Keys with an idle time that have ended within both bounds.
+        sessions,
     }
 }
 
@@ -482,6 +484,7 @@ impl Run {
             dead: self.dead,
             losses_checked: self.losses_checked,
             pauses: self.pauses.covered,
+            sessions: self.workload.sessions.checked,
             ..Work::of(&self.cluster)
         }
     }
@@ -594,6 +597,7 @@ impl Run {
                     self.workload.pipelines.step(&mut self.cluster)?;
                     self.workload.swaps.step(&mut self.cluster)?;
                     self.workload.loads.step(&mut self.cluster)?;
+                    self.workload.sessions.step(&mut self.cluster)?;
                     self.workload.monotonic_reads.step(&mut self.cluster)?;
                     if let Some(run) = &mut self.import {
                         let has_faults: bool = self.cluster.now().mono_us < self.faults.end_us();

@@ -18,6 +18,7 @@
 //! - Pipelines, whose commands must keep their order (`pipelines.rs`).
 //! - Pipelines in a database that is swapped with another one (`swaps.rs`).
 //! - Loads of missing keys, which writes overtake (`loads.rs`).
+//! - Sessions in maps with an idle time (`sessions.rs`).
 //! - A counter that is read at each of its replicas (`monotonic.rs`).
 //! - Hashes that are built under one name, and then renamed or copied.
 //! - Long strings that are changed in place (`texts.rs`).
@@ -41,6 +42,7 @@ mod pairs;
 mod pipelines;
 mod redis;
 mod requests;
+mod sessions;
 mod single_writes;
 mod staged_hash;
 mod streams;
@@ -244,6 +246,7 @@ pub struct Workload {
     pub(crate) pipelines: pipelines::Pipelines,
     pub(crate) swaps: swaps::Swaps,
     pub(crate) loads: loads::Loads,
+    pub(crate) sessions: sessions::Sessions,
     pub(crate) monotonic_reads: monotonic::MonotonicReads,
     transfers: transfers::Transfers,
     front_ends: FrontEnds,
@@ -300,6 +303,7 @@ impl Workload {
             pipelines: pipelines::Pipelines::new(cluster, seed, config.splits || config.evicts_all),
             swaps: swaps::Swaps::new(seed, config.swaps),
             loads: loads::Loads::new(seed, config.splits),
+            sessions: sessions::Sessions::new(seed, &config),
             monotonic_reads: monotonic::MonotonicReads::new(
                 cluster,
                 seed,
@@ -325,6 +329,7 @@ impl Workload {
         self.stopping = true;
         self.catalog.stop();
         self.caches.stop();
+        self.sessions.is_active = false;
         self.groups().into_iter().for_each(|(is_active, _)| *is_active = false);
     }
 
@@ -446,12 +451,14 @@ impl Workload {
         while cluster.replies.iter().any(|(_, id, _)| !Import::owns(id.sink)) || !cluster.woken.is_empty() {
             self.catalog.take_replies(cluster)?;
             self.transactions.take_replies(cluster)?;
+            self.sessions.take_replies(cluster)?;
             self.groups().into_iter().for_each(|(_, connections)| connections.serve_replies(cluster));
             self.caches.take_replies(cluster);
             // The clients above may have caused further replies for each other, which the next round takes.
             let others = cluster.replies.extract_if(.., |(_, request_id, _)| {
                 !CatalogWorkload::owns(request_id.sink)
                     && !Import::owns(request_id.sink)
+                    && request_id.sink != sessions::SINK
                     && !self.transactions.owns(request_id.sink)
                     && !self.groups().iter().any(|(_, connections)| connections.owns(request_id.sink))
             });
@@ -642,6 +649,7 @@ impl Workload {
     pub fn all_answered(&self, cluster: &Cluster) -> Result<(), Violation> {
         let checked = self.front_ends.check(|node| cluster.lives(node));
         let checked = checked.and_then(|()| self.streams.operations.check(|node| cluster.lives(node)));
+        let checked = checked.and_then(|()| self.sessions.operations.check(|node| cluster.lives(node)));
         checked.map_err(|detail| violation(cluster, ANSWERED, detail))
     }
 

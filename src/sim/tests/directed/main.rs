@@ -22,6 +22,7 @@ mod expiry;
 mod flow_control;
 mod forwarding;
 mod handshakes;
+mod idle_time;
 mod inboxes;
 mod join;
 mod journal;

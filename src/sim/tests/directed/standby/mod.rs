@@ -4,6 +4,7 @@ mod cuts;
 mod exports;
 mod groups;
 mod histories;
+mod idle_times;
 mod pace;
 mod stage;
 mod switches;
