@@ -302,6 +302,45 @@ async fn a_refused_restore_creates_no_map() {
     assert_eq!(id("used").await + 1, id("next").await);
 }
 
+/// Regression: a restore gave the keys of a map with an idle time a new life.
+#[test]
+fn restored_keys_have_what_was_left_of_their_idle_time() {
+    const FIELD: &[u8] = b"ringdove-idle-until\x0d";
+    let (cluster, directory) = (Cluster::start(1), tempfile::tempdir().expect("a directory"));
+    let (node, mut client, file) = (&cluster.nodes[0], cluster.connect(0), directory.path().join("all.rdb"));
+    // Returns a new backup, and the position of each deadline's digits.
+    let back_up = |format: &str| {
+        _ = fs::remove_file(&file);
+        assert!(run("backup", &file, node, &["--format", format]).0);
+        let bytes: Vec<u8> = fs::read(&file).expect("a file");
+        let fields = (0..bytes.len()).filter(|&at| bytes[at..].starts_with(FIELD));
+        let digits: Vec<_> = fields.map(|at| at + FIELD.len()..at + FIELD.len() + 13).collect();
+        (bytes, digits)
+    };
+    client.words("RD.OPENMAP carts binary CREATE 0 3600000 0").expect("a reply");
+    for format in ["redis", "valkey"] {
+        for (key, len) in [("a", 1), ("b", 1), ("c", 100_000), ("d", 100_000)] {
+            client.words(&format!("DM.PUT carts {key} {}", "x".repeat(len))).expect("a reply");
+        }
+        let (mut bytes, digits) = back_up(format);
+        assert_eq!(digits.len(), 4);
+        // One key ended long ago, and the others end half an hour earlier than new keys.
+        let deadline_ms: u64 = String::from_utf8_lossy(&bytes[digits[0].clone()]).parse().expect("a time");
+        let earlier: String = (deadline_ms - 1_800_000).to_string();
+        digits.iter().for_each(|at| bytes[at.clone()].copy_from_slice(earlier.as_bytes()));
+        bytes[digits[0].clone()].copy_from_slice(b"1000000000000");
+        bytes.last_chunk_mut::<8>().expect("a checksum").fill(0);
+        fs::write(&file, bytes).expect("it is written");
+        let (restored, said) = run("restore", &file, node, &["--over"]);
+        assert!(
+            restored && said.contains("restored 3 keys") && said.contains("1 more had expired"),
+            "{said}"
+        );
+        let (bytes, digits) = back_up(format);
+        assert_eq!(digits.into_iter().map(|at| &bytes[at]).collect::<Vec<_>>(), [earlier.as_bytes(); 3]);
+    }
+}
+
 #[test]
 fn a_restore_that_runs_out_of_memory_counts_the_keys_that_it_has_loaded() {
     let cluster = Cluster::with_flags(1, &["--standalone", "--max-memory", "1mb"]);

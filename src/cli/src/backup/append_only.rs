@@ -87,7 +87,7 @@ impl AppendOnly {
                 }
                 Part::ModuleSection(name) => self.replay.skipped.add_module_section(name),
                 Part::Other(what) => self.replay.skipped.add_other(what.into()),
-                Part::Map(_) | Part::Encoding(..) => {}
+                Part::Map(_) | Part::Encoding(..) | Part::IdleDeadline(_) => {}
             }
             self.count_record();
         }

@@ -34,6 +34,8 @@ pub struct Contents {
     pub skipped: Skipped,
     /// The database that is selected where the replication stream continues after this snapshot.
     pub stream_database: u64,
+    /// Whether the cluster can store what is left of the idle time of a key.
+    keeps_deadlines: bool,
     databases: BTreeSet<u64>,
     /// The named maps, by their database numbers in the file.
     maps: BTreeMap<u64, NamedMap>,
@@ -66,7 +68,8 @@ impl Contents {
         skipped: Skipped,
     ) -> Result<Contents, FileError> {
         let (mut reader, mut progress) = (FileReader::new(input)?, Progress::new());
-        let mut contents = Contents { skipped, ..Contents::default() };
+        let keeps_deadlines: bool = capabilities.level >= Level::IDLE_DEADLINES;
+        let mut contents = Contents { skipped, keeps_deadlines, ..Contents::default() };
         while let Some(part) = reader.next_part()? {
             contents.add(part, capabilities);
             progress.state(|| format!("checked {} keys", contents.keys));
@@ -98,6 +101,7 @@ impl Contents {
             }
             Part::Map(map) => drop(self.maps.insert(map.database.into(), map)),
             Part::Encoding(map, encoding) => drop(self.encodings.insert(map, encoding)),
+            Part::IdleDeadline(_) => {}
             Part::Library(code) if capabilities.level >= Level::SCRIPTS => self.libraries.push(code),
             Part::Library(_) => self.skipped.add_other("function libraries".into()),
             Part::Unsupported { database, key, what } => self.skipped.add_key(database, &key, what.into()),
@@ -207,8 +211,15 @@ impl Contents {
         let changed = || Failure("the file has changed".to_owned());
         let destinations = self.destinations(&sink.target().client).await?;
         let (mut reader, mut progress) = (FileReader::new(input)?, Progress::new());
+        let mut next_deadline_ms: Option<u64> = None;
         while let Some(part) = reader.next_part()? {
-            let Part::Entry(entry) = part else { continue };
+            let deadline_ms: Option<u64> = next_deadline_ms.take();
+            if let Part::IdleDeadline(deadline_ms) = part {
+                next_deadline_ms = Some(deadline_ms);
+            }
+            let Part::Entry(mut entry) = part else { continue };
+            // A key that has been idle for too long has expired.
+            entry.expire_at_ms = deadline_ms.filter(|&at_ms| at_ms <= now_ms()).unwrap_or(entry.expire_at_ms);
             if self.skipped.has(entry.database, &entry.key) {
                 continue;
             }
@@ -216,11 +227,13 @@ impl Contents {
             let dump = rdb::seal(&entry.value);
             let decoded = Decoded::new(&entry.key, &dump, entry.expire_at_ms).map_err(|_| changed())?;
             let persist = (expires && entry.expire_at_ms == 0).then(|| command!["PERSIST", entry.key]);
+            let idle = deadline_ms.filter(|_| self.keeps_deadlines);
+            let idle = idle.map(|at_ms| command!["RD.IDLEUNTIL", entry.key, at_ms.to_string()]);
             let is_sent_alone = sink.target().skips_refused && decoded.bytes() >= LARGE_BYTES;
             if is_sent_alone {
                 sink.target().flush().await?;
             }
-            for command in decoded.commands().chain(persist) {
+            for command in decoded.commands().chain(persist).chain(idle) {
                 sink.write(map, command).await?;
             }
             let target = sink.target();

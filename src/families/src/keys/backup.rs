@@ -1,6 +1,7 @@
 //! The commands that `ringdove backup` and `ringdove import` use. RD.OBSERVE, RD.FOLLOW and RD.ROLE carry the requests of
 //! observers. Where no observer can be used, RD.BACKUP reads the entries of all databases and named maps page by page, and
-//! RD.PIECE reads a large collection in pieces. RD.LIMITS and RD.MAXMEMBER let `ringdove restore` check data before it writes.
+//! RD.PIECE reads a large collection in pieces. RD.LIMITS and RD.MAXMEMBER let `ringdove restore` check data before it writes, and
+//! RD.IDLEUNTIL restores what is left of a key's idle time.
 
 use crate::estimates;
 use crate::rdb::file::{LARGE, NamedMap, push_chunk, push_entry};
@@ -32,6 +33,9 @@ pub(crate) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Group::RINGDOVE, "rd.limits", 2, Flags::READONLY.and(Flags::FAST).and(Flags::AT_PRIMARY), limits, "0.2.0", "Report the largest key and the largest value that the primary of a key accepts"),
     CommandSpec::key(Group::RINGDOVE, "rd.maxmember", 2, Flags::READONLY.and(Flags::FAST).and(Flags::AT_PRIMARY), max_member, "0.5.0", "Report the largest member of a set or a sorted set, and the largest name of a hash field, that the primary of a key accepts")
         .with_level(Level::LONG_ELEMENTS, "Members that are longer than keys"),
+    CommandSpec::key(Group::RINGDOVE, "rd.idleuntil", 3, Flags::WRITE.and(Flags::FAST), idle_until, "0.5.0", "Set the time at which a key of a map with an idle time ends unless it is used, as `ringdove restore` does")
+        .with_events(Events::Silent)
+        .with_level(Level::IDLE_DEADLINES, "Restored idle times"),
     observer("rd.observe", Flags::NONE, "Read the log of a partition, or take a cut. For internal use"),
     observer("rd.follow", Flags::WRITE.and(Flags::REPEATABLE), "Write to a partition of a standby. For internal use")
         .with_events(Events::Silent),
@@ -57,6 +61,21 @@ fn limits(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 /// `RD.MAXMEMBER key` replies with the maximum bytes of a member. Below the command's level, members have the limit of keys.
 fn max_member(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     e.reply.count(crate::collections::name_bytes_max(e.keys.context()) as u64);
+    Ok(())
+}
+
+/// `RD.IDLEUNTIL key unix-time-ms` replies with 1 if the key exists.
+fn idle_until(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let deadline_ms = parse_integer(e.args[2]).and_then(|ms| u64::try_from(ms).ok());
+    let (key, deadline_ms) = (e.key(1), deadline_ms.ok_or(CommandError::NotInteger)?);
+    let entry = e.keys.peek(key).filter(|view| !view.value.kind().is_guarded());
+    let expiry: Option<u64> = entry.map(|view| view.expire_at_ms);
+    if let Some(expire_at_ms) = expiry {
+        // Like any change of its lifetime, this gives the key a new version.
+        e.keys.set_expiry(key, expire_at_ms);
+        e.keys.set_idle_deadline(key, deadline_ms);
+    }
+    e.reply.integer(expiry.is_some().into());
     Ok(())
 }
 

@@ -43,6 +43,8 @@ pub const LARGE: u8 = codes::END;
 const MAP_FIELD: &[u8] = b"ringdove-map";
 /// The auxiliary field that holds the name of an encoding, a space, and the name of a map with that encoding.
 const ENCODING_FIELD: &[u8] = b"ringdove-encoding";
+/// The auxiliary field that holds the wall time, in milliseconds, at which the next entry ends unless it is used before.
+const DEADLINE_FIELD: &[u8] = b"ringdove-idle-until";
 /// The auxiliary field that hides an entry from Valkey, which would refuse the whole file because of that entry. The field
 /// holds a database number (2 bytes) and the entry.
 const ENTRY_FIELD: &[u8] = b"ringdove-entry";

@@ -34,8 +34,8 @@ impl ShardWriter {
         self.keys
     }
 
-    /// Writes some entries from a scan cursor on, and returns the next cursor, or [`Shard::CURSOR_END`]. Locks, expired entries
-    /// and the entries of destroyed maps are left out.
+    /// Writes some entries from a scan cursor on, and returns the next cursor, or [`Shard::CURSOR_END`]. Locks, entries that
+    /// are expired or idle, and the entries of destroyed maps are left out.
     ///
     /// # Errors
     /// If writing to the file fails.
@@ -51,7 +51,11 @@ impl ShardWriter {
             shard.scan_range(arena, cursor..Shard::CURSOR_END, STEP, |entry| entries.push(*entry));
         sort::by_key(&mut entries, |entry| entry.map);
         for entry in &entries {
-            if entry.map == MapId::TRANSACTIONS
+            let deadline_ms: Option<u64> = (self.table.map_defaults(entry.map).idle_ms > 0)
+                .then(|| shard.idle_deadline_ms(arena, entry.map, entry.key))
+                .flatten();
+            if entry.map.is_reserved()
+                || deadline_ms.is_some_and(|deadline_ms| deadline_ms <= self.now_ms)
                 || self.table.is_destroyed(entry.map)
                 || entry.has_expired(self.now_ms)
                 || DataType::of(entry.value.kind()).rdb.is_none()
@@ -59,6 +63,7 @@ impl ShardWriter {
                 continue;
             }
             let database: u16 = self.database_of(entry.map, file)?;
+            deadline_ms.map_or(Ok(()), |deadline_ms| file.idle_deadline(deadline_ms))?;
             file.stored_entry(database, entry, self.now_ms)?;
             self.keys += 1;
         }

@@ -17,8 +17,8 @@ const UNMETERED: [(&str, &str); 4] = [
          hsetex lpush rpush lpushx rpushx llen lset sadd srem sismember smismember scard smove zadd zincrby zrem zcard
          zscore zmscore zrank zrevrank zcount zlexcount geoadd geopos geodist geohash xadd xsetid xcfgset xidmprecord
          xlen xdel xack xnack xgroup|create xgroup|setid xgroup|createconsumer rd.xlastid rd.xwait rd.version rd.setv
-         rd.cas rd.lock rd.lockwait rd.extend rd.unlock rd.lockinfo rd.xrestore rd.limits rd.maxmember rd.lwait rd.zwait rd.loaded
-         rd.loadextend rd.loadcancel bf.card bf.info",
+         rd.cas rd.lock rd.lockwait rd.extend rd.unlock rd.lockinfo rd.xrestore rd.limits rd.lwait rd.zwait rd.loaded
+         rd.loadextend rd.loadcancel rd.idleuntil rd.maxmember bf.card bf.info",
     ),
     (
         "The work is proportional to the values that are returned or rewritten, and each is used once. A transaction

@@ -22,8 +22,8 @@ const PROPORTIONAL_TO_ARGUMENTS: &str =
      zincrby zrem zcard zscore zmscore zrank zrevrank zcount zlexcount bzpopmin bzpopmax geoadd geopos geodist geohash
      xsetid xcfgset xidmprecord xlen xdel xack xnack xclaim xgroup|create xgroup|setid xgroup|createconsumer rd.xlastid
      rd.xwait rd.version rd.getv rd.getfenced rd.getsetnx rd.setv rd.cas rd.lock rd.lockwait rd.extend rd.unlock
-     rd.lockinfo rd.getwait rd.load rd.loaded rd.loadextend rd.loadcancel rd.limits rd.maxmember rd.lwait rd.zwait bf.reserve bf.add
-     bf.exists bf.card bf.info bf.debug bf.scandump";
+     rd.lockinfo rd.getwait rd.load rd.loaded rd.loadextend rd.loadcancel rd.limits rd.lwait rd.zwait bf.reserve bf.add
+     bf.exists bf.card bf.info bf.debug bf.scandump rd.idleuntil rd.maxmember";
 
 /// Commands that are long work on the data of [`node_with_data`]. `word*n` stands for `n` repetitions of a word.
 const LONG: &str = "

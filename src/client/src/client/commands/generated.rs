@@ -337,6 +337,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("rd.getsetnx", -3).keys(1, 1, 1).effects(),
     command("rd.getv", 2).keys(1, 1, 1),
     command("rd.getwait", 4).keys(1, 1, 1).timeout(Timeout::Millis(3)),
+    command("rd.idleuntil", 3).keys(1, 1, 1).effects(),
     command("rd.leave", 1),
     command("rd.leaving", 2),
     command("rd.limits", 2).keys(1, 1, 1),

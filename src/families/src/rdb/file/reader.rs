@@ -1,6 +1,6 @@
 //! Reads RDB files of any version. A file is refused only for a type byte or an opcode whose layout is unknown.
 
-use super::{ENCODING_FIELD, ENTRY_FIELD, EncodedEntry, MAP_FIELD, NamedMap, codes};
+use super::{DEADLINE_FIELD, ENCODING_FIELD, ENTRY_FIELD, EncodedEntry, MAP_FIELD, NamedMap, codes};
 use crate::hash::rdb::templates::Templates;
 use crate::json;
 use crate::rdb::module::ModuleId;
@@ -89,6 +89,8 @@ pub enum Part {
     Map(NamedMap),
     /// The name of a map, and the name of its encoding.
     Encoding(String, String),
+    /// The wall time, in milliseconds, at which the next entry ends unless it is used before.
+    IdleDeadline(u64),
     /// The source code of a function library.
     Library(Vec<u8>),
     /// An entry of a type that ringdove doesn't support.
@@ -284,6 +286,10 @@ impl<R: Read> FileReader<R> {
                 let names = str::from_utf8(value).ok().and_then(|text| text.split_once(' '));
                 let (encoding, map) = names.ok_or(FileError::Damaged(at))?;
                 return Ok(Some(Part::Encoding(map.to_owned(), encoding.to_owned())));
+            }
+            (DEADLINE_FIELD, _) => {
+                let deadline_ms = parse_integer(value).and_then(|ms| u64::try_from(ms).ok());
+                return Ok(Some(Part::IdleDeadline(deadline_ms.ok_or(FileError::Damaged(at))?)));
             }
             (ENTRY_FIELD, _) => {
                 return Ok(Some(Part::Entry(hidden_entry(value).ok_or(FileError::Damaged(at))?)));

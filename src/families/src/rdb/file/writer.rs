@@ -1,6 +1,6 @@
 //! Writes RDB files. Entries arrive in the dialect of Redis, and are converted if the file is for Valkey.
 
-use super::{ENCODING_FIELD, ENTRY_FIELD, EncodedEntry, NamedMap, codes, push_entry_chunk};
+use super::{DEADLINE_FIELD, ENCODING_FIELD, ENTRY_FIELD, EncodedEntry, NamedMap, codes, push_entry_chunk};
 use crate::rdb::{CHECKSUM, Chunk, Dialect, RDB_MODULE, Reader, codec, handled_bytes, push_len, push_string};
 use crc::{Digest, Table};
 use ringdove_core::catalog::Encodings;
@@ -200,6 +200,15 @@ impl<W: Write> FileWriter<W> {
     fn write_chunks(&mut self, first: &[u8], rest: Rest<'_>) -> io::Result<()> {
         self.write(first)?;
         rest.chunks().try_for_each(|chunk| self.write(&chunk))
+    }
+
+    /// Writes the wall time at which the next entry ends unless it is used before.
+    #[allow(clippy::missing_errors_doc)]
+    pub fn idle_deadline(&mut self, deadline_ms: u64) -> io::Result<()> {
+        let mut part: Vec<u8> = vec![codes::FIELD];
+        push_string(DEADLINE_FIELD, &mut part);
+        push_string(deadline_ms.min(i64::MAX as u64).to_string().as_bytes(), &mut part);
+        self.write(&part)
     }
 
     /// Writes the encodings of named maps.
