@@ -315,6 +315,7 @@ impl Run {
             terms.engine.observer_bytes_per_s = limits.between(200_000, 2_000_000);
         }
         terms.draw_pauses(&mut Random::new(scenario.seed ^ 0xDE_AD), has_import);
+        terms.allow_long_members();
         crate::trace::set_place(0, None);
         tracing::info!(?terms, "scenario");
         let mut cluster = Cluster::new(random.next(), terms.network, terms.engine, terms.settings);

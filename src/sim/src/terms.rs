@@ -186,6 +186,7 @@ impl Terms {
             ..EngineConfig::default()
         };
         let workload = WorkloadConfig {
+            long_members: false,
             clients: 5,
             think_us_max: [20_000, 60_000, 100_000][random.below(3) as usize],
             value_bytes: if scarce || lossy { 200 } else { 0 },
@@ -245,6 +246,14 @@ impl Terms {
     pub fn node_spec(&self, random: &mut Random, machine: u16) -> NodeSpec {
         let is_witness = (1..=self.witnesses).contains(&usize::from(machine));
         NodeSpec { machine, weight: if is_witness { 0 } else { 100 }, clock: self.clocks.draw(random) }
+    }
+
+    /// Lets the clients write long members, unless the run has a limit that suits only short values.
+    pub fn allow_long_members(&mut self) {
+        let EngineConfig { bytes_max, snapshot_bytes_per_s, backlog_bytes_max, .. } = self.engine;
+        self.workload.long_members = !self.workload.splits
+            && [bytes_max, snapshot_bytes_per_s, self.network.bytes_per_s] == [0; 3]
+            && backlog_bytes_max == EngineConfig::default().backlog_bytes_max;
     }
 }
 

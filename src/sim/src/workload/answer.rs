@@ -78,9 +78,11 @@ fn is_script_refusal(error: &[u8]) -> bool {
         .any(|text| error.contains(text))
 }
 
-/// Whether an error says that the primary has not reached the level of a data type, which the client's node has.
+/// Whether an error says that the primary has not reached the level of a data type or a size, which the client's node has.
 fn is_below_level(error: &[u8]) -> bool {
-    [&b"ERR JSON documents "[..], b"ERR Bloom filters "].iter().any(|start| error.starts_with(start))
+    [&b"ERR JSON documents "[..], b"ERR Bloom filters ", b"ERR field or member "]
+        .iter()
+        .any(|start| error.starts_with(start))
 }
 
 fn next(rest: &mut &[u8]) -> Option<Reply> {
@@ -103,6 +105,7 @@ fn next(rest: &mut &[u8]) -> Option<Reply> {
             let count: usize = text.parse().ok()?;
             Reply::Array(Some((0..count).map(|_| next(rest)).collect::<Option<_>>()?))
         }
+        b',' => Reply::Bulk(Some(Bytes::copy_from_slice(text.as_bytes()))),
         b'#' => Reply::Integer((text == "t").into()),
         b'_' => Reply::Bulk(None),
         _ => return None,

@@ -2,7 +2,8 @@
 
 use super::staged_hash::{self, StagedHash};
 use super::{
-    Intent, Pending, Shape, WINDOW_US, Workload, module_types, multi_key, pairs, some_of, texts, transfers,
+    Intent, Pending, Shape, WINDOW_US, Workload, long_members, module_types, multi_key, pairs, some_of,
+    texts, transfers,
 };
 use crate::cluster::Cluster;
 use crate::linearizability as lin;
@@ -22,6 +23,8 @@ const SCRIPT_PERCENT: u64 = 8;
 const TEXT_PERCENT: u64 = 6;
 /// The percentage of commands on JSON documents and Bloom filters.
 const MODULE_PERCENT: u64 = 6;
+/// The percentage of commands on long members, in the runs that have them.
+const LONG_MEMBER_PERCENT: u64 = 1;
 /// The number of time windows for which clients keep the same destination key for built hashes.
 const BUILT_WINDOWS: u64 = 2;
 
@@ -86,6 +89,12 @@ impl Workload {
             && cluster.random.below(100) < MODULE_PERCENT
         {
             return module_types::choose(cluster, &mut self.history, index, node, &fresh);
+        }
+        if self.config.long_members
+            && table.level >= Level::LONG_ELEMENTS
+            && cluster.random.below(100) < LONG_MEMBER_PERCENT
+        {
+            return long_members::choose(cluster, &mut self.history, index, node, self.next_number);
         }
         let random = &mut cluster.random;
         let choice = random.below(100);

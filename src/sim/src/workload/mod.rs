@@ -22,6 +22,7 @@
 //! - A counter that is read at each of its replicas (`monotonic.rs`).
 //! - Hashes that are built under one name, and then renamed or copied.
 //! - Long strings that are changed in place (`texts.rs`).
+//! - Members that are longer than a key, and transactions that exceed a limit (`long_members.rs`).
 //! - JSON documents and Bloom filters (`module_types.rs`).
 //! - Transactions on keys of several partitions, which have their own clients (`transactions`).
 
@@ -35,6 +36,7 @@ mod expiring_keys;
 mod front_ends;
 mod loads;
 mod locks;
+mod long_members;
 mod module_types;
 mod monotonic;
 mod multi_key;
@@ -210,6 +212,8 @@ pub struct WorkloadConfig {
     pub splits: bool,
     /// Whether two databases are swapped again and again.
     pub swaps: bool,
+    /// Whether memory, links and snapshots are ample enough for members of more than 64 KiB.
+    pub long_members: bool,
 }
 
 ringdove_core::counters! {
