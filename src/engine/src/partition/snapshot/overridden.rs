@@ -18,18 +18,25 @@ pub(super) struct Overridden {
     /// The names of removed elements. For a sorted set, this also includes members whose score was set. A later range
     /// delete may remove such a member by its new score, and that range would not match the old score in a chunk.
     names: HashSet<Box<[u8]>>,
+    /// The total length of `names`.
+    name_bytes: usize,
     /// The deleted ranges, as a map from start to end. The ranges do not overlap.
     deleted_ranges: BTreeMap<Box<[u8]>, Box<[u8]>>,
 }
 
 impl Overridden {
     pub(super) fn new(kind: EntryKind) -> Overridden {
-        Overridden { kind, names: HashSet::new(), deleted_ranges: BTreeMap::new() }
+        Overridden { kind, names: HashSet::new(), name_bytes: 0, deleted_ranges: BTreeMap::new() }
     }
 
     /// The number of remembered names and ranges.
     pub(super) fn count(&self) -> usize {
         self.names.len() + self.deleted_ranges.len()
+    }
+
+    /// The total length of the remembered names, each of which may be as long as a value.
+    pub(super) fn name_bytes(&self) -> usize {
+        self.name_bytes
     }
 
     /// Records the elements that a change or a range delete has overridden.
@@ -43,10 +50,11 @@ impl Overridden {
 
     fn note_changes(&mut self, changes: &[u8]) {
         for change in packed::changes(changes) {
+            let name: &[u8] = change.name();
             if matches!(change, Change::Put(_)) && self.kind.order() != Order::Value {
-                self.names.remove(change.name());
-            } else {
-                self.names.insert(change.name().into());
+                self.name_bytes -= if self.names.remove(name) { name.len() } else { 0 };
+            } else if self.names.insert(name.into()) {
+                self.name_bytes += name.len();
             }
         }
     }
@@ -275,6 +283,8 @@ mod tests {
                 &Effect::Change { map, key, changes: &changes, kind, expire_at_ms: 0, version },
                 now,
             );
+            overridden.note_changes(&changes);
+            assert_eq!(overridden.name_bytes(), 4 * 70_001);
             overridden.note_range_delete(&[0][..]..&[2][..]);
             let held = learner.shard.get(&arena, KeyRef::new(map, key)).unwrap().value.collection(kind);
             let mut delta = Vec::new();

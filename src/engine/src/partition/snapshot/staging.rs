@@ -466,8 +466,8 @@ impl Staging {
     /// Estimates the memory of the remembered deletes and expiry changes.
     pub(super) fn overrides_bytes(&self) -> u64 {
         const ITEM_BYTES: usize = 100;
-        ((self.overrides.len() + self.removed.values().map(Overridden::count).sum::<usize>()) * ITEM_BYTES)
-            as u64
+        let removed = self.removed.values().map(|it| it.count() * ITEM_BYTES + it.name_bytes());
+        (self.overrides.len() * ITEM_BYTES + removed.sum::<usize>()) as u64
     }
 
     /// The sequence at which the learner attached.
