@@ -36,6 +36,39 @@ fn a_limit_undoes_a_script_and_is_logged_and_shown_by_every_node() {
     }
 }
 
+#[test]
+fn a_pop_whose_reply_cannot_be_forwarded_takes_nothing() {
+    let _permits = busy_permits();
+    let cluster = Cluster::with_flags(2, &["--partitions", "1"]);
+    let mut clients = [0, 1].map(|index| cluster.connect(index));
+    let long = |number: u8| vec![b'0' + number; 19 << 20];
+    for (add, take, count) in [
+        ("RPUSH k", "LPOP k 4", "LLEN k"),
+        ("SADD k", "SPOP k 4", "SCARD k"),
+        ("ZADD k #", "ZPOPMIN k 4", "ZCARD k"),
+        ("HSET k #", "HGETDEL k FIELDS 4 0 1 2 3", "HLEN k"),
+    ] {
+        let mut refusals = 0;
+        for client in &mut clients {
+            for number in 0..if client.words(count).unwrap() == Reply::Integer(0) { 4 } else { 0 } {
+                let words = add.replace('#', &number.to_string());
+                let mut command: Vec<Vec<u8>> = words.split(' ').map(Vec::from).collect();
+                command.push(long(number));
+                assert!(client.call(&command).unwrap().error().is_none());
+            }
+            let is_refused = client.words(take).unwrap().error().is_some();
+            assert_eq!(
+                client.words(count).unwrap(),
+                Reply::Integer(if is_refused { 4 } else { 0 }),
+                "{take}"
+            );
+            refusals += usize::from(is_refused);
+        }
+        assert_eq!(refusals, 1, "only the node that is not the primary forwards {take}");
+        clients[0].words("DEL k").unwrap();
+    }
+}
+
 /// The two members have the same score, and differ only in their last byte, so no short bound separates them.
 #[test]
 fn the_longest_members_reach_a_new_replica_and_a_backup() {

@@ -11,7 +11,7 @@ use ringdove_commands::command::{
 use ringdove_core::glob::Glob;
 use ringdove_core::ids::Level;
 use ringdove_core::key::KeyRef;
-use ringdove_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use ringdove_core::limits::{KEY_BYTES_MAX, OPERATION_BYTES_MAX};
 use ringdove_core::resp::ReplyWriter;
 use ringdove_store::elements::{Change, Changed, Element, Elements, Order, packed};
 use ringdove_store::record::Limits;
@@ -23,13 +23,11 @@ use std::ops::Range;
 /// ranges are removed member by member, because updating the digest after a range delete may require hashing the groups
 /// of members at both ends of the range.
 const RANGE_DELETE_MEMBERS_MIN: usize = 512;
-/// Fewer members are removed by a range delete if their names may have this many bytes together.
+/// Fewer members are removed by a range delete if their names have more than this many bytes together.
 const RANGE_DELETE_BYTES_MIN: usize = 1 << 20;
 /// The minimum number of list items for a range delete. The minimum is low because ranges are deleted at the ends of a
 /// list, where only the removed items have to be hashed to update the digest.
 const RANGE_DELETE_ITEMS_MIN: usize = 2;
-/// The most bytes of an element's name and value together, so that one record can hold the element.
-const ELEMENT_BYTES_MAX: usize = (KEY_BYTES_MAX + VALUE_BYTES_MAX) as usize;
 /// The size of the first allocation, once the changes of a command no longer fit on the stack.
 const HEAP_BYTES_MIN: usize = 1 << 10;
 
@@ -65,11 +63,14 @@ impl Changes {
         elements.into_iter().try_for_each(|element| changes.put(e, element)).map(|()| changes)
     }
 
-    /// The changes that remove the elements at these positions.
-    fn removing(all: &Collection<'_>, positions: Range<usize>) -> Changes {
+    /// The changes that remove the elements at these positions; `None` if their names have more than `bytes_max` bytes.
+    fn removing(all: &Collection<'_>, positions: Range<usize>, mut bytes_max: usize) -> Option<Changes> {
         let mut changes = Changes::default();
-        all.iter_from(positions.start).take(positions.len()).for_each(|element| changes.remove(element.name));
-        changes
+        for element in all.iter_from(positions.start).take(positions.len()) {
+            bytes_max = bytes_max.checked_sub(element.name.len())?;
+            changes.remove(element.name);
+        }
+        Some(changes)
     }
 
     #[inline(always)]
@@ -176,7 +177,9 @@ fn check_long_name(
     name_bytes: usize,
     value_bytes: usize,
 ) -> Result<(), CommandError> {
-    let bytes_max: usize = name_bytes_max(context).min(ELEMENT_BYTES_MAX - value_bytes);
+    // A record, and the request of a restore, have room for one key and one value.
+    let element_bytes_max: usize = (context.limits.value_bytes_max + KEY_BYTES_MAX) as usize;
+    let bytes_max: usize = name_bytes_max(context).min(element_bytes_max - value_bytes);
     if name_bytes <= bytes_max {
         return Ok(());
     }
@@ -196,6 +199,27 @@ pub(super) fn check_reply_len(reply: &mut ReplyWriter<'_>, start: usize) -> Resu
     }
     reply.out.truncate(start);
     Err(CommandError::ReplyTooLong)
+}
+
+/// Like [`check_reply_len`], for a command that is about to change what it returns. The client would lose those elements if the
+/// reply could not be forwarded.
+#[inline]
+pub(super) fn check_taken_len(
+    reply: &mut ReplyWriter<'_>,
+    start: usize,
+    is_forwarded: bool,
+) -> Result<(), CommandError> {
+    /// A key may precede the part of the reply that begins at `start`.
+    const FORWARDED_BYTES_MAX: usize = OPERATION_BYTES_MAX - 2 * KEY_BYTES_MAX as usize;
+    if reply.out.len() - start <= FORWARDED_BYTES_MAX {
+        return Ok(());
+    } else if !is_forwarded {
+        return check_reply_len(reply, start);
+    }
+    reply.out.truncate(start);
+    Err(CommandError::limit(
+        "The reply is too long to be forwarded, so nothing was changed; take fewer elements at a time",
+    ))
 }
 
 /// HLEN, LLEN, SCARD and ZCARD: the number of elements.
@@ -244,22 +268,21 @@ pub(super) fn remove_range(
 ) -> Result<(), CommandError> {
     let range_delete_len_min =
         if kind.order() == Order::Value { RANGE_DELETE_MEMBERS_MIN } else { RANGE_DELETE_ITEMS_MIN };
-    if positions.is_empty()
-        || (positions.len() >= range_delete_len_min && e.keys.delete_range(key, positions.clone()))
-    {
+    if positions.is_empty() {
         return Ok(());
     }
-    let all: Collection<'_> = collection_at(e.keys, key, kind)?.unwrap_or(Collection::EMPTY);
-    let name_bytes_max: usize =
-        all.large().filter(|_| kind.order() == Order::Value).map_or(0, Elements::element_bytes_max);
-    if name_bytes_max.saturating_mul(positions.len()) < RANGE_DELETE_BYTES_MIN {
-        return Changes::removing(&all, positions).apply(e, key, kind).map(drop);
+    let removals = |e: &mut Execution<'_, '_>, bytes_max: usize| -> Result<Option<Changes>, CommandError> {
+        let all: Option<Collection<'_>> = collection_at(e.keys, key, kind)?;
+        Ok(Changes::removing(&all.unwrap_or(Collection::EMPTY), positions.clone(), bytes_max))
+    };
+    let mut changes: Option<Changes> = None;
+    if positions.len() < range_delete_len_min {
+        changes = removals(e, RANGE_DELETE_BYTES_MIN)?;
     }
-    if e.keys.delete_range(key, positions.clone()) {
-        return Ok(());
+    if changes.is_none() && !e.keys.delete_range(key, positions.clone()) {
+        changes = removals(e, usize::MAX)?;
     }
-    let all: Collection<'_> = collection_at(e.keys, key, kind)?.unwrap_or(Collection::EMPTY);
-    Changes::removing(&all, positions).apply(e, key, kind).map(drop)
+    changes.map_or(Ok(()), |changes| changes.apply(e, key, kind).map(drop))
 }
 
 /// Replaces any value at a key by a collection, and returns its length.

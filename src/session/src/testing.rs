@@ -57,6 +57,8 @@ pub struct TestNode {
     pub slept: Vec<(OpId, u64)>,
     pub moved: Option<SocketAddr>,
     pub limits: Limits,
+    /// The memory that large results may fill.
+    pub arena_bytes_max: u64,
     /// Whether submissions wait in `waiting` for [`TestNode::release`].
     pub deferring: bool,
     /// Maps to be defined, with the operation IDs that wait for them.
@@ -124,6 +126,7 @@ impl TestNode {
             slept: Vec::new(),
             moved: None,
             limits: Limits { value_bytes_max: 1 << 20, steps_max: 1 << 25, ..Limits::default() },
+            arena_bytes_max: u64::MAX,
             deferring: false,
             opening: Vec::new(),
             inline: 0,
@@ -240,7 +243,9 @@ impl TestNode {
             pause_at_us: u64::MAX,
             steps_max: u64::MAX,
         };
-        act(&mut Keyspace::new(shard, &mut self.arena, hlc, log, context), &mut env)
+        let mut keys = Keyspace::new(shard, &mut self.arena, hlc, log, context);
+        keys.arena_bytes_max = self.arena_bytes_max;
+        act(&mut keys, &mut env)
     }
 
     pub fn run(&mut self, op: Op<'_>, out: &mut Vec<u8>) {

@@ -6,12 +6,13 @@
 use super::state::{Access, Session};
 use ringdove_commands::command::distributed::Writer;
 use ringdove_commands::command::{
-    CommandError, CommandList, CommandSpec, Flags, Locality, NO_VERSION, Route, SessionOp, check_channel,
-    is_answered_anywhere,
+    CatalogOp, CommandError, CommandList, CommandSpec, Flags, Locality, NO_VERSION, Route, ScriptingOp,
+    SessionOp, check_channel, is_answered_anywhere,
 };
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, MapId, NodeId, Slot, Version};
 use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
+use ringdove_core::script::SOURCE_BYTES_MAX;
 use ringdove_core::table::Table;
 use ringdove_store::record::OPERATION_RECORDS_BYTES_MAX;
 use std::ops::Deref;
@@ -121,6 +122,19 @@ pub(crate) fn is_server_command(route: Route) -> bool {
     }
 }
 
+/// Checks the sizes of a command that may run after the transaction's writes, when these can no longer be undone.
+fn check_later_command(route: Route, args: &[&[u8]]) -> Result<(), CommandError> {
+    use CatalogOp::{FunctionLoad, ScriptLoad};
+    match (route, args) {
+        (Route::Session(SessionOp::Publish(_)), [_, channel, ..]) => check_channel(channel),
+        (
+            Route::Session(SessionOp::Scripting(ScriptingOp::Catalog(ScriptLoad | FunctionLoad))),
+            [.., code],
+        ) if code.len() > SOURCE_BYTES_MAX => ringdove_script::check(code).map_err(CommandError::Limit),
+        _ => Ok(()),
+    }
+}
+
 /// Whether a command is SELECT, which both the partition and the connection have to run.
 pub(crate) fn is_select(route: Route) -> bool {
     route == Route::Session(SessionOp::Select)
@@ -192,10 +206,7 @@ impl Session {
                 "the transaction is too large: the limit is 64 MiB; send fewer commands at a time",
             ));
         }
-        // The message is published after the writes, which could then no longer be undone.
-        if matches!(spec.route, Route::Session(SessionOp::Publish(_))) {
-            check_channel(args[1])?;
-        }
+        check_later_command(spec.route, args)?;
         transaction.commands.push(args);
         transaction.values += crate::calls::values_of(spec, args.len());
         transaction.route = transaction.route.and(locality);

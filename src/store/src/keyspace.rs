@@ -125,6 +125,8 @@ pub struct Keyspace<'a> {
     pub stream_block_len_max: u32,
     /// The bytes that the arena may use once a command has stored a large result.
     pub arena_bytes_max: u64,
+    /// Whether the reply has to fit into one message, because the client is connected to another node.
+    pub is_forwarded: bool,
     /// True in a [trial](Keyspace::begin_trial) if the command's keys are in several slots, or were lent by another
     /// partition. All keys that the command names are then present, but no other keys of their slots are.
     pub spans_slots: bool,
@@ -162,6 +164,7 @@ impl<'a> Keyspace<'a> {
             mutation: Mutation::default(),
             stream_block_len_max: STREAM_BLOCK_LEN_DEFAULT,
             arena_bytes_max: u64::MAX,
+            is_forwarded: false,
             spans_slots: false,
             may_expire: true,
             revokes_reservations: false,

@@ -47,6 +47,8 @@ const LIMITS: &[Limit] = &[
         errors: &[
             "ERR argument list exceeds maximum",
             "ERR command exceeds maximum",
+            "ERR inline command exceeds maximum",
+            "ERR The command is too long to be forwarded",
             "ERR The script was aborted*because the arguments of a command",
         ],
     },
@@ -59,7 +61,7 @@ const LIMITS: &[Limit] = &[
             "ERR value is out of range, a command can draw",
             "ERR the transaction was undone, because a reply",
             "ERR the transaction is too large: its reply",
-            "ERR The reply is too long for a transaction",
+            "ERR The reply is too long",
             "ERR The script was aborted*because its reply",
         ],
     },
@@ -73,15 +75,29 @@ const LIMITS: &[Limit] = &[
         ],
     },
     Limit {
-        name: "the number of watched keys",
-        remedy: "Watch fewer keys at a time.",
-        errors: &["ERR no more than* keys can be watched"],
+        name: "the watched keys, subscriptions or tracked prefixes of a connection",
+        remedy: "Use fewer of them on each connection.",
+        errors: &[
+            "ERR no more than* keys can be watched",
+            "ERR a connection has at most",
+            "ERR A client may track at most",
+        ],
+    },
+    Limit {
+        name: "stored scripts, functions and users",
+        remedy: "Remove function libraries or users, or load less at a time. docs/scripts.md lists the limits.",
+        errors: &[
+            "ERR The *function libraries would exceed their limit",
+            "ERR Error registering functions*a library may ",
+            "EXECABORT A transaction with keys or scripts may have at most",
+        ],
     },
     Limit {
         name: "the size of an operation on several slots",
         remedy: "Give the keys a common hash tag, use a database from 1 to 15, or send less at a time.",
         errors: &[
             "CROSSSLOT An operation on keys of several slots may send",
+            "CROSSSLOT A * of several slots may have at most",
             "CROSSSLOT Keys in request don't hash to the same slot, and their values exceed",
         ],
     },
@@ -96,7 +112,7 @@ const LIMITS: &[Limit] = &[
     Limit {
         name: "the memory for a large result",
         remedy: "Add nodes, raise maxmemory or delete keys.",
-        errors: &["OOM *The result does not fit"],
+        errors: &["OOM *The result does not fit", "OOM the next layer of the filter"],
     },
     Limit {
         name: "the time of a script or a transaction",

@@ -413,7 +413,7 @@ impl Primary {
         mut asked: Asked<'_>,
         sources: Sources,
     ) -> Result<Executed, Recheck> {
-        let Asked { op, deadline_us, start, .. } = asked;
+        let Asked { op, reply_to, deadline_us, start, .. } = asked;
         if op.map != MapId(0) && cx.lane.view.table.is_destroyed(op.map) {
             return Ok(asked.refuse(MAP_DESTROYED));
         }
@@ -439,6 +439,7 @@ impl Primary {
             keys.arena_bytes_max = arena_bytes_max;
             let Op { args, map, proto, key_hash, large, .. } = *op;
             keys.counts_uses = !op.no_touch;
+            keys.is_forwarded = matches!(reply_to, ReplyTo::Node(..));
             command::execute(op.spec, Request { args, map, proto, key_hash, large, sources }, keys, out);
             (keys.lookups_and_hits(), keys.retry_at_ms())
         });

@@ -58,7 +58,7 @@ impl<'a> Insertion<'a> {
         let bytes: u64 = self.filter.header.grow()?;
         if bytes > self.room_bytes {
             self.filter.header.layers.pop();
-            return Err(CommandError::Text(
+            return Err(CommandError::Limit(
                 "OOM the next layer of the filter does not fit within 'maxmemory'".to_owned(),
             ));
         }

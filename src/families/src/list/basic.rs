@@ -5,7 +5,7 @@
 
 use super::{G, LIST, NOT_EMPTY, events, work};
 use crate::arguments::{at_least, integer, is_second};
-use crate::collections::{Changes, check_reply_len, collection_at, len, remove_range};
+use crate::collections::{Changes, check_reply_len, check_taken_len, collection_at, len, remove_range};
 use crate::estimates;
 use crate::ordinals::{GAP, MIDDLE, Room, make_room};
 use crate::random::parse_count;
@@ -267,7 +267,7 @@ fn take(
         return changes.apply(e, key, LIST).map(|_| true);
     }
     let taken = end.write_items(&list, taken, &mut e.reply);
-    check_reply_len(&mut e.reply, start)?;
+    check_taken_len(&mut e.reply, start, e.keys.is_forwarded)?;
     remove_range(e, key, LIST, taken).map(|()| true)
 }
 

@@ -3,7 +3,7 @@
 
 use super::{G, NOT_EMPTY, SORTED_SET, Score, events};
 use crate::arguments::{has_flag, is_second, optional};
-use crate::collections::{Changes, collection_at, len, read, remove, remove_range, scan};
+use crate::collections::{Changes, check_taken_len, collection_at, len, read, remove, remove_range, scan};
 use crate::estimates;
 use crate::list::basic::pop_arguments;
 use crate::random::random_with_values;
@@ -300,8 +300,10 @@ fn take(
     if from_end {
         taken.reverse();
     }
+    let start: usize = e.reply.out.len();
     write(&mut e.reply, &taken);
     drop(taken);
+    check_taken_len(&mut e.reply, start, e.keys.is_forwarded)?;
     remove_range(e, key, SORTED_SET, first..first + count)?;
     Ok(true)
 }

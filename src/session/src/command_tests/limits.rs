@@ -35,6 +35,7 @@ const COMMANDS: &[(&str, &str)] = &[
     (MEMBER, "ZINCRBY {q}new 1 m*200001"),
     (MEMBER, "GEOADD {q}new 1 1 m*200001"),
     (MEMBER, "HSET {q}new f*200001 1"),
+    (MEMBER, "HSET {q}new f*200000 v*65537"),
     (MEMBER, "HSETNX {q}new f*200001 1"),
     (MEMBER, "HINCRBY {q}new f*200001 1"),
     (MEMBER, "HSETEX {q}new FIELDS 1 f*200001 1"),
@@ -166,6 +167,23 @@ fn a_limit_of_the_interpreter_undoes_its_script() {
     }
     let reply = stage.transaction("PING", &["EVAL".into(), "a=1 ".repeat(100_000), "0".into()]);
     stage.assert_undone(INTERPRETER, "a script with too many tokens", &reply);
+    let reply = stage.transaction("PING", &expanded("SCRIPT LOAD ;*1048577"));
+    stage.assert_undone(INTERPRETER, "a script that is too long", &reply);
+}
+
+#[test]
+fn a_filter_that_cannot_grow_undoes_its_script_or_transaction() {
+    let mut stage = Stage::new();
+    stage.run(&expanded("BF.INSERT {q}filter CAPACITY 50 EXPANSION 32768 ITEMS first"));
+    stage.node.arena_bytes_max = 0;
+    let refused =
+        (0..100).find(|item| stage.run(&expanded(&format!("BF.ADD {{q}}filter {item}"))).starts_with("-OOM"));
+    for name in ["BF.ADD", "BF.MADD"] {
+        stage.in_each_way(
+            &expanded(&format!("{name} {{q}}filter {}", refused.unwrap())),
+            |stage, way, reply| stage.assert_undone("the memory for a large result", way, &reply),
+        );
+    }
 }
 
 #[test]
@@ -214,7 +232,7 @@ fn members_and_fields_may_be_as_long_as_values() {
         ("ZRANK z m*200000", ":1".to_owned()),
         ("ZRANGEBYSCORE z 2 2", format!("*1 $200000 {member}")),
         ("ZREMRANGEBYRANK z 1 1", ":1".to_owned()),
-        ("HSET h m*200000 v*200000", ":1".to_owned()),
+        ("HSET h m*200000 v*65536", ":1".to_owned()),
         ("HEXPIRE h 9 FIELDS 1 m*200000", "*1 :1".to_owned()),
         ("HKEYS h", format!("*1 $200000 {member}")),
     ] {

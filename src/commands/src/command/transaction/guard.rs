@@ -115,6 +115,7 @@ fn may_meet_limit(words: &[&[u8]], parts: &[Part<'_>], context: &KeyspaceContext
         || bytes > UNMEASURED_BYTES_MAX
         || (bytes > word_bytes_max && words.iter().any(|word| word.len() > word_bytes_max))
         || !parts.iter().all(|part| part.spec.is_bounded(part.args))
+        // The newest level lacks nothing, so the search can be skipped.
         || (level < Level::NEWEST && parts.iter().any(lacks_level))
 }
 

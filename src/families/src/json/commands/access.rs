@@ -1,6 +1,6 @@
 //! Opens the document of a command, and arranges the replies for the matches of a path.
 
-use crate::collections::collection_at;
+use crate::collections::{check_taken_len, collection_at};
 use crate::json::JSON;
 use crate::json::document::{Document, Kind, Node};
 use crate::json::edits::Edits;
@@ -37,6 +37,7 @@ pub(super) fn change(
 ) -> Outcome {
     let (key, start): (KeyRef<'_>, usize) = (e.key(1), e.reply.out.len());
     let plan: Plan = with_document(e, key, Meter::of(e, e.args), run)?.ok_or_else(no_key)?;
+    check_taken_len(&mut e.reply, start, e.keys.is_forwarded)?;
     plan.run(e, key).inspect_err(|_| e.reply.out.truncate(start))
 }
 
