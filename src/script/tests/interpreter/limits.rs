@@ -109,7 +109,7 @@ fn replies_and_commands_have_a_maximum_size() {
     );
     harness.assert_fails(
         "local s, t = ('x'):rep(1e6), {} for i = 1, 7000 do t[i] = s end redis.call(unpack(t))",
-        "too long",
+        "the arguments of a command",
     );
     harness.assert_fails("return ('x'):rep(1e4):byte(1, -1)", "string slice too long");
 }
