@@ -394,6 +394,21 @@ fn commands_wait_while_their_node_is_about_to_serve() {
 }
 
 #[test]
+fn the_early_write_of_a_client_that_has_gone_does_not_run_in_a_cluster_with_other_nodes() {
+    let mut node = TestNode::new(1);
+    node.users_state = UsersState::Unknown { is_loading: false, are_expected: false, are_imminent: true };
+    let mut gone = node.connect();
+    script_on(&mut node, &mut gone, "SET a old =>");
+    gone.end_input(&mut node);
+    node.users_state = UsersState::Known;
+    let mut other = node.connect();
+    script_on(&mut node, &mut other, "SET a new => +OK");
+    gone.process(&mut node);
+    script_on(&mut node, &mut other, "GET a => $3 new");
+    assert_eq!(node.killed, [gone.info().id]);
+}
+
+#[test]
 fn a_login_that_the_node_cannot_confirm_waits_for_the_users() {
     let mut node = TestNode::new(1);
     node.password = Some(b"own".to_vec());

@@ -44,6 +44,7 @@ impl Connection {
     /// Notes that the client has closed its side of the connection. It may send its unanswered writes again elsewhere, so the
     /// node does not repeat them after a failover.
     pub fn end_input(&mut self, host: &mut impl Host) {
+        self.pipeline.has_departed = true;
         let has_waited: bool = self.pipeline.tentative.is_draining();
         self.pipeline.tentative.depart(self.pipeline.first_pending());
         if has_waited {

@@ -30,8 +30,8 @@ impl Connection {
         self.pipeline.is_held
     }
 
-    /// Whether the next command [is held](Connection::is_held) only because its node is about to serve. Such a command runs
-    /// even if its client has gone.
+    /// Whether the next command [is held](Connection::is_held) only because its node is about to serve. If the client
+    /// [goes](Connection::end_input) meanwhile, the command runs only if the node turns out to be alone in its cluster.
     pub fn awaits_start(&self) -> bool {
         self.pipeline.is_held && self.pipeline.session.is_early()
     }

@@ -26,15 +26,19 @@ impl Pipeline {
     #[cold]
     fn verify_login(&mut self, host: &mut impl Host) {
         let is_busy = self.session.is_authenticated() && (!self.pending.is_empty() || self.split.is_some());
+        let is_abandoned: bool = self.has_departed && self.is_held && self.session.is_early();
         // The commands of a client that now has to authenticate must not continue.
         if self.session.follow_users(host) == Err(Revoked) || (is_busy && !self.session.is_authenticated()) {
+            self.revoke(host);
+        } else if is_abandoned && host.table().members.len() > 1 {
+            // The client may have turned to another node, and a late write would overwrite what it has written there.
             self.revoke(host);
         } else {
             self.check_blocked(host);
         }
     }
 
-    /// Closes the connection. A client whose own ACL command has caused this still gets the reply to that command.
+    /// Closes the connection without running further commands. A client whose own ACL command has caused this still gets the reply to that command.
     #[cold]
     fn revoke(&mut self, host: &mut impl Host) {
         (self.closing, self.split) = (true, None);

@@ -245,11 +245,15 @@ impl RespThread {
                     true => read.read_ahead(context),
                     false => read.watch_for_end(context, false),
                 };
-                let is_held_long: bool = {
+                let (is_held, awaits_start) = {
                     let connection: &Connection = &client.connection.borrow();
-                    connection.is_held() && !connection.awaits_start()
+                    (connection.is_held(), connection.awaits_start())
                 };
-                if is_held_long && (has_departed.get() || has_given_up()) {
+                if awaits_start && !has_departed.get() && has_given_up() {
+                    depart();
+                    return Poll::Ready(None);
+                }
+                if is_held && !awaits_start && (has_departed.get() || has_given_up()) {
                     // The client may retry on a new connection, so the commands that were held back must not run too.
                     client.sink.kill();
                     return Poll::Ready(None);
