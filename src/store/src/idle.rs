@@ -15,8 +15,10 @@
 //! time from its own promotion at the earliest.
 
 mod deadlines;
+mod search;
 
 pub(crate) use deadlines::due_s_of;
+pub(crate) use search::Search;
 
 use crate::index::IndexPosition;
 use crate::keyspace::Keyspace;
@@ -308,13 +310,15 @@ impl Keyspace<'_> {
             return;
         }
         let mut found: usize = 0;
-        while found < budget {
-            let (positions, next) = self.shard.index().positions_from(self.shard.idle_from(), STEP);
-            self.shard.set_idle_from(next.unwrap_or(0));
+        while found < budget
+            && let Some(from) = self.shard.idle_search_mut().begin_step()
+        {
+            let (positions, next) = self.shard.index().positions_from(from, STEP);
             let mut keys: Vec<(MapId, Vec<u8>)> = Vec::new();
             for view in positions.into_iter().map(|(_, id)| self.arena.view(id)) {
                 self.find_unpaired(&view, |map| keys.push((map, view.key.to_vec())));
             }
+            self.shard.idle_search_mut().end_step(next, !keys.is_empty());
             keys.retain(|(_, key)| !is_spared(key));
             let count: usize = keys.iter().filter(|(map, key)| self.repair(&KeyRef::new(*map, key))).count();
             found += count;

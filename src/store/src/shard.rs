@@ -7,6 +7,7 @@ use crate::digest::Digest;
 use crate::due::{Expiring, NEVER_S, due_s};
 use crate::elements::Elements;
 use crate::entry::{self, EntryView};
+use crate::idle;
 use crate::index::{Index, IndexPosition};
 use crate::range_delete::LazyFreeKeys;
 use crate::record::Effect;
@@ -69,8 +70,7 @@ pub struct Shard {
     noted_freeing: u64,
     /// The size in bytes of the index, as last reported to the arena.
     noted_bytes: u64,
-    /// The hash prefix from which the search for idle keys without deadlines continues.
-    idle_from: u32,
+    idle_search: idle::Search,
     /// The keys whose collections may have memory to free after a [range delete](crate::range_delete). Most shards
     /// never have any.
     lazy_free_keys: Option<Box<LazyFreeKeys>>,
@@ -530,12 +530,8 @@ impl Shard {
         &mut self.index
     }
 
-    pub(crate) fn idle_from(&self) -> u32 {
-        self.idle_from
-    }
-
-    pub(crate) fn set_idle_from(&mut self, prefix: u32) {
-        self.idle_from = prefix;
+    pub(crate) fn idle_search_mut(&mut self) -> &mut idle::Search {
+        &mut self.idle_search
     }
 
     pub(crate) fn lazy_free_keys(&self) -> Option<&LazyFreeKeys> {
