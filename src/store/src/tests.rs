@@ -116,7 +116,7 @@ fn assert_same(a: (&Shard, &Arena), b: (&Shard, &Arena)) {
 struct Modelled {
     value: Vec<u8>,
     expire_at_ms: u64,
-    used_ms: u64,
+    deadline_ms: Option<u64>,
 }
 
 #[test]
@@ -138,33 +138,28 @@ fn model_run(seed: u64) {
         let name = format!("key:{}", random.below(keys)).into_bytes();
         let key = KeyRef::new(map, &name);
         let now_ms = primary.now.wall_ms;
-        // The store records the last use in ticks of its access clock, so the model rounds in the same way.
-        let used_ms = now_ms - Usage::new(now_ms).idle_ms(now_ms);
-        let gone = |map: MapId, entry: &Modelled| {
-            let is_idle = map == SESSIONS && now_ms - entry.used_ms >= 11_000;
-            (entry.expire_at_ms != 0 && entry.expire_at_ms <= now_ms) || is_idle
+        let gone = |entry: &Modelled| {
+            (entry.expire_at_ms != 0 && entry.expire_at_ms <= now_ms)
+                || entry.deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms)
         };
         let at = (map, name.clone());
-        if model.get(&at).is_some_and(|entry| gone(map, entry)) {
+        if model.get(&at).is_some_and(gone) {
             model.remove(&at);
         }
         let mut keyspace = primary.keyspace();
-        match random.below(100) {
+        let choice = random.below(100);
+        match choice {
             0..40 => {
                 let len = if random.below(20) == 0 { random.below(9_000) } else { random.below(200) };
                 let value = vec![random.next() as u8; len as usize];
                 let expires = random.below(3) == 0;
                 let expire_at_ms = if expires { now_ms + random.below(30_000) } else { 0 };
                 keyspace.put(key, Value::string(&value), expire_at_ms);
-                model.insert(at, Modelled { value, expire_at_ms, used_ms });
+                model.insert(at.clone(), Modelled { value, expire_at_ms, deadline_ms: None });
             }
             40..65 => {
                 let found = keyspace.get(key).map(|view| (view.value.bytes.to_vec(), view.expire_at_ms));
-                let modelled = model.get_mut(&at);
-                assert_eq!(found, modelled.as_ref().map(|entry| (entry.value.clone(), entry.expire_at_ms)));
-                if let Some(entry) = modelled {
-                    entry.used_ms = used_ms;
-                }
+                assert_eq!(found, model.get(&at).map(|entry| (entry.value.clone(), entry.expire_at_ms)));
             }
             65..78 => assert_eq!(keyspace.delete(key), model.remove(&at).is_some()),
             78..88 => {
@@ -172,29 +167,37 @@ fn model_run(seed: u64) {
                 let modelled = model.get_mut(&at);
                 assert_eq!(keyspace.set_expiry(key, expire_at_ms), modelled.is_some());
                 if let Some(entry) = modelled {
-                    (entry.expire_at_ms, entry.used_ms) = (expire_at_ms, used_ms);
+                    entry.expire_at_ms = expire_at_ms;
                 }
             }
             88..92 => {
                 let found = keyspace.random_in(map, random.next()).map(|view| view.key.to_vec());
-                let alive = model.iter().any(|((of, _), entry)| *of == map && !gone(map, entry));
+                let alive = model.iter().any(|((of, _), entry)| *of == map && !gone(entry));
                 assert_eq!(found.is_some(), alive);
                 if let Some(found) = found {
-                    assert!(model.get(&(map, found)).is_some_and(|entry| !gone(map, entry)));
+                    assert!(model.get(&(map, found)).is_some_and(|entry| !gone(entry)));
                 }
             }
-            92..97 => {
-                keyspace.sweep_expired(1 + random.below(50) as usize);
-                primary.advance_ms(random.below(800));
-            }
+            92..97 => _ = keyspace.sweep_expired(1 + random.below(50) as usize),
             97..98 if step % 5 == 0 => {
                 keyspace.clear(map);
                 model.retain(|(of, _), _| *of != map);
             }
-            _ => {
+            _ => {}
+        }
+        keyspace.settle();
+        match (choice, model.get_mut(&at)) {
+            // The store may choose any deadline within the bounds.
+            (0..88, Some(entry)) if map == SESSIONS => {
+                entry.deadline_ms = primary.shard.idle_deadline_ms(&primary.arena, map, &name);
+                assert!(entry.deadline_ms.is_some_and(|at_ms| (10_001..=12_500).contains(&(at_ms - now_ms))));
+            }
+            (92..97, _) => primary.advance_ms(random.below(800)),
+            (97.., _) => {
                 primary.shard.tidy(&mut primary.arena, 20);
                 Driver::default().step(&mut primary.shard, &mut primary.arena, true);
             }
+            _ => {}
         }
         if step % 256 == 0 {
             primary.shard.check();
@@ -210,8 +213,8 @@ fn model_run(seed: u64) {
     primary.keyspace().scan(0, usize::MAX, |view| {
         live.insert((view.map, view.key.to_vec()));
     });
-    model.retain(|(map, _), entry| {
-        let is_idle = *map == SESSIONS && now_ms - entry.used_ms >= 11_000;
+    model.retain(|_, entry| {
+        let is_idle = entry.deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms);
         !is_idle && (entry.expire_at_ms == 0 || entry.expire_at_ms > now_ms)
     });
     assert_eq!(live, model.keys().cloned().collect());
