@@ -424,6 +424,8 @@ impl<'a> Keyspace<'a> {
         } else {
             self.shard.clear(self.arena, map);
         }
+        // The deadlines of the map's keys stay until the search finds them.
+        self.shard.idle_search_mut().hurry();
         self.log.push_hashed(&Effect::Clear { map, version }, None);
     }
 

@@ -3,7 +3,7 @@
 /// The progress of a shard's search, which visits the entries in hash order, one step at a time.
 ///
 /// A shard usually has nothing to find. After a pass that has found nothing, the search therefore takes only one of
-/// [`Search::SLOWDOWN`] steps, until it finds something again. The search never stops, so no operation has to restart it.
+/// [`Search::SLOWDOWN`] steps, until it finds something again. The search never stops, so only its speed depends on [`Search::hurry`].
 #[derive(Clone, Copy, Debug, Default)]
 // Without padding, the search shares a word of its shard with a flag.
 #[repr(Rust, packed)]
@@ -17,6 +17,11 @@ pub(crate) struct Search {
 
 impl Search {
     const SLOWDOWN: u8 = 64;
+
+    /// Takes every step from now on, for at least a whole pass.
+    pub(crate) fn hurry(&mut self) {
+        *self = Search { from: self.from, has_found_in_pass: true, ..Search::default() };
+    }
 
     /// The hash prefix at which this step begins, or `None` if the step is skipped.
     pub(super) fn begin_step(&mut self) -> Option<u32> {

@@ -5,6 +5,8 @@ use ringdove_core::ids::Level;
 
 const KEY: &[u8] = b"session";
 
+type Step = fn(&mut Keyspace<'_>);
+
 fn with_idle_times(idle_ms: [u64; 2]) -> Primary {
     let mut primary = Primary::new();
     for (map, idle_ms) in primary.maps.iter_mut().zip(idle_ms) {
@@ -98,7 +100,7 @@ fn keys_of_one_name_have_their_own_deadlines_which_count_as_no_keys() {
 
 #[test]
 fn a_deadline_goes_with_its_key() {
-    let removals: [fn(&mut Keyspace<'_>); 3] = [
+    let removals: [Step; 3] = [
         |keys| _ = keys.delete(KeyRef::new(SESSIONS, KEY)),
         |keys| keys.apply_stored(Effect::Delete { map: SESSIONS, key: KEY, version: Version(0) }),
         |keys| {
@@ -109,6 +111,7 @@ fn a_deadline_goes_with_its_key() {
     for remove in removals {
         let mut primary = Primary::new();
         primary.create(SESSIONS);
+        primary.sweep();
         primary.operate(remove);
         assert!(primary.shard.is_empty());
     }
@@ -116,7 +119,7 @@ fn a_deadline_goes_with_its_key() {
 
 #[test]
 fn a_transaction_that_overwrites_an_ended_key_sees_it_and_revives_nothing_if_it_is_undone() {
-    let ends: [(fn(&mut Keyspace<'_>), bool); 3] = [
+    let ends: [(Step, bool); 3] = [
         (|keys| keys.commit(), true),
         (|keys| _ = keys.roll_back(), false),
         (|keys| _ = keys.end_trial(), false),
