@@ -103,7 +103,7 @@ fn the_limits_of_the_cluster_are_checked_before_anything_is_written() {
     let oversized = [
         format!("SET {name} 1"),
         format!("SET string {value}"),
-        format!("ZADD scores 1 {name}"),
+        format!("ZADD scores 1 {value}"),
         format!("HSET hash field {value}"),
         format!("RPUSH list {value}"),
         format!("XADD stream * field {value}"),
