@@ -228,11 +228,12 @@ fn model_run(seed: u64) {
         entries.swap(at, random.below(at as u64 + 1) as usize);
     }
     for ((map, key), (value, expire_at_ms, version)) in &entries {
+        let kind = primary.shard.get(&primary.arena, KeyRef::new(*map, key)).expect("an entry").value.kind();
         let put = |version: &Version, value| Effect::Put {
             map: *map,
             key,
             value,
-            kind: EntryKind::STRING,
+            kind,
             expire_at_ms: *expire_at_ms,
             version: *version,
         };
