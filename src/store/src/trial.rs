@@ -47,8 +47,8 @@ impl Keyspace<'_> {
         Ok(())
     }
 
-    /// Ends the trial and undoes all its changes, but its uses restart idle times. Returns its records and its keyspace
-    /// notifications.
+    /// Ends the trial and undoes all its changes. The keys that the trial has used still begin their idle times anew.
+    /// Returns the trial's records and keyspace notifications.
     pub fn end_trial(&mut self) -> (RecordLog, Vec<Notice>) {
         let (events, touched) = (self.take_transaction_events(), self.touched.take());
         touched.iter().for_each(|touched| self.log_chosen_deadlines(touched));
