@@ -8,6 +8,7 @@ pub use timely::TimelySweep;
 use crate::arena::EntryId;
 use crate::due::Expiring;
 use crate::elements::{Change, packed};
+use crate::idle::Sweep;
 use crate::index::IndexPosition;
 use crate::keyspace::Keyspace;
 use crate::shard::now_s;
@@ -60,7 +61,7 @@ impl Keyspace<'_> {
         let (now_ms, id) = (self.now_ms(), self.shard.id(position));
         let view = self.arena.view(id);
         if view.map == MapId::DEADLINES {
-            self.end_idle_keys(position);
+            Sweep { keys: self }.end_keys(position);
             return Swept { elements: 0, work: 2 };
         }
         let (bytes, mut changes) = (view.key.to_vec(), Vec::new());

@@ -4,7 +4,7 @@ use crate::arena::{Arena, EntryId};
 use crate::due::Expiring;
 use crate::entry::{self, EntryView};
 use crate::eviction::EvictionPolicy;
-use crate::idle::{Touch, Touched};
+use crate::idle::{Sweep, Touch, Touched};
 use crate::index::IndexPosition;
 use crate::record::{Effect, Limits, RecordLog};
 use crate::shard::{ScanLimit, Shard, now_s};
@@ -532,7 +532,7 @@ impl<'a> Keyspace<'a> {
             deleted += 1;
             from = position;
         }
-        self.sweep_idle(budget - deleted, &|_| false);
+        Sweep { keys: self }.search(budget - deleted, &|_| false);
         deleted
     }
 

@@ -4,7 +4,7 @@
 //! are [applied](Keyspace::apply_stored) later if the distributed transaction commits. The keys stay locked meanwhile,
 //! so the records still fit.
 
-use crate::idle::Touch;
+use crate::idle::{Touch, Touched};
 use crate::record::{self, Effect, RecordError, RecordLog};
 use crate::{Keyspace, Usage, Value};
 use ringdove_core::ids::{MapId, Version};
@@ -51,9 +51,9 @@ impl Keyspace<'_> {
     /// Returns the trial's records and keyspace notifications.
     pub fn end_trial(&mut self) -> (RecordLog, Vec<Notice>) {
         let (events, touched) = (self.take_transaction_events(), self.touched.take());
-        touched.iter().for_each(|touched| self.log_chosen_deadlines(touched));
+        touched.iter().for_each(|touched| touched.log_chosen_deadlines(self));
         let log: RecordLog = self.roll_back_with(self.mutation);
-        touched.iter().for_each(|touched| self.keep_uses(touched));
+        touched.iter().for_each(|touched| touched.keep_uses(self));
         (log, events)
     }
 
@@ -69,7 +69,7 @@ impl Keyspace<'_> {
         match effect {
             Effect::Share { .. } | Effect::Remember(_) => return,
             Effect::Put { map: MapId::DEADLINES, key, value, kind, .. } => {
-                return self.adopt_deadlines(key, &Value::new(kind, value));
+                return Touched::adopt_deadlines(self, key, &Value::new(kind, value));
             }
             _ if keeps_version => {}
             _ => effect = effect.with_version(new),

@@ -7,6 +7,7 @@
 use super::{ELEMENTS_PER_ENTRY, Swept};
 use crate::due::Expiring;
 use crate::entry;
+use crate::idle::Sweep;
 use crate::keyspace::Keyspace;
 use crate::shard::now_s;
 use ringdove_core::notifications::Classes;
@@ -30,7 +31,7 @@ impl Keyspace<'_> {
         // The sweep also spends its budget on entries that are not due yet, so each call begins at another segment.
         let segment: usize = self.next_entropy() as usize % self.shard.index().segments().len().max(1);
         let (entries, elements) = self.sweep_timely(&mut TimelySweep { budget, segment }, is_spared);
-        self.sweep_idle(budget.saturating_sub(entries), is_spared);
+        Sweep { keys: self }.search(budget.saturating_sub(entries), is_spared);
         (entries, elements)
     }
 

@@ -12,8 +12,9 @@ use crate::keyspace::Keyspace;
 use crate::record::Effect;
 use crate::usage::Usage;
 use crate::{Arena, EntryKind, EntryView, Shard, Value};
-use ringdove_core::ids::{MapId, Version};
+use ringdove_core::ids::{Level, MapId, Version};
 use ringdove_core::key::KeyRef;
+use ringdove_core::mutants::Mutant;
 use smallvec::SmallVec;
 
 /// The size of one map's deadline.
@@ -67,6 +68,27 @@ impl Deadlines {
         }
         self
     }
+
+    /// Sets or removes the deadline of a key.
+    pub fn set(keys: &mut Keyspace<'_>, key: &KeyRef<'_>, deadline_ms: Option<u64>) {
+        let old: Deadlines = keys.shard.deadlines(keys.arena, key.key);
+        if old.of(key.map) != deadline_ms {
+            let is_unrelated: bool = keys.mutation.is(Mutant::ReadAheadOfDeadline);
+            old.with(key.map, deadline_ms).store(keys, key.key, key.hash ^ u64::from(is_unrelated));
+        }
+    }
+
+    /// Replaces the deadlines of a name. The record counts as one of the key with the hash `logged_as`, so that reads of that key
+    /// wait for its commit.
+    pub fn store(&self, keys: &mut Keyspace<'_>, name: &[u8], logged_as: u64) {
+        let version: Version = keys.hlc.tick(keys.now_ms());
+        let effect: Effect<'_> = match self.is_empty() {
+            true => Effect::Delete { map: MapId::DEADLINES, key: name, version },
+            false => self.entry(name, version).effect(),
+        };
+        keys.shard.apply(keys.arena, &effect, keys.context.now);
+        keys.log.push_hashed(&effect, Some(logged_as));
+    }
 }
 
 /// The second at which the sweep has to visit an entry with this value.
@@ -103,16 +125,7 @@ impl Shard {
     }
 }
 
-impl Keyspace<'_> {
-    /// Replaces the deadlines of a name. The record counts as one of the key with the hash `logged_as`, so that reads of that key
-    /// wait for its commit.
-    pub(super) fn store_deadlines(&mut self, name: &[u8], deadlines: &Deadlines, logged_as: u64) {
-        let version: Version = self.hlc.tick(self.now_ms());
-        let effect: Effect<'_> = match deadlines.is_empty() {
-            true => Effect::Delete { map: MapId::DEADLINES, key: name, version },
-            false => deadlines.entry(name, version).effect(),
-        };
-        self.shard.apply(self.arena, &effect, self.context.now);
-        self.log.push_hashed(&effect, Some(logged_as));
-    }
+/// Whether the cluster's level has deadlines.
+pub(super) fn are_kept(keys: &Keyspace<'_>) -> bool {
+    keys.context.level >= Level::IDLE_DEADLINES && !keys.mutation.is(Mutant::IgnoreDeadlines)
 }
