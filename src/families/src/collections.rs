@@ -201,25 +201,36 @@ pub(super) fn check_reply_len(reply: &mut ReplyWriter<'_>, start: usize) -> Resu
     Err(CommandError::ReplyTooLong)
 }
 
-/// Like [`check_reply_len`], for a command that is about to change what it returns. The client would lose those elements if the
-/// reply could not be forwarded.
-#[inline]
-pub(super) fn check_taken_len(
-    reply: &mut ReplyWriter<'_>,
-    start: usize,
+/// The reply of a command that is about to change what it returns. The client would lose those elements if the reply could not
+/// be delivered.
+#[derive(Clone, Copy)]
+pub(super) struct Handout {
+    /// Where the reply begins in the output.
+    pub start: usize,
     is_forwarded: bool,
-) -> Result<(), CommandError> {
-    /// A key may precede the part of the reply that begins at `start`.
-    const FORWARDED_BYTES_MAX: usize = OPERATION_BYTES_MAX - 2 * KEY_BYTES_MAX as usize;
-    if reply.out.len() - start <= FORWARDED_BYTES_MAX {
-        return Ok(());
-    } else if !is_forwarded {
-        return check_reply_len(reply, start);
+}
+
+impl Handout {
+    #[inline]
+    pub fn begin(e: &Execution<'_, '_>) -> Handout {
+        Handout { start: e.reply.out.len(), is_forwarded: e.keys.is_forwarded }
     }
-    reply.out.truncate(start);
-    Err(CommandError::limit(
-        "The reply is too long to be forwarded, so nothing was changed; take fewer elements at a time",
-    ))
+
+    /// Like [`check_reply_len`], but also refuses a reply that is too long to be forwarded.
+    #[inline]
+    pub fn check(self, reply: &mut ReplyWriter<'_>) -> Result<(), CommandError> {
+        /// A key may precede the part of the reply that begins at `start`.
+        const FORWARDED_BYTES_MAX: usize = OPERATION_BYTES_MAX - 2 * KEY_BYTES_MAX as usize;
+        if reply.out.len() - self.start <= FORWARDED_BYTES_MAX {
+            return Ok(());
+        } else if !self.is_forwarded {
+            return check_reply_len(reply, self.start);
+        }
+        reply.out.truncate(self.start);
+        Err(CommandError::limit(
+            "The reply is too long to be forwarded, so nothing was changed; take fewer elements at a time",
+        ))
+    }
 }
 
 /// HLEN, LLEN, SCARD and ZCARD: the number of elements.

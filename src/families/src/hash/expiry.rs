@@ -2,7 +2,7 @@
 
 use super::{G, HASH, events};
 use crate::arguments::integer;
-use crate::collections::{Changes, check_taken_len, collection_at};
+use crate::collections::{Changes, Handout, collection_at};
 use crate::keys::expiry::{Conditions, shown};
 use crate::string::options::{ExpiryUnit, expiry, unit_of};
 use ringdove_commands::command::{
@@ -232,14 +232,14 @@ fn seconds(ms: u64) -> u64 {
 }
 
 fn hgetdel(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let (key, start, is_forwarded) = (e.key(1), e.reply.out.len(), e.keys.is_forwarded);
+    let (key, handout) = (e.key(1), Handout::begin(e));
     let mut fields = Fields::new(collection_at(e.keys, key, HASH)?);
     let names = last_fields(&e.args[2..])?;
     e.reply.array(names.len());
     for name in names {
         e.reply
             .bulk_or_null(fields.get(name).inspect(|&field| fields.remove(field)).map(|field| field.value));
-        check_taken_len(&mut e.reply, start, is_forwarded)?;
+        handout.check(&mut e.reply)?;
     }
     fields.into_changes().apply(e, key, HASH)?;
     Ok(())
@@ -300,8 +300,7 @@ impl<'a> Options<'a> {
 }
 
 fn hgetex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    let (key, now_ms, start) = (e.key(1), e.keys.now_ms(), e.reply.out.len());
-    let is_forwarded: bool = e.keys.is_forwarded;
+    let (key, now_ms, handout) = (e.key(1), e.keys.now_ms(), Handout::begin(e));
     collection_at(e.keys, key, HASH)?;
     let options = Options::parse(e, 1)?;
     let mut fields = Fields::new(collection_at(e.keys, key, HASH)?);
@@ -310,9 +309,9 @@ fn hgetex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     for name in options.fields {
         let field = fields.get(name);
         let value: Option<&[u8]> = field.map(|field| field.value);
-        check_repeats(&mut repeats, value.unwrap_or_default(), &mut e.reply, start)?;
+        check_repeats(&mut repeats, value.unwrap_or_default(), &mut e.reply, handout.start)?;
         e.reply.bulk_or_null(value);
-        check_taken_len(&mut e.reply, start, is_forwarded)?;
+        handout.check(&mut e.reply)?;
         let expire_at_ms = options.expire_at_ms.or(options.keeps.then_some(0));
         if let (Some(field), Some(expire_at_ms)) = (field, expire_at_ms)
             && field.expire_at_ms != expire_at_ms

@@ -5,7 +5,7 @@
 
 use super::{G, LIST, NOT_EMPTY, events, work};
 use crate::arguments::{at_least, integer, is_second};
-use crate::collections::{Changes, check_reply_len, check_taken_len, collection_at, len, remove_range};
+use crate::collections::{Changes, Handout, check_reply_len, collection_at, len, remove_range};
 use crate::estimates;
 use crate::ordinals::{GAP, MIDDLE, Room, make_room};
 use crate::random::parse_count;
@@ -252,7 +252,7 @@ fn take(
     end: End,
     count: Option<usize>,
 ) -> Result<bool, CommandError> {
-    let start = e.reply.out.len();
+    let handout = Handout::begin(e);
     let Some(list) = collection_at(e.keys, key, LIST)? else { return Ok(false) };
     let taken = count.unwrap_or(1).min(list.len());
     if count.is_some() {
@@ -267,7 +267,7 @@ fn take(
         return changes.apply(e, key, LIST).map(|_| true);
     }
     let taken = end.write_items(&list, taken, &mut e.reply);
-    check_taken_len(&mut e.reply, start, e.keys.is_forwarded)?;
+    handout.check(&mut e.reply)?;
     remove_range(e, key, LIST, taken).map(|()| true)
 }
 

@@ -5,7 +5,7 @@ use super::order::{INTEGERS_MAX, ascending};
 use super::{G, SET, events};
 use crate::arguments::{at_least, limit, optional};
 use crate::collections::{
-    Changes, check_reply_len, check_taken_len, collection_at, contains, len, read, remove, scan,
+    Changes, Handout, check_reply_len, collection_at, contains, len, read, remove, scan,
     store as store_changes, store_shared,
 };
 use crate::estimates;
@@ -148,7 +148,7 @@ fn write_members<'k>(
 fn spop(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let count = optional(&e.args[2..])?.map(pop_count).transpose()?;
     let (key, mut entropy) = (e.key(1), e.keys.context().entropy);
-    let (start, is_forwarded) = (e.reply.out.len(), e.keys.is_forwarded);
+    let handout = Handout::begin(e);
     let Some(set) = collection_at(e.keys, key, SET)? else {
         if count.is_some() {
             e.reply.set(0)
@@ -169,7 +169,7 @@ fn spop(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     } else {
         members.iter().for_each(|(_, name)| e.reply.bulk(name));
     }
-    check_taken_len(&mut e.reply, start, is_forwarded)?;
+    handout.check(&mut e.reply)?;
     // Sort by position, so that adjacent members are removed together.
     members.sort_unstable();
     members.into_iter().for_each(|(_, name)| changes.remove(name));

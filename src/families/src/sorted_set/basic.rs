@@ -3,7 +3,7 @@
 
 use super::{G, NOT_EMPTY, SORTED_SET, Score, events};
 use crate::arguments::{has_flag, is_second, optional};
-use crate::collections::{Changes, check_taken_len, collection_at, len, read, remove, remove_range, scan};
+use crate::collections::{Changes, Handout, collection_at, len, read, remove, remove_range, scan};
 use crate::estimates;
 use crate::list::basic::pop_arguments;
 use crate::random::random_with_values;
@@ -293,6 +293,7 @@ fn take(
     if !e.sources.has(&key) {
         return Ok(false);
     }
+    let handout = Handout::begin(e);
     let Some(set) = collection_at(e.keys, key, SORTED_SET)? else { return Ok(false) };
     let count = count.min(set.len());
     let first = if from_end { set.len() - count } else { 0 };
@@ -300,10 +301,9 @@ fn take(
     if from_end {
         taken.reverse();
     }
-    let start: usize = e.reply.out.len();
     write(&mut e.reply, &taken);
     drop(taken);
-    check_taken_len(&mut e.reply, start, e.keys.is_forwarded)?;
+    handout.check(&mut e.reply)?;
     remove_range(e, key, SORTED_SET, first..first + count)?;
     Ok(true)
 }

@@ -1,6 +1,6 @@
 //! Opens the document of a command, and arranges the replies for the matches of a path.
 
-use crate::collections::{check_taken_len, collection_at};
+use crate::collections::{Handout, collection_at};
 use crate::json::JSON;
 use crate::json::document::{Document, Kind, Node};
 use crate::json::edits::Edits;
@@ -35,10 +35,10 @@ pub(super) fn change(
     e: &mut Execution<'_, '_>,
     run: &mut dyn FnMut(&Document<'_>, &mut ReplyWriter<'_>) -> Result<Plan, CommandError>,
 ) -> Outcome {
-    let (key, start): (KeyRef<'_>, usize) = (e.key(1), e.reply.out.len());
+    let (key, handout) = (e.key(1), Handout::begin(e));
     let plan: Plan = with_document(e, key, Meter::of(e, e.args), run)?.ok_or_else(no_key)?;
-    check_taken_len(&mut e.reply, start, e.keys.is_forwarded)?;
-    plan.run(e, key).inspect_err(|_| e.reply.out.truncate(start))
+    handout.check(&mut e.reply)?;
+    plan.run(e, key).inspect_err(|_| e.reply.out.truncate(handout.start))
 }
 
 pub(super) fn no_key() -> CommandError {
