@@ -165,7 +165,7 @@ impl CommandError {
         CommandError::Text(format!("ERR {text}"))
     }
 
-    /// Like [`CommandError::err`], for a limit that Redis does not have. The text must belong to a [`Limit`](super::Limit).
+    /// Like [`CommandError::err`], for a limit that Redis does not have. [`Limit`](super::Limit) names the remedy.
     #[cold]
     pub fn limit(text: impl std::fmt::Display) -> CommandError {
         CommandError::Limit(format!("ERR {text}"))
@@ -196,14 +196,9 @@ impl CommandError {
     /// The error of a script or a transaction that is undone because one of its commands has met this limit.
     #[cold]
     pub(super) fn undoing(self) -> CommandError {
-        let error: CommandError = match self {
+        match self {
             CommandError::ResultExceedsMemory => self,
             _ => CommandError::Limit(format!("{self}{UNDONE}")),
-        };
-        debug_assert!(
-            super::Limit::named_by(error.to_string().as_bytes()).is_some(),
-            "no limit for: {error}"
-        );
-        error
+        }
     }
 }

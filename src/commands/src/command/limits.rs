@@ -3,6 +3,11 @@
 //! Client libraries hide many errors, so a node reports the limits that its clients meet. A limit may be enforced by the
 //! connection, by a primary, by a coordinator or by the interpreter, often on another node. The client's node sees every
 //! error reply, so it recognises the limits by the texts of their errors, at no cost to the commands that succeed.
+//!
+//! The texts only select the name and the remedy. [`CommandError::is_limit`](super::CommandError::is_limit) alone decides what undoes
+//! a script or a transaction, and every such error is reported, whether or not its text is listed here.
+
+use super::error::UNDONE;
 
 /// A limit, or several related ones that have the same remedy.
 #[derive(Debug)]
@@ -152,9 +157,17 @@ const LIMITS: &[Limit] = &[
     },
 ];
 
+/// The limit of an undone script or transaction whose error matches none of [`LIMITS`].
+const UNLISTED: Limit = Limit {
+    name: "a command in a script or a transaction",
+    remedy: "The error names the limit.",
+    errors: &[],
+};
+
 impl Limit {
     /// The limit that the text of an error reply reports, if there is one. `error` begins with the error code.
     pub fn named_by(error: &[u8]) -> Option<&'static Limit> {
+        let is_undone: bool = error.trim_ascii_end().ends_with(UNDONE.as_bytes());
         let error: &[u8] = &error[..error.len().min(SEARCHED_BYTES_MAX)];
         let matches = |pattern: &&str| {
             let (start, later) = pattern.split_once('*').unwrap_or((pattern, ""));
@@ -164,6 +177,23 @@ impl Limit {
         };
         // Most errors, such as `WRONGTYPE` or `MOVED`, differ from all patterns in their first byte.
         let may_match = |pattern: &&&str| pattern.as_bytes().first() == error.first();
-        LIMITS.iter().find(|limit| limit.errors.iter().filter(may_match).any(matches))
+        let listed = LIMITS.iter().find(|limit| limit.errors.iter().filter(may_match).any(matches));
+        listed.or(is_undone.then_some(&UNLISTED))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::CommandError;
+
+    #[test]
+    fn every_error_that_undoes_a_script_is_reported() {
+        let name =
+            |error: CommandError| Limit::named_by(error.to_string().as_bytes()).map(|limit| limit.name);
+        assert_eq!(name(CommandError::limit("a new limit").undoing()), Some(UNLISTED.name));
+        assert_eq!(name(CommandError::ValueTooLong.undoing()), Some("the size of a value"));
+        assert_eq!(name(CommandError::ResultExceedsMemory.undoing()), Some("the memory for a large result"));
+        assert_eq!(name(CommandError::err("syntax error")), None);
     }
 }
