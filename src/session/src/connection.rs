@@ -167,7 +167,6 @@ impl Connection {
                 translates_excess: false,
                 closing: false,
                 is_held: false,
-                has_departed: false,
                 has_pushes: false,
                 has_tracked_reads: false,
                 awaited: 0,

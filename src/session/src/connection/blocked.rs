@@ -44,13 +44,22 @@ impl Connection {
     /// Notes that the client has closed its side of the connection. It may send its unanswered writes again elsewhere, so the
     /// node does not repeat them after a failover.
     pub fn end_input(&mut self, host: &mut impl Host) {
-        self.pipeline.has_departed = true;
+        let has_work: bool = self.is_waiting() || self.has_input();
         let has_waited: bool = self.pipeline.tentative.is_draining();
         self.pipeline.tentative.depart(self.pipeline.first_pending());
         if has_waited {
             self.process(host);
         }
-        host.backend().request(ClientRequest::Depart { has_writes: self.pipeline.has_unanswered_write() });
+        if has_work {
+            let has_writes: bool = self.pipeline.has_unanswered_write();
+            host.backend().request(ClientRequest::Depart { has_writes });
+        }
+    }
+
+    /// Whether the [input has ended](Connection::end_input).
+    #[inline]
+    pub fn has_departed(&self) -> bool {
+        self.pipeline.tentative.has_departed()
     }
 
     /// Cancels the long-running commands of a client that has disconnected. The client stops waiting for a key or a

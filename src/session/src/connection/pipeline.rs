@@ -80,8 +80,6 @@ pub(super) struct Pipeline {
     pub closing: bool,
     /// Whether the next command waits for the end of CLIENT PAUSE, or until the node knows its users.
     pub is_held: bool,
-    /// Whether the client has closed its side of the connection.
-    pub has_departed: bool,
     /// Whether the node may have invalidations or lines of MONITOR for the connection.
     pub has_pushes: bool,
     /// Whether the node may know of reads of the connection that have not ended.

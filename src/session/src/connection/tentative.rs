@@ -161,6 +161,11 @@ impl TentativeReads {
         }
     }
 
+    #[inline(always)]
+    pub fn has_departed(&self) -> bool {
+        self.departure != Departure::None
+    }
+
     /// Whether it is too late for any command but a read.
     #[inline(always)]
     pub fn is_too_late(&self) -> bool {

@@ -26,7 +26,7 @@ impl Pipeline {
     #[cold]
     fn verify_login(&mut self, host: &mut impl Host) {
         let is_busy = self.session.is_authenticated() && (!self.pending.is_empty() || self.split.is_some());
-        let is_abandoned: bool = self.has_departed && self.is_held && self.session.is_early();
+        let is_abandoned: bool = self.tentative.has_departed() && self.is_held && self.session.is_early();
         // The commands of a client that now has to authenticate must not continue.
         if self.session.follow_users(host) == Err(Revoked) || (is_busy && !self.session.is_authenticated()) {
             self.revoke(host);

@@ -153,11 +153,8 @@ impl RespThread {
         let mut ends_at: Option<Instant> = None;
         // Set while a read of a client that has closed its side waits for the budget.
         let mut waits_until: Option<Instant> = None;
-        let has_departed: Cell<bool> = Cell::new(false);
-        let depart = || {
-            has_departed.set(true);
-            self.end_input(client);
-        };
+        let has_departed = || client.connection.borrow().has_departed();
+        let depart = || self.with_host(client.number, |host| client.connection.borrow_mut().end_input(host));
         loop {
             if client.sink.is_killed() {
                 client.connection.borrow_mut().release_output();
@@ -187,7 +184,7 @@ impl RespThread {
                 continue;
             }
             // A read may run late or never, so clients that time out and retry cannot exceed the budget with reads.
-            let keeps_waiting: bool = has_departed.get() && {
+            let keeps_waiting: bool = has_departed() && {
                 let connection: &Connection = &client.connection.borrow();
                 connection.is_slowed_at_repetition()
                     || (read.is_exhausted() && connection.is_slowed_at_last_read())
@@ -195,7 +192,7 @@ impl RespThread {
             waits_until =
                 keeps_waiting.then(|| waits_until.unwrap_or_else(|| Instant::now() + CLOSE_TIMEOUT));
             let ends = ends_at.or(client.ends_at.get()).or(waits_until);
-            if (ends.is_some() || has_departed.get()) && !keeps_waiting && self.finish_input(client) {
+            if (ends.is_some() || has_departed()) && !keeps_waiting && self.finish_input(client) {
                 continue;
             }
             let (wants_input, runs_long, receives_large, holds_output, patience_us) = {
@@ -249,19 +246,19 @@ impl RespThread {
                     let connection: &Connection = &client.connection.borrow();
                     (connection.is_held(), connection.awaits_start())
                 };
-                if awaits_start && !has_departed.get() && has_given_up() {
+                if awaits_start && !has_departed() && has_given_up() {
                     depart();
                     return Poll::Ready(None);
                 }
-                if is_held && !awaits_start && (has_departed.get() || has_given_up()) {
+                if is_held && !awaits_start && (has_departed() || has_given_up()) {
                     // The client may retry on a new connection, so the commands that were held back must not run too.
                     client.sink.kill();
                     return Poll::Ready(None);
                 }
-                if runs_long && (has_departed.get() || read.read_ahead(context)) {
+                if runs_long && (has_departed() || read.read_ahead(context)) {
                     // The client has disconnected. Cancel its long-running commands; its other commands still run.
                     self.cancel_waiting(client);
-                } else if !wants_input && !has_departed.get() {
+                } else if !wants_input && !has_departed() {
                     let is_slowed: bool = client.connection.borrow().is_slowed();
                     if read.watch_for_end(context, is_slowed) {
                         depart();
@@ -379,14 +376,6 @@ impl RespThread {
         let connection = &mut *client.connection.borrow_mut();
         if connection.is_waiting() {
             self.with_host(client.number, |host| connection.give_up(host));
-        }
-    }
-
-    /// See [`Connection::end_input`].
-    fn end_input(&self, client: &Client) {
-        let connection = &mut *client.connection.borrow_mut();
-        if connection.is_waiting() || connection.has_input() {
-            self.with_host(client.number, |host| connection.end_input(host));
         }
     }
 
