@@ -4,5 +4,6 @@
 mod features;
 mod fuzz_smoke;
 mod golden;
+mod growth;
 mod links;
 mod tidy;
