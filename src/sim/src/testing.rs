@@ -1,20 +1,32 @@
 //! Helpers for tests that drive a [`Cluster`] themselves.
+//!
+//! This file selects seeds, forms clusters, and submits single commands. [`Fixture`] adds clients to a cluster. The
+//! modules `inspection` and `steps` add methods to [`Cluster`], such as [`Cluster::primary_of`] and [`Cluster::settle`].
+
+mod fixture;
+mod inspection;
+mod steps;
 
 use crate::clock::Clock;
 pub use crate::cluster::lanes::submit_in_lane;
-use crate::cluster::{Cluster, NodeSpec};
+use crate::cluster::{Cluster, NodeSpec, SimSeeds};
 use crate::network::NetworkConfig;
+use bytes::Bytes;
+pub use fixture::{Fixture, FrontEnd};
+pub use inspection::{follower_in, key_where};
 use ringdove_commands::command;
-use ringdove_commands::op::{LargeArgs, Op, Submitted};
-use ringdove_core::ids::{MapId, NodeId};
+use ringdove_commands::op::{LargeArgs, Op};
+use ringdove_core::ids::{Incarnation, Level, MapId, NodeId};
 use ringdove_core::key_groups::KeyGroups;
+use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::resize::Resize;
-use ringdove_core::resp::Proto;
+use ringdove_core::resp::{Proto, Reply, ReplyLimits};
 use ringdove_core::table::ClusterSettings;
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::controller::pending_voters;
 use ringdove_engine::interface::{Engine, EngineSink};
+use ringdove_engine::message::{self, Message};
 use ringdove_session::{Call, Calls};
 use std::ops::Range;
 
@@ -50,6 +62,28 @@ pub fn sample<T>(step: usize, cases: impl IntoIterator<Item = T>) -> impl Iterat
     cases.into_iter().step_by(if seed_count(1) > 1 { 1 } else { step })
 }
 
+/// The default configuration of an engine, with this mutation.
+pub fn mutated(mutation: Mutation) -> EngineConfig {
+    EngineConfig { mutation, ..EngineConfig::default() }
+}
+
+/// The default configuration of an engine, for a build whose newest level is `level`.
+pub fn at_level(level: Level) -> EngineConfig {
+    let mut config = EngineConfig::default();
+    config.peers.level_max = level;
+    config
+}
+
+/// A node of ordinary weight on a machine with true clocks.
+pub fn node_spec(machine: u16) -> NodeSpec {
+    NodeSpec { machine, weight: 100, clock: Clock::TRUE }
+}
+
+/// Seed addresses that name these machines.
+pub fn seeds_at(machines: impl IntoIterator<Item = u16>) -> SimSeeds {
+    SimSeeds { machines: machines.into_iter().collect(), ..SimSeeds::default() }
+}
+
 /// Starts a cluster of `nodes` nodes, and waits until it is formed and [`whole`].
 ///
 /// # Panics
@@ -67,7 +101,7 @@ pub fn formed_with(
 ) -> (Cluster, Vec<NodeId>) {
     let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
     let nodes = (0..nodes).map(|_| cluster.start()).collect();
-    assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
+    cluster.settle(30 * SECOND_US);
     (cluster, nodes)
 }
 
@@ -102,16 +136,54 @@ pub fn formed_in_groups(
     cluster.key_groups = groups;
     (cluster.sync_us, cluster.proves_deaths) = (sync_us, sync_us.is_some());
     (0..machines).for_each(|machine| _ = cluster.start_on(NodeSpec { machine, weight: 100, clock }));
-    let has_voters = |cluster: &Cluster| {
-        cluster.latest_log().is_some_and(|log| !log.is_joint && pending_voters(&log.table).is_none())
-    };
-    assert!(cluster.run_until(30 * SECOND_US, |it| whole(it) && has_voters(it)), "{:?}", cluster.agreed());
+    assert!(cluster.run_until(30 * SECOND_US, has_all_voters), "{:?}", cluster.agreed());
     cluster
 }
 
 /// Whether every partition is served with all its replicas, and no node keeps a surplus replica.
 pub fn whole(cluster: &Cluster) -> bool {
     crate::checks::unsettled(cluster, &[]).is_none()
+}
+
+/// Whether the cluster is [`whole`], and its table records the voters that it should have.
+pub fn is_complete(cluster: &Cluster) -> bool {
+    whole(cluster) && cluster.agreed().is_some_and(|table| pending_voters(table).is_none())
+}
+
+/// Whether the cluster [`is_complete`], and Raft has finished its change of the voters.
+pub fn has_all_voters(cluster: &Cluster) -> bool {
+    is_complete(cluster) && cluster.latest_log().is_some_and(|log| !log.is_joint)
+}
+
+/// The arguments of a command in which spaces separate them.
+pub fn words(command: &str) -> Vec<&[u8]> {
+    command.split(' ').map(str::as_bytes).collect()
+}
+
+/// The arguments of a command as bytes.
+pub fn bytes_of<'a>(args: &[&'a str]) -> Vec<&'a [u8]> {
+    args.iter().map(|arg| arg.as_bytes()).collect()
+}
+
+/// A reply as one line, in which spaces replace the line ends: `*2 $1 a :7`.
+pub fn text(reply: &[u8]) -> String {
+    String::from_utf8_lossy(reply).replace("\r\n", " ").trim_end().to_owned()
+}
+
+/// Decodes a reply.
+///
+/// # Panics
+/// Panics if the reply is malformed or incomplete.
+pub fn parsed(reply: &[u8]) -> Reply {
+    Reply::parse(reply, &ReplyLimits::default()).expect("a valid reply").expect("a whole reply").0
+}
+
+/// A frame with these messages, as a member of the cluster `incarnation` sends it.
+pub fn frame_of(incarnation: Incarnation, messages: &[Message<'_>]) -> Bytes {
+    let mut frame: Vec<u8> = Vec::new();
+    message::begin(incarnation, &mut frame);
+    messages.iter().for_each(|message| message::append(message, &mut frame));
+    frame.into()
 }
 
 /// Builds the operation for a command, routed by its first key. `large` holds the large values of the command and its
@@ -135,12 +207,28 @@ pub fn submit_large(
     args: &[&[u8]],
     large: Option<&LargeArgs>,
 ) -> Option<Vec<u8>> {
-    let mut out = Vec::new();
-    let submitted = cluster.input(node, |engine, now| {
-        let op = op_of(engine, args, large);
-        Some(engine.submit(now, RequestId { sink: 1, number }, &op, &mut out))
-    });
-    submitted.and_then(Submitted::outcome).map(|_| out)
+    let op: Op<'_> = op_of(&cluster.nodes.get(&node)?.engine, args, large);
+    submit_op(cluster, node, number, &op)
+}
+
+/// As [`submit`], in a map or database.
+pub fn submit_in(
+    cluster: &mut Cluster,
+    node: NodeId,
+    map: MapId,
+    number: u64,
+    args: &[&[u8]],
+) -> Option<Vec<u8>> {
+    let engine: &Engine = &cluster.nodes.get(&node)?.engine;
+    let partition = engine.table().spread_of(map).partition(args.get(1).copied().unwrap_or_default());
+    let op = Op { map, partition, ..op_of(engine, args, None) };
+    submit_op(cluster, node, number, &op)
+}
+
+/// As [`submit`], for an operation that the test has built itself.
+pub fn submit_op(cluster: &mut Cluster, node: NodeId, number: u64, op: &Op<'_>) -> Option<Vec<u8>> {
+    let (request_id, mut out) = (RequestId { sink: 1, number }, Vec::new());
+    cluster.input(node, |engine, now| engine.submit(now, request_id, op, &mut out).outcome()).map(|_| out)
 }
 
 /// Submits a command through the front end of QUIC clients. The command must need no further step after the engine's
@@ -151,12 +239,23 @@ pub fn submit_call(
     request_id: RequestId,
     args: &[&str],
 ) -> Option<Vec<u8>> {
-    let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
-    let call = Call { number: request_id.number, map: MapId(0), exactly_once: None, args: &args };
-    cluster.input(node, |engine, now| {
-        let (mut sink, mut out) = (EngineSink { engine, now, sink: request_id.sink }, Vec::new());
-        Calls::default().submit(&call, &mut sink, &mut out).outcome().map(|_| out)
-    })
+    let call = Call { number: request_id.number, map: MapId(0), exactly_once: None, args: &bytes_of(args) };
+    submit_through(cluster, node, &mut Calls::default(), request_id.sink, &call)
+}
+
+/// Submits a call of the QUIC client that has these `calls` and this reply sink. Returns the reply if it came at once.
+pub fn submit_through(
+    cluster: &mut Cluster,
+    node: NodeId,
+    calls: &mut Calls,
+    sink: u64,
+    call: &Call<'_>,
+) -> Option<Vec<u8>> {
+    let mut out: Vec<u8> = Vec::new();
+    let outcome = cluster.input(node, |engine, now| {
+        calls.submit(call, &mut EngineSink { engine, now, sink }, &mut out).outcome()
+    });
+    outcome.map(|_| out)
 }
 
 /// Takes the reply to request `number`, if it has arrived.

@@ -2,10 +2,9 @@
 
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::table::{ClusterSettings, Survival};
-use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{
-    SECOND_US, arrived, call, formed, formed_with, reply, seeds_at_least, submit, whole,
+    SECOND_US, arrived, at_level, call, formed, formed_with, reply, seeds_at_least, submit, whole,
 };
 
 const SETTINGS: ClusterSettings =
@@ -174,8 +173,7 @@ fn no_lock_is_taken_for_a_client_that_is_gone() {
 
 #[test]
 fn the_first_release_cannot_wait() {
-    let mut config = EngineConfig::default();
-    config.peers.level_max = Level::FIRST;
+    let config = at_level(Level::FIRST);
     let (mut cluster, nodes) = formed_with(40, config, SETTINGS, 2);
     let args: [&[u8]; 5] = [b"RD.LOCKWAIT", b"l", b"me", b"9", b"9"];
     let refused = submit(&mut cluster, nodes[0], 1, &args).expect("at once");

@@ -8,7 +8,7 @@ use ringdove_sim::checks::unsettled;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, formed, seeds, seeds_at_least, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed, node_spec, seeds, seeds_at_least, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -16,7 +16,7 @@ const SETTINGS: ClusterSettings =
 /// Starts a node that forms a cluster while it reaches no other node.
 fn start_alone(cluster: &mut Cluster, machine: u16) -> NodeId {
     let others = cluster.live();
-    let node = cluster.start_unlinked(NodeSpec { machine, weight: 100, clock: Clock::TRUE }, true);
+    let node = cluster.start_unlinked(node_spec(machine), true);
     for other in others {
         cluster.network.cut(node, other);
     }
@@ -24,7 +24,7 @@ fn start_alone(cluster: &mut Cluster, machine: u16) -> NodeId {
     node
 }
 
-fn settle(cluster: &mut Cluster, one: impl Fn(&Cluster) -> bool) {
+fn settle_as_one(cluster: &mut Cluster, one: impl Fn(&Cluster) -> bool) {
     let settled = cluster.run_until(60 * SECOND_US, |cluster| one(cluster) && whole(cluster));
     assert!(settled, "{:?}", unsettled(cluster, &[]));
 }
@@ -48,7 +48,7 @@ fn a_restarted_first_node_rejoins_the_surviving_cluster() {
         cluster.input(again, |engine, now| engine.table_committed(now, own.clone()));
         assert!(joins(&cluster));
         let one = |cluster: &Cluster| cluster.engine(again).table().members.contains_key(&nodes[1]);
-        settle(&mut cluster, one);
+        settle_as_one(&mut cluster, one);
         assert_eq!(call(&mut cluster, again, 3, &[b"GET", b"kept"]), b"$1\r\n1\r\n");
         assert_eq!(call(&mut cluster, nodes[1], 4, &[b"GET", b"stray"]), b"$-1\r\n");
     }
@@ -67,7 +67,7 @@ fn clusters_that_form_at_once_merge_into_one() {
         let one = |cluster: &Cluster| {
             nodes.iter().all(|&node| cluster.engine(node).table().members.len() == nodes.len())
         };
-        settle(&mut cluster, one);
+        settle_as_one(&mut cluster, one);
     }
 }
 

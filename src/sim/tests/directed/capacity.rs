@@ -1,6 +1,5 @@
 //! Tests leaves and further replicas for which the members lack memory.
 
-use crate::disks::node_spec;
 use crate::memory::{fill, keys};
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::resize::Resize;
@@ -8,7 +7,7 @@ use ringdove_core::table::{ClusterSettings, CopyCounts, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, call, formed_on, resize, seeds, whole};
+use ringdove_sim::testing::{SECOND_US, at_level, call, formed_on, node_spec, resize, seeds, whole};
 use ringdove_store::EvictionPolicy;
 
 const LIMIT: u64 = 1 << 20;
@@ -107,8 +106,7 @@ fn a_full_cache_may_shrink() {
 
 #[test]
 fn a_leader_of_an_earlier_release_checks_nothing() {
-    let mut config = EngineConfig::default();
-    config.peers.level_max = Level(5);
+    let config = at_level(Level(5));
     let (mut cluster, nodes) = filled(1, config, 3, 10);
     let leaver: NodeId =
         *nodes.iter().find(|&&node| cluster.engine(node).peers().leader != Some(node)).unwrap();
@@ -129,7 +127,7 @@ fn nodes_become_ready_although_a_forced_third_replica_does_not_fit() {
         assert!(cluster.input(nodes[1], |engine, now| engine.admin(now).set_replicas(three)));
         cluster.run(3 * SECOND_US);
         nodes.iter().for_each(|&node| cluster.crash(node));
-        let nodes: Vec<NodeId> = (0..4).map(|machine| cluster.start_on(node_spec(machine))).collect();
+        let nodes: Vec<NodeId> = cluster.start_machines(0..4);
         let are_ready = |cluster: &Cluster| {
             nodes.iter().map(|&node| cluster.engine(node)).all(|engine| {
                 let has_learners: bool = engine.table().restoring().next().is_some();

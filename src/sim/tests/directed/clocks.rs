@@ -1,14 +1,14 @@
 //! Tests machines whose clocks are an hour apart, and a machine that its hypervisor has frozen.
 
 use crate::mutants::catches;
-use ringdove_core::ids::{NodeId, Slot};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, seeds, submit, whole};
+use ringdove_sim::testing::{Fixture, FrontEnd, SECOND_US, mutated, node_spec, seeds, submit};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -17,100 +17,84 @@ const TTL_S: u64 = 600;
 const KEYS: u64 = 40;
 
 /// A machine whose wall clock is ahead by `wall_ahead_ms`.
-fn node_spec(machine: u16, wall_ahead_ms: i64) -> NodeSpec {
+fn skewed_spec(machine: u16, wall_ahead_ms: i64) -> NodeSpec {
     let boot_us = 1_000 * SECOND_US * u64::from(machine + 1);
-    NodeSpec { machine, weight: 100, clock: Clock { boot_us, wall_ahead_ms, ..Clock::TRUE } }
+    NodeSpec { clock: Clock { boot_us, wall_ahead_ms, ..Clock::TRUE }, ..node_spec(machine) }
 }
 
-fn started(seed: u64, config: EngineConfig, ahead_ms: &[i64]) -> (Cluster, Vec<NodeId>) {
+fn started(seed: u64, config: EngineConfig, ahead_ms: &[i64]) -> (Fixture, Vec<NodeId>) {
     let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, SETTINGS);
-    let node_specs = (0..).zip(ahead_ms).map(|(machine, &ahead_ms)| node_spec(machine, ahead_ms));
-    let nodes = node_specs.map(|node_spec| cluster.start_on(node_spec)).collect();
-    settle(&mut cluster);
-    (cluster, nodes)
+    let node_specs = (0..).zip(ahead_ms).map(|(machine, &ahead_ms)| skewed_spec(machine, ahead_ms));
+    let nodes = node_specs.map(|spec| cluster.start_on(spec)).collect();
+    cluster.settle(60 * SECOND_US);
+    (Fixture::with_requests(cluster, FrontEnd::Engine), nodes)
 }
 
-fn settle(cluster: &mut Cluster) {
-    assert!(cluster.run_until(60 * SECOND_US, whole), "{:?}", cluster.agreed());
+fn number(cluster: &mut Fixture, node: NodeId, args: &[&str]) -> i64 {
+    let reply = cluster.call_args(node, args);
+    reply.trim_start_matches(':').parse().unwrap_or_else(|_| panic!("{args:?}: {reply}"))
 }
 
-/// Sends commands with unique request ids.
-#[derive(Default)]
-struct Caller(u64);
-
-impl Caller {
-    fn call(&mut self, cluster: &mut Cluster, node: NodeId, args: &[&str]) -> String {
-        self.0 += 1;
-        let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
-        String::from_utf8(call(cluster, node, self.0, &args)).expect("text")
+/// Stores keys with every kind of expiry, through all nodes.
+fn store(cluster: &mut Fixture, nodes: &[NodeId]) {
+    for key in 0..KEYS {
+        let node = nodes[key as usize % nodes.len()];
+        let now_ms = cluster.input(node, |_, now| now.wall_ms);
+        let (option, value) = [
+            ("EX", TTL_S),
+            ("PX", TTL_S * 1_000),
+            ("EXAT", now_ms / 1_000 + TTL_S),
+            ("PXAT", now_ms + TTL_S * 1_000),
+        ][key as usize / nodes.len() % 4];
+        let set = ["SET", &format!("k{key}"), "v", option, &value.to_string()];
+        assert_eq!(cluster.call_args(node, &set), "+OK");
     }
+}
 
-    fn number(&mut self, cluster: &mut Cluster, node: NodeId, args: &[&str]) -> i64 {
-        let reply = self.call(cluster, node, args);
-        reply.trim_start_matches(':').trim_end().parse().unwrap_or_else(|_| panic!("{args:?}: {reply}"))
-    }
-
-    /// Stores keys with every kind of expiry, through all nodes.
-    fn store(&mut self, cluster: &mut Cluster, nodes: &[NodeId]) {
-        for key in 0..KEYS {
-            let node = nodes[key as usize % nodes.len()];
-            let now_ms = cluster.input(node, |_, now| now.wall_ms);
-            let (option, value) = [
-                ("EX", TTL_S),
-                ("PX", TTL_S * 1_000),
-                ("EXAT", now_ms / 1_000 + TTL_S),
-                ("PXAT", now_ms + TTL_S * 1_000),
-            ][key as usize / nodes.len() % 4];
-            let set = ["SET", &format!("k{key}"), "v", option, &value.to_string()];
-            assert_eq!(self.call(cluster, node, &set), "+OK\r\n");
-        }
-    }
-
-    /// Describes the first key for which some node reports a wrong time to live, given that the keys were stored at
-    /// `stored_us`.
-    fn wrong(&mut self, cluster: &mut Cluster, stored_us: u64) -> Option<String> {
-        for node in cluster.live() {
-            for key in (0..KEYS).map(|key| format!("k{key}")) {
-                let elapsed_ms = (cluster.now().mono_us - stored_us) / 1_000;
-                let left_ms = (TTL_S * 1_000 - elapsed_ms).cast_signed();
-                let ttl_ms = self.number(cluster, node, &["PTTL", &key]);
-                // Allow some slack, because `EXAT` is in whole seconds and storing the keys took some time.
-                if !(left_ms - 1_500..=left_ms + 1_500).contains(&ttl_ms) {
-                    return Some(format!("{key} at {node}: {ttl_ms} ms, {left_ms} are left"));
-                }
-                let until_ms = self.number(cluster, node, &["PEXPIRETIME", &key]);
-                let now_ms = cluster.input(node, |_, now| now.wall_ms).cast_signed();
-                if (until_ms - now_ms - ttl_ms).abs() > 1_000 {
-                    return Some(format!("{key} at {node}: until {until_ms}, {ttl_ms} ms from {now_ms}"));
-                }
+/// Describes the first key for which some node reports a wrong time to live, given that the keys were stored at
+/// `stored_us`.
+fn wrong(cluster: &mut Fixture, stored_us: u64) -> Option<String> {
+    for node in cluster.live() {
+        for key in (0..KEYS).map(|key| format!("k{key}")) {
+            let elapsed_ms = (cluster.now().mono_us - stored_us) / 1_000;
+            let left_ms = (TTL_S * 1_000 - elapsed_ms).cast_signed();
+            let ttl_ms = number(cluster, node, &["PTTL", &key]);
+            // Allow some slack, because `EXAT` is in whole seconds and storing the keys took some time.
+            if !(left_ms - 1_500..=left_ms + 1_500).contains(&ttl_ms) {
+                return Some(format!("{key} at {node}: {ttl_ms} ms, {left_ms} are left"));
+            }
+            let until_ms = number(cluster, node, &["PEXPIRETIME", &key]);
+            let now_ms = cluster.input(node, |_, now| now.wall_ms).cast_signed();
+            if (until_ms - now_ms - ttl_ms).abs() > 1_000 {
+                return Some(format!("{key} at {node}: until {until_ms}, {ttl_ms} ms from {now_ms}"));
             }
         }
-        None
     }
+    None
 }
 
 /// Stores keys; kills a node, lets another join and one leave. Returns the first wrong time to
 /// live.
 fn survive(seed: u64, config: EngineConfig, ahead_ms: &[i64]) -> Option<String> {
     let (mut cluster, nodes) = started(seed, config, ahead_ms);
-    let mut caller = Caller::default();
+
     let stored_us = cluster.now().mono_us;
-    caller.store(&mut cluster, &nodes);
-    if let Some(wrong) = caller.wrong(&mut cluster, stored_us) {
+    store(&mut cluster, &nodes);
+    if let Some(wrong) = wrong(&mut cluster, stored_us) {
         return Some(wrong);
     }
     cluster.crash(nodes[seed as usize % nodes.len()]);
     cluster.run(10 * SECOND_US);
-    cluster.start_on(node_spec(7, 2 * HOUR_MS));
-    settle(&mut cluster);
-    if let Some(wrong) = caller.wrong(&mut cluster, stored_us) {
+    cluster.start_on(skewed_spec(7, 2 * HOUR_MS));
+    cluster.settle(60 * SECOND_US);
+    if let Some(wrong) = wrong(&mut cluster, stored_us) {
         return Some(wrong);
     }
     let leaver = nodes[(seed as usize + 1) % nodes.len()];
     cluster.leave(leaver);
     assert!(cluster.run_until(60 * SECOND_US, |cluster| !cluster.lives(leaver)));
-    settle(&mut cluster);
-    caller.wrong(&mut cluster, stored_us)
+    cluster.settle(60 * SECOND_US);
+    wrong(&mut cluster, stored_us)
 }
 
 const APART_MS: [[i64; 3]; 4] =
@@ -126,7 +110,7 @@ fn times_to_live_are_right_whatever_the_clocks_say() {
 #[test]
 fn a_node_that_keeps_its_own_time_is_noticed() {
     catches(Mutant::KeepOwnTime, |seed, mutation| {
-        let config = EngineConfig { mutation, ..EngineConfig::default() };
+        let config = mutated(mutation);
         survive(seed, config, &APART_MS[seed as usize % APART_MS.len()]).is_none()
     });
 }
@@ -136,7 +120,7 @@ fn a_node_that_gives_its_cluster_up_goes_by_the_time_of_the_other() {
     for seed in seeds(0..8) {
         let mut cluster = Cluster::new(seed, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
         let alone = |cluster: &mut Cluster, machine, ahead_ms| {
-            let node = cluster.start_unlinked(node_spec(machine, ahead_ms), true);
+            let node = cluster.start_unlinked(skewed_spec(machine, ahead_ms), true);
             assert!(cluster.run_until(5 * SECOND_US, |cluster| cluster.engine(node).is_ready()));
             node
         };
@@ -144,7 +128,7 @@ fn a_node_that_gives_its_cluster_up_goes_by_the_time_of_the_other() {
         cluster.connect(a, b);
         let joined = |cluster: &Cluster| cluster.engine(a).table().members.len() == 2;
         assert!(cluster.run_until(60 * SECOND_US, joined));
-        settle(&mut cluster);
+        cluster.settle(60 * SECOND_US);
         let [a_ms, b_ms] = [a, b].map(|node| cluster.input(node, |_, now| now.wall_ms));
         assert!(a_ms.abs_diff(b_ms) <= 1_000, "{a_ms} {b_ms}");
     }
@@ -155,23 +139,23 @@ fn a_node_that_gives_its_cluster_up_goes_by_the_time_of_the_other() {
 #[test]
 fn a_primary_whose_machine_was_frozen_reads_nothing_old() {
     let (mut cluster, nodes) = started(5, EngineConfig::default(), &[0, 0, 0]);
-    let mut caller = Caller::default();
-    let table = cluster.agreed().expect("a table").clone();
-    let primary = table.assignment(table.partition_of(Slot::of(b"key"))).expect("a partition").primary;
+
+    let primary = cluster.primary_of("key");
     let other = *nodes.iter().find(|&&node| node != primary).expect("three nodes");
-    assert_eq!(caller.call(&mut cluster, primary, &["SET", "key", "old"]), "+OK\r\n");
-    assert_eq!(caller.call(&mut cluster, primary, &["GET", "key"]), "$3\r\nold\r\n");
+    assert_eq!(cluster.call_args(primary, &["SET", "key", "old"]), "+OK");
+    assert_eq!(cluster.call_args(primary, &["GET", "key"]), "$3 old");
     let frozen_us = 20 * SECOND_US;
     let thawed_us = cluster.now().mono_us + frozen_us;
     cluster.freeze(primary, frozen_us);
     cluster.run(10 * SECOND_US);
-    assert_eq!(caller.call(&mut cluster, other, &["SET", "key", "new"]), "+OK\r\n");
+    assert_eq!(cluster.call_args(other, &["SET", "key", "new"]), "+OK");
     // No message of the other nodes arrives before the first read.
-    cluster.run(thawed_us - 1 - cluster.now().mono_us);
+    let left_us: u64 = thawed_us - 1 - cluster.now().mono_us;
+    cluster.run(left_us);
     // The hypervisor's agent, or NTP, sets the wall clock right.
     cluster.step_wall_clock(primary, 0);
     let read = submit(&mut cluster, primary, 1_000, &[b"GET", b"key"]);
     assert_eq!(read.map(|read| read.escape_ascii().to_string()), None, "a stale read");
-    settle(&mut cluster);
-    assert_eq!(caller.call(&mut cluster, primary, &["GET", "key"]), "$3\r\nnew\r\n");
+    cluster.settle(60 * SECOND_US);
+    assert_eq!(cluster.call_args(primary, &["GET", "key"]), "$3 new");
 }

@@ -1,10 +1,7 @@
 //! Tests the blocked commands of connections that their node closes.
 
-use ringdove_core::ids::NodeId;
 use ringdove_core::table::{ClusterSettings, Survival};
-use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, formed, seeds};
-use ringdove_sim::workload::Connections;
+use ringdove_sim::testing::{Fixture, SECOND_US, formed, seeds};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -26,24 +23,13 @@ const POPS: [[&str; 3]; 9] = [
     ],
 ];
 
-/// Runs commands on a connection of their own, and returns the replies.
-fn ask(cluster: &mut Cluster, connections: &mut Connections, node: NodeId, commands: &[String]) -> String {
-    let id = connections.connect(cluster, node);
-    commands.iter().for_each(|command| connections.send(cluster, id, command));
-    connections.serve(cluster);
-    connections.serve_for(cluster, SECOND_US / 20);
-    let replies: Vec<String> = connections.take(id);
-    assert_eq!(replies.len(), commands.len(), "{commands:?}");
-    replies.concat()
-}
-
 /// The node begins to close at different times between the push and the reply.
 #[test]
 fn a_job_is_either_delivered_or_left_in_its_queue() {
     for seed in seeds(0..4) {
         let (mut cluster, nodes) = formed(seed, SETTINGS, 3);
         cluster.run(3 * SECOND_US);
-        let (mut connections, mut number) = (Connections::default(), 0);
+        let (mut cluster, mut number) = (Fixture::new(cluster).polling(SECOND_US / 20, SECOND_US / 20), 0);
         for commands in POPS {
             let mut outcomes: Vec<bool> = Vec::new();
             for delay_us in (0..6_000).step_by(400).chain([50_000]) {
@@ -51,23 +37,23 @@ fn a_job_is_either_delivered_or_left_in_its_queue() {
                 let named = |command: &str| command.replace('#', &number.to_string());
                 let [pop, push, look] = commands.map(named);
                 if pop.starts_with('X') {
-                    let groups =
-                        ["XGROUP CREATE s# g $ MKSTREAM", "XGROUP CREATE t# g $ MKSTREAM"].map(named);
-                    ask(&mut cluster, &mut connections, nodes[1], &groups);
+                    cluster.ask(
+                        nodes[1],
+                        &named("XGROUP CREATE s# g $ MKSTREAM; XGROUP CREATE t# g $ MKSTREAM"),
+                    );
                 }
-                let [worker, producer] = [0, 1].map(|index| connections.connect(&cluster, nodes[index]));
-                connections.send(&mut cluster, worker, &pop);
-                connections.serve_for(&mut cluster, SECOND_US / 20);
-                connections.send(&mut cluster, producer, &push);
-                connections.serve_for(&mut cluster, delay_us);
-                connections.wind_down(&mut cluster, worker);
-                connections.serve(&mut cluster);
-                connections.serve_for(&mut cluster, SECOND_US / 20);
-                let received: String = connections.take(worker).concat();
-                let is_left: bool = ask(&mut cluster, &mut connections, nodes[1], &[look]).contains("job");
+                let [worker, producer] = [0, 1].map(|index| cluster.open(nodes[index]));
+                cluster.send_on(worker, &pop);
+                cluster.pass(SECOND_US / 20);
+                cluster.send_on(producer, &push);
+                cluster.pass(delay_us);
+                cluster.connections.wind_down(&mut cluster.cluster, worker);
+                cluster.pass(SECOND_US / 20);
+                let received: String = cluster.take(worker).concat();
+                let is_left: bool = cluster.ask(nodes[1], &look).contains("job");
                 let case = format!("seed {seed}, {pop}, {delay_us} us: {received}");
                 match is_left {
-                    true => assert!(received.is_empty() && connections.is_closed(worker), "{case}"),
+                    true => assert!(received.is_empty() && cluster.connections.is_closed(worker), "{case}"),
                     false => assert!(received.contains("job"), "{case}"),
                 }
                 outcomes.push(is_left);
@@ -81,14 +67,14 @@ fn a_job_is_either_delivered_or_left_in_its_queue() {
 fn a_pipeline_runs_up_to_its_first_command_that_may_block() {
     let (mut cluster, nodes) = formed(1, SETTINGS, 3);
     cluster.run(3 * SECOND_US);
-    let mut connections = Connections::default();
-    let worker = connections.connect(&cluster, nodes[0]);
-    connections.wind_down(&mut cluster, worker);
+    let mut cluster = Fixture::new(cluster).polling(SECOND_US / 20, SECOND_US / 20);
+    let worker = cluster.open(nodes[0]);
+    cluster.connections.wind_down(&mut cluster.cluster, worker);
     for command in ["RPUSH q 1 2", "XREAD STREAMS s 0", "MULTI", "BLPOP q 0", "EXEC", "BLPOP q 0", "DEL q"] {
-        connections.send(&mut cluster, worker, command);
+        cluster.send_on(worker, command);
     }
-    connections.serve_for(&mut cluster, SECOND_US);
-    assert_eq!(connections.take(worker), [":2", "*-1", "+OK", "+QUEUED", "*1 *2 $1 q $1 1"]);
-    assert!(connections.is_closed(worker));
-    assert_eq!(ask(&mut cluster, &mut connections, nodes[1], &["LLEN q".to_owned()]), ":1");
+    cluster.pass(SECOND_US);
+    assert_eq!(cluster.take(worker), [":2", "*-1", "+OK", "+QUEUED", "*1 *2 $1 q $1 1"]);
+    assert!(cluster.connections.is_closed(worker));
+    assert_eq!(cluster.ask(nodes[1], "LLEN q"), ":1");
 }

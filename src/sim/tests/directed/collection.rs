@@ -1,12 +1,14 @@
 //! Tests that collections which change during snapshots survive the loss of the nodes that held them.
 
 use ringdove_core::ids::NodeId;
-use ringdove_core::resp::{Reply, ReplyLimits};
+use ringdove_core::resp::Reply;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, call, formed_with, seeds_at_least, whole};
+use ringdove_sim::testing::{
+    Fixture, FrontEnd, SECOND_US, bytes_of, formed_with, parsed, seeds_at_least, whole,
+};
 use std::collections::BTreeMap;
 
 const SETTINGS: ClusterSettings =
@@ -17,21 +19,15 @@ const SIZES: [u64; 8] = [3, 3, 10, 10, 100, 100, 1_500, 1_500];
 type Hashes = BTreeMap<String, BTreeMap<String, String>>;
 
 struct Run {
-    cluster: Cluster,
+    cluster: Fixture,
     random: Random,
     expected: Hashes,
-    number: u64,
 }
 
 impl Run {
     fn ask(&mut self, args: &[&str]) -> Reply {
-        let mut nodes = self.cluster.live();
-        nodes.retain(|&node| self.cluster.engine(node).is_ready());
-        let node: NodeId = nodes[self.random.below(nodes.len() as u64) as usize];
-        self.number += 1;
-        let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
-        let reply = call(&mut self.cluster, node, self.number, &args);
-        Reply::parse(&reply, &ReplyLimits::default()).expect("a reply").expect("whole").0
+        let node: NodeId = self.random.pick(&self.cluster.ready()).expect("a node");
+        parsed(&self.cluster.call_bytes(node, &bytes_of(args)))
     }
 
     /// Changes a hash in a random way, both in the cluster and in the model.
@@ -40,7 +36,7 @@ impl Run {
         // Pairs of keys in one slot.
         let (key, other) = (format!("{{{}}}{at}", at / 2), format!("{{{}}}{}", at / 2, at ^ 1));
         let field = self.random.below(SIZES[at as usize]).to_string();
-        let value = format!("{:0width$}", self.number, width = self.random.below(60) as usize);
+        let value = format!("{:0width$}", self.cluster.requests(), width = self.random.below(60) as usize);
         let hash = self.expected.entry(key.clone()).or_default();
         match self.random.below(100) {
             0 => {
@@ -94,7 +90,8 @@ fn collections_survive_the_nodes_that_had_them() {
             ..EngineConfig::default()
         };
         let (cluster, _) = formed_with(seed, config, SETTINGS, 3);
-        let mut run = Run { cluster, random: Random::new(seed), expected: Hashes::new(), number: 0 };
+        let cluster = Fixture::with_requests(cluster, FrontEnd::Engine);
+        let mut run = Run { cluster, random: Random::new(seed), expected: Hashes::new() };
         for (at, size) in SIZES.into_iter().enumerate() {
             let key = format!("{{{}}}{at}", at / 2);
             let fields: Vec<String> = (0..size).map(|field| field.to_string()).collect();
@@ -122,7 +119,7 @@ fn collections_survive_the_nodes_that_had_them() {
         }
         let stats =
             run.cluster.live().iter().map(|&node| run.cluster.engine(node).stats()).collect::<Vec<_>>();
-        assert!(stats.iter().all(|stats| stats.digest_mismatches == 0 && stats.snapshot_mismatches == 0));
+        run.cluster.assert_no_mismatches();
         assert!(stats.iter().any(|stats| stats.digests_equal > 0));
     }
 }
@@ -130,19 +127,19 @@ fn collections_survive_the_nodes_that_had_them() {
 /// Reads of a single collection have a fast path, which must give the same replies as the normal path.
 #[test]
 fn reads_see_no_expired_key_or_field_and_no_other_kind() {
-    let (mut cluster, nodes) = formed_with(5, EngineConfig::default(), SETTINGS, 1);
+    let (cluster, nodes) = formed_with(5, EngineConfig::default(), SETTINGS, 1);
+    let mut cluster = Fixture::with_requests(cluster, FrontEnd::Engine);
     let mut ask = |after_us: u64, command: &str| {
         cluster.run(after_us);
-        let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
-        String::from_utf8(call(&mut cluster, nodes[0], 1, &args)).expect("a text")
+        cluster.call(nodes[0], command)
     };
     for (write, read, absent) in [
-        ("HSET k a 1", "HGET k a", "$-1\r\n"),
-        ("HSET k a 1", "HEXISTS k a", ":0\r\n"),
-        ("SADD k a", "SISMEMBER k a", ":0\r\n"),
-        ("ZADD k 1 a", "ZSCORE k a", "$-1\r\n"),
-        ("ZADD k 1 a", "ZRANGE k 0 9", "*0\r\n"),
-        ("RPUSH k a", "LRANGE k 0 9", "*0\r\n"),
+        ("HSET k a 1", "HGET k a", "$-1"),
+        ("HSET k a 1", "HEXISTS k a", ":0"),
+        ("SADD k a", "SISMEMBER k a", ":0"),
+        ("ZADD k 1 a", "ZSCORE k a", "$-1"),
+        ("ZADD k 1 a", "ZRANGE k 0 9", "*0"),
+        ("RPUSH k a", "LRANGE k 0 9", "*0"),
     ] {
         ask(0, "SET k text");
         assert!(ask(0, read).starts_with("-WRONGTYPE"), "{read}");
@@ -154,6 +151,6 @@ fn reads_see_no_expired_key_or_field_and_no_other_kind() {
     }
     ask(0, "HSET k a 1 b 2");
     ask(0, "HPEXPIRE k 5 FIELDS 1 a");
-    assert_eq!(ask(0, "HGET k a"), "$1\r\n1\r\n");
-    assert_eq!(ask(6_000, "HGET k a"), "$-1\r\n");
+    assert_eq!(ask(0, "HGET k a"), "$1 1");
+    assert_eq!(ask(6_000, "HGET k a"), "$-1");
 }

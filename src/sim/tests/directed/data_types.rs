@@ -1,22 +1,22 @@
 //! The conformance test of data types. It takes values of each [`Size`] and of every registered type through all that copies
 //! or stores values, and knows of each type only its [`DataType`].
 
-use crate::disks::{empty_cluster_with, node_spec};
+use crate::disks::empty_cluster_with;
 use ringdove_commands::command::{Request, Sources, execute, resolve};
 use ringdove_core::hlc::Hlc;
-use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot};
-use ringdove_core::resp::{Proto, Reply, ReplyLimits};
+use ringdove_core::ids::{Level, MapId, NodeId, PartitionId};
+use ringdove_core::resp::{Proto, Reply};
 use ringdove_core::table::{ClusterSettings, Table};
 use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
-use ringdove_engine::interface::EngineSink;
 use ringdove_families::DataType;
 use ringdove_families::rdb::file::{FileReader, FileWriter, Part, push_chunk};
 use ringdove_families::rdb::{self, ShardWriter};
-use ringdove_session::{Call, Calls};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::import::Import;
-use ringdove_sim::testing::{SECOND_US, arrived, formed, formed_with, seeds, whole};
+use ringdove_sim::testing::{
+    Fixture, FrontEnd, SECOND_US, at_level, formed, formed_with, node_spec, parsed, seeds, whole, words,
+};
 use ringdove_store::elements::Order;
 use ringdove_store::record::RecordLog;
 use ringdove_store::{Arena, EntryKind, EntryView, KeyRef, Keyspace, KeyspaceContext, Shape, Shard};
@@ -88,10 +88,6 @@ fn key_ref(key: &str) -> KeyRef<'_> {
     KeyRef::new(MapId(0), key.as_bytes())
 }
 
-fn words(command: &str) -> Vec<&[u8]> {
-    command.split(' ').map(str::as_bytes).collect()
-}
-
 fn sorted<T: std::fmt::Debug>(mut items: Vec<T>) -> Vec<T> {
     items.sort_by_cached_key(|item| format!("{item:?}"));
     items
@@ -99,13 +95,12 @@ fn sorted<T: std::fmt::Debug>(mut items: Vec<T>) -> Vec<T> {
 
 /// The in-sync replicas of a key's partition.
 fn replicas<'c>(cluster: &'c Cluster, key: &str) -> Vec<(&'c Shard, &'c Arena)> {
-    let table = cluster.agreed().unwrap();
-    let id: PartitionId = table.partition_of(Slot::of(key.as_bytes()));
+    let id: PartitionId = cluster.partition_of(key);
     let at = |&node: &NodeId| {
         let lanes = cluster.engine(node).partitions();
         (&lanes[id.index()].replica.as_ref().unwrap().shard, lanes.arena_of(id))
     };
-    table.partitions[id.index()].isr.iter().map(at).collect()
+    cluster.assignment_of(key).isr.iter().map(at).collect()
 }
 
 /// The entry of a key, on which both replicas must agree.
@@ -120,8 +115,7 @@ fn stored(cluster: &Cluster, key: &str) -> Fingerprint {
 
 /// Two nodes with data directories, which hold all samples.
 struct Stage {
-    cluster: Cluster,
-    number: u64,
+    cluster: Fixture,
     round: usize,
     /// The entry of each sample after its last write.
     written: Vec<Fingerprint>,
@@ -131,23 +125,20 @@ impl Stage {
     fn new(seed: u64) -> Stage {
         let config = EngineConfig { digest_period_us: SECOND_US, ..EngineConfig::default() };
         let mut cluster = empty_cluster_with(seed, 2, config);
-        (0..2).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
+        cluster.start_machines(0..2);
         assert!(cluster.run_until(60 * SECOND_US, |it| whole(it) && it.level() == Level::NEWEST));
-        let mut stage = Stage { cluster, number: 0, round: LARGE_ROUNDS, written: Vec::new() };
+        let mut stage = Stage {
+            cluster: Fixture::with_requests(cluster, FrontEnd::Calls),
+            round: LARGE_ROUNDS,
+            written: Vec::new(),
+        };
         stage.write(Sample::creation);
         stage
     }
 
     fn call(&mut self, args: &[&[u8]]) -> Reply {
-        self.number += 1;
         let node: NodeId = self.cluster.live()[0];
-        let call = Call { number: self.number, map: MapId(0), exactly_once: None, args };
-        let reply = self.cluster.input(node, |engine, now| {
-            let (mut sink, mut out) = (EngineSink { engine, now, sink: 1 }, Vec::new());
-            Calls::default().submit(&call, &mut sink, &mut out).outcome().map(|_| out)
-        });
-        let reply: Vec<u8> = reply.or_else(|| arrived(&mut self.cluster, self.number)).expect("a reply");
-        Reply::parse(&reply, &ReplyLimits::default()).unwrap().unwrap().0
+        parsed(&self.cluster.call_bytes(node, args))
     }
 
     /// Runs a command that must succeed.
@@ -173,11 +164,7 @@ impl Stage {
     /// Waits for all replicas, and checks that they have what was written.
     #[track_caller]
     fn settle(&mut self) {
-        assert!(self.cluster.run_until(90 * SECOND_US, whole), "{:?}", self.cluster.agreed());
-        self.cluster.run(2 * SECOND_US);
-        for stats in self.cluster.live().into_iter().map(|node| self.cluster.engine(node).stats()) {
-            assert_eq!((stats.digest_mismatches, stats.snapshot_mismatches), (0, 0));
-        }
+        self.cluster.settle_and_compare(90 * SECOND_US);
         self.assert_held_by(&self.cluster);
     }
 
@@ -298,8 +285,8 @@ fn each_type_survives_the_journal_and_snapshots() {
         let mut stage = Stage::new(seed);
         // The first restart replays records, and the second one also what snapshots have written.
         for [old, new] in [[0..2, 2..4], [2..4, 4..6]] {
-            stage.cluster.live().into_iter().for_each(|node| stage.cluster.crash(node));
-            let restarted: Vec<NodeId> = old.map(|it| stage.cluster.start_on(node_spec(it))).collect();
+            stage.cluster.crash_all();
+            let restarted: Vec<NodeId> = stage.cluster.start_machines(old);
             stage.settle();
             stage.change();
             new.for_each(|machine| _ = stage.cluster.start_on(node_spec(machine)));
@@ -382,8 +369,7 @@ fn each_type_reaches_a_standby() {
 #[test]
 fn a_standby_refuses_the_values_of_a_later_level() {
     for level in [Level::OBSERVERS, Level::MODULE_TYPES] {
-        let (mut stage, mut config) = (Stage::new(1), EngineConfig::default());
-        config.peers.level_max = level;
+        let (mut stage, config) = (Stage::new(1), at_level(level));
         let (target, _) =
             formed_with(2, config, ClusterSettings { partitions: 4, ..*stage.cluster.settings() }, 2);
         let mut import = Import::new(1, target, Default::default());

@@ -1,43 +1,14 @@
 //! Tests databases that are stored in one partition: their size limit, and `SWAPDB`.
 
-use ringdove_commands::command;
-use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::key_groups::KeyGroups;
-use ringdove_core::outcome::RequestId;
-use ringdove_core::resp::Proto;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
-use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, arrived, formed_with, reply, runs_all, seeds_at_least, whole};
+use ringdove_sim::testing::{
+    Fixture, FrontEnd, SECOND_US, call, formed_with, reply, runs_all, seeds_at_least, submit_in, whole,
+};
 use std::collections::BTreeMap;
-
-/// Submits a command in a database. Returns the reply if it came at once.
-fn submit_in(
-    cluster: &mut Cluster,
-    node: NodeId,
-    database: u16,
-    number: u64,
-    args: &[&[u8]],
-) -> Option<Vec<u8>> {
-    let mut out = Vec::new();
-    let submitted = cluster.input(node, |engine, now| {
-        let map = MapId::of_database(database);
-        let spread = engine.table().spread_of(map);
-        let spec = command::resolve(args).expect("a command");
-        let op = Op::new(spec, spread.partition(args[1]), map, Proto::Resp2, args);
-        Some(engine.submit(now, RequestId { sink: 1, number }, &op, &mut out))
-    });
-    submitted.and_then(Submitted::outcome).map(|_| out)
-}
-
-/// Runs a command in a database.
-fn call(cluster: &mut Cluster, node: NodeId, database: u16, number: u64, args: &[&[u8]]) -> String {
-    let reply = submit_in(cluster, node, database, number, args);
-    let reply = reply.unwrap_or_else(|| arrived(cluster, number).expect("an answer"));
-    String::from_utf8_lossy(&reply).into_owned()
-}
 
 /// A database must not outgrow the free memory of the other nodes, because its replica could then not be rebuilt
 /// after a crash.
@@ -46,7 +17,8 @@ fn a_database_too_large_for_other_nodes_refuses_writes() {
     const DATABASE: u16 = 3;
     let config = EngineConfig { bytes_max: 40 << 20, ..EngineConfig::default() };
     let settings = ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
-    let (mut cluster, nodes) = formed_with(5, config, settings, 3);
+    let (cluster, nodes) = formed_with(5, config, settings, 3);
+    let mut cluster = Fixture::with_requests(cluster, FrontEnd::Engine);
     let slot = Spread { map: MapId::of_database(DATABASE), partitions: 16, groups: KeyGroups::NONE }
         .together()
         .expect("a slot");
@@ -55,12 +27,12 @@ fn a_database_too_large_for_other_nodes_refuses_writes() {
     cluster.input(spare, |engine, now| engine.admin(now).configure(|config| config.bytes_max = 4 << 20));
     cluster.run(2 * SECOND_US);
 
-    let value = vec![b'v'; 10_000];
+    let value: String = "v".repeat(10_000);
+    cluster.map = MapId::of_database(DATABASE);
     let mut written = 0;
     let refusal = loop {
-        let key = format!("k{written}");
-        match call(&mut cluster, nodes[0], DATABASE, written, &[b"SET", key.as_bytes(), &value]) {
-            reply if reply == "+OK\r\n" => written += 1,
+        match cluster.call(nodes[0], &format!("SET k{written} {value}")) {
+            reply if reply == "+OK" => written += 1,
             refusal => break refusal,
         }
         cluster.run(20_000);
@@ -72,16 +44,14 @@ fn a_database_too_large_for_other_nodes_refuses_writes() {
     let (load, node) = told.iter().find(|(load, _)| load.number == 3).expect("told by its primary");
     assert_eq!((*node, load.keys, load.is_tight()), (Some(holders.primary), written, true));
     // Other databases still accept writes, and the full database still accepts commands that need no memory.
-    assert_eq!(call(&mut cluster, nodes[0], 0, 10_000, &[b"SET", b"k", b"v"]), "+OK\r\n");
-    assert_eq!(call(&mut cluster, nodes[0], DATABASE, 10_001, &[b"GET", b"k0"]).len(), 10_010);
+    assert_eq!(call(&mut cluster, nodes[0], 1, &[b"SET", b"k", b"v"]), b"+OK\r\n");
+    assert!(cluster.call(nodes[0], "GET k0") == format!("$10000 {value}"));
 
     cluster.crash(holders.primary);
     assert!(cluster.run_until(60 * SECOND_US, whole), "the database found no room");
     let live = cluster.live()[0];
     for number in 0..written {
-        let reply =
-            call(&mut cluster, live, DATABASE, 20_000 + number, &[b"GET", format!("k{number}").as_bytes()]);
-        assert_eq!(reply.len(), 10_010, "{number}");
+        assert!(cluster.call(live, &format!("GET k{number}")) == format!("$10000 {value}"), "{number}");
     }
 }
 
@@ -123,18 +93,19 @@ fn databases_are_never_seen_half_swapped() {
     for seed in seeds_at_least(4, 0..40) {
         let (lanes, lane_lag_us_max) = (1 + seed as usize % 4, seed % 3 * 20_000);
         let config = EngineConfig { lanes, lane_lag_us_max, ..EngineConfig::default() };
-        let (mut cluster, nodes) = formed_with(seed, config, settings, 4);
+        let (cluster, nodes) = formed_with(seed, config, settings, 4);
+        let mut cluster = Fixture::with_requests(cluster, FrontEnd::Engine);
         for database in [1, 2] {
-            let value = [database as u8 + b'0'];
-            let reply = call(&mut cluster, nodes[0], database, database.into(), &[b"SET", b"who", &value]);
-            assert_eq!(reply, "+OK\r\n");
+            cluster.map = MapId::of_database(database);
+            assert_eq!(cluster.call(nodes[0], &format!("SET who {database}")), "+OK");
         }
         let (mut swaps, mut asked) = (Swaps::default(), None);
         // The reads in progress, each with its database and the number of swaps that it must reflect.
         let mut reads: BTreeMap<u64, (u16, u64)> = BTreeMap::new();
         for round in 0..1_500u64 {
             if [400, 900].contains(&round) {
-                cluster.crash(cluster.live()[(seed + round) as usize % cluster.live().len()]);
+                let live: Vec<NodeId> = cluster.live();
+                cluster.crash(live[(seed + round) as usize % live.len()]);
             }
             let live = cluster.live();
             match asked {
@@ -156,7 +127,7 @@ fn databases_are_never_seen_half_swapped() {
                 if reads.contains_key(&number) {
                     continue;
                 }
-                match submit_in(&mut cluster, node, database, number, &[b"GET", b"who"]) {
+                match submit_in(&mut cluster, node, MapId::of_database(database), number, &[b"GET", b"who"]) {
                     Some(reply) => swaps.check(database, swaps.seen, &reply),
                     None => drop(reads.insert(number, (database, swaps.seen))),
                 }

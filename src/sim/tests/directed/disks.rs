@@ -6,18 +6,20 @@ use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::journal::Position;
-use ringdove_sim::clock::Clock;
-use ringdove_sim::cluster::{Cluster, NodeSpec};
+use ringdove_sim::cluster::Cluster;
 use ringdove_sim::disk::Disk;
 use ringdove_sim::faults::sever;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, runs_all, seeds, seeds_at_least, submit, whole};
+use ringdove_sim::testing::{
+    SECOND_US, call, mutated, node_spec, runs_all, seeds, seeds_at_least, submit, whole,
+};
 use std::collections::BTreeMap;
 
 pub(super) const KEYS: u64 = 60;
 
-pub(super) fn node_spec(machine: u16) -> NodeSpec {
-    NodeSpec { machine, weight: 100, clock: Clock::TRUE }
+/// A command for each of the [`KEYS`], with the key's number in place of `#`.
+pub(super) fn for_each_key(command: &str) -> impl Iterator<Item = String> {
+    (0..KEYS).map(move |number| command.replace('#', &number.to_string()))
 }
 
 /// A cluster with data directories and some keys.
@@ -26,7 +28,7 @@ pub(super) fn cluster(seed: u64, count: u16) -> (Cluster, Vec<NodeId>) {
 }
 
 pub(super) fn empty_cluster(seed: u64, replicas: u8, mutation: Mutation) -> Cluster {
-    empty_cluster_with(seed, replicas, EngineConfig { mutation, ..EngineConfig::default() })
+    empty_cluster_with(seed, replicas, mutated(mutation))
 }
 
 pub(super) fn empty_cluster_with(seed: u64, replicas: u8, config: EngineConfig) -> Cluster {
@@ -47,8 +49,8 @@ pub(super) fn cluster_with(
     mutation: Mutation,
 ) -> (Cluster, Vec<NodeId>) {
     let mut cluster = empty_cluster(seed, replicas, mutation);
-    let nodes: Vec<NodeId> = (0..count).map(|machine| cluster.start_on(node_spec(machine))).collect();
-    assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
+    let nodes: Vec<NodeId> = cluster.start_machines(0..count);
+    cluster.settle(30 * SECOND_US);
     write(&mut cluster, nodes[0], 0);
     (cluster, nodes)
 }
@@ -122,10 +124,10 @@ fn a_segment_that_begins_before_the_node_has_rejoined_names_the_earlier_processe
     cluster.run(2 * SECOND_US);
     assert!(is_compacted && cluster.agreed().unwrap().partitions.iter().any(|held| held.isr == [nodes[2]]));
 
-    cluster.live().into_iter().for_each(|node| cluster.crash(node));
+    cluster.crash_all();
     cluster.run(2 * SECOND_US);
-    let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(node_spec(machine))).collect();
-    assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
+    let nodes: Vec<NodeId> = cluster.start_machines(0..3);
+    cluster.settle(30 * SECOND_US);
     assert_eq!(cluster.committed.guessed, 0, "the cluster has accepted a loss");
     audit(&mut cluster, nodes[0], 0);
 }
@@ -185,7 +187,7 @@ fn sent_to_one_that_returns(seed: u64, is_interrupted: bool) -> u64 {
         cluster.run(2 * SECOND_US);
         cluster.network.heal();
     }
-    assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
+    cluster.settle(30 * SECOND_US);
     audit(&mut cluster, nodes[0], 0);
     sent_bytes(&cluster) - before
 }
@@ -215,7 +217,7 @@ fn a_power_cut_takes_only_the_last_moments() {
         write(&mut cluster, nodes[0], 1);
         cluster.run(lost_us);
         nodes.iter().for_each(|&node| cluster.cut_power(node));
-        let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(node_spec(machine))).collect();
+        let nodes: Vec<NodeId> = cluster.start_machines(0..3);
         assert!(cluster.run_until(60 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
         for i in 0..KEYS {
             let key = format!("k{i}");
@@ -269,9 +271,7 @@ fn the_first_to_die_returns_first(seed: u64, mutation: Mutation) -> usize {
     nodes[1..].iter().for_each(|&node| cluster.crash(node));
     let first = cluster.start_on(node_spec(0));
     cluster.run(20 * SECOND_US);
-    for machine in 1..3 {
-        cluster.start_on(node_spec(machine));
-    }
+    cluster.start_machines(1..3);
     cluster.run(40 * SECOND_US);
     missing(&mut cluster, first, 1)
 }
@@ -384,7 +384,7 @@ fn three_disks() -> Cluster {
         write(&mut cluster, nodes[1], round);
         if round == 1 {
             nodes[0] = cluster.start_on(node_spec(0));
-            assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
+            cluster.settle(30 * SECOND_US);
         }
     }
     nodes[1..].iter().for_each(|&node| cluster.crash(node));
@@ -459,8 +459,8 @@ fn killed_right_after_copying(seed: u64, mutation: Mutation) -> usize {
         cluster.disks.get_mut(&2).expect("a disk").is_behind = is_behind;
         cluster.run_until(us_max, whole);
     }
-    cluster.live().into_iter().for_each(|node| cluster.crash(node));
-    let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(node_spec(machine))).collect();
+    cluster.crash_all();
+    let nodes: Vec<NodeId> = cluster.start_machines(0..3);
     cluster.run(40 * SECOND_US);
     let mut is_missing = |i: &u64| {
         call(&mut cluster, nodes[0], 1_000 + i, &[b"STRLEN", format!("large{i}").as_bytes()]) != b":50000\r\n"
@@ -550,7 +550,7 @@ fn a_broken_disk_costs_nothing_that_others_have() {
             assert!(disk.flip(&mut cluster.random), "seed {seed}: nobody notices it");
             // An operator gives the node an empty directory.
         }
-        let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(node_spec(machine))).collect();
+        let nodes: Vec<NodeId> = cluster.start_machines(0..3);
         assert!(cluster.run_until(90 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
         audit(&mut cluster, nodes[0], 0);
     }
@@ -589,7 +589,7 @@ fn a_full_disk_refuses_writes_and_loses_none() {
         }
         assert!(expected.iter().any(|value| value.contains(&b'0')), "seed {seed}: nothing was refused");
         nodes.iter().for_each(|&node| cluster.crash(node));
-        let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(node_spec(machine))).collect();
+        let nodes: Vec<NodeId> = cluster.start_machines(0..3);
         assert!(cluster.run_until(40 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
         for (i, expected) in (0..).zip(expected) {
             let reply = call(&mut cluster, nodes[2], 2_000 + i, &[b"GET", format!("k{i}").as_bytes()]);
@@ -631,7 +631,7 @@ fn outage_us(seed: u64, fault: fn(&mut Cluster, NodeId), count: u16) -> u64 {
     cluster.run(2 * SECOND_US);
     nodes.iter().for_each(|&node| fault(&mut cluster, node));
     let since_us = cluster.now().mono_us;
-    let nodes: Vec<NodeId> = (0..count).map(|machine| cluster.start_on(node_spec(machine))).collect();
+    let nodes: Vec<NodeId> = cluster.start_machines(0..count);
     let has_primaries = |cluster: &Cluster| {
         nodes.iter().map(|&node| cluster.engine(node).table()).all(|table| {
             table.incarnation.0 != 0 && table.partitions.iter().all(|held| nodes.contains(&held.primary))

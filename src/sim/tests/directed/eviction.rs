@@ -2,7 +2,7 @@
 
 use ringdove_commands::command;
 use ringdove_commands::op::Op;
-use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
+use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -224,9 +224,7 @@ fn collections_are_evicted_whole() {
 #[test]
 fn a_value_that_cannot_fit_evicts_nothing_after_a_range_delete() {
     let (mut cluster, _) = filled(64, 2, 3_600);
-    let node =
-        cluster.agreed().map(|table| table.partitions[table.partition_of(Slot::of(b"t")).index()].primary);
-    let node = node.expect("a table");
+    let node: NodeId = cluster.primary_of("t");
     let rpush: Vec<&[u8]> =
         [&b"RPUSH"[..], b"{t}list"].into_iter().chain(vec![&[7; 100][..]; 30_000]).collect();
     assert_eq!(call(&mut cluster, node, 10_000, &rpush), b":30000\r\n");

@@ -1,16 +1,12 @@
 //! Tests which keys are evicted: the coldest of the whole node or cluster, wherever they are stored.
 
-use ringdove_commands::command;
-use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::ids::{MapId, NodeId};
-use ringdove_core::resp::Proto;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::interface::EngineSink;
-use ringdove_session::{Backend, ClientRequest, OpId};
-use ringdove_sim::cluster::Cluster;
+use ringdove_session::{Backend, ClientRequest};
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, arrived, formed_with, sample, seeds, whole};
+use ringdove_sim::testing::{Fixture, FrontEnd, SECOND_US, formed_with, sample, seeds};
 use ringdove_store::EvictionPolicy;
 use std::collections::BTreeMap;
 
@@ -19,10 +15,8 @@ const SESSIONS: u64 = 100;
 
 /// A cluster with little memory, and a client of its first node.
 struct Cache {
-    cluster: Cluster,
+    cluster: Fixture,
     nodes: Vec<NodeId>,
-    requests: u64,
-    uses_replicas: bool,
 }
 
 impl Cache {
@@ -36,25 +30,12 @@ impl Cache {
         let settings =
             ClusterSettings { partitions: 16, replicas, min_copies: replicas, survival: Survival::Auto };
         let (cluster, nodes) = formed_with(seed, config, settings, nodes);
-        Cache { cluster, nodes, requests: 0, uses_replicas: true }
+        Cache { cluster: Fixture::with_requests(cluster, FrontEnd::Calls), nodes }
     }
 
     fn call(&mut self, database: u16, command: &str) -> String {
-        let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
-        self.requests += 1;
-        let (number, mut out) = (self.requests, Vec::new());
-        let submitted = self.cluster.input(self.nodes[0], |engine, now| {
-            let (spec, table) = (command::resolve(&args).expect("a command"), engine.table());
-            let spread = table.spread_of(MapId::of_database(database));
-            let partition = spread.partition(spec.keys.of(&args).next().expect("a key"));
-            let may_use_replica = self.uses_replicas && spec.suits_replicas();
-            let op = Op { may_use_replica, ..Op::new(spec, partition, spread.map, Proto::Resp2, &args) };
-            Some(EngineSink { engine, now, sink: 1 }.submit(OpId(number), op, &mut out))
-        });
-        if submitted.and_then(Submitted::outcome).is_none() {
-            out = arrived(&mut self.cluster, number).expect("an answer");
-        }
-        String::from_utf8_lossy(&out).trim_end().to_owned()
+        self.cluster.map = MapId::of_database(database);
+        self.cluster.call(self.nodes[0], command)
     }
 
     fn write(&mut self, database: u16, key: &str, bytes: usize, options: &str) {
@@ -146,8 +127,7 @@ fn a_skewed_workload_in_several_databases_hits_about_as_often_as_with_exact_lru(
                     cache.cluster.run(100 * SECOND_US / reads_per_s);
                 }
             }
-            let partitions = cache.cluster.engine(cache.nodes[0]).partitions().iter();
-            let keys = partitions.filter_map(|partition| Some(partition.replica.as_ref()?.shard.len())).sum();
+            let keys: usize = cache.cluster.entries();
             let percent = |hits: usize| 200.0 * hits as f64 / REQUESTS as f64;
             let (ours, exact) = (percent(hits), percent(hits_of_exact_lru(&requests, keys)));
             println!("{policy}, {reads_per_s} reads/s, {keys} keys: {ours:.1}%, with exact LRU {exact:.1}%");
@@ -161,8 +141,9 @@ fn reads_at_followers_keep_the_hit_rate() {
     const REQUESTS: usize = 16_000;
     for policy in sample(2, [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu]) {
         let [at_primaries, at_followers] = [false, true].map(|uses_replicas| {
-            let (mut cache, mut random, mut hits) =
-                (Cache { uses_replicas, ..Cache::new(policy, 2) }, Random::new(1), 0);
+            let (mut cache, mut random, mut hits) = (Cache::new(policy, 2), Random::new(1), 0);
+            cache.cluster.front_end =
+                if uses_replicas { FrontEnd::Calls } else { FrontEnd::CallsAtPrimaries };
             for number in 0..REQUESTS {
                 let rank = 10f64.powf(random.below(1 << 20) as f64 / f64::from(1 << 18)) as usize;
                 match cache.call(0, &format!("STRLEN k{rank}")).as_str() {
@@ -262,7 +243,7 @@ fn keys_that_were_only_read_survive_a_failover() {
         }
         cache.cluster.crash(cache.nodes[2]);
         cache.cluster.run(10 * SECOND_US);
-        assert!(cache.cluster.run_until(60 * SECOND_US, whole));
+        cache.cluster.settle(60 * SECOND_US);
         assert!(cache.cluster.engine(cache.nodes[0]).stats().evicted > 0);
         assert_eq!(cache.use_sessions(), 0, "{policy}, seed {seed}");
     }
@@ -283,7 +264,7 @@ fn object_reports_what_the_policy_uses() {
         engine.admin(now).configure(|config| config.eviction = EvictionPolicy::VolatileLru);
     });
     assert!(cache.call(0, "OBJECT FREQ k").starts_with("-ERR An LFU maxmemory policy is not selected"));
-    assert_eq!(cache.call(0, "OBJECT FREQ absent"), "$-1");
+    assert_eq!(cache.call(0, "OBJECT FREQ absent"), "_");
     assert_eq!(cache.call(0, "OBJECT IDLETIME k"), ":120");
     assert_eq!(cache.call(0, "EXPIRE k 100"), ":1");
     assert_eq!(cache.call(0, "OBJECT IDLETIME k"), ":0");

@@ -1,13 +1,14 @@
 //! Tests hash fields that expire while nodes join, leave and crash, on machines whose clocks disagree.
 
-use ringdove_core::resp::{Reply, ReplyLimits};
+use ringdove_core::ids::NodeId;
+use ringdove_core::resp::Reply;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, call, seeds_at_least, whole};
+use ringdove_sim::testing::{Fixture, FrontEnd, SECOND_US, bytes_of, parsed, seeds_at_least, whole};
 use std::collections::BTreeMap;
 
 const SETTINGS: ClusterSettings =
@@ -38,10 +39,9 @@ impl Field {
 }
 
 struct Run {
-    cluster: Cluster,
+    cluster: Fixture,
     random: Random,
     hashes: BTreeMap<u64, BTreeMap<String, Field>>,
-    number: u64,
     /// The number of commands that correctly found an expired field missing.
     found_gone: u64,
 }
@@ -49,22 +49,17 @@ struct Run {
 impl Run {
     /// Runs a command at a random node. Returns the reply, and the times of the request and the reply.
     fn ask(&mut self, args: &[&str]) -> (Reply, u64, u64) {
-        let mut nodes = self.cluster.live();
-        nodes.retain(|&node| self.cluster.engine(node).is_ready());
-        let node = nodes[self.random.below(nodes.len() as u64) as usize];
-        self.number += 1;
-        let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
-        let asked_us = self.cluster.now().mono_us;
-        let reply = call(&mut self.cluster, node, self.number, &args);
-        let reply = Reply::parse(&reply, &ReplyLimits::default()).expect("a reply").expect("whole").0;
-        (reply, asked_us, self.cluster.now().mono_us)
+        let node: NodeId = self.random.pick(&self.cluster.ready()).expect("a node");
+        let asked_us: u64 = self.cluster.now().mono_us;
+        (parsed(&self.cluster.call_bytes(node, &bytes_of(args))), asked_us, self.cluster.now().mono_us)
     }
 
     /// Writes or reads a field, and compares the reply with the model.
     fn step(&mut self) {
         let hash = self.random.below(SIZES.len() as u64);
         let (key, name) = (format!("h{hash}"), self.random.below(SIZES[hash as usize]).to_string());
-        let (value, ttl_s) = (self.number.to_string(), [2, 20, 60, 300][self.random.below(4) as usize]);
+        let (value, ttl_s) =
+            (self.cluster.requests().to_string(), [2, 20, 60, 300][self.random.below(4) as usize]);
         let ttl = (ttl_s * 1_000).to_string();
         let choice = self.random.below(12);
         let (reply, asked_us, answered_us) = match choice {
@@ -140,7 +135,7 @@ impl Run {
 }
 
 /// A machine whose wall clock is up to an hour wrong.
-fn node_spec(machine: u16, random: &mut Random) -> NodeSpec {
+fn random_spec(machine: u16, random: &mut Random) -> NodeSpec {
     let wall_ahead_ms = random.below(7_200_000).cast_signed() - 3_600_000;
     let rate_ppm = random.below(200).cast_signed() - 100;
     let boot_us = SECOND_US * u64::from(machine);
@@ -157,10 +152,11 @@ fn started(seed: u64, config: EngineConfig) -> Run {
     let mut random = Random::new(seed);
     let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, SETTINGS);
     for machine in 0..3 {
-        cluster.start_on(node_spec(machine, &mut random));
+        cluster.start_on(random_spec(machine, &mut random));
     }
-    assert!(cluster.run_until(60 * SECOND_US, whole));
-    Run { cluster, random, hashes: BTreeMap::new(), number: 0, found_gone: 0 }
+    cluster.settle(60 * SECOND_US);
+    let cluster = Fixture::with_requests(cluster, FrontEnd::Engine);
+    Run { cluster, random, hashes: BTreeMap::new(), found_gone: 0 }
 }
 
 /// How often two replicas were equal, and how often they differed.
@@ -177,7 +173,7 @@ fn fields_expire_whichever_node_is_the_primary() {
         let mut run = started(seed, EngineConfig::default());
         for round in 0..4 {
             let oldest = run.cluster.live()[0];
-            let newest = node_spec(3 + round as u16, &mut run.random);
+            let newest = random_spec(3 + round as u16, &mut run.random);
             run.cluster.start_on(newest);
             (0..500).for_each(|_| run.step());
             assert!(run.cluster.run_until(60 * SECOND_US, whole), "seed {seed}, round {round}");

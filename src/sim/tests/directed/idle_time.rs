@@ -1,17 +1,13 @@
 //! Tests that an idle time ends a key neither early nor long after it has passed, whatever happens to the key's replicas.
 
 use crate::mutants::fails_with;
-use ringdove_core::ids::{Level, MapId, NodeId, Slot};
+use ringdove_core::ids::{Level, MapId, NodeId};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, MapDefaults, Survival};
 use ringdove_engine::config::EngineConfig;
-use ringdove_engine::controller::pending_voters;
-use ringdove_engine::interface::EngineSink;
-use ringdove_session::{Call, Calls};
-use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Blackout, Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, sample, seeds, whole};
+use ringdove_sim::testing::{Fixture, FrontEnd, SECOND_US, has_all_voters, node_spec, sample, seeds, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 8, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -28,15 +24,8 @@ pub fn open_sessions(cluster: &mut Cluster) -> MapId {
     id(cluster, node).unwrap()
 }
 
-fn node_spec(machine: u16) -> NodeSpec {
-    NodeSpec { machine, weight: 100, clock: Clock::TRUE }
-}
-
 struct Stage {
-    cluster: Cluster,
-    map: MapId,
-    calls: Calls,
-    number: u64,
+    cluster: Fixture,
     /// The node that the events affect, which at first is that on the last machine.
     last: NodeId,
 }
@@ -53,40 +42,14 @@ impl Stage {
         (cluster.sync_us, cluster.proves_deaths) = (Some(SECOND_US), true);
         let [.., last] = [0, 1, 2]
             .map(|at| cluster.start_on(NodeSpec { weight: weights[usize::from(at)], ..node_spec(at) }));
-        let has_voters = |it: &Cluster| {
-            it.latest_log().is_some_and(|log| !log.is_joint && pending_voters(&log.table).is_none())
-        };
-        assert!(cluster.run_until(30 * SECOND_US, |it| whole(it) && has_voters(it)));
-        let map: MapId = open_sessions(&mut cluster);
-        Stage { cluster, map, calls: Calls::default(), number: 0, last }
-    }
-
-    /// Sends a command, and returns its reply if that comes at once.
-    fn submit(&mut self, node: NodeId, command: &str) -> Option<Vec<u8>> {
-        self.number += 1;
-        let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
-        let call = Call { number: self.number, map: self.map, exactly_once: None, args: &args };
-        self.cluster.input(node, |engine, now| {
-            let (mut sink, mut out) = (EngineSink { engine, now, sink: 1 }, Vec::new());
-            self.calls.submit(&call, &mut sink, &mut out).outcome().map(|_| out)
-        })
-    }
-
-    fn call_at(&mut self, node: NodeId, command: &str) -> String {
-        let mut reply: Option<Vec<u8>> = self.submit(node, command);
-        while reply.is_none() {
-            assert!(self.cluster.run_until(15 * SECOND_US, |it| !it.replies.is_empty()), "{command}");
-            let (_, id, part) = self.cluster.replies.remove(0);
-            let answered = self.cluster.input(node, |engine, now| {
-                self.calls.reply(id.number, part, &mut EngineSink { engine, now, sink: 1 })
-            });
-            reply = answered.filter(|&(number, _)| number == self.number).map(|(_, reply)| reply.to_vec());
-        }
-        String::from_utf8_lossy(&reply.unwrap()).trim_end().replace("\r\n", " ")
+        assert!(cluster.run_until(30 * SECOND_US, has_all_voters));
+        let mut cluster = Fixture::with_requests(cluster, FrontEnd::Calls);
+        cluster.map = open_sessions(&mut cluster);
+        Stage { cluster, last }
     }
 
     fn call(&mut self, command: &str) -> String {
-        self.call_at(self.cluster.live()[0], command)
+        self.cluster.call(self.cluster.live()[0], command)
     }
 
     /// Runs a command for each of the keys, whose number replaces `$`. Fails with `complaint` unless all replies are `expected`.
@@ -130,19 +93,7 @@ impl Stage {
     }
 
     fn await_replicas(&mut self) {
-        assert!(self.cluster.run_until(IDLE_US / 2, whole), "{:?}", self.cluster.agreed());
-    }
-
-    fn primary_of(&self, key: &str) -> NodeId {
-        let table = self.cluster.agreed().unwrap();
-        table.partitions[table.partition_of(Slot::of(key.as_bytes())).index()].primary
-    }
-
-    /// The number of entries in all replicas.
-    fn entries(&self) -> usize {
-        let partitions =
-            self.cluster.live().into_iter().flat_map(|node| self.cluster.engine(node).partitions().iter());
-        partitions.filter_map(|partition| partition.replica.as_ref()).map(|replica| replica.shard.len()).sum()
+        self.cluster.settle(IDLE_US / 2);
     }
 }
 
@@ -150,8 +101,10 @@ impl Stage {
 #[test]
 fn busy_keys_survive_a_planned_stop() {
     fails_with(Mutant::SkipBusyKeys, &["early"], |seed, mutation| {
-        Stage::new(seed, mutation, Level::NEWEST)
-            .check_bounds(|stage| stage.cluster.stop(stage.primary_of("busy0")))
+        Stage::new(seed, mutation, Level::NEWEST).check_bounds(|stage| {
+            let primary: NodeId = stage.cluster.primary_of("busy0");
+            stage.cluster.stop(primary);
+        })
     });
 }
 
@@ -192,7 +145,7 @@ fn both_bounds_hold_while_nodes_come_and_go() {
 /// Runs a cluster at level 6, in which one primary has the bug `of_last` and the others have `of_others`. Kills that primary.
 fn fail_over_at_level_6(seed: u64, of_last: Mutation, of_others: Mutation) -> Result<(), String> {
     let mut stage = Stage::new(seed, of_others, Level(6));
-    stage.last = stage.primary_of("busy0");
+    stage.last = stage.cluster.primary_of("busy0");
     stage.cluster.input(stage.last, |engine, now| engine.admin(now).configure(|it| it.mutation = of_last));
     stage.each("SET busy$ v", "+OK", "refused")?;
     stage.browse(stage.now_us() + IDLE_US * 9 / 8)?;
@@ -224,7 +177,8 @@ fn keys_from_level_6_get_deadlines_after_an_upgrade() {
     let upgraded_us: u64 = stage.now_us();
     stage.each("EXISTS old$", ":1", "early").unwrap();
     stage.browse(upgraded_us + IDLE_US * 3 / 4).unwrap();
-    stage.cluster.stop(stage.cluster.live()[2]);
+    let node: NodeId = stage.cluster.live()[2];
+    stage.cluster.stop(node);
     stage.browse(upgraded_us + IDLE_US * 5 / 4).unwrap();
     stage.each("EXISTS old$", ":0", "late").unwrap();
 }
@@ -236,15 +190,16 @@ fn a_read_counts_although_its_primary_dies_right_after_the_reply() {
         stage.call("SET k v");
         stage.cluster.run(IDLE_US * 3 / 4);
         // The first read logs the new deadline, which the second one finds. The followers get nothing unless a read waits.
-        let primary: NodeId = stage.primary_of("k");
+        let primary: NodeId = stage.cluster.primary_of("k");
         stage
             .cluster
             .live()
             .into_iter()
             .filter(|&it| it != primary)
             .for_each(|it| stage.cluster.break_link(primary, it));
-        assert_eq!(stage.submit(primary, "GET k"), None);
-        assert_eq!(stage.call_at(primary, "GET k"), "$1 v");
+        let read: u64 = stage.cluster.submit(primary, "GET k");
+        assert!(!stage.cluster.is_answered(read));
+        assert_eq!(stage.cluster.call(primary, "GET k"), "$1 v");
         stage.cluster.crash(primary);
         stage.cluster.run(IDLE_US * 3 / 4);
         (stage.call("EXISTS k") == ":1").then_some(()).ok_or_else(|| "early".to_owned())
@@ -259,7 +214,7 @@ fn a_primary_with_too_few_replicas_keeps_answering_the_reads_of_busy_keys() {
     stage.browse(stage.now_us() + IDLE_US * 3 / 2).unwrap();
     assert!(stage.call("SET busy0 v").starts_with("-NOREPLICAS"));
     stage.each("GET busy$", "$1 v", "early").unwrap();
-    let primary: NodeId = stage.primary_of("busy0");
+    let primary: NodeId = stage.cluster.primary_of("busy0");
     stage.cluster.start_on(node_spec(2));
     stage.await_replicas();
     stage.cluster.stop(primary);
@@ -271,7 +226,7 @@ fn each_kind_of_use_restarts_the_idle_time_and_no_read_is_a_change() {
     let mut stage: Stage = use_in_each_way(Level::NEWEST, |stage| stage.cluster.stop(stage.last));
     // Nobody has to read the keys to make them go.
     stage.cluster.run(IDLE_US / 2);
-    assert_eq!(stage.entries(), 0);
+    assert_eq!(stage.cluster.entries(), 0);
 }
 
 /// Regression: the primary forgot the reads of a script on several slots.

@@ -1,10 +1,9 @@
 //! Tests of the order in which the inboxes of lanes are handled. Most of them pass the frames by hand, so that no tick
 //! empties an inbox.
 
-use crate::disks::node_spec;
 use crate::mutants::catches;
 use bytes::Bytes;
-use ringdove_core::ids::{NodeId, PartitionId, Slot};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -17,7 +16,7 @@ use ringdove_engine::message::{self, Ack, Message};
 use ringdove_engine::node::Output;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, op_of, submit, submit_in_lane, whole};
+use ringdove_sim::testing::{SECOND_US, call, frame_of, key_where, op_of, submit, submit_in_lane};
 
 const PARTITIONS: u16 = 64;
 const LANES: usize = 4;
@@ -31,12 +30,8 @@ struct Stage {
     elapsed_us: u64,
 }
 
-fn partition_of(key: &str) -> PartitionId {
-    Slot::of(key.as_bytes()).partition(PARTITIONS)
-}
-
-fn lane_of(key: &str) -> LaneId {
-    LaneId((partition_of(key).index() % LANES) as u8)
+fn lane_of(cluster: &Cluster, key: &str) -> LaneId {
+    LaneId((cluster.partition_of(key).index() % LANES) as u8)
 }
 
 impl Stage {
@@ -53,18 +48,15 @@ impl Stage {
         };
         let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
         (cluster.sync_us, cluster.shares_lanes, cluster.lane_turn_us) = (Some(SECOND_US), true, Some(1));
-        (0..3).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
-        assert!(cluster.run_until(30 * SECOND_US, whole));
+        cluster.start_machines(0..3);
+        cluster.settle(30 * SECOND_US);
         cluster.run(3 * SECOND_US);
-        let (table, leader) = (cluster.agreed().unwrap(), cluster.latest_log().unwrap().leader.unwrap());
-        let owners = |key: &String| {
-            let held = &table.partitions[partition_of(key).index()];
-            (held.primary, *held.isr.iter().find(|&&node| node != held.primary).unwrap())
-        };
-        let keys = || (0..).map(|number| format!("k{number}"));
-        let first = keys().find(|key| owners(key).1 != leader).unwrap();
-        let second =
-            keys().find(|key| owners(key) == owners(&first) && lane_of(key) != lane_of(&first)).unwrap();
+        let leader: NodeId = cluster.latest_log().unwrap().leader.unwrap();
+        let owners = |key: &str| (cluster.primary_of(key), cluster.follower_of(key));
+        let first: String = key_where("k", &|key| owners(key).1 != leader);
+        let second: String = key_where("k", &|key| {
+            owners(key) == owners(&first) && lane_of(&cluster, key) != lane_of(&cluster, &first)
+        });
         let (primary, follower) = owners(&first);
         Stage { cluster, primary, follower, keys: [first, second], elapsed_us: 0 }
     }
@@ -109,18 +101,17 @@ impl Stage {
 
     /// Serves the follower's lane of a key, and returns the acknowledgements that follow.
     fn serve(&mut self, key: usize) -> Vec<Ack> {
-        let id = lane_of(&self.keys[key]);
+        let id = lane_of(&self.cluster, &self.keys[key]);
         acks(self.input(self.follower, |engine, _| serve(engine, id)))
     }
 
     fn seal(&mut self) -> Vec<Ack> {
-        let (view, partition) = (self.cluster.engine(self.follower), partition_of(&self.keys[0]));
+        let (view, partition) =
+            (self.cluster.engine(self.follower), self.cluster.partition_of(&self.keys[0]));
         let partitions = vec![(partition, view.table().partitions[partition.index()].epoch.next())];
-        let (mut frame, leader) = (Vec::new(), view.peers().leader.unwrap());
-        message::begin(view.table().incarnation, &mut frame);
         let order = Order::Seal { deposed: self.primary, partitions };
-        message::append(&Message::Order { term: view.peers().term, order }, &mut frame);
-        self.receive(leader, &[frame.into()])
+        let frame = frame_of(view.table().incarnation, &[Message::Order { term: view.peers().term, order }]);
+        self.receive(view.peers().leader.unwrap(), &[frame])
     }
 
     fn applied(&self) -> u64 {
@@ -174,8 +165,10 @@ fn batches_are_acknowledged_in_the_order_of_their_arrival() {
 fn a_digest_does_not_overtake_the_records_before_it() {
     check(Mutant::OvertakeInbox, |mut stage| {
         stage.write(0);
-        let (id, before) =
-            (partition_of(&stage.keys[0]), stage.cluster.engine(stage.follower).stats().digests_equal);
+        let (id, before) = (
+            stage.cluster.partition_of(&stage.keys[0]),
+            stage.cluster.engine(stage.follower).stats().digests_equal,
+        );
         let frames = stage.input(stage.primary, |engine, _| {
             let (partition, lane) = engine.partition_mut(id);
             partition.send_digest(lane);
@@ -238,7 +231,8 @@ fn a_promised_flush_is_left_to_its_thread_until_the_next_tick() {
     let has_record =
         |frames: Vec<Bytes>| frames.iter().any(|frame| frame.windows(8).any(|it| it == b"promised"));
     assert!(!has_record(stage.input(primary, write)));
-    assert!(has_record(stage.input(primary, |engine, _| serve(engine, lane_of(&key)))));
+    let lane: LaneId = lane_of(&stage.cluster, &key);
+    assert!(has_record(stage.input(primary, |engine, _| serve(engine, lane))));
     assert!(!has_record(stage.input(primary, write)));
     assert!(has_record(stage.input(primary, |engine, now| engine.tick(now))));
 }

@@ -6,11 +6,10 @@ use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::checks::unsettled;
-use ringdove_sim::clock::Clock;
-use ringdove_sim::cluster::{Cluster, NodeSpec, SimSeeds};
+use ringdove_sim::cluster::{Cluster, SimSeeds};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::operations::{self, OperationCounts};
-use ringdove_sim::testing::{self, SECOND_US, call, formed, runs_all, whole};
+use ringdove_sim::testing::{self, SECOND_US, call, formed, mutated, node_spec, runs_all, seeds_at, whole};
 use std::ops::Range;
 
 const SETTINGS: ClusterSettings =
@@ -21,18 +20,10 @@ fn empty(seed: u64) -> Cluster {
 }
 
 fn empty_with(seed: u64, mutation: Mutation) -> Cluster {
-    let config = EngineConfig { mutation, ..EngineConfig::default() };
+    let config = mutated(mutation);
     let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, SETTINGS);
     cluster.proves_deaths = true;
     cluster
-}
-
-fn node_spec(machine: u16) -> NodeSpec {
-    NodeSpec { machine, weight: 100, clock: Clock::TRUE }
-}
-
-fn seeds(machines: impl IntoIterator<Item = u16>) -> SimSeeds {
-    SimSeeds { machines: machines.into_iter().collect(), ..SimSeeds::default() }
 }
 
 /// Whether all live nodes are members of one cluster that serves.
@@ -71,7 +62,7 @@ fn nodes_started_together_form_one_cluster() {
         let count = 2 + (seed % 6) as u16;
         let mut cluster = empty(seed);
         for machine in 0..count {
-            cluster.start_seeded(node_spec(machine), seeds(0..count));
+            cluster.start_seeded(node_spec(machine), seeds_at(0..count));
             let us = cluster.random.below(400_000);
             cluster.run(us);
         }
@@ -87,8 +78,8 @@ fn names_that_resolve_late_or_to_the_node_itself_make_no_second_cluster() {
             .map(|machine| {
                 let late = match seed % 3 {
                     0 => SimSeeds { unresolved: 1, ..SimSeeds::default() },
-                    1 => seeds([machine]),
-                    _ => seeds([]),
+                    1 => seeds_at([machine]),
+                    _ => seeds_at([]),
                 };
                 cluster.start_seeded(node_spec(machine), late)
             })
@@ -98,7 +89,7 @@ fn names_that_resolve_late_or_to_the_node_itself_make_no_second_cluster() {
         for &node in &nodes {
             let us = cluster.random.below(1_000_000);
             cluster.run(us);
-            cluster.set_seeds(node, seeds(0..3));
+            cluster.set_seeds(node, seeds_at(0..3));
         }
         expect_one(&mut cluster, 10, &format!("seed {seed}"));
     }
@@ -118,7 +109,7 @@ fn lists_of_seeds_may_differ_and_have_mistakes() {
                 2 => vec![99, (machine + 1) % 3, (machine + 2) % 3],
                 _ => vec![(machine + 1) % 3],
             };
-            cluster.start_seeded(node_spec(machine), seeds(list));
+            cluster.start_seeded(node_spec(machine), seeds_at(list));
             let us = cluster.random.below(300_000);
             cluster.run(us);
         }
@@ -130,16 +121,15 @@ fn lists_of_seeds_may_differ_and_have_mistakes() {
 pub(super) fn waits_for_its_seeds(seed: u64, mutation: Mutation) -> bool {
     let mut cluster = empty_with(seed, mutation);
     let nodes: Vec<NodeId> =
-        (0..3).map(|machine| cluster.start_seeded(node_spec(machine), seeds(0..3))).collect();
+        (0..3).map(|machine| cluster.start_seeded(node_spec(machine), seeds_at(0..3))).collect();
     expect_one(&mut cluster, 10, "formed");
     assert_eq!(call(&mut cluster, nodes[0], 1, &[b"SET", b"kept", b"1"]), b"+OK\r\n");
     let gone = nodes[(seed % 3) as usize];
     cluster.crash(gone);
     cluster.run(SECOND_US * (seed % 5));
-    let again = cluster.start_seeded(node_spec((seed % 3) as u16), seeds(0..3));
+    let again = cluster.start_seeded(node_spec((seed % 3) as u16), seeds_at(0..3));
     for &other in nodes.iter().filter(|&&node| node != gone) {
-        cluster.network.cut(again, other);
-        cluster.network.cut(other, again);
+        cluster.cut_between(again, other);
     }
     cluster.run(12 * SECOND_US);
     if cluster.engine(again).table().incarnation.0 != 0 {
@@ -166,14 +156,14 @@ fn a_cluster_exists_again_after_all_nodes_were_restarted_in_a_row() {
         let count = 3 + (seed % 3) as u16;
         let mut cluster = empty(seed);
         let mut nodes: Vec<NodeId> =
-            (0..count).map(|machine| cluster.start_seeded(node_spec(machine), seeds(0..count))).collect();
+            (0..count).map(|machine| cluster.start_seeded(node_spec(machine), seeds_at(0..count))).collect();
         expect_one(&mut cluster, 10, "formed");
         let us = cluster.random.between(50_000, 2_000_000);
         for machine in 0..count {
             cluster.crash(nodes[usize::from(machine)]);
             let down_us = cluster.random.below(200_000);
             cluster.run(down_us);
-            nodes[usize::from(machine)] = cluster.start_seeded(node_spec(machine), seeds(0..count));
+            nodes[usize::from(machine)] = cluster.start_seeded(node_spec(machine), seeds_at(0..count));
             cluster.run(us);
         }
         expect_one(&mut cluster, 15, &format!("seed {seed}, interval {us} us"));
@@ -188,10 +178,10 @@ fn a_joining_node_prefers_the_cluster_that_its_neighbours_are_in_to_that_of_a_re
     for seed in testing::seeds(0..40) {
         let mut cluster = empty(seed);
         let first = cluster.start_unlinked(node_spec(0), true);
-        let second = cluster.start_seeded(node_spec(1), seeds([0]));
+        let second = cluster.start_seeded(node_spec(1), seeds_at([0]));
         expect_one(&mut cluster, 10, "two");
         assert_eq!(call(&mut cluster, second, 1, &[b"SET", b"kept", b"1"]), b"+OK\r\n");
-        cluster.start_seeded(node_spec(2), seeds([0]));
+        cluster.start_seeded(node_spec(2), seeds_at([0]));
         let us = cluster.random.below(400_000);
         cluster.run(us);
         cluster.crash(first);
@@ -207,7 +197,8 @@ fn a_joining_node_prefers_the_cluster_that_its_neighbours_are_in_to_that_of_a_re
 fn first_node_restarts_into_its_cluster(seed: u64, has_fixed_port: bool) -> bool {
     let mut cluster = empty(seed);
     let first = cluster.start_first(node_spec(0), true);
-    (1..2 + (seed % 3) as u16).for_each(|machine| _ = cluster.start_seeded(node_spec(machine), seeds([0])));
+    (1..2 + (seed % 3) as u16)
+        .for_each(|machine| _ = cluster.start_seeded(node_spec(machine), seeds_at([0])));
     expect_one(&mut cluster, 10, "formed");
     assert_eq!(call(&mut cluster, first, 1, &[b"SET", b"kept", b"1"]), b"+OK\r\n");
     cluster.run(5 * SECOND_US);
@@ -245,7 +236,7 @@ fn a_node_leaves_it_to_its_seed_without_seeds_to_form_the_cluster() {
         // The first node answers, but is late for its next round.
         let alone = SimSeeds { are_literal: true, ..SimSeeds::default() };
         cluster.stop_dialling(first);
-        let second = cluster.start_seeded(node_spec(0), seeds([1]));
+        let second = cluster.start_seeded(node_spec(0), seeds_at([1]));
         let has_formed = |cluster: &Cluster| cluster.engine(second).table().incarnation.0 != 0;
         assert!(!cluster.run_until(2 * SECOND_US, has_formed), "seed {seed}");
         cluster.set_seeds(first, alone);
@@ -283,7 +274,7 @@ fn grown(seed: u64, count: u16, level_max: Level) -> (Cluster, Vec<NodeId>) {
     let mut cluster = Cluster::new(seed, NetworkConfig::default(), EngineConfig::default(), settings);
     (cluster.proves_deaths, cluster.level_max) = (true, level_max);
     let nodes: Vec<NodeId> =
-        (0..count).map(|machine| cluster.start_seeded(node_spec(machine), seeds(0..3))).collect();
+        (0..count).map(|machine| cluster.start_seeded(node_spec(machine), seeds_at(0..3))).collect();
     expect_one(&mut cluster, 15, "formed");
     assert_eq!(call(&mut cluster, nodes[3], 1, &[b"SET", b"kept", b"1"]), b"+OK\r\n");
     cluster.level_max = Level::NEWEST;
@@ -294,7 +285,7 @@ fn grown(seed: u64, count: u16, level_max: Level) -> (Cluster, Vec<NodeId>) {
 fn start_together(cluster: &mut Cluster, machines: Range<u16>) -> Vec<NodeId> {
     machines
         .clone()
-        .map(|machine| cluster.start_seeded(node_spec(machine), seeds(machines.clone())))
+        .map(|machine| cluster.start_seeded(node_spec(machine), seeds_at(machines.clone())))
         .collect()
 }
 
@@ -316,7 +307,7 @@ fn seeds_that_restart_together_never_serve_an_empty_cluster() {
         let away_us = cluster.random.below(10 * SECOND_US);
         cluster.run(away_us);
         let machines = if kind == 2 { 10..13 } else { 0..3 };
-        survivors.iter().for_each(|&node| cluster.set_seeds(node, seeds(machines.clone())));
+        survivors.iter().for_each(|&node| cluster.set_seeds(node, seeds_at(machines.clone())));
         let again = start_together(&mut cluster, machines);
         let is_stranger = |cluster: &Cluster, node: NodeId| {
             cluster.engine(node).is_ready()
@@ -346,8 +337,7 @@ fn the_empty_cluster_of_seeds_that_restarted_while_cut_off_gives_way() {
         assert!(cluster.run_until(60 * SECOND_US, |cluster| cluster.live().len() == 2));
         let again = start_together(&mut cluster, 0..3);
         for (&node, &survivor) in again.iter().flat_map(|node| nodes[3..].iter().map(move |it| (node, it))) {
-            cluster.network.cut(node, survivor);
-            cluster.network.cut(survivor, node);
+            cluster.cut_between(node, survivor);
         }
         let are_ready = |cluster: &Cluster| again.iter().all(|&node| cluster.engine(node).is_ready());
         assert!(cluster.run_until(10 * SECOND_US, are_ready), "seed {seed}");

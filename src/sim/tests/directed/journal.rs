@@ -15,6 +15,7 @@ use ringdove_engine::interface::{Engine, Findings, ReadJournal, Resumed};
 use ringdove_engine::journal::{Frame, Item, Position, StoreId};
 use ringdove_engine::membership::MembershipConfig;
 use ringdove_engine::node::Output;
+use ringdove_sim::testing::words;
 use std::sync::Arc;
 
 const STORE: StoreId = StoreId(0x5707_E000);
@@ -152,7 +153,7 @@ impl SingleNode {
 
     /// Runs a command. Returns its reply in RESP3.
     fn run(&mut self, command: &str) -> String {
-        let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+        let args: Vec<&[u8]> = words(command);
         let spec = resolve(&args).expect("a command");
         let partition =
             Spread { map: MapId(0), partitions: PARTITIONS, groups: KeyGroups::NONE }.partition(args[1]);

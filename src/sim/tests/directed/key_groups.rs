@@ -1,57 +1,38 @@
 //! Key groups: which clusters get them, the writes of clients that do not know them, and the reports of scripts that need one.
 
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::{ClientId, Level, MapId, Slot};
+use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{ClientId, Level, Slot};
 use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
-use ringdove_engine::interface::EngineSink;
-use ringdove_session::{Call, Calls};
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, formed_in_groups, whole};
+use ringdove_sim::testing::{Fixture, FrontEnd, SECOND_US, formed_in_groups};
 use std::collections::BTreeSet;
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 8, replicas: 2, min_copies: 2, survival: Survival::Auto };
 
-fn pair(config: EngineConfig) -> Cluster {
-    formed_in_groups(1, config, (SETTINGS, KeyGroups::job_queues()), 2, Clock::TRUE, None)
-}
-
-/// Runs a command of the Rust client, and returns the reply.
-fn call(cluster: &mut Cluster, request: Option<u64>, command: &str) -> String {
-    let exactly_once =
-        request.map(|request| RequestTag { client: ClientId(7), request, acknowledged_below: 0, age_ms: 0 });
-    let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
-    let (node, mut calls, mut out) = (cluster.live()[0], Calls::at_primaries(None), Vec::new());
-    let call = Call { number: cluster.events_count, map: MapId(0), exactly_once, args: &args };
-    cluster.input(node, |engine, now| {
-        calls.submit(&call, &mut EngineSink { engine, now, sink: 1 }, &mut out).outcome()
-    });
-    while out.is_empty() {
-        assert!(cluster.run_until(10 * SECOND_US, |it| !it.replies.is_empty()), "{command}");
-        let (_, id, reply) = cluster.replies.remove(0);
-        let whole = cluster.input(node, |engine, now| {
-            calls.reply(id.number, reply, &mut EngineSink { engine, now, sink: 1 })
-        });
-        whole.into_iter().for_each(|(_, reply)| out.extend_from_slice(&reply));
-    }
-    String::from_utf8_lossy(&out).trim_end().to_owned()
+fn pair(config: EngineConfig) -> Fixture {
+    let cluster: Cluster =
+        formed_in_groups(1, config, (SETTINGS, KeyGroups::job_queues()), 2, Clock::TRUE, None);
+    Fixture::with_requests(cluster, FrontEnd::CallsAtPrimaries).polling(10_000, 10 * SECOND_US)
 }
 
 #[test]
 fn only_a_cluster_that_forms_at_level_6_has_groups_and_it_keeps_them() {
     let mut config = EngineConfig::default();
-    let mut cluster: Cluster = pair(config);
+    let mut cluster: Fixture = pair(config);
     let first = cluster.agreed().unwrap().incarnation;
-    cluster.crash(cluster.latest_log().unwrap().voters[0]);
+    let voter: NodeId = cluster.latest_log().unwrap().voters[0];
+    cluster.crash(voter);
     assert!(
         cluster.run_until(60 * SECOND_US, |it| it.agreed().is_some_and(|table| table.incarnation != first))
     );
     cluster.key_groups = KeyGroups::default();
     cluster.start();
-    assert!(cluster.run_until(60 * SECOND_US, whole));
+    cluster.settle(60 * SECOND_US);
     assert!(
         cluster.live().iter().all(|&node| cluster.engine(node).table().key_groups == KeyGroups::job_queues())
     );
@@ -63,18 +44,20 @@ fn only_a_cluster_that_forms_at_level_6_has_groups_and_it_keeps_them() {
 /// A client of version 0.1 has one id, and a counter for each partition that it computes.
 #[test]
 fn writes_from_different_counters_are_no_retries() {
-    let mut cluster: Cluster = pair(EngineConfig::default());
+    let mut cluster: Fixture = pair(EngineConfig::default());
+    let node: NodeId = cluster.live()[0];
     let mut counters = [0; SETTINGS.partitions as usize];
     let mut next = |key: &str| {
         let counter: &mut u64 =
             &mut counters[Slot::of(key.as_bytes()).partition(SETTINGS.partitions).index()];
-        Some(std::mem::replace(counter, *counter + 1))
+        let request: u64 = std::mem::replace(counter, *counter + 1);
+        Some(RequestTag { client: ClientId(7), request, acknowledged_below: 0, age_ms: 0 })
     };
     for number in 1..=32 {
         let key = format!("{}:{number}", ["bull", "plain"][number % 2]);
-        let request: Option<u64> = next(&key);
+        cluster.exactly_once = next(&key);
         for _attempt in 0..2 {
-            assert_eq!(call(&mut cluster, request, &format!("INCRBY {key} {number}")), format!(":{number}"));
+            assert_eq!(cluster.call(node, &format!("INCRBY {key} {number}")), format!(":{number}"));
         }
     }
     // For the client, these two keys are in one slot.
@@ -82,21 +65,22 @@ fn writes_from_different_counters_are_no_retries() {
         .map(|number| format!("t{number}"))
         .find(|key| Slot::of(key.as_bytes()) == Slot::of(b"bull:2"))
         .unwrap();
-    let request: Option<u64> = next(&twin);
+    cluster.exactly_once = next(&twin);
     for _attempt in 0..2 {
-        assert_eq!(call(&mut cluster, request, &format!("DEL bull:2 {twin}")), ":1");
+        assert_eq!(cluster.call(node, &format!("DEL bull:2 {twin}")), ":1");
     }
 }
 
 #[test]
 fn every_member_names_the_group_that_a_script_needs() {
-    let mut cluster: Cluster = pair(EngineConfig::default());
-    assert!(call(&mut cluster, None, "EVAL redis.call('get','shop:b') 1 shop:a").starts_with("-CROSSSLOT"));
-    assert!(call(&mut cluster, None, "EVAL redis.call('keys','LIMITS:*') 0").starts_with("-CROSSSLOT"));
+    let mut cluster: Fixture = pair(EngineConfig::default());
+    let node: NodeId = cluster.live()[0];
+    assert!(cluster.call(node, "EVAL redis.call('get','shop:b') 1 shop:a").starts_with("-CROSSSLOT"));
+    assert!(cluster.call(node, "EVAL redis.call('keys','LIMITS:*') 0").starts_with("-CROSSSLOT"));
     for (prefix, bytes) in [("jobs:", 70_000), ("bull:", 70_000), ("small:", 10)] {
         let keys: [String; 3] = ["a", "b", "c"].map(|name| format!("{prefix}{name}"));
-        keys.iter().for_each(|key| _ = call(&mut cluster, None, &format!("SET {key} {}", "x".repeat(bytes))));
-        assert_eq!(call(&mut cluster, None, &format!("EVAL return(1) 3 {}", keys.join(" "))), ":1");
+        keys.iter().for_each(|key| _ = cluster.call(node, &format!("SET {key} {}", "x".repeat(bytes))));
+        assert_eq!(cluster.call(node, &format!("EVAL return(1) 3 {}", keys.join(" "))), ":1");
     }
     assert!(
         cluster.run_until(SECOND_US, |it| it.live().iter().all(|&node| it.engine(node).misfits().len() >= 3))
@@ -119,9 +103,10 @@ fn every_member_names_the_group_that_a_script_needs() {
 
 #[test]
 fn each_script_gets_one_report_with_a_group_that_helps_all_its_calls() {
-    let mut cluster: Cluster = pair(EngineConfig::default());
+    let mut cluster: Fixture = pair(EngineConfig::default());
+    let node: NodeId = cluster.live()[0];
     let mut refused = |script: &str, keys: &str| {
-        let reply: String = call(&mut cluster, None, &format!("EVAL {script} {keys}"));
+        let reply: String = cluster.call(node, &format!("EVAL {script} {keys}"));
         assert!(reply.starts_with("-CROSSSLOT"), "{script} {keys}: {reply}");
     };
     (0..40).for_each(|user| refused("redis.call('get',KEYS[1]..'x')", &format!("1 user{user}:cart")));

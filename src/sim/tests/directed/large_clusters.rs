@@ -4,44 +4,34 @@ use crate::mutants::catches;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
-use ringdove_core::pubsub::{Kind, Publication};
+use ringdove_core::pubsub::Kind;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
-use ringdove_sim::cluster::{Cluster, SimSeeds};
+use ringdove_sim::cluster::Cluster;
 use ringdove_sim::faults::sever;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, formed_with, seeds, submit_call, whole};
+use ringdove_sim::testing::{
+    SECOND_US, call, formed_with, mutated, node_spec, seeds, seeds_at, submit_call, whole,
+};
 
 /// A settled cluster with two partitions for each node. Returns the leader, and the members that are no voters.
 fn settled(seed: u64, count: usize, mutation: Mutation) -> (Cluster, NodeId, Vec<NodeId>) {
     let partitions = (2 * count as u16).next_power_of_two();
     let settings = ClusterSettings { partitions, replicas: 2, min_copies: 2, survival: Survival::Auto };
-    let (mut cluster, mut nodes) =
-        formed_with(seed, EngineConfig { mutation, ..EngineConfig::default() }, settings, count);
+    let (mut cluster, mut nodes) = formed_with(seed, mutated(mutation), settings, count);
     cluster.run(5 * SECOND_US);
-    assert!(cluster.run_until(30 * SECOND_US, whole));
+    cluster.settle(30 * SECOND_US);
     let log = cluster.latest_log().unwrap();
     nodes.retain(|node| !log.voters.contains(node));
     let leader = log.leader.unwrap();
     (cluster, leader, nodes)
 }
 
-fn write_keys(cluster: &mut Cluster, node: NodeId, count: u64) {
-    for number in 0..count {
-        assert_eq!(call(cluster, node, number, &[b"SET", format!("k{number}").as_bytes(), b"v"]), b"+OK\r\n");
-    }
-}
-
-fn subscribers(cluster: &Cluster, node: NodeId, channel: &str) -> u64 {
-    let publication = Publication { sharded: false, channel: channel.as_bytes(), payload: b"" };
-    cluster.engine(node).count_subscribers(cluster.now_at(node), &publication)
-}
-
 #[test]
 fn an_idle_member_sends_the_same_in_any_cluster() {
     let sent_per_s = |count: usize| {
         let (mut cluster, _, members) = settled(1, count, Mutation::default());
-        write_keys(&mut cluster, members[0], 200);
+        cluster.write_keys(members[0], 200);
         cluster.run(5 * SECOND_US);
         cluster.network.sent.clear();
         cluster.run(5 * SECOND_US);
@@ -54,7 +44,7 @@ fn an_idle_member_sends_the_same_in_any_cluster() {
 #[test]
 fn every_member_learns_the_load_of_every_other() {
     let (mut cluster, _, members) = settled(1, 20, Mutation::default());
-    write_keys(&mut cluster, members[0], 200);
+    cluster.write_keys(members[0], 200);
     cluster.run(3 * SECOND_US);
     for node in members {
         let engine = cluster.engine(node);
@@ -105,7 +95,7 @@ fn the_minority_of_a_split_stops_within_a_lease() {
 #[test]
 fn a_message_goes_only_to_the_nodes_with_subscribers() {
     let (mut cluster, _, members) = settled(1, 16, Mutation::default());
-    assert!(cluster.live().into_iter().all(|node| subscribers(&cluster, node, "news") == 0));
+    assert!(cluster.live().into_iter().all(|node| cluster.subscribers(node, "news") == 0));
     cluster.input(members[1], |engine, _| engine.registry_mut().subscribe(10, Kind::Channel, b"news"));
     cluster.run(2 * SECOND_US);
     for (channel, frames) in [("other", 0), ("news", 1)] {
@@ -128,7 +118,7 @@ fn a_subscription_waits_for_the_shared_leases() {
         while waits && cluster.replies.pop().is_none() {
             cluster.step(u64::MAX);
         }
-        subscribers(&cluster, members[1], "news") > 0
+        cluster.subscribers(members[1], "news") > 0
     });
 }
 
@@ -172,15 +162,15 @@ fn a_subscriber_is_warned_of_messages_that_a_resting_link_has_lost() {
 #[test]
 fn a_cluster_settles_after_all_nodes_were_slow() {
     let (mut cluster, _, members) = settled(1, 20, Mutation::default());
-    write_keys(&mut cluster, members[0], 100);
+    cluster.write_keys(members[0], 100);
     for round in 0..10 {
         for (node, at) in cluster.live().into_iter().zip(0..) {
             cluster.pause(node, (at + round) % 7 * 500_000);
         }
         cluster.run(2 * SECOND_US);
     }
-    assert!(cluster.run_until(30 * SECOND_US, whole));
-    write_keys(&mut cluster, members[0], 100);
+    cluster.settle(30 * SECOND_US);
+    cluster.write_keys(members[0], 100);
 }
 
 /// Waits until the cluster is whole. That check takes long in a large cluster, so it runs only twice a second.
@@ -195,14 +185,14 @@ fn survives_a_join_and_a_death(count: u16) {
     let partitions = count.next_power_of_two();
     let settings = ClusterSettings { partitions, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let mut cluster = Cluster::new(1, NetworkConfig::default(), EngineConfig::default(), settings);
-    let seeds = || SimSeeds { machines: (0..count).collect(), ..SimSeeds::default() };
+
     let mut members: Vec<NodeId> =
-        (0..count).map(|machine| cluster.start_seeded(crate::disks::node_spec(machine), seeds())).collect();
+        (0..count).map(|machine| cluster.start_seeded(node_spec(machine), seeds_at(0..count))).collect();
     cluster.run(3 * SECOND_US);
     assert!(becomes_whole(&mut cluster));
     assert_eq!(cluster.agreed().unwrap().members.len(), members.len());
     members.retain(|node| !cluster.latest_log().unwrap().voters.contains(node));
-    write_keys(&mut cluster, members[0], 100);
+    cluster.write_keys(members[0], 100);
     let (completed, share) =
         (cluster.committed.completed, (2 * cluster.settings().partitions as u64).div_ceil(count as u64));
     let joiner = cluster.start();

@@ -6,7 +6,7 @@ use ringdove_core::large::{LargeInput, LargeValue};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, arrived, call, formed, op_of, submit_large, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, call, formed, op_of, submit_large};
 
 fn large_value(byte: u8, bytes: usize) -> LargeValue {
     let mut input = LargeInput::new(bytes).expect("room");
@@ -34,7 +34,7 @@ fn long_values_are_the_same_on_all_replicas() {
     }
     // A second node receives the values in snapshots.
     let second = cluster.start();
-    assert!(cluster.run_until(30 * SECOND_US, whole));
+    cluster.settle(30 * SECOND_US);
     for (number, value) in values.iter().enumerate() {
         for (node, name) in [nodes[0], second].into_iter().zip(["first", "second"]) {
             let key = format!("{name}:{number}");
@@ -43,7 +43,7 @@ fn long_values_are_the_same_on_all_replicas() {
     }
     set(&mut cluster, nodes[0], 200, b"first:0", &values[1]);
     call(&mut cluster, nodes[0], 201, &[b"SET", b"alone:0", b"short"]);
-    assert!(cluster.run_until(30 * SECOND_US, whole));
+    cluster.settle(30 * SECOND_US);
     for node in [nodes[0], second] {
         let got = call(&mut cluster, node, 300 + node.0, &[b"GET", b"first:0"]);
         assert!(got.starts_with(b"$300002\r\n\x02\x02") && got.len() == 300_002 + 11);

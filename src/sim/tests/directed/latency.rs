@@ -1,15 +1,10 @@
 //! Tests the engine's timeouts with a Raft log on slow disks, and with long links.
 
-use crate::disks::{audit, empty_cluster, node_spec, write};
+use crate::disks::{audit, empty_cluster, write};
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
-use ringdove_engine::controller::pending_voters;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, whole};
-
-fn is_complete(cluster: &Cluster) -> bool {
-    whole(cluster) && cluster.agreed().is_some_and(|table| pending_voters(table).is_none())
-}
+use ringdove_sim::testing::{SECOND_US, is_complete};
 
 #[test]
 fn a_cluster_forms_fails_over_and_restarts_with_slow_syncs_and_long_links() {
@@ -21,7 +16,7 @@ fn a_cluster_forms_fails_over_and_restarts_with_slow_syncs_and_long_links() {
         (cluster.network.config.delay_us_min, cluster.network.config.delay_us_max) =
             (round_trip_us / 2 - 400, round_trip_us / 2);
         let start_all = |cluster: &mut Cluster| {
-            let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(node_spec(machine))).collect();
+            let nodes: Vec<NodeId> = cluster.start_machines(0..3);
             assert!(cluster.run_until(90 * SECOND_US, is_complete), "seed {seed}: {:?}", cluster.agreed());
             nodes
         };
@@ -37,7 +32,7 @@ fn a_cluster_forms_fails_over_and_restarts_with_slow_syncs_and_long_links() {
         let survivor = cluster.live()[0];
         audit(&mut cluster, survivor, 0);
 
-        cluster.live().into_iter().for_each(|node| cluster.crash(node));
+        cluster.crash_all();
         let nodes = start_all(&mut cluster);
         audit(&mut cluster, nodes[0], 0);
     }

@@ -7,18 +7,9 @@ use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::partition::Role;
 use ringdove_engine::partition::primary::Follower;
-use ringdove_sim::cluster::{Cluster, Step};
+use ringdove_sim::cluster::Cluster;
 use ringdove_sim::faults::sever;
 use ringdove_sim::testing::{SECOND_US, call, formed, formed_with, op_of, seeds, whole};
-
-/// Runs until the first event after which `done` holds.
-#[track_caller]
-fn step_until(cluster: &mut Cluster, seed: u64, done: impl Fn(&Cluster) -> bool) {
-    let end_us = cluster.now().mono_us + 30 * SECOND_US;
-    while !done(cluster) {
-        assert_ne!(cluster.step(end_us), Step::Idle, "seed {seed}: {:?}", cluster.agreed());
-    }
-}
 
 /// What the primary `node` knows about the learner of a partition.
 fn learner_at(cluster: &Cluster, node: NodeId, id: PartitionId) -> Option<&Follower> {
@@ -41,7 +32,7 @@ fn a_learner_does_not_attach_before_a_committed_write_that_is_not_sent_yet() {
         };
         // The primary holds no commits back for a learner that answers so slowly.
         cluster.network.slow_down(learner, DELAY_US);
-        step_until(&mut cluster, seed, |cluster| moving(cluster).is_some());
+        assert!(cluster.step_until(30 * SECOND_US, &|cluster| moving(cluster).is_some()), "seed {seed}");
         let (id, table) = (moving(&cluster).unwrap(), cluster.engine(primary).table().clone());
         let mut keys = (0..).map(|number: u32| format!("k{number}").into_bytes());
         let key = keys.find(|key| table.partition_of(Slot::of(key)) == id).unwrap();
@@ -49,7 +40,11 @@ fn a_learner_does_not_attach_before_a_committed_write_that_is_not_sent_yet() {
         // A write makes the first attempt fail. In the second, the primary already knows that the learner has its table.
         let first = learner_at(&cluster, primary, id).unwrap().attempt;
         assert_eq!(call(&mut cluster, primary, 1, &[b"INCR", &key]), b":1\r\n");
-        step_until(&mut cluster, seed, |cluster| learner_at(cluster, primary, id).unwrap().attempt != first);
+        assert!(
+            cluster.step_until(30 * SECOND_US, &|cluster| learner_at(cluster, primary, id).unwrap().attempt
+                != first),
+            "seed {seed}"
+        );
         cluster.run(DELAY_US * 3 / 2);
         let follower = learner_at(&cluster, primary, id).unwrap();
         assert!(!follower.is_attached(), "seed {seed}: the learner's answer is on its way");
@@ -89,9 +84,12 @@ fn a_stalled_delta_releases_its_send_window() {
         let settings =
             ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
         let (mut cluster, nodes) = formed_with(seed, config, settings, 5);
-        step_until(&mut cluster, seed, |cluster| {
-            cluster.latest_log().is_some_and(|log| log.voters.len() == 5)
-        });
+        assert!(
+            cluster.step_until(30 * SECOND_US, &|cluster| {
+                cluster.latest_log().is_some_and(|log| log.voters.len() == 5)
+            }),
+            "seed {seed}"
+        );
         let held = cluster.agreed().unwrap().partitions[0].clone();
         let primary = held.primary;
         let eligible = *held.isr.iter().find(|&&node| node != primary).unwrap();
@@ -101,15 +99,18 @@ fn a_stalled_delta_releases_its_send_window() {
         // Only the primary and an incomplete learner receive the next writes. Then the primary dies.
         cluster.set_snapshot_rate(1);
         sever(&mut cluster, &[eligible], &others);
-        step_until(&mut cluster, seed, |cluster| {
-            learner_at(cluster, primary, PartitionId(0)).is_some_and(Follower::is_attached)
-        });
+        assert!(
+            cluster.step_until(30 * SECOND_US, &|cluster| {
+                learner_at(cluster, primary, PartitionId(0)).is_some_and(Follower::is_attached)
+            }),
+            "seed {seed}"
+        );
         let learner = learner_at(&cluster, primary, PartitionId(0)).unwrap().node;
         write(&mut cluster, primary, 1);
         cluster.crash(primary);
         cluster.network.heal();
         let in_flight = |cluster: &Cluster| cluster.engine(learner).partitions()[0].delta_in_flight_bytes();
-        step_until(&mut cluster, seed, |cluster| in_flight(cluster) > 0);
+        assert!(cluster.step_until(30 * SECOND_US, &|cluster| in_flight(cluster) > 0), "seed {seed}");
 
         // The first part is lost, and the controller stops its orders when it finds the receiver down.
         sever(&mut cluster, &[eligible], &others);
@@ -140,9 +141,12 @@ fn a_replica_learns_the_commit_position_after_its_snapshot() {
             (cluster.engine(nodes[0]).table().partition_of(Slot::of(b"key")), cluster.start());
         // The snapshot takes longer than a tick, in which the primary sends the commit position.
         cluster.network.slow_down(learner, 100_000);
-        step_until(&mut cluster, seed, |cluster| {
-            cluster.engine(learner).table().assignment(id).is_some_and(|held| held.isr.contains(&learner))
-        });
+        assert!(
+            cluster.step_until(30 * SECOND_US, &|cluster| {
+                cluster.engine(learner).table().assignment(id).is_some_and(|held| held.isr.contains(&learner))
+            }),
+            "seed {seed}"
+        );
         let replica = cluster.engine(learner).partitions()[id.index()].replica.as_ref().unwrap();
         assert!(replica.last.0 > 0 && replica.commit == replica.last, "seed {seed}: {}", replica.commit);
     }

@@ -1,11 +1,11 @@
 //! Tests read leases while the primary of a partition changes more than once.
 
-use ringdove_core::ids::{NodeId, PartitionId, Slot};
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::table::{Assignment, ClusterSettings, Survival, TableChange};
 use ringdove_engine::controller::Order;
-use ringdove_engine::message::{self, Message};
+use ringdove_engine::message::Message;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, call, formed, submit};
+use ringdove_sim::testing::{SECOND_US, call, formed, frame_of, submit};
 
 /// Four nodes with distinct roles for one partition: a primary that isn't a voter, a follower that isn't the Raft
 /// leader, a node without a replica, and the Raft leader.
@@ -35,8 +35,7 @@ fn roles(seed: u64) -> Roles {
     let backup = assignment.isr.iter().copied().find(|&node| node != primary).expect("a follower");
     let others: Vec<NodeId> = nodes.iter().copied().filter(|node| !assignment.isr.contains(node)).collect();
     let third = *others.iter().find(|&&node| node != leader).expect("two others");
-    let mut keys = (0..).map(|number| format!("key:{number}"));
-    let key = keys.find(|key| table.partition_of(Slot::of(key.as_bytes())) == partition).expect("a key");
+    let key: String = cluster.key_in(partition, "key:");
     Roles { cluster, partition, key, primary, backup, third, fourth: leader }
 }
 
@@ -44,11 +43,6 @@ impl Roles {
     fn assignment(&self) -> Assignment {
         let table = self.cluster.agreed().expect("a table");
         table.assignment(self.partition).expect("the partition").clone()
-    }
-
-    fn cut(&mut self, a: NodeId, b: NodeId) {
-        self.cluster.network.cut(a, b);
-        self.cluster.network.cut(b, a);
     }
 
     /// Sends the leader's order to hand over until the primary has changed.
@@ -63,11 +57,8 @@ impl Roles {
                 let log = self.cluster.latest_log().expect("a log");
                 (log.term, log.table.incarnation)
             };
-            let mut frame = Vec::new();
-            message::begin(incarnation, &mut frame);
             let order = Order::Handover { partition, epoch, to };
-            message::append(&Message::Order { term, order }, &mut frame);
-            let (leader, frame) = (self.fourth, frame.into());
+            let (leader, frame) = (self.fourth, frame_of(incarnation, &[Message::Order { term, order }]));
             self.cluster.input(primary, |engine, now| engine.frame(now, leader, &frame));
             self.cluster.run(100);
         }
@@ -94,14 +85,14 @@ fn an_earlier_primary_serves_no_reads_once_a_later_epoch_commits() {
     let key = key.as_bytes();
     assert_eq!(call(&mut roles.cluster, primary, 1, &[b"SET", key, b"old"]), b"+OK\r\n");
     // No lease that the third node granted to the primary is valid any more.
-    roles.cut(third, primary);
+    roles.cluster.cut_between(third, primary);
     roles.cluster.run(2 * SECOND_US);
     roles.hand_over(backup);
     // The primary is not notified of the end of its epoch, either.
     let heard = roles.cluster.engine(primary).table().assignment(partition).expect("it").primary;
     assert_eq!(heard, primary, "too late");
-    roles.cut(primary, backup);
-    roles.cut(primary, fourth);
+    roles.cluster.cut_between(primary, backup);
+    roles.cluster.cut_between(primary, fourth);
     let Assignment { epoch, .. } = roles.assignment();
     roles.propose(vec![
         TableChange::RemoveLagging { partition, epoch, node: primary, sound: true },

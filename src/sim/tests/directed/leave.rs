@@ -3,10 +3,9 @@
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, Survival};
-use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::operations::lone_leaver;
-use ringdove_sim::testing::{SECOND_US, call, formed, formed_with, seeds};
+use ringdove_sim::testing::{SECOND_US, call, formed, formed_with, mutated, seeds};
 
 const KEYS: u64 = 40;
 
@@ -14,10 +13,7 @@ const KEYS: u64 = 40;
 fn cluster(seed: u64, count: usize) -> (Cluster, Vec<NodeId>) {
     let settings = ClusterSettings { partitions: 8, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(seed, settings, count);
-    for i in 0..KEYS {
-        let key = format!("k{i}");
-        assert_eq!(call(&mut cluster, nodes[0], i, &[b"SET", key.as_bytes(), b"v"]), b"+OK\r\n");
-    }
+    cluster.write_keys(nodes[0], KEYS);
     (cluster, nodes)
 }
 
@@ -64,7 +60,7 @@ fn the_last_of_those_that_leave_wait_for_a_replacement_but_not_long() {
 /// All nodes are asked to leave right after a write. Returns whether a node that starts a moment later gets the key.
 pub(super) fn hands_over_the_last_key(seed: u64, mutation: Mutation) -> bool {
     let settings = ClusterSettings { partitions: 8, replicas: 2, min_copies: 2, survival: Survival::Auto };
-    let config = EngineConfig { mutation, ..EngineConfig::default() };
+    let config = mutated(mutation);
     let (mut cluster, nodes) = formed_with(200 + seed, config, settings, 3);
     cluster.run(SECOND_US);
     let key = format!("k{seed}");

@@ -8,7 +8,7 @@ use ringdove_engine::node::LevelObstacle;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, call, formed_with, sample, seeds, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed_with, sample, seeds, whole, words};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -28,10 +28,7 @@ fn three_earlier(seed: u64) -> (Cluster, Vec<NodeId>) {
 fn three_at(seed: u64, mut config: EngineConfig, level: Level) -> (Cluster, Vec<NodeId>) {
     config.peers.level_max = level;
     let (mut cluster, nodes) = formed_with(seed, config, SETTINGS, 3);
-    for i in 0..KEYS {
-        let key = format!("k{i}");
-        assert_eq!(call(&mut cluster, nodes[0], i, &[b"SET", key.as_bytes(), b"v"]), b"+OK\r\n");
-    }
+    cluster.write_keys(nodes[0], KEYS);
     (cluster, nodes)
 }
 
@@ -48,7 +45,7 @@ fn expect_keys(cluster: &mut Cluster) {
 fn replace_all(cluster: &mut Cluster, level: Level) {
     for node in cluster.live() {
         start(cluster, level);
-        assert!(cluster.run_until(30 * SECOND_US, whole));
+        cluster.settle(30 * SECOND_US);
         cluster.leave(node);
         assert!(
             cluster.run_until(30 * SECOND_US, |cluster| !cluster.live().contains(&node) && whole(cluster))
@@ -113,7 +110,7 @@ fn keeps_its_features_and_rises(released: Level) {
         }
     };
     start(&mut cluster, Level::NEWEST);
-    assert!(cluster.run_until(30 * SECOND_US, whole));
+    cluster.settle(30 * SECOND_US);
     cluster.run(RAISED_US);
     add_entries(&mut cluster, released);
     replace_all(&mut cluster, Level::NEWEST);
@@ -129,7 +126,7 @@ fn keeps_its_features_and_rises(released: Level) {
 fn the_level_waits_for_earlier_members_that_are_away() {
     let (mut cluster, earlier) = three_earlier(50);
     let later: Vec<NodeId> = (0..3).map(|_| start(&mut cluster, Level::NEWEST)).collect();
-    assert!(cluster.run_until(30 * SECOND_US, whole));
+    cluster.settle(30 * SECOND_US);
     earlier[1..].iter().for_each(|&node| cluster.leave(node));
     cluster.run(5 * SECOND_US);
     cluster.pause(earlier[0], 100 * SECOND_US);
@@ -198,7 +195,7 @@ fn a_new_cluster_begins_at_the_newest_level_that_its_nodes_support() {
     // Clients are served the same at every level.
     cluster.earlier_builds = Some(Random::new(1));
     cluster.start();
-    assert!(cluster.run_until(30 * SECOND_US, whole));
+    cluster.settle(30 * SECOND_US);
 }
 
 /// A node of the first release would refuse the records of collections.
@@ -217,7 +214,7 @@ fn collections_are_refused_until_the_level_rises() {
     let mut number = 1_000;
     let mut write_all = |cluster: &mut Cluster, expected: &str| {
         for (write, node) in writes.into_iter().zip(cluster.live().into_iter().cycle()) {
-            let args: Vec<&[u8]> = write.split(' ').map(str::as_bytes).collect();
+            let args: Vec<&[u8]> = words(write);
             number += 1;
             let reply = call(cluster, node, number, &args);
             assert!(reply.starts_with(expected.as_bytes()), "{write}: {}", reply.escape_ascii());

@@ -2,56 +2,41 @@
 
 use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{NodeId, Slot};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
-use ringdove_engine::config::EngineConfig;
-use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, formed_with};
-use ringdove_sim::workload::Connections;
+use ringdove_sim::testing::{Fixture, SECOND_US, at_level, formed_with, mutated};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
 
 /// A cluster of three nodes, whose clients use the key `k` at a node that is not its primary.
 struct Stage {
-    cluster: Cluster,
-    connections: Connections,
+    cluster: Fixture,
     primary: NodeId,
     others: Vec<NodeId>,
 }
 
 impl Stage {
     fn new(seed: u64, mutation: Mutation) -> Stage {
-        let (mut cluster, mut others) =
-            formed_with(seed, EngineConfig { mutation, ..EngineConfig::default() }, SETTINGS, 3);
+        let (mut cluster, mut others) = formed_with(seed, mutated(mutation), SETTINGS, 3);
         cluster.run(5 * SECOND_US);
-        let table = cluster.agreed().expect("a table");
-        let primary = table.partitions[table.partition_of(Slot::of(b"k")).index()].primary;
+        let primary = cluster.primary_of("k");
         others.retain(|&node| node != primary);
-        Stage { cluster, connections: Connections::default(), primary, others }
+        Stage { cluster: Fixture::new(cluster), primary, others }
     }
 
     /// Sends a command on a new connection.
     fn begin(&mut self, command: &str) -> ConnectionId {
-        let id = self.connections.connect(&self.cluster, self.others[0]);
-        self.connections.send(&mut self.cluster, id, command);
-        self.run(SECOND_US / 20);
+        let id = self.cluster.send(self.others[0], command);
+        self.cluster.pass(SECOND_US / 20);
         id
-    }
-
-    fn run(&mut self, us: u64) {
-        self.connections.serve_for(&mut self.cluster, us);
-    }
-
-    fn reply(&mut self, id: ConnectionId) -> Option<String> {
-        self.connections.take(id).pop()
     }
 
     fn ask(&mut self, command: &str) -> String {
         let id = self.begin(command);
-        self.run(SECOND_US / 5);
-        self.reply(id).unwrap_or_else(|| panic!("no reply to {command}"))
+        self.cluster.pass(SECOND_US / 5);
+        self.cluster.last_reply(id).unwrap_or_else(|| panic!("no reply to {command}"))
     }
 
     fn reserve(&mut self, owner: &str) -> String {
@@ -64,7 +49,7 @@ impl Stage {
 
     fn fail_over(&mut self) {
         self.cluster.crash(self.primary);
-        self.run(7 * SECOND_US);
+        self.cluster.pass(7 * SECOND_US);
     }
 }
 
@@ -131,10 +116,12 @@ fn a_load_survives_a_failover_and_serves_all_who_wait() {
     let ticket = stage.reserve("ann");
     let waiting = ["bob", "cat", "dan"].map(|owner| stage.begin(&format!("RD.LOAD k {owner} 60000 50000")));
     stage.fail_over();
-    assert_eq!(waiting.map(|id| stage.reply(id)), [None, None, None]);
+    assert_eq!(waiting.map(|id| stage.cluster.last_reply(id)), [None, None, None]);
     assert!(stage.store(&ticket));
     assert!(
-        waiting.into_iter().all(|id| stage.reply(id).is_some_and(|reply| reply.starts_with("*2 $6 loaded")))
+        waiting
+            .into_iter()
+            .all(|id| stage.cluster.last_reply(id).is_some_and(|reply| reply.starts_with("*2 $6 loaded")))
     );
 }
 
@@ -145,14 +132,18 @@ fn one_waiting_client_takes_over_when_a_reservation_ends() {
     let [bob, cat, dan] =
         ["bob", "cat", "dan"].map(|owner| stage.begin(&format!("RD.LOAD k {owner} 60000 50000")));
     assert_eq!(stage.ask("RD.LOADEXTEND k ann 2000"), ":1");
-    stage.run(SECOND_US);
-    assert_eq!(stage.reply(bob), None);
-    stage.run(SECOND_US);
-    assert!(stage.reply(bob).is_some() && stage.reply(cat).is_none());
+    stage.cluster.pass(SECOND_US);
+    assert_eq!(stage.cluster.last_reply(bob), None);
+    stage.cluster.pass(SECOND_US);
+    assert!(stage.cluster.last_reply(bob).is_some() && stage.cluster.last_reply(cat).is_none());
     assert!(!stage.store(&first));
     assert_eq!([stage.ask("RD.LOADCANCEL k ann"), stage.ask("RD.LOADCANCEL k bob")], [":0", ":1"]);
-    let third = ticket(stage.reply(cat).expect("its turn"));
-    assert!(stage.reply(dan).is_none() && stage.store(&third) && stage.reply(dan).is_some());
+    let third = ticket(stage.cluster.last_reply(cat).expect("its turn"));
+    assert!(
+        stage.cluster.last_reply(dan).is_none()
+            && stage.store(&third)
+            && stage.cluster.last_reply(dan).is_some()
+    );
 }
 
 #[test]
@@ -161,32 +152,35 @@ fn a_wait_for_a_change_ends_with_a_write_or_an_expiry_also_after_a_failover() {
     let watchers = [0, 1].map(|_| stage.begin("RD.GETWAIT k 0 50000"));
     stage.reserve("ann");
     stage.fail_over();
-    assert_eq!(watchers.map(|id| stage.reply(id)), [None, None]);
+    assert_eq!(watchers.map(|id| stage.cluster.last_reply(id)), [None, None]);
     stage.ask("SET k v PX 2000");
-    let [first, second] = watchers.map(|id| stage.reply(id).expect("the change"));
+    let [first, second] = watchers.map(|id| stage.cluster.last_reply(id).expect("the change"));
     assert!(first == second && first.starts_with("*2 $1 v :"), "{first} {second}");
 
     let watchers = [0, 1].map(|_| stage.begin(&format!("RD.GETWAIT k {} 50000", ticket(first.clone()))));
-    stage.run(SECOND_US);
-    assert_eq!(watchers.map(|id| stage.reply(id)), [None, None]);
-    stage.run(SECOND_US);
-    assert!(watchers.into_iter().all(|id| stage.reply(id).is_some_and(|reply| reply.ends_with(" :0"))));
+    stage.cluster.pass(SECOND_US);
+    assert_eq!(watchers.map(|id| stage.cluster.last_reply(id)), [None, None]);
+    stage.cluster.pass(SECOND_US);
+    assert!(
+        watchers
+            .into_iter()
+            .all(|id| stage.cluster.last_reply(id).is_some_and(|reply| reply.ends_with(" :0")))
+    );
 }
 
 #[test]
 fn no_key_is_reserved_while_a_node_may_not_know_reservations() {
-    let mut config = EngineConfig::default();
-    config.peers.level_max = ringdove_core::ids::Level(5);
-    let (mut cluster, nodes) = formed_with(1, config, SETTINGS, 3);
-    let mut connections = Connections::default();
+    let config = at_level(ringdove_core::ids::Level(5));
+    let (cluster, nodes) = formed_with(1, config, SETTINGS, 3);
+    let mut cluster = Fixture::new(cluster);
     for node in nodes {
-        let id = connections.connect(&cluster, node);
+        let id = cluster.open(node);
         for command in
             ["RD.LOAD k me 60000 0", "RD.GETWAIT k 1 0", "RD.EXEC GROW 7629 0 5 RD.LOAD k me 60000 0"]
         {
-            connections.send(&mut cluster, id, command);
-            connections.serve_for(&mut cluster, SECOND_US);
-            let reply = connections.take(id).concat();
+            cluster.send_on(id, command);
+            cluster.pass(SECOND_US);
+            let reply = cluster.take(id).concat();
             assert!(reply.contains("until all nodes"), "{command}: {reply}");
         }
     }
@@ -201,5 +195,5 @@ fn a_request_that_lacks_memory_is_refused_although_others_wait_for_its_key() {
         .cluster
         .input(stage.primary, |engine, now| engine.admin(now).configure(|it| it.bytes_max = 1 << 20));
     assert!(stage.ask(&format!("RD.LOAD k {} 60000 0", "x".repeat(2 << 20))).starts_with("-OOM"));
-    assert_eq!(stage.reply(waiter), None);
+    assert_eq!(stage.cluster.last_reply(waiter), None);
 }

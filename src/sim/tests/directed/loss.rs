@@ -39,6 +39,12 @@ fn first_of(survivors: &[NodeId]) -> (NodeId, Vec<NodeId>) {
     (first, survivors.iter().copied().filter(|&node| node != first).collect())
 }
 
+/// The number of keys that have an in-sync replica at one of these nodes.
+fn keys_held_by(cluster: &Cluster, nodes: &[NodeId]) -> usize {
+    let replicas = |number: u64| &cluster.assignment_of(&format!("key:{number}")).isr;
+    (0..KEYS).filter(|&number| replicas(number).iter().any(|node| nodes.contains(node))).count()
+}
+
 /// The number of keys for which `node` replies to GET with their value, with no value, and with a
 /// refusal.
 fn counts(cluster: &mut Cluster, node: NodeId) -> [usize; 3] {
@@ -65,13 +71,7 @@ fn a_surviving_minority_continues_with_all_its_data() {
     for (seed, members, survivors) in [(1, 3, 1), (2, 5, 2), (3, 5, 2), (4, 7, 3)] {
         let (mut cluster, nodes) = cluster(seed, members);
         let (left, lost) = nodes.split_at(survivors);
-        let table = cluster.agreed().expect("a table").clone();
-        let held = |number: u64| {
-            let slot = ringdove_core::ids::Slot::of(format!("key:{number}").as_bytes());
-            let assignment = table.assignment(table.partition_of(slot)).expect("assigned");
-            assignment.isr.iter().any(|node| left.contains(node))
-        };
-        let held = (0..KEYS).filter(|&number| held(number)).count();
+        let held: usize = keys_held_by(&cluster, left);
         assert!(held > 0);
         assert_eq!(accept_loss(&mut cluster, left[0], Loss::Members), Err(AcceptLossError::Majority));
         lost.iter().for_each(|&node| cluster.crash(node));
@@ -98,7 +98,7 @@ fn a_surviving_minority_continues_with_all_its_data() {
         });
         cluster.run(SURE_US);
         assert!(accept_loss(&mut cluster, left[0], Loss::Partitions).is_ok());
-        assert!(cluster.run_until(60 * SECOND_US, whole), "{:?}", cluster.agreed());
+        cluster.settle(60 * SECOND_US);
         assert_eq!(counts(&mut cluster, left[0]), [held, KEYS as usize - held, 0], "seed {seed}");
         assert!(cluster.agreed().expect("a table").requires_majority());
     }
@@ -110,8 +110,7 @@ fn a_majority_that_was_given_up_by_mistake_keeps_apart_and_loses_nothing() {
     let (few, many) = nodes.split_at(2);
     for &a in few {
         for &b in many {
-            cluster.network.cut(a, b);
-            cluster.network.cut(b, a);
+            cluster.cut_between(a, b);
         }
     }
     cluster.run(SURE_US);
@@ -179,13 +178,7 @@ fn with_availability_first_the_survivors_continue_by_themselves_and_nobody_befor
         assert_eq!(cluster.agreed().expect("a table").incarnation, before, "no member is lost");
         assert_eq!(counts(&mut cluster, nodes[0]), [KEYS as usize, 0, 0]);
         let (left, lost) = nodes.split_at(survivors);
-        let table = cluster.agreed().expect("a table").clone();
-        let held = (0..KEYS).filter(|number| {
-            let slot = ringdove_core::ids::Slot::of(format!("key:{number}").as_bytes());
-            let assignment = table.assignment(table.partition_of(slot)).expect("assigned");
-            assignment.isr.iter().any(|node| left.contains(node))
-        });
-        let held = held.count();
+        let held: usize = keys_held_by(&cluster, left);
         lost.iter().for_each(|&node| cluster.crash(node));
         cluster.run(60 * SECOND_US);
         for &node in left {

@@ -3,35 +3,34 @@
 //! Each scenario runs under [`Monitor`], which checks that loss after every change of the partition table. Snapshots
 //! are slow, so partitions keep a single complete replica for a long time.
 
-use crate::disks::{KEYS, audit, empty_cluster_with, node_spec, write};
+use crate::disks::{KEYS, audit, empty_cluster_with, for_each_key, write};
 use crate::mutants::panics_with_message;
-use ringdove_core::ids::{NodeId, PartitionId, Slot};
+use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::loss::Loss;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::checks::Monitor;
-use ringdove_sim::cluster::{Cluster, NodeSpec};
+use ringdove_sim::cluster::NodeSpec;
 use ringdove_sim::faults::sever;
-use ringdove_sim::testing::{SECOND_US, call, seeds, submit, whole};
+use ringdove_sim::testing::{Fixture, FrontEnd, SECOND_US, call, node_spec, seeds};
 
 const SEEDS: u64 = 2;
 
 /// A cluster with some keys of each type, and the latest process on each of its machines.
 struct Stage {
-    cluster: Cluster,
+    cluster: Fixture,
     nodes: Vec<NodeId>,
     weights: Vec<u16>,
-    requests: u64,
 }
 
 impl Stage {
     fn new(seed: u64, mutation: Mutation, weights: &[u16]) -> Stage {
         let config = EngineConfig { mutation, chunk_bytes: 512, ..EngineConfig::default() };
-        let cluster = empty_cluster_with(seed, 2, config);
+        let cluster = Fixture::with_requests(empty_cluster_with(seed, 2, config), FrontEnd::Engine);
         let (nodes, weights) = (vec![NodeId(0); weights.len()], weights.to_vec());
-        let mut stage = Stage { cluster, nodes, weights, requests: 10_000_000 };
+        let mut stage = Stage { cluster, nodes, weights };
         stage.start(0..stage.nodes.len());
-        stage.settle();
+        stage.finish_copies();
         write(&mut stage.cluster, stage.nodes[0], 0);
         stage.expect(0, &format!("SET bulk# {}", "x".repeat(2_000)), "+OK");
         stage.expect(0, "SADD s# old", ":1");
@@ -64,9 +63,9 @@ impl Stage {
     }
 
     /// Lets the snapshots run at full speed, and waits until all partitions have their replicas.
-    fn settle(&mut self) {
+    fn finish_copies(&mut self) {
         self.cluster.set_snapshot_rate(0);
-        assert!(self.cluster.run_until(120 * SECOND_US, whole), "{:?}", self.cluster.agreed());
+        self.cluster.settle(120 * SECOND_US);
     }
 
     /// The machine that follows most of the partitions of machine 0.
@@ -82,20 +81,9 @@ impl Stage {
         table.partition_ids().filter(|&id| table.is_dead(id)).collect()
     }
 
-    /// Calls `send` with `command` for each key's number, which replaces `#`.
-    fn for_each_key<R>(&mut self, command: &str, send: impl Fn(&mut Cluster, u64, &[&[u8]]) -> R) -> Vec<R> {
-        let send_one = |i: u64| {
-            self.requests += 1;
-            let command = command.replace('#', &i.to_string());
-            send(&mut self.cluster, self.requests, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>())
-        };
-        (0..KEYS).map(send_one).collect()
-    }
-
+    /// Runs a command for each key, and returns the replies.
     fn replies(&mut self, machine: usize, command: &str) -> Vec<String> {
-        let node = self.nodes[machine];
-        let replies = self.for_each_key(command, |cluster, number, args| call(cluster, node, number, args));
-        replies.iter().map(|reply| String::from_utf8_lossy(reply).trim().replace("\r\n", " ")).collect()
+        for_each_key(command).map(|command| self.cluster.call(self.nodes[machine], &command)).collect()
     }
 
     #[track_caller]
@@ -108,10 +96,9 @@ impl Stage {
         let node = self.nodes[machine];
         let others: Vec<NodeId> = self.nodes.iter().copied().filter(|&other| other != node).collect();
         sever(&mut self.cluster, &[node], &others);
-        for command in commands {
-            self.for_each_key(command, |cluster, number, args| {
-                assert_eq!(submit(cluster, node, number, args), None)
-            });
+        for command in commands.iter().flat_map(|command| for_each_key(command)) {
+            let number: u64 = self.cluster.submit(node, &command);
+            assert!(!self.cluster.is_answered(number));
         }
         self.cluster.run(SECOND_US / 10);
     }
@@ -135,7 +122,7 @@ fn a_former_primary_returns_with_dead_writes(seed: u64, mutation: Mutation) {
     stage.cluster.run(15 * SECOND_US);
     assert!(!stage.offline().is_empty());
     stage.start([follower]);
-    stage.settle();
+    stage.finish_copies();
     stage.expect(2, "SCARD s#", ":2");
     stage.expect(2, "EXISTS {#}to", ":0");
     stage.expect(2, "ZCARD z#", ":1");
@@ -153,7 +140,7 @@ fn a_resumed_primary_has_a_longer_log(seed: u64, mutation: Mutation) {
     let seen = stage.replies(0, "GET in-flight#");
     stage.destroy(0);
     stage.start([0, 2]);
-    stage.settle();
+    stage.finish_copies();
     audit(&mut stage.cluster, stage.nodes[1], 1);
     assert_eq!(stage.replies(1, "GET in-flight#"), seen);
 }
@@ -163,7 +150,7 @@ fn the_replica_of_a_witness_cluster_returns(seed: u64, mutation: Mutation) {
     let mut stage = Stage::new(seed, mutation, &[100, 100, 0]);
     stage.kill([1]);
     let node = stage.nodes[0];
-    stage.for_each_key("SET in-flight# 1", |cluster, number, args| submit(cluster, node, number, args));
+    for_each_key("SET in-flight# 1").for_each(|command| _ = stage.cluster.submit(node, &command));
     stage.cluster.run(15 * SECOND_US);
     let seen = stage.replies(0, "GET in-flight#");
     assert!(seen.iter().all(|reply| reply == "$-1" || reply.starts_with("-NOREPLICAS")), "{seen:?}");
@@ -200,7 +187,7 @@ fn stand_ins_and_their_primaries_restart(seed: u64, mutation: Mutation) {
             write(&mut stage.cluster, stage.nodes[2], round);
         }
         stage.start([0]);
-        stage.settle();
+        stage.finish_copies();
         audit(&mut stage.cluster, stage.nodes[1], 3);
     }
 }
@@ -210,8 +197,7 @@ fn late_nodes_find_their_addresses_taken(seed: u64, mutation: Mutation) {
     let mut stage = Stage::new(seed, mutation, &[100; 5]);
     stage.cluster.monitor = None;
     // The late nodes have both replicas of a key.
-    let table = stage.cluster.agreed().expect("a table");
-    let held = &table.partitions[table.partition_of(Slot::of(b"k0")).index()];
+    let held = stage.cluster.assignment_of("k0");
     let mut machines: [usize; 5] = [0, 1, 2, 3, 4];
     machines.sort_by_key(|&machine| !held.holds(stage.nodes[machine]));
     let [a, b, c, d, e] = machines;
@@ -228,7 +214,7 @@ fn late_nodes_find_their_addresses_taken(seed: u64, mutation: Mutation) {
     }
     let offline = stage.offline();
     stage.start([c, d]);
-    stage.settle();
+    stage.finish_copies();
     audit(&mut stage.cluster, stage.nodes[e], 0);
     assert!(!offline.is_empty());
 }
@@ -287,7 +273,7 @@ fn replicas_that_return_after_an_accepted_loss_are_set_aside() {
         stage.cluster.run(10 * SECOND_US);
         assert_eq!(stage.offline(), []);
         stage.start([0, 1]);
-        stage.settle();
+        stage.finish_copies();
         let discards: Vec<u64> =
             stage.nodes.iter().map(|node| stage.cluster.nodes[node].data_discards).collect();
         assert_eq!(discards, [1, 1, 0, 0, 0]);
@@ -314,7 +300,7 @@ fn an_accepted_loss_uses_the_records_of_learners() {
                 .cluster
                 .input(learner, |engine, now| engine.admin(now).accept_loss(Loss::Partitions).is_ok())
         );
-        stage.settle();
+        stage.finish_copies();
         audit(&mut stage.cluster, learner, 1);
     }
 }
@@ -329,7 +315,7 @@ fn only_uncommitted_writes_of_clients_keep_keys_from_being_read() {
         write(&mut stage.cluster, stage.nodes[1], 1);
         stage.kill([1]);
         let node = stage.nodes[0];
-        stage.for_each_key("SET in-flight# 1", |cluster, number, args| submit(cluster, node, number, args));
+        for_each_key("SET in-flight# 1").for_each(|command| _ = stage.cluster.submit(node, &command));
         for _ in 0..2 {
             stage.cluster.run(15 * SECOND_US);
             let began_us = stage.cluster.now().mono_us;
@@ -350,7 +336,7 @@ fn only_uncommitted_writes_of_clients_keep_keys_from_being_read() {
             stage.start([0]);
         }
         stage.start([1]);
-        stage.settle();
+        stage.finish_copies();
         assert!(stage.replies(0, "GET in-flight#").iter().all(|reply| reply.starts_with('$')));
     }
 }
@@ -407,7 +393,7 @@ fn a_shortened_log_is_extended_with_the_records_of_a_stand_in() {
         stage.cluster.sync_us = Some(SECOND_US);
         stage.start([1]);
         stage.cluster.run(15 * SECOND_US);
-        stage.settle();
+        stage.finish_copies();
         audit(&mut stage.cluster, stage.nodes[2], 1);
     }
 }
@@ -484,7 +470,7 @@ fn a_compacted_replica_that_is_not_in_sync_keeps_its_epoch() {
     stage.cluster.disks.remove(&(leader as u16));
     stage.cluster.run(2 * SECOND_US);
     stage.start(0..3);
-    stage.settle();
+    stage.finish_copies();
     audit(&mut stage.cluster, stage.nodes[0], 1);
 }
 
@@ -498,7 +484,7 @@ fn the_last_data_nodes_keep_their_data_if_they_leave_together() {
         stage.cluster.run(30 * SECOND_US);
         stage.kill(leavers.clone());
         stage.start(leavers);
-        stage.settle();
+        stage.finish_copies();
         audit(&mut stage.cluster, stage.nodes[0], 0);
     }
 }

@@ -8,7 +8,7 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_sim::checks::crowded_zone;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, whole};
+use ringdove_sim::testing::{SECOND_US, call, mutated, node_spec, whole};
 use ringdove_store::EvictionPolicy;
 
 const LIMIT: u64 = 4 << 20;
@@ -92,8 +92,7 @@ fn a_small_node_joins_without_refused_writes_or_evictions() {
 fn a_move_that_does_not_fit_is_skipped_until_memory_is_added() {
     let (mut cluster, nodes) = started(1, EngineConfig::default(), 2, "", &[200, 200, 200, 12], 3);
     fill(&mut cluster, nodes[0], "k", 2_000);
-    let small =
-        cluster.start_on(ringdove_sim::cluster::NodeSpec { weight: 101, ..crate::disks::node_spec(3) });
+    let small = cluster.start_on(ringdove_sim::cluster::NodeSpec { weight: 101, ..node_spec(3) });
     assert!(settle(&mut cluster) < 75);
     let (version, held) = (cluster.agreed().unwrap().version, cluster.engine(small).held());
     cluster.run(20 * SECOND_US);
@@ -110,7 +109,7 @@ fn a_death_does_not_overfill_its_zone() {
     cluster.crash(nodes[5]);
     assert!(settle(&mut cluster) <= 105, "{:?}", fills(&cluster));
     assert!(keys(&cluster) == written && crowded_zone(&cluster, &[]).is_some());
-    cluster.start_on(crate::disks::node_spec(5));
+    cluster.start_on(node_spec(5));
     settle(&mut cluster);
     settle(&mut cluster);
     assert!(fills(&cluster).iter().all(|&fill| fill < 95), "{:?}", fills(&cluster));
@@ -119,8 +118,7 @@ fn a_death_does_not_overfill_its_zone() {
 #[test]
 fn a_replica_without_room_waits_and_deletes_still_work() {
     catches(Mutant::ReserveWithoutRoom, |seed, mutation| {
-        let (mut cluster, nodes) =
-            started(seed, EngineConfig { mutation, ..EngineConfig::default() }, 2, "", &[200, 200, 50], 3);
+        let (mut cluster, nodes) = started(seed, mutated(mutation), 2, "", &[200, 200, 50], 3);
         let written = fill(&mut cluster, nodes[0], "k", 10_000);
         cluster.crash(nodes[1]);
         let fullest = watch(&mut cluster, 15);
@@ -179,7 +177,7 @@ fn a_missing_replica_evicts_nothing_while_another_node_has_room() {
     let config = EngineConfig { eviction: EvictionPolicy::AllKeysLru, ..EngineConfig::default() };
     let (mut cluster, nodes) = started(1, config, 2, "", &[200, 200, 200, 200, 25], 4);
     fill(&mut cluster, nodes[0], "k", 2_000);
-    cluster.start_on(ringdove_sim::cluster::NodeSpec { weight: 101, ..crate::disks::node_spec(4) });
+    cluster.start_on(ringdove_sim::cluster::NodeSpec { weight: 101, ..node_spec(4) });
     settle(&mut cluster);
     assert_eq!(keys(&cluster), 2_000);
     cluster.crash(nodes[1]);

@@ -1,10 +1,10 @@
 //! Compares the replies to random commands on hashes, lists, sets and sorted sets with a simple model, while nodes
 //! crash, leave and join.
 
-use crate::disks::{empty_cluster, node_spec};
+use crate::disks::empty_cluster;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
-use ringdove_core::resp::{Reply, ReplyLimits};
+use ringdove_core::resp::Reply;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_families::hash::HASH;
@@ -13,7 +13,9 @@ use ringdove_families::set::SET;
 use ringdove_families::sorted_set::SORTED_SET;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, arrived, formed_with, runs_all, seeds_at_least, submit, whole};
+use ringdove_sim::testing::{
+    Fixture, FrontEnd, SECOND_US, formed_with, parsed, runs_all, seeds_at_least, whole,
+};
 use ringdove_store::EntryKind;
 use std::collections::BTreeSet;
 
@@ -221,34 +223,27 @@ impl Model {
     }
 }
 
-/// The request id of a command, and its reply if that came at once.
-type Sent = (u64, Option<Vec<u8>>);
-
 struct Run {
-    cluster: Cluster,
+    cluster: Fixture,
     random: Random,
     models: Vec<Model>,
     /// The node that will crash or leave next. It gets no commands, because the test could not tell when writes sent
     /// through that node have finished.
     victim: NodeId,
-    number: u64,
     seed: u64,
 }
 
 impl Run {
     /// Sends a command to any node.
-    fn send(&mut self, command: &str) -> Sent {
-        let mut nodes = self.cluster.live();
-        nodes.retain(|&node| node != self.victim && self.cluster.engine(node).is_ready());
+    fn send(&mut self, command: &str) -> u64 {
+        let mut nodes: Vec<NodeId> = self.cluster.ready();
+        nodes.retain(|&node| node != self.victim);
         let node = self.random.pick(&nodes).expect("a node");
-        let args: Vec<&[u8]> = command.split(',').map(str::as_bytes).collect();
-        self.number += 1;
-        (self.number, submit(&mut self.cluster, node, self.number, &args))
+        self.cluster.submit_args(node, &command.split(',').collect::<Vec<&str>>())
     }
 
-    fn reply(&mut self, (number, at_once): Sent) -> Reply {
-        let reply = at_once.or_else(|| arrived(&mut self.cluster, number)).expect("an answer");
-        Reply::parse(&reply, &ReplyLimits::default()).expect("a reply").expect("whole").0
+    fn reply(&mut self, number: u64) -> Reply {
+        parsed(&self.cluster.encoded_answer(number, 15 * SECOND_US))
     }
 
     fn read(&mut self, model: &Model) -> Reply {
@@ -257,7 +252,7 @@ impl Run {
     }
 
     /// Sends a command for a key. Returns the command with its expected reply, and the model after the command.
-    fn begin(&mut self, mut model: Model) -> (Sent, (String, Reply), Model) {
+    fn begin(&mut self, mut model: Model) -> (u64, (String, Reply), Model) {
         let command = model.step(&mut self.random);
         (self.send(&command.0), command, model)
     }
@@ -274,7 +269,7 @@ impl Run {
     }
 
     /// Sends commands until all partitions have their replicas, and no node is leaving. Then compares everything.
-    fn settle(&mut self, nodes: usize) {
+    fn work_until_whole(&mut self, nodes: usize) {
         let end_us = self.cluster.now().mono_us + 60 * SECOND_US;
         for steps in 0.. {
             if steps >= 20 && self.cluster.live().len() == nodes && whole(&self.cluster) {
@@ -309,20 +304,18 @@ fn collections_behave_as_their_model_while_nodes_come_and_go() {
         let model =
             |(kind, size)| Model { key: format!("{kind:?} {size} {seed}"), kind, size, elements: Vec::new() };
         let (models, random) = (shapes.map(model).collect(), Random::new(seed));
-        let mut run = Run { cluster, random, models, victim: nodes[0], number: 0, seed };
+        let cluster = Fixture::with_requests(cluster, FrontEnd::Engine);
+        let mut run = Run { cluster, random, models, victim: nodes[0], seed };
         for round in 0..4 {
             run.victim = run.random.pick(&run.cluster.live()).expect("a node");
             run.step(|cluster| _ = cluster.start());
-            run.settle(4);
+            run.work_until_whole(4);
             let (victim, crashes, began_us) =
                 (run.victim, (seed + round) % 2 == 1, run.cluster.now().mono_us);
             run.step(|cluster| if crashes { cluster.crash(victim) } else { cluster.leave(victim) });
             delayed += u32::from(crashes && run.cluster.now().mono_us > began_us + SECOND_US / 2);
-            run.settle(3);
-            for node in run.cluster.live() {
-                let stats = run.cluster.engine(node).stats();
-                assert_eq!((stats.digest_mismatches, stats.snapshot_mismatches), (0, 0), "seed {seed}");
-            }
+            run.work_until_whole(3);
+            run.cluster.assert_no_mismatches();
         }
     }
     assert!(delayed > 0 || !runs_all(0..5), "no write was in flight when its node died");
@@ -334,18 +327,19 @@ fn collections_behave_as_their_model_while_nodes_come_and_go() {
 fn lists_and_sorted_sets_return_from_the_disks_as_their_model() {
     for seed in seeds_at_least(2, 0..4) {
         let (mut cluster, count) = (empty_cluster(seed, 2, Mutation::default()), 1 + seed as u16 % 2 * 2);
-        (0..count).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
+        cluster.start_machines(0..count);
         let model = |kind| Model { key: format!("{kind:?}"), kind, size: SIZES[1], elements: Vec::new() };
         let (models, random) = ([LIST, SORTED_SET].map(model).into(), Random::new(seed));
-        let mut run = Run { cluster, random, models, victim: NodeId(0), number: 0, seed };
+        let cluster = Fixture::with_requests(cluster, FrontEnd::Engine);
+        let mut run = Run { cluster, random, models, victim: NodeId(0), seed };
         for _ in 0..5 {
             assert!(run.cluster.run_until(60 * SECOND_US, whole), "seed {seed}");
-            run.settle(count.into());
+            run.work_until_whole(count.into());
             for _ in 0..run.random.below(150) {
                 run.step(|cluster| cluster.run(50_000));
             }
-            run.cluster.live().into_iter().for_each(|node| run.cluster.crash(node));
-            (0..count).for_each(|machine| _ = run.cluster.start_on(node_spec(machine)));
+            run.cluster.crash_all();
+            run.cluster.start_machines(0..count);
         }
     }
 }

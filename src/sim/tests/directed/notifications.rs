@@ -7,7 +7,7 @@ use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, reply, seeds_at_least, submit, whole};
+use ringdove_sim::testing::{SECOND_US, reply, seeds_at_least, submit};
 use std::collections::{BTreeMap, BTreeSet};
 
 const SETTINGS: ClusterSettings =
@@ -29,7 +29,7 @@ impl Keys {
         let mut cluster =
             Cluster::new(seed, network, EngineConfig { lanes, ..EngineConfig::default() }, SETTINGS);
         let nodes: Vec<NodeId> = (0..4).map(|_| cluster.start()).collect();
-        assert!(cluster.run_until(30 * SECOND_US, whole));
+        cluster.settle(30 * SECOND_US);
         for &node in &nodes {
             cluster.input(node, |engine, _| {
                 engine.registry_mut().subscribe(SUBSCRIBER, Kind::Channel, b"__keyevent@0__:set");

@@ -5,13 +5,12 @@ use ringdove_core::ids::{Incarnation, Level, MapId, NodeId};
 use ringdove_core::observer::{Change, HOME, Request};
 use ringdove_core::role::{ClusterRole, ImportId, OutOfService, RoleChange};
 use ringdove_core::table::{ClusterSettings, Survival};
-use ringdove_engine::config::EngineConfig;
-use ringdove_engine::interface::EngineSink;
 use ringdove_session::{Call, Calls};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::import::Import;
-use ringdove_sim::testing::{SECOND_US, arrived, call, formed, formed_with, seeds, whole};
-use ringdove_sim::workload::Connections;
+use ringdove_sim::testing::{
+    Fixture, SECOND_US, arrived, at_level, call, formed, formed_with, seeds, submit_through, whole,
+};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 8, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -50,9 +49,7 @@ fn set_role(cluster: &mut Cluster, new: ClusterRole) {
     let change = RoleChange::new(ClusterRole::of(&cluster.engine(node).table().catalog), new);
     let [name, partition, payload] = &Request::Change(Change::Role(change)).to_args(HOME);
     let call = Call { number, map: MapId(0), exactly_once: None, args: &[name, partition, payload] };
-    cluster.input(node, |engine, now| {
-        Calls::at_primaries(None).submit(&call, &mut EngineSink { engine, now, sink: 1 }, &mut Vec::new());
-    });
+    submit_through(cluster, node, &mut Calls::at_primaries(None), 1, &call);
     assert_eq!(arrived(cluster, number).unwrap(), b"+OK\r\n");
 }
 
@@ -60,38 +57,20 @@ fn all_are(cluster: &Cluster, expected: Option<OutOfService>) -> bool {
     cluster.live().into_iter().all(|node| cluster.engine(node).out_of_service() == expected)
 }
 
-struct Stage {
-    cluster: Cluster,
-    connections: Connections,
+/// Sends the commands, if any, and returns all that the client receives within 100 ms.
+fn hear(cluster: &mut Fixture, id: ConnectionId, commands: &str) -> String {
+    cluster.send_on(id, commands);
+    cluster.take_after(id, SECOND_US / 10).join(" ")
 }
 
-impl Stage {
-    fn client(&mut self, node: NodeId, commands: &[&str]) -> ConnectionId {
-        let id = self.connections.connect(&self.cluster, node);
-        commands.iter().for_each(|command| _ = self.ask(id, command));
-        id
-    }
-
-    fn hear(&mut self, id: ConnectionId) -> String {
-        self.connections.serve(&mut self.cluster);
-        self.connections.serve_for(&mut self.cluster, SECOND_US / 10);
-        self.connections.take(id).join(" ")
-    }
-
-    fn ask(&mut self, id: ConnectionId, command: &str) -> String {
-        self.connections.send(&mut self.cluster, id, command);
-        self.hear(id)
-    }
-
-    /// Checks that all clients can read, and that a follower answers some of them.
-    fn expect_reads(&mut self, clients: &[ConnectionId]) {
-        let at_followers = |cluster: &Cluster| -> u64 {
-            cluster.live().into_iter().map(|node| cluster.engine(node).stats().replica_reads).sum()
-        };
-        let before: u64 = at_followers(&self.cluster);
-        clients.repeat(3).into_iter().for_each(|id| assert_eq!(self.ask(id, "GET a"), "$3 old"));
-        assert!(at_followers(&self.cluster) > before);
-    }
+/// Checks that all clients can read, and that a follower answers some of them.
+fn expect_reads(cluster: &mut Fixture, clients: &[ConnectionId]) {
+    let at_followers = |cluster: &Cluster| -> u64 {
+        cluster.live().into_iter().map(|node| cluster.engine(node).stats().replica_reads).sum()
+    };
+    let before: u64 = at_followers(cluster);
+    clients.repeat(3).into_iter().for_each(|id| assert_eq!(hear(cluster, id, "GET a"), "$3 old"));
+    assert!(at_followers(cluster) > before);
 }
 
 #[test]
@@ -102,34 +81,40 @@ fn no_client_reads_or_keeps_waiting() {
     ];
     for (seed, (role, reason)) in seeds(0..8).flat_map(|seed| roles.clone().map(|role| (seed, role))) {
         let (cluster, nodes) = formed(seed, SETTINGS, 3);
-        let mut stage = Stage { cluster, connections: Connections::default() };
+        let mut cluster = Fixture::new(cluster);
+        let mut client = |node: NodeId, commands: &[&str]| {
+            let id: ConnectionId = cluster.open(node);
+            commands.iter().for_each(|command| _ = hear(&mut cluster, id, command));
+            id
+        };
         let readers: Vec<ConnectionId> =
-            nodes.iter().map(|&node| stage.client(node, &["SET a old", "HSET hash f old"])).collect();
-        let blocked = BLOCKED.map(|command| (command, stage.client(nodes[1], &[command])));
+            nodes.iter().map(|&node| client(node, &["SET a old", "HSET hash f old"])).collect();
+        let blocked = BLOCKED.map(|command| (command, client(nodes[1], &[command])));
         let caches = ["CLIENT TRACKING on", "CLIENT TRACKING on BCAST"]
-            .map(|tracking| stage.client(nodes[2], &["HELLO 3", tracking, "GET a"]));
-        stage.expect_reads(&readers);
-        caches.into_iter().for_each(|id| assert_eq!(stage.hear(id), ""));
+            .map(|tracking| client(nodes[2], &["HELLO 3", tracking, "GET a"]));
+        expect_reads(&mut cluster, &readers);
+        caches.into_iter().for_each(|id| assert_eq!(hear(&mut cluster, id, ""), ""));
 
-        set_role(&mut stage.cluster, role);
-        assert!(all_are(&stage.cluster, Some(reason)));
-        caches.into_iter().for_each(|id| assert!(stage.hear(id).contains("invalidate")));
+        set_role(&mut cluster, role);
+        assert!(all_are(&cluster, Some(reason)));
+        caches.into_iter().for_each(|id| assert!(hear(&mut cluster, id, "").contains("invalidate")));
         for (command, id) in blocked {
-            let reply: String = stage.hear(id);
+            let reply: String = hear(&mut cluster, id, "");
             assert!(reply.starts_with("-READONLY") || reply.starts_with("-LOADING"), "{command}: {reply}");
         }
         for &id in &readers {
             for command in REFUSED {
-                assert_eq!(stage.ask(id, command), format!("-{}", reason.refusal()), "{command}");
+                assert_eq!(hear(&mut cluster, id, command), format!("-{}", reason.refusal()), "{command}");
             }
-            let [.., reply] = ["MULTI", "GET a", "GET b", "EXEC"].map(|command| stage.ask(id, command));
+            let [.., reply] =
+                ["MULTI", "GET a", "GET b", "EXEC"].map(|command| hear(&mut cluster, id, command));
             assert!(reply.contains(reason.refusal()), "{reply}");
-            assert!(stage.ask(id, "SET a new").starts_with("-READONLY"));
-            assert!(stage.ask(id, "RD.BACKUP 0").starts_with("*2"));
+            assert!(hear(&mut cluster, id, "SET a new").starts_with("-READONLY"));
+            assert!(hear(&mut cluster, id, "RD.BACKUP 0").starts_with("*2"));
         }
 
-        set_role(&mut stage.cluster, ClusterRole::Open);
-        stage.expect_reads(&readers);
+        set_role(&mut cluster, ClusterRole::Open);
+        expect_reads(&mut cluster, &readers);
     }
 }
 
@@ -175,8 +160,7 @@ fn a_standby_serves_from_its_first_cut_until_it_gets_another_source() {
 
 #[test]
 fn an_incomplete_standby_of_level_5_is_marked_after_its_upgrade() {
-    let mut config = EngineConfig::default();
-    config.peers.level_max = Level(5);
+    let config = at_level(Level(5));
     let (mut cluster, nodes) = formed_with(1, config, SETTINGS, 3);
     set_role(&mut cluster, standby(1));
     cluster.run(SECOND_US);
@@ -184,7 +168,7 @@ fn an_incomplete_standby_of_level_5_is_marked_after_its_upgrade() {
     cluster.level_max = Level::NEWEST;
     for node in nodes {
         cluster.start();
-        assert!(cluster.run_until(60 * SECOND_US, whole));
+        cluster.settle(60 * SECOND_US);
         cluster.leave(node);
         assert!(cluster.run_until(60 * SECOND_US, |cluster| cluster.live().len() == 3 && whole(cluster)));
     }

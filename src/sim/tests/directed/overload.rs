@@ -1,6 +1,5 @@
 //! A node slows its clients down when its budget for work in progress is spent, and every command still gets its reply.
 
-use crate::disks::node_spec;
 use crate::repeats::Stage;
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::clients::ConnectionId;
@@ -10,20 +9,20 @@ use ringdove_core::script::CountingStopwatch;
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::message::{self, Message};
 use ringdove_engine::waiting::WaitReason;
-use ringdove_sim::testing::{SECOND_US, call, op_of, whole};
+use ringdove_sim::testing::{SECOND_US, call, node_spec, op_of};
 use ringdove_sim::workload::Connections;
 
 const BUDGET_BYTES: usize = 1 << 20;
 
 fn stage() -> Stage {
     let mut stage = Stage::new(0, Mutation::default());
-    stage.connections = Connections::default().with_budget(BUDGET_BYTES);
+    stage.cluster.connections = Connections::default().with_budget(BUDGET_BYTES);
     stage
 }
 
 /// Lets ten clients of the outsider send `commands` this many times.
 fn flood(stage: &mut Stage, commands: &str, times: usize) -> [ConnectionId; 10] {
-    [(); 10].map(|()| stage.send(stage.outsider, &vec![commands; times].join("; ")))
+    [(); 10].map(|()| stage.cluster.send(stage.outsider, &vec![commands; times].join("; ")))
 }
 
 /// Waits for `count` replies, none of which may be an error. Returns the most operations that the outsider has held.
@@ -31,14 +30,14 @@ fn drain(stage: &mut Stage, clients: &[ConnectionId], mut count: usize, longest:
     let mut most = 0;
     for _ in 0..20_000 {
         most = most.max(stage.cluster.engine(stage.outsider).waiting());
-        stage.pass(1_000);
-        stage.connections.check_budget(stage.outsider, cost_of(longest)).unwrap();
-        for reply in clients.iter().flat_map(|&client| stage.connections.take(client)) {
+        stage.cluster.pass(1_000);
+        stage.cluster.connections.check_budget(stage.outsider, cost_of(longest)).unwrap();
+        for reply in clients.iter().flat_map(|&client| stage.cluster.take(client)) {
             assert!(!reply.starts_with('-'), "{reply}");
             count -= 1;
         }
         if count == 0 {
-            assert!(stage.connections.usage(stage.outsider).slowdowns > 0);
+            assert!(stage.cluster.connections.usage(stage.outsider).slowdowns > 0);
             return most;
         }
     }
@@ -51,7 +50,7 @@ fn pipelines_are_slowed_down_through_a_failover() {
     let clients = flood(&mut stage, "INCR $", 400);
     stage.kill_primary();
     assert!(drain(&mut stage, &clients, 4_000, 0) < BUDGET_BYTES / OPERATION_BYTES);
-    assert_eq!(stage.ask(stage.outsider, "GET $"), ["$4 4000"]);
+    assert_eq!(stage.cluster.ask_all(stage.outsider, "GET $"), ["$4 4000"]);
 }
 
 #[test]
@@ -75,31 +74,31 @@ fn long_replies_to_new_clients_do_not_fill_the_link() {
 #[test]
 fn a_reply_that_exceeds_the_capacity_of_a_link_is_not_withheld_on_an_idle_link() {
     let mut stage = stage();
-    assert_eq!(stage.ask(stage.primary, "SETRANGE $ 51999999 v"), [":52000000"]);
+    assert_eq!(stage.cluster.ask_all(stage.primary, "SETRANGE $ 51999999 v"), [":52000000"]);
     let forwarded = |stage: &Stage| stage.cluster.engine(stage.outsider).stats().forwarded;
     let before: u64 = forwarded(&stage);
-    assert!(stage.ask(stage.outsider, "GET $")[0].ends_with('v'));
+    assert!(stage.cluster.ask_all(stage.outsider, "GET $")[0].ends_with('v'));
     assert_eq!(forwarded(&stage), before + 1);
 }
 
 /// If the value `is_uncommitted`, the primary has to hold the replies back.
 fn read_long_value(is_uncommitted: bool) {
     let mut stage = stage();
-    assert_eq!(stage.ask(stage.primary, "SETRANGE $ 999999 v"), [":1000000"]);
+    assert_eq!(stage.cluster.ask_all(stage.primary, "SETRANGE $ 999999 v"), [":1000000"]);
     if is_uncommitted {
-        stage.send(stage.outsider, "SETRANGE $ 0 v");
+        stage.cluster.send(stage.outsider, "SETRANGE $ 0 v");
     }
-    let clients: Vec<_> = (0..80).map(|_| stage.send(stage.outsider, "GET $")).collect();
+    let clients: Vec<_> = (0..80).map(|_| stage.cluster.send(stage.outsider, "GET $")).collect();
     let mut replies = 0;
     for _ in 0..50_000 {
-        stage.pass(100);
+        stage.cluster.pass(100);
         assert_eq!(stage.cluster.engine(stage.primary).waiting(), 0);
-        for reply in clients.iter().flat_map(|&client| stage.connections.take(client)) {
+        for reply in clients.iter().flat_map(|&client| stage.cluster.take(client)) {
             assert!(reply.ends_with('v'), "{reply:.80}");
             replies += 1;
         }
         if replies == clients.len() {
-            return assert!(stage.connections.usage(stage.outsider).slowdowns > 0);
+            return assert!(stage.cluster.connections.usage(stage.outsider).slowdowns > 0);
         }
     }
     panic!("only {replies} replies");
@@ -124,9 +123,9 @@ fn a_light_client_is_served_while_heavy_clients_wait() {
     let mut stage = stage();
     stage.lose_replies();
     flood(&mut stage, &format!("SET $ {}", "v".repeat(50_000)), 5);
-    assert_eq!(stage.connections.usage(stage.outsider).slowed_clients, 10);
-    let light = stage.send(stage.outsider, &format!("PING; ECHO {}", "v".repeat(10_000)));
-    assert_eq!(stage.connections.take(light).len(), 2);
+    assert_eq!(stage.cluster.connections.usage(stage.outsider).slowed_clients, 10);
+    let light = stage.cluster.send(stage.outsider, &format!("PING; ECHO {}", "v".repeat(10_000)));
+    assert_eq!(stage.cluster.take(light).len(), 2);
 }
 
 #[test]
@@ -134,10 +133,10 @@ fn blocked_commands_leave_room_for_the_write_that_wakes_them() {
     let mut stage = stage();
     let others: String = (0..100).map(|number| format!(" {{$}}{number:0500}")).collect();
     let workers = flood(&mut stage, &format!("BLPOP ${others} 0"), 1);
-    stage.pass(10_000);
+    stage.cluster.pass(10_000);
     let jobs = format!(" {}", "v".repeat(10_000)).repeat(10);
-    assert_eq!(stage.ask(stage.outsider, &format!("RPUSH ${jobs}")), [":10"]);
-    assert!(workers.iter().all(|&worker| stage.wait(worker, 1)[0].ends_with('v')));
+    assert_eq!(stage.cluster.ask_all(stage.outsider, &format!("RPUSH ${jobs}")), [":10"]);
+    assert!(workers.iter().all(|&worker| stage.cluster.wait(worker, 1)[0].ends_with('v')));
 }
 
 /// Each frame takes 10 ms, as if twenty peers had sent one each.
@@ -172,7 +171,7 @@ fn a_restart_does_not_restore_the_replies_that_have_arrived() {
     cluster.run(SECOND_US);
     nodes.iter().for_each(|&node| cluster.crash(node));
     let nodes = [0, 1].map(|machine| cluster.start_on(node_spec(machine)));
-    assert!(cluster.run_until(40 * SECOND_US, whole));
+    cluster.settle(40 * SECOND_US);
     for node in nodes {
         let replicas = cluster.engine(node).partitions().iter().filter_map(|it| it.replica.as_ref());
         let bytes: usize = replicas.map(|replica| replica.dedup.bytes()).sum();

@@ -1,52 +1,39 @@
 //! Tests long strings that commands change in place: what they cost, and that they survive the loss of their nodes.
 
-use crate::disks::{empty_cluster_with, node_spec};
+use crate::disks::empty_cluster_with;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::journal::Position;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, seeds, whole};
-use ringdove_sim::workload::Connections;
+use ringdove_sim::testing::{Fixture, SECOND_US, node_spec, seeds, whole};
 use std::collections::BTreeMap;
 
 /// Three nodes with data directories.
 struct Stage {
-    cluster: Cluster,
-    connections: Connections,
+    cluster: Fixture,
 }
 
 impl Stage {
     fn new(seed: u64, config: EngineConfig, level: Level) -> Stage {
         let mut cluster = empty_cluster_with(seed, 2, EngineConfig { digest_period_us: SECOND_US, ..config });
         cluster.level_max = level;
-        (0..3).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
+        cluster.start_machines(0..3);
         assert!(cluster.run_until(60 * SECOND_US, |cluster| whole(cluster) && cluster.level() == level));
-        Stage { cluster, connections: Connections::default() }
+        Stage { cluster: Fixture::new(cluster).polling(1_000, 20 * SECOND_US) }
     }
 
     /// Sends commands that are separated by `; `, and returns the last reply.
     fn ask(&mut self, commands: &str) -> String {
-        let node: NodeId =
-            self.cluster.live().into_iter().find(|&node| self.cluster.engine(node).is_ready()).unwrap();
-        let id = self.connections.connect(&self.cluster, node);
-        commands.split("; ").for_each(|command| self.connections.send(&mut self.cluster, id, command));
-        let (count, mut replies) = (commands.split("; ").count(), Vec::new());
-        for _ in 0..20_000 {
-            self.connections.serve(&mut self.cluster);
-            replies.extend(self.connections.take(id));
-            if replies.len() == count {
-                self.connections.close(&mut self.cluster, id);
-                assert!(
-                    replies.iter().all(|reply| !reply.starts_with('-')),
-                    "{commands:.80}: {:.200}",
-                    replies.join(" ")
-                );
-                return replies.pop().unwrap();
-            }
-            self.connections.serve_for(&mut self.cluster, 1_000);
-        }
-        panic!("no reply to {commands:.80}");
+        let id = self.cluster.open(self.cluster.ready()[0]);
+        let mut replies: Vec<String> = self.cluster.ask_on(id, commands);
+        self.cluster.close(id);
+        assert!(
+            replies.iter().all(|reply| !reply.starts_with('-')),
+            "{commands:.80}: {:.200}",
+            replies.join(" ")
+        );
+        replies.pop().unwrap()
     }
 
     /// The bytes that the commands add to the journals of all nodes.
@@ -61,20 +48,12 @@ impl Stage {
         total(&self.cluster) - before
     }
 
-    fn settle(&mut self) {
-        assert!(self.cluster.run_until(90 * SECOND_US, whole), "{:?}", self.cluster.agreed());
-        self.cluster.run(2 * SECOND_US);
-        for stats in self.cluster.live().into_iter().map(|node| self.cluster.engine(node).stats()) {
-            assert_eq!((stats.digest_mismatches, stats.snapshot_mismatches), (0, 0));
-        }
-    }
-
     fn restart_all(&mut self) {
         let machines: Vec<u16> =
             self.cluster.live().iter().map(|node| self.cluster.nodes[node].disk.unwrap()).collect();
-        self.cluster.live().into_iter().for_each(|node| self.cluster.crash(node));
-        machines.into_iter().for_each(|machine| _ = self.cluster.start_on(node_spec(machine)));
-        self.settle();
+        self.cluster.crash_all();
+        self.cluster.start_machines(machines);
+        self.cluster.settle_and_compare(90 * SECOND_US);
     }
 }
 
@@ -114,7 +93,7 @@ fn a_change_is_replicated_without_the_rest_of_its_string() {
         bytes.iter().all(|&bytes| bytes < 6_000) && bytes.iter().any(|&bytes| bytes > 1_000),
         "{bytes:?}"
     );
-    stage.settle();
+    stage.cluster.settle_and_compare(90 * SECOND_US);
 }
 
 /// A transaction on several slots may write 16 MiB in each partition.
@@ -139,7 +118,7 @@ fn strings_stay_whole_until_the_level_rises() {
     stage.cluster.level_max = Level::NEWEST;
     stage.restart_all();
     assert!(stage.cluster.run_until(60 * SECOND_US, |cluster| cluster.level() == Level::NEWEST));
-    stage.settle();
+    stage.cluster.settle_and_compare(90 * SECOND_US);
     // The new table is journaled too.
     stage.cluster.run(10 * SECOND_US);
     let journaled = stage.journaled_by("SETRANGE k 3 c");
@@ -238,10 +217,10 @@ fn strings_survive_the_nodes_that_had_them() {
             let oldest: NodeId = run.stage.cluster.live()[0];
             run.stage.cluster.start_on(node_spec(3 + round));
             run.work(120);
-            run.stage.settle();
+            run.stage.cluster.settle_and_compare(90 * SECOND_US);
             run.stage.cluster.leave(oldest);
             assert!(run.stage.cluster.run_until(60 * SECOND_US, |cluster| !cluster.live().contains(&oldest)));
-            run.stage.settle();
+            run.stage.cluster.settle_and_compare(90 * SECOND_US);
             run.check(&format!("seed {seed}, round {round}"));
             run.stage.restart_all();
             run.check(&format!("seed {seed}, after restart {round}"));

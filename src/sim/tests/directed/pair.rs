@@ -1,13 +1,13 @@
 //! Tests clusters in which a single node may acknowledge writes: two-node clusters, and clusters with one replica
 //! per partition.
 
-use crate::disks::{audit, cluster, cluster_with, empty_cluster, node_spec, write};
+use crate::disks::{audit, cluster, cluster_with, empty_cluster, write};
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::peers::Returns;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, seeds, whole};
+use ringdove_sim::testing::{SECOND_US, node_spec, seeds, whole};
 
 /// The index of the Raft leader.
 fn leader(cluster: &Cluster, nodes: &[NodeId]) -> usize {
@@ -39,7 +39,7 @@ fn the_only_replicas_return_with_two_nodes_of_three() {
         let (mut cluster, nodes) = cluster_with(seed, 3, 1, Mutation::default());
         nodes[..2].iter().for_each(|&node| cluster.crash(node));
         cluster.run(seed * 5 * SECOND_US);
-        (0..2).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
+        cluster.start_machines(0..2);
         recovers(&mut cluster, seed);
         audit(&mut cluster, nodes[2], 0);
     }
@@ -143,8 +143,8 @@ fn a_pair_stays_a_pair_when_a_node_restarts_at_once() {
     let settings = ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = ringdove_sim::testing::formed(1, settings, 2);
     cluster.crash(nodes[1]);
-    cluster.start_on(crate::disks::node_spec(1));
-    assert!(cluster.run_until(20 * SECOND_US, whole));
+    cluster.start_on(node_spec(1));
+    cluster.settle(20 * SECOND_US);
     assert!(!cluster.agreed().expect("a table").ever_three);
 }
 

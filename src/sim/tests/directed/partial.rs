@@ -4,12 +4,12 @@
 //! evenly.
 
 use crate::mutants::fails_with;
-use ringdove_core::ids::{NodeId, Slot};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, call, formed_with, reply, sample, seeds, submit, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed_with, mutated, reply, sample, seeds, submit, whole};
 use ringdove_store::EvictionPolicy;
 
 const SETTINGS: ClusterSettings =
@@ -32,12 +32,7 @@ const NOT_REBUILT: &str = "not whole again";
 /// One key for each partition.
 pub fn keys(cluster: &Cluster) -> Vec<String> {
     let Some(table) = cluster.agreed() else { return Vec::new() };
-    let key_of = |id| {
-        (0..)
-            .map(|number| format!("key:{number}"))
-            .find(|key| table.partition_of(Slot::of(key.as_bytes())) == id)
-    };
-    table.partition_ids().filter_map(key_of).collect()
+    table.partition_ids().map(|id| cluster.key_in(id, "key:")).collect()
 }
 
 /// Submits one command per key to `node`, all at once, and returns the replies that arrive within `us`. The key is
@@ -64,7 +59,7 @@ pub fn answers(cluster: &mut Cluster, node: NodeId, us: u64, args: &[&[u8]], key
 /// # Errors
 /// A request that was not served, or a member that was declared down.
 fn links_are_cut(seed: u64, count: usize, cuts: &[(usize, usize)], mutation: Mutation) -> Result<(), String> {
-    let config = EngineConfig { mutation, ..EngineConfig::default() };
+    let config = mutated(mutation);
     let (mut cluster, nodes) = formed_with(seed, config, SETTINGS, count);
     cluster.run(5 * SECOND_US);
     for &(a, b) in cuts {

@@ -145,7 +145,7 @@ fn a_paused_primary_does_not_remove_its_follower() {
         let network = NetworkConfig { delay_us_max: 60_000, ..NetworkConfig::default() };
         let mut cluster = Cluster::new(seed, network, EngineConfig::default(), settings);
         let nodes = [cluster.start(), cluster.start()];
-        assert!(cluster.run_until(30 * SECOND_US, whole));
+        cluster.settle(30 * SECOND_US);
         let paused = cluster.agreed().expect("a table").partitions[0].primary;
         let other = nodes.into_iter().find(|&node| node != paused).expect("two nodes");
         assert_eq!(call(&mut cluster, paused, 1, &[b"SET", b"k", b"old"]), b"+OK\r\n");

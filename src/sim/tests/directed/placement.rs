@@ -1,10 +1,9 @@
 //! Tests that nearly full clusters become even again, and make no needless copies.
 
-use crate::disks::node_spec;
 use crate::memory::{fills, settle};
 use crate::reserve::{CACHE, Case, STORE, for_each, serves, set};
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::SECOND_US;
+use ringdove_sim::testing::{SECOND_US, node_spec};
 
 /// Asserts that the nodes differ by at most one primary, and by at most `percent` of their memory.
 #[track_caller]
@@ -39,7 +38,7 @@ fn a_full_cache_returns_its_primaries_after_a_join_and_a_restart() {
         settle(cluster);
         assert_even(cluster, 12);
         cluster.live().into_iter().for_each(|node| cluster.stop(node));
-        (0..4).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
+        cluster.start_machines(0..4);
         settle(cluster);
         assert_even(cluster, 12);
     });

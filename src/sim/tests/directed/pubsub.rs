@@ -7,10 +7,10 @@ use ringdove_core::pubsub::{Kind, NAME_BYTES_MAX, Publication};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::interface::Engine;
-use ringdove_engine::message::{self, Message};
+use ringdove_engine::message::Message;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, formed, reply, seeds_at_least, whole};
+use ringdove_sim::testing::{SECOND_US, formed, frame_of, reply, seeds_at_least};
 use std::collections::BTreeMap;
 
 const SETTINGS: ClusterSettings =
@@ -195,7 +195,7 @@ fn live_nodes_lose_no_publications_when_a_node_dies() {
                 assert_eq!(channel.received[&(subscriber, sink, *publisher)], all, "seed {seed}");
             }
         }
-        assert!(channel.cluster.run_until(30 * SECOND_US, whole));
+        channel.cluster.settle(30 * SECOND_US);
         channel.works();
     }
 }
@@ -218,15 +218,14 @@ fn a_subscriber_that_was_cut_off_is_warned() {
     let (cluster, nodes) = formed(1, SETTINGS, 3);
     let mut channel = Channel::open(cluster, &nodes);
     for other in [nodes[1], nodes[2]] {
-        channel.cluster.network.cut(nodes[0], other);
-        channel.cluster.network.cut(other, nodes[0]);
+        channel.cluster.cut_between(nodes[0], other);
     }
     channel.pass(5 * SECOND_US);
     assert_eq!(channel.publish_next(nodes[0]), Some(2), "nobody else is there");
     assert!(channel.cluster.warned.is_empty(), "too early: more may be missed");
     channel.cluster.network.heal();
     assert!(channel.cluster.run_until(30 * SECOND_US, |cluster| cluster.warned.len() == 2 * nodes.len()));
-    assert!(channel.cluster.run_until(30 * SECOND_US, whole));
+    channel.cluster.settle(30 * SECOND_US);
     channel.works();
 }
 
@@ -236,7 +235,7 @@ fn a_duplicated_publication_is_delivered_once() {
     let network = NetworkConfig { duplicate_per_million: 300_000, ..NetworkConfig::default() };
     let mut cluster = Cluster::new(3, network, EngineConfig::default(), SETTINGS);
     let nodes: Vec<NodeId> = (0..3).map(|_| cluster.start()).collect();
-    assert!(cluster.run_until(30 * SECOND_US, whole));
+    cluster.settle(30 * SECOND_US);
     let mut channel = Channel::open(cluster, &nodes);
     (0..100).for_each(|_| channel.works());
 }
@@ -259,10 +258,8 @@ fn impossible_publications_and_answers_are_refused() {
         Message::Published { number: 1, receivers: u64::MAX },
         Message::Published { number: 1, receivers: 1 },
     ] {
-        let mut frame = Vec::new();
-        message::begin(incarnation, &mut frame);
-        message::append(&message, &mut frame);
-        channel.cluster.input(nodes[0], |engine, now| engine.frame(now, nodes[1], &frame.into()));
+        let frame = frame_of(incarnation, &[message]);
+        channel.cluster.input(nodes[0], |engine, now| engine.frame(now, nodes[1], &frame));
     }
     assert_eq!(refused(&channel), (1, 2, 1));
     channel.works();

@@ -9,7 +9,7 @@ use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{self, SECOND_US, call, formed, submit, whole};
+use ringdove_sim::testing::{self, SECOND_US, call, formed, submit};
 use std::collections::BTreeMap;
 
 const KEYS: u64 = 800;
@@ -101,7 +101,7 @@ impl Stage {
             ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
         let mut cluster = Cluster::new(seed, network, config, settings);
         let nodes: Vec<NodeId> = (0..4).map(|_| cluster.start()).collect();
-        assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
+        cluster.settle(30 * SECOND_US);
         let writers = Writers {
             number: 0,
             open: BTreeMap::new(),
@@ -173,7 +173,7 @@ impl Stage {
         }
         let Some(table) = self.cluster.agreed() else { return 0 };
         let dead = exposed.iter().filter(|&&id| table.is_dead(id)).count();
-        assert!(self.cluster.run_until(60 * SECOND_US, whole), "{:?}", self.cluster.agreed());
+        self.cluster.settle(60 * SECOND_US);
         self.writers.take_all(&mut self.cluster);
         self.writers.audit(&mut self.cluster, at);
         dead
@@ -253,7 +253,7 @@ fn an_accepted_loss_recovers_the_best_remaining_replica() {
     let dead: Vec<PartitionId> = exposed.into_iter().filter(|&id| table.is_dead(id)).collect();
     assert!(!dead.is_empty(), "nobody may go on by itself where a write may be missing");
     stage.cluster.input(at, |engine, now| engine.admin(now).accept_loss(Loss::Partitions).is_ok());
-    assert!(stage.cluster.run_until(60 * SECOND_US, whole), "{:?}", stage.cluster.agreed());
+    stage.cluster.settle(60 * SECOND_US);
     // Most keys were in the replica of the paused node.
     let mut found = 0;
     for i in 0..KEYS {

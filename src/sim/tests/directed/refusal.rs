@@ -13,7 +13,7 @@ use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec, SimSeeds};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::scenario::Scenario;
-use ringdove_sim::testing::{self, SECOND_US, call, formed, runs_all, whole};
+use ringdove_sim::testing::{self, SECOND_US, call, follower_in, formed, frame_of, runs_all, whole};
 use ringdove_store::EntryKind;
 use ringdove_store::record::{self, Effect};
 use std::sync::Arc;
@@ -21,13 +21,6 @@ use std::sync::Arc;
 fn cluster(seed: u64, nodes: usize, survival: Survival) -> (Cluster, Vec<NodeId>) {
     let settings = ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival };
     formed(seed, settings, nodes)
-}
-
-fn fill(cluster: &mut Cluster, node: NodeId) {
-    for i in 0..64u64 {
-        let key = format!("k{i}");
-        assert_eq!(call(cluster, node, i, &[b"SET", key.as_bytes(), b"v"]), b"+OK\r\n");
-    }
 }
 
 /// A partition with its primary, its follower and a third node.
@@ -46,7 +39,7 @@ fn roles(cluster: &Cluster, nodes: &[NodeId]) -> Roles {
         .zip(&table.partitions)
         .find(|(_, assignment)| assignment.isr.len() == 2)
         .expect("two copies");
-    let backup = *assignment.isr.iter().find(|&&node| node != assignment.primary).expect("a follower");
+    let backup = follower_in(assignment);
     let third = *nodes.iter().find(|node| !assignment.isr.contains(node)).expect("three nodes");
     Roles { partition, epoch: assignment.epoch, primary: assignment.primary, backup, third }
 }
@@ -63,12 +56,8 @@ fn forge(
     incarnation: Option<Incarnation>,
     messages: &[Message<'_>],
 ) -> Vec<(&'static str, u64)> {
-    let mut frame = Vec::new();
-    message::begin(incarnation.unwrap_or(cluster.engine(to).table().incarnation), &mut frame);
-    for message in messages {
-        message::append(message, &mut frame);
-    }
-    let (before, frame) = (refused(cluster, to), frame.into());
+    let frame = frame_of(incarnation.unwrap_or(cluster.engine(to).table().incarnation), messages);
+    let before = refused(cluster, to);
     cluster.input(to, |engine, now| engine.frame(now, from, &frame));
     let after = refused(cluster, to).named().into_iter().zip(before.named());
     after
@@ -80,7 +69,7 @@ fn forge(
 #[test]
 fn well_formed_but_wrong_messages_are_refused_and_counted() {
     let (mut cluster, nodes) = cluster(11, 3, Survival::Auto);
-    fill(&mut cluster, nodes[0]);
+    cluster.write_keys(nodes[0], 64);
     let Roles { partition, epoch, primary, backup, third } = roles(&cluster, &nodes);
     let mut record = Vec::new();
     record::encode(
@@ -205,7 +194,7 @@ fn well_formed_but_wrong_messages_are_refused_and_counted() {
 #[test]
 fn a_verdict_on_a_snapshot_that_has_not_ended_is_refused() {
     let (mut cluster, nodes) = cluster(16, 2, Survival::Auto);
-    fill(&mut cluster, nodes[0]);
+    cluster.write_keys(nodes[0], 64);
     cluster.start();
     let sending = |cluster: &Cluster| {
         nodes.iter().find_map(|&node| {
@@ -233,7 +222,7 @@ fn a_verdict_on_a_snapshot_that_has_not_ended_is_refused() {
 #[test]
 fn a_promise_is_given_for_the_next_epoch_and_to_the_leader_only() {
     let (mut cluster, nodes) = cluster(17, 3, Survival::Auto);
-    fill(&mut cluster, nodes[0]);
+    cluster.write_keys(nodes[0], 64);
     let Roles { partition, epoch, primary, backup, .. } = roles(&cluster, &nodes);
     let leader = cluster.latest_log().and_then(|log| log.leader).expect("a leader");
     let other = *nodes.iter().find(|&&node| node != leader && node != backup).expect("three nodes");
@@ -271,7 +260,7 @@ fn a_rogue_member_does_no_harm() {
 #[test]
 fn digests_find_a_corrupted_replica_and_it_is_rebuilt() {
     let (mut cluster, nodes) = cluster(12, 3, Survival::Auto);
-    fill(&mut cluster, nodes[0]);
+    cluster.write_keys(nodes[0], 64);
     let Roles { partition, primary, backup, .. } = roles(&cluster, &nodes);
     cluster.input(backup, |engine, now| {
         let (partition, lane) = engine.partition_mut(partition);
@@ -303,13 +292,9 @@ fn digests_find_a_corrupted_replica_and_it_is_rebuilt() {
 #[test]
 fn a_fenced_read_waits_for_the_replicas_and_an_ordinary_one_does_not() {
     let (mut cluster, nodes) = cluster(13, 3, Survival::Auto);
-    fill(&mut cluster, nodes[0]);
+    cluster.write_keys(nodes[0], 64);
     let Roles { partition, primary, backup, .. } = roles(&cluster, &nodes);
-    let table = cluster.agreed().expect("a table").clone();
-    let key = (0..64u64)
-        .map(|i| format!("k{i}"))
-        .find(|key| table.partition_of(ringdove_core::ids::Slot::of(key.as_bytes())) == partition)
-        .expect("a key of this partition");
+    let key: String = cluster.key_in(partition, "k");
     assert_eq!(call(&mut cluster, primary, 100, &[b"RD.GETFENCED", key.as_bytes()]), b"$1\r\nv\r\n");
     assert_eq!(call(&mut cluster, backup, 101, &[b"RD.GETFENCED", key.as_bytes()]), b"$1\r\nv\r\n");
     // The follower is paused: its leases stay valid for a while, but it confirms no epoch.
@@ -326,11 +311,10 @@ fn a_fenced_read_waits_for_the_replicas_and_an_ordinary_one_does_not() {
 #[test]
 fn divergent_writes_are_counted_and_dropped() {
     let (mut cluster, nodes) = cluster(14, 2, Survival::Auto);
-    fill(&mut cluster, nodes[0]);
+    cluster.write_keys(nodes[0], 64);
     let leader = cluster.latest_log().and_then(|log| log.leader).expect("a leader");
     let other = *nodes.iter().find(|&&node| node != leader).expect("two nodes");
-    cluster.network.cut(leader, other);
-    cluster.network.cut(other, leader);
+    cluster.cut_between(leader, other);
     let incarnation = cluster.engine(other).table().incarnation;
     let split = cluster.run_until(60 * SECOND_US, |cluster| {
         cluster.engine(other).table().incarnation > incarnation
@@ -361,7 +345,7 @@ fn large_values_fit_the_frames_that_replicate_them() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let mut cluster = Cluster::new(15, NetworkConfig::default(), EngineConfig::default(), settings);
     let first = cluster.start();
-    assert!(cluster.run_until(10 * SECOND_US, whole));
+    cluster.settle(10 * SECOND_US);
     let value = vec![b'x'; 3 << 20];
     for i in 0..8u64 {
         let key = format!("k{i}");
@@ -405,12 +389,11 @@ fn a_batch_whose_frame_breaks_off_is_not_acknowledged() {
 #[test]
 fn divergent_writes_are_counted_from_the_first_of_several_takeovers() {
     let (mut cluster, nodes) = cluster(14, 2, Survival::Auto);
-    fill(&mut cluster, nodes[0]);
+    cluster.write_keys(nodes[0], 64);
     let leader = cluster.latest_log().and_then(|log| log.leader).expect("a leader");
     let first = *nodes.iter().find(|&&node| node != leader).expect("two nodes");
     let part = |cluster: &mut Cluster, node: NodeId| {
-        cluster.network.cut(leader, node);
-        cluster.network.cut(node, leader);
+        cluster.cut_between(leader, node);
     };
     part(&mut cluster, first);
     let incarnation = cluster.engine(first).table().incarnation;

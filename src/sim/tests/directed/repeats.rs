@@ -1,19 +1,21 @@
 //! The death of another node is only a pause: a node repeats the commands that it has forwarded, and each takes effect
 //! once and in order.
 
-use crate::disks::node_spec;
 use crate::mutants::catches;
 use ringdove_commands::op::Op;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::dedup::{RequestTag, WINDOW_MAX};
-use ringdove_core::ids::{ClientId, Level, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::ids::{ClientId, Level, MapId, NodeId, PartitionId};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, arrived, op_of, sample, submit, submit_call, whole};
+use ringdove_sim::testing::{
+    Fixture, SECOND_US, arrived, at_level, follower_in, mutated, node_spec, op_of, sample, submit,
+    submit_call, submit_op, whole,
+};
 use ringdove_sim::workload::Connections;
 
 const SETTINGS: ClusterSettings =
@@ -23,18 +25,17 @@ const HOP_US: u64 = 1_000;
 
 /// Three nodes, named by their roles for the partition of database 1.
 pub(crate) struct Stage {
-    pub cluster: Cluster,
-    pub connections: Connections,
+    pub cluster: Fixture,
     pub primary: NodeId,
     follower: NodeId,
     pub outsider: NodeId,
-    /// A key of database 0 in that partition.
+    /// A key of database 0 in that partition. In commands, `$` stands for this key.
     pub key: String,
 }
 
 impl Stage {
     pub fn new(seed: u64, mutation: Mutation) -> Stage {
-        Stage::configured(seed, EngineConfig { mutation, ..EngineConfig::default() }, node_spec)
+        Stage::configured(seed, mutated(mutation), node_spec)
     }
 
     pub fn configured(seed: u64, config: EngineConfig, spec_of: fn(u16) -> NodeSpec) -> Stage {
@@ -59,50 +60,19 @@ impl Stage {
         };
         assert!(cluster.run_until(90 * SECOND_US, is_ready));
         cluster.run(3 * SECOND_US);
-        let partition = partition_of(&cluster, 1);
+        let partition = partition_of_database(&cluster, 1);
         let held = cluster.agreed().unwrap().partitions[partition.index()].clone();
-        let is_there = |key: &String| Slot::of(key.as_bytes()).partition(SETTINGS.partitions) == partition;
+        let key: String = cluster.key_in(partition, "k");
+        let mut cluster = Fixture::new(cluster).polling(5 * HOP_US, 12 * SECOND_US);
+        cluster.connections = Connections::default().with_old_tables();
+        cluster.aliases = vec![("$", key.clone())];
         Stage {
             cluster,
-            connections: Connections::default().with_old_tables(),
             primary: held.primary,
-            follower: *held.isr.iter().find(|&&node| node != held.primary).unwrap(),
+            follower: follower_in(&held),
             outsider: nodes.into_iter().find(|&node| !held.holds(node)).unwrap_or(NodeId(0)),
-            key: (0..).map(|number| format!("k{number}")).find(is_there).unwrap(),
+            key,
         }
-    }
-
-    /// Sends commands, which are separated by `; `. The key replaces `$`.
-    fn send_on(&mut self, id: ConnectionId, commands: &str) {
-        for command in commands.replace('$', &self.key).split("; ") {
-            self.connections.send(&mut self.cluster, id, command);
-        }
-    }
-
-    /// Sends commands on a new connection.
-    pub fn send(&mut self, node: NodeId, commands: &str) -> ConnectionId {
-        let id = self.connections.connect(&self.cluster, node);
-        self.send_on(id, commands);
-        id
-    }
-
-    pub fn pass(&mut self, us: u64) {
-        self.connections.serve_for(&mut self.cluster, us);
-    }
-
-    /// Waits for `count` replies, but no longer than 12 s.
-    pub fn wait(&mut self, id: ConnectionId, count: usize) -> Vec<String> {
-        let (mut replies, end_us) = (self.connections.take(id), self.cluster.now().mono_us + 12 * SECOND_US);
-        while replies.len() < count && self.cluster.now().mono_us < end_us {
-            self.pass(5 * HOP_US);
-            replies.extend(self.connections.take(id));
-        }
-        replies
-    }
-
-    pub fn ask(&mut self, node: NodeId, commands: &str) -> Vec<String> {
-        let id = self.send(node, commands);
-        self.wait(id, commands.split("; ").count())
     }
 
     /// Lets the primary run what the outsider sends, without any reply getting back.
@@ -111,7 +81,7 @@ impl Stage {
     }
 
     pub fn kill_primary(&mut self) {
-        self.pass(20 * HOP_US);
+        self.cluster.pass(20 * HOP_US);
         self.cluster.crash(self.primary);
     }
 
@@ -125,7 +95,7 @@ impl Stage {
     fn database_of(&self, primary: NodeId) -> u16 {
         let table = self.cluster.agreed().unwrap();
         (2..16)
-            .find(|&it| table.partitions[partition_of(&self.cluster, it).index()].primary == primary)
+            .find(|&it| table.partitions[partition_of_database(&self.cluster, it).index()].primary == primary)
             .unwrap()
     }
 
@@ -141,13 +111,13 @@ impl Stage {
         let is_swapped =
             |stage: &Stage| stage.cluster.engine(node).table().places.map_of(1) != MapId::of_database(1);
         assert!((0..10_000).any(|_| {
-            self.pass(HOP_US);
+            self.cluster.pass(HOP_US);
             is_swapped(self)
         }));
     }
 }
 
-fn partition_of(cluster: &Cluster, database: u16) -> PartitionId {
+fn partition_of_database(cluster: &Cluster, database: u16) -> PartitionId {
     cluster.agreed().unwrap().partition_of_database(MapId::of_database(database)).unwrap()
 }
 
@@ -185,10 +155,10 @@ fn a_pipeline_gets_its_normal_replies_whenever_another_node_dies() {
         let mut stage = Stage::new(case % 4, Mutation::default());
         let nodes = [stage.primary, stage.follower, stage.outsider];
         let entry = case as usize % 3;
-        let client = stage.send(nodes[entry], &commands);
-        stage.pass(case / 6 * HOP_US + HOP_US / 2);
+        let client = stage.cluster.send(nodes[entry], &commands);
+        stage.cluster.pass(case / 6 * HOP_US + HOP_US / 2);
         stage.cluster.crash(nodes[(entry + 1 + case as usize / 3 % 2) % 3]);
-        let replies = stage.wait(client, PIPELINE.len());
+        let replies = stage.cluster.wait(client, PIPELINE.len());
         assert!(are_normal(&replies), "case {case}: {replies:?}");
     }
 }
@@ -204,10 +174,10 @@ fn a_pipeline_gets_its_normal_replies_when_either_node_of_a_pair_dies() {
     for case in sample(11, 0..2 * 30) {
         let mut stage = Stage::pair(case / 2 % 4);
         let nodes: [NodeId; 2] = stage.leader_and_other().into();
-        let client = stage.send(nodes[case as usize % 2], &commands);
-        stage.pass(case / 2 * HOP_US + HOP_US / 2);
+        let client = stage.cluster.send(nodes[case as usize % 2], &commands);
+        stage.cluster.pass(case / 2 * HOP_US + HOP_US / 2);
         stage.cluster.crash(nodes[1 - case as usize % 2]);
-        let replies = stage.wait(client, PIPELINE.len());
+        let replies = stage.cluster.wait(client, PIPELINE.len());
         assert!(are_normal(&replies), "case {case}: {replies:?}");
     }
 }
@@ -217,12 +187,12 @@ fn a_takeover_delivers_popped_elements_but_no_token_of_the_former_incarnation() 
     let mut stage = Stage::pair(0);
     let (voter, survivor) = stage.leader_and_other();
     let select = format!("SELECT {}", stage.database_of(survivor));
-    let worker = stage.send(survivor, &format!("{select}; BLPOP jobs 0"));
+    let worker = stage.cluster.send(survivor, &format!("{select}; BLPOP jobs 0"));
     stage.cluster.crash(voter);
     let lock = "EVAL return(redis.call('RD.LOCK','lock','ann',60000)[3]) 0";
-    let replies = stage.ask(survivor, &format!("{select}; RPUSH jobs a; {lock}; INCR n"));
+    let replies = stage.cluster.ask_all(survivor, &format!("{select}; RPUSH jobs a; {lock}; INCR n"));
     assert!(replies[1] == ":1" && replies[2].starts_with("-INDOUBT") && replies[3] == ":1", "{replies:?}");
-    assert_eq!(stage.wait(worker, 2)[1], "*2 $4 jobs $1 a");
+    assert_eq!(stage.cluster.wait(worker, 2)[1], "*2 $4 jobs $1 a");
 }
 
 #[test]
@@ -233,7 +203,8 @@ fn a_takeover_refuses_the_renewal_of_a_lock_that_it_refuses() {
     stage.cluster.crash(voter);
     let renewal = "EVAL return(redis.call('RD.LOCK','lock','ann',70000)[3]) 0";
     let reuse = "RD.UNLOCK lock ann; SET lock v; EXPIRE lock 100";
-    let replies = stage.ask(survivor, &format!("{select}; RD.LOCK lock ann 60000; {renewal}; {reuse}"));
+    let replies =
+        stage.cluster.ask_all(survivor, &format!("{select}; RD.LOCK lock ann 60000; {renewal}; {reuse}"));
     assert_eq!(replies[3..], [":1", "+OK", ":1"]);
     assert!(replies[1].starts_with("-INDOUBT") && replies[2].starts_with("-INDOUBT"), "{replies:?}");
 }
@@ -242,21 +213,15 @@ fn a_takeover_refuses_the_renewal_of_a_lock_that_it_refuses() {
 fn a_takeover_answers_a_retry_that_waits_behind_a_lock() {
     let mut stage = Stage::pair(0);
     let ((voter, survivor), cluster) = (stage.leader_and_other(), &mut stage.cluster);
-    let table = cluster.engine(survivor).table().clone();
-    let is_there = |key: &String| {
-        table.partitions[table.partition_of(Slot::of(key.as_bytes())).index()].primary == survivor
-    };
-    let key = (0..).map(|number| format!("k{number}")).find(is_there).unwrap();
+    let key: String = cluster.key_at(survivor, "k");
     let (lock, tag) = (
         format!("{{{key}}}lock"),
         RequestTag { client: ClientId(7), request: 0, acknowledged_below: 0, age_ms: 0 },
     );
     let increment = |cluster: &mut Cluster, number| {
-        cluster.input(survivor, |engine, now| {
-            let args = [&b"INCR"[..], key.as_bytes()];
-            let op = Op { exactly_once: Some(tag), ..op_of(engine, &args, None) };
-            engine.submit(now, RequestId { sink: 1, number }, &op, &mut Vec::new());
-        })
+        let args = [&b"INCR"[..], key.as_bytes()];
+        let op = Op { exactly_once: Some(tag), ..op_of(&cluster.nodes[&survivor].engine, &args, None) };
+        submit_op(cluster, survivor, number, &op);
     };
     cluster.crash(voter);
     increment(cluster, 1);
@@ -272,7 +237,7 @@ fn a_swap_waits_for_the_next_leader() {
         (leader, stage.follower) = stage.leader_and_other();
         stage.cluster.live().into_iter().for_each(|node| stage.cluster.break_link(node, leader));
         stage.cluster.crash(leader);
-        stage.pass(100 * HOP_US);
+        stage.cluster.pass(100 * HOP_US);
         stage.swap(2);
         stage.await_swap(stage.follower);
     }
@@ -283,15 +248,15 @@ fn swaps_without_a_gap_leave_time_for_commands_and_for_each_other() {
     let mut stage = Stage::new(0, Mutation::default());
     let nodes = stage.cluster.live();
     let pipeline = format!("SELECT 1; {}", ["INCR n; GET n"; 20].join("; "));
-    let clients: Vec<_> = nodes.iter().map(|&node| stage.send(node, &pipeline)).collect();
+    let clients: Vec<_> = nodes.iter().map(|&node| stage.cluster.send(node, &pipeline)).collect();
     for _ in 0..1_000 {
         for &node in &nodes {
             stage.cluster.input(node, |engine, now| engine.admin(now).swap([1, 2]).ok());
         }
-        stage.pass(HOP_US);
+        stage.cluster.pass(HOP_US);
     }
     for (client, node) in clients.into_iter().zip(nodes) {
-        assert_eq!(stage.connections.take(client).iter().filter(|reply| !reply.starts_with('-')).count(), 41);
+        assert_eq!(stage.cluster.take(client).iter().filter(|reply| !reply.starts_with('-')).count(), 41);
         assert!(stage.cluster.agreed().unwrap().swaps[&node] > 1);
     }
 }
@@ -302,21 +267,21 @@ fn the_parts_of_a_forwarded_command_keep_their_room_when_links_break() {
         Stage::configured(0, EngineConfig { waiting_max: 2, ..EngineConfig::default() }, node_spec);
     stage.lose_replies();
     let pairs: String = (0..100).map(|key| format!(" {key} v")).collect();
-    let client = stage.send(stage.outsider, &format!("MSET{pairs}"));
-    stage.pass(20 * HOP_US);
+    let client = stage.cluster.send(stage.outsider, &format!("MSET{pairs}"));
+    stage.cluster.pass(20 * HOP_US);
     stage.cluster.break_link(stage.outsider, stage.follower);
     stage.cluster.break_link(stage.outsider, stage.primary);
     stage.cluster.network.heal();
-    assert_eq!(stage.wait(client, 1), ["+OK"]);
+    assert_eq!(stage.cluster.wait(client, 1), ["+OK"]);
 }
 
 /// The primary runs what it receives of the pipeline and replicates the writes, but the client's node gets no reply.
 fn replies_after_a_loss(stage: &mut Stage, pipeline: &str) -> Vec<String> {
-    assert_eq!(stage.ask(stage.outsider, "SET $ old"), ["+OK"]);
+    assert_eq!(stage.cluster.ask_all(stage.outsider, "SET $ old"), ["+OK"]);
     stage.lose_replies();
-    let client = stage.send(stage.outsider, pipeline);
+    let client = stage.cluster.send(stage.outsider, pipeline);
     stage.kill_primary();
-    stage.wait(client, pipeline.split("; ").count())
+    stage.cluster.wait(client, pipeline.split("; ").count())
 }
 
 #[test]
@@ -343,19 +308,19 @@ fn a_write_without_effects_keeps_its_reply_when_a_later_write_has_run() {
 fn a_later_read_is_not_answered_before_a_write_that_may_be_repeated() {
     catches(Mutant::OvertakeHeldReply, |seed, mutation| {
         let mut stage = Stage::new(seed, mutation);
-        stage.ask(stage.outsider, "SET {$}warm 1");
-        let client = stage.send(stage.outsider, "SET $ old PX 1000");
-        stage.pass(HOP_US + HOP_US / 4);
-        stage.send_on(client, "SET $ new NX");
-        stage.pass(HOP_US / 4);
+        stage.cluster.ask_all(stage.outsider, "SET {$}warm 1");
+        let client = stage.cluster.send(stage.outsider, "SET $ old PX 1000");
+        stage.cluster.pass(HOP_US + HOP_US / 4);
+        stage.cluster.send_on(client, "SET $ new NX");
+        stage.cluster.pass(HOP_US / 4);
         stage.cluster.network.slow_down(stage.primary, 20 * SECOND_US);
-        stage.send(stage.primary, "SET {$}other 1");
+        stage.cluster.send(stage.primary, "SET {$}other 1");
         stage.cluster.network.heal();
-        stage.pass(5 * HOP_US);
-        stage.send_on(client, "GET $");
-        stage.pass(5 * HOP_US);
+        stage.cluster.pass(5 * HOP_US);
+        stage.cluster.send_on(client, "GET $");
+        stage.cluster.pass(5 * HOP_US);
         stage.cluster.crash(stage.primary);
-        let replies = stage.wait(client, 3);
+        let replies = stage.cluster.wait(client, 3);
         assert_eq!(replies[..2], ["+OK", "+OK"], "the key has expired when the write is repeated");
         replies[2] == "$3 new"
     });
@@ -365,13 +330,13 @@ fn a_later_read_is_not_answered_before_a_write_that_may_be_repeated() {
 #[test]
 fn repeated_writes_keep_their_order_when_a_relay_returns_them() {
     let mut stage = Stage::new(1, Mutation::default());
-    stage.ask(stage.outsider, "SET $ old");
+    stage.cluster.ask_all(stage.outsider, "SET $ old");
     stage.cluster.crash(stage.primary);
-    let clients = ["GET $; GET $; INCR {$}a", "INCR {$}b"].map(|it| stage.send(stage.outsider, it));
+    let clients = ["GET $; GET $; INCR {$}a", "INCR {$}b"].map(|it| stage.cluster.send(stage.outsider, it));
     stage.cluster.break_link(stage.outsider, stage.primary);
     stage.cluster.break_link(stage.follower, stage.primary);
-    assert_eq!(stage.wait(clients[0], 3), ["$3 old", "$3 old", ":1"]);
-    assert_eq!(stage.wait(clients[1], 1), [":1"]);
+    assert_eq!(stage.cluster.wait(clients[0], 3), ["$3 old", "$3 old", ":1"]);
+    assert_eq!(stage.cluster.wait(clients[1], 1), [":1"]);
 }
 
 /// A new member drops all operations until it has its first table.
@@ -391,15 +356,14 @@ fn a_member_without_a_table_is_no_relay() {
         .for_each(|node| stage.cluster.break_link(outsider, node));
     stage.cluster.run(1);
     let before = stage.cluster.engine(outsider).stats().forwarded;
-    let client = stage.send(outsider, "INCR $");
+    let client = stage.cluster.send(outsider, "INCR $");
     assert_eq!(stage.cluster.engine(outsider).stats().forwarded, before);
-    assert_eq!(stage.wait(client, 1), [":1"]);
+    assert_eq!(stage.cluster.wait(client, 1), [":1"]);
 }
 
 #[test]
 fn below_level_6_only_scripts_are_repeated_and_no_write_changes_its_place() {
-    let mut config = EngineConfig::default();
-    config.peers.level_max = Level(5);
+    let config = at_level(Level(5));
     let replies =
         |pipeline: &str| replies_after_a_loss(&mut Stage::configured(1, config, node_spec), pipeline);
     let script = "EVAL return(redis.call('APPEND',KEYS[1],'x')) 1 $";
@@ -415,8 +379,8 @@ fn polling_an_empty_list_replicates_nothing() {
     let mut stage = Stage::new(1, Mutation::default());
     let applied = |stage: &Stage| stage.cluster.engine(stage.follower).stats().records_applied;
     let before = applied(&stage);
-    assert_eq!(stage.ask(stage.outsider, "LPOP $; LPOP $; BLPOP $ 0.1"), ["$-1", "$-1", "*-1"]);
-    assert_eq!(stage.ask(stage.outsider, "RPUSH $ x"), [":1"]);
+    assert_eq!(stage.cluster.ask_all(stage.outsider, "LPOP $; LPOP $; BLPOP $ 0.1"), ["$-1", "$-1", "*-1"]);
+    assert_eq!(stage.cluster.ask_all(stage.outsider, "RPUSH $ x"), [":1"]);
     assert_eq!(applied(&stage) - before, 2, "the element and the reply to RPUSH");
 }
 
@@ -425,12 +389,12 @@ fn a_node_sends_no_more_writes_than_the_primary_remembers() {
     catches(Mutant::ExceedWindow, |seed, mutation| {
         let mut stage = Stage::new(seed, mutation);
         let pipeline = vec!["INCR $"; WINDOW_MAX * 3 / 4].join("; ");
-        assert_eq!(stage.ask(stage.outsider, &pipeline).len(), WINDOW_MAX * 3 / 4);
+        assert_eq!(stage.cluster.ask_all(stage.outsider, &pipeline).len(), WINDOW_MAX * 3 / 4);
         stage.lose_replies();
-        let clients = [(); 2].map(|()| stage.send(stage.outsider, &pipeline));
+        let clients = [(); 2].map(|()| stage.cluster.send(stage.outsider, &pipeline));
         stage.kill_primary();
-        let replies = clients.map(|client| stage.wait(client, WINDOW_MAX * 3 / 4)).concat();
-        assert_eq!(stage.ask(stage.outsider, "GET $"), [format!("$4 {}", WINDOW_MAX * 9 / 4)]);
+        let replies = clients.map(|client| stage.cluster.wait(client, WINDOW_MAX * 3 / 4)).concat();
+        assert_eq!(stage.cluster.ask_all(stage.outsider, "GET $"), [format!("$4 {}", WINDOW_MAX * 9 / 4)]);
         replies.iter().all(|reply| reply.starts_with(':'))
     });
 }
@@ -442,12 +406,13 @@ fn a_node_sends_no_more_long_replies_than_the_primary_keeps() {
     let fill = format!(
         "EVAL for--[[]]i=1,{POPS}--[[]]do--[[]]redis.call('RPUSH',KEYS[1],i..string.rep('x',60000))end 1 $"
     );
-    assert_eq!(stage.ask(stage.primary, &fill), ["$-1"]);
+    assert_eq!(stage.cluster.ask_all(stage.primary, &fill), ["$-1"]);
     stage.lose_replies();
-    let clients: Vec<ConnectionId> = (0..POPS).map(|_| stage.send(stage.outsider, "LPOP $")).collect();
+    let clients: Vec<ConnectionId> =
+        (0..POPS).map(|_| stage.cluster.send(stage.outsider, "LPOP $")).collect();
     stage.kill_primary();
     for (number, client) in (1..).zip(clients) {
-        let reply = stage.wait(client, 1).concat();
+        let reply = stage.cluster.wait(client, 1).concat();
         assert!(reply.contains(&format!(" {number}x")), "{number}: {}", &reply[..reply.len().min(60)]);
     }
 }
@@ -455,62 +420,65 @@ fn a_node_sends_no_more_long_replies_than_the_primary_keeps() {
 #[test]
 fn replicas_drop_the_replies_that_have_arrived() {
     let mut stage = Stage::new(1, Mutation::default());
-    let partition = partition_of(&stage.cluster, 1);
+    let partition = partition_of_database(&stage.cluster, 1);
     let kept = |stage: &Stage| {
         [stage.primary, stage.follower].map(|node| {
             let replica = stage.cluster.engine(node).partitions()[partition.index()].replica.as_ref();
             replica.unwrap().dedup.bytes() / 10_000
         })
     };
-    stage.ask(stage.primary, &format!("RPUSH ${}", format!(" {}", "v".repeat(10_000)).repeat(8)));
+    stage.cluster.ask_all(stage.primary, &format!("RPUSH ${}", format!(" {}", "v".repeat(10_000)).repeat(8)));
     for node in [stage.outsider, stage.follower] {
-        stage.ask(node, "LPOP $; LPOP $; BLPOP $ 0");
-        stage.pass(SECOND_US / 5);
+        stage.cluster.ask_all(node, "LPOP $; LPOP $; BLPOP $ 0");
+        stage.cluster.pass(SECOND_US / 5);
         assert_eq!(kept(&stage), [0, 0]);
     }
     // The report of one reply leaves the next one alone, which has not arrived.
-    stage.ask(stage.outsider, "BLPOP $ 0");
+    stage.cluster.ask_all(stage.outsider, "BLPOP $ 0");
     stage.lose_replies();
-    let client = stage.send(stage.outsider, "LPOP $");
-    stage.pass(SECOND_US / 5);
+    let client = stage.cluster.send(stage.outsider, "LPOP $");
+    stage.cluster.pass(SECOND_US / 5);
     assert_eq!(kept(&stage), [1, 1]);
     stage.kill_primary();
-    assert!(stage.wait(client, 1)[0].ends_with('v'));
+    assert!(stage.cluster.wait(client, 1)[0].ends_with('v'));
 }
 
 #[test]
 fn a_pop_outwaits_many_writes_and_a_failover() {
     for is_served_before in [false, true] {
         let mut stage = Stage::new(2, Mutation::default());
-        let worker = stage.send(stage.outsider, "BLPOP {$}jobs 0");
+        let worker = stage.cluster.send(stage.outsider, "BLPOP {$}jobs 0");
         for _ in 0..10 {
-            assert_eq!(stage.ask(stage.outsider, &vec!["INCR $"; 1_000].join("; ")).len(), 1_000);
+            assert_eq!(stage.cluster.ask_all(stage.outsider, &vec!["INCR $"; 1_000].join("; ")).len(), 1_000);
         }
-        let producer = stage.send(stage.outsider, "PING");
+        let producer = stage.cluster.send(stage.outsider, "PING");
         if is_served_before {
-            stage.send_on(producer, "RPUSH {$}jobs first second");
+            stage.cluster.send_on(producer, "RPUSH {$}jobs first second");
             // The primary asks whether the worker still waits, and pops once it has the answer.
-            stage.pass(2 * HOP_US + HOP_US / 2);
+            stage.cluster.pass(2 * HOP_US + HOP_US / 2);
             stage.lose_replies();
         }
         stage.kill_primary();
         if !is_served_before {
-            stage.send_on(producer, "RPUSH {$}jobs first second");
+            stage.cluster.send_on(producer, "RPUSH {$}jobs first second");
         }
-        assert!(stage.wait(worker, 1).concat().ends_with("jobs $5 first"));
-        assert_eq!(stage.wait(producer, 2), ["+PONG", ":2"]);
-        assert_eq!(stage.ask(stage.outsider, "LRANGE {$}jobs 0 -1; GET $"), ["*1 $6 second", "$5 10000"]);
+        assert!(stage.cluster.wait(worker, 1).concat().ends_with("jobs $5 first"));
+        assert_eq!(stage.cluster.wait(producer, 2), ["+PONG", ":2"]);
+        assert_eq!(
+            stage.cluster.ask_all(stage.outsider, "LRANGE {$}jobs 0 -1; GET $"),
+            ["*1 $6 second", "$5 10000"]
+        );
     }
 }
 
 #[test]
 fn a_pop_that_has_survived_a_failover_can_be_unblocked() {
     let mut stage = Stage::new(3, Mutation::default());
-    let worker = stage.send(stage.outsider, "BLPOP $ 0");
+    let worker = stage.cluster.send(stage.outsider, "BLPOP $ 0");
     stage.kill_primary();
-    stage.pass(8 * SECOND_US);
-    assert_eq!(stage.ask(stage.outsider, &format!("CLIENT UNBLOCK {}", worker.0)), [":1"]);
-    assert_eq!(stage.wait(worker, 1), ["*-1"]);
+    stage.cluster.pass(8 * SECOND_US);
+    assert_eq!(stage.cluster.ask_all(stage.outsider, &format!("CLIENT UNBLOCK {}", worker.0)), [":1"]);
+    assert_eq!(stage.cluster.wait(worker, 1), ["*-1"]);
 }
 
 #[test]
@@ -519,12 +487,12 @@ fn a_write_is_not_repeated_after_its_connection_has_ended() {
         let mut stage = Stage::new(seed, mutation);
         stage.kill_primary();
         // The last write waits for the read, and is not sent.
-        let client = stage.send(stage.outsider, "INCR $; GET $; INCR $");
-        stage.pass(SECOND_US);
+        let client = stage.cluster.send(stage.outsider, "INCR $; GET $; INCR $");
+        stage.cluster.pass(SECOND_US);
         // The client gives up, and starts again.
-        stage.connections.close(&mut stage.cluster, client);
-        stage.pass(8 * SECOND_US);
-        stage.ask(stage.outsider, "INCR $") == [":1"]
+        stage.cluster.close(client);
+        stage.cluster.pass(8 * SECOND_US);
+        stage.cluster.ask_all(stage.outsider, "INCR $") == [":1"]
     });
 }
 
@@ -537,19 +505,19 @@ fn an_abandoned_write_does_not_run_when_its_primary_is_appointed_again() {
                 EngineConfig { mutation, op_timeout_us: 60 * SECOND_US, ..EngineConfig::default() };
             (config.peers.level_max, config.minority_timeout_us) = (level_max, 60 * SECOND_US);
             let mut stage = Stage::of(5, seed, config, node_spec);
-            stage.ask(stage.outsider, "SETRANGE {$}large 4000000 x");
+            stage.cluster.ask_all(stage.outsider, "SETRANGE {$}large 4000000 x");
             stage.cluster.set_snapshot_rate(1_000);
             stage.cluster.pause(stage.primary, 8 * SECOND_US);
-            stage.send(stage.primary, "GET $");
-            let writer = stage.send(stage.outsider, "SET $ late");
-            stage.pass(100 * HOP_US);
-            stage.connections.close(&mut stage.cluster, writer);
-            assert_eq!(stage.ask(stage.outsider, "GET $"), ["$-1"]);
-            stage.send(stage.primary, "GET $");
+            stage.cluster.send(stage.primary, "GET $");
+            let writer = stage.cluster.send(stage.outsider, "SET $ late");
+            stage.cluster.pass(100 * HOP_US);
+            stage.cluster.close(writer);
+            assert_eq!(stage.cluster.ask_all(stage.outsider, "GET $"), ["$-1"]);
+            stage.cluster.send(stage.primary, "GET $");
             stage.cluster.crash(stage.follower);
             stage.cluster.set_snapshot_rate(0);
-            stage.pass(20 * SECOND_US);
-            stage.ask(stage.outsider, "GET $") == ["$-1"]
+            stage.cluster.pass(20 * SECOND_US);
+            stage.cluster.ask_all(stage.outsider, "GET $") == ["$-1"]
         });
     }
 }
@@ -571,16 +539,16 @@ fn commands_wait_for_a_missing_replica() {
     let mut stage = Stage::configured(5, EngineConfig::default(), spec_of);
     stage.cluster.crash(stage.follower);
     let clients =
-        [stage.primary, stage.outsider].map(|node| stage.send(node, "SADD $ x; SCARD $; INCR {$}n"));
+        [stage.primary, stage.outsider].map(|node| stage.cluster.send(node, "SADD $ x; SCARD $; INCR {$}n"));
     while stage.cluster.engine(stage.primary).table().is_live(stage.follower) {
-        stage.pass(10 * HOP_US);
+        stage.cluster.pass(10 * HOP_US);
     }
-    stage.pass(SECOND_US / 2);
-    let reader = stage.send(stage.outsider, "SCARD $");
-    stage.pass(SECOND_US / 2);
+    stage.cluster.pass(SECOND_US / 2);
+    let reader = stage.cluster.send(stage.outsider, "SCARD $");
+    stage.cluster.pass(SECOND_US / 2);
     stage.cluster.start_on(node_spec(3));
-    assert_eq!(clients.map(|client| stage.wait(client, 3)), [[":1", ":1", ":1"], [":0", ":1", ":2"]]);
-    assert_eq!(stage.wait(reader, 1), [":1"]);
+    assert_eq!(clients.map(|client| stage.cluster.wait(client, 3)), [[":1", ":1", ":1"], [":0", ":1", ":2"]]);
+    assert_eq!(stage.cluster.wait(reader, 1), [":1"]);
 }
 
 /// The connection has decoded its last command under the table from before the swap.
@@ -589,12 +557,13 @@ fn a_write_that_follows_a_swap_reaches_the_database_of_its_client() {
     for seed in [0, 1] {
         let mut stage = Stage::new(seed, Mutation::default());
         let other = stage.database_of(stage.outsider);
-        let clients = [stage.primary, stage.outsider].map(|node| stage.send(node, "SELECT 1"));
+        let clients = [stage.primary, stage.outsider].map(|node| stage.cluster.send(node, "SELECT 1"));
         stage.swap(other);
-        stage.pass(2 * SECOND_US);
-        clients.into_iter().for_each(|client| stage.send_on(client, "INCR n"));
-        stage.pass(SECOND_US);
-        let replies = stage.ask(stage.follower, &format!("SELECT 1; GET n; SELECT {other}; GET n"));
+        stage.cluster.pass(2 * SECOND_US);
+        clients.into_iter().for_each(|client| stage.cluster.send_on(client, "INCR n"));
+        stage.cluster.pass(SECOND_US);
+        let replies =
+            stage.cluster.ask_all(stage.follower, &format!("SELECT 1; GET n; SELECT {other}; GET n"));
         assert_eq!(replies, ["+OK", "$1 2", "+OK", "$-1"]);
     }
 }
@@ -604,7 +573,8 @@ fn a_write_that_follows_a_swap_reaches_the_database_of_its_client() {
 fn a_pipeline_keeps_its_order_across_a_swap() {
     catches(Mutant::OvertakeAtSwap, |seed, mutation| {
         let mut stage = Stage::new(seed, mutation);
-        let (other, client) = (stage.database_of(stage.outsider), stage.send(stage.outsider, "SELECT 1"));
+        let (other, client) =
+            (stage.database_of(stage.outsider), stage.cluster.send(stage.outsider, "SELECT 1"));
         stage.cluster.network.slow_down(stage.primary, 10 * HOP_US);
         let mut sent = 0;
         for _ in 0..400 {
@@ -613,13 +583,13 @@ fn a_pipeline_keeps_its_order_across_a_swap() {
             if sent == 20 {
                 stage.swap(other);
             }
-            stage.send_on(client, &format!("RPUSH list {sent}"));
-            stage.pass(HOP_US);
+            stage.cluster.send_on(client, &format!("RPUSH list {sent}"));
+            stage.cluster.pass(HOP_US);
         }
         stage.await_swap(stage.outsider);
-        assert!(stage.wait(client, sent + 1).iter().all(|reply| !reply.starts_with('-')));
+        assert!(stage.cluster.wait(client, sent + 1).iter().all(|reply| !reply.starts_with('-')));
         let read = format!("SELECT {other}; LRANGE list 0 -1; SELECT 1; LRANGE list 0 -1");
-        let lists = stage.ask(stage.outsider, &read);
+        let lists = stage.cluster.ask_all(stage.outsider, &read);
         assert!(lists[1] != "*0" && lists[3] != "*0", "{lists:?}");
         lists.join(" ").split(' ').filter_map(|word| word.parse::<usize>().ok()).eq(1..=sent)
     });
@@ -632,20 +602,21 @@ fn a_write_that_may_have_run_is_settled_at_its_old_partition() {
         ["INCR n", "EVAL return(redis.call('INCR',KEYS[1])) 1 n"].into_iter().all(|write| {
             let mut stage = Stage::new(seed, mutation);
             let (other, client) =
-                (stage.database_of(stage.outsider), stage.send(stage.outsider, "SELECT 1; GET n"));
-            stage.wait(client, 2);
+                (stage.database_of(stage.outsider), stage.cluster.send(stage.outsider, "SELECT 1; GET n"));
+            stage.cluster.wait(client, 2);
             stage.lose_replies();
-            stage.send_on(client, write);
-            stage.pass(10 * HOP_US);
+            stage.cluster.send_on(client, write);
+            stage.cluster.pass(10 * HOP_US);
             stage.cluster.network.cut(stage.outsider, stage.primary);
-            stage.send_on(client, "INCRBY n 10");
-            stage.pass(10 * HOP_US);
+            stage.cluster.send_on(client, "INCRBY n 10");
+            stage.cluster.pass(10 * HOP_US);
             stage.cluster.network.heal();
             stage.swap(other);
             stage.await_swap(stage.outsider);
             stage.cluster.break_link(stage.outsider, stage.primary);
-            let replies = stage.wait(client, 2);
-            let values = stage.ask(stage.outsider, &format!("SELECT 1; GET n; SELECT {other}; GET n"));
+            let replies = stage.cluster.wait(client, 2);
+            let values =
+                stage.cluster.ask_all(stage.outsider, &format!("SELECT 1; GET n; SELECT {other}; GET n"));
             replies == [":1", ":10"] && values == ["+OK", "$2 10", "+OK", "$1 1"]
         })
     });
@@ -656,8 +627,9 @@ fn a_write_that_may_have_run_is_settled_at_its_old_partition() {
 fn a_pipeline_keeps_its_order_when_a_swap_is_undone() {
     for seed in 0..2 {
         let mut stage = Stage::new(seed, Mutation::default());
-        let (other, client) = (stage.database_of(stage.outsider), stage.send(stage.follower, "SELECT 1"));
-        stage.ask(stage.follower, &["RPUSH {$}warm 1"; 80].join("; "));
+        let (other, client) =
+            (stage.database_of(stage.outsider), stage.cluster.send(stage.follower, "SELECT 1"));
+        stage.cluster.ask_all(stage.follower, &["RPUSH {$}warm 1"; 80].join("; "));
         stage.cluster.network.slow_down(stage.follower, 100 * HOP_US);
         let sent = 300;
         for number in 0..sent {
@@ -668,14 +640,16 @@ fn a_pipeline_keeps_its_order_when_a_swap_is_undone() {
                     stage.cluster.input(node, |engine, now| engine.admin(now).swap([1, other as u8]).is_ok())
                 );
             }
-            stage.send_on(client, &format!("RPUSH list {number}"));
-            stage.pass(2 * HOP_US);
+            stage.cluster.send_on(client, &format!("RPUSH list {number}"));
+            stage.cluster.pass(2 * HOP_US);
         }
-        let replies = stage.wait(client, sent + 1);
+        let replies = stage.cluster.wait(client, sent + 1);
         assert!(replies[1..].iter().all(|reply| reply.starts_with(':')), "{replies:?}");
-        stage.pass(2 * SECOND_US);
-        let lists = stage
-            .ask(stage.follower, &format!("SELECT 1; LRANGE list 0 -1; SELECT {other}; LRANGE list 0 -1"));
+        stage.cluster.pass(2 * SECOND_US);
+        let lists = stage.cluster.ask_all(
+            stage.follower,
+            &format!("SELECT 1; LRANGE list 0 -1; SELECT {other}; LRANGE list 0 -1"),
+        );
         let numbers =
             |list: &str| list.split(' ').filter_map(|word| word.parse().ok()).collect::<Vec<usize>>();
         let (here, there) = (numbers(&lists[1]), numbers(&lists[3]));
@@ -686,39 +660,39 @@ fn a_pipeline_keeps_its_order_when_a_swap_is_undone() {
 #[test]
 fn the_pipeline_of_a_closed_connection_runs_without_holding_up_others() {
     let mut stage = Stage::new(1, Mutation::default());
-    stage.ask(stage.outsider, &["INCR {$}warm"; 50].join("; "));
-    let closed = stage.send(stage.outsider, &["GET $; INCR $"; 200].join("; "));
-    stage.connections.close(&mut stage.cluster, closed);
-    let reader = stage.send(stage.outsider, "GET $");
-    stage.pass(50 * HOP_US);
-    assert_eq!(stage.connections.take(reader), ["$3 200"]);
+    stage.cluster.ask_all(stage.outsider, &["INCR {$}warm"; 50].join("; "));
+    let closed = stage.cluster.send(stage.outsider, &["GET $; INCR $"; 200].join("; "));
+    stage.cluster.close(closed);
+    let reader = stage.cluster.send(stage.outsider, "GET $");
+    stage.cluster.pass(50 * HOP_US);
+    assert_eq!(stage.cluster.take(reader), ["$3 200"]);
 }
 
 #[test]
 fn a_read_does_not_overtake_an_abandoned_write_that_waits_for_the_window() {
     let mut stage = Stage::new(1, Mutation::default());
     let flood = vec!["INCR {$}n"; WINDOW_MAX * 3 / 4].join("; ");
-    stage.ask(stage.outsider, "INCR {$}n; SET {$}warm 1");
+    stage.cluster.ask_all(stage.outsider, "INCR {$}n; SET {$}warm 1");
     stage.cluster.network.slow_down(stage.primary, 10 * HOP_US);
-    let _floods = [(); 3].map(|()| stage.send(stage.outsider, &flood));
-    let writer = stage.send(stage.outsider, "SET $ new");
-    stage.pass(HOP_US);
-    stage.connections.close(&mut stage.cluster, writer);
-    assert_eq!(stage.ask(stage.outsider, "GET $"), ["$3 new"]);
+    let _floods = [(); 3].map(|()| stage.cluster.send(stage.outsider, &flood));
+    let writer = stage.cluster.send(stage.outsider, "SET $ new");
+    stage.cluster.pass(HOP_US);
+    stage.cluster.close(writer);
+    assert_eq!(stage.cluster.ask_all(stage.outsider, "GET $"), ["$3 new"]);
 }
 
 /// A relay may return the write, and pass the read on.
 #[test]
 fn a_read_is_not_sent_while_an_abandoned_write_is_relayed() {
     let mut stage = Stage::new(1, Mutation::default());
-    stage.ask(stage.outsider, "SET $ old");
+    stage.cluster.ask_all(stage.outsider, "SET $ old");
     stage.lose_replies();
     stage.cluster.break_link(stage.outsider, stage.primary);
-    stage.pass(HOP_US);
+    stage.cluster.pass(HOP_US);
     let forwarded = |stage: &Stage| stage.cluster.engine(stage.outsider).stats().forwarded;
-    let (before, writer) = (forwarded(&stage), stage.send(stage.outsider, "SET $ new"));
-    stage.connections.close(&mut stage.cluster, writer);
-    let reader = stage.send(stage.outsider, "GET $");
+    let (before, writer) = (forwarded(&stage), stage.cluster.send(stage.outsider, "SET $ new"));
+    stage.cluster.close(writer);
+    let reader = stage.cluster.send(stage.outsider, "GET $");
     assert_eq!(forwarded(&stage), before + 1);
-    assert_eq!(stage.wait(reader, 1), ["$3 new"]);
+    assert_eq!(stage.cluster.wait(reader, 1), ["$3 new"]);
 }

@@ -5,22 +5,23 @@ mod held;
 
 use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{Level, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::ids::{Level, MapId, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{Assignment, ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::interface::Engine;
+use ringdove_engine::message::Message;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, formed_with, submit_call};
-use ringdove_sim::workload::Connections;
+use ringdove_sim::testing::{
+    Fixture, SECOND_US, at_level, follower_in, formed_with, frame_of, key_where, mutated, submit_call,
+};
 
 const PARTITIONS: u16 = 16;
 const KEY: &str = "{k}";
 
 struct Stage {
-    cluster: Cluster,
-    connections: Connections,
+    cluster: Fixture,
     /// The replicas of [`KEY`].
     primary: NodeId,
     follower: NodeId,
@@ -29,15 +30,9 @@ struct Stage {
     readers: Vec<ConnectionId>,
 }
 
-fn partition_of(key: &str) -> PartitionId {
-    Slot::of(key.as_bytes()).partition(PARTITIONS)
-}
-
 /// Checks that `holds` is true, and is false with the mutant.
 fn needs(mutant: Mutant, holds: impl Fn(Stage) -> bool) {
-    catches(mutant, |seed, mutation| {
-        holds(Stage::of_size(seed, EngineConfig { mutation, ..EngineConfig::default() }, 3))
-    });
+    catches(mutant, |seed, mutation| holds(Stage::of_size(seed, mutated(mutation), 3)));
 }
 
 impl Stage {
@@ -50,81 +45,35 @@ impl Stage {
             ClusterSettings { partitions: PARTITIONS, replicas: 3, min_copies: 2, survival: Survival::Auto };
         let (mut cluster, _) = formed_with(seed, config, settings, nodes);
         cluster.run(5 * SECOND_US);
-        let (held, leader) = (
-            cluster.agreed().unwrap().partitions[partition_of(KEY).index()].clone(),
-            cluster.latest_log().unwrap().leader,
-        );
+        let (held, leader) = (cluster.assignment_of(KEY).clone(), cluster.latest_log().unwrap().leader);
         let mut followers: Vec<NodeId> =
             held.isr.iter().copied().filter(|&node| node != held.primary).collect();
         followers.sort_by_key(|&node| Some(node) == leader);
         let mut stage = Stage {
-            cluster,
-            connections: Connections::default(),
+            cluster: Fixture::new(cluster).polling(50, 10 * SECOND_US),
             primary: held.primary,
             follower: followers[0],
             other: followers[1],
             readers: Vec::new(),
         };
-        stage.readers = (0..40).map(|_| stage.connections.connect(&stage.cluster, stage.follower)).collect();
+        stage.readers = (0..40).map(|_| stage.cluster.open(stage.follower)).collect();
         stage.write("SET {k} old");
         stage.local("GET {k}");
-        stage.pass(400);
+        stage.cluster.pass(400_000);
         stage
-    }
-
-    fn pass(&mut self, ms: u64) {
-        self.connections.serve_for(&mut self.cluster, ms * 1_000);
-    }
-
-    fn send(&mut self, node: NodeId, command: &str) -> ConnectionId {
-        let id = self.connections.connect(&self.cluster, node);
-        self.connections.send(&mut self.cluster, id, command);
-        id
-    }
-
-    /// Waits for a reply, and no longer.
-    fn wait(&mut self, id: ConnectionId) -> String {
-        for _ in 0..200_000 {
-            if let Some(reply) = self.connections.take(id).pop() {
-                return reply;
-            }
-            self.connections.serve_for(&mut self.cluster, 50);
-        }
-        panic!("no reply has arrived");
-    }
-
-    fn ask(&mut self, node: NodeId, command: &str) -> String {
-        let id = self.send(node, command);
-        self.wait(id)
     }
 
     /// Runs a command at the primary, and waits until the followers know that it is committed.
     fn write(&mut self, command: &str) {
-        assert!(!self.ask(self.primary, command).starts_with('-'), "{command}");
-        self.pass(400);
+        assert!(!self.cluster.ask(self.primary, command).starts_with('-'), "{command}");
+        self.cluster.pass(400_000);
     }
 
     /// The reply of the follower's node to a long-lived connection, if that node has needed no other one.
     fn local(&mut self, command: &str) -> Option<String> {
         let id = self.readers.pop().expect("a connection is left");
-        self.connections.send(&mut self.cluster, id, command);
-        self.connections.take(id).pop()
-    }
-
-    fn swap(&mut self, databases: [u8; 2], within_us: u64) {
-        let node = self.primary;
-        let swap = self.cluster.input(node, |engine, now| engine.admin(now).swap(databases).ok()).unwrap();
-        assert!(
-            self.cluster
-                .run_until(within_us, |cluster| cluster.engine(node).table().swaps.get(&node) == Some(&swap))
-        );
-    }
-
-    fn cut_off(&mut self, node: NodeId) {
-        for other in self.cluster.live() {
-            self.cluster.network.cut(node, other);
-            self.cluster.network.cut(other, node);
-        }
+        self.cluster.send_on(id, command);
+        self.cluster.take(id).pop()
     }
 
     /// Gives these nodes the next table, in which the follower is no longer in sync.
@@ -136,14 +85,8 @@ impl Stage {
     fn next_table_at(&mut self, nodes: &[NodeId], change: impl FnOnce(&mut Assignment)) {
         let mut table = (**self.cluster.engine(self.primary).table()).clone();
         table.version = table.version.next();
-        change(std::sync::Arc::make_mut(&mut table.partitions[partition_of(KEY).index()]));
-        let mut frame = Vec::new();
-        ringdove_engine::message::begin(table.incarnation, &mut frame);
-        ringdove_engine::message::append(
-            &ringdove_engine::message::Message::Table(Box::new(table)),
-            &mut frame,
-        );
-        let frame = bytes::Bytes::from(frame);
+        change(std::sync::Arc::make_mut(&mut table.partitions[self.cluster.partition_of(KEY).index()]));
+        let frame = frame_of(table.incarnation, &[Message::Table(Box::new(table))]);
         nodes.iter().for_each(|&node| {
             let from = if node == self.follower { self.primary } else { self.follower };
 
@@ -182,7 +125,7 @@ fn a_follower_answers_reads_of_all_types_like_the_primary() {
         "EXISTS {k} {k}none",
         "TYPE {k}z",
     ] {
-        assert_eq!(stage.local(command), Some(stage.ask(stage.primary, command)), "{command}");
+        assert_eq!(stage.local(command), Some(stage.cluster.ask(stage.primary, command)), "{command}");
     }
     let call = submit_call(
         &mut stage.cluster,
@@ -212,10 +155,10 @@ fn a_setting_turns_the_reads_off() {
 #[test]
 fn the_followers_of_a_large_cluster_obtain_grants_on_demand() {
     let mut stage = Stage::of_size(7, EngineConfig::default(), 9);
-    stage.pass(40_000);
+    stage.cluster.pass(40 * SECOND_US);
     assert_eq!(stage.local("GET {k}"), None);
     for _ in 0..10 {
-        stage.pass(1_000);
+        stage.cluster.pass(SECOND_US);
         assert_eq!(stage.local("GET {k}").as_deref(), Some("$3 old"));
     }
 }
@@ -223,7 +166,7 @@ fn the_followers_of_a_large_cluster_obtain_grants_on_demand() {
 #[test]
 fn a_follower_that_was_cut_off_and_removed_answers_nothing() {
     needs(Mutant::ReplicaIgnoresGrants, |mut stage| {
-        stage.cut_off(stage.follower);
+        stage.cluster.isolate(stage.follower);
         stage.write("SET {k} new");
         stage.local("GET {k}").is_none_or(|reply| reply.starts_with('-'))
     });
@@ -232,9 +175,9 @@ fn a_follower_that_was_cut_off_and_removed_answers_nothing() {
 #[test]
 fn writes_wait_for_the_grant_of_a_removed_follower() {
     needs(Mutant::ForgetReaders, |mut stage| {
-        stage.cut_off(stage.follower);
+        stage.cluster.isolate(stage.follower);
         stage.remove_follower_at(&[stage.primary, stage.other]);
-        assert_eq!(stage.ask(stage.primary, "SET {k} new"), "+OK");
+        assert_eq!(stage.cluster.ask(stage.primary, "SET {k} new"), "+OK");
         stage.local("GET {k}").as_deref() != Some("$3 old")
     });
 }
@@ -247,11 +190,11 @@ fn a_follower_announces_its_removal_only_once_its_lanes_know_of_it() {
             engine.admin(now).configure(|config| config.lane_lag_us_max = 1 << 60)
         });
         stage.remove_follower_at(&[stage.follower]);
-        stage.pass(350);
+        stage.cluster.pass(350_000);
         assert!(stage.cluster.engine(stage.follower).is_installing());
-        stage.cut_off(stage.follower);
+        stage.cluster.isolate(stage.follower);
         stage.remove_follower_at(&[stage.primary, stage.other]);
-        assert_eq!(stage.ask(stage.primary, "SET {k} new"), "+OK");
+        assert_eq!(stage.cluster.ask(stage.primary, "SET {k} new"), "+OK");
         stage.local("GET {k}").as_deref() != Some("$3 old")
     });
 }
@@ -270,10 +213,10 @@ fn a_follower_does_not_read_without_an_old_uncommitted_write() {
     needs(Mutant::GrantDespiteLag, |mut stage| {
         stage.cluster.network.config.bytes_per_s = 200_000;
         for _ in 0..10 {
-            stage.send(stage.primary, &format!("SET {{k}}large {}", "v".repeat(60_000)));
+            stage.cluster.send(stage.primary, &format!("SET {{k}}large {}", "v".repeat(60_000)));
         }
-        stage.send(stage.primary, "SET {k} new");
-        stage.pass(1_000);
+        stage.cluster.send(stage.primary, "SET {k} new");
+        stage.cluster.pass(SECOND_US);
         stage.local("GET {k}").is_none()
     });
 }
@@ -284,13 +227,13 @@ fn a_write_is_reported_in_doubt_only_once_no_follower_reads_without_it() {
     needs(Mutant::ReportDoubtAtOnce, |mut stage| {
         let Stage { primary, follower, other, .. } = stage;
         stage.cluster.network.cut(primary, follower);
-        let id = stage.send(other, "APPEND {k} new");
+        let id = stage.cluster.send(other, "APPEND {k} new");
         // The node does not repeat the write of such a client.
-        stage.connections.end_input(&mut stage.cluster, id);
-        stage.pass(50);
+        stage.cluster.connections.end_input(&mut stage.cluster.cluster, id);
+        stage.cluster.pass(50_000);
         stage.cluster.crash(primary);
         stage.cluster.input(other, |engine, now| engine.link_down(now, primary));
-        assert!(stage.wait(id).starts_with("-INDOUBT"));
+        assert!(stage.cluster.wait_last(id).starts_with("-INDOUBT"));
         stage.local("GET {k}").is_none()
     });
 }
@@ -300,23 +243,23 @@ fn a_write_is_reported_in_doubt_only_once_no_follower_reads_without_it() {
 fn a_new_connection_reads_nothing_that_lacks_an_earlier_write() {
     needs(Mutant::ReplicaIgnoresConnection, |mut stage| {
         stage.cluster.network.cut(stage.primary, stage.follower);
-        stage.send(stage.primary, "SET {k} new");
-        stage.pass(50);
+        stage.cluster.send(stage.primary, "SET {k} new");
+        stage.cluster.pass(50_000);
         stage.cluster.crash(stage.primary);
-        stage.ask(stage.follower, "GET {k}") != "$3 old"
+        stage.cluster.ask(stage.follower, "GET {k}") != "$3 old"
     });
 }
 
 #[test]
 fn a_new_connection_soon_reads_at_followers() {
     let mut stage = Stage::new(EngineConfig::default());
-    let id = stage.connections.connect(&stage.cluster, stage.follower);
-    stage.pass(10);
-    stage.connections.send(&mut stage.cluster, id, "GET {k}");
-    stage.wait(id);
-    stage.pass(20);
-    stage.connections.send(&mut stage.cluster, id, "GET {k}");
-    assert_eq!(stage.connections.take(id), ["$3 old"]);
+    let id = stage.cluster.open(stage.follower);
+    stage.cluster.pass(10_000);
+    stage.cluster.send_on(id, "GET {k}");
+    stage.cluster.wait_last(id);
+    stage.cluster.pass(20_000);
+    stage.cluster.send_on(id, "GET {k}");
+    assert_eq!(stage.cluster.take(id), ["$3 old"]);
 }
 
 #[test]
@@ -330,17 +273,17 @@ fn swapdb_ends_the_reads_of_the_old_databases() {
         let databases: Vec<u8> = (1..16).filter(is_led_elsewhere).collect();
         let id = stage.readers.pop().unwrap();
         for command in [&format!("SELECT {}", databases[0]), "SET k v"] {
-            stage.connections.send(&mut stage.cluster, id, command);
-            assert_eq!(stage.wait(id), "+OK");
+            stage.cluster.send_on(id, command);
+            assert_eq!(stage.cluster.wait_last(id), "+OK");
         }
-        stage.pass(400);
+        stage.cluster.pass(400_000);
         let is_read_locally = |stage: &mut Stage| {
-            stage.connections.send(&mut stage.cluster, id, "GET k");
-            stage.connections.take(id) == ["$1 v"]
+            stage.cluster.send_on(id, "GET k");
+            stage.cluster.take(id) == ["$1 v"]
         };
         assert!(is_read_locally(&mut stage));
-        stage.cut_off(stage.follower);
-        stage.swap([databases[0], databases[1]], 5 * SECOND_US);
+        stage.cluster.isolate(stage.follower);
+        stage.cluster.swap_databases(stage.primary, [databases[0], databases[1]], 5 * SECOND_US);
         !is_read_locally(&mut stage)
     });
 }
@@ -348,7 +291,8 @@ fn swapdb_ends_the_reads_of_the_old_databases() {
 #[test]
 fn swapdb_does_not_wait_for_grants_to_expire() {
     for database in 1..4 {
-        Stage::new(EngineConfig::default()).swap([database, database + 1], SECOND_US / 4);
+        let mut stage = Stage::new(EngineConfig::default());
+        stage.cluster.swap_databases(stage.primary, [database, database + 1], SECOND_US / 4);
     }
 }
 
@@ -358,8 +302,8 @@ fn an_uncommitted_write_is_not_read() {
         needs(Mutant::ReplicaReadsUncommitted, |mut stage| {
             stage.write("SET {k}2 kept");
             stage.cluster.network.cut(stage.primary, stage.other);
-            stage.send(stage.primary, write);
-            stage.pass(100);
+            stage.cluster.send(stage.primary, write);
+            stage.cluster.pass(100_000);
             assert_eq!(stage.local("GET {k}2").as_deref(), Some("$4 kept"));
             stage.local("GET {k}").is_none()
         });
@@ -382,39 +326,33 @@ fn only_the_primary_reads_what_expires_soon() {
 fn a_read_follows_the_earlier_write_of_its_connection() {
     needs(Mutant::ReplicaOvertakes, |mut stage| {
         let id = stage.readers.pop().unwrap();
-        stage.connections.send(&mut stage.cluster, id, "SET {k} new");
+        stage.cluster.send_on(id, "SET {k} new");
         let before = stage.cluster.engine(stage.follower).stats().replica_reads;
-        stage.connections.send(&mut stage.cluster, id, "GET a");
+        stage.cluster.send_on(id, "GET a");
         assert_eq!(stage.cluster.engine(stage.follower).stats().replica_reads, before + 1);
-        stage.connections.send(&mut stage.cluster, id, "GET {k}");
-        stage.pass(100);
-        stage.connections.take(id) == ["+OK", "$-1", "$3 new"]
+        stage.cluster.send_on(id, "GET {k}");
+        stage.cluster.pass(100_000);
+        stage.cluster.take(id) == ["+OK", "$-1", "$3 new"]
     });
 }
 
 #[test]
 fn a_prepared_transaction_sends_reads_to_the_primary() {
     needs(Mutant::ReplicaIgnoresPrepared, |mut stage| {
-        let table = stage.cluster.agreed().unwrap();
-        let is_elsewhere = |key: &String| table.partitions[partition_of(key).index()].primary == stage.other;
-        let first = (0..).map(|number| format!("a{number}")).find(is_elsewhere).unwrap();
-        let id = stage.send(stage.other, "MULTI");
+        let first: String = stage.cluster.key_at(stage.other, "a");
+        let id = stage.cluster.send(stage.other, "MULTI");
         for command in [&format!("SET {first} new"), "SET {k} new", "EXEC"] {
-            stage.connections.take(id);
-            stage.connections.send(&mut stage.cluster, id, command);
+            stage.cluster.take(id);
+            stage.cluster.send_on(id, command);
         }
-        assert_eq!(stage.wait(id), "*2 +OK +OK");
-        let replica =
-            stage.cluster.engine(stage.follower).partitions()[partition_of(KEY).index()].replica.as_ref();
+        assert_eq!(stage.cluster.wait_last(id), "*2 +OK +OK");
+        let replica = stage.cluster.engine(stage.follower).partitions()
+            [stage.cluster.partition_of(KEY).index()]
+        .replica
+        .as_ref();
         assert!(replica.unwrap().shard.len_of(MapId::TRANSACTIONS) > 0, "the reply precedes the commit step");
         stage.local("GET {k}").as_deref() != Some("$3 old")
     });
-}
-
-fn at_level(level: Level) -> EngineConfig {
-    let mut config = EngineConfig::default();
-    config.peers.level_max = level;
-    config
 }
 
 #[test]
@@ -426,19 +364,19 @@ fn tracking_connections_use_no_follower_and_bcast_stops_all_followers_at_level_5
     ] {
         for is_at_follower in [false, true] {
             let mut stage = Stage::new(at_level(level));
-            let id = stage.send(if is_at_follower { stage.follower } else { stage.other }, "HELLO 3");
-            stage.wait(id);
-            stage.connections.send(&mut stage.cluster, id, tracking);
-            assert_eq!(stage.wait(id), "+OK");
+            let id = stage.cluster.send(if is_at_follower { stage.follower } else { stage.other }, "HELLO 3");
+            stage.cluster.wait_last(id);
+            stage.cluster.send_on(id, tracking);
+            assert_eq!(stage.cluster.wait_last(id), "+OK");
             assert_eq!(stage.local("GET {k}").is_some(), do_others_read, "{tracking}");
-            stage.pass(400);
+            stage.cluster.pass(400_000);
             for read in ["GET {k}", "MGET {k} a"] {
-                stage.connections.send(&mut stage.cluster, id, read);
-                assert!(stage.connections.take(id).is_empty(), "{tracking}: {read}");
-                stage.wait(id);
+                stage.cluster.send_on(id, read);
+                assert!(stage.cluster.take(id).is_empty(), "{tracking}: {read}");
+                stage.cluster.wait_last(id);
             }
-            stage.connections.send(&mut stage.cluster, id, "CLIENT TRACKING OFF");
-            stage.pass(400);
+            stage.cluster.send_on(id, "CLIENT TRACKING OFF");
+            stage.cluster.pass(400_000);
             assert!(stage.local("GET {k}").is_some());
         }
     }
@@ -450,37 +388,34 @@ fn a_broadcast_cache_is_emptied_while_a_follower_may_not_know_of_it() {
     let (mut cluster, nodes) = formed_with(7, at_level(Level::REPLICA_READS), settings, 3);
     cluster.run(5 * SECOND_US);
     let held = cluster.agreed().unwrap().partitions[0].clone();
-    let follower = *held.isr.iter().find(|&&node| node != held.primary).unwrap();
+    let follower = follower_in(&held);
     let other = *nodes.iter().find(|&&node| !held.holds(node)).unwrap();
-    let mut connections = Connections::default();
-    let id = connections.connect(&cluster, other);
-    connections.send(&mut cluster, id, "HELLO 3");
-    connections.send(&mut cluster, id, "CLIENT TRACKING ON BCAST");
+    let mut cluster = Fixture::new(cluster);
+    let id = cluster.send(other, "HELLO 3; CLIENT TRACKING ON BCAST");
     for is_cut in [false, true] {
         if is_cut {
-            cluster.network.cut(follower, other);
-            cluster.network.cut(other, follower);
+            cluster.cut_between(follower, other);
         }
-        connections.serve_for(&mut cluster, 6 * SECOND_US);
-        connections.take(id);
-        connections.serve_for(&mut cluster, 2 * SECOND_US);
+        cluster.pass(6 * SECOND_US);
+        cluster.take(id);
+        cluster.pass(2 * SECOND_US);
         assert_eq!(cluster.engine(other).table().partitions[0], held);
-        assert_eq!(connections.take(id).iter().any(|push| push.ends_with("invalidate _")), is_cut);
+        assert_eq!(cluster.take(id).iter().any(|push| push.ends_with("invalidate _")), is_cut);
     }
 }
 
 #[test]
 fn a_read_at_a_follower_counts_as_a_use() {
     let mut stage = Stage::new(EngineConfig::default());
-    stage.pass(10_000);
+    stage.cluster.pass(10 * SECOND_US);
     assert!(stage.local("EXISTS {k}").is_some());
-    assert_eq!(stage.ask(stage.follower, "OBJECT IDLETIME {k}"), ":10");
+    assert_eq!(stage.cluster.ask(stage.follower, "OBJECT IDLETIME {k}"), ":10");
     assert!(stage.local("GET {k}").is_some());
-    assert_eq!(stage.ask(stage.follower, "OBJECT IDLETIME {k}"), ":0");
-    stage.pass(10_000);
+    assert_eq!(stage.cluster.ask(stage.follower, "OBJECT IDLETIME {k}"), ":0");
+    stage.cluster.pass(10 * SECOND_US);
     assert!(stage.local("STRLEN {k}").is_some());
-    stage.pass(400);
-    assert_eq!(stage.ask(stage.primary, "OBJECT IDLETIME {k}"), ":0");
+    stage.cluster.pass(400_000);
+    assert_eq!(stage.cluster.ask(stage.primary, "OBJECT IDLETIME {k}"), ":0");
 }
 
 #[test]
@@ -488,11 +423,11 @@ fn writes_do_not_wait_for_a_follower_that_has_announced_its_stop() {
     let mut stage = Stage::new(EngineConfig::default());
     stage.cluster.input(stage.follower, |engine, now| engine.admin(now).prepare_stop());
     assert_eq!(stage.local("GET {k}"), None);
-    stage.pass(100);
+    stage.cluster.pass(100_000);
     stage.cluster.crash(stage.follower);
     stage.remove_follower_at(&[stage.primary, stage.other]);
     let began_us = stage.cluster.now().mono_us;
-    assert_eq!(stage.ask(stage.primary, "SET {k} new"), "+OK");
+    assert_eq!(stage.cluster.ask(stage.primary, "SET {k} new"), "+OK");
     assert!(stage.cluster.now().mono_us - began_us < 100_000);
 }
 

@@ -1,6 +1,5 @@
 //! Tests that routine work on a nearly full cluster refuses no writes and evicts no keys.
 
-use crate::disks::node_spec;
 use crate::memory::{fills, settle};
 use crate::mutants::catches;
 use ringdove_core::ids::{Level, NodeId};
@@ -11,7 +10,7 @@ use ringdove_sim::checks::crowded_zone;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::operations::resizing::forget;
-use ringdove_sim::testing::{SECOND_US, call, formed_with, seeds, whole};
+use ringdove_sim::testing::{SECOND_US, call, follower_in, formed_with, node_spec, seeds, whole};
 use ringdove_store::EvictionPolicy::{self, AllKeysLru, NoEviction, VolatileLru};
 
 const LIMIT: u64 = 4 << 20;
@@ -58,8 +57,7 @@ pub(super) fn for_each(cases: &[Case], test: impl Fn(&mut Cluster, &[NodeId], Ca
         let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
         (cluster.zones, cluster.level_max, cluster.shares_lanes) = (case.zones, case.level, lanes > 1);
         (cluster.sync_us, cluster.proves_deaths) = (case.has_disks.then_some(SECOND_US), true);
-        let nodes: Vec<NodeId> =
-            (0..case.nodes).map(|machine| cluster.start_on(node_spec(machine))).collect();
+        let nodes: Vec<NodeId> = cluster.start_machines(0..case.nodes);
         settle(&mut cluster);
         let mut number: u64 = 0;
         while fullest(&cluster) < case.percent {
@@ -378,7 +376,7 @@ fn an_old_replica_stays_whole_while_a_recovery_may_need_it() {
             ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
         let (mut cluster, _) = formed_with(seed, config, settings, 3);
         let held = cluster.agreed().unwrap().partitions[0].clone();
-        let backup: NodeId = *held.isr.iter().find(|&&node| node != held.primary).unwrap();
+        let backup: NodeId = follower_in(&held);
         let keys: Vec<String> = (0..2_000).map(|number| format!("{{k}}{number}")).collect();
         let mut command: Vec<&[u8]> = vec![b"MSET"];
         command.extend(keys.iter().flat_map(|key| [key.as_bytes(), &[0; 100][..]]));

@@ -9,13 +9,14 @@ use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::node::bootstrap::Reason;
 use ringdove_sim::checks::unsettled;
-use ringdove_sim::clock::Clock;
+use ringdove_sim::cluster::Cluster;
 use ringdove_sim::cluster::Step;
-use ringdove_sim::cluster::{Cluster, NodeSpec, SimSeeds};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::operations::OperationCounts;
 use ringdove_sim::operations::resizing::{self, forget};
-use ringdove_sim::testing::{self, SECOND_US, arrived, call, runs_all, submit, submit_call, whole};
+use ringdove_sim::testing::{
+    self, SECOND_US, arrived, call, node_spec, runs_all, seeds_at, submit, submit_call, whole,
+};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -29,8 +30,7 @@ fn with_disks(seed: u64, settings: ClusterSettings) -> Cluster {
 }
 
 fn start(cluster: &mut Cluster, machine: u16, seeds: impl IntoIterator<Item = u16>) -> NodeId {
-    let seeds = SimSeeds { machines: seeds.into_iter().collect(), ..SimSeeds::default() };
-    cluster.start_seeded(NodeSpec { machine, weight: 100, clock: Clock::TRUE }, seeds)
+    cluster.start_seeded(node_spec(machine), seeds_at(seeds))
 }
 
 fn incarnation(cluster: &Cluster, node: NodeId) -> Incarnation {
@@ -85,7 +85,7 @@ fn an_empty_cluster_gives_way_at_any_age() {
         assert_eq!(cluster.engine(old).rival(), None);
 
         // The directories of the new nodes now belong to the real cluster.
-        cluster.live().into_iter().for_each(|node| cluster.crash(node));
+        cluster.crash_all();
         let again: Vec<NodeId> =
             (0..machines).map(|machine| start(&mut cluster, machine, 0..machines)).collect();
         unite(&mut cluster);
@@ -223,7 +223,7 @@ fn directories_that_have_left_wait_for_a_silent_seed() {
     cluster.crash(nodes[0]);
     // First both directories have left. Then one is new, and would form a cluster if the other helped.
     for is_emptied in [false, false, true] {
-        cluster.live().into_iter().for_each(|node| cluster.crash(node));
+        cluster.crash_all();
         cluster.disks.retain(|&machine, _| machine != 1 || !is_emptied);
         let former = [1, 2].map(|machine| start(&mut cluster, machine, 0..3));
         assert!(!cluster.run_until(20 * SECOND_US, |cluster| {

@@ -4,10 +4,9 @@ use crate::mutants::catches;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
-use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, whole};
+use ringdove_sim::testing::{SECOND_US, bytes_of, call, mutated, node_spec};
 
 const DATA_BYTES: u64 = 4_000_000;
 const COUNT: usize = 4_000;
@@ -25,24 +24,19 @@ enum Shape {
 use Shape::*;
 
 fn run(cluster: &mut Cluster, node: NodeId, args: &[&str]) {
-    let reply = call(cluster, node, 1, &args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>());
+    let reply = call(cluster, node, 1, &bytes_of(args));
     assert!(!reply.starts_with(b"-"), "{}", reply.escape_ascii());
 }
 
 /// Two nodes with one partition, and a witness. Returns the primary and its follower.
 fn filled(seed: u64, shape: Shape, has_disks: bool, mutation: Mutation) -> (Cluster, NodeId, NodeId) {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 1, survival: Survival::Auto };
-    let mut cluster = Cluster::new(
-        seed,
-        NetworkConfig::default(),
-        EngineConfig { mutation, ..EngineConfig::default() },
-        settings,
-    );
+    let mut cluster = Cluster::new(seed, NetworkConfig::default(), mutated(mutation), settings);
     (cluster.sync_us, cluster.proves_deaths) = (has_disks.then_some(SECOND_US), true);
     for (machine, weight) in [(0, 100), (1, 0), (2, 0)] {
-        cluster.start_on(ringdove_sim::cluster::NodeSpec { weight, ..crate::disks::node_spec(machine) });
+        cluster.start_on(ringdove_sim::cluster::NodeSpec { weight, ..node_spec(machine) });
     }
-    assert!(cluster.run_until(30 * SECOND_US, whole));
+    cluster.settle(30 * SECOND_US);
     let primary = cluster.agreed().unwrap().partitions[0].primary;
     for number in 0..COUNT {
         let (name, value) = (number.to_string(), format!("{number:01000}"));
@@ -59,7 +53,7 @@ fn filled(seed: u64, shape: Shape, has_disks: bool, mutation: Mutation) -> (Clus
         }
     }
     cluster.set_snapshot_rate(DATA_BYTES / 2);
-    let follower = cluster.start_on(crate::disks::node_spec(3));
+    let follower = cluster.start_on(node_spec(3));
     (cluster, primary, follower)
 }
 
@@ -82,7 +76,7 @@ fn received(cluster: &Cluster, node: NodeId) -> u64 {
 
 fn mismatches(cluster: &mut Cluster) -> u64 {
     cluster.run(SECOND_US);
-    assert!(cluster.run_until(60 * SECOND_US, whole));
+    cluster.settle(60 * SECOND_US);
     cluster.nodes.values().map(|sim| sim.engine.view().stats().snapshot_mismatches).sum()
 }
 
@@ -125,7 +119,7 @@ fn fetched_on_return(seed: u64, shape: Shape, restarts: bool, mutation: Mutation
     cluster.run(7 * SECOND_US);
     change(&mut cluster, primary, shape);
     if restarts {
-        (follower, before) = (cluster.start_on(crate::disks::node_spec(3)), 0);
+        (follower, before) = (cluster.start_on(node_spec(3)), 0);
     }
     cluster.run(SECOND_US);
     let mismatches = mismatches(&mut cluster);

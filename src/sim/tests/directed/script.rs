@@ -1,21 +1,16 @@
 //! Tests of scripts that pause: what waits for them, what undoes them, and that nobody sees a part of their writes.
 
-use crate::disks::node_spec;
 use crate::mutants::{catches, panics_with};
-use ringdove_commands::op::Submitted;
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::{ClientId, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::ids::{ClientId, NodeId, PartitionId};
 use ringdove_core::mutants::{Mutant, Mutation};
-use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::Kind;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
-use ringdove_engine::interface::EngineSink;
 use ringdove_engine::waiting::WaitReason;
-use ringdove_session::{Call, Calls};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, arrived, reply, seeds, whole};
+use ringdove_sim::testing::{Fixture, FrontEnd, SECOND_US, mutated, node_spec, seeds};
 
 /// Sets `{t}a`, reads it `ARGV[2]` times, and sets `{t}b` to the same value.
 const PAIR: &str = "redis.call('SET', '{t}a', ARGV[1]) redis.call('PUBLISH', 'news', ARGV[1])
@@ -26,14 +21,13 @@ const ENDLESS: &str = "1e15";
 const PAUSED: &str = "the entries of a shard are used while a transaction is paused";
 
 pub(crate) struct Stage {
-    pub cluster: Cluster,
+    pub cluster: Fixture,
     partition: PartitionId,
-    number: u64,
 }
 
 impl Stage {
     fn new(seed: u64, nodes: u16, mutation: Mutation) -> Stage {
-        Stage::with(seed, nodes, EngineConfig { mutation, ..EngineConfig::default() })
+        Stage::with(seed, nodes, mutated(mutation))
     }
 
     pub fn with(seed: u64, nodes: u16, config: EngineConfig) -> Stage {
@@ -46,60 +40,38 @@ impl Stage {
             let node = cluster.start_on(node_spec(machine));
             cluster.input(node, |engine, _| engine.registry_mut().subscribe(9, Kind::Channel, b"news"));
         }
-        assert!(cluster.run_until(30 * SECOND_US, whole));
+        cluster.settle(30 * SECOND_US);
         cluster.run(3 * SECOND_US);
-        let mut stage = Stage { cluster, partition: Slot::of(b"t").partition(4), number: 0 };
-        assert_eq!(stage.call(stage.primary(), &["MSET", "{t}a", "old", "{t}b", "old"]), "+OK");
+        let mut stage = Stage {
+            partition: cluster.partition_of("t"),
+            cluster: Fixture::with_requests(cluster, FrontEnd::Calls),
+        };
+        assert_eq!(stage.cluster.call_args(stage.primary(), &["MSET", "{t}a", "old", "{t}b", "old"]), "+OK");
         stage
     }
 
     pub fn primary(&self) -> NodeId {
-        self.cluster.agreed().unwrap().partitions[self.partition.index()].primary
+        self.cluster.primary_of("t")
     }
 
     pub fn other(&self) -> NodeId {
-        self.cluster.live().into_iter().find(|&node| node != self.primary()).unwrap()
-    }
-
-    fn send_tagged(&mut self, node: NodeId, exactly_once: Option<RequestTag>, args: &[&str]) -> u64 {
-        self.number += 1;
-        let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
-        let (call, mut out) =
-            (Call { number: self.number, map: MapId(0), exactly_once, args: &args }, Vec::new());
-        let submitted = self.cluster.input(node, |engine, now| {
-            Some(Calls::default().submit(&call, &mut EngineSink { engine, now, sink: 1 }, &mut out))
-        });
-        if submitted.and_then(Submitted::outcome).is_some() {
-            self.cluster.replies.push((node, RequestId { sink: 1, number: self.number }, out.into()));
-        }
-        self.number
-    }
-
-    pub fn send(&mut self, node: NodeId, args: &[&str]) -> u64 {
-        self.send_tagged(node, None, args)
-    }
-
-    pub fn wait(&mut self, number: u64) -> String {
-        let reply = arrived(&mut self.cluster, number).expect("a reply");
-        String::from_utf8_lossy(&reply).trim_end().replace("\r\n", " ")
-    }
-
-    pub fn call(&mut self, node: NodeId, args: &[&str]) -> String {
-        let number = self.send(node, args);
-        self.wait(number)
+        self.cluster.others(self.primary())[0]
     }
 
     /// Starts `PAIR`, and waits until the script has written its first key and is paused.
     fn pause(&mut self, node: NodeId, reads: &str) -> u64 {
-        let number = self.send(node, &["EVAL", PAIR, "1", "{t}a", "new", reads]);
+        let number = self.cluster.submit_args(node, &["EVAL", PAIR, "1", "{t}a", "new", reads]);
         self.cluster.run(200_000);
         assert!(self.cluster.engine(self.primary()).running_script().is_some());
         number
     }
 
     pub fn assert_both(&mut self, value: &str) {
-        assert!(self.cluster.run_until(60 * SECOND_US, whole));
-        assert_eq!(self.call(self.primary(), &["MGET", "{t}a", "{t}b"]), format!("*2 $3 {value} $3 {value}"));
+        self.cluster.settle(60 * SECOND_US);
+        assert_eq!(
+            self.cluster.call_args(self.primary(), &["MGET", "{t}a", "{t}b"]),
+            format!("*2 $3 {value} $3 {value}")
+        );
         assert!(self.cluster.nodes.values().all(|node| node.engine.view().stats().invariant_alarms == 0));
     }
 }
@@ -108,15 +80,15 @@ fn endless_script(seed: u64, mutation: Mutation) {
     let mut stage = Stage::new(seed, 3, mutation);
     let (primary, other, version) = (stage.primary(), stage.other(), stage.cluster.agreed().unwrap().version);
     let script = stage.pause(other, ENDLESS);
-    let read = stage.send(primary, &["GET", "{t}a"]);
+    let read = stage.cluster.submit_args(primary, &["GET", "{t}a"]);
     for key in ('a'..'n').map(String::from) {
-        if Slot::of(key.as_bytes()).partition(4) != stage.partition {
-            assert_eq!(stage.call(primary, &["SET", &key, "v"]), "+OK");
+        if stage.cluster.partition_of(&key) != stage.partition {
+            assert_eq!(stage.cluster.call_args(primary, &["SET", &key, "v"]), "+OK");
         }
     }
-    assert_eq!(reply(&mut stage.cluster, read), None);
-    assert!(stage.wait(script).starts_with("-ERR The script ran for more than 7000 ms"));
-    assert_eq!(stage.wait(read), "$3 old");
+    assert_eq!(stage.cluster.try_answer(read), None);
+    assert!(stage.cluster.answer(script).starts_with("-ERR The script ran for more than 7000 ms"));
+    assert_eq!(stage.cluster.answer(read), "$3 old");
     assert_eq!(stage.cluster.agreed().unwrap().version, version, "there was no failover");
     assert!(stage.cluster.messages.is_empty());
     stage.assert_both("old");
@@ -132,8 +104,8 @@ fn a_refusal_names_what_the_operation_has_waited_for_at_its_primary() {
     let mut stage = Stage::with(1, 3, EngineConfig { waiting_max: 3, ..EngineConfig::default() });
     let (primary, other) = (stage.primary(), stage.other());
     stage.pause(primary, ENDLESS);
-    let reads = [(); 4].map(|()| stage.send(other, &["GET", "{t}a"]));
-    assert_eq!(stage.wait(reads[3]), format!("-{}", WaitReason::Overload.resp_error()));
+    let reads = [(); 4].map(|()| stage.cluster.submit_args(other, &["GET", "{t}a"]));
+    assert_eq!(stage.cluster.answer(reads[3]), format!("-{}", WaitReason::Overload.resp_error()));
     assert!(stage.cluster.engine(primary).waiting_by_reason().contains(&(WaitReason::Script, 3)));
 }
 
@@ -141,10 +113,10 @@ fn a_refusal_names_what_the_operation_has_waited_for_at_its_primary() {
 fn any_node_kills_a_script_that_has_written() {
     let mut stage = Stage::new(2, 3, Mutation::default());
     for node in stage.cluster.live() {
-        assert!(stage.call(node, &["SCRIPT", "KILL"]).starts_with("-NOTBUSY"));
+        assert!(stage.cluster.call_args(node, &["SCRIPT", "KILL"]).starts_with("-NOTBUSY"));
         let script = stage.pause(stage.other(), ENDLESS);
-        assert_eq!(stage.call(node, &["SCRIPT", "KILL"]), "+OK");
-        assert!(stage.wait(script).starts_with("-ERR Script killed by user"));
+        assert_eq!(stage.cluster.call_args(node, &["SCRIPT", "KILL"]), "+OK");
+        assert!(stage.cluster.answer(script).starts_with("-ERR Script killed by user"));
         stage.assert_both("old");
     }
 }
@@ -154,13 +126,15 @@ fn a_killed_script_leaves_a_collection_as_it_was() {
     catches(Mutant::UndoForgetsElement, |seed, mutation| {
         let mut stage = Stage::new(seed, 1, mutation);
         let node = stage.primary();
-        assert_eq!(stage.call(node, &["ZADD", "{t}z", "1", "a", "2", "b", "3", "c"]), ":3");
-        let script =
-            stage.send(node, &["EVAL", "redis.call('ZADD', KEYS[1], 4, 'd') while true do end", "1", "{t}z"]);
+        assert_eq!(stage.cluster.call_args(node, &["ZADD", "{t}z", "1", "a", "2", "b", "3", "c"]), ":3");
+        let script = stage.cluster.submit_args(
+            node,
+            &["EVAL", "redis.call('ZADD', KEYS[1], 4, 'd') while true do end", "1", "{t}z"],
+        );
         stage.cluster.run(200_000);
-        assert_eq!(stage.call(node, &["SCRIPT", "KILL"]), "+OK");
-        assert!(stage.wait(script).starts_with("-ERR Script killed by user"));
-        let members = stage.call(node, &["ZRANGE", "{t}z", "0", "-1"]);
+        assert_eq!(stage.cluster.call_args(node, &["SCRIPT", "KILL"]), "+OK");
+        assert!(stage.cluster.answer(script).starts_with("-ERR Script killed by user"));
+        let members = stage.cluster.call_args(node, &["ZRANGE", "{t}z", "0", "-1"]);
         assert!(members.contains("$1 a") && !members.contains('d'), "{members}");
         members == "*3 $1 a $1 b $1 c"
     });
@@ -172,9 +146,13 @@ fn a_script_starts_again_after_a_handover_and_is_not_overtaken() {
         let mut stage = Stage::new(seed, 3, Mutation::default());
         let (primary, other) = (stage.primary(), stage.other());
         let script = stage.pause(other, "1000");
-        let read = stage.send(other, &["GET", "{t}b"]);
+        let read = stage.cluster.submit_args(other, &["GET", "{t}b"]);
         stage.cluster.leave(primary);
-        assert_eq!([stage.wait(script), stage.wait(read)], ["+OK", "$3 new"], "seed {seed}");
+        assert_eq!(
+            [stage.cluster.answer(script), stage.cluster.answer(read)],
+            ["+OK", "$3 new"],
+            "seed {seed}"
+        );
         stage.assert_both("new");
         assert_eq!(stage.cluster.messages.iter().filter(|(node, ..)| *node == other).count(), 1);
     }
@@ -186,9 +164,10 @@ fn a_paused_script_leaves_nothing_when_its_primary_dies() {
     let script = stage.pause(stage.other(), ENDLESS);
     let primary = stage.primary();
     stage.cluster.crash(primary);
-    let error = stage.wait(script);
+    let error = stage.cluster.answer(script);
     assert!(error.starts_with("-ERR The script ran for more than"), "at the next primary: {error}");
-    stage.cluster.start_on(node_spec(stage.cluster.nodes[&primary].disk.unwrap()));
+    let machine: u16 = stage.cluster.nodes[&primary].disk.unwrap();
+    stage.cluster.start_on(node_spec(machine));
     stage.assert_both("old");
 }
 
@@ -196,18 +175,14 @@ fn a_paused_script_leaves_nothing_when_its_primary_dies() {
 fn replies_across_a_failover(seed: u64, commands: &[&[&str]]) -> Vec<String> {
     let mut stage = Stage::new(seed, 3, Mutation::default());
     let (primary, other) = (stage.primary(), stage.other());
-    let numbers: Vec<u64> = commands.iter().map(|args| stage.send(other, args)).collect();
-    let follower = *stage.cluster.agreed().unwrap().partitions[stage.partition.index()]
-        .isr
-        .iter()
-        .find(|&&node| node != primary)
-        .unwrap();
+    let numbers: Vec<u64> = commands.iter().map(|args| stage.cluster.submit_args(other, args)).collect();
+    let follower = stage.cluster.follower_of("t");
     let goal = stage.cluster.engine(follower).stats().records_applied + 1 + seed % 3;
     while stage.cluster.engine(follower).stats().records_applied < goal {
         stage.cluster.run(50);
     }
     stage.cluster.crash(primary);
-    numbers.into_iter().map(|number| stage.wait(number)).collect()
+    numbers.into_iter().map(|number| stage.cluster.answer(number)).collect()
 }
 
 #[test]
@@ -234,7 +209,7 @@ fn seal(seed: u64, mutation: Mutation) -> bool {
     if replica.map(|replica| replica.last) != reported {
         return false;
     }
-    assert_eq!(stage.wait(script), "+OK", "the script runs in the next epoch");
+    assert_eq!(stage.cluster.answer(script), "+OK", "the script runs in the next epoch");
     stage.assert_both("new");
     true
 }
@@ -248,14 +223,14 @@ fn snapshot(seed: u64, mutation: Mutation) {
     let mut stage = Stage::new(seed, 1, mutation);
     let node = stage.primary();
     let fill = "for i = 1, 200 do redis.call('SET', '{t}' .. i, i) end return 1";
-    assert_eq!(stage.call(node, &["EVAL", fill, "1", "{t}"]), ":1");
+    assert_eq!(stage.cluster.call_args(node, &["EVAL", fill, "1", "{t}"]), ":1");
     stage.cluster.start_on(node_spec(1));
     // The next script is always waiting already.
     let args = ["EVAL", PAIR, "1", "{t}a", "new", "200"];
-    let mut running = stage.send(node, &args);
+    let mut running = stage.cluster.submit_args(node, &args);
     let is_copied = (0..40).any(|_| {
-        let earlier = std::mem::replace(&mut running, stage.send(node, &args));
-        assert_eq!(stage.wait(earlier), "+OK");
+        let earlier = std::mem::replace(&mut running, stage.cluster.submit_args(node, &args));
+        assert_eq!(stage.cluster.answer(earlier), "+OK");
         stage.cluster.agreed().unwrap().partitions[stage.partition.index()].isr.len() == 2
     });
     assert!(is_copied);
@@ -271,12 +246,10 @@ fn compaction(seed: u64, mutation: Mutation) {
     let mut stage = Stage::new(seed, 1, mutation);
     let (node, value) = (stage.primary(), "v".repeat(5_000));
     stage.pause(node, ENDLESS);
-    let key = ('a'..)
-        .map(String::from)
-        .find(|key| Slot::of(key.as_bytes()).partition(4) != stage.partition)
-        .unwrap();
+    let key =
+        ('a'..).map(String::from).find(|key| stage.cluster.partition_of(key) != stage.partition).unwrap();
     for _ in 0..30 {
-        assert_eq!(stage.call(node, &["SET", &key, &value]), "+OK");
+        assert_eq!(stage.cluster.call_args(node, &["SET", &key, &value]), "+OK");
         stage.cluster.run(150_000);
     }
     stage.cluster.crash(node);
@@ -292,11 +265,12 @@ fn the_journal_holds_no_part_of_a_paused_script() {
 fn publication(seed: u64, mutation: Mutation) -> bool {
     let mut stage = Stage::new(seed, 2, mutation);
     let node = stage.primary();
-    stage.cluster.pause(stage.other(), 400_000);
-    let script = stage.send(node, &["EVAL", PAIR, "1", "{t}a", "new", "0"]);
+    let other: NodeId = stage.other();
+    stage.cluster.pause(other, 400_000);
+    let script = stage.cluster.submit_args(node, &["EVAL", PAIR, "1", "{t}a", "new", "0"]);
     stage.cluster.run(300_000);
     let has_waited = stage.cluster.messages.is_empty();
-    assert_eq!(stage.wait(script), "+OK");
+    assert_eq!(stage.cluster.answer(script), "+OK");
     stage.cluster.run(100_000);
     assert_eq!(stage.cluster.messages.len(), 2);
     has_waited
@@ -315,8 +289,9 @@ fn a_retried_script_publishes_once_even_after_a_failover() {
         let (primary, other) = (stage.primary(), stage.other());
         for _ in 0..2 {
             let args = ["EVAL", "redis.call('PUBLISH', 'news', 'x') return 7", "1", "{t}"];
-            let script = stage.send_tagged(other, Some(tag), &args);
-            assert_eq!(stage.wait(script), ":7");
+            stage.cluster.exactly_once = Some(tag);
+            let script = stage.cluster.submit_args(other, &args);
+            assert_eq!(stage.cluster.answer(script), ":7");
             stage.cluster.run(100_000);
             stage.cluster.crash(primary);
         }
@@ -329,11 +304,12 @@ fn a_retried_script_publishes_once_even_after_a_failover() {
 #[test]
 fn a_script_that_imitates_a_redirection_publishes_nothing_before_it_is_sent_again() {
     let mut stage = Stage::new(11, 1, Mutation::default());
-    stage.cluster.input(stage.primary(), |engine, _| {
+    let primary: NodeId = stage.primary();
+    stage.cluster.input(primary, |engine, _| {
         engine.set_stopwatch(ringdove_core::script::CountingStopwatch::shared(1))
     });
     let script = "redis.call('PUBLISH', 'news', 'x') return {err = 'SCRIPTSLOT 5'}";
-    assert_eq!(stage.call(stage.primary(), &["EVAL", script, "0"]), "-SCRIPTSLOT 5");
+    assert_eq!(stage.cluster.call_args(stage.primary(), &["EVAL", script, "0"]), "-SCRIPTSLOT 5");
     stage.cluster.run(100_000);
     assert_eq!(stage.cluster.messages.len(), 1);
 }
@@ -341,11 +317,11 @@ fn a_script_that_imitates_a_redirection_publishes_nothing_before_it_is_sent_agai
 #[test]
 fn blocked_clients_are_served_after_the_whole_script() {
     let mut stage = Stage::new(9, 3, Mutation::default());
-    let pop = stage.send(stage.other(), &["BLPOP", "{t}list", "5"]);
+    let pop = stage.cluster.submit_args(stage.other(), &["BLPOP", "{t}list", "5"]);
     stage.cluster.run(100_000);
     let script = "for i = 1, 100 do redis.call('LPUSH', KEYS[1], i) end return redis.call('LLEN', KEYS[1])";
-    assert_eq!(stage.call(stage.primary(), &["EVAL", script, "1", "{t}list"]), ":100");
-    assert_eq!(stage.wait(pop), "*2 $7 {t}list $3 100");
+    assert_eq!(stage.cluster.call_args(stage.primary(), &["EVAL", script, "1", "{t}list"]), ":100");
+    assert_eq!(stage.cluster.answer(pop), "*2 $7 {t}list $3 100");
 }
 
 #[test]
@@ -357,7 +333,7 @@ fn a_full_node_runs_scripts_that_need_no_memory() {
             (config.bytes_max, config.eviction) = (1, ringdove_store::EvictionPolicy::NoEviction)
         });
     });
-    let mut eval = |script: &str| stage.call(node, &["EVAL", script, "1", "{t}a"]);
+    let mut eval = |script: &str| stage.cluster.call_args(node, &["EVAL", script, "1", "{t}a"]);
     assert!(eval("return redis.call('SET', KEYS[1], 1)").starts_with("-OOM"));
     assert!(eval("#!lua\nreturn 1").starts_with("-OOM"));
     assert_eq!(eval("#!lua flags=no-writes\nreturn redis.call('GET', KEYS[1])"), "$3 old");

@@ -4,8 +4,7 @@ use crate::script::Stage;
 use ringdove_core::script::CountingStopwatch;
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, reply, seeds};
-use ringdove_sim::workload::Connections;
+use ringdove_sim::testing::{SECOND_US, seeds};
 
 const TIMED_OUT: &str = "-ERR The script ran for more than 7000 ms";
 const WRITE: &str = "redis.call('SET', '{t}a', 'new')";
@@ -25,7 +24,7 @@ fn stage(seed: u64, nodes: u16) -> Stage {
 
 fn start(stage: &mut Stage, code: &str) -> u64 {
     let node = if stage.cluster.live().len() > 1 { stage.other() } else { stage.primary() };
-    stage.send(node, &["EVAL", code, "1", "{t}"])
+    stage.cluster.submit_args(node, &["EVAL", code, "1", "{t}"])
 }
 
 #[test]
@@ -35,9 +34,9 @@ fn a_short_script_takes_no_job() {
     stage.cluster.input(node, |engine, _| engine.set_stopwatch(CountingStopwatch::shared(1)));
     let jobs = |stage: &Stage| stage.cluster.engine(stage.primary()).stats().jobs;
     let short = start(&mut stage, "return redis.call('SET', '{t}a', 'new')");
-    assert_eq!((stage.wait(short).as_str(), jobs(&stage)), ("+OK", 0));
+    assert_eq!((stage.cluster.answer(short).as_str(), jobs(&stage)), ("+OK", 0));
     let long = start(&mut stage, "for i = 1, 1e6 do end return 1");
-    assert_eq!(stage.wait(long), ":1");
+    assert_eq!(stage.cluster.answer(long), ":1");
     assert!(jobs(&stage) > 0);
 }
 
@@ -59,7 +58,7 @@ fn long_work_late_in_a_script_repeats_nothing() {
                 for i = 1, {reads} do redis.call('GET', '{{t}}b') end; {work} return redis.call('SET', '{{t}}b', 'new')"
             );
             let script = start(&mut stage, &code);
-            assert_eq!(stage.wait(script), "+OK", "{work}");
+            assert_eq!(stage.cluster.answer(script), "+OK", "{work}");
             assert_eq!(hits(&stage) - before, reads, "{work}");
             stage.assert_both("new");
         }
@@ -69,12 +68,12 @@ fn long_work_late_in_a_script_repeats_nothing() {
 #[test]
 fn a_script_on_several_slots_may_run_code_that_cannot_pause() {
     let mut stage = stage(2, 3);
-    let mut connections = Connections::default();
-    let client = connections.connect(&stage.cluster, stage.other());
+
+    let client = stage.cluster.open(stage.other());
     let mut eval = |code: &str| {
-        connections.send(&mut stage.cluster, client, &format!("EVAL {} 2 a b", code.replace(' ', "\t")));
-        connections.serve_for(&mut stage.cluster, SECOND_US);
-        connections.take(client).concat()
+        stage.cluster.send_on(client, &format!("EVAL {} 2 a b", code.replace(' ', "\t")));
+        stage.cluster.pass(SECOND_US);
+        stage.cluster.take(client).concat()
     };
     assert_eq!(eval("coroutine.wrap(function() for i = 1, 2e5 do end end)() return 1"), ":1");
     let error = eval(ENDLESS_WITHOUT_PAUSE);
@@ -85,7 +84,7 @@ fn a_script_on_several_slots_may_run_code_that_cannot_pause() {
 fn a_script_that_cannot_pause_is_undone_at_the_time_limit() {
     let mut stage = stage(3, 3);
     let script = start(&mut stage, &format!("{WRITE} {ENDLESS_WITHOUT_PAUSE}"));
-    assert!(stage.wait(script).starts_with(TIMED_OUT));
+    assert!(stage.cluster.answer(script).starts_with(TIMED_OUT));
     stage.assert_both("old");
 }
 
@@ -97,10 +96,13 @@ fn a_script_in_a_job_is_shown_and_can_be_killed() {
     let script = start(&mut stage, &code);
     assert!(stage.cluster.run_until(SECOND_US, |cluster| cluster.engine(node).partitions().has_busy()));
     assert_eq!(stage.cluster.engine(node).running_script().unwrap().command[1], code.as_bytes());
-    assert_eq!(stage.call(node, &["SCRIPT", "KILL"]), "+OK");
-    assert!(stage.wait(script).starts_with("-ERR Script killed"));
+    assert_eq!(stage.cluster.call_args(node, &["SCRIPT", "KILL"]), "+OK");
+    assert!(stage.cluster.answer(script).starts_with("-ERR Script killed"));
     stage.assert_both("old");
-    assert_eq!(stage.call(node, &["EVAL", "return redis.call('STRLEN', KEYS[1])", "1", "{t}a"]), ":3");
+    assert_eq!(
+        stage.cluster.call_args(node, &["EVAL", "return redis.call('STRLEN', KEYS[1])", "1", "{t}a"]),
+        ":3"
+    );
 }
 
 #[test]
@@ -108,12 +110,13 @@ fn a_restart_gives_a_script_no_more_time() {
     let mut stage = stage(5, 3);
     let began_us = stage.cluster.now().mono_us;
     let script = start(&mut stage, &format!("{WRITE} {ENDLESS}"));
-    let read = stage.send(stage.other(), &["GET", "{t}a"]);
+    let read = stage.cluster.submit_args(stage.other(), &["GET", "{t}a"]);
     stage.cluster.run(3 * SECOND_US);
-    stage.cluster.leave(stage.primary());
-    assert!(stage.wait(script).starts_with(TIMED_OUT));
+    let primary = stage.primary();
+    stage.cluster.leave(primary);
+    assert!(stage.cluster.answer(script).starts_with(TIMED_OUT));
     assert!(stage.cluster.now().mono_us < began_us + 7 * SECOND_US + SECOND_US / 4);
-    assert_eq!(stage.wait(read), "$3 old");
+    assert_eq!(stage.cluster.answer(read), "$3 old");
 }
 
 #[test]
@@ -126,7 +129,7 @@ fn a_script_that_runs_out_of_time_is_never_told_to_retry() {
         let second = start(&mut stage, ENDLESS);
         stage.cluster.run(15 * SECOND_US);
         for script in [first, second] {
-            let error = String::from_utf8(reply(&mut stage.cluster, script).unwrap()).unwrap();
+            let error = stage.cluster.try_answer(script).unwrap();
             assert!(error.starts_with(TIMED_OUT), "{nodes} nodes, jobs of {job_us} µs: {error}");
         }
     }
@@ -138,7 +141,7 @@ fn a_long_script_delays_no_failover_in_its_lane() {
     for seed in seeds(0..3) {
         let mut stage = stage(seed, 3);
         let survivor = stage.primary();
-        let script = stage.send(survivor, &["EVAL", ENDLESS, "1", "{t}"]);
+        let script = stage.cluster.submit_args(survivor, &["EVAL", ENDLESS, "1", "{t}"]);
         stage.cluster.run(SECOND_US / 4);
         let table = stage.cluster.engine(survivor).table();
         let followed = table.partitions.iter().find(|it| it.primary != survivor && it.holds(survivor));
@@ -148,6 +151,6 @@ fn a_long_script_delays_no_failover_in_its_lane() {
             cluster.engine(survivor).table().partitions.iter().all(|held| held.primary != dead)
         };
         assert!(stage.cluster.run_until(6 * SECOND_US, has_moved), "seed {seed}");
-        assert_eq!(reply(&mut stage.cluster, script), None, "the script has ended too early");
+        assert_eq!(stage.cluster.try_answer(script), None, "the script has ended too early");
     }
 }

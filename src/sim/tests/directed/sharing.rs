@@ -1,17 +1,12 @@
 //! Tests renames, copies and range deletes of collections while replicas are added and lost. The records of these
 //! operations don't contain the elements.
 
-use ringdove_core::ids::NodeId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, runs_all, seeds, submit, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, runs_all, seeds, submit, whole, words};
 
 const FIELDS: usize = 200;
-
-fn primary_of(cluster: &Cluster) -> NodeId {
-    cluster.agreed().expect("a table").partitions[0].primary
-}
 
 /// Whether the partition has a learner whose replica is still being built.
 fn is_copying(cluster: &Cluster) -> bool {
@@ -37,7 +32,7 @@ fn a_rename_while_the_follower_is_away_survives_the_primary() {
         let fields: Vec<String> = (0..FIELDS).map(|field| format!("{field:060}")).collect();
         let pairs = fields.iter().flat_map(|field| [field.as_bytes(), b"value"]);
         let hset: Vec<&[u8]> = [&b"HSET"[..], b"{t}a"].into_iter().chain(pairs).collect();
-        let dies = primary_of(&cluster);
+        let dies = cluster.primary_of("t");
         assert_eq!(call(&mut cluster, dies, 1, &hset), format!(":{FIELDS}\r\n").as_bytes());
         let rpush: Vec<&[u8]> = [&b"RPUSH"[..], b"{t}list"].into_iter().chain([&b"item"[..]; 700]).collect();
         assert_eq!(call(&mut cluster, dies, 1, &rpush), b":700\r\n");
@@ -49,7 +44,7 @@ fn a_rename_while_the_follower_is_away_survives_the_primary() {
             let key = format!("{{t}}{number}");
             call(&mut cluster, dies, number, &[b"SET", key.as_bytes(), &[7; 400]]);
         }
-        assert!(cluster.run_until(60 * SECOND_US, whole));
+        cluster.settle(60 * SECOND_US);
         let table = cluster.agreed().expect("a table").clone();
         let away = *table.partitions[0].isr.iter().find(|&&node| node != dies).expect("a follower");
         cluster.pause(away, 8 * SECOND_US);
@@ -62,7 +57,7 @@ fn a_rename_while_the_follower_is_away_survives_the_primary() {
         // One member moves into the range, one out of it, and one returns to it.
         let commands = ["ZADD {t}set 5 699 1000 6", "ZREMRANGEBYSCORE {t}set 0 599", "ZADD {t}set 7 7"];
         for (number, command) in (12..).zip(commands) {
-            let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+            let args: Vec<&[u8]> = words(command);
             assert_eq!(submit(&mut cluster, dies, number, &args), None);
         }
         assert_eq!(arrived(&mut cluster, 14).as_deref(), Some(&b":1\r\n"[..]), "seed {seed}");
@@ -119,11 +114,11 @@ fn most_of_one_large_set_is_stored_without_sending_its_members() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = formed_with(1, EngineConfig::default(), settings, 3);
     let ask = |cluster: &mut Cluster, node, command: &str| {
-        let args: Vec<_> = command.split(' ').map(str::as_bytes).collect();
+        let args: Vec<_> = words(command);
         String::from_utf8(call(cluster, node, 1, &args)).expect("a text")
     };
     let (dies, members) =
-        (primary_of(&cluster), (0..20_000).map(|it| format!(" {it} {it}")).collect::<String>());
+        (cluster.primary_of("t"), (0..20_000).map(|it| format!(" {it} {it}")).collect::<String>());
     for command in ["SADD s", "ZADD z"] {
         ask(&mut cluster, dies, &format!("{command}{members}"));
     }
@@ -138,7 +133,7 @@ fn most_of_one_large_set_is_stored_without_sending_its_members() {
         assert_eq!(ask(&mut cluster, dies, command), ":1\r\n");
     }
     cluster.crash(dies);
-    assert!(cluster.run_until(60 * SECOND_US, whole));
+    cluster.settle(60 * SECOND_US);
     let asked = *nodes.iter().find(|&&node| node != dies).expect("two live");
     for (command, count) in
         [("SISMEMBER a 7", 1), ("ZCARD b", 20_000), ("ZCARD c", 14_000), ("ZRANK c 1007", 7)]

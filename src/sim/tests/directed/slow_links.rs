@@ -14,8 +14,8 @@ fn stage(bytes_per_s: usize) -> (Cluster, NodeId, NodeId) {
     let (mut cluster, _) = formed(1, settings, 3);
     cluster.run(5 * SECOND_US);
     cluster.network.config.bytes_per_s = bytes_per_s as u64;
-    let held = cluster.agreed().unwrap().partitions[0].clone();
-    (cluster, held.primary, *held.isr.iter().find(|&&node| node != held.primary).unwrap())
+    let (primary, follower) = (cluster.primary_of("k"), cluster.follower_of("k"));
+    (cluster, primary, follower)
 }
 
 /// The value takes longer than a lease, and longer than a silent follower may lag.

@@ -3,9 +3,10 @@
 use ringdove_core::ids::{NodeId, PartitionId, Slot};
 use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
 use ringdove_engine::controller::Order;
-use ringdove_engine::message::{self, Message};
+use ringdove_engine::message::Message;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, call, formed, reply, seeds, submit, whole};
+use ringdove_sim::faults::sever;
+use ringdove_sim::testing::{SECOND_US, call, formed, frame_of, reply, seeds, submit, whole};
 
 /// Longer than it takes to notice a lost link and to fail over, and longer than the operation timeout on the minority
 /// side.
@@ -33,18 +34,7 @@ fn key(cluster: &Cluster, primary: NodeId, wanted: impl Fn(NodeId) -> bool) -> O
         })
         .collect();
     let &(partition, backup) = found.first()?;
-    let mut keys = (0..).map(|number| format!("key:{number}"));
-    let key = keys.find(|key| table.partition_of(Slot::of(key.as_bytes())) == partition)?;
-    Some((key, backup))
-}
-
-fn cut(cluster: &mut Cluster, here: &[NodeId], there: &[NodeId]) {
-    for &a in here {
-        for &b in there {
-            cluster.network.cut(a, b);
-            cluster.network.cut(b, a);
-        }
-    }
+    Some((cluster.key_in(partition, "key:"), backup))
 }
 
 /// Regression: clients that reach both sides of a split waited at a deposed primary until the split
@@ -54,7 +44,7 @@ fn a_minority_answers_soon_and_the_majority_serves() {
     let (mut cluster, nodes) = cluster(7);
     let (few, many) = nodes.split_at(2);
     let (key, _) = key(&cluster, few[0], |backup| many.contains(&backup)).expect("such a partition");
-    cut(&mut cluster, few, many);
+    sever(&mut cluster, few, many);
     // This write is in flight when the split begins, so it may have reached the follower.
     assert_eq!(submit(&mut cluster, few[0], 1, &[b"SET", key.as_bytes(), b"early"]), None);
     cluster.run(SOON_US);
@@ -66,7 +56,7 @@ fn a_minority_answers_soon_and_the_majority_serves() {
     assert!(late.starts_with(b"-CLUSTERDOWN"), "{}", late.escape_ascii());
     assert_eq!(call(&mut cluster, many[0], 3, &[b"SET", key.as_bytes(), b"majority"]), b"+OK\r\n");
     cluster.network.heal();
-    assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
+    cluster.settle(30 * SECOND_US);
     assert_eq!(call(&mut cluster, few[0], 4, &[b"GET", key.as_bytes()]), b"$8\r\nmajority\r\n");
 }
 
@@ -77,7 +67,7 @@ fn a_minority_serves_nothing_even_where_it_holds_all_replicas() {
     let (few, many) = nodes.split_at(2);
     let (key, _) = key(&cluster, few[0], |backup| few.contains(&backup)).expect("such a partition");
     assert_eq!(call(&mut cluster, few[0], 1, &[b"SET", key.as_bytes(), b"before"]), b"+OK\r\n");
-    cut(&mut cluster, few, many);
+    sever(&mut cluster, few, many);
     cluster.run(2 * SECOND_US);
     for (number, args) in [
         (2, &[&b"SET"[..], key.as_bytes(), b"late"][..]),
@@ -90,7 +80,7 @@ fn a_minority_serves_nothing_even_where_it_holds_all_replicas() {
     cluster.network.heal();
     // The next heartbeats show that the majority is back.
     cluster.run(SECOND_US);
-    assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
+    cluster.settle(30 * SECOND_US);
     assert_eq!(call(&mut cluster, few[0], 5, &[b"GET", key.as_bytes()]), b"$6\r\nbefore\r\n");
 }
 
@@ -102,14 +92,11 @@ fn a_minority_reads_nothing_fenced_even_where_it_holds_the_only_replica() {
     let (mut cluster, nodes) = formed(12, settings, 5);
     cluster.run(5 * SECOND_US);
     let (few, many) = nodes.split_at(2);
-    let table = cluster.agreed().expect("a table").clone();
-    let mut keys = (0..).map(|number| format!("key:{number}"));
-    let primary = |key: &str| table.partitions[table.partition_of(Slot::of(key.as_bytes())).index()].primary;
-    let key = keys.find(|key| primary(key) == few[0]).expect("such a key");
+    let key: String = cluster.key_at(few[0], "key:");
     assert_eq!(call(&mut cluster, few[0], 1, &[b"SET", key.as_bytes(), b"before"]), b"+OK\r\n");
     let fenced = [&b"RD.GETFENCED"[..], key.as_bytes()];
     assert_eq!(submit(&mut cluster, few[0], 2, &fenced).as_deref(), Some(&b"$6\r\nbefore\r\n"[..]));
-    cut(&mut cluster, few, many);
+    sever(&mut cluster, few, many);
     cluster.run(2 * SECOND_US);
     let refused = call(&mut cluster, few[0], 3, &fenced);
     assert!(refused.starts_with(b"-CLUSTERDOWN"), "{}", refused.escape_ascii());
@@ -135,10 +122,10 @@ fn a_forwarded_write_that_is_refused_at_last_is_not_in_doubt() {
     // cancellation.
     let until_us = cluster.now().mono_us + 30 * SECOND_US;
     cluster.log_config.unavailable_until_us = until_us;
-    let mut frame = Vec::new();
-    message::begin(table.incarnation, &mut frame);
-    message::append(&Message::Order { term, order: Order::Handover { partition, epoch, to } }, &mut frame);
-    let frame = frame.into();
+    let frame = frame_of(
+        table.incarnation,
+        &[Message::Order { term, order: Order::Handover { partition, epoch, to } }],
+    );
     cluster.input(primary, |engine, now| engine.frame(now, leader, &frame));
     assert_eq!(submit(&mut cluster, origin, 1, &[b"SET", key.as_bytes(), b"v"]), None);
     cluster.run(12 * SECOND_US);
@@ -153,7 +140,7 @@ fn a_follower_cut_off_from_its_primary_is_replaced_but_not_marked_down() {
     let (mut cluster, nodes) = cluster(8);
     let primary = nodes[1];
     let (key, backup) = key(&cluster, primary, |_| true).expect("such a partition");
-    cut(&mut cluster, &[primary], &[backup]);
+    sever(&mut cluster, &[primary], &[backup]);
     assert_eq!(submit(&mut cluster, primary, 1, &[b"SET", key.as_bytes(), b"v"]), None);
     cluster.run(SOON_US);
     assert_eq!(reply(&mut cluster, 1).as_deref(), Some(&b"+OK\r\n"[..]));
@@ -171,7 +158,7 @@ fn a_primary_that_the_leader_cannot_see_gets_another_follower_over_a_bridge() {
         let &[beside, bridge, far, farther] = &nodes[..] else { panic!("five nodes") };
         let near = [leader, beside];
         let (key, _) = key(&cluster, far, |backup| near.contains(&backup)).expect("such a partition");
-        cut(&mut cluster, &near, &[far, farther]);
+        sever(&mut cluster, &near, &[far, farther]);
         assert_eq!(submit(&mut cluster, far, 1, &[b"SET", key.as_bytes(), b"v"]), None);
         cluster.run(SOON_US);
         assert_eq!(reply(&mut cluster, 1).as_deref(), Some(&b"+OK\r\n"[..]), "seed {seed}");

@@ -4,17 +4,15 @@ use crate::mutants::catches;
 use ringdove_core::ids::{PartitionId, Sequence};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
-use ringdove_engine::config::EngineConfig;
 use ringdove_engine::peers::Mark;
-use ringdove_sim::testing::{formed_with, reply, submit};
+use ringdove_sim::testing::{follower_in, formed_with, mutated, reply, submit};
 
 /// Whether a write is answered after nothing but an acknowledgement from an earlier attempt to build the follower's replica.
 fn is_answered(seed: u64, mutation: Mutation) -> bool {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
-    let (mut cluster, _) =
-        formed_with(seed, EngineConfig { mutation, ..EngineConfig::default() }, settings, 3);
+    let (mut cluster, _) = formed_with(seed, mutated(mutation), settings, 3);
     let held = cluster.agreed().unwrap().partitions[0].clone();
-    let follower = *held.isr.iter().find(|&&node| node != held.primary).unwrap();
+    let follower = follower_in(&held);
     assert_eq!(submit(&mut cluster, held.primary, 1, &[b"SET", b"k", b"v"]), None);
     cluster.input(held.primary, |engine, _| {
         let (partition, lane) = engine.partition_mut(PartitionId(0));

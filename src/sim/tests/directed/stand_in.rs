@@ -5,7 +5,7 @@
 //! snapshot while the member is expected to return. A stand-in is *attached* while the primary waits for its
 //! acknowledgements, and has to attach again after a broken link or a new epoch.
 
-use crate::disks::{KEYS, audit, cluster, empty_cluster, node_spec, write};
+use crate::disks::{KEYS, audit, cluster, empty_cluster, for_each_key, write};
 use crate::mutants::catches;
 use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::mutants::{Mutant, Mutation};
@@ -15,7 +15,9 @@ use ringdove_engine::journal::Position;
 use ringdove_engine::partition::Partition;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::faults::sever;
-use ringdove_sim::testing::{SECOND_US, call, seeds, seeds_at_least, submit, whole};
+use ringdove_sim::testing::{
+    SECOND_US, call, follower_in, node_spec, seeds, seeds_at_least, submit, whole, words,
+};
 use std::sync::Arc;
 
 const SEEDS: u64 = 3;
@@ -34,8 +36,8 @@ impl Absence {
     }
 
     fn of(mut cluster: Cluster, count: u16) -> Absence {
-        let nodes: Vec<NodeId> = (0..count).map(|machine| cluster.start_on(node_spec(machine))).collect();
-        assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
+        let nodes: Vec<NodeId> = cluster.start_machines(0..count);
+        cluster.settle(30 * SECOND_US);
         write(&mut cluster, nodes[0], 0);
         cluster.run(3 * SECOND_US);
         let since_us = cluster.now().mono_us;
@@ -68,12 +70,7 @@ impl Absence {
     fn swap_databases(&mut self) {
         let node = self.nodes[2];
         for databases in (1..15).step_by(2).map(|number| [number, number + 1]).chain([[15, 1]]) {
-            let swap = self
-                .cluster
-                .input(node, |engine, now| engine.admin(now).swap(databases).ok())
-                .expect("a request");
-            let is_done = |cluster: &Cluster| cluster.engine(node).table().swaps.get(&node) == Some(&swap);
-            assert!(self.cluster.run_until(5 * SECOND_US, is_done), "{databases:?} are not swapped");
+            self.cluster.swap_databases(node, databases, 5 * SECOND_US);
         }
     }
 
@@ -131,14 +128,14 @@ impl Absence {
         self.cluster.start_on(node_spec(0));
         // The cluster waits for the second node, too, before it replaces that node's replicas.
         let us_max = EngineConfig::default().rebuild_after_us + 45 * SECOND_US;
-        assert!(self.cluster.run_until(us_max, whole), "{:?}", self.cluster.agreed());
+        self.cluster.settle(us_max);
         let reader = self.cluster.live()[0];
         audit(&mut self.cluster, reader, round);
     }
 
     /// Asserts that all partitions have their replicas again long before `rebuild_after_us` has passed.
     fn assert_rebuilt_at_once(&mut self) {
-        assert!(self.cluster.run_until(20 * SECOND_US, whole), "{:?}", self.cluster.agreed());
+        self.cluster.settle(20 * SECOND_US);
         assert!(self.cluster.now().mono_us < self.since_us + EngineConfig::default().rebuild_after_us);
     }
 }
@@ -148,7 +145,7 @@ fn cancel_handover(partition: PartitionId, held: &Assignment) -> TableChange {
 }
 
 fn hand_over(partition: PartitionId, held: &Assignment) -> TableChange {
-    let to = *held.isr.iter().find(|&&node| node != held.primary).expect("a follower");
+    let to = follower_in(held);
     TableChange::Handover { partition, epoch: held.epoch, to }
 }
 
@@ -293,7 +290,7 @@ fn a_stand_in_keeps_a_complete_replica() {
         assert!(is_complete(&absence.cluster), "seed {seed}: the copy was begun again");
         match seed % 2 {
             0 => absence.lose_the_second_node(1),
-            _ => assert!(absence.cluster.run_until(5 * SECOND_US, whole), "{:?}", absence.cluster.agreed()),
+            _ => absence.cluster.settle(5 * SECOND_US),
         }
     }
 }
@@ -304,7 +301,7 @@ fn a_stand_in_that_is_ahead_of_the_next_primary_is_rebuilt_at_once() {
     for seed in seeds(0..SEEDS) {
         let mut absence = Absence::new(seed, 5, 3);
         let (id, held) = absence.short().remove(0);
-        let backup = *held.isr.iter().find(|&&node| node != held.primary).expect("a follower");
+        let backup = follower_in(&held);
         absence.cluster.network.cut(held.primary, backup);
         for number in 0..4 * KEYS {
             let key = format!("in-doubt{number}");
@@ -396,14 +393,6 @@ fn the_delay_of_a_rebuild_is_measured_from_the_loss_of_the_member() {
     }
 }
 
-/// Calls `send` with each key's number, and with `command` in which that number replaces `#`.
-fn for_each_key(command: &str, mut send: impl FnMut(u64, &[&[u8]])) {
-    for i in 0..KEYS {
-        let command = command.replace('#', &i.to_string());
-        send(i, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
-    }
-}
-
 /// A recovery applies a stand-in's records on top of a write that was never acknowledged. The recovered entry then has the
 /// same version as the entry on the disk of the primary that sent those records, but another value.
 #[test]
@@ -412,13 +401,15 @@ fn an_entry_with_the_same_version_and_another_value_is_not_reused() {
         let (mut cluster, nodes) = cluster(1, 3);
         cluster.run(3 * SECOND_US);
         sever(&mut cluster, &nodes[..1], &nodes[1..]);
-        for_each_key(unacknowledged, |i, args| {
-            assert_eq!(submit(&mut cluster, nodes[0], 1_000 + i, args), None)
-        });
+        for (number, command) in (1_000..).zip(for_each_key(unacknowledged)) {
+            assert_eq!(submit(&mut cluster, nodes[0], number, &words(&command)), None);
+        }
         cluster.run(SECOND_US / 10);
         cluster.crash(nodes[0]);
         cluster.run(12 * SECOND_US);
-        for_each_key(later, |i, args| assert_eq!(call(&mut cluster, nodes[1], 2_000 + i, args), b":1\r\n"));
+        for (number, command) in (2_000..).zip(for_each_key(later)) {
+            assert_eq!(call(&mut cluster, nodes[1], number, &words(&command)), b":1\r\n");
+        }
 
         cluster.crash(nodes[1]);
         let recovered = cluster.start_on(node_spec(0));
@@ -428,7 +419,7 @@ fn an_entry_with_the_same_version_and_another_value_is_not_reused() {
         cluster.start_on(node_spec(1));
         cluster.run(15 * SECOND_US);
         cluster.start_on(node_spec(2));
-        assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
+        cluster.settle(30 * SECOND_US);
         for node in cluster.live() {
             assert_eq!(cluster.engine(node).stats().snapshot_mismatches, 0, "{unacknowledged}");
         }

@@ -1,9 +1,9 @@
 //! Tests graceful restarts of nodes with data directories.
 
-use crate::disks::{cluster, node_spec};
+use crate::disks::cluster;
 use ringdove_core::ids::NodeId;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, seeds, submit, whole};
+use ringdove_sim::testing::{SECOND_US, node_spec, seeds, submit, whole};
 
 const STEP_US: u64 = 2_000;
 

@@ -1,27 +1,20 @@
 //! Tests streams and their blocking reads, including while nodes die, leave, join and restart.
 
-use super::disks::{empty_cluster, node_spec};
+use super::disks::empty_cluster;
 use crate::mutants::catches;
-use ringdove_core::ids::{MapId, NodeId, Slot};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
-use ringdove_engine::config::EngineConfig;
-use ringdove_engine::interface::EngineSink;
-use ringdove_session::{Call, Calls};
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, formed_with, seeds, whole};
-use std::collections::BTreeMap;
+use ringdove_sim::testing::{Fixture, FrontEnd, SECOND_US, formed_with, mutated, node_spec, seeds};
 
 /// A cluster whose commands pass through the session code. The keys `a` and `b` are in different partitions.
 struct Run {
-    cluster: Cluster,
-    calls: BTreeMap<NodeId, Calls>,
-    number: u64,
-    replies: BTreeMap<u64, String>,
+    cluster: Fixture,
 }
 
 /// The strings and numbers in a reply, without its structure. A null reply is `_`.
-fn text(reply: &[u8]) -> String {
+fn values(reply: &[u8]) -> String {
     let reply = String::from_utf8_lossy(reply);
     reply.lines().filter(|line| !line.starts_with(['*', '%', '$'])).collect::<Vec<_>>().join(" ")
 }
@@ -34,12 +27,13 @@ impl Run {
     fn mutated(seed: u64, nodes: usize, mutation: Mutation) -> Run {
         let settings =
             ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
-        Run::on(formed_with(seed, EngineConfig { mutation, ..EngineConfig::default() }, settings, nodes).0)
+        Run::on(formed_with(seed, mutated(mutation), settings, nodes).0)
     }
 
     /// Creates the streams `a` and `b`, each with the group `g`.
     fn on(cluster: Cluster) -> Run {
-        let mut run = Run { cluster, calls: BTreeMap::new(), number: 0, replies: BTreeMap::new() };
+        let mut run =
+            Run { cluster: Fixture::with_requests(cluster, FrontEnd::Calls).polling(1_000, SECOND_US / 2) };
         run.settle();
         for key in ["a", "b"] {
             assert_eq!(run.call(&format!("XGROUP CREATE {key} g 0 MKSTREAM")), "+OK");
@@ -49,59 +43,27 @@ impl Run {
 
     /// The primary of `a`, and another node, which has no replica of `a` if there is such a node.
     fn nodes(&self) -> [NodeId; 2] {
-        let table = self.cluster.agreed().expect("a table");
-        let assignment = &table.partitions[table.partition_of(Slot::of(b"a")).index()];
+        let assignment = self.cluster.assignment_of("a");
         let others = self.cluster.live().into_iter().filter(|&node| node != assignment.primary);
         [assignment.primary, others.min_by_key(|&node| assignment.holds(node)).expect("two nodes")]
     }
 
-    fn send(&mut self, node: NodeId, command: &str) -> u64 {
-        self.number += 1;
-        let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
-        let call = Call { number: self.number, map: MapId(0), exactly_once: None, args: &args };
-        let (calls, mut out) = (self.calls.entry(node).or_default(), Vec::new());
-        let outcome = self.cluster.input(node, |engine, now| {
-            calls.submit(&call, &mut EngineSink { engine, now, sink: 1 }, &mut out).outcome()
-        });
-        self.replies.extend(outcome.map(|_| (self.number, text(&out))));
-        self.number
-    }
-
-    fn pass_ms(&mut self, ms: u64) {
-        for _ in 0..ms {
-            self.cluster.run(1_000);
-            for (node, id, reply) in std::mem::take(&mut self.cluster.replies) {
-                let calls = self.calls.entry(node).or_default();
-                let answered = self.cluster.input(node, |engine, now| {
-                    calls.reply(id.number, reply, &mut EngineSink { engine, now, sink: 1 })
-                });
-                self.replies.extend(answered.map(|(number, reply)| (number, text(&reply))));
-            }
-        }
-    }
-
     /// Sends a command, and checks that it blocks.
     fn block(&mut self, node: NodeId, command: &str) -> u64 {
-        let number = self.send(node, command);
+        let number = self.cluster.submit(node, command);
         self.assert_waits(number, 50);
         number
     }
 
     #[track_caller]
     fn assert_waits(&mut self, number: u64, ms: u64) {
-        self.pass_ms(ms);
-        assert_eq!(self.replies.get(&number), None);
+        self.cluster.pass(ms * 1_000);
+        assert_eq!(self.cluster.try_answer(number), None);
     }
 
     #[track_caller]
     fn answer_within(&mut self, number: u64, ms: u64) -> String {
-        for _ in 0..ms {
-            if let Some(reply) = self.replies.remove(&number) {
-                return reply;
-            }
-            self.pass_ms(1);
-        }
-        panic!("no reply to command {number} within {ms} ms");
+        values(&self.cluster.encoded_answer(number, ms * 1_000))
     }
 
     #[track_caller]
@@ -110,13 +72,13 @@ impl Run {
     }
 
     fn call(&mut self, command: &str) -> String {
-        let number = self.send(self.nodes()[0], command);
+        let number = self.cluster.submit(self.nodes()[0], command);
         self.answer(number)
     }
 
     fn settle(&mut self) {
-        self.pass_ms(3_000);
-        assert!(self.cluster.run_until(40 * SECOND_US, whole));
+        self.cluster.pass(3 * SECOND_US);
+        self.cluster.settle(40 * SECOND_US);
     }
 
     /// The number of operations that all nodes have executed.
@@ -134,23 +96,24 @@ fn an_entry_wakes_all_readers_and_one_consumer_of_each_group() {
         let ahead = run.block(nodes[0], "XREAD BLOCK 0 STREAMS a 1");
         let mut woken: Vec<u64> = (0..600)
             .map(|at| {
-                run.send(nodes[at % 2], &format!("XREAD BLOCK 0 STREAMS a {}", ["$", "+", "0"][at % 3]))
+                run.cluster
+                    .submit(nodes[at % 2], &format!("XREAD BLOCK 0 STREAMS a {}", ["$", "+", "0"][at % 3]))
             })
             .collect();
         woken.push(run.block(nodes[1], "XREADGROUP GROUP g first BLOCK 0 STREAMS a >"));
         let second = run.block(nodes[0], "XREADGROUP GROUP g second BLOCK 0 STREAMS a >");
         woken.push(run.block(nodes[1], "XREADGROUP GROUP h other BLOCK 0 STREAMS a >"));
         run.call("XADD a 1 f v");
-        run.pass_ms(500);
-        assert!(woken[..600].iter().any(|number| run.replies.contains_key(number)));
-        if !woken[..600].iter().all(|number| run.replies.contains_key(number)) {
+        run.cluster.pass(500_000);
+        assert!(woken[..600].iter().any(|&number| run.cluster.is_answered(number)));
+        if !woken[..600].iter().all(|&number| run.cluster.is_answered(number)) {
             return false;
         }
         woken.into_iter().for_each(|number| assert_eq!(run.answer(number), "a 1-0 f v"));
         // Neither time nor a write that adds no entry makes the remaining readers run.
         let before = run.operations();
         assert_eq!(run.call("XACK a g 1"), ":1");
-        run.pass_ms(3_000);
+        run.cluster.pass(3 * SECOND_US);
         assert_eq!(run.operations(), before + 1);
         run.call("XADD a 2 f v");
         assert_eq!([ahead, second].map(|number| run.answer(number)), ["a 2-0 f v"; 2]);
@@ -236,7 +199,7 @@ fn a_read_of_several_slots_leaves_no_wait_and_loses_no_entry() {
     // A consumer that is woken in vain waits for the rest of its time.
     let loser = run.block(node, consume);
     let winner = run.block(primary, "XREADGROUP GROUP g d BLOCK 0 STREAMS a >");
-    run.pass_ms(1_000);
+    run.cluster.pass(SECOND_US);
     run.call("XADD a 2 f v");
     assert_eq!(run.answer(winner), "a 2-0 f v");
     run.assert_waits(loser, 800);
@@ -259,7 +222,7 @@ fn nothing_is_delivered_to_clients_that_are_gone() {
             true => run.cluster.crash(node),
             false => run.cluster.input(node, |engine, now| engine.stop_waiting(now, 1)),
         }
-        run.send(primary, "XADD a 1 f v");
+        run.cluster.submit(primary, "XADD a 1 f v");
         assert_eq!(run.answer(live), "a 1-0 f v");
     }
 }
@@ -297,16 +260,16 @@ fn readers_miss_no_entry(seed: u64, mutation: Mutation, is_crash: bool) -> bool 
     let successor = |cluster: &Cluster| {
         cluster.live().into_iter().find(|&other| {
             let table = cluster.engine(other).table();
-            other != primary && table.partitions[table.partition_of(Slot::of(b"a")).index()].primary == other
+            other != primary && table.partitions[cluster.partition_of("a").index()].primary == other
         })
     };
     assert!(run.cluster.run_until(30 * SECOND_US, |cluster| successor(cluster).is_some()));
-    run.send(successor(&run.cluster).expect("a primary"), "XADD a * f new");
+    run.cluster.submit(successor(&run.cluster).expect("a primary"), "XADD a * f new");
     let expected = "a 9000000000000-1 f new";
     assert_eq!(run.answer_within(readers[2], 10_000), expected, "seed {seed}");
     assert_eq!(run.answer_within(consumer, 10_000), expected, "seed {seed}");
-    run.pass_ms(500);
-    run.send(successor(&run.cluster).expect("a primary"), "XADD a * f later");
+    run.cluster.pass(500_000);
+    run.cluster.submit(successor(&run.cluster).expect("a primary"), "XADD a * f later");
     let replies = [readers[0], readers[1]].map(|number| run.answer(number));
     assert!(replies == [expected; 2] || replies[0] == "a 9000000000000-2 f later", "{replies:?}");
     replies == [expected; 2]
@@ -328,7 +291,7 @@ fn readers_and_consumers_are_answered_after_the_commit() {
     let reader = run.block(primary, "XREAD BLOCK 0 STREAMS a $");
     run.cluster.pause(backup, SECOND_US * 3 / 10);
     let consumer = run.block(primary, "XREADGROUP GROUP g c STREAMS a >");
-    run.send(primary, "XADD a 2 f v");
+    run.cluster.submit(primary, "XADD a 2 f v");
     run.assert_waits(reader, 100);
     assert_eq!([consumer, reader].map(|number| run.answer(number)), ["a 1-0 f v", "a 2-0 f v"]);
 }
@@ -366,7 +329,8 @@ fn a_stream_keeps_its_state_through_a_restart_a_migration_and_a_failover() {
         assert!(run.cluster.run_until(30 * SECOND_US, |cluster| !cluster.lives(old)));
     }
     assert_eq!(state(&mut run), before, "after a migration");
-    run.cluster.crash(run.nodes()[0]);
+    let [primary, _] = run.nodes();
+    run.cluster.crash(primary);
     run.cluster.run(100 * SECOND_US);
     assert_eq!(state(&mut run), [&before[0], "-ERR no such key"], "after a failover and the expiry");
 }
@@ -379,11 +343,11 @@ fn deliveries_across_a_failover(seed: u64, mutation: Mutation) -> usize {
     run.cluster
         .input(primary, |engine, now| engine.admin(now).configure(|config| config.mutation = mutation));
     run.cluster.live().into_iter().for_each(|node| run.cluster.break_link(primary, node));
-    let first = run.send(primary, "XREADGROUP GROUP g c STREAMS a >");
+    let first = run.cluster.submit(primary, "XREADGROUP GROUP g c STREAMS a >");
     run.cluster.crash(primary);
     run.cluster.run(10 * SECOND_US);
-    let second = run.send(other, "XREADGROUP GROUP g c STREAMS a >");
-    let replies = [Some(run.answer_within(second, 8_000)), run.replies.remove(&first)];
+    let second = run.cluster.submit(other, "XREADGROUP GROUP g c STREAMS a >");
+    let replies = [Some(run.answer_within(second, 8_000)), run.cluster.try_answer(first)];
     replies.iter().flatten().filter(|reply| reply.contains("1-0")).count()
 }
 

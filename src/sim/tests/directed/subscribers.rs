@@ -1,21 +1,20 @@
 //! Tests the number of subscribers that scripts and transactions count without asking other nodes.
 
 use crate::mutants::catches;
-use ringdove_core::ids::{Level, MapId, NodeId, Slot};
+use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{
-    COPY_LEASE_US, Kind, NAME_BYTES_MAX, Publication, TOPICS_BYTES_MAX, Topic, Topics, TopicsVersion,
+    COPY_LEASE_US, Kind, NAME_BYTES_MAX, TOPICS_BYTES_MAX, Topic, Topics, TopicsVersion,
 };
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
-use ringdove_engine::interface::EngineSink;
-use ringdove_engine::message::{self, Message, TopicsUpdate};
-use ringdove_session::{Call, Calls};
-use ringdove_sim::clock::Clock;
-use ringdove_sim::cluster::{Cluster, NodeSpec};
+use ringdove_engine::message::{Message, TopicsUpdate};
+use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, formed_with, seeds, submit_call, whole};
+use ringdove_sim::testing::{
+    Fixture, FrontEnd, SECOND_US, formed_with, frame_of, mutated, node_spec, seeds, submit_call, whole,
+};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 1, survival: Survival::Auto };
@@ -24,11 +23,10 @@ const SCRIPT: &str = "return redis.call(ARGV[1], ARGV[2], 'hello')";
 const ROUND_TRIP_US: u64 = 20_000;
 
 /// Forms a cluster, and lets its nodes obtain their leases.
-fn formed(seed: u64, mutation: Mutation, count: usize) -> (Cluster, Vec<NodeId>) {
-    let (mut cluster, nodes) =
-        formed_with(seed, EngineConfig { mutation, ..EngineConfig::default() }, SETTINGS, count);
+fn formed(seed: u64, mutation: Mutation, count: usize) -> (Fixture, Vec<NodeId>) {
+    let (mut cluster, nodes) = formed_with(seed, mutated(mutation), SETTINGS, count);
     cluster.run(SECOND_US);
-    (cluster, nodes)
+    (Fixture::with_requests(cluster, FrontEnd::Calls), nodes)
 }
 
 /// Subscribes a connection, and returns how long the confirmation took.
@@ -46,45 +44,13 @@ fn subscribe(cluster: &mut Cluster, node: NodeId, sink: u64, kind: Kind, name: &
     cluster.now().mono_us - began_us
 }
 
-/// The number that a transaction at `node` would reply.
-fn count(cluster: &Cluster, node: NodeId, channel: &str) -> u64 {
-    let publication = Publication { sharded: false, channel: channel.as_bytes(), payload: b"" };
-    cluster.engine(node).count_subscribers(cluster.now_at(node), &publication)
-}
-
 fn counts(cluster: &Cluster, channel: &str) -> Vec<u64> {
-    cluster.live().into_iter().map(|node| count(cluster, node, channel)).collect()
-}
-
-fn call(cluster: &mut Cluster, node: NodeId, args: &[&str]) -> String {
-    let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
-    let (call, mut calls) =
-        (Call { number: 2, map: MapId(0), exactly_once: None, args: &args }, Calls::default());
-    let mut reply = cluster.input(node, |engine, now| {
-        let mut out = Vec::new();
-        calls.submit(&call, &mut EngineSink { engine, now, sink: 1 }, &mut out).outcome().map(|_| out)
-    });
-    while reply.is_none() {
-        assert!(cluster.run_until(15 * SECOND_US, |cluster| !cluster.replies.is_empty()), "no reply");
-        let (_, request_id, part) = cluster.replies.remove(0);
-        reply = cluster.input(node, |engine, now| {
-            let ended = calls.reply(request_id.number, part, &mut EngineSink { engine, now, sink: 1 });
-            ended.map(|(_, reply)| reply.to_vec())
-        });
-    }
-    String::from_utf8_lossy(&reply.unwrap_or_default()).trim_end().to_owned()
-}
-
-fn key_of(cluster: &Cluster, primary: NodeId) -> String {
-    let table = cluster.engine(primary).table();
-    let primary_of =
-        |key: &str| table.partitions[table.partition_of(Slot::of(key.as_bytes())).index()].primary;
-    (0..1_000).map(|number| format!("key{number}")).find(|key| primary_of(key) == primary).expect("a key")
+    cluster.live().into_iter().map(|node| cluster.subscribers(node, channel)).collect()
 }
 
 /// Publishes in a script that runs at `node`.
-fn publish_in_script(cluster: &mut Cluster, node: NodeId, command: &str, channel: &str) -> String {
-    call(cluster, node, &["EVAL", SCRIPT, "1", &key_of(cluster, node), command, channel])
+fn publish_in_script(cluster: &mut Fixture, node: NodeId, command: &str, channel: &str) -> String {
+    cluster.call_args(node, &["EVAL", SCRIPT, "1", &cluster.key_at(node, "key"), command, channel])
 }
 
 #[test]
@@ -105,8 +71,8 @@ fn scripts_count_the_subscribers_of_all_nodes() {
         assert_eq!(publish_in_script(&mut cluster, node, "PUBLISH", "nothing"), ":0");
     }
     // A script on keys of two partitions runs as a distributed transaction.
-    let [a, b] = [0, 1].map(|node| key_of(&cluster, nodes[node]));
-    assert_eq!(call(&mut cluster, nodes[2], &["EVAL", SCRIPT, "2", &a, &b, "PUBLISH", "nuts"]), ":1");
+    let [a, b] = [0, 1].map(|node| cluster.key_at(nodes[node], "key"));
+    assert_eq!(cluster.call_args(nodes[2], &["EVAL", SCRIPT, "2", &a, &b, "PUBLISH", "nuts"]), ":1");
     cluster.run(SECOND_US);
     assert_eq!(cluster.messages.len(), 3 * (4 + 1) + 1);
 
@@ -133,11 +99,11 @@ fn is_counted_behind_silent_link(seed: u64, mutation: Mutation, breaks_link: boo
         cluster.break_link(nodes[0], nodes[1]);
     }
     assert!(subscribe(&mut cluster, nodes[0], 10, Kind::Channel, "news") < COPY_LEASE_US + 2 * ROUND_TRIP_US);
-    if count(&cluster, nodes[1], "news") == 0 {
+    if cluster.subscribers(nodes[1], "news") == 0 {
         return false;
     }
     assert_eq!(publish_in_script(&mut cluster, nodes[1], "PUBLISH", "news"), ":1");
-    assert_eq!(call(&mut cluster, nodes[1], &["PUBLISH", "news", "hello"]), ":1");
+    assert_eq!(cluster.call_args(nodes[1], &["PUBLISH", "news", "hello"]), ":1");
     cluster.network.heal();
     assert!(
         cluster.run_until(30 * SECOND_US, |cluster| whole(cluster) && counts(cluster, "other") == [0; 3])
@@ -160,7 +126,7 @@ fn a_node_that_was_paused_does_not_trust_its_copy() {
     let (mut cluster, nodes) = formed(1, Mutation::default(), 3);
     cluster.pause(nodes[1], 2 * SECOND_US);
     subscribe(&mut cluster, nodes[0], 10, Kind::Channel, "news");
-    assert!(count(&cluster, nodes[1], "news") > 0);
+    assert!(cluster.subscribers(nodes[1], "news") > 0);
     // The lease has ended, so further subscriptions don't wait for that node.
     cluster.run(ROUND_TRIP_US);
     assert!(subscribe(&mut cluster, nodes[0], 10, Kind::Channel, "more") < ROUND_TRIP_US);
@@ -170,18 +136,19 @@ fn a_node_that_was_paused_does_not_trust_its_copy() {
 
 #[test]
 fn a_restarted_node_learns_the_subscribers_and_loses_its_own() {
-    let mut cluster = Cluster::new(1, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
+    let cluster = Cluster::new(1, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
+    let mut cluster = Fixture::with_requests(cluster, FrontEnd::Calls);
     (cluster.sync_us, cluster.proves_deaths) = (Some(SECOND_US), true);
-    let spec = |machine| NodeSpec { machine, weight: 100, clock: Clock::TRUE };
-    let nodes = [0, 1, 2].map(|machine| cluster.start_on(spec(machine)));
-    assert!(cluster.run_until(30 * SECOND_US, whole));
+
+    let nodes = [0, 1, 2].map(|machine| cluster.start_on(node_spec(machine)));
+    cluster.settle(30 * SECOND_US);
     for (node, sink) in [(0, 10), (0, 11), (2, 10), (2, 11), (2, 12)] {
         subscribe(&mut cluster, nodes[node], sink, Kind::Channel, "news");
     }
     cluster.crash(nodes[2]);
     assert!(cluster.run_until(30 * SECOND_US, |cluster| counts(cluster, "news") == [2; 2]));
-    let restarted = cluster.start_on(spec(2));
-    assert!(cluster.run_until(60 * SECOND_US, whole));
+    let restarted = cluster.start_on(node_spec(2));
+    cluster.settle(60 * SECOND_US);
     cluster.run(SECOND_US);
     assert_eq!(publish_in_script(&mut cluster, restarted, "PUBLISH", "news"), ":2");
     assert_eq!((counts(&cluster, "news"), counts(&cluster, "other")), (vec![2; 3], vec![0; 3]));
@@ -206,7 +173,8 @@ fn lost_repeated_and_reordered_frames_hide_no_subscriber() {
 
 #[test]
 fn a_node_of_an_earlier_build_counts_as_one_subscriber_and_gets_every_message() {
-    let mut cluster = Cluster::new(1, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
+    let cluster = Cluster::new(1, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
+    let mut cluster = Fixture::with_requests(cluster, FrontEnd::Calls);
     let nodes = [Level(4), Level::NEWEST, Level::NEWEST].map(|level_max| {
         cluster.level_max = level_max;
         cluster.start()
@@ -220,8 +188,8 @@ fn a_node_of_an_earlier_build_counts_as_one_subscriber_and_gets_every_message() 
     cluster.run(SECOND_US);
     assert_eq!(cluster.messages.len(), 4);
     for node in nodes {
-        assert_eq!(call(&mut cluster, node, &["PUBLISH", "news", "hello"]), ":4");
-        assert_eq!(call(&mut cluster, node, &["PUBLISH", "other", "hello"]), ":0");
+        assert_eq!(cluster.call_args(node, &["PUBLISH", "news", "hello"]), ":4");
+        assert_eq!(cluster.call_args(node, &["PUBLISH", "other", "hello"]), ":0");
     }
 }
 
@@ -238,8 +206,8 @@ fn a_node_with_too_many_subscriptions_counts_as_one_subscriber() {
             .for_each(|name| engine.registry_mut().subscribe(11, Kind::Pattern, name.as_bytes()));
     });
     subscribe(&mut cluster, nodes[0], 10, Kind::Channel, "news");
-    assert_eq!(count(&cluster, nodes[1], "other"), 1);
-    assert_eq!(call(&mut cluster, nodes[1], &["PUBLISH", "news", "hello"]), ":1");
+    assert_eq!(cluster.subscribers(nodes[1], "other"), 1);
+    assert_eq!(cluster.call_args(nodes[1], &["PUBLISH", "news", "hello"]), ":1");
     assert!(cluster.largest_frame_bytes < 1 << 20);
     cluster.input(nodes[0], |engine, _| engine.registry_mut().close(11));
     cluster.run(SECOND_US);
@@ -280,10 +248,8 @@ fn impossible_updates_are_refused() {
             shared_with: None,
         },
     ] {
-        let mut frame = Vec::new();
-        message::begin(cluster.engine(nodes[0]).table().incarnation, &mut frame);
-        message::append(&message, &mut frame);
-        cluster.input(nodes[0], |engine, now| engine.frame(now, nodes[1], &frame.into()));
+        let frame = frame_of(cluster.engine(nodes[0]).table().incarnation, &[message]);
+        cluster.input(nodes[0], |engine, now| engine.frame(now, nodes[1], &frame));
     }
     let refused = cluster.engine(nodes[0]).stats().refused;
     assert_eq!((refused.malformed, refused.sequence), (3, 3));

@@ -1,30 +1,18 @@
 //! Tests when a cluster begins a new incarnation, when it calls an operator instead, and what happens when a restored
 //! directory has given the cluster two histories.
 
-use crate::disks::{audit, cluster, node_spec, write};
+use crate::disks::{audit, cluster, write};
 use crate::mutants::catches;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
-use ringdove_engine::controller::pending_voters;
 use ringdove_engine::node::Remedy;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::operations::forks;
-use ringdove_sim::testing::{SECOND_US, call, seeds, seeds_at_least, whole};
-
-fn start(cluster: &mut Cluster, machines: impl IntoIterator<Item = u16>) -> Vec<NodeId> {
-    machines.into_iter().map(|machine| cluster.start_on(node_spec(machine))).collect()
-}
-
-fn recovers(cluster: &mut Cluster, seed: u64) {
-    let is_complete = |cluster: &Cluster| {
-        whole(cluster) && cluster.agreed().is_some_and(|table| pending_voters(table).is_none())
-    };
-    assert!(cluster.run_until(60 * SECOND_US, is_complete), "seed {seed}: {:?}", cluster.agreed());
-}
+use ringdove_sim::testing::{SECOND_US, call, mutated, node_spec, seeds, seeds_at_least};
 
 /// Waits until `node` is a member, and running nodes serve all partitions.
 fn serves(cluster: &mut Cluster, node: NodeId, seed: u64) {
@@ -45,11 +33,11 @@ fn formed(
     mutation: Mutation,
 ) -> (Cluster, Vec<NodeId>) {
     let settings = ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival };
-    let config = EngineConfig { mutation, ..EngineConfig::default() };
+    let config = mutated(mutation);
     let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
     (cluster.proves_deaths, cluster.sync_us, cluster.level_max) = (true, Some(SECOND_US), level);
-    let nodes = start(&mut cluster, 0..count);
-    recovers(&mut cluster, seed);
+    let nodes = cluster.start_machines(0..count);
+    cluster.settle_with_voters(60 * SECOND_US, seed);
     write(&mut cluster, nodes[0], 0);
     cluster.run(2 * SECOND_US);
     (cluster, nodes)
@@ -104,8 +92,8 @@ fn a_node_that_was_paused_waits_for_the_directories_that_have_later_writes() {
                 "{count} nodes, seed {seed}"
             );
             let own = cluster.nodes[&paused].disk;
-            start(&mut cluster, (0..count).filter(|&machine| Some(machine) != own));
-            recovers(&mut cluster, seed);
+            cluster.start_machines((0..count).filter(|&machine| Some(machine) != own));
+            cluster.settle_with_voters(60 * SECOND_US, seed);
             assert_eq!(cluster.engine(paused).remedy(), None);
             audit(&mut cluster, paused, 1);
             true
@@ -129,7 +117,7 @@ fn a_pause_that_ended_while_the_leader_lived_prevents_no_takeover() {
     let leader = usize::from(cluster.engine(nodes[1]).is_leading());
     cluster.pause(nodes[1 - leader], 6 * SECOND_US);
     cluster.run(8 * SECOND_US);
-    recovers(&mut cluster, 1);
+    cluster.settle_with_voters(60 * SECOND_US, 1);
     cluster.crash(nodes[leader]);
     cluster.run(10 * SECOND_US);
     write(&mut cluster, nodes[1 - leader], 1);
@@ -141,16 +129,16 @@ fn voters_that_have_lost_their_raft_logs_name_a_command_that_keeps_all_data() {
     for (seed, (count, restarted, lost)) in (0..).zip([(3, 3, 3), (3, 3, 2), (3, 2, 2), (5, 5, 3), (5, 3, 3)])
     {
         let (mut cluster, nodes) = cluster(seed, count);
-        recovers(&mut cluster, seed);
+        cluster.settle_with_voters(60 * SECOND_US, seed);
         nodes[..usize::from(restarted)].iter().for_each(|&node| cluster.crash(node));
         (0..lost).for_each(|machine| cluster.disks.get_mut(&machine).expect("a disk").voter_state = None);
-        let returned = start(&mut cluster, 0..restarted);
+        let returned = cluster.start_machines(0..restarted);
         let all_name_it = |cluster: &Cluster| {
             cluster.live().into_iter().all(|node| cluster.engine(node).remedy() == Some(Remedy::LostLogs))
         };
         assert!(cluster.run_until(15 * SECOND_US, all_name_it), "seed {seed}");
         run_named_command(&mut cluster, returned[0]);
-        recovers(&mut cluster, seed);
+        cluster.settle_with_voters(60 * SECOND_US, seed);
         audit(&mut cluster, returned[0], 0);
     }
 }
@@ -164,7 +152,7 @@ fn a_pair_whose_voter_returns_without_its_raft_log_needs_no_operator() {
         cluster.crash(nodes[usize::from(voter)]);
         cluster.disks.get_mut(&voter).expect("a disk").voter_state = None;
         let returned = cluster.start_on(node_spec(voter));
-        recovers(&mut cluster, seed);
+        cluster.settle_with_voters(60 * SECOND_US, seed);
         audit(&mut cluster, returned, 0);
     }
 }
@@ -176,12 +164,12 @@ fn empty_directories_at_the_addresses_of_a_majority_give_nothing_up() {
         let (mut cluster, nodes) = formed(1, 3, Survival::Auto, level, Mutation::default());
         nodes[1..].iter().for_each(|&node| cluster.crash(node));
         let late = [1, 2].map(|machine| cluster.disks.remove(&machine).expect("a disk"));
-        start(&mut cluster, 1..3);
+        cluster.start_machines(1..3);
         cluster.run(60 * SECOND_US);
         assert_eq!(cluster.engine(nodes[0]).remedy(), Some(Remedy::MissingMembers), "level {level}");
         cluster.disks.extend((3..).zip(late));
-        start(&mut cluster, 3..5);
-        recovers(&mut cluster, 1);
+        cluster.start_machines(3..5);
+        cluster.settle_with_voters(60 * SECOND_US, 1);
         audit(&mut cluster, nodes[0], 0);
     }
 }
@@ -208,7 +196,7 @@ fn fork(seed: u64, restarts: u64, meeting: Meeting, holds_level_4: bool, mutatio
     let mut backup = cluster.disks[&0].clone();
     // At level 4, the ancestry only reaches back to the oldest segment.
     backup.keeps_segments = holds_level_4;
-    let [first, peer] = start(&mut cluster, 0..2)[..] else { unreachable!() };
+    let [first, peer] = cluster.start_machines(0..2)[..] else { unreachable!() };
     serves(&mut cluster, first, seed);
     write(&mut cluster, first, 1);
     cluster.run(SECOND_US);
@@ -218,7 +206,7 @@ fn fork(seed: u64, restarts: u64, meeting: Meeting, holds_level_4: bool, mutatio
         _ => cluster.crash(peer),
     }
     cluster.disks.insert(0, backup);
-    let [mut restored, third] = start(&mut cluster, [0, 2])[..] else { unreachable!() };
+    let [mut restored, third] = cluster.start_machines([0, 2])[..] else { unreachable!() };
     serves(&mut cluster, restored, seed);
     for _ in 0..restarts {
         cluster.crash(restored);
@@ -248,7 +236,7 @@ fn fork(seed: u64, restarts: u64, meeting: Meeting, holds_level_4: bool, mutatio
         }
         Meeting::ReturnsWithAll => {
             [restored, third].into_iter().for_each(|node| cluster.crash(node));
-            restored = start(&mut cluster, [0, 2])[0];
+            restored = cluster.start_machines([0, 2])[0];
         }
         Meeting::ReturnsInItsAbsence => {
             cluster.run(2 * SECOND_US);
@@ -267,7 +255,7 @@ fn fork(seed: u64, restarts: u64, meeting: Meeting, holds_level_4: bool, mutatio
         restored = cluster.start_on(node_spec(0));
     }
     if mutation == Mutation::default() {
-        recovers(&mut cluster, seed);
+        cluster.settle_with_voters(60 * SECOND_US, seed);
         assert_eq!(cluster.level(), level);
         audit(&mut cluster, restored, 2);
     } else {
@@ -323,10 +311,10 @@ fn an_operator_continues_from_the_newest_table_although_a_stale_member_runs() {
         let own = cluster.nodes[&paused].disk;
         let others: Vec<u16> = (0..3).filter(|&machine| Some(machine) != own).collect();
         others.iter().for_each(|machine| cluster.disks.get_mut(machine).expect("a disk").voter_state = None);
-        let returned = start(&mut cluster, others);
+        let returned = cluster.start_machines(others);
         cluster.run(10 * SECOND_US);
         run_named_command(&mut cluster, if ask_paused { paused } else { returned[0] });
-        recovers(&mut cluster, seed);
+        cluster.settle_with_voters(60 * SECOND_US, seed);
         audit(&mut cluster, paused, 1);
         assert_eq!(cluster.committed.guessed, 0, "seed {seed}");
     }
@@ -356,8 +344,8 @@ fn a_stale_member_of_a_pair_brings_its_own_partitions() {
             ClusterSettings { partitions: 16, replicas: 1, min_copies: 1, survival: Survival::Auto };
         let mut cluster = Cluster::new(0, NetworkConfig::default(), EngineConfig::default(), settings);
         (cluster.proves_deaths, cluster.sync_us) = (true, Some(SECOND_US));
-        let nodes = start(&mut cluster, 0..2);
-        recovers(&mut cluster, 0);
+        let nodes = cluster.start_machines(0..2);
+        cluster.settle_with_voters(60 * SECOND_US, 0);
         write(&mut cluster, nodes[0], 0);
         let voter = usize::from(cluster.engine(nodes[1]).is_leading());
         let stale = nodes[1 - voter];
@@ -368,7 +356,7 @@ fn a_stale_member_of_a_pair_brings_its_own_partitions() {
         let returned = cluster.start_on(node_spec(voter as u16));
         cluster.run(waits_s * SECOND_US);
         run_named_command(&mut cluster, if waits_s == 10 { stale } else { returned });
-        recovers(&mut cluster, waits_s);
+        cluster.settle_with_voters(60 * SECOND_US, waits_s);
         audit(&mut cluster, stale, 0);
     }
 }
@@ -381,14 +369,14 @@ fn a_pair_recovers_from_a_copy_of_an_earlier_incarnation() {
         nodes.iter().for_each(|&node| cluster.crash(node));
         let backup = cluster.disks[&restored].clone();
         cluster.disks.values_mut().for_each(|disk| disk.voter_state = None);
-        let nodes = start(&mut cluster, 0..2);
-        recovers(&mut cluster, 0);
+        let nodes = cluster.start_machines(0..2);
+        cluster.settle_with_voters(60 * SECOND_US, 0);
         write(&mut cluster, nodes[0], 1);
         cluster.run(2 * SECOND_US);
         nodes.iter().for_each(|&node| cluster.crash(node));
         cluster.disks.insert(restored, backup);
-        let nodes = start(&mut cluster, 0..2);
-        recovers(&mut cluster, 0);
+        let nodes = cluster.start_machines(0..2);
+        cluster.settle_with_voters(60 * SECOND_US, 0);
         audit(&mut cluster, nodes[0], 1);
     }
 }
@@ -401,7 +389,7 @@ fn a_raft_log_without_a_table_counts_as_lost() {
         cluster.crash(nodes[0]);
         cluster.disks.get_mut(&0).expect("a disk").log_lacks_table = true;
         let returned = cluster.start_on(node_spec(0));
-        recovers(&mut cluster, 0);
+        cluster.settle_with_voters(60 * SECOND_US, 0);
         assert_ne!(cluster.engine(returned).voter(), cluster.engine(nodes[0]).voter(), "{count} nodes");
         audit(&mut cluster, returned, 0);
     }
@@ -416,16 +404,16 @@ fn a_node_that_has_given_way_does_not_pass_on_the_ended_history() {
         let (mut cluster, nodes) = formed(seed, 3, Survival::Auto, Level::NEWEST, Mutation::default());
         nodes.iter().for_each(|&node| cluster.crash(node));
         let backup = cluster.disks[&0].clone();
-        let ended = start(&mut cluster, 0..2);
+        let ended = cluster.start_machines(0..2);
         serves(&mut cluster, ended[0], seed);
         write(&mut cluster, ended[0], 1);
         cluster.run(3 * SECOND_US);
         ended.iter().for_each(|&node| cluster.crash(node));
         cluster.disks.insert(0, backup);
-        let restored = start(&mut cluster, [0, 2])[0];
+        let restored = cluster.start_machines([0, 2])[0];
         serves(&mut cluster, restored, seed);
-        let current = start(&mut cluster, 3..5)[1];
-        recovers(&mut cluster, seed);
+        let current = cluster.start_machines(3..5)[1];
+        cluster.settle_with_voters(60 * SECOND_US, seed);
         cluster.run(15 * SECOND_US);
         cluster.crash(restored);
         cluster.run(4 * SECOND_US);
@@ -447,20 +435,20 @@ fn moved_directories_forget_the_runs_that_a_peers_copy_lacks() {
     let (mut cluster, nodes) = formed(0, 3, Survival::Auto, Level::NEWEST, Mutation::default());
     cluster.crash(nodes[0]);
     let backup = cluster.disks[&0].clone();
-    start(&mut cluster, [0]);
-    recovers(&mut cluster, 0);
+    cluster.start_machines([0]);
+    cluster.settle_with_voters(60 * SECOND_US, 0);
     cluster.run(3 * SECOND_US);
-    cluster.live().into_iter().for_each(|node| cluster.crash(node));
+    cluster.crash_all();
     cluster.disks.insert(0, backup);
     cluster.disks.values_mut().for_each(|disk| (disk.is_copy, disk.is_moved) = (true, true));
     cluster.sync_us = Some(1_000 * SECOND_US);
-    let moved = start(&mut cluster, 0..3);
+    let moved = cluster.start_machines(0..3);
     moved.iter().for_each(|&node| serves(&mut cluster, node, 0));
     write(&mut cluster, moved[0], 1);
     moved.iter().for_each(|&node| cluster.crash(node));
     cluster.sync_us = Some(SECOND_US);
-    let again = start(&mut cluster, 0..3);
-    recovers(&mut cluster, 0);
+    let again = cluster.start_machines(0..3);
+    cluster.settle_with_voters(60 * SECOND_US, 0);
     for (&before, &after) in moved.iter().zip(&again) {
         assert_eq!(cluster.nodes[&after].data_discards, 0);
         assert_eq!(cluster.engine(after).voter(), cluster.engine(before).voter());

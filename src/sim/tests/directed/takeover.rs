@@ -2,14 +2,13 @@
 //!
 //! A node *continues* a cluster when it puts the cluster back into service from the surviving data.
 
-use crate::disks::{KEYS, audit, cluster, cluster_with, empty_cluster, missing, node_spec, write};
+use crate::disks::{KEYS, audit, cluster, cluster_with, empty_cluster, missing, write};
 use ringdove_core::ids::NodeId;
 use ringdove_core::loss::Loss;
 use ringdove_core::mutants::Mutation;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::faults::sever;
-use ringdove_sim::testing::{SECOND_US, call, runs_all, seeds, seeds_at_least, whole};
-use std::ops::Range;
+use ringdove_sim::testing::{SECOND_US, call, node_spec, runs_all, seeds, seeds_at_least, whole};
 
 /// A cluster of three nodes with data directories and some keys, all of which were killed.
 fn after_outage(seed: u64) -> Cluster {
@@ -18,15 +17,11 @@ fn after_outage(seed: u64) -> Cluster {
     cluster
 }
 
-fn start(cluster: &mut Cluster, machines: Range<u16>) -> Vec<NodeId> {
-    machines.map(|machine| cluster.start_on(node_spec(machine))).collect()
-}
-
 #[test]
 fn a_cluster_returns_without_one_of_its_nodes() {
     for seed in seeds(0..5) {
         let mut cluster = after_outage(seed);
-        let nodes = start(&mut cluster, 0..2);
+        let nodes = cluster.start_machines(0..2);
         cluster.run(45 * SECOND_US);
         audit(&mut cluster, nodes[0], 0);
     }
@@ -37,7 +32,7 @@ fn a_cluster_returns_without_one_of_its_nodes() {
 fn a_node_that_is_not_heard_does_not_continue() {
     for seed in seeds(0..8) {
         let mut cluster = after_outage(seed);
-        let returned = start(&mut cluster, 0..2);
+        let returned = cluster.start_machines(0..2);
         cluster.run(6 * SECOND_US);
         let (first, other) = (returned[0].min(returned[1]), returned[0].max(returned[1]));
         cluster.network.cut(first, other);
@@ -59,7 +54,7 @@ fn a_return_that_is_interrupted_loses_nothing() {
     for seed in seeds_at_least(2, 0..8) {
         let (mut cluster, nodes) = cluster(seed, 3);
         nodes[..2].iter().for_each(|&node| cluster.crash(node));
-        let mut returned = start(&mut cluster, 0..2);
+        let mut returned = cluster.start_machines(0..2);
         let version = |cluster: &Cluster| cluster.agreed().expect("a table").version;
         let former = version(&cluster);
         // Advance in small steps, to stop before the two restarted nodes begin to replace their replicas.
@@ -69,14 +64,14 @@ fn a_return_that_is_interrupted_loses_nothing() {
         });
         assert!(has_continued, "seed {seed}");
         returned.iter().chain(&nodes[2..]).for_each(|&node| cluster.crash(node));
-        returned = start(&mut cluster, 0..2);
+        returned = cluster.start_machines(0..2);
         cluster.run(45 * SECOND_US);
         write(&mut cluster, returned[0], 1);
         returned.iter().for_each(|&node| cluster.crash(node));
         // The node that continued the cluster first may also be the first to restart.
         cluster.start_on(node_spec(2));
         cluster.run((seed % 2) * 15 * SECOND_US);
-        returned = start(&mut cluster, 0..2);
+        returned = cluster.start_machines(0..2);
         cluster.run(45 * SECOND_US);
         audit(&mut cluster, returned[0], 1);
     }
@@ -97,7 +92,7 @@ fn founder(cluster: &mut Cluster, returned: &[NodeId]) -> NodeId {
 fn a_node_that_continues_the_cluster_writes_nothing_with_new_ones_alone() {
     for seed in seeds(0..6) {
         let mut cluster = after_outage(seed);
-        let returned = start(&mut cluster, 0..3);
+        let returned = cluster.start_machines(0..3);
         let founder = founder(&mut cluster, &returned);
         let others: Vec<NodeId> = returned.iter().copied().filter(|&node| node != founder).collect();
         let new = cluster.start_on(node_spec(3));
@@ -127,7 +122,7 @@ fn a_node_that_continues_the_cluster_writes_nothing_with_new_ones_alone() {
 fn a_node_that_is_lost_as_it_continues_the_cluster_is_no_missing_member() {
     for seed in seeds_at_least(3, 0..6) {
         let mut cluster = after_outage(seed);
-        let returned = start(&mut cluster, 0..2);
+        let returned = cluster.start_machines(0..2);
         let founder = founder(&mut cluster, &returned);
         cluster.crash(founder);
         cluster.run((seed % 3) * 10 * SECOND_US);
@@ -171,9 +166,7 @@ fn a_node_that_kept_running_continues_with_those_that_return() {
         nodes[1..].iter().for_each(|&node| cluster.crash(node));
         let away_us = cluster.random.below(20 * SECOND_US);
         cluster.run(away_us);
-        for machine in 1..3 {
-            cluster.start_on(node_spec(machine));
-        }
+        cluster.start_machines(1..3);
         assert!(cluster.run_until(20 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
         audit(&mut cluster, nodes[0], 0);
     }
@@ -255,7 +248,7 @@ fn a_node_that_was_replaced_is_no_missing_member() {
         cluster.run(SECOND_US);
         cluster.start_on(node_spec(3));
         assert!(cluster.run_until(90 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
-        cluster.live().into_iter().for_each(|node| cluster.crash(node));
+        cluster.crash_all();
         let away = [0, 2, 3][seed as usize % 3];
         let returns = [0, 2, 3].into_iter().filter(|&machine| machine != away);
         let mut nodes = Vec::new();
@@ -278,9 +271,7 @@ fn what_is_left_is_served_once_an_operator_has_given_up_the_rest() {
         let accepted =
             cluster.input(returned, |engine, now| Some(engine.admin(now).accept_loss(Loss::Members)));
         assert_eq!(accepted, Some(Ok(2)), "seed {seed}");
-        for machine in 3..5 {
-            cluster.start_on(node_spec(machine));
-        }
+        cluster.start_machines(3..5);
         cluster.run(30 * SECOND_US);
         let missing = missing(&mut cluster, returned, 0);
         assert!(missing < KEYS as usize / 2, "seed {seed}: {missing} of {KEYS}");
@@ -321,7 +312,7 @@ fn a_witness_and_one_node_may_have_continued() {
             }
         }
         continued += usize::from(!written.is_empty());
-        cluster.live().into_iter().for_each(|node| cluster.crash(node));
+        cluster.crash_all();
         let early = [first, second].map(|machine| cluster.start_on(place(machine as u16)));
         cluster.run(20 * SECOND_US);
         for machine in [stays as u16, third, 4] {
@@ -341,7 +332,7 @@ fn a_witness_and_one_node_may_have_continued() {
 #[test]
 fn the_only_voter_reads_nothing_alone_unless_an_operator_says_so() {
     let mut cluster = after_outage(1);
-    let nodes = start(&mut cluster, 0..2);
+    let nodes = cluster.start_machines(0..2);
     cluster.run(45 * SECOND_US);
     let voter = cluster.latest_log().and_then(|log| log.leader).expect("a leader");
     cluster.crash(nodes.into_iter().find(|&node| node != voter).expect("two nodes"));
@@ -368,6 +359,6 @@ fn a_node_that_was_admitted_without_hearing_of_it_is_not_missing() {
     cluster.crash(nodes[0]);
     assert_eq!(cluster.engine(again).table().incarnation.0, 0);
     cluster.start_on(node_spec(0));
-    assert!(cluster.run_until(30 * SECOND_US, whole));
+    cluster.settle(30 * SECOND_US);
     audit(&mut cluster, again, 0);
 }

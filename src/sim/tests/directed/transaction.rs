@@ -2,15 +2,14 @@
 
 use crate::mutants::catches;
 use ringdove_commands::command::{self, CommandList};
-use ringdove_commands::op::{Op, Submitted};
+use ringdove_commands::op::Op;
 use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
 use ringdove_core::mutants::{Mutant, Mutation};
-use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::{EngineConfig, PeerConfig};
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, seeds, submit, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, seeds, submit, submit_op, whole};
 
 /// Creates three nodes with one partition. Records are replicated in the smallest possible groups, often one group per
 /// frame, so a dying primary has usually sent only some of its records.
@@ -49,16 +48,12 @@ fn settle(cluster: &mut Cluster) {
 /// The commands that read two keys together.
 const GETS: [&[&[u8]]; 2] = [&[b"GET", b"{t}a"], &[b"GET", b"{t}b"]];
 
-fn primary(cluster: &Cluster) -> NodeId {
-    cluster.agreed().expect("a table").partitions[0].primary
-}
-
 /// Regression: after a failover, the value was at both keys.
 #[test]
 fn rename_is_atomic_across_a_failover() {
     for seed in seeds(0..20) {
         let mut cluster = stage(seed, Mutation::default());
-        let dies = primary(&cluster);
+        let dies = cluster.primary_of("t");
         assert_eq!(call(&mut cluster, dies, 1, &[b"SET", b"{t}a", b"v"]), b"+OK\r\n");
         for number in 1..50 {
             submit(&mut cluster, dies, 2 * number, &[b"RENAME", b"{t}a", b"{t}b"]);
@@ -67,7 +62,7 @@ fn rename_is_atomic_across_a_failover() {
         let us = cluster.random.below(20_000);
         cluster.run(us);
         cluster.crash(dies);
-        assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
+        cluster.settle(30 * SECOND_US);
         let other = cluster.live()[0];
         let there = call(&mut cluster, other, 1_000, &[b"EXISTS", b"{t}a", b"{t}b"]);
         assert_eq!(there, b":1\r\n", "seed {seed}");
@@ -87,13 +82,8 @@ fn transact(
     let slot = Slot::of(b"t").0.to_string();
     let args: Vec<&[u8]> =
         [b"RD.EXEC", mode, slot.as_bytes(), b"0"].into_iter().chain(list.words()).collect();
-    let mut out = Vec::new();
-    let submitted = cluster.input(node, |engine, now| {
-        let spec = command::resolve(&args).expect("a command");
-        let op = Op::new(spec, PartitionId(0), MapId(0), Proto::Resp2, &args);
-        Some(engine.submit(now, RequestId { sink: 1, number }, &op, &mut out))
-    });
-    submitted.and_then(Submitted::outcome).map(|_| out)
+    let spec = command::resolve(&args).expect("a command");
+    submit_op(cluster, node, number, &Op::new(spec, PartitionId(0), MapId(0), Proto::Resp2, &args))
 }
 
 /// Whether two keys that were read together have different values; `None` if they weren't read.
@@ -125,7 +115,7 @@ fn are_seen_apart(seed: u64) -> bool {
         cluster.run(us);
         if cluster.random.below(50) == 0 && is_settled(&cluster) {
             faults += 1;
-            let suffers = primary(&cluster);
+            let suffers = cluster.primary_of("t");
             match cluster.random.below(3) {
                 0 => cluster.pause(suffers, 6 * SECOND_US),
                 _ => {
@@ -157,7 +147,7 @@ fn a_transaction_is_never_seen_in_part() {
 #[test]
 fn hits_and_misses_in_transactions_are_counted() {
     let mut cluster = stage(1, Mutation::default());
-    let dies = primary(&cluster);
+    let dies = cluster.primary_of("t");
     let sets: [&[&[u8]]; 3] = [&[b"SET", b"{t}a", b"v"], &[b"GET", b"{t}a"], &[b"GET", b"{t}none"]];
     transact(&mut cluster, dies, 1, b"GROW", &sets);
     transact(&mut cluster, dies, 2, b"READ", &GETS);
@@ -171,7 +161,7 @@ fn transactions_read_without_enough_replicas() {
     let settings = ClusterSettings { partitions: 1, replicas: 3, min_copies: 3, survival: Survival::Auto };
     let (mut cluster, _) = formed_with(2, EngineConfig::default(), settings, 3);
     settle(&mut cluster);
-    let asked = primary(&cluster);
+    let asked = cluster.primary_of("t");
     assert_eq!(call(&mut cluster, asked, 1, &[b"SET", b"{t}a", b"v"]), b"+OK\r\n");
     assert_eq!(call(&mut cluster, asked, 2, &[b"SET", b"{t}b", b"v", b"PX", b"8000"]), b"+OK\r\n");
     let dies = cluster.live().into_iter().find(|&node| node != asked).expect("three live");
@@ -195,7 +185,8 @@ fn a_follower_applies_all_records_of_an_operation_at_once() {
     catches(Mutant::SplitOperations, |seed, mutation| {
         // With such a seed, each record travels in a frame of its own.
         let mut cluster = stage(4 * seed + 2, mutation);
-        let (dies, replicas) = (primary(&cluster), &cluster.agreed().expect("a table").partitions[0].isr);
+        let (dies, replicas) =
+            (cluster.primary_of("t"), &cluster.agreed().expect("a table").partitions[0].isr);
         let follower = *replicas.iter().find(|&&node| node != dies).expect("two replicas");
         let before = cluster.engine(follower).stats().records_applied;
         submit(&mut cluster, dies, 1, &[b"MSET", b"{t}a", b"v", b"{t}b", b"v"]);
@@ -204,7 +195,7 @@ fn a_follower_applies_all_records_of_an_operation_at_once() {
         }
         cluster.network.cut(dies, follower);
         cluster.crash(dies);
-        assert!(cluster.run_until(30 * SECOND_US, whole));
+        cluster.settle(30 * SECOND_US);
         !are_apart(&call(&mut cluster, follower, 2, &[b"MGET", b"{t}a", b"{t}b"])).expect("two values")
     });
 }

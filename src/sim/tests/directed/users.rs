@@ -1,40 +1,15 @@
 //! Tests that users reach every node, survive faults, and are seeded from ACL files.
 
-use super::disks::{cluster, cluster_with, empty_cluster, node_spec};
+use super::disks::{cluster, cluster_with, empty_cluster};
 use crate::mutants::catches;
 use ringdove_commands::command::parse_acl_file;
 use ringdove_core::ids::{Level, NodeId, Slot};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_session::UsersState;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, formed, seeds, whole};
-use ringdove_sim::workload::Connections;
+use ringdove_sim::testing::{Fixture, SECOND_US, formed, node_spec, seeds, whole};
 
 const FILE: &str = "user default off\nuser admin on >root ~* &* +@all\nuser app on >pw ~a* +@all";
-
-/// Sends each list of commands on its own connection, all at once. Returns the last reply of each connection.
-fn ask_all(cluster: &mut Cluster, clients: &[(NodeId, &[&str])]) -> Vec<String> {
-    let mut connections = Connections::default();
-    let mut received = Vec::new();
-    for &(node, commands) in clients {
-        let id = connections.connect(cluster, node);
-        commands.iter().for_each(|command| connections.send(cluster, id, command));
-        received.push((id, commands.len(), Vec::new()));
-    }
-    for _ in 0..20_000 {
-        connections.serve(cluster);
-        received.iter_mut().for_each(|(id, _, replies)| replies.extend(connections.take(*id)));
-        if received.iter().all(|(_, count, replies)| replies.len() == *count) {
-            return received.into_iter().filter_map(|(.., mut replies)| replies.pop()).collect();
-        }
-        cluster.run(1_000);
-    }
-    panic!("replies are missing: {received:?}");
-}
-
-pub(super) fn ask(cluster: &mut Cluster, node: NodeId, commands: &[&str]) -> String {
-    ask_all(cluster, &[(node, commands)]).remove(0)
-}
 
 fn start_with_file(cluster: &mut Cluster, machine: u16) -> NodeId {
     let node = cluster.start_on(node_spec(machine));
@@ -60,21 +35,23 @@ fn run_closed(cluster: &mut Cluster) {
 #[test]
 fn concurrent_changes_add_up_although_the_leader_dies() {
     for seed in seeds(0..3) {
-        let (mut cluster, mut nodes) = cluster(seed, 3);
+        let (cluster, mut nodes) = cluster(seed, 3);
+        let mut cluster = Fixture::new(cluster);
         cluster.run(3 * SECOND_US);
         nodes.sort_by_key(|&node| !cluster.engine(node).is_leading());
         cluster.network.config.duplicate_per_million = 300_000;
         if seed > 0 {
             cluster.crash(nodes[0]);
         }
-        let changes: [(NodeId, &[&str]); 3] = [
-            (nodes[1], &["ACL SETUSER u ~a"]),
-            (nodes[2], &["ACL SETUSER u on (+get ~b)"]),
-            (nodes[1], &["ACL SETUSER u +set"]),
+        let changes: [(NodeId, &str); 3] = [
+            (nodes[1], "ACL SETUSER u ~a"),
+            (nodes[2], "ACL SETUSER u on (+get ~b)"),
+            (nodes[1], "ACL SETUSER u +set"),
         ];
-        assert_eq!(ask_all(&mut cluster, &changes), ["+OK"; 3]);
+        let clients = changes.map(|(node, change)| cluster.send(node, change));
+        assert_eq!(clients.map(|id| cluster.wait_last(id)), ["+OK"; 3]);
         for &node in &nodes[1..] {
-            let list = ask(&mut cluster, node, &["ACL LIST"]);
+            let list = cluster.ask(node, "ACL LIST");
             assert!(
                 list.ends_with("user u on ~a resetchannels -@all +set (~b resetchannels -@all +get)"),
                 "{list}"
@@ -85,11 +62,12 @@ fn concurrent_changes_add_up_although_the_leader_dies() {
 
 #[test]
 fn a_primary_checks_the_scripts_of_another_nodes_client() {
-    let (mut cluster, nodes) = cluster(4, 3);
+    let (cluster, nodes) = cluster(4, 3);
+    let mut cluster = Fixture::new(cluster);
     cluster.run(3 * SECOND_US);
-    assert_eq!(ask(&mut cluster, nodes[0], &["ACL SETUSER u on nopass ~* +@all -del"]), "+OK");
+    assert_eq!(cluster.ask(nodes[0], "ACL SETUSER u on nopass ~* +@all -del"), "+OK");
     for &node in &nodes {
-        let reply = ask(&mut cluster, node, &["AUTH u x", "EVAL return(redis.pcall('del','k')) 1 k"]);
+        let reply = cluster.ask(node, "AUTH u x; EVAL return(redis.pcall('del','k')) 1 k");
         assert_eq!(reply, "-ERR ACL failure in script: User u has no permissions to run the 'del' command");
     }
 }
@@ -97,10 +75,11 @@ fn a_primary_checks_the_scripts_of_another_nodes_client() {
 #[test]
 fn the_commands_inside_a_transaction_of_a_client_need_their_own_permissions() {
     catches(Mutant::ExecSkipsChecks, |seed, mutation| {
-        let (mut cluster, nodes) = cluster_with(seed, 1, 1, mutation);
-        assert_eq!(ask(&mut cluster, nodes[0], &["ACL SETUSER u on nopass ~public +@all"]), "+OK");
+        let (cluster, nodes) = cluster_with(seed, 1, 1, mutation);
+        let mut cluster = Fixture::new(cluster);
+        assert_eq!(cluster.ask(nodes[0], "ACL SETUSER u on nopass ~public +@all"), "+OK");
         let read = format!("RD.EXEC READ {} 0 2 GET k1", Slot::of(b"k1").0);
-        let reply = ask(&mut cluster, nodes[0], &["AUTH u x", &read]);
+        let reply = cluster.ask(nodes[0], &format!("AUTH u x; {read}"));
         assert!(reply.starts_with("-NOPERM") || reply == "*1 $2 v0", "{reply}");
         reply.starts_with("-NOPERM")
     });
@@ -109,30 +88,28 @@ fn the_commands_inside_a_transaction_of_a_client_need_their_own_permissions() {
 #[test]
 fn a_file_seeds_a_cluster_and_undoes_no_change_after_a_power_cut() {
     for count in [1, 3] {
-        let mut cluster = empty_cluster(5, 2, Mutation::default());
+        let mut cluster = Fixture::new(empty_cluster(5, 2, Mutation::default()));
         let nodes: Vec<NodeId> = (0..count).map(|machine| start_with_file(&mut cluster, machine)).collect();
         run_closed(&mut cluster);
-        assert_eq!(ask(&mut cluster, nodes[0], &["AUTH app pw", "GET a"]), "$-1");
-        assert_eq!(ask(&mut cluster, nodes[0], &["AUTH admin root", "ACL DELUSER app"]), ":1");
+        assert_eq!(cluster.ask(nodes[0], "AUTH app pw; GET a"), "$-1");
+        assert_eq!(cluster.ask(nodes[0], "AUTH admin root; ACL DELUSER app"), ":1");
         nodes.iter().for_each(|&node| cluster.cut_power(node));
         // Only the first node has the file now, and one node is new.
         start_with_file(&mut cluster, 0);
-        for machine in 1..=count {
-            cluster.start_on(node_spec(machine));
-        }
+        cluster.start_machines(1..=count);
         run_closed(&mut cluster);
         for node in cluster.live() {
-            assert_eq!(ask(&mut cluster, node, &["AUTH admin root", "ACL USERS"]), "*2 $5 admin $7 default");
+            assert_eq!(cluster.ask(node, "AUTH admin root; ACL USERS"), "*2 $5 admin $7 default");
         }
     }
 }
 
 #[test]
 fn a_node_with_a_file_does_not_join_a_cluster_at_level_3() {
-    let mut cluster = empty_cluster(6, 2, Mutation::default());
+    let mut cluster = Fixture::new(empty_cluster(6, 2, Mutation::default()));
     cluster.level_max = Level(3);
     let old = cluster.start_on(node_spec(0));
-    assert!(cluster.run_until(30 * SECOND_US, whole));
+    cluster.settle(30 * SECOND_US);
     cluster.level_max = Level::NEWEST;
     let new = start_with_file(&mut cluster, 1);
     cluster.run(10 * SECOND_US);
@@ -144,46 +121,43 @@ fn a_node_with_a_file_does_not_join_a_cluster_at_level_3() {
 /// A node without seeds first forms a cluster of its own, which has no users.
 #[test]
 fn commands_for_an_abandoned_cluster_do_not_run_in_one_with_users() {
-    let (mut cluster, nodes) = formed(7, *empty_cluster(0, 2, Mutation::default()).settings(), 3);
+    let (cluster, nodes) = formed(7, *empty_cluster(0, 2, Mutation::default()).settings(), 3);
+    let mut cluster = Fixture::new(cluster);
     cluster.run(10 * SECOND_US);
-    assert_eq!(ask(&mut cluster, nodes[0], &["RPUSH jobs 1", "ACL SETUSER default >pw"]), "+OK");
+    assert_eq!(cluster.ask(nodes[0], "RPUSH jobs 1; ACL SETUSER default >pw"), "+OK");
     let new = cluster.start_unlinked(node_spec(3), true);
     cluster.run(3 * SECOND_US);
-    let (own, mut connections) = (cluster.engine(new).table().incarnation, Connections::default());
-    let send = |connections: &mut Connections, cluster: &mut Cluster, command: &str| {
-        let id = connections.connect(cluster, new);
-        connections.send(cluster, id, command);
-    };
-    send(&mut connections, &mut cluster, "BLPOP jobs 0");
+    let own = cluster.engine(new).table().incarnation;
+    cluster.send(new, "BLPOP jobs 0");
     nodes.iter().for_each(|&node| cluster.connect(node, new));
     for number in 0..2_000 {
         if cluster.engine(new).table().incarnation == own {
-            send(&mut connections, &mut cluster, &format!("ACL SETUSER early{number} on"));
+            cluster.send(new, &format!("ACL SETUSER early{number} on"));
             cluster.run(500);
         }
     }
-    assert!(cluster.run_until(60 * SECOND_US, whole));
+    cluster.settle(60 * SECOND_US);
     cluster.run(3 * SECOND_US);
-    connections.serve(&mut cluster);
-    assert_eq!(ask(&mut cluster, new, &["AUTH pw", "ACL USERS"]), "*1 $7 default");
-    assert_eq!(ask(&mut cluster, new, &["AUTH pw", "LLEN jobs"]), ":1");
+    cluster.serve();
+    assert_eq!(cluster.ask(new, "AUTH pw; ACL USERS"), "*1 $7 default");
+    assert_eq!(cluster.ask(new, "AUTH pw; LLEN jobs"), ":1");
 }
 
 #[test]
 fn a_change_is_acknowledged_only_after_a_cut_off_node_with_a_slow_clock_has_stopped_serving() {
     // The cut comes at different times between two heartbeats.
     for phase_ms in (0..300).step_by(10) {
-        let mut cluster = empty_cluster(6, 2, Mutation::default());
+        let mut cluster = Fixture::new(empty_cluster(6, 2, Mutation::default()));
         let nodes = [(0, 15_000), (1, 15_000), (2, -15_000)].map(|(machine, rate_ppm)| {
             let mut spec = node_spec(machine);
             spec.clock.rate_ppm = rate_ppm;
             let node = cluster.start_on(spec);
-            assert!(cluster.run_until(30 * SECOND_US, whole));
+            cluster.settle(30 * SECOND_US);
             node
         });
         cluster.run(3 * SECOND_US + phase_ms * 1_000);
         ringdove_sim::faults::sever(&mut cluster, &nodes[..2], &nodes[2..]);
-        assert_eq!(ask(&mut cluster, nodes[0], &["ACL SETUSER u on"]), "+OK");
+        assert_eq!(cluster.ask(nodes[0], "ACL SETUSER u on"), "+OK");
         cluster.input(nodes[2], |engine, now| engine.tick(now));
         assert!(!cluster.engine(nodes[2]).sees_majority(), "cut at {phase_ms} ms");
     }
@@ -193,21 +167,23 @@ fn a_change_is_acknowledged_only_after_a_cut_off_node_with_a_slow_clock_has_stop
 /// node's users.
 #[test]
 fn a_node_without_a_leader_does_not_report_a_user_as_missing() {
-    let (mut cluster, mut nodes) = cluster(7, 3);
+    let (cluster, mut nodes) = cluster(7, 3);
+    let mut cluster = Fixture::new(cluster);
     cluster.run(3 * SECOND_US);
     nodes.sort_by_key(|&node| !cluster.engine(node).is_leading());
-    assert_eq!(ask(&mut cluster, nodes[1], &["ACL DELUSER guest"]), ":0");
+    assert_eq!(cluster.ask(nodes[1], "ACL DELUSER guest"), ":0");
     cluster.log_config.unavailable_until_us = cluster.now().mono_us + 60 * SECOND_US;
     cluster.crash(nodes[0]);
     cluster.run(1_700_000);
-    let reply = ask(&mut cluster, nodes[1], &["ACL DELUSER guest"]);
+    let reply = cluster.ask(nodes[1], "ACL DELUSER guest");
     assert!(reply.starts_with("-CLUSTERDOWN") || reply.starts_with("-INDOUBT"), "{reply}");
 }
 
 #[test]
 fn a_blocked_command_ends_when_its_user_may_no_longer_run_it() {
     catches(Mutant::BlockedKeepsPermission, |seed, mutation| {
-        let (mut cluster, nodes) = cluster_with(seed, 3, 2, mutation);
+        let (cluster, nodes) = cluster_with(seed, 3, 2, mutation);
+        let mut cluster = Fixture::new(cluster);
         cluster.run(3 * SECOND_US);
         let commands = [
             "BLPOP a 0",
@@ -217,20 +193,13 @@ fn a_blocked_command_ends_when_its_user_may_no_longer_run_it() {
             "XREAD BLOCK 0 STREAMS s t $ $",
         ];
         ["-@all", "resetkeys"].into_iter().all(|rule| {
-            assert_eq!(
-                ask(&mut cluster, nodes[0], &["ACL SETUSER u on nopass ~* +@all (~kept +blpop)"]),
-                "+OK"
-            );
-            let mut connections = Connections::default();
-            let mut block = |node: NodeId, command: &str| {
-                let id = connections.connect(&cluster, node);
-                ["AUTH u x", command].iter().for_each(|command| connections.send(&mut cluster, id, command));
-                id
-            };
+            assert_eq!(cluster.ask(nodes[0], "ACL SETUSER u on nopass ~* +@all (~kept +blpop)"), "+OK");
+
+            let mut block = |node: NodeId, command: &str| cluster.send(node, &format!("AUTH u x; {command}"));
             let denied: Vec<_> =
                 nodes.iter().flat_map(|&node| commands.map(|command| block(node, command))).collect();
             let kept = block(nodes[1], "BLPOP kept 0");
-            let admin = connections.connect(&cluster, nodes[0]);
+            let admin = cluster.open(nodes[0]);
             for command in [
                 "PING",
                 &format!("ACL SETUSER u {rule}"),
@@ -239,20 +208,20 @@ fn a_blocked_command_ends_when_its_user_may_no_longer_run_it() {
                 "RPUSH kept 1",
                 "LPOP a",
             ] {
-                connections.send(&mut cluster, admin, command);
-                connections.serve_for(&mut cluster, SECOND_US / 2);
-                connections.follow_users(&mut cluster);
-                connections.serve_for(&mut cluster, SECOND_US / 2);
+                cluster.send_on(admin, command);
+                cluster.pass(SECOND_US / 2);
+                cluster.connections.follow_users(&mut cluster.cluster);
+                cluster.pass(SECOND_US / 2);
             }
-            let denied: Vec<_> = denied.into_iter().map(|id| connections.take(id)).collect();
+            let denied: Vec<_> = denied.into_iter().map(|id| cluster.take(id)).collect();
             if denied.iter().flatten().any(|reply| reply.ends_with("$1 f $1 v")) {
                 return false;
             }
             for replies in denied {
                 assert!(replies.len() == 2 && replies[1].starts_with("-NOPERM"), "{rule}: {replies:?}");
             }
-            assert_eq!(connections.take(kept), ["+OK", "*2 $4 kept $1 1"]);
-            assert_eq!(connections.take(admin).last().map(String::as_str), Some("$1 1"));
+            assert_eq!(cluster.take(kept), ["+OK", "*2 $4 kept $1 1"]);
+            assert_eq!(cluster.take(admin).last().map(String::as_str), Some("$1 1"));
             true
         })
     });

@@ -1,40 +1,23 @@
 //! Tests voters with data directories. Voters keep their Raft state across restarts, so a majority of them can resume
 //! the cluster. A voter with an outdated directory must not count toward that majority.
 
-use crate::disks::{audit, cluster, empty_cluster, missing, node_spec, write};
+use crate::disks::{audit, cluster, empty_cluster, missing, write};
 use ringdove_core::ids::{Level, NodeId, VoterId};
 use ringdove_core::mutants::Mutation;
-use ringdove_engine::controller::pending_voters;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::faults::sever;
-use ringdove_sim::testing::{SECOND_US, call, seeds, seeds_at_least, whole};
+use ringdove_sim::testing::{SECOND_US, call, node_spec, seeds, seeds_at_least};
 use std::collections::BTreeSet;
 
 fn voters(cluster: &Cluster) -> BTreeSet<VoterId> {
     cluster.agreed().expect("a table").stores.voters.iter().copied().collect()
 }
 
-fn is_complete(cluster: &Cluster) -> bool {
-    whole(cluster) && cluster.agreed().is_some_and(|table| pending_voters(table).is_none())
-}
-
-fn recovers(cluster: &mut Cluster, seed: u64) {
-    assert!(cluster.run_until(45 * SECOND_US, is_complete), "seed {seed}: {:?}", cluster.agreed());
-}
-
 /// A cluster with data directories, some keys and all its voters.
 fn settled(seed: u64, count: u16) -> (Cluster, Vec<NodeId>) {
     let (mut cluster, nodes) = cluster(seed, count);
-    recovers(&mut cluster, seed);
+    cluster.settle_with_voters(45 * SECOND_US, seed);
     (cluster, nodes)
-}
-
-fn start(cluster: &mut Cluster, machines: &[u16]) -> Vec<NodeId> {
-    machines.iter().map(|&machine| cluster.start_on(node_spec(machine))).collect()
-}
-
-fn kill_all(cluster: &mut Cluster) {
-    cluster.live().into_iter().for_each(|node| cluster.crash(node));
 }
 
 #[test]
@@ -46,11 +29,11 @@ fn restarts_change_neither_the_voters_nor_the_incarnation() {
             cluster.crash(nodes[usize::from(machine)]);
             cluster.run(5 * SECOND_US);
             nodes[usize::from(machine)] = cluster.start_on(node_spec(machine));
-            recovers(&mut cluster, seed);
+            cluster.settle_with_voters(45 * SECOND_US, seed);
         }
-        kill_all(&mut cluster);
-        let nodes = start(&mut cluster, &(0..count).collect::<Vec<_>>());
-        recovers(&mut cluster, seed);
+        cluster.crash_all();
+        let nodes = cluster.start_machines((0..count).collect::<Vec<_>>());
+        cluster.settle_with_voters(45 * SECOND_US, seed);
         assert_eq!(
             (voters(&cluster), cluster.agreed().expect("a table").incarnation),
             before,
@@ -82,11 +65,11 @@ fn a_dead_voter_is_replaced_where_a_member_is_spare_and_kept_where_none_is() {
 fn three_of_five_voters_elect_a_leader_and_two_do_not() {
     for seed in seeds_at_least(3, 0..4) {
         let (mut cluster, _) = settled(seed, 5);
-        kill_all(&mut cluster);
-        let mut nodes = start(&mut cluster, &[3, 4]);
+        cluster.crash_all();
+        let mut nodes = cluster.start_machines([3, 4]);
         cluster.run(60 * SECOND_US);
         assert!(nodes.iter().all(|&node| cluster.engine(node).is_loading()), "seed {seed}");
-        nodes.extend(start(&mut cluster, &[seed as u16 % 3]));
+        nodes.extend(cluster.start_machines([seed as u16 % 3]));
         let are_in = |cluster: &Cluster| nodes.iter().all(|&node| cluster.engine(node).table().is_live(node));
         assert!(cluster.run_until(10 * SECOND_US, are_in), "seed {seed}");
     }
@@ -101,16 +84,16 @@ fn stale_directories_that_return_first_override_nothing() {
         cluster.crash(nodes[2]);
         cluster.run(5 * SECOND_US);
         cluster.crash(nodes[1]);
-        let [second, fourth] = start(&mut cluster, &[1, 3])[..] else { unreachable!() };
+        let [second, fourth] = cluster.start_machines([1, 3])[..] else { unreachable!() };
         cluster.run(30 * SECOND_US);
         cluster.crash(second);
         cluster.run(20 * SECOND_US);
         write(&mut cluster, fourth, 1);
-        kill_all(&mut cluster);
-        let stale = start(&mut cluster, &[1, 2]);
+        cluster.crash_all();
+        let stale = cluster.start_machines([1, 2]);
         cluster.run(20 * SECOND_US);
-        start(&mut cluster, &[0, 3]);
-        recovers(&mut cluster, seed);
+        cluster.start_machines([0, 3]);
+        cluster.settle_with_voters(45 * SECOND_US, seed);
         audit(&mut cluster, stale[0], 1);
     }
 }
@@ -122,12 +105,12 @@ fn a_backup_of_the_last_moment_returns(seed: u64, is_moved: bool) -> usize {
     let mut backup = cluster.disks[&0].clone();
     backup.is_moved = is_moved;
     write(&mut cluster, nodes[0], 1);
-    kill_all(&mut cluster);
+    cluster.crash_all();
     cluster.disks.insert(0, backup);
-    let early = start(&mut cluster, &[0, 1]);
+    let early = cluster.start_machines([0, 1]);
     cluster.run(60 * SECOND_US);
-    start(&mut cluster, &[2]);
-    recovers(&mut cluster, seed);
+    cluster.start_machines([2]);
+    cluster.settle_with_voters(45 * SECOND_US, seed);
     assert_ne!(cluster.engine(early[0]).voter(), nodes[0].as_voter(), "it votes under a new id");
     missing(&mut cluster, early[0], 1)
 }
@@ -150,13 +133,13 @@ fn a_cluster_is_restored_from_copies_of_different_moments() {
             cluster.run(SECOND_US);
             backups.push((machine, cluster.disks[&machine].clone()));
         }
-        kill_all(&mut cluster);
+        cluster.crash_all();
         for (machine, mut backup) in backups {
             (backup.is_copy, backup.is_moved) = (true, true);
             cluster.disks.insert(machine, backup);
         }
-        let nodes = start(&mut cluster, &[0, 1, 2]);
-        recovers(&mut cluster, seed);
+        let nodes = cluster.start_machines([0, 1, 2]);
+        cluster.settle_with_voters(45 * SECOND_US, seed);
         assert_eq!(voters(&cluster), before, "seed {seed}");
         audit(&mut cluster, nodes[0], 0);
     }
@@ -171,7 +154,7 @@ fn a_pair_recovers_when_either_directory_is_emptied_or_restored() {
         if has_shrunk {
             cluster.leave(nodes[2]);
             assert!(cluster.run_until(30 * SECOND_US, |cluster| !cluster.lives(nodes[2])), "seed {seed}");
-            recovers(&mut cluster, seed);
+            cluster.settle_with_voters(45 * SECOND_US, seed);
         }
         let backup = cluster.disks[&machine].clone();
         write(&mut cluster, nodes[0], 1);
@@ -179,8 +162,8 @@ fn a_pair_recovers_when_either_directory_is_emptied_or_restored() {
         dead.iter().for_each(|&machine| cluster.crash(nodes[usize::from(machine)]));
         cluster.disks.remove(&machine);
         cluster.disks.extend(is_restored.then_some((machine, backup)));
-        let returned = start(&mut cluster, dead);
-        recovers(&mut cluster, seed);
+        let returned = cluster.start_machines(dead.iter().copied());
+        cluster.settle_with_voters(45 * SECOND_US, seed);
         audit(&mut cluster, returned[0], 1);
     }
 }
@@ -192,9 +175,9 @@ fn a_pair_recovers_when_a_directory_is_lost_just_after_a_restart() {
         let (mut cluster, nodes) = settled(seed, 3);
         cluster.leave(nodes[2]);
         assert!(cluster.run_until(30 * SECOND_US, |cluster| !cluster.lives(nodes[2])), "seed {seed}");
-        recovers(&mut cluster, seed);
-        kill_all(&mut cluster);
-        let (nodes, machine) = (start(&mut cluster, &[0, 1]), seed as u16 % 2);
+        cluster.settle_with_voters(45 * SECOND_US, seed);
+        cluster.crash_all();
+        let (nodes, machine) = (cluster.start_machines([0, 1]), seed as u16 % 2);
         let is_in_sync = |cluster: &Cluster| {
             cluster.agreed().is_some_and(|table| {
                 table.partitions.iter().all(|held| nodes.iter().all(|node| held.isr.contains(node)))
@@ -207,8 +190,8 @@ fn a_pair_recovers_when_a_directory_is_lost_just_after_a_restart() {
         cluster.crash(nodes[usize::from(machine)]);
         cluster.disks.remove(&machine);
         cluster.run(3 * SECOND_US);
-        let returned = start(&mut cluster, &[machine]);
-        recovers(&mut cluster, seed);
+        let returned = cluster.start_machines([machine]);
+        cluster.settle_with_voters(45 * SECOND_US, seed);
         audit(&mut cluster, returned[0], 0);
     }
 }
@@ -218,12 +201,12 @@ fn a_member_of_a_pair_waits_for_its_peer_unless_it_had_continued_alone() {
     for seed in seeds_at_least(2, 0..4) {
         let (first, second) = (seed as u16 % 2, 1 - seed as u16 % 2);
         let (mut cluster, _) = settled(seed, 2);
-        kill_all(&mut cluster);
+        cluster.crash_all();
         let waiting = cluster.start_on(node_spec(first));
         cluster.run(60 * SECOND_US);
         assert!(cluster.engine(waiting).is_loading(), "seed {seed}");
         let other = cluster.start_on(node_spec(second));
-        recovers(&mut cluster, seed);
+        cluster.settle_with_voters(45 * SECOND_US, seed);
         cluster.crash(other);
         cluster.run(15 * SECOND_US);
         write(&mut cluster, waiting, 1);
@@ -251,7 +234,7 @@ fn a_member_of_a_pair_that_returns_sets_aside_what_only_it_has() {
         cluster.network.heal();
         cluster.run(20 * SECOND_US);
         let returned = cluster.start_on(node_spec(voter as u16));
-        recovers(&mut cluster, seed);
+        cluster.settle_with_voters(45 * SECOND_US, seed);
         assert_eq!(cluster.nodes[&returned].data_discards, u64::from(writes_alone), "seed {seed}");
     }
 }
@@ -261,11 +244,11 @@ fn a_copy_that_continued_alone_gives_way_to_a_peer_that_knows_better() {
     for seed in seeds(0..4) {
         let (mut cluster, nodes) = settled(seed, 1);
         let backup = cluster.disks[&0].clone();
-        start(&mut cluster, &[1, 2]);
+        cluster.start_machines([1, 2]);
         cluster.run(10 * SECOND_US);
-        recovers(&mut cluster, seed);
+        cluster.settle_with_voters(45 * SECOND_US, seed);
         write(&mut cluster, nodes[0], 1);
-        kill_all(&mut cluster);
+        cluster.crash_all();
         cluster.disks.insert(0, backup);
         let mut alone = cluster.start_on(node_spec(0));
         cluster.run(10 * SECOND_US);
@@ -276,11 +259,11 @@ fn a_copy_that_continued_alone_gives_way_to_a_peer_that_knows_better() {
             alone = cluster.start_on(node_spec(0));
             cluster.run(10 * SECOND_US);
         }
-        let others = start(&mut cluster, &[1, 2]);
+        let others = cluster.start_machines([1, 2]);
         assert!(cluster.run_until(10 * SECOND_US, |cluster| !cluster.lives(alone)), "seed {seed}");
         assert_eq!(cluster.nodes[&alone].data_discards, 1, "seed {seed}");
-        start(&mut cluster, &[0]);
-        recovers(&mut cluster, seed);
+        cluster.start_machines([0]);
+        cluster.settle_with_voters(45 * SECOND_US, seed);
         audit(&mut cluster, others[0], 1);
     }
 }
@@ -289,12 +272,12 @@ fn a_copy_that_continued_alone_gives_way_to_a_peer_that_knows_better() {
 fn a_crash_loop_costs_a_node_nothing() {
     let (mut cluster, _) = settled(1, 2);
     for _ in 0..300 {
-        kill_all(&mut cluster);
+        cluster.crash_all();
         cluster.start_on(node_spec(0));
         cluster.run(10_000);
     }
     let other = cluster.start_on(node_spec(1));
-    recovers(&mut cluster, 1);
+    cluster.settle_with_voters(45 * SECOND_US, 1);
     audit(&mut cluster, other, 0);
 }
 
@@ -303,7 +286,7 @@ fn a_witness_restarts_while_a_data_node_is_down() {
     let mut cluster = empty_cluster(1, 2, Mutation::default());
     let witness = NodeSpec { weight: 0, ..node_spec(2) };
     let nodes = [node_spec(0), node_spec(1), witness].map(|node_spec| cluster.start_on(node_spec));
-    recovers(&mut cluster, 1);
+    cluster.settle_with_voters(45 * SECOND_US, 1);
     write(&mut cluster, nodes[0], 0);
     cluster.crash(nodes[1]);
     cluster.run(8 * SECOND_US);
@@ -318,11 +301,11 @@ fn members_with_directories_replace_voters_without() {
     for seed in seeds(0..4) {
         let mut cluster = empty_cluster(seed, 2, Mutation::default());
         cluster.sync_us = None;
-        start(&mut cluster, &[0, 1]);
+        cluster.start_machines([0, 1]);
         cluster.sync_us = Some(SECOND_US);
-        let mut durable = start(&mut cluster, &[2]);
-        recovers(&mut cluster, seed);
-        durable.extend(start(&mut cluster, &[3]));
+        let mut durable = cluster.start_machines([2]);
+        cluster.settle_with_voters(45 * SECOND_US, seed);
+        durable.extend(cluster.start_machines([3]));
         cluster.run(15 * SECOND_US);
         let voters = voters(&cluster);
         assert!(durable.iter().all(|node| voters.contains(&node.as_voter())), "seed {seed}: {voters:?}");
@@ -333,8 +316,8 @@ fn members_with_directories_replace_voters_without() {
 fn held(seed: u64) -> (Cluster, Vec<NodeId>) {
     let mut cluster = empty_cluster(seed, 2, Mutation::default());
     cluster.holds_level = true;
-    let nodes = start(&mut cluster, &[0, 1, 2]);
-    recovers(&mut cluster, seed);
+    let nodes = cluster.start_machines([0, 1, 2]);
+    cluster.settle_with_voters(45 * SECOND_US, seed);
     cluster.run(5 * SECOND_US);
     write(&mut cluster, nodes[0], 0);
     (cluster, nodes)
@@ -346,11 +329,11 @@ fn below_level_4_a_cluster_waits_for_every_member_and_then_continues() {
         let (mut cluster, nodes) = held(seed);
         let dead: &[u16] = if seed % 2 == 0 { &[0, 1, 2] } else { &[0, 1] };
         dead.iter().for_each(|&machine| cluster.crash(nodes[usize::from(machine)]));
-        let early = start(&mut cluster, &dead[1..]);
+        let early = cluster.start_machines(dead[1..].iter().copied());
         cluster.run(40 * SECOND_US);
         assert!(early.iter().all(|&node| cluster.engine(node).is_loading()), "seed {seed}");
-        start(&mut cluster, &[0]);
-        recovers(&mut cluster, seed);
+        cluster.start_machines([0]);
+        cluster.settle_with_voters(45 * SECOND_US, seed);
         assert_eq!(cluster.level(), Level::FIRST);
         audit(&mut cluster, early[0], 0);
     }
@@ -377,7 +360,7 @@ fn kills_at_any_moment_of_the_switch_to_level_4_lose_nothing() {
             returned.push(cluster.start_on(node_spec(machine)));
             cluster.run(seed % 3 * 4 * SECOND_US);
         }
-        recovers(&mut cluster, seed);
+        cluster.settle_with_voters(45 * SECOND_US, seed);
         audit(&mut cluster, returned[0], 0);
     }
 }
@@ -388,16 +371,16 @@ fn kills_at_any_moment_of_the_switch_to_level_4_lose_nothing() {
 fn an_emptied_directory_is_given_up_after_its_node_had_moved() {
     for seed in seeds_at_least(2, 0..6) {
         let (mut cluster, _) = settled(seed, 3);
-        kill_all(&mut cluster);
+        cluster.crash_all();
         let [first, second] = [0, 1].map(|machine| cluster.disks.remove(&machine).expect("a disk"));
         cluster.disks.extend([(1, first), (0, second)]);
-        let nodes = start(&mut cluster, &[0, 1, 2]);
-        recovers(&mut cluster, seed);
+        let nodes = cluster.start_machines([0, 1, 2]);
+        cluster.settle_with_voters(45 * SECOND_US, seed);
         let machine = seed as u16 % 2;
         let emptied = nodes[usize::from(machine)];
         cluster.crash(emptied);
         cluster.disks.remove(&machine);
-        start(&mut cluster, &[machine]);
+        cluster.start_machines([machine]);
         let is_forgotten =
             |cluster: &Cluster| !cluster.agreed().expect("a table").members.contains_key(&emptied);
         assert!(cluster.run_until(50 * SECOND_US, is_forgotten), "seed {seed}");

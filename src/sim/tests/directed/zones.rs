@@ -1,6 +1,5 @@
 //! Tests of clusters in several zones.
 
-use crate::disks::node_spec;
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -8,7 +7,7 @@ use ringdove_sim::checks::crowded_zone;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::faults::sever;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, sample, whole};
+use ringdove_sim::testing::{SECOND_US, call, node_spec, sample, whole};
 
 /// Starts one node after the other, each once the cluster has settled. A node in zone `w` is a witness.
 fn grown(zones: &'static str, has_disks: bool) -> (Cluster, Vec<NodeId>) {
@@ -20,7 +19,7 @@ fn grown(zones: &'static str, has_disks: bool) -> (Cluster, Vec<NodeId>) {
         nodes.push(
             cluster.start_on(NodeSpec { weight: if zone == 'w' { 0 } else { 100 }, ..node_spec(machine) }),
         );
-        assert!(cluster.run_until(30 * SECOND_US, whole));
+        cluster.settle(30 * SECOND_US);
         cluster.run(3 * SECOND_US);
     }
     cluster.run(5 * SECOND_US);
@@ -100,8 +99,8 @@ fn voters_are_spread_although_each_change_takes_long() {
     let (mut cluster, _) = grown("aaabbb", false);
     (cluster.network.config.delay_us_min, cluster.network.config.delay_us_max) = (100_000, 100_000);
     cluster.zones = "c";
-    (6..9).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
-    assert!(cluster.run_until(60 * SECOND_US, whole));
+    cluster.start_machines(6..9);
+    cluster.settle(60 * SECOND_US);
     cluster.run(10 * SECOND_US);
     assert_eq!(crowded_zone(&cluster, &[]), None);
 }

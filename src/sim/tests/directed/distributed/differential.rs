@@ -5,13 +5,12 @@
 //! observation. With a fault, the reply and the keys must be the same, but events may be lost and more keys may be invalidated.
 
 use super::{HOP_US, NODES, Stage, place_of};
-use crate::disks::node_spec;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::notifications::Classes;
 use ringdove_sim::random::Random;
-use ringdove_sim::testing::{SECOND_US, seeds};
+use ringdove_sim::testing::{SECOND_US, node_spec, seeds};
 use std::collections::BTreeSet;
 
 const KEYS: [&str; 3] = ["$x", "$y", "$z"];
@@ -176,36 +175,28 @@ impl World {
         let mut stage = Stage::new(1, Mutation::default());
         let (classes, entry) = (Classes::parse("KAm").expect("letters"), stage.entry);
         assert!(stage.cluster.input(entry, |engine, now| engine.admin(now).set_notifications(classes)));
-        stage.pass(SECOND_US);
+        stage.cluster.pass(SECOND_US);
         let mut primaries = BTreeSet::new();
         let tags: Vec<char> = ('a'..='z')
             .chain('A'..='Z')
             .filter(|tag| primaries.insert(place_of(&stage.cluster, tag.to_string()).primary))
             .collect();
-        let names = (0..3).map(|at| format!("{{{}}}{at}", tags[if is_one_slot { 0 } else { at }])).collect();
+        let names: Vec<String> =
+            (0..3).map(|at| format!("{{{}}}{at}", tags[if is_one_slot { 0 } else { at }])).collect();
+        stage.cluster.aliases = KEYS.into_iter().zip(names.clone()).collect();
         World { stage, names, machines: NODES, interruptions: 0 }
-    }
-
-    fn named(&self, commands: &str) -> String {
-        KEYS.iter().zip(&self.names).fold(commands.to_owned(), |text, (key, name)| text.replace(key, name))
-    }
-
-    fn send(&mut self, id: ConnectionId, commands: &str) {
-        for command in self.named(commands).split("; ") {
-            self.stage.connections.send(&mut self.stage.cluster, id, command);
-        }
     }
 
     fn take(&mut self, id: ConnectionId) -> Vec<String> {
         let unnamed = |reply: String| {
             KEYS.iter().zip(&self.names).fold(reply, |text, (key, name)| text.replace(name, key))
         };
-        self.stage.connections.take(id).into_iter().map(unnamed).collect()
+        self.stage.cluster.take(id).into_iter().map(unnamed).collect()
     }
 
     /// Runs commands, and returns their replies and the messages that have arrived until then.
     fn run_on(&mut self, id: ConnectionId, commands: &str) -> Vec<String> {
-        self.send(id, &format!("{commands}; ECHO end"));
+        self.stage.cluster.send_on(id, &format!("{commands}; ECHO end"));
         let mut replies: Vec<String> = Vec::new();
         for _ in 0..20_000 {
             replies.extend(self.take(id));
@@ -213,28 +204,28 @@ impl World {
                 replies.truncate(end);
                 return replies;
             }
-            self.stage.pass(HOP_US);
+            self.stage.cluster.pass(HOP_US);
         }
         panic!("{commands} has only received {replies:?}");
     }
 
     fn connect(&mut self, commands: &str) -> (ConnectionId, Vec<String>) {
-        let id: ConnectionId = self.stage.connections.connect(&self.stage.cluster, self.stage.entry);
+        let id: ConnectionId = self.stage.cluster.open(self.stage.entry);
         (id, self.run_on(id, commands))
     }
 
     fn run(&mut self, commands: &str) -> Vec<String> {
         let (id, replies) = self.connect(commands);
-        self.stage.connections.close(&mut self.stage.cluster, id);
+        self.stage.cluster.close(id);
         replies
     }
 
     fn step(&mut self, actor: ConnectionId, step: &Step) {
         match step {
             Step::Other(commands) => drop(self.run(commands)),
-            Step::Pass(us) => self.stage.pass(*us),
+            Step::Pass(us) => self.stage.cluster.pass(*us),
             Step::Send(commands) => drop(self.run_on(actor, commands)),
-            Step::Disconnect => self.stage.connections.close(&mut self.stage.cluster, actor),
+            Step::Disconnect => self.stage.cluster.close(actor),
             Step::Unblock(how) => drop(self.run(&format!("CLIENT UNBLOCK {} {how}", actor.0))),
         }
     }
@@ -255,8 +246,8 @@ impl World {
                 .into_iter()
                 .for_each(|peer| self.stage.cluster.break_link(victim, peer)),
         }
-        self.stage.pass(8 * SECOND_US);
-        self.stage.settle();
+        self.stage.cluster.pass(8 * SECOND_US);
+        self.stage.finish_transactions();
     }
 
     /// Plays an episode. A fault hits the primary of a key, some message delays after the action has been sent.
@@ -265,21 +256,21 @@ impl World {
         let first: NodeId = place_of(&self.stage.cluster, self.names[0].clone()).primary;
         self.stage.entry = self.stage.cluster.live().into_iter().find(|&node| node != first).expect("a node");
         self.run(&episode.setup);
-        self.stage.pass(SECOND_US);
+        self.stage.cluster.pass(SECOND_US);
         let (actor, _) = self.connect(&format!("HELLO 3; CLIENT TRACKING {}", episode.tracking));
         episode.before.iter().for_each(|step| self.step(actor, step));
         self.run_on(actor, "TYPE $x; TYPE $y; TYPE $z");
         let (reader, _) = self.connect("HELLO 3; CLIENT TRACKING ON; TYPE $x; TYPE $y; TYPE $z");
         let (subscriber, _) = self.connect("HELLO 3; PSUBSCRIBE __keyspace@0__:*");
         self.stage.cluster.messages.clear();
-        self.send(actor, &episode.action);
+        self.stage.cluster.send_on(actor, &episode.action);
         let mut own: Vec<String> = Vec::new();
         let is_answered = |own: &[String]| {
             own.iter().filter(|it| !it.starts_with('>')).count() == episode.action.split("; ").count()
         };
         match fault {
             Some((fault, key, hops)) => {
-                self.stage.pass(hops * HOP_US + HOP_US / 2);
+                self.stage.cluster.pass(hops * HOP_US + HOP_US / 2);
                 own = self.take(actor);
                 self.interruptions += usize::from(!is_answered(&own));
                 self.inject(fault, key);
@@ -287,13 +278,13 @@ impl World {
             }
             None => (0..100).for_each(|_| {
                 if !is_answered(&own) {
-                    self.stage.pass(HOP_US / 2);
+                    self.stage.cluster.pass(HOP_US / 2);
                     own.extend(self.take(actor));
                 }
             }),
         }
         episode.during.iter().for_each(|step| self.step(actor, step));
-        self.stage.pass(SECOND_US / 2);
+        self.stage.cluster.pass(SECOND_US / 2);
         if !is_answered(&own) {
             own.extend(self.take(actor));
         }
@@ -324,9 +315,7 @@ impl World {
                 self.run(&reads).into_iter().filter(|reply| !reply.starts_with("-WRONGTYPE")).collect(),
             );
         }
-        [actor, reader, subscriber]
-            .into_iter()
-            .for_each(|id| self.stage.connections.close(&mut self.stage.cluster, id));
+        [actor, reader, subscriber].into_iter().for_each(|id| self.stage.cluster.close(id));
         observation
     }
 }

@@ -1,7 +1,6 @@
 //! Transactions while partitions lack replicas, keys expire, or the databases are flushed.
 
 use super::{HOP_US, Place, SETTINGS, Stage, place_of};
-use crate::disks::node_spec;
 use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::{Level, MapId, NodeId};
@@ -9,8 +8,7 @@ use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, sample, whole};
-use ringdove_sim::workload::Connections;
+use ringdove_sim::testing::{Fixture, SECOND_US, node_spec, sample, whole};
 
 /// One of two data nodes dies at each step of a transaction. Its locks may only stay if its decision is in doubt.
 #[test]
@@ -18,8 +16,7 @@ fn the_survivor_of_two_data_nodes_serves_reads() {
     for (hops, command) in (0..8).flat_map(|hops| [(hops, "GET"), (hops, "INCR")]) {
         let network =
             NetworkConfig { delay_us_min: HOP_US, delay_us_max: HOP_US, ..NetworkConfig::default() };
-        let (mut cluster, mut connections) =
-            (Cluster::new(1, network, EngineConfig::default(), SETTINGS), Connections::default());
+        let mut cluster = Fixture::new(Cluster::new(1, network, EngineConfig::default(), SETTINGS));
         let nodes: Vec<NodeId> = [100, 100, 0]
             .into_iter()
             .zip(0..)
@@ -28,17 +25,10 @@ fn the_survivor_of_two_data_nodes_serves_reads() {
         assert!(cluster.run_until(60 * SECOND_US, |cluster| whole(cluster)
             && cluster.level() >= Level::TRANSACTION_TERMS));
         cluster.run(5 * SECOND_US);
-        let mut send = |cluster: &mut Cluster, pause_us: u64, lines: &dyn Fn(usize) -> String| {
-            let clients: Vec<ConnectionId> =
-                (0..12).map(|_| connections.connect(cluster, nodes[0])).collect();
-            for (at, &id) in clients.iter().enumerate() {
-                lines(at).split("; ").for_each(|line| connections.send(cluster, id, line));
-            }
-            connections.serve_for(cluster, pause_us);
-            clients
-                .into_iter()
-                .map(|id| connections.take(id).pop().unwrap_or_default())
-                .collect::<Vec<String>>()
+        let send = |cluster: &mut Fixture, pause_us: u64, lines: &dyn Fn(usize) -> String| {
+            let clients: Vec<ConnectionId> = (0..12).map(|at| cluster.send(nodes[0], &lines(at))).collect();
+            cluster.pass(pause_us);
+            clients.into_iter().map(|id| cluster.take(id).pop().unwrap_or_default()).collect::<Vec<String>>()
         };
         send(&mut cluster, hops * HOP_US + HOP_US / 2, &|at| {
             format!("MULTI; {command} a{at}; {command} b{at}; EXEC")
@@ -75,16 +65,17 @@ fn read_across_failover(seed: u64, mutation: Mutation) -> bool {
     let home: &Place = homes.next().expect("a coordinator");
     assert_eq!(stage.ask(&format!("MSET $b 0 {} 0", late.key)), "+OK");
     stage.cluster.network.slow_down(late.primary, SECOND_US / 4);
-    let reader: ConnectionId =
-        stage.send(home.primary, &format!("MULTI; EXISTS {}; GET $b; GET {}; EXEC", home.key, late.key));
+    let reader: ConnectionId = stage
+        .cluster
+        .send(home.primary, &format!("MULTI; EXISTS {}; GET $b; GET {}; EXEC", home.key, late.key));
     // Only this request is slow, because the slow node may be the Raft leader.
     stage.cluster.network.heal();
-    stage.pass(5 * HOP_US);
+    stage.cluster.pass(5 * HOP_US);
     stage.hand_over_b();
-    let writer: ConnectionId = stage.send(b.follower, "INCR $b");
-    assert_eq!(stage.wait(writer), ":1");
-    stage.send(late.primary, &format!("INCR {}", late.key));
-    let reply: String = stage.wait(reader);
+    let writer: ConnectionId = stage.cluster.send(b.follower, "INCR $b");
+    assert_eq!(stage.cluster.wait_last(writer), ":1");
+    stage.cluster.send(late.primary, &format!("INCR {}", late.key));
+    let reply: String = stage.cluster.wait_last(reader);
     assert!(reply.starts_with("*3"), "{reply}");
     reply != "*3 :0 $1 0 $1 1"
 }
@@ -95,8 +86,8 @@ fn a_key_that_a_transaction_has_found_expired_stays_expired() {
     let mut stage = Stage::new(1, Mutation::default());
     assert_eq!(stage.ask("SET $b 1 PX 300"), "+OK");
     stage.cluster.step_wall_clock(stage.a.primary, 500);
-    let client: ConnectionId = stage.send(stage.a.primary, "MULTI; EXISTS $a; EXISTS $b; EXEC");
-    let seen: String = stage.wait(client);
+    let client: ConnectionId = stage.cluster.send(stage.a.primary, "MULTI; EXISTS $a; EXISTS $b; EXEC");
+    let seen: String = stage.cluster.wait_last(client);
     assert_eq!(seen, format!("*2 :0 {}", stage.ask("EXISTS $b")));
 }
 
@@ -123,7 +114,7 @@ fn other_keys_expire_while_transactions_keep_one_key_locked() {
     let mut stage = Stage::new(1, Mutation::default());
     assert_eq!(stage.ask("SET $b 0 EX 1000; SET {$b}other 1 PX 500"), "+OK");
     stage.hold("MULTI; INCR $a; INCR $b; EXEC");
-    stage.pass(2 * SECOND_US);
+    stage.cluster.pass(2 * SECOND_US);
     let partition = &stage.cluster.engine(stage.b.primary).partitions()[stage.b.partition.index()];
     assert!(stage.is_locked());
     assert_eq!(partition.replica.as_ref().map(|replica| replica.shard.len_of(MapId(0))), Some(1));
@@ -137,17 +128,18 @@ fn no_key_survives_a_flush_by_being_renamed() {
         let (mut stage, is_forward) = (Stage::new(1, Mutation::default()), variant % 2 == 0);
         if variant >= 2 {
             stage.cluster.step_wall_clock(stage.a.follower, 300);
-            let earlier: ConnectionId = stage.send(stage.a.follower, "FLUSHALL");
-            assert_eq!(stage.wait(earlier), "+OK");
+            let earlier: ConnectionId = stage.cluster.send(stage.a.follower, "FLUSHALL");
+            assert_eq!(stage.cluster.wait_last(earlier), "+OK");
         }
         let (from, to) =
             if is_forward { (stage.a.clone(), stage.b.clone()) } else { (stage.b.clone(), stage.a.clone()) };
         assert_eq!(stage.ask(&format!("SET {} old", from.key)), "+OK");
-        let rename: ConnectionId = stage.send(stage.entry, &format!("RENAME {} {}", from.key, to.key));
-        stage.pass(hops * HOP_US / 4);
-        let flush: ConnectionId = stage.send(to.primary, "FLUSHALL");
-        assert_eq!(stage.wait(flush), "+OK");
-        let reply: String = stage.wait(rename);
+        let rename: ConnectionId =
+            stage.cluster.send(stage.entry, &format!("RENAME {} {}", from.key, to.key));
+        stage.cluster.pass(hops * HOP_US / 4);
+        let flush: ConnectionId = stage.cluster.send(to.primary, "FLUSHALL");
+        assert_eq!(stage.cluster.wait_last(flush), "+OK");
+        let reply: String = stage.cluster.wait_last(rename);
         assert!(["+OK", "-ERR no such key"].contains(&reply.as_str()), "{reply}");
         assert_eq!(stage.ask("DBSIZE"), ":0", "after {hops} quarters of a hop");
     }
@@ -159,14 +151,14 @@ fn a_transaction_does_not_run_unguarded_after_its_watch_has_failed() {
     stage.entry = stage.a.primary;
     stage.cluster.pause(stage.b.primary, 15 * SECOND_US);
     stage.cluster.pause(stage.b.follower, 15 * SECOND_US);
-    let client: ConnectionId = stage.send(stage.entry, "WATCH $b");
-    assert!(stage.wait(client).starts_with('-'));
-    stage.pass(15 * SECOND_US);
-    stage.settle();
+    let client: ConnectionId = stage.cluster.send(stage.entry, "WATCH $b");
+    assert!(stage.cluster.wait_last(client).starts_with('-'));
+    stage.cluster.pass(15 * SECOND_US);
+    stage.finish_transactions();
     for command in ["MULTI", &format!("SET {} 1", stage.a.key), "EXEC"] {
-        stage.connections.send(&mut stage.cluster, client, command);
+        stage.cluster.send_on(client, command);
     }
-    assert_eq!(stage.wait(client), "*-1");
+    assert_eq!(stage.cluster.wait_last(client), "*-1");
     assert_eq!(stage.ask("EXISTS $a"), ":0");
 }
 
@@ -175,15 +167,16 @@ fn a_transaction_does_not_run_unguarded_after_watching_too_many_keys() {
     let mut stage = Stage::new(1, Mutation::default());
     let keys: String = (0..1_025).map(|number| format!(" k{number}")).collect();
     for watch in [format!("WATCH{keys}"), format!("WATCH x; WATCH{}", keys.trim_end_matches(" k1024"))] {
-        let client: ConnectionId = stage.send(stage.entry, &format!("{watch}; MULTI; SET $a 1; EXEC"));
-        stage.pass(SECOND_US);
-        assert!(stage.wait(client).starts_with("-EXECABORT"));
+        let client: ConnectionId =
+            stage.cluster.send(stage.entry, &format!("{watch}; MULTI; SET $a 1; EXEC"));
+        stage.cluster.pass(SECOND_US);
+        assert!(stage.cluster.wait_last(client).starts_with("-EXECABORT"));
         assert_eq!(stage.ask("EXISTS $a"), ":0");
     }
     let client: ConnectionId =
-        stage.send(stage.entry, &format!("WATCH{keys}; UNWATCH; MULTI; SET $a 1; EXEC"));
-    stage.pass(SECOND_US);
-    assert_eq!(stage.wait(client), "*1 +OK");
+        stage.cluster.send(stage.entry, &format!("WATCH{keys}; UNWATCH; MULTI; SET $a 1; EXEC"));
+    stage.cluster.pass(SECOND_US);
+    assert_eq!(stage.cluster.wait_last(client), "*1 +OK");
 }
 
 /// A participant is so late that it has to run its commands again, while other clients wait for its key.
@@ -192,10 +185,10 @@ fn a_repeated_pass_overtakes_the_commands_that_wait_for_its_locks() {
     let mut stage = Stage::new(1, Mutation::default());
     assert_eq!(stage.ask("SET $a 1 PX 200; SET $b 1"), "+OK");
     stage.cluster.pause(stage.b.primary, SECOND_US / 2);
-    let transaction: ConnectionId = stage.send(stage.a.primary, "MULTI; INCR $a; INCR $b; EXEC");
-    stage.pass(SECOND_US / 10);
-    let waiting: ConnectionId = stage.send(stage.a.primary, "INCR $a");
-    stage.pass(SECOND_US / 2);
-    assert_eq!(stage.reply(transaction).as_deref(), Some("*2 :1 :2"));
-    assert_eq!(stage.wait(waiting), ":2");
+    let transaction: ConnectionId = stage.cluster.send(stage.a.primary, "MULTI; INCR $a; INCR $b; EXEC");
+    stage.cluster.pass(SECOND_US / 10);
+    let waiting: ConnectionId = stage.cluster.send(stage.a.primary, "INCR $a");
+    stage.cluster.pass(SECOND_US / 2);
+    assert_eq!(stage.cluster.last_reply(transaction).as_deref(), Some("*2 :1 :2"));
+    assert_eq!(stage.cluster.wait_last(waiting), ":2");
 }

@@ -1,18 +1,15 @@
 //! Nodes fail at each step of a transaction.
 
 use super::{HOP_US, NODES, Place, Stage};
-use crate::disks::node_spec;
 use crate::mutants::catches;
 use ringdove_commands::command::distributed::SPEC;
 use ringdove_commands::op::Op;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::mutants::{Mutant, Mutation};
-use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
 use ringdove_engine::config::EngineConfig;
-use ringdove_sim::faults::sever;
-use ringdove_sim::testing::{SECOND_US, arrived, sample};
+use ringdove_sim::testing::{SECOND_US, arrived, node_spec, sample, submit_op};
 
 const TRANSACTION: &str = "MULTI; APPEND $a x; APPEND $b x; EXEC";
 /// The number of message delays from a client's EXEC until all participants have acknowledged their commits.
@@ -53,9 +50,9 @@ impl Stage {
     /// Kills a primary a moment after it has lost its follower. Returns whether both keys have changed equally.
     fn is_atomic_without_replication(&mut self, Place { primary, follower, .. }: Place) -> bool {
         self.cluster.network.cut(primary, follower);
-        self.pass(2 * HOPS * HOP_US);
+        self.cluster.pass(2 * HOPS * HOP_US);
         self.cluster.crash(primary);
-        self.settle();
+        self.finish_transactions();
         self.ask("GET $a") == self.ask("GET $b")
     }
 
@@ -78,20 +75,21 @@ fn sweep(victim: Victim, fault: Fault) {
         let (mut stage, case) =
             (Stage::new(1, Mutation::default()), format!("{fault:?} of the {victim:?} after {hops} hops"));
         let Place { key, primary, follower, .. } = stage.place(victim);
-        let client: ConnectionId = stage.send(stage.entry, TRANSACTION);
-        stage.pass(hops * HOP_US + HOP_US / 2);
+        let client: ConnectionId = stage.cluster.send(stage.entry, TRANSACTION);
+        stage.cluster.pass(hops * HOP_US + HOP_US / 2);
         match fault {
             Fault::Kill => stage.cluster.crash(primary),
             Fault::Pause => stage.cluster.pause(primary, 6 * SECOND_US),
             Fault::KillUnreplicated => {
                 stage.cluster.network.cut(primary, follower);
-                stage.pass(2 * HOPS * HOP_US);
+                stage.cluster.pass(2 * HOPS * HOP_US);
                 stage.cluster.crash(primary);
             }
         }
-        let writer: ConnectionId = stage.send(follower, &format!("APPEND {key} y"));
-        let (reply, written): (String, String) = (stage.wait(client), stage.wait(writer));
-        stage.settle();
+        let writer: ConnectionId = stage.cluster.send(follower, &format!("APPEND {key} y"));
+        let (reply, written): (String, String) =
+            (stage.cluster.wait_last(client), stage.cluster.wait_last(writer));
+        stage.finish_transactions();
         is_committed = stage.check_atomic(Some(&reply), &case);
         assert!(!written.starts_with(':') || stage.ask(&format!("GET {key}")).contains('y'), "{case}");
     }
@@ -116,7 +114,7 @@ fn a_transaction_is_atomic_whenever_a_participant_fails() {
 fn a_participant_votes_only_after_its_follower_has_the_changes() {
     catches(Mutant::VoteUncommitted, |seed, mutation| {
         let mut stage = Stage::new(seed, mutation);
-        stage.send(stage.entry, TRANSACTION);
+        stage.cluster.send(stage.entry, TRANSACTION);
         stage.is_atomic_without_replication(stage.b.clone())
     });
 }
@@ -148,12 +146,12 @@ fn a_read_sees_an_acknowledged_transaction_whose_commit_was_lost() {
         let mut stage = Stage::new(seed, mutation);
         let client: ConnectionId = stage.decide(TRANSACTION);
         stage.cluster.network.cut(stage.a.primary, stage.b.primary);
-        assert_eq!(stage.wait(client), "*2 :1 :1");
-        let reader: ConnectionId = stage.send(stage.b.primary, "GET $b");
-        stage.pass(HOPS * HOP_US);
+        assert_eq!(stage.cluster.wait_last(client), "*2 :1 :1");
+        let reader: ConnectionId = stage.cluster.send(stage.b.primary, "GET $b");
+        stage.cluster.pass(HOPS * HOP_US);
         stage.cluster.network.heal();
         stage.cluster.break_link(stage.a.primary, stage.b.primary);
-        let value: String = stage.wait(reader);
+        let value: String = stage.cluster.wait_last(reader);
         assert!(value.starts_with('$'), "{value}");
         value == "$1 x"
     };
@@ -173,16 +171,20 @@ fn no_transaction_fails_during_a_handover() {
         let mut stage = Stage::new(1, Mutation::default());
         let (leaves, mut count): (NodeId, u64) = (stage.place(victim).primary, 0);
         while stage.cluster.lives(leaves) {
-            let client: ConnectionId = stage.send(stage.entry, "MULTI; INCR $a; INCR $b; EXEC");
+            let client: ConnectionId = stage.cluster.send(stage.entry, "MULTI; INCR $a; INCR $b; EXEC");
             count += 1;
             if count == 2 {
-                stage.pass(hops * HOP_US);
+                stage.cluster.pass(hops * HOP_US);
                 stage.cluster.leave(leaves);
             }
-            assert_eq!(stage.wait(client), format!("*2 :{count} :{count}"), "{victim:?} after {hops} hops");
+            assert_eq!(
+                stage.cluster.wait_last(client),
+                format!("*2 :{count} :{count}"),
+                "{victim:?} after {hops} hops"
+            );
             assert!(count < 5_000, "the {victim:?} never leaves");
         }
-        stage.settle();
+        stage.finish_transactions();
     }
 }
 
@@ -195,14 +197,14 @@ fn restart_all(cuts_power: bool) {
             (cluster.sync_us, cluster.proves_deaths, cluster.always_syncs) =
                 (Some(SECOND_US), true, cuts_power);
         });
-        let client: ConnectionId = stage.send(stage.entry, TRANSACTION);
-        stage.pass(steps * step_us + HOP_US / 2);
-        let reply: Option<String> = stage.reply(client);
+        let client: ConnectionId = stage.cluster.send(stage.entry, TRANSACTION);
+        stage.cluster.pass(steps * step_us + HOP_US / 2);
+        let reply: Option<String> = stage.cluster.last_reply(client);
         for node in stage.cluster.live() {
             if cuts_power { stage.cluster.cut_power(node) } else { stage.cluster.crash(node) }
         }
         (0..NODES).for_each(|machine| stage.entry = stage.cluster.start_on(node_spec(machine)));
-        stage.settle();
+        stage.finish_transactions();
         stage.check_atomic(reply.as_deref(), &format!("step {steps}"));
         // The participants commit after the reply.
         has_replied += u64::from(reply.is_some());
@@ -235,16 +237,13 @@ fn ask_isolated_coordinator(seed: u64, mutation: Mutation) -> bool {
     let id: Vec<u8> = postcard::to_stdvec(&(partition, stage.a.follower, 1u64)).expect("an id");
     let args: [&[u8]; 3] = [b"RD.TX", b"OUTCOME", &id];
     let ask = |stage: &mut Stage, number: u64| {
-        let (op, mut out) = (Op::new(SPEC, partition, MapId::TRANSACTIONS, Proto::Resp3, &args), Vec::new());
-        let request_id = RequestId { sink: 1, number };
-        let outcome = stage
-            .cluster
-            .input(primary, |engine, now| engine.submit(now, request_id, &op, &mut out).outcome());
-        outcome.map(|_| out).or_else(|| arrived(&mut stage.cluster, number)).expect("a reply")
+        let op = Op::new(SPEC, partition, MapId::TRANSACTIONS, Proto::Resp3, &args);
+        submit_op(&mut stage.cluster, primary, number, &op)
+            .or_else(|| arrived(&mut stage.cluster, number))
+            .expect("a reply")
     };
     assert_eq!(ask(&mut stage, 1), b"+ABORTED\r\n");
-    let others: Vec<NodeId> = stage.cluster.live().into_iter().filter(|&node| node != primary).collect();
-    sever(&mut stage.cluster, &[primary], &others);
+    stage.cluster.isolate(primary);
     let reply: Vec<u8> = ask(&mut stage, 2);
     assert!(reply.starts_with(b"-") || reply == b"+ABORTED\r\n");
     reply.starts_with(b"-")

@@ -16,13 +16,13 @@ fn reply_beside_a_job(seed: u64, key: &str, job_us_max: u64) -> String {
         .expect("the node is the primary of another partition");
     assert_eq!(stage.ask(&format!("RPUSH {}{}", list.key, " 1".repeat(3_000))), ":3000");
     stage.cluster.job_us = Some(12 * SECOND_US);
-    let transaction = stage.send(stage.entry, "MULTI; INCR $a; INCR $b; EXEC");
-    stage.pass(3 * HOP_US / 2);
-    stage.send(list.primary, &format!("SORT_RO {} LIMIT 0 1", list.key));
-    stage.pass(7 * SECOND_US);
-    assert_eq!(stage.reply(transaction), None, "the job holds up nothing");
-    let reply: String = stage.wait(transaction);
-    stage.settle();
+    let transaction = stage.cluster.send(stage.entry, "MULTI; INCR $a; INCR $b; EXEC");
+    stage.cluster.pass(3 * HOP_US / 2);
+    stage.cluster.send(list.primary, &format!("SORT_RO {} LIMIT 0 1", list.key));
+    stage.cluster.pass(7 * SECOND_US);
+    assert_eq!(stage.cluster.last_reply(transaction), None, "the job holds up nothing");
+    let reply: String = stage.cluster.wait_last(transaction);
+    stage.finish_transactions();
     reply
 }
 

@@ -20,9 +20,10 @@ impl Stage {
     /// Begins a transaction, and returns its connection once the decision is on its way to the coordinator's follower.
     pub(super) fn decide(&mut self, transaction: &str) -> ConnectionId {
         let decisions = |stage: &Stage| stage.cluster.engine(stage.a.primary).stats().transactions;
-        let (before, client): (u64, ConnectionId) = (decisions(self), self.send(self.entry, transaction));
+        let (before, client): (u64, ConnectionId) =
+            (decisions(self), self.cluster.send(self.entry, transaction));
         let is_decided: bool = (0..100).any(|_| {
-            self.pass(HOP_US / 2);
+            self.cluster.pass(HOP_US / 2);
             decisions(self) > before
         });
         assert!(is_decided);
@@ -31,10 +32,10 @@ impl Stage {
 
     fn hold_for(&mut self, transaction: &str, held_us: u64) {
         self.decide(transaction);
-        self.pass(HOP_US / 2);
+        self.cluster.pass(HOP_US / 2);
         self.cluster.pause(self.a.primary, held_us);
         // The follower stores the decision first.
-        self.pass(HOP_US);
+        self.cluster.pass(HOP_US);
         self.cluster.pause(self.a.follower, held_us);
     }
 
@@ -69,21 +70,21 @@ fn contend(seed: u64, mutation: Mutation) -> bool {
         (b, "INCR $b"),
     ];
     let mut clients: [(ConnectionId, u64); 8] =
-        requests.map(|(node, request)| (stage.send(node, request), 0));
+        requests.map(|(node, request)| (stage.cluster.send(node, request), 0));
     for now in 1..500 {
-        stage.pass(HOP_US);
+        stage.cluster.pass(HOP_US);
         for ((id, sent), (node, request)) in clients.iter_mut().zip(requests) {
             if now - *sent >= 200 {
                 return false;
             }
-            if let Some(reply) = stage.reply(*id) {
+            if let Some(reply) = stage.cluster.last_reply(*id) {
                 assert!(!reply.starts_with('-'), "{request}: {reply}");
-                (*id, *sent) = (stage.send(node, request), now);
+                (*id, *sent) = (stage.cluster.send(node, request), now);
             }
         }
     }
     assert!(stage.cluster.engine(a).stats().transaction_conflicts > 0);
-    stage.settle();
+    stage.finish_transactions();
     true
 }
 
@@ -96,12 +97,12 @@ fn expire_locked_key(seed: u64, mutation: Mutation) -> bool {
     let mut stage = Stage::new(seed, mutation);
     assert_eq!((stage.ask("RPUSH $b x"), stage.ask("PEXPIRE $b 200")), (":1".into(), ":1".into()));
     stage.hold("MULTI; SET $a x; RPUSH $b y; PERSIST $b; EXEC");
-    stage.pass(HELD_US - SECOND_US);
+    stage.cluster.pass(HELD_US - SECOND_US);
     assert!(stage.is_locked());
     if stage.cluster.engine(stage.b.primary).stats().expired > 0 {
         return false;
     }
-    stage.settle();
+    stage.finish_transactions();
     assert_eq!(stage.ask("LRANGE $b 0 -1"), "*2 $1 x $1 y");
     true
 }
@@ -119,11 +120,11 @@ fn a_locked_key_is_not_evicted() {
         });
     };
     limit(&mut stage, 1);
-    stage.send(stage.b.primary, "SET {$b}new x");
-    stage.pass(SECOND_US);
+    stage.cluster.send(stage.b.primary, "SET {$b}new x");
+    stage.cluster.pass(SECOND_US);
     assert!(stage.is_locked());
     limit(&mut stage, 0);
-    stage.settle();
+    stage.finish_transactions();
     assert_eq!(stage.ask("EXISTS {$b}other"), ":0");
     assert_eq!(stage.ask("LRANGE $b 0 -1"), "*2 $1 x $1 y");
 }
@@ -137,8 +138,8 @@ fn a_commit_gets_a_later_version_than_the_writes_before_it() {
 fn compare_versions(seed: u64, mutation: Mutation) -> bool {
     let mut stage = Stage::new(seed, mutation);
     stage.hold("MULTI; SET $a x; SET $b x; EXEC");
-    stage.send(stage.b.primary, "SET {$b}other x");
-    stage.settle();
+    stage.cluster.send(stage.b.primary, "SET {$b}other x");
+    stage.finish_transactions();
     let [other, committed] = ["RD.GETV {$b}other", "RD.GETV $b"].map(|command| {
         let reply: String = stage.ask(command);
         reply.rsplit([' ', ':']).next().and_then(|digits| digits.parse::<u64>().ok()).expect(&reply)
@@ -150,14 +151,15 @@ fn compare_versions(seed: u64, mutation: Mutation) -> bool {
 fn a_stuck_lock_holds_up_no_other_key() {
     let mut stage = Stage::new(1, Mutation::default());
     stage.hold_for("MULTI; SET $a x; SET $b x; EXEC", 20 * SECOND_US);
-    stage.pass(10 * SECOND_US);
+    stage.cluster.pass(10 * SECOND_US);
     assert!(stage.is_locked());
     let node: NodeId = stage.b.primary;
-    let clients: [ConnectionId; 2] = ["GET $b", "GET {$b}other"].map(|command| stage.send(node, command));
-    stage.pass(10 * HOP_US);
-    let [locked, other] = clients.map(|client| stage.reply(client).unwrap_or_default());
+    let clients: [ConnectionId; 2] =
+        ["GET $b", "GET {$b}other"].map(|command| stage.cluster.send(node, command));
+    stage.cluster.pass(10 * HOP_US);
+    let [locked, other] = clients.map(|client| stage.cluster.last_reply(client).unwrap_or_default());
     assert!(locked.starts_with("-TRYAGAIN") && other == "$-1", "{locked}, {other}");
-    stage.settle();
+    stage.finish_transactions();
     assert_eq!(stage.ask("GET $b"), "$1 x");
 }
 
@@ -169,11 +171,11 @@ fn a_new_primary_keeps_the_locks_of_a_prepared_transaction() {
         stage.decide("MULTI; SET $a x; SET $b x; EXEC");
         stage.cluster.network.cut(stage.a.follower, stage.a.primary);
         stage.hand_over_b();
-        let writer: ConnectionId = stage.send(stage.b.follower, "APPEND $b y");
-        stage.pass(10 * HOP_US);
+        let writer: ConnectionId = stage.cluster.send(stage.b.follower, "APPEND $b y");
+        stage.cluster.pass(10 * HOP_US);
         stage.cluster.network.heal();
-        assert!(stage.wait(writer).starts_with(':'));
-        stage.pass(SECOND_US);
+        assert!(stage.cluster.wait_last(writer).starts_with(':'));
+        stage.cluster.pass(SECOND_US);
         let value: String = stage.ask("GET $b");
         assert!(value == "$2 xy" || value == "$1 x", "{value}");
         value == "$2 xy"

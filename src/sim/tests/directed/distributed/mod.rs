@@ -8,17 +8,14 @@ mod locks;
 mod order;
 mod pops;
 
-use crate::disks::node_spec;
-use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::{Level, NodeId, PartitionId, Slot};
+use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::checks::unfinished_transaction;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, whole};
-use ringdove_sim::workload::Connections;
+use ringdove_sim::testing::{Fixture, SECOND_US, mutated, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -36,10 +33,9 @@ struct Place {
     follower: NodeId,
 }
 
-/// A cluster with two keys. No node has replicas of both keys.
+/// A cluster with two keys. No node has replicas of both keys. In commands, `$a` and `$b` stand for the keys.
 struct Stage {
-    cluster: Cluster,
-    connections: Connections,
+    cluster: Fixture,
     /// The first key of transactions, whose primary coordinates them.
     a: Place,
     b: Place,
@@ -49,7 +45,7 @@ struct Stage {
 
 impl Stage {
     fn new(seed: u64, mutation: Mutation) -> Stage {
-        Stage::configured(seed, EngineConfig { mutation, ..EngineConfig::default() }, |_| {})
+        Stage::configured(seed, mutated(mutation), |_| {})
     }
 
     /// Lets `prepare` change the cluster before its nodes start.
@@ -58,7 +54,7 @@ impl Stage {
             NetworkConfig { delay_us_min: HOP_US, delay_us_max: HOP_US, ..NetworkConfig::default() };
         let mut cluster = Cluster::new(seed, network, config, SETTINGS);
         prepare(&mut cluster);
-        let nodes: Vec<NodeId> = (0..NODES).map(|machine| cluster.start_on(node_spec(machine))).collect();
+        let nodes: Vec<NodeId> = cluster.start_machines(0..NODES);
         let is_ready = |cluster: &Cluster| {
             let has_voters: bool = cluster.latest_log().is_some_and(|log| log.voters.len() >= 3);
             has_voters && cluster.level() >= Level::TRANSACTIONS && whole(cluster)
@@ -73,41 +69,14 @@ impl Stage {
         let (a, b) = pairs.find(are_apart).expect("two partitions are apart");
         let entry =
             nodes.into_iter().find(|node| ![a.primary, b.primary].contains(node)).expect("a third node");
-        Stage { cluster, connections: Connections::default(), a: a.clone(), b: b.clone(), entry }
+        let mut cluster = Fixture::new(cluster).polling(HOP_US, 20 * SECOND_US);
+        cluster.aliases = vec![("$a", a.key.clone()), ("$b", b.key.clone())];
+        Stage { cluster, a: a.clone(), b: b.clone(), entry }
     }
 
-    /// Sends commands on a new connection. They are separated by `; `, and `$a` and `$b` stand for the keys.
-    fn send(&mut self, node: NodeId, commands: &str) -> ConnectionId {
-        let id: ConnectionId = self.connections.connect(&self.cluster, node);
-        for command in commands.replace("$a", &self.a.key).replace("$b", &self.b.key).split("; ") {
-            self.connections.send(&mut self.cluster, id, command);
-        }
-        id
-    }
-
-    fn pass(&mut self, us: u64) {
-        self.connections.serve_for(&mut self.cluster, us);
-    }
-
-    /// Takes a connection's reply to its last command, if that reply has arrived.
-    fn reply(&mut self, id: ConnectionId) -> Option<String> {
-        self.connections.serve(&mut self.cluster);
-        self.connections.take(id).pop().filter(|reply| reply != "+QUEUED")
-    }
-
-    fn wait(&mut self, id: ConnectionId) -> String {
-        for _ in 0..20 * SECOND_US / HOP_US {
-            match self.reply(id) {
-                Some(reply) => return reply,
-                None => self.pass(HOP_US),
-            }
-        }
-        panic!("no reply has arrived");
-    }
-
+    /// Sends commands through the entry node, and returns the last reply.
     fn ask(&mut self, commands: &str) -> String {
-        let id: ConnectionId = self.send(self.entry, commands);
-        self.wait(id)
+        self.cluster.ask(self.entry, commands)
     }
 
     /// Lets the primary of `b` hand its partitions over as if it were stopping, and waits until `b` has moved.
@@ -115,14 +84,14 @@ impl Stage {
         let Place { partition, primary, follower, .. } = self.b;
         let has_moved: bool = (0..100).any(|_| {
             self.cluster.input(primary, |engine, now| engine.admin(now).prepare_stop());
-            self.pass(5 * HOP_US);
+            self.cluster.pass(5 * HOP_US);
             self.cluster.engine(follower).partitions()[partition.index()].is_primary()
         });
         assert!(has_moved);
     }
 
     /// Waits until all partitions are complete, and then until no transaction is left.
-    fn settle(&mut self) {
+    fn finish_transactions(&mut self) {
         type Condition = fn(&Cluster) -> bool;
         let conditions: [(u64, Condition); 2] =
             [(60, whole), (10, |cluster| unfinished_transaction(cluster).is_none())];
@@ -130,15 +99,17 @@ impl Stage {
             let end_us: u64 = self.cluster.now().mono_us + seconds * SECOND_US;
             while !holds(&self.cluster) {
                 assert!(self.cluster.now().mono_us < end_us, "{:?}", unfinished_transaction(&self.cluster));
-                self.pass(SECOND_US / 10);
+                self.cluster.pass(SECOND_US / 10);
             }
         }
     }
 }
 
 fn place_of(cluster: &Cluster, key: String) -> Place {
-    let partition: PartitionId = Slot::of(key.as_bytes()).partition(SETTINGS.partitions);
-    let held = &cluster.agreed().expect("a table").partitions[partition.index()];
-    let follower: NodeId = *held.isr.iter().find(|&&node| node != held.primary).expect("two replicas");
-    Place { key, partition, primary: held.primary, follower }
+    Place {
+        partition: cluster.partition_of(&key),
+        primary: cluster.primary_of(&key),
+        follower: cluster.follower_of(&key),
+        key,
+    }
 }

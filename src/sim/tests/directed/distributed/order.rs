@@ -12,9 +12,9 @@ use ringdove_sim::testing::{SECOND_US, sample};
 fn a_read_waits_for_the_earlier_transaction_of_its_pipeline() {
     catches(Mutant::OvertakeTransaction, |seed, mutation| {
         let mut stage = Stage::new(seed, mutation);
-        let client: ConnectionId = stage.send(stage.entry, "MULTI; SET $a x; SET $b x; EXEC; GET $b");
-        stage.pass(30 * HOP_US);
-        let replies: Vec<String> = stage.connections.take(client);
+        let client: ConnectionId = stage.cluster.send(stage.entry, "MULTI; SET $a x; SET $b x; EXEC; GET $b");
+        stage.cluster.pass(30 * HOP_US);
+        let replies: Vec<String> = stage.cluster.take(client);
         assert_eq!(replies[3], "*2 +OK +OK");
         replies[4] == "$1 x"
     });
@@ -34,16 +34,17 @@ fn reads_and_scripts_keep_their_order_when_a_script_is_undone_or_repeated() {
         let mut stage = Stage::new(1, Mutation::default());
         let (primary, follower) = (stage.b.primary, stage.b.follower);
         assert_eq!(stage.ask("SET $b 0"), "+OK");
-        let client: ConnectionId = stage.send(if variant < 3 { stage.a.primary } else { primary }, &pipeline);
-        stage.pass(hops * HOP_US);
+        let client: ConnectionId =
+            stage.cluster.send(if variant < 3 { stage.a.primary } else { primary }, &pipeline);
+        stage.cluster.pass(hops * HOP_US);
         match variant {
             0 => stage.cluster.crash(primary),
             1 | 3 => stage.cluster.crash(follower),
             2 => stage.cluster.leave(primary),
             _ => stage.cluster.pause(primary, 6 * SECOND_US),
         }
-        stage.pass(20 * SECOND_US);
-        let replies: Vec<String> = stage.connections.take(client);
+        stage.cluster.pass(20 * SECOND_US);
+        let replies: Vec<String> = stage.cluster.take(client);
         let context = format!("variant {variant} after {hops} hops: {replies:?}");
         stage.entry = stage.a.primary;
         let reads = [(&replies[1], '1'), (&replies[3], '2'), (&replies[5], '3'), (&stage.ask("GET $b"), '4')];
@@ -64,21 +65,20 @@ fn relayed_commands_keep_their_order() {
     let mut stage = Stage::new(1, Mutation::default());
     let (entry, primary) = (stage.a.primary, stage.b.primary);
     stage.cluster.network.config.delay_us_max = 10 * HOP_US;
-    stage.cluster.network.cut(entry, primary);
-    stage.cluster.network.cut(primary, entry);
+    stage.cluster.cut_between(entry, primary);
     stage.cluster.break_link(entry, primary);
-    stage.pass(HOP_US);
-    let client: ConnectionId = stage.send(entry, "INCR $b");
+    stage.cluster.pass(HOP_US);
+    let client: ConnectionId = stage.cluster.send(entry, "INCR $b");
     for count in 1..100 {
         if count == 80 {
             stage.cluster.network.heal();
         }
-        stage.connections.send(&mut stage.cluster, client, &format!("INCR {}", stage.b.key));
-        stage.pass(10 * HOP_US);
+        stage.cluster.send_on(client, &format!("INCR {}", stage.b.key));
+        stage.cluster.pass(10 * HOP_US);
     }
-    stage.pass(5 * SECOND_US);
+    stage.cluster.pass(5 * SECOND_US);
     assert_eq!(
-        stage.connections.take(client),
+        stage.cluster.take(client),
         (1..=100).map(|count| format!(":{count}")).collect::<Vec<String>>()
     );
 }
@@ -89,10 +89,10 @@ fn a_command_that_cannot_wait_does_not_overtake() {
     let mut stage = Stage::configured(1, EngineConfig { waiting_max: 8, ..EngineConfig::default() }, |_| {});
     stage.hold("MULTI; INCR $a; INCR $b; EXEC");
     for _ in 0..7 {
-        stage.send(stage.b.primary, "GET $b");
+        stage.cluster.send(stage.b.primary, "GET $b");
     }
-    let client: ConnectionId = stage.send(stage.b.follower, "APPEND {$b}log 1; APPEND {$b}log 2");
-    stage.pass(10 * SECOND_US);
-    let replies: Vec<String> = stage.connections.take(client);
+    let client: ConnectionId = stage.cluster.send(stage.b.follower, "APPEND {$b}log 1; APPEND {$b}log 2");
+    stage.cluster.pass(10 * SECOND_US);
+    let replies: Vec<String> = stage.cluster.take(client);
     assert!(replies[0] == ":1" && replies[1].starts_with("-TRYAGAIN Too many"), "{replies:?}");
 }

@@ -13,15 +13,15 @@ const POPS: [(&str, &str); 2] = [("BLPOP $a $b 0", ":0"), ("BLMOVE $b $a LEFT RI
 fn a_pop_keeps_waiting_across_a_failover_and_takes_one_element() {
     for ((pop, moved), kills_source) in POPS.into_iter().flat_map(|pop| [(pop, false), (pop, true)]) {
         let mut stage = Stage::new(1, Mutation::default());
-        let client: ConnectionId = stage.send(stage.entry, pop);
-        stage.pass(SECOND_US);
+        let client: ConnectionId = stage.cluster.send(stage.entry, pop);
+        stage.cluster.pass(SECOND_US);
         stage.cluster.crash(if kills_source { stage.b.primary } else { stage.a.primary });
-        stage.settle();
-        assert_eq!(stage.reply(client), None, "{pop}");
+        stage.finish_transactions();
+        assert_eq!(stage.cluster.last_reply(client), None, "{pop}");
         assert_eq!(stage.ask("RPUSH $b x y"), ":2");
-        let reply: String = stage.wait(client);
+        let reply: String = stage.cluster.wait_last(client);
         assert!(reply.ends_with("$1 x"), "{pop}: {reply}");
-        stage.settle();
+        stage.finish_transactions();
         assert_eq!(
             (stage.ask("LRANGE $b 0 -1"), stage.ask("LLEN $a")),
             ("*1 $1 y".into(), moved.into()),
@@ -34,16 +34,16 @@ fn a_pop_keeps_waiting_across_a_failover_and_takes_one_element() {
 fn nothing_is_popped_for_a_client_that_has_gone() {
     for ((pop, _), kills_node) in POPS.into_iter().flat_map(|pop| [(pop, false), (pop, true)]) {
         let mut stage = Stage::new(1, Mutation::default());
-        let client: ConnectionId = stage.send(stage.entry, pop);
-        stage.pass(SECOND_US);
+        let client: ConnectionId = stage.cluster.send(stage.entry, pop);
+        stage.cluster.pass(SECOND_US);
         match kills_node {
             true => stage.cluster.crash(stage.entry),
-            false => stage.connections.close(&mut stage.cluster, client),
+            false => stage.cluster.close(client),
         }
         stage.entry = stage.b.primary;
         assert_eq!(stage.ask("RPUSH $b x"), ":1");
-        stage.pass(SECOND_US);
-        stage.settle();
+        stage.cluster.pass(SECOND_US);
+        stage.finish_transactions();
         assert_eq!((stage.ask("LLEN $b"), stage.ask("LLEN $a")), (":1".into(), ":0".into()), "{pop}");
     }
 }
@@ -58,13 +58,13 @@ fn a_pop_is_served_as_soon_as_its_key_is_unlocked() {
 fn pop_locked_key(seed: u64, mutation: Mutation) -> bool {
     let mut stage = Stage::new(seed, mutation);
     for (delay, command) in (0..10).flat_map(|delay| [(delay, "LPOP"), (delay, "LLEN")]) {
-        let client: ConnectionId = stage.send(stage.entry, "BLPOP $b 0");
-        stage.pass(SECOND_US);
-        stage.send(stage.entry, &format!("MULTI; {command} $a; LLEN $b; EXEC"));
-        stage.pass(delay * HOP_US / 2);
-        stage.send(stage.b.primary, "RPUSH $b x");
-        stage.pass(30 * HOP_US);
-        let Some(reply) = stage.reply(client) else { return false };
+        let client: ConnectionId = stage.cluster.send(stage.entry, "BLPOP $b 0");
+        stage.cluster.pass(SECOND_US);
+        stage.cluster.send(stage.entry, &format!("MULTI; {command} $a; LLEN $b; EXEC"));
+        stage.cluster.pass(delay * HOP_US / 2);
+        stage.cluster.send(stage.b.primary, "RPUSH $b x");
+        stage.cluster.pass(30 * HOP_US);
+        let Some(reply) = stage.cluster.last_reply(client) else { return false };
         assert!(reply.ends_with("$1 x"), "{reply} after {delay} half hops");
     }
     true

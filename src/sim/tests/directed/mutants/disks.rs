@@ -1,24 +1,25 @@
 //! The mutants of syncs and of restarts with data directories.
 
 use super::catches;
-use super::replication::{ask, is_right};
-use crate::disks::{cluster_with, missing, node_spec, write, writes_behind_a_hole};
+use super::replication::is_right;
+use crate::disks::{cluster_with, missing, write, writes_behind_a_hole};
 use ringdove_core::mutants::Mutant;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, whole};
+use ringdove_sim::testing::{Fixture, FrontEnd, SECOND_US, node_spec};
 
 #[test]
 fn a_write_that_waits_for_its_sync_survives_a_power_cut() {
     catches(Mutant::ReplyUnsynced, |seed, mutation| {
-        let (mut cluster, nodes) = cluster_with(seed, 2, 2, mutation);
+        let (cluster, nodes) = cluster_with(seed, 2, 2, mutation);
+        let mut cluster = Fixture::with_requests(cluster, FrontEnd::Engine);
         cluster.run(2 * SECOND_US);
         cluster.always_syncs = true;
-        assert_eq!(ask(&mut cluster, nodes[0], "SET k0 v1"), "+OK");
+        assert_eq!(cluster.call(nodes[0], "SET k0 v1"), "+OK");
         // Each cut takes a random part of the unsynced bytes, so many cuts take them all.
         nodes.repeat(64).into_iter().for_each(|node| cluster.cut_power(node));
         let [node, _] = [0, 1].map(|machine| cluster.start_on(node_spec(machine)));
-        assert!(cluster.run_until(60 * SECOND_US, whole));
-        is_right(&ask(&mut cluster, node, "GET k0"), "$2 v1", "$2 v0")
+        cluster.settle(60 * SECOND_US);
+        is_right(&cluster.call(node, "GET k0"), "$2 v1", "$2 v0")
     });
 }
 

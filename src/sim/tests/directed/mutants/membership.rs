@@ -1,47 +1,33 @@
 //! The mutants of forming, merging and upgrading clusters.
 
 use super::catches;
-use super::replication::{Stage, ask, is_right};
-use crate::disks::node_spec;
+use super::replication::{Stage, is_right};
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::checks::Checks;
-use ringdove_sim::cluster::{Cluster, SimSeeds};
+use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, formed_with};
-use std::ops::Range;
+use ringdove_sim::testing::{Fixture, FrontEnd, SECOND_US, formed_with, mutated, node_spec, seeds_at};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 2, replicas: 2, min_copies: 2, survival: Survival::Auto };
 
-fn empty(seed: u64, mutation: Mutation) -> Cluster {
-    Cluster::new(
-        seed,
-        NetworkConfig::default(),
-        EngineConfig { mutation, ..EngineConfig::default() },
-        SETTINGS,
-    )
-}
-
-fn seeds_at(machines: Range<u16>) -> SimSeeds {
-    SimSeeds { machines: machines.collect(), ..SimSeeds::default() }
-}
-
 /// Forms two clusters of two nodes, and writes a key to the first. The second runs `command`, and then gets a node of
 /// the first as a further seed. Returns the value of the key at the second cluster.
 fn meet_rival(seed: u64, mutation: Mutation, command: &str) -> String {
-    let mut cluster = empty(seed, mutation);
+    let cluster = Cluster::new(seed, NetworkConfig::default(), mutated(mutation), SETTINGS);
+    let mut cluster = Fixture::with_requests(cluster, FrontEnd::Engine);
     let nodes: [NodeId; 4] = [(0, 0..2), (1, 0..2), (2, 2..4), (3, 2..4)]
         .map(|(machine, known)| cluster.start_seeded(node_spec(machine), seeds_at(known)));
     cluster.run(5 * SECOND_US);
-    assert_eq!(ask(&mut cluster, nodes[0], "SET k first"), "+OK");
-    assert!(!ask(&mut cluster, nodes[2], command).starts_with('-'));
+    assert_eq!(cluster.call(nodes[0], "SET k first"), "+OK");
+    assert!(!cluster.call(nodes[2], command).starts_with('-'));
     nodes[2..].iter().for_each(|&node| cluster.set_seeds(node, seeds_at(1..4)));
     cluster.run(20 * SECOND_US);
-    ask(&mut cluster, nodes[2], "GET k")
+    cluster.call(nodes[2], "GET k")
 }
 
 #[test]
@@ -62,11 +48,11 @@ fn a_cluster_with_data_does_not_give_way() {
 fn an_isolated_member_does_not_continue_alone() {
     catches(Mutant::TakeSilenceForDeath, |seed, mutation| {
         let mut stage = Stage::new(seed, mutation, 2, 3);
-        stage.isolate_primary();
+        stage.cluster.isolate(stage.primary);
         stage.await_failover();
         assert_eq!(stage.ask("SET k new"), "+OK");
         stage.cluster.run(30 * SECOND_US);
-        is_right(&ask(&mut stage.cluster, stage.primary, "GET k"), "-CLUSTERDOWN", "$3 old")
+        is_right(&stage.cluster.call(stage.primary, "GET k"), "-CLUSTERDOWN", "$3 old")
     });
 }
 
@@ -105,8 +91,7 @@ fn relying_on_other_leaving_nodes_is_noticed() {
 #[test]
 fn an_operator_can_continue_a_cluster_that_has_most_members_but_too_few_voters() {
     catches(Mutant::CountMembersForVoters, |seed, mutation| {
-        let (mut cluster, _) =
-            formed_with(seed, EngineConfig { mutation, ..EngineConfig::default() }, SETTINGS, 7);
+        let (mut cluster, _) = formed_with(seed, mutated(mutation), SETTINGS, 7);
         assert!(cluster.run_until(20 * SECOND_US, |cluster| cluster.latest_log().unwrap().voters.len() == 5));
         let voters = cluster.latest_log().unwrap().voters.clone();
         voters[..3].iter().for_each(|&node| cluster.crash(node));

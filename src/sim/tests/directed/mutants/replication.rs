@@ -1,35 +1,24 @@
 //! The mutants of replication, failover, handover and snapshots.
 
 use super::catches;
-use crate::disks::node_spec;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::{Mutant, Mutation};
-use ringdove_core::table::{Assignment, ClusterSettings, Survival};
-use ringdove_engine::config::EngineConfig;
+use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_sim::checks::Checks;
 use ringdove_sim::cluster::{Cluster, NodeSpec, Step};
-use ringdove_sim::faults::sever;
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, arrived, call, reply, submit, whole};
+use ringdove_sim::testing::{
+    Fixture, FrontEnd, SECOND_US, arrived, mutated, node_spec, reply, submit, whole,
+};
 
 /// A cluster with one partition, in which the key `k` has the value `old`.
 pub(super) struct Stage {
-    pub cluster: Cluster,
+    pub cluster: Fixture,
     /// The Raft leader. It holds no data, so the faults of the replicas cause no election.
     pub witness: NodeId,
     pub primary: NodeId,
     /// One of the followers.
     pub follower: NodeId,
-}
-
-fn assignment(cluster: &Cluster) -> &Assignment {
-    &cluster.agreed().unwrap().partitions[0]
-}
-
-/// Sends a command, and returns its reply as one line.
-pub(super) fn ask(cluster: &mut Cluster, node: NodeId, command: &str) -> String {
-    let args: Vec<_> = command.split(' ').map(str::as_bytes).collect();
-    String::from_utf8_lossy(&call(cluster, node, 0, &args)).trim().replace("\r\n", " ")
 }
 
 /// Whether `reply` begins with `right`. Its only other allowed beginning is `wrong`, which is the effect of the mutant.
@@ -42,32 +31,25 @@ pub(super) fn is_right(reply: &str, right: &str, wrong: &str) -> bool {
 impl Stage {
     pub fn new(seed: u64, mutation: Mutation, replicas: u8, data_nodes: usize) -> Stage {
         let settings = ClusterSettings { partitions: 1, replicas, min_copies: 2, survival: Survival::Auto };
-        let config = EngineConfig { mutation, ..EngineConfig::default() };
-        let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
+        let config = mutated(mutation);
+        let mut cluster = Fixture::with_requests(
+            Cluster::new(seed, NetworkConfig::default(), config, settings),
+            FrontEnd::Engine,
+        );
         let witness = cluster.start_on(NodeSpec { weight: 0, ..node_spec(0) });
         (0..data_nodes).for_each(|_| _ = cluster.start());
         let is_formed = |cluster: &Cluster| whole(cluster) && cluster.latest_log().unwrap().voters.len() > 1;
         assert!(cluster.run_until(30 * SECOND_US, is_formed));
         cluster.run(SECOND_US);
-        let Assignment { primary, ref isr, .. } = *assignment(&cluster);
-        let follower = *isr.iter().find(|&&node| node != primary).unwrap();
-        assert_eq!(ask(&mut cluster, primary, "SET k old"), "+OK");
+        let (primary, follower) = (cluster.primary_of("k"), cluster.follower_of("k"));
+        assert_eq!(cluster.call(primary, "SET k old"), "+OK");
         cluster.run(SECOND_US / 10);
         Stage { cluster, witness, primary, follower }
     }
 
     /// Sends a command through the witness.
     pub fn ask(&mut self, command: &str) -> String {
-        ask(&mut self.cluster, self.witness, command)
-    }
-
-    /// Runs up to the first event after which `is_done` holds.
-    #[track_caller]
-    fn step_until(&mut self, is_done: impl Fn(&Cluster) -> bool) {
-        let end_us = self.cluster.now().mono_us + 20 * SECOND_US;
-        while !is_done(&self.cluster) {
-            assert_ne!(self.cluster.step(end_us), Step::Idle, "{:?}", self.cluster.agreed());
-        }
+        self.cluster.call(self.witness, command)
     }
 
     /// Runs for `us` microseconds, and returns whether `invariant` has held. No other invariant may be violated before.
@@ -84,15 +66,12 @@ impl Stage {
         true
     }
 
-    pub fn isolate_primary(&mut self) {
-        let others: Vec<_> = self.cluster.live().into_iter().filter(|&node| node != self.primary).collect();
-        sever(&mut self.cluster, &[self.primary], &others);
-    }
-
     #[track_caller]
     pub fn await_failover(&mut self) {
         let old = self.primary;
-        self.step_until(|cluster| assignment(cluster).primary != old);
+        assert!(
+            self.cluster.step_until(20 * SECOND_US, &|cluster| cluster.assignment_of("k").primary != old)
+        );
     }
 
     /// Kills a node, and waits until the others have had time to take over.
@@ -119,11 +98,11 @@ impl Stage {
     /// Cuts the follower off until it is out of sync and down.
     fn remove_follower(&mut self) {
         let follower = self.follower;
-        let others: Vec<_> = self.cluster.live().into_iter().filter(|&node| node != follower).collect();
-        sever(&mut self.cluster, &[follower], &others);
-        self.step_until(|cluster| {
-            !assignment(cluster).isr.contains(&follower) && !cluster.agreed().unwrap().is_live(follower)
-        });
+        self.cluster.isolate(follower);
+        assert!(self.cluster.step_until(20 * SECOND_US, &|cluster| {
+            !cluster.assignment_of("k").isr.contains(&follower)
+                && !cluster.agreed().unwrap().is_live(follower)
+        }));
     }
 }
 
@@ -131,7 +110,7 @@ impl Stage {
 fn a_write_is_acknowledged_only_once_it_would_survive_its_primary() {
     catches(Mutant::AcknowledgeEarly, |seed, mutation| {
         let mut stage = Stage::new(seed, mutation, 2, 2);
-        stage.isolate_primary();
+        stage.cluster.isolate(stage.primary);
         let at_once = submit(&mut stage.cluster, stage.primary, 1, &[b"SET", b"k", b"new"]);
         stage.cluster.run(SECOND_US / 10);
         let is_acknowledged = at_once.or(reply(&mut stage.cluster, 1)).is_some_and(|it| it == b"+OK\r\n");
@@ -167,12 +146,12 @@ fn a_deposed_primary_that_resumes_serves_no_stale_read() {
     catches(Mutant::IgnoreLease, |seed, mutation| {
         let mut stage = Stage::new(seed, mutation, 2, 3);
         let old = stage.primary;
-        stage.isolate_primary();
+        stage.cluster.isolate(stage.primary);
         stage.cluster.pause(old, 10 * SECOND_US);
         stage.await_failover();
         assert_eq!(stage.ask("SET k new"), "+OK");
-        stage.step_until(|cluster| cluster.runs(old));
-        is_right(&ask(&mut stage.cluster, old, "GET k"), "-CLUSTERDOWN", "$3 old")
+        assert!(stage.cluster.step_until(20 * SECOND_US, &|cluster| cluster.runs(old)));
+        is_right(&stage.cluster.call(old, "GET k"), "-CLUSTERDOWN", "$3 old")
     });
 }
 
@@ -182,11 +161,11 @@ fn a_sealed_follower_grants_its_primary_no_lease() {
     catches(Mutant::LeaseDespiteSeal, |seed, mutation| {
         let mut stage = Stage::new(seed, mutation, 2, 2);
         let follower = stage.follower;
-        stage.isolate_primary();
-        stage.step_until(|cluster| {
+        stage.cluster.isolate(stage.primary);
+        assert!(stage.cluster.step_until(20 * SECOND_US, &|cluster| {
             let partition = &cluster.engine(follower).partitions()[0];
             partition.promised > partition.epoch
-        });
+        }));
         stage.cluster.log_config.unavailable_until_us = stage.cluster.now().mono_us + 2 * SECOND_US;
         stage.cluster.network.heal();
         stage.keeps("(b) no new lease", 2 * SECOND_US)
@@ -254,7 +233,9 @@ fn a_learner_keeps_its_old_replica_until_the_new_one_is_complete() {
         stage.hold_snapshots(stage.primary);
         stage.remove_follower();
         stage.cluster.network.heal();
-        stage.step_until(|cluster| cluster.engine(follower).partitions()[0].staging.is_some());
+        assert!(stage.cluster.step_until(20 * SECOND_US, &|cluster| {
+            cluster.engine(follower).partitions()[0].staging.is_some()
+        }));
         stage.lose(stage.primary);
         is_right(&stage.ask("GET k"), "$3 old", "-CLUSTERDOWN")
     });
@@ -266,7 +247,8 @@ fn a_new_replica_has_all_keys() {
         let mut stage = Stage::new(seed, mutation, 2, 3);
         stage.lose(stage.follower);
         assert!(
-            assignment(&stage.cluster).isr.iter().filter(|&&node| stage.cluster.lives(node)).count() == 2
+            stage.cluster.assignment_of("k").isr.iter().filter(|&&node| stage.cluster.lives(node)).count()
+                == 2
         );
         stage.cluster.crash(stage.primary);
         stage.await_failover();
@@ -284,9 +266,15 @@ fn a_snapshot_brings_no_deleted_key_back() {
         stage.cluster.network.config.bytes_per_s = 100_000;
         let before = stage.cluster.engine(primary).stats().snapshot_bytes_sent;
         stage.cluster.crash(stage.follower);
-        stage.step_until(|cluster| cluster.engine(primary).stats().snapshot_bytes_sent > before + 10_000);
+        assert!(
+            stage.cluster.step_until(20 * SECOND_US, &|cluster| cluster
+                .engine(primary)
+                .stats()
+                .snapshot_bytes_sent
+                > before + 10_000)
+        );
         assert_eq!(stage.ask("DEL k"), ":1");
-        stage.step_until(whole);
+        assert!(stage.cluster.step_until(20 * SECOND_US, &whole));
         stage.cluster.engine(primary).stats().snapshot_mismatches == 0
     });
 }
@@ -303,10 +291,12 @@ fn a_learner_receives_the_elements_of_a_renamed_collection() {
         stage.hold_snapshots(stage.primary);
         stage.remove_follower();
         stage.cluster.run(SECOND_US);
-        assert!(!assignment(&stage.cluster).learners.is_empty());
+        assert!(!stage.cluster.assignment_of("k").learners.is_empty());
         assert_eq!(stage.ask("RENAME from to"), "+OK");
         stage.cluster.network.heal();
-        stage.step_until(|cluster| cluster.agreed().unwrap().is_live(follower));
+        assert!(
+            stage.cluster.step_until(20 * SECOND_US, &|cluster| cluster.agreed().unwrap().is_live(follower))
+        );
         stage.cluster.crash(stage.primary);
         stage.await_failover();
         is_right(&stage.ask("SCARD to"), ":200", ":0")

@@ -1,49 +1,33 @@
 //! The replies to requests that other nodes serve: their order, and how soon they come during an outage.
 
 use super::catches;
-use ringdove_core::ids::{NodeId, Slot};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
-use ringdove_engine::config::EngineConfig;
-use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, call, formed_with, submit};
-use ringdove_sim::workload::Connections;
+use ringdove_sim::testing::{Fixture, SECOND_US, call, formed_with, mutated, submit};
 
 /// Three nodes, and for each node a key of which it has the only replica. The value of a key is its node's index.
-fn three_keys(seed: u64, mutation: Mutation) -> (Cluster, Vec<NodeId>, [String; 3]) {
+fn three_keys(seed: u64, mutation: Mutation) -> (Fixture, Vec<NodeId>, [String; 3]) {
     let settings = ClusterSettings { partitions: 4, replicas: 1, min_copies: 1, survival: Survival::Auto };
-    let (mut cluster, nodes) =
-        formed_with(seed, EngineConfig { mutation, ..EngineConfig::default() }, settings, 3);
+    let (mut cluster, nodes) = formed_with(seed, mutated(mutation), settings, 3);
     cluster.run(3 * SECOND_US);
     let keys = std::array::from_fn(|at| {
-        let table = cluster.agreed().unwrap();
-        let is_there = |key: &String| {
-            table.partitions[table.partition_of(Slot::of(key.as_bytes())).index()].primary == nodes[at]
-        };
-        let key = (0..100).map(|number| format!("k{number}")).find(is_there).unwrap();
+        let key: String = cluster.key_at(nodes[at], "k");
         assert_eq!(
             call(&mut cluster, nodes[at], 0, &[b"SET", key.as_bytes(), at.to_string().as_bytes()]),
             b"+OK\r\n"
         );
         key
     });
-    (cluster, nodes, keys)
-}
-
-/// Sends a pipeline to a node, and returns the replies of the next second.
-fn replies(cluster: &mut Cluster, node: NodeId, commands: &[String]) -> Vec<String> {
-    let mut connections = Connections::default();
-    let id = connections.connect(cluster, node);
-    commands.iter().for_each(|command| connections.send(cluster, id, command));
-    connections.serve_for(cluster, SECOND_US);
-    connections.take(id)
+    (Fixture::new(cluster), nodes, keys)
 }
 
 #[test]
 fn the_values_of_a_split_read_have_the_order_of_its_keys() {
     catches(Mutant::SwapParts, |seed, mutation| {
         let (mut cluster, nodes, keys) = three_keys(seed, mutation);
-        let replies = replies(&mut cluster, nodes[0], &[format!("MGET {} {}", keys[1], keys[2])]);
+        let client = cluster.send(nodes[0], &format!("MGET {} {}", keys[1], keys[2]));
+        let replies = cluster.take_after(client, SECOND_US);
         assert!(replies == ["*2 $1 1 $1 2"] || replies == ["*2 $1 2 $1 1"], "{replies:?}");
         replies == ["*2 $1 1 $1 2"]
     });
@@ -54,7 +38,8 @@ fn the_reply_of_a_fast_node_waits_for_that_of_a_slow_node() {
     catches(Mutant::AnswerFirst, |seed, mutation| {
         let (mut cluster, nodes, keys) = three_keys(seed, mutation);
         cluster.network.slow_down(nodes[1], 10_000);
-        let replies = replies(&mut cluster, nodes[0], &[1, 2].map(|at| format!("GET {}", keys[at])));
+        let client = cluster.send(nodes[0], &format!("GET {}; GET {}", keys[1], keys[2]));
+        let replies = cluster.take_after(client, SECOND_US);
         assert!(replies == ["$1 1", "$1 2"] || replies[0] == "$1 2", "{replies:?}");
         replies[0] == "$1 1"
     });

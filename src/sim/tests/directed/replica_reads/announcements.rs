@@ -1,13 +1,12 @@
 //! What a client may read after an invalidation, and after it has lost the reply to a write.
 
-use super::{KEY, Stage, needs, partition_of};
+use super::{KEY, Stage, needs};
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
-use ringdove_sim::testing::{SECOND_US, formed_with};
-use ringdove_sim::workload::Connections;
+use ringdove_sim::testing::{Fixture, SECOND_US, formed_with};
 
 const INVALIDATION: &str = ">2 $10 invalidate *1 $3 {k}";
 const ALL: &str = ">2 $10 invalidate _";
@@ -15,17 +14,17 @@ const ALL: &str = ">2 $10 invalidate _";
 impl Stage {
     /// Connects a client that hears of all writes.
     fn listen(&mut self, node: NodeId) -> ConnectionId {
-        let id = self.send(node, "HELLO 3");
-        self.wait(id);
-        self.connections.send(&mut self.cluster, id, "CLIENT TRACKING ON BCAST");
-        assert_eq!(self.wait(id), "+OK");
+        let id = self.cluster.send(node, "HELLO 3");
+        self.cluster.wait_last(id);
+        self.cluster.send_on(id, "CLIENT TRACKING ON BCAST");
+        assert_eq!(self.cluster.wait_last(id), "+OK");
         id
     }
 
     fn receives(&mut self, id: ConnectionId, push: &str, within_ms: u64) -> bool {
         (0..within_ms).any(|_| {
-            self.pass(1);
-            self.connections.take(id).iter().any(|received| received == push)
+            self.cluster.pass(1_000);
+            self.cluster.take(id).iter().any(|received| received == push)
         })
     }
 
@@ -44,8 +43,8 @@ fn a_write_is_invalidated_once_no_follower_reads_without_it() {
         needs(Mutant::AnnounceBeforeCommit, |mut stage| {
             let listener = stage.listen(stage.primary);
             stage.cluster.network.cut(stage.primary, stage.follower);
-            let writer = stage.send(stage.primary, "PING");
-            commands.iter().for_each(|command| stage.connections.send(&mut stage.cluster, writer, command));
+            let writer = stage.cluster.send(stage.primary, "PING");
+            commands.iter().for_each(|command| stage.cluster.send_on(writer, command));
             let is_early: bool = stage.receives(listener, INVALIDATION, 100);
             assert!(stage.may_read_old());
             stage.cluster.network.heal();
@@ -60,9 +59,9 @@ fn a_flush_empties_the_caches_once_no_follower_reads_without_it() {
     let mut stage = Stage::new(EngineConfig::default());
     let listener = stage.listen(stage.primary);
     stage.cluster.network.cut(stage.primary, stage.follower);
-    stage.send(stage.primary, "FLUSHALL");
-    stage.pass(100);
-    stage.connections.take(listener);
+    stage.cluster.send(stage.primary, "FLUSHALL");
+    stage.cluster.pass(100_000);
+    stage.cluster.take(listener);
     let mut is_cached: bool = stage.may_read_old();
     assert!(is_cached);
     stage.cluster.network.heal();
@@ -76,7 +75,7 @@ fn a_flush_empties_the_caches_once_no_follower_reads_without_it() {
 fn a_client_that_subscribes_before_the_commit_hears_of_the_write() {
     needs(Mutant::AnnounceOnlyNoted, |mut stage| {
         stage.cluster.network.cut(stage.primary, stage.follower);
-        stage.send(stage.primary, "SET {k} new");
+        stage.cluster.send(stage.primary, "SET {k} new");
         let listener = stage.listen(stage.other);
         assert!(stage.may_read_old());
         stage.cluster.network.heal();
@@ -89,25 +88,25 @@ fn the_next_primary_announces_the_writes_that_it_inherits() {
     needs(Mutant::AnnounceOnlyNoted, |mut stage| {
         let listener = stage.listen(stage.other);
         stage.cluster.network.cut(stage.primary, stage.follower);
-        stage.send(stage.primary, "SET {k} new");
+        stage.cluster.send(stage.primary, "SET {k} new");
         assert!(!stage.receives(listener, INVALIDATION, 50));
         stage.cluster.crash(stage.primary);
-        stage.receives(listener, INVALIDATION, 10_000) && stage.ask(stage.follower, "GET {k}") == "$3 new"
+        stage.receives(listener, INVALIDATION, 10_000)
+            && stage.cluster.ask(stage.follower, "GET {k}") == "$3 new"
     });
 }
 
 #[test]
 fn a_distributed_transaction_is_announced_without_waiting_for_the_commit() {
     let mut stage = Stage::new(EngineConfig::default());
-    let (listener, table) = (stage.listen(stage.primary), stage.cluster.agreed().unwrap());
-    let is_elsewhere = |key: &String| table.partitions[partition_of(key).index()].primary == stage.other;
-    let first = (0..).map(|number| format!("a{number}")).find(is_elsewhere).unwrap();
-    let id = stage.send(stage.other, "MULTI");
+    let listener = stage.listen(stage.primary);
+    let first: String = stage.cluster.key_at(stage.other, "a");
+    let id = stage.cluster.send(stage.other, "MULTI");
     for command in [&format!("SET {first} new"), "SET {k} new", "EXEC"] {
-        stage.connections.take(id);
-        stage.connections.send(&mut stage.cluster, id, command);
+        stage.cluster.take(id);
+        stage.cluster.send_on(id, command);
     }
-    assert_eq!(stage.wait(id), "*2 +OK +OK");
+    assert_eq!(stage.cluster.wait_last(id), "*2 +OK +OK");
     stage.cluster.network.cut(stage.primary, stage.follower);
     assert!(stage.receives(listener, INVALIDATION, 50) && !stage.may_read_old());
     stage.cluster.network.heal();
@@ -122,20 +121,19 @@ fn a_stalled_primary_announces_an_expiry_that_it_cannot_commit() {
             ClusterSettings { partitions: 16, replicas: 3, min_copies: 3, survival: Survival::Auto };
         let (mut cluster, _) = formed_with(7, EngineConfig::default(), settings, 3);
         cluster.run(5 * SECOND_US);
-        let held = cluster.agreed().unwrap().partitions[partition_of(KEY).index()].clone();
-        let (primary, follower) =
-            (held.primary, *held.isr.iter().find(|&&node| node != held.primary).unwrap());
-        let connections = Connections::default();
-        let mut stage =
-            Stage { cluster, connections, primary, follower, other: follower, readers: Vec::new() };
-        assert_eq!(stage.ask(primary, &format!("SET {KEY} old PX {expires_ms}")), "+OK");
+        let (primary, follower) = (cluster.primary_of(KEY), cluster.follower_of(KEY));
+        let cluster = Fixture::new(cluster).polling(50, 10 * SECOND_US);
+        let mut stage = Stage { cluster, primary, follower, other: follower, readers: Vec::new() };
+        assert_eq!(stage.cluster.ask(primary, &format!("SET {KEY} old PX {expires_ms}")), "+OK");
         let listener = stage.listen(primary);
         stage.cluster.crash(follower);
-        stage.pass(expires_ms + 50);
-        stage.send(primary, "GET {k}");
+        stage.cluster.pass((expires_ms + 50) * 1_000);
+        stage.cluster.send(primary, "GET {k}");
         assert!(stage.receives(listener, INVALIDATION, 8_000), "{expires_ms}");
-        assert_eq!(stage.ask(primary, "GET {k}"), "$-1");
-        let replica = stage.cluster.engine(primary).partitions()[partition_of(KEY).index()].replica.as_ref();
+        assert_eq!(stage.cluster.ask(primary, "GET {k}"), "$-1");
+        let replica = stage.cluster.engine(primary).partitions()[stage.cluster.partition_of(KEY).index()]
+            .replica
+            .as_ref();
         assert!(replica.is_some_and(|replica| replica.commit < replica.last));
     }
 }
@@ -146,10 +144,10 @@ fn swapdb_empties_the_caches_before_its_reply() {
     let (node, listener) = (stage.primary, stage.listen(stage.primary));
     let swap = stage.cluster.input(node, |engine, now| engine.admin(now).swap([1, 2]).ok()).unwrap();
     while stage.cluster.engine(node).table().swaps.get(&node) != Some(&swap) {
-        assert!(stage.connections.take(listener).is_empty());
-        stage.connections.serve_for(&mut stage.cluster, 50);
+        assert!(stage.cluster.take(listener).is_empty());
+        stage.cluster.pass(50);
     }
-    assert_eq!(stage.connections.take(listener), [ALL]);
+    assert_eq!(stage.cluster.take(listener), [ALL]);
 }
 
 /// The write is still in transit, or waits for its commit. The node may learn of the end of the connection only later.
@@ -158,15 +156,15 @@ fn no_read_overtakes_an_abandoned_write_of_its_node() {
     for (wait_ms, is_noticed) in [(0, true), (10, true), (100, false)] {
         needs(Mutant::OvertakeAbandoned, |mut stage| {
             stage.cluster.network.cut(stage.primary, stage.follower);
-            let writer = stage.send(stage.follower, "SET {k} new");
-            stage.pass(wait_ms);
+            let writer = stage.cluster.send(stage.follower, "SET {k} new");
+            stage.cluster.pass(wait_ms * 1_000);
             match is_noticed {
-                true => stage.connections.close(&mut stage.cluster, writer),
+                true => stage.cluster.close(writer),
                 false => assert!(stage.local("GET {k}other").is_some()),
             }
             let has_overtaken: bool = stage.may_read_old();
             stage.cluster.network.heal();
-            stage.pass(1_500);
+            stage.cluster.pass(1_500_000);
             assert_eq!(stage.local("GET {k}").as_deref(), Some("$3 new"));
             !has_overtaken
         });
@@ -177,8 +175,8 @@ fn no_read_overtakes_an_abandoned_write_of_its_node() {
 fn a_connection_that_ends_without_an_unanswered_write_changes_no_read() {
     let mut stage = Stage::new(EngineConfig::default());
     for command in ["PING", "TTL {k}"] {
-        let id = stage.send(stage.follower, command);
-        stage.connections.close(&mut stage.cluster, id);
+        let id = stage.cluster.send(stage.follower, command);
+        stage.cluster.close(id);
         assert!(stage.may_read_old(), "{command}");
     }
 }

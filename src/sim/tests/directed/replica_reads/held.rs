@@ -6,18 +6,14 @@ impl Stage {
     /// Lets the follower receive a write that cannot be committed until [`Stage::heal`].
     fn stall(&mut self, write: &str) {
         self.cluster.network.cut(self.primary, self.other);
-        self.send(self.primary, write);
-        self.pass(5);
-    }
-
-    fn heal(&mut self) {
-        self.cluster.network.heal();
+        self.cluster.send(self.primary, write);
+        self.cluster.pass(5_000);
     }
 
     /// Sends commands in one pipeline, through a long-lived connection to the follower.
     fn pipeline(&mut self, commands: &[&str]) -> ConnectionId {
         let id = self.readers.pop().unwrap();
-        commands.iter().for_each(|command| self.connections.send(&mut self.cluster, id, command));
+        commands.iter().for_each(|command| self.cluster.send_on(id, command));
         id
     }
 
@@ -27,13 +23,13 @@ impl Stage {
 
     /// Writes at the primary, and returns as soon as the follower has the record.
     fn write_until_received(&mut self, command: &str) {
-        let (follower, index) = (self.follower, partition_of(KEY).index());
+        let (follower, index) = (self.follower, self.cluster.partition_of(KEY).index());
         let last =
             |cluster: &Cluster| cluster.engine(follower).partitions()[index].replica.as_ref().unwrap().last;
         let before = last(&self.cluster);
-        self.send(self.primary, command);
+        self.cluster.send(self.primary, command);
         while last(&self.cluster) == before {
-            self.connections.serve_for(&mut self.cluster, 20);
+            self.cluster.pass(20);
         }
     }
 }
@@ -48,15 +44,15 @@ fn a_follower_answers_the_reads_of_a_hot_key_without_waiting_for_a_tick() {
         stage.write_until_received(&format!("SET {{k}} {round}"));
         let (id, began_us) =
             (stage.pipeline(&["GET {k}", "STRLEN {k}", "MGET a {k}"]), stage.cluster.now().mono_us);
-        assert!(stage.connections.take(id).is_empty());
+        assert!(stage.cluster.take(id).is_empty());
         let mut replies = Vec::new();
         while replies.len() < 3 {
-            stage.connections.serve_for(&mut stage.cluster, 50);
-            replies.extend(stage.connections.take(id));
+            stage.cluster.pass(50);
+            replies.extend(stage.cluster.take(id));
         }
         assert!(stage.cluster.now().mono_us - began_us <= round_trip_us + 100);
         assert_eq!(replies[..2], [format!("$2 {round}"), ":2".to_owned()]);
-        stage.pass(7);
+        stage.cluster.pass(7_000);
     }
     assert_eq!(stage.remote_reads(), remote);
 }
@@ -66,8 +62,8 @@ fn a_held_read_keeps_the_value_of_its_arrival() {
     let mut stage = Stage::new(EngineConfig::default());
     stage.write_until_received("SET {k} first");
     let id = stage.pipeline(&["GET {k}"]);
-    stage.send(stage.primary, "SET {k} second");
-    assert_eq!(stage.wait(id), "$5 first");
+    stage.cluster.send(stage.primary, "SET {k} second");
+    assert_eq!(stage.cluster.wait_last(id), "$5 first");
 }
 
 #[test]
@@ -75,10 +71,10 @@ fn a_held_read_does_not_see_a_later_write_of_its_connection() {
     needs(Mutant::OvertakeHeldReads, |mut stage| {
         stage.stall("SET {k} new");
         let id = stage.pipeline(&["GET {k}", "SET {k} later"]);
-        stage.pass(400);
-        stage.heal();
-        stage.pass(3_000);
-        stage.connections.take(id) == ["$3 new", "+OK"]
+        stage.cluster.pass(400_000);
+        stage.cluster.network.heal();
+        stage.cluster.pass(3 * SECOND_US);
+        stage.cluster.take(id) == ["$3 new", "+OK"]
     });
 }
 
@@ -88,13 +84,13 @@ fn no_read_overtakes_one_that_the_follower_has_given_up() {
     stage.write("SET {k}2 kept");
     stage.stall("SET {k} new");
     let (id, remote) = (stage.pipeline(&["MGET {k} {k}2"]), stage.remote_reads());
-    stage.pass(350);
+    stage.cluster.pass(350_000);
     assert_eq!(stage.remote_reads(), remote + 1);
-    stage.connections.send(&mut stage.cluster, id, "GET {k}2");
+    stage.cluster.send_on(id, "GET {k}2");
     assert_eq!(stage.remote_reads(), remote + 2);
-    stage.heal();
-    stage.pass(3_000);
-    assert_eq!(stage.connections.take(id), ["*2 $3 new $4 kept", "$4 kept"]);
+    stage.cluster.network.heal();
+    stage.cluster.pass(3 * SECOND_US);
+    assert_eq!(stage.cluster.take(id), ["*2 $3 new $4 kept", "$4 kept"]);
 }
 
 /// Only the follower has the write, and the next table continues without both.
@@ -110,8 +106,8 @@ fn a_held_read_does_not_leave_in_a_later_epoch() {
         held.isr.retain(|&node| node == other);
     });
     assert_eq!(stage.remote_reads(), remote + 1);
-    stage.pass(100);
-    assert!(!stage.connections.take(id).contains(&"$4 lost".to_owned()));
+    stage.cluster.pass(100_000);
+    assert!(!stage.cluster.take(id).contains(&"$4 lost".to_owned()));
 }
 
 #[test]
@@ -119,7 +115,7 @@ fn a_follower_forwards_the_read_of_an_uncommitted_value_at_level_5() {
     let mut stage = Stage::new(at_level(Level::REPLICA_READS));
     stage.write_until_received("SET {k} new");
     let (remote, id) = (stage.remote_reads(), stage.pipeline(&["GET {k}"]));
-    assert_eq!((stage.wait(id).as_str(), stage.remote_reads()), ("$3 new", remote + 1));
+    assert_eq!((stage.cluster.wait_last(id).as_str(), stage.remote_reads()), ("$3 new", remote + 1));
 }
 
 #[test]
@@ -127,16 +123,17 @@ fn a_command_on_several_keys_only_waits_for_earlier_commands_of_its_partitions()
     let mut stage = Stage::new(EngineConfig::default());
     let table = stage.cluster.agreed().unwrap();
     let is_followed = |key: &String| {
-        partition_of(key) != partition_of(KEY)
-            && table.partitions[partition_of(key).index()].primary != stage.follower
+        stage.cluster.partition_of(key) != stage.cluster.partition_of(KEY)
+            && table.partitions[stage.cluster.partition_of(key).index()].primary != stage.follower
     };
     let mut keys = (0..).map(|number| format!("a{number}")).filter(is_followed);
     let key = keys.next().unwrap();
-    let other = keys.find(|other| partition_of(other) != partition_of(&key)).unwrap();
+    let other =
+        keys.find(|other| stage.cluster.partition_of(other) != stage.cluster.partition_of(&key)).unwrap();
     let remote = stage.remote_reads();
     let id = stage.pipeline(&["SET {k} new", &format!("MGET {key} {{k}}"), &format!("GET {other}")]);
-    stage.pass(100);
-    assert_eq!(stage.connections.take(id), ["+OK", "*2 $-1 $3 new", "$-1"]);
+    stage.cluster.pass(100_000);
+    assert_eq!(stage.cluster.take(id), ["+OK", "*2 $-1 $3 new", "$-1"]);
     assert_eq!(stage.remote_reads(), remote + 1);
 }
 
@@ -144,20 +141,19 @@ fn a_command_on_several_keys_only_waits_for_earlier_commands_of_its_partitions()
 #[test]
 fn a_grant_leaves_out_only_the_partition_that_is_stalled() {
     needs(Mutant::GrantCoversOmitted, |mut stage| {
-        let table = stage.cluster.agreed().unwrap();
-        let is_neighbour = |key: &String| {
-            partition_of(key) != partition_of(KEY)
-                && table.partitions[partition_of(key).index()].primary == stage.primary
+        let is_neighbour = |key: &str| {
+            stage.cluster.partition_of(key) != stage.cluster.partition_of(KEY)
+                && stage.cluster.primary_of(key) == stage.primary
         };
-        let key = (0..).map(|number| format!("a{number}")).find(is_neighbour).unwrap();
-        stage.send(stage.primary, "EVAL while\ttrue\tdo\tend 1 {k}");
-        stage.pass(20);
-        let new = stage.connections.connect(&stage.cluster, stage.follower);
+        let key: String = key_where("a", &is_neighbour);
+        stage.cluster.send(stage.primary, "EVAL while\ttrue\tdo\tend 1 {k}");
+        stage.cluster.pass(20_000);
+        let new = stage.cluster.open(stage.follower);
         stage.readers.push(new);
-        stage.pass(280);
+        stage.cluster.pass(280_000);
         for _ in 0..28 {
             assert_eq!(stage.local(&format!("GET {key}")).as_deref(), Some("$-1"));
-            stage.pass(50);
+            stage.cluster.pass(50_000);
         }
         stage.local("GET {k}").is_none()
     });
@@ -174,8 +170,8 @@ fn a_read_is_held_behind_any_part_of_an_earlier_command() {
         let mut stage = Stage::new(EngineConfig::default());
         stage.write_until_received("SET {k} new");
         let (remote, id) = (stage.remote_reads(), stage.pipeline(&commands));
-        stage.pass(100);
-        assert_eq!((stage.connections.take(id).len(), stage.remote_reads()), (2, remote), "{commands:?}");
+        stage.cluster.pass(100_000);
+        assert_eq!((stage.cluster.take(id).len(), stage.remote_reads()), (2, remote), "{commands:?}");
     }
 }
 
@@ -188,15 +184,15 @@ fn a_grant_does_not_cover_a_write_that_is_parked() {
         stage.write("SADD {k}s m");
         stage.local("GET {k}");
         stage.cluster.job_us = Some(100_000);
-        stage.send(stage.primary, "SRANDMEMBER {k}s -1000");
-        stage.send(stage.primary, "SRANDMEMBER {k}s -1000");
-        stage.pass(5);
+        stage.cluster.send(stage.primary, "SRANDMEMBER {k}s -1000");
+        stage.cluster.send(stage.primary, "SRANDMEMBER {k}s -1000");
+        stage.cluster.pass(5_000);
         stage.cluster.job_us = Some(500_000);
-        stage.send(stage.primary, "SET {k} new");
-        stage.pass(5);
-        let id = stage.connections.connect(&stage.cluster, stage.follower);
-        stage.pass(400);
-        stage.connections.send(&mut stage.cluster, id, "GET {k}");
-        stage.wait(id) == "$3 new"
+        stage.cluster.send(stage.primary, "SET {k} new");
+        stage.cluster.pass(5_000);
+        let id = stage.cluster.open(stage.follower);
+        stage.cluster.pass(400_000);
+        stage.cluster.send_on(id, "GET {k}");
+        stage.cluster.wait_last(id) == "$3 new"
     });
 }

@@ -20,7 +20,7 @@ fn a_freeze_ends_by_itself() {
 #[test]
 fn a_cut_has_no_write_without_the_writes_before_it() {
     catches(Mutant::CommitWhileFrozen, |seed, mutation| {
-        let mut stage = Stage::following(seed, EngineConfig { mutation, ..EngineConfig::default() }, (4, 1));
+        let mut stage = Stage::following(seed, mutated(mutation), (4, 1));
         let [(near, cause), _, (far, effect)] = stage.primaries();
         stage.source.network.slow_down(far, 10_000);
         let cuts = stage.import.cuts;
@@ -41,7 +41,7 @@ fn a_cut_has_no_write_without_the_writes_before_it() {
 #[test]
 fn a_cut_has_all_of_a_decided_transaction() {
     catches(Mutant::IgnoreDecisions, |seed, mutation| {
-        let mut stage = Stage::following(seed, EngineConfig { mutation, ..EngineConfig::default() }, (4, 1));
+        let mut stage = Stage::following(seed, mutated(mutation), (4, 1));
         let [_, (coordinator, a), (participant, b)] = stage.primaries();
         let mut request = RequestWriter::default();
         [&a, &b].into_iter().for_each(|key| request.command(MapId(0), &[b"INCR", key.as_bytes()]));

@@ -16,7 +16,8 @@ fn stage(seed: u64, source: (u16, &str), standby: (u16, &str)) -> Stage {
 }
 
 fn flush(stage: &mut Stage, partition: PartitionId) {
-    stage.source.input(stage.source.live()[0], |engine, now| {
+    let node: NodeId = stage.source.live()[0];
+    stage.source.input(node, |engine, now| {
         let op = Op { partition, ..op_of(engine, &[b"FLUSHDB"], None) };
         engine.submit(now, RequestId { sink: 2, number: partition.0.into() }, &op, &mut Vec::new());
     });

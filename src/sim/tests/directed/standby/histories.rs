@@ -17,8 +17,7 @@ const REWINDS: [fn(&Directories) -> Blackout<'_>; 3] =
 /// A standby that has the source's 20 keys, and copies of the directories of the source and of the standby. Neither cluster
 /// syncs its journals again before it restarts.
 fn synced(seed: u64, mutation: Mutation, machines: (u16, u16)) -> (Stage, Directories, Directories) {
-    let mut stage =
-        Stage::with_disks(seed, EngineConfig { mutation, ..EngineConfig::default() }, (4, 8), machines);
+    let mut stage = Stage::with_disks(seed, mutated(mutation), (4, 8), machines);
     stage.write("early", 20);
     stage.import.start();
     stage.catch_up();
@@ -91,8 +90,7 @@ fn a_standby_repairs_what_it_has_lost() {
 /// Below level 6, the table has no branches, so only the digests reveal the loss.
 #[test]
 fn a_standby_at_the_first_level_of_standbys_repairs_a_power_cut() {
-    let mut config = EngineConfig::default();
-    config.peers.level_max = Level::OBSERVERS;
+    let config = at_level(Level::OBSERVERS);
     let mut stage = Stage::with_disks(7, config, (4, 4), (3, 1));
     stage.import.target = formed_on(8, config, *stage.source.settings(), 1, Clock::TRUE, Some(SECOND_US));
     stage.import.start();
@@ -193,7 +191,7 @@ fn an_import_that_completes_a_forced_promotion_admits_a_power_cut() {
 #[test]
 fn an_import_stops_when_its_source_has_split_off_without_a_loss() {
     for seed in seeds(0..4) {
-        let mut source = Stage::with_disks(seed, EngineConfig::default(), (4, 1), (3, 1)).source;
+        let mut source = Stage::with_disks(seed, EngineConfig::default(), (4, 1), (3, 1)).source.cluster;
         source.run(5 * SECOND_US);
         let terms = Terms { fault_mode: FaultMode::Outages, ..Terms::draw(&mut Random::new(seed)) };
         let mut run = RandomImport::new(seed, &terms, &source);
@@ -219,7 +217,7 @@ fn an_import_stops_when_its_source_has_split_off_without_a_loss() {
             let machine: u16 = source.nodes[&node].disk.expect("a disk");
             source.crash(node);
             source.disks.get_mut(&machine).expect("a disk").voter_state = None;
-            source.start_on(crate::disks::node_spec(machine));
+            source.start_on(node_spec(machine));
         }
         assert_ne!(follow(&mut source), before, "the import has not stopped");
         assert_eq!(source.committed.guessed, 0);
@@ -383,7 +381,8 @@ fn an_idle_partition_is_followed_through_many_restarts() {
 fn the_takeover_in_a_pair_stops_no_import() {
     for seed in seeds(0..4) {
         let (mut stage, ..) = synced(seed, Mutation::default(), (2, 1));
-        stage.source.crash(stage.source.latest_log().unwrap().leader.unwrap());
+        let leader: NodeId = stage.source.latest_log().unwrap().leader.unwrap();
+        stage.source.crash(leader);
         stage.until("the takeover", |_, source| source.committed.takeovers > 0 && whole(source));
         stage.write("late", 20);
         stage.catch_up();
@@ -497,7 +496,7 @@ fn an_import_stays_stopped_after_its_source_has_given_up_a_majority() {
         let mut stage = Stage::with_disks(10, EngineConfig::default(), (1, 4), (1, 1));
         let settings =
             ClusterSettings { partitions: 4, replicas: 3, min_copies: 1, survival: Survival::Takeover };
-        stage.source = formed_with(10, EngineConfig::default(), settings, 3).0;
+        stage.source.cluster = formed_with(10, EngineConfig::default(), settings, 3).0;
         stage.import.start();
         stage.write("early", 20);
         stage.pass(5_000);

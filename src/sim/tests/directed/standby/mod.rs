@@ -21,7 +21,6 @@ use ringdove_core::outcome::RequestId;
 use ringdove_core::role::{ClusterRole, ImportId, RoleChange};
 use ringdove_core::table::{ClusterSettings, MapDefaults, Survival};
 use ringdove_engine::config::EngineConfig;
-use ringdove_engine::interface::EngineSink;
 use ringdove_observer::{Ending, Error, Opened};
 use ringdove_session::{Call, Calls};
 use ringdove_sim::clock::Clock;
@@ -29,11 +28,12 @@ use ringdove_sim::cluster::{Blackout, Cluster, NodeSpec};
 use ringdove_sim::import::Import;
 use ringdove_sim::random::Random;
 use ringdove_sim::testing::{
-    SECOND_US, arrived, formed_on, formed_with, runs_all, seeds, seeds_at_least, whole,
+    Fixture, FrontEnd, SECOND_US, arrived, at_level, formed_on, formed_with, mutated, node_spec, runs_all,
+    seeds, seeds_at_least, submit_through, text, whole, words,
 };
 use ringdove_store::elements::packed;
 use ringdove_store::record::{self, Effect};
-use stage::{Stage, cluster, keys, small_backlog, submit, words};
+use stage::{Stage, cluster, keys, small_backlog, submit_first};
 
 /// A write of any type, on large and small values.
 fn any_write(random: &mut Random) -> String {
@@ -165,9 +165,9 @@ fn the_log_continues_after_a_failover_a_move_a_broken_link_and_a_restart() {
         match fault {
             0 => stage.import.is_cut_off = true,
             1 => stage.import.start(),
-            2 => stage.source.crash(stage.source.live()[1]),
+            2 => stage.source.cluster.crash(stage.source.live()[1]),
             3 => drop(stage.source.start()),
-            _ => stage.source.leave(stage.source.live()[1]),
+            _ => stage.source.cluster.leave(stage.source.live()[1]),
         }
         for key in 0..300 {
             stage.send(MapId(0), &words(&format!("INCR n{}", key % 30)));
@@ -337,7 +337,7 @@ fn a_late_request_cannot_finish_the_standby_of_another_import() {
     let mut stage = Stage::following(8, EngineConfig::default(), (1, 1));
     let [name, partition, payload] = &Request::Finish(ImportId(1), Version(0)).to_args(HOME);
     let (target, number) = (&mut stage.import.target, u64::MAX / 8);
-    let reply = submit(target, target.live()[0], number, MapId(0), &[name, partition, payload]);
+    let reply = submit_first(target, number, MapId(0), &[name, partition, payload]);
     assert!(reply.or_else(|| arrived(target, number)).unwrap().starts_with(b"-FENCED"));
 }
 
@@ -392,7 +392,7 @@ fn the_next_import_completes_an_interrupted_promotion() {
     let mut stage = Stage::following(18, EngineConfig::default(), (4, 4));
     let [name, partition, payload] = &Request::Wish(Wish::Close).to_args(HOME);
     let target = &mut stage.import.target;
-    submit(target, target.live()[0], u64::MAX / 8, MapId(0), &[name, partition, payload]);
+    submit_first(target, u64::MAX / 8, MapId(0), &[name, partition, payload]);
     stage.until("the import is fenced", |import, _| import.ending().is_some());
     stage.import.start();
     stage.until("the next import ends", |import, _| import.ending().is_some());
@@ -618,12 +618,13 @@ fn a_value_that_is_copied_again_and_again_delays_no_other() {
 fn a_source_that_lacks_replicas_is_copied_while_its_keys_expire() {
     let settings = ClusterSettings { partitions: 4, replicas: 3, min_copies: 3, survival: Survival::Auto };
     let mut stage = Stage::new(23, EngineConfig::default(), (4, 4));
-    stage.source = formed_with(23, EngineConfig::default(), settings, 3).0;
+    stage.source.cluster = formed_with(23, EngineConfig::default(), settings, 3).0;
     for key in 0..20 {
         stage.at_source(&format!("SET kept{key} v"));
         stage.at_source(&format!("SET brief{key} v EX 8"));
     }
-    stage.source.crash(stage.source.live()[2]);
+    let victim: NodeId = stage.source.live()[2];
+    stage.source.crash(victim);
     stage.pass(10_000);
     (0..20).for_each(|key| assert_eq!(stage.at_source(&format!("GET brief{key}")), "_"));
     stage.import.start();
@@ -639,7 +640,7 @@ fn a_source_that_lacks_replicas_is_copied_while_its_keys_expire() {
 fn no_cut_is_taken_while_a_new_primary_lacks_replicas() {
     let settings = ClusterSettings { partitions: 8, replicas: 3, min_copies: 3, survival: Survival::Auto };
     let mut stage = Stage::new(26, EngineConfig::default(), (4, 4));
-    stage.source = formed_with(26, EngineConfig::default(), settings, 3).0;
+    stage.source.cluster = formed_with(26, EngineConfig::default(), settings, 3).0;
     let holders = stage.source.live();
     (3..5).for_each(|machine| _ = stage.source.start_on(NodeSpec { machine, weight: 0, clock: Clock::TRUE }));
     stage
@@ -728,14 +729,8 @@ fn damaged_requests_stop_no_node() {
             let at = random.below(payload.len() as u64) as usize;
             payload[at] = [0, 1, 127, 128, 255, random.next() as u8][random.below(6) as usize];
         }
-        for cluster in [&mut stage.source, &mut stage.import.target] {
-            submit(
-                cluster,
-                cluster.live()[0],
-                u64::MAX / 8 + serial,
-                MapId(0),
-                &[&name, &partition, &payload],
-            );
+        for cluster in [&mut stage.source.cluster, &mut stage.import.target] {
+            submit_first(cluster, u64::MAX / 8 + serial, MapId(0), &[&name, &partition, &payload]);
             cluster.run(2_000);
             cluster.replies.clear();
         }

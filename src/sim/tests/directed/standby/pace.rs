@@ -1,7 +1,6 @@
 //! A standby keeps up with its source, despite full memory, long reads, failing cuts and long links.
 
 use super::*;
-use ringdove_sim::testing::reply;
 
 const MEMORY_BYTES: u64 = 1 << 20;
 
@@ -85,17 +84,18 @@ fn long_reads_stop_neither_the_cuts_nor_the_writes_of_other_lanes() {
         let (machines, busy) = cases[seed as usize % cases.len()];
         let config = EngineConfig { lanes: 4, short_steps_max: 200_000, ..EngineConfig::default() };
         let mut stage = Stage::with_disks(seed, config, (4, 4), (machines, 1));
-        let lists: Vec<String> = busy.iter().map(|&partition| stage.key_in(partition)).collect();
+        let lists: Vec<String> =
+            busy.iter().map(|&partition| stage.source.key_in(PartitionId(partition), "k")).collect();
         lists.iter().for_each(|list| _ = stage.at_source(&format!("RPUSH {list}{}", " 1".repeat(3_000))));
         stage.import.start();
         stage.catch_up();
         stage.source.job_us = Some(1_500_000);
-        let (counter, mut longest_us) = (stage.key_in(3), 0);
+        let (counter, mut longest_us) = (stage.source.key_in(PartitionId(3), "k"), 0);
         let mut reads: Vec<Vec<u64>> = vec![Vec::new(); lists.len()];
         for turn in 0..200 {
             // The readers begin at different times, and each has its next read waiting.
             for (list, numbers) in lists.iter().zip(&mut reads).take(1 + turn / 4) {
-                numbers.retain(|&number| reply(&mut stage.source, number).is_none());
+                numbers.retain(|&number| stage.source.try_answer(number).is_none());
                 numbers.resize_with(2, || stage.send(MapId(0), &words(&format!("SORT_RO {list} LIMIT 0 1"))));
             }
             let sent_us = stage.source.now().mono_us;
@@ -118,7 +118,7 @@ fn long_reads_stop_neither_the_cuts_nor_the_writes_of_other_lanes() {
 fn an_import_keeps_pulling_while_cuts_fail() {
     let settings = ClusterSettings { partitions: 4, replicas: 1, min_copies: 1, survival: Survival::Auto };
     let mut stage = Stage::with_disks(4, EngineConfig::default(), (1, 1), (1, 1));
-    stage.source = formed_with(4, small_backlog(), settings, 3).0;
+    stage.source.cluster = formed_with(4, small_backlog(), settings, 3).0;
     stage.import.start();
     stage.catch_up();
     let [(home, key), _, (absent, _)] = stage.primaries();
@@ -181,7 +181,7 @@ fn a_resumed_import_applies_records_without_a_cut_only_beyond_its_budget() {
 #[test]
 fn a_source_with_many_partitions_switches_over_a_long_link() {
     let mut stage = Stage::with_disks(5, EngineConfig::default(), (1, 4), (1, 1));
-    (stage.source, stage.import.delay_us) = (cluster(5, EngineConfig::default(), 1_024, 1), 100_000);
+    (stage.source.cluster, stage.import.delay_us) = (cluster(5, EngineConfig::default(), 1_024, 1), 100_000);
     stage.import.start();
     stage.catch_up();
     let (requests, began_us) = (stage.import.source_requests, stage.source.now().mono_us);

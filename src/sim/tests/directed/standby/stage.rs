@@ -5,9 +5,8 @@ use ringdove_core::observer::{self, Status};
 use ringdove_sim::import::contents::{Contents, Keys};
 
 pub struct Stage {
-    pub source: Cluster,
+    pub source: Fixture,
     pub import: Import,
-    number: u64,
 }
 
 pub fn cluster(seed: u64, config: EngineConfig, partitions: u16, nodes: usize) -> Cluster {
@@ -24,30 +23,14 @@ pub fn small_backlog() -> EngineConfig {
     EngineConfig { backlog_bytes_max: 300_000, ..EngineConfig::default() }
 }
 
-/// Submits a command that is a single operation. Returns the reply if it came at once.
-pub fn submit(
-    cluster: &mut Cluster,
-    node: NodeId,
-    number: u64,
-    map: MapId,
-    args: &[&[u8]],
-) -> Option<Vec<u8>> {
-    cluster.input(node, |engine, now| {
-        let call = Call { number, map, exactly_once: None, args };
-        let mut out = Vec::new();
-        Calls::at_primaries(None)
-            .submit(&call, &mut EngineSink { engine, now, sink: 1 }, &mut out)
-            .outcome()
-            .map(|_| out)
-    })
+/// Submits a call that needs no further step at the first live node. The import owns the standby, which therefore has no fixture.
+pub fn submit_first(cluster: &mut Cluster, number: u64, map: MapId, args: &[&[u8]]) -> Option<Vec<u8>> {
+    let call = Call { number, map, exactly_once: None, args };
+    submit_through(cluster, cluster.live()[0], &mut Calls::at_primaries(None), 1, &call)
 }
 
-pub fn text(reply: &[u8]) -> String {
-    String::from_utf8_lossy(reply).trim_end().replace("\r\n", " ")
-}
-
-pub fn words(command: &str) -> Vec<&[u8]> {
-    command.split(' ').map(str::as_bytes).collect()
+fn fixture(source: Cluster) -> Fixture {
+    Fixture::with_requests(source, FrontEnd::CallsAtPrimaries)
 }
 
 pub fn keys(cluster: &Cluster) -> Keys {
@@ -57,16 +40,15 @@ pub fn keys(cluster: &Cluster) -> Keys {
 impl Stage {
     /// Two given clusters. The import has not started.
     pub fn of(seed: u64, source: Cluster, target: Cluster) -> Stage {
-        Stage { source, import: Import::new(seed, target, Default::default()), number: 0 }
+        Stage { source: fixture(source), import: Import::new(seed, target, Default::default()) }
     }
 
     /// Two clusters of three nodes, with these numbers of partitions. The import has not started.
     pub fn new(seed: u64, config: EngineConfig, (from, to): (u16, u16)) -> Stage {
         let target = cluster(seed + 1_000, EngineConfig::default(), to, 3);
         Stage {
-            source: cluster(seed, config, from, 3),
+            source: fixture(cluster(seed, config, from, 3)),
             import: Import::new(seed, target, config.mutation),
-            number: 0,
         }
     }
 
@@ -83,12 +65,10 @@ impl Stage {
             formed_on(seed, config, settings, machines, Clock::TRUE, Some(SECOND_US))
         };
         let mutation = config.mutation;
-        let target =
-            formed(seed + 1_000, EngineConfig { mutation, ..EngineConfig::default() }, to, machines.1);
+        let target = formed(seed + 1_000, mutated(mutation), to, machines.1);
         Stage {
-            source: formed(seed, config, from, machines.0),
+            source: fixture(formed(seed, config, from, machines.0)),
             import: Import::new(seed, target, mutation),
-            number: 0,
         }
     }
 
@@ -130,20 +110,17 @@ impl Stage {
     }
 
     pub fn send_at(&mut self, node: NodeId, map: MapId, args: &[&[u8]]) -> u64 {
-        self.number += 1;
-        if let Some(reply) = submit(&mut self.source, node, self.number, map, args) {
-            self.source.replies.push((node, RequestId { sink: 1, number: self.number }, reply.into()));
-        }
-        self.number
+        self.source.map = map;
+        self.source.submit_bytes(node, args)
     }
 
     pub fn wait(&mut self, number: u64) -> String {
-        let find = |source: &Cluster| {
-            source.replies.iter().position(|(_, id, _)| (id.sink, id.number) == (1, number))
-        };
-        self.until("a reply", |_, source| find(source).is_some());
-        let index = find(&self.source).unwrap();
-        text(&self.source.replies.remove(index).2)
+        if !self.source.is_answered(number) {
+            self.until("a reply", |_, source| {
+                source.replies.iter().any(|(_, id, _)| (id.sink, id.number) == (1, number))
+            });
+        }
+        self.source.answer_within(number, 0)
     }
 
     pub fn ask(&mut self, request: Request) -> String {
@@ -166,10 +143,8 @@ impl Stage {
     }
 
     fn call_target(&mut self, map: MapId, args: &[&[u8]]) -> Vec<u8> {
-        self.number += 1;
-        let (target, number) = (&mut self.import.target, u64::MAX / 4 + self.number);
-        let reply = submit(target, target.live()[0], number, map, args);
-        reply.or_else(|| arrived(target, number)).expect("a reply")
+        let (target, number) = (&mut self.import.target, u64::MAX / 4);
+        submit_first(target, number, map, args).or_else(|| arrived(target, number)).expect("a reply")
     }
 
     pub fn at_target(&mut self, command: &str) -> String {
@@ -192,14 +167,6 @@ impl Stage {
         observer::payload(&reply).and_then(observer::decode).unwrap()
     }
 
-    /// A key in this partition of the source.
-    pub fn key_in(&self, partition: u16) -> String {
-        let is_there = |key: &String| {
-            self.source.agreed().unwrap().partition_of(Slot::of(key.as_bytes())).0 == partition
-        };
-        (0..).map(|number| format!("k{number}")).find(is_there).unwrap()
-    }
-
     /// For each node of the source, a key of which it is the primary. The first node coordinates the cuts, and the last
     /// has no replica of the first key.
     pub fn primaries(&self) -> [(NodeId, String); 3] {
@@ -208,7 +175,7 @@ impl Stage {
         nodes.sort_by_key(|&node| (node != home.primary, !home.holds(node)));
         let led =
             |node| table.partition_ids().find(|id| table.partitions[id.index()].primary == node).unwrap();
-        std::array::from_fn(|at| (nodes[at], self.key_in(led(nodes[at]).0)))
+        std::array::from_fn(|at| (nodes[at], self.source.key_in(led(nodes[at]), "k")))
     }
 
     /// Returns the number of keys and the pause.

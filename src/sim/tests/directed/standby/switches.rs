@@ -1,7 +1,7 @@
 //! A switch or a promotion holds no surprise for its operator.
 
 use super::*;
-use crate::users::ask;
+
 use ringdove_core::catalog::{Catalog, CatalogChange, CatalogRequest};
 use ringdove_core::observer::Phase;
 use ringdove_core::table::TableChange;
@@ -238,7 +238,7 @@ fn store(cluster: &mut Cluster, settings: &[&str]) {
     cluster.run(100_000);
     // The next process numbers its requests anew.
     cluster.restart_after(Blackout::Kill);
-    assert!(cluster.run_until(30 * SECOND_US, whole));
+    cluster.settle(30 * SECOND_US);
 }
 
 #[test]
@@ -251,11 +251,11 @@ fn a_switch_names_the_users_and_the_settings_that_the_standby_lacks() {
         stage.import.start();
         stage.catch_up();
         // These users are newer than the last comparison.
-        let users = ["ACL SETUSER ann on >word", "ACL SETUSER bob on >word"];
-        for (cluster, commands) in [(&mut stage.source, &users[..]), (&mut stage.import.target, &users[1..])]
-        {
-            assert_eq!(ask(cluster, cluster.live()[0], commands), "+OK");
-        }
+        let users: &str = "ACL SETUSER ann on >word; ACL SETUSER bob on >word";
+        assert_eq!(stage.source.ask_all(stage.source.live()[0], users), ["+OK"; 2]);
+        let mut target = Fixture::new(stage.import.target);
+        assert_eq!(target.ask(target.live()[0], "ACL SETUSER bob on >word"), "+OK");
+        stage.import.target = target.cluster;
         stage.switch();
         // Both the import and the command print each warning.
         let count =
