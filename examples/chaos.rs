@@ -25,8 +25,7 @@ use ringdove_testkit::faults::report::{Report, table};
 use ringdove_testkit::faults::rows::{ROWS, Row};
 use ringdove_testkit::faults::stage::{Effort, Settings, run};
 use ringdove_testkit::operations::results::{self, Line, Results};
-use ringdove_testkit::operations::scenarios::{self, Scenario};
-use ringdove_testkit::operations::{side_by_side, trial};
+use ringdove_testkit::operations::{scenarios, side_by_side};
 use ringdove_testkit::program;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -82,6 +81,13 @@ struct Arguments {
     folder: PathBuf,
 }
 
+impl Arguments {
+    fn settings(&self, folder: PathBuf, program: Option<PathBuf>) -> Settings {
+        let effort = if self.smoke { Effort::Smoke } else { Effort::Full };
+        Settings { effort, folder: Some(folder), program, random_for: Duration::from_secs(self.minutes * 60) }
+    }
+}
+
 /// Parses the value of `--part`.
 fn part(text: &str) -> Result<(usize, usize), String> {
     let numbers =
@@ -118,11 +124,7 @@ fn main() -> ExitCode {
     if !build() {
         return ExitCode::FAILURE;
     }
-    let settings = Settings {
-        effort: if arguments.smoke { Effort::Smoke } else { Effort::Full },
-        folder: Some(arguments.folder.clone()),
-        random_for: Duration::from_secs(arguments.minutes * 60),
-    };
+    let settings = arguments.settings(arguments.folder.clone(), None);
     let mut reports: Vec<Report> = Vec::new();
     for row in rows {
         for number in arguments.first..arguments.first + arguments.runs {
@@ -143,10 +145,9 @@ fn main() -> ExitCode {
 
 /// Runs the operations scenarios that have no result yet.
 fn operate(arguments: &Arguments) -> ExitCode {
-    let is_chosen = |scenario: &&Scenario| {
-        arguments.operations || arguments.scenario.iter().any(|name| name == scenario.name)
-    };
-    let is_possible = |scenario: &&'static Scenario| match scenario.needs.missing() {
+    let is_chosen =
+        |scenario: &&Row| arguments.operations || arguments.scenario.iter().any(|name| name == scenario.name);
+    let is_possible = |scenario: &&'static Row| match (scenario.missing)() {
         None => true,
         Some(reason) => {
             eprintln!("{} is left out: {reason}", scenario.name);
@@ -158,7 +159,7 @@ fn operate(arguments: &Arguments) -> ExitCode {
         eprintln!("no scenario is named {unknown}; see --list");
         return ExitCode::FAILURE;
     }
-    let chosen: Vec<&'static Scenario> = scenarios::all().filter(is_chosen).filter(is_possible).collect();
+    let chosen: Vec<&'static Row> = scenarios::all().filter(is_chosen).filter(is_possible).collect();
     let build = arguments.build.clone().unwrap_or_else(results::build);
     if arguments.program.is_none() && !self::build() {
         return ExitCode::FAILURE;
@@ -178,11 +179,10 @@ fn operate(arguments: &Arguments) -> ExitCode {
     let runs: Vec<_> =
         runs.filter(|(scenario, number)| !results.has(scenario.name, *number, &build)).collect();
     println!("{} runs to do with build {build}; results in {}", runs.len(), file.display());
-    let options =
-        trial::Options { program: arguments.program.clone(), folder: Some(folder), short: arguments.smoke };
-    side_by_side::run(runs, arguments.at_once, &options, |verdict| {
-        println!("{}", verdict.line());
-        if let Err(error) = results.add(Line::of(&verdict, &build)) {
+    let settings = arguments.settings(folder, arguments.program.clone());
+    side_by_side::run(runs, arguments.at_once, &settings, |report| {
+        println!("{}", report.line());
+        if let Err(error) = results.add(Line::of(&report, &build)) {
             eprintln!("{}: {error}", file.display());
         }
     });

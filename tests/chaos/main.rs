@@ -12,9 +12,10 @@ mod sentinel;
 mod standby;
 mod workers;
 
+use ringdove_testkit::faults::rows::Row;
 use ringdove_testkit::faults::stage::{Effort, Settings, run};
 use ringdove_testkit::faults::{report, rows, upgrade};
-use ringdove_testkit::operations::{scenarios, trial};
+use ringdove_testkit::operations::scenarios;
 use ringdove_testkit::permits::{busy_permits, permit};
 use ringdove_testkit::{program, tools};
 use std::time::Duration;
@@ -29,33 +30,35 @@ fn smoke(name: &str) {
         return tools::skip("the released program has no data directories");
     }
     let _permits = busy_permits();
-    let row = rows::ROWS.iter().find(|row| row.name == name).expect("a row");
-    let settings = Settings {
-        effort: Effort::Smoke,
-        folder: std::env::var_os("RINGDOVE_CHAOS_DIR").map(Into::into),
-        random_for: Duration::from_secs(6),
-    };
-    let report = run(row, 0, &settings);
-    println!("{}", report.line());
-    if let Some(folder) = &settings.folder {
-        let summary = report::table(std::slice::from_ref(&report));
-        std::fs::write(folder.join(format!("{name}.md")), summary).expect("a directory that exists");
-    }
-    assert!(report.breaches.is_empty(), "{:#?}", report.breaches);
+    run_once(rows::ROWS.iter().find(|row| row.name == name).expect("a row"));
 }
 
 /// Runs the short variant of an operations scenario once.
 #[track_caller]
 fn operate(name: &str) {
     let scenario = scenarios::all().find(|scenario| scenario.name == name).expect("a scenario");
-    if let Some(reason) = scenario.needs.missing() {
+    if let Some(reason) = (scenario.missing)() {
         return tools::missing(&reason);
     }
     let _permit = permit();
-    let folder = std::env::var_os("RINGDOVE_CHAOS_DIR").map(Into::into);
-    let verdict = trial::run(scenario, 0, &trial::Options { program: None, folder, short: true });
-    println!("{}", verdict.line());
-    assert!(verdict.faults.is_empty(), "{}", verdict.line());
+    run_once(scenario);
+}
+
+#[track_caller]
+fn run_once(row: &'static Row) {
+    let settings = Settings {
+        effort: Effort::Smoke,
+        folder: std::env::var_os("RINGDOVE_CHAOS_DIR").map(Into::into),
+        program: None,
+        random_for: Duration::from_secs(6),
+    };
+    let report = run(row, 0, &settings);
+    println!("{}", report.line());
+    if let Some(folder) = &settings.folder {
+        let summary = report::table(std::slice::from_ref(&report));
+        std::fs::write(folder.join(format!("{}.md", row.name)), summary).expect("a directory that exists");
+    }
+    assert!(report.breaches.is_empty(), "{:#?}", report.breaches);
 }
 
 /// Defines a test for each name that calls `$run` with that name, and may list the names in the constant `$names`.

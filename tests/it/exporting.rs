@@ -222,7 +222,7 @@ fn data_moves_from_valkey_and_back_under_writes_and_through_a_killed_node() {
     create_large_values(&mut old.connect());
     load_library(&mut old.connect(), "moved");
     old.write(1, 1_000);
-    let load = Load::start("before", &[old.address]);
+    let load = Load::start(&[old.address]);
     let mut import = Child::start(&mut command(&["import", &old.url(), "--follow"], &cluster.nodes[0]));
     import.lines.wait_for("imported");
     old.write(2, 500);
@@ -231,7 +231,7 @@ fn data_moves_from_valkey_and_back_under_writes_and_through_a_killed_node() {
     assert!(import.wait(DEADLINE).success());
     assert_same(old.address, cluster.nodes[0].resp, 60);
 
-    let load = Load::start("after", &cluster.resp()[1..2]);
+    let load = Load::start(&cluster.resp()[1..2]);
     let mut export = Export::follow(&cluster.nodes[0], new.address);
     for round in 3..7 {
         if round == 5 {

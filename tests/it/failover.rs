@@ -120,7 +120,7 @@ fn killing_a_member_without_a_vote_loses_nothing() {
 fn killing_the_source_or_the_target_of_migrations_loses_nothing() {
     for kill_newcomer in [true, false] {
         let mut cluster = Cluster::start(3);
-        let load = Load::start("migration", &cluster.resp());
+        let load = Load::start(&cluster.resp());
         load.run(1_000);
         let newcomer = cluster.add();
         ringdove_testkit::wait::eventually("copies are under way", Duration::from_secs(30), || {

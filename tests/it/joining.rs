@@ -8,9 +8,9 @@ use ringdove_testkit::load::Load;
 fn a_rolling_restart_costs_no_client_an_error_and_no_key() {
     let mut cluster = Cluster::start(3);
     let mut all = Vec::new();
-    for round in 0..3 {
+    for _ in 0..3 {
         // The clients use only the nodes that keep running in this round.
-        let load = Load::start(&format!("round{round}"), &cluster.resp()[1..]);
+        let load = Load::start(&cluster.resp()[1..]);
         load.run(300);
         cluster.nodes[0].stop(HEAL_DEADLINE);
         let stopped = cluster.nodes.remove(0);

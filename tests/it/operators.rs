@@ -266,8 +266,7 @@ fn the_secret_changes_under_load_and_a_refused_node_advises_no_loss() {
     };
     for flags in [&both[..], &only_new] {
         for index in 0..3 {
-            let load =
-                Load::start(&format!("{}-{index}", flags.len()), &[cluster.nodes[(index + 1) % 3].resp]);
+            let load = Load::start(&[cluster.nodes[(index + 1) % 3].resp]);
             restart(&mut cluster, index, flags);
             await_safety(&cluster);
             load.finish().check_untroubled(cluster.nodes[index].resp);

@@ -214,7 +214,7 @@ fn nodes_with_different_thread_counts_form_one_cluster() {
         cluster.nodes.push(process::start(&["--threads", threads, "--seed", &seed]));
     }
     cluster.settle();
-    let load = Load::start("mixed", &cluster.resp());
+    let load = Load::start(&cluster.resp());
     load.run(300);
     cluster.nodes.remove(1).stop(HEAL_DEADLINE);
     load.run(300);

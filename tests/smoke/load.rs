@@ -10,7 +10,7 @@ fn joins_and_graceful_leaves_cost_no_client_an_error() {
     let mut cluster = Cluster::start(2);
     // The clients use the first node, which never leaves.
     let stays = cluster.nodes[0].resp;
-    let load = Load::start("joins", &[stays, stays, stays]);
+    let load = Load::start(&[stays, stays, stays]);
     load.run(500);
     cluster.add();
     cluster.settle();

@@ -9,7 +9,7 @@ pub const SERVED_AGAIN: Duration = Duration::from_secs(10);
 
 /// Kills one of the nodes under load, and checks that the others have every acknowledged write.
 pub fn survive(cluster: &mut Cluster, label: &str, victim: usize) {
-    let load = Load::start(label, &cluster.resp());
+    let load = Load::start(&cluster.resp());
     load.run(500);
     let killed = cluster.nodes.remove(victim).kill();
     touch_everything(&format!("{label}:touch"), cluster.nodes[0].resp);

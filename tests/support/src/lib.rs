@@ -10,8 +10,8 @@
 //!
 //! Tests run side by side, and [`permits`] limits how many of them run nodes. [`resp`], [`http`], [`tls`], [`load`] and [`clients`]
 //! are clients. [`failover`] and [`outages`] kill nodes under load, and [`usage`] measures a node's resources.
-//! [`faults`] and [`operations`] contain the fault runs and the operators' scenarios, and [`manual`] runs the
-//! commands of a page.
+//! [`faults`] contains the fault runs, and the one runner, clients and checks that [`load`] and the operators' scenarios
+//! in [`operations`] use too. [`manual`] runs the commands of a page.
 //!
 //! The remaining modules start no node: [`command_stream`] generates random commands, and [`fuzz`] checks the decoders.
 //! [`project`] lists the project's files, and [`mod@bench`] serves the benchmarks.

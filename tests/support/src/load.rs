@@ -1,159 +1,79 @@
-//! Clients that write unique keys, and know which of them were acknowledged.
+//! The writers of unique keys from the fault runs, and their check, for tests that act on a cluster themselves.
 
-use super::resp::Resp;
+use crate::faults::checks::{self, Bounds};
+use crate::faults::history::{self, Outcome, Record, Recorder};
+use crate::faults::keys::Keys;
+use crate::faults::loads::{self, Loads};
+use crate::hosts::Listeners;
+use crate::resp::Resp;
 use ringdove_core::resp::Reply;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::JoinHandle;
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// Pause between two writes of one client, so that the load leaves processor time to the nodes.
 const PACE: Duration = Duration::from_millis(2);
-/// Number of keys that a check reads at once.
-const CHECK_BATCH: usize = 500;
 
-/// A set of running writer threads.
-pub struct Load {
-    stop: Arc<AtomicBool>,
-    acknowledged: Arc<AtomicU64>,
-    writers: Vec<JoinHandle<Written>>,
-}
+/// A set of running writers.
+pub struct Load(Loads, Recorder);
 
-/// The results of a load.
-#[derive(Default)]
-pub struct Written {
-    /// Keys whose write was acknowledged.
-    pub keys: Vec<String>,
-    /// Error replies, by text.
-    pub errors: BTreeMap<String, u64>,
-    /// Connections that broke or could not be made.
-    pub broken: u64,
-    /// The longest time from sending a write to its acknowledgement.
-    pub slowest: Duration,
-}
-
-/// The value of a key.
-fn value_of(key: &str) -> String {
-    format!("value of {key}")
-}
+/// The requests of a load that has ended.
+pub struct Written(Vec<Record>);
 
 impl Load {
-    /// Starts one writer for each address. A writer whose node is gone continues at the next
-    /// address.
-    pub fn start(label: &str, addresses: &[SocketAddr]) -> Load {
-        let stop = Arc::new(AtomicBool::new(false));
-        let acknowledged = Arc::new(AtomicU64::new(0));
-        let writers = (0..addresses.len())
-            .map(|index| {
-                let mut addresses = addresses.to_vec();
-                addresses.rotate_left(index);
-                let (stop, acknowledged) = (stop.clone(), acknowledged.clone());
-                let label = format!("{label}:{index}");
-                std::thread::spawn(move || write(&label, &addresses, &stop, &acknowledged))
-            })
-            .collect();
-        Load { stop, acknowledged, writers }
+    /// Starts one writer for each address. A writer whose node is gone continues at the next address.
+    pub fn start(addresses: &[SocketAddr]) -> Load {
+        let recorder = Recorder::default();
+        let listeners = Listeners::new(Mutex::new(addresses.iter().copied().map(Some).collect()));
+        let mut loads = Loads::new(&recorder, Keys::default());
+        (0..addresses.len()).for_each(|home| loads.add(history::Load::Unique, &listeners, home, PACE));
+        Load(loads, recorder)
     }
 
     /// Waits until `count` more writes were acknowledged.
     #[track_caller]
-    pub fn run(&self, count: u64) {
-        let until = self.acknowledged.load(Ordering::Relaxed) + count;
-        super::wait::eventually("the load goes on", Duration::from_secs(60), || {
-            let done = self.acknowledged.load(Ordering::Relaxed);
-            if done >= until { Ok(()) } else { Err(format!("{done} of {until} acknowledged")) }
-        });
+    pub fn run(&self, count: usize) {
+        self.1.await_answers(count).expect("the load goes on");
     }
 
     /// Ends the load.
     pub fn finish(self) -> Written {
-        self.stop.store(true, Ordering::Relaxed);
-        let mut all = Written::default();
-        for writer in self.writers {
-            let one = writer.join().expect("a writer doesn't panic");
-            all.keys.extend(one.keys);
-            one.errors.into_iter().for_each(|(text, count)| *all.errors.entry(text).or_default() += count);
-            all.broken += one.broken;
-            all.slowest = all.slowest.max(one.slowest);
-        }
+        drop(self.0);
+        let written = Written(self.1.all());
+        let slowest_us = written.0.iter().map(|write| write.return_us - write.invoke_us).max().unwrap_or(0);
         println!(
-            "{} writes acknowledged, errors {:?}, {} broken connections, the slowest took {:?}",
-            all.keys.len(),
-            all.errors,
-            all.broken,
-            all.slowest
+            "{} writes, errors {:?}, the slowest took {slowest_us} µs",
+            written.0.len(),
+            written.errors()
         );
-        all
+        written
     }
-}
-
-fn write(label: &str, addresses: &[SocketAddr], stop: &AtomicBool, acknowledged: &AtomicU64) -> Written {
-    let mut written = Written::default();
-    let mut places = addresses.iter().cycle();
-    let mut connection = None;
-    for number in 0.. {
-        if stop.load(Ordering::Relaxed) {
-            break;
-        }
-        std::thread::sleep(PACE);
-        let Some(resp) = &mut connection else {
-            connection = places.next().and_then(|&address| Resp::connect(address).ok());
-            written.broken += u64::from(connection.is_none());
-            continue;
-        };
-        let key = format!("{label}:{number}");
-        let sent = Instant::now();
-        match resp.call(&["SET", &key, &value_of(&key)]) {
-            Ok(Reply::Simple(_)) => {
-                written.keys.push(key);
-                acknowledged.fetch_add(1, Ordering::Relaxed);
-                written.slowest = written.slowest.max(sent.elapsed());
-            }
-            Ok(other) => *written.errors.entry(format!("{other:?}")).or_default() += 1,
-            Err(_) => {
-                written.broken += 1;
-                connection = None;
-            }
-        }
-    }
-    written
 }
 
 impl Written {
-    /// Reads every acknowledged key at `address`.
-    ///
-    /// # Panics
-    /// If a key is missing or has a wrong value.
+    /// How often each error reply or failure of a connection occurred.
+    fn errors(&self) -> BTreeMap<String, usize> {
+        let mut errors: BTreeMap<String, usize> = BTreeMap::new();
+        for write in self.0.iter().filter(|write| write.outcome != Outcome::Done) {
+            *errors.entry(format!("{:?}", write.outcome)).or_default() += 1;
+        }
+        errors
+    }
+
+    /// Asserts that every acknowledged key has its value at `address`.
     #[track_caller]
     pub fn check(&self, address: SocketAddr) {
-        let mut resp = Resp::connect(address).expect("the node accepts");
-        let mut lost = Vec::new();
-        for keys in self.keys.chunks(CHECK_BATCH) {
-            let commands: Vec<_> =
-                keys.iter().map(|key| vec![b"GET".to_vec(), key.clone().into_bytes()]).collect();
-            let replies = resp.pipeline(&commands).expect("replies");
-            for (key, reply) in keys.iter().zip(replies) {
-                if reply != Reply::Bulk(value_of(key).into_bytes()) {
-                    lost.push((key, reply));
-                }
-            }
-        }
-        assert!(
-            lost.is_empty(),
-            "{} of {} acknowledged writes are not there: {:?}",
-            lost.len(),
-            self.keys.len(),
-            &lost[..lost.len().min(5)]
-        );
+        let mut records: Vec<Record> = self.0.clone();
+        records.extend(loads::read_back(&self.0, None, address).expect("the node answers"));
+        let breaches: Vec<String> = checks::check(&records, &Bounds::ALWAYS_TROUBLED).breaches;
+        assert!(breaches.is_empty(), "at {address}: {breaches:#?}");
     }
 
     /// Like `check`, but also asserts that no client received an error or lost its connection.
     #[track_caller]
     pub fn check_untroubled(&self, address: SocketAddr) {
-        assert!(self.errors.is_empty(), "errors: {:?}", self.errors);
-        assert_eq!(self.broken, 0, "broken connections");
+        assert_eq!(self.errors(), BTreeMap::new());
         self.check(address);
     }
 }

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 /// Longer than a command may wait inside a node.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
+/// The commands in each pipeline of [`in_batches`].
+const BATCH: usize = 500;
 
 /// The number that INCR returns, or that GET finds.
 pub fn number(reply: Reply) -> u64 {
@@ -95,6 +97,26 @@ impl Resp {
         written.join().expect("the writer doesn't panic")?;
         replies
     }
+}
+
+/// Runs the `command` of each item at `node` in pipelines, and passes each reply to `take`.
+///
+/// # Errors
+/// If the connection fails.
+pub fn in_batches<T>(
+    node: SocketAddr,
+    items: &[T],
+    command: impl Fn(&T) -> Vec<String>,
+    mut take: impl FnMut(&T, Reply),
+) -> std::result::Result<(), String> {
+    let failed = |error: Error| format!("{node}: {error}");
+    let mut resp = Resp::connect(node).map_err(failed)?;
+    for batch in items.chunks(BATCH) {
+        let encoded = |item: &T| command(item).into_iter().map(String::into_bytes).collect();
+        let replies = resp.pipeline(&batch.iter().map(encoded).collect::<Vec<_>>()).map_err(failed)?;
+        batch.iter().zip(replies).for_each(|(item, reply)| take(item, reply));
+    }
+    Ok(())
 }
 
 /// A command as an array of strings.

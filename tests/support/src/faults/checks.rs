@@ -1,7 +1,7 @@
 //! Consistency checks that a history must pass under any fault. Each check is a pure function that takes the
 //! recorded requests, including the final reads, and describes the violations.
 
-use super::history::{Action, Load, Outcome, Record};
+use super::history::{Action, CHECKER, Load, Outcome, Record};
 use bytes::Bytes;
 use ringdove_sim::linearizability::{self, Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +41,11 @@ pub struct Bounds {
     pub trouble_us: (u64, u64),
 }
 
+impl Bounds {
+    /// Any write may have an unknown outcome, and keys expire on time.
+    pub const ALWAYS_TROUBLED: Bounds = Bounds { expiry_us: 0, trouble_us: (0, u64::MAX) };
+}
+
 impl Findings {
     /// Records up to `TOLD_MAX` violations of one kind, and returns their total number.
     fn tell(&mut self, breaches: Vec<String>) -> usize {
@@ -68,6 +73,12 @@ pub fn check(records: &[Record], bounds: &Bounds) -> Findings {
     found.lost = found.tell(lost);
     let probes = unique_last(of(Load::Probe));
     found.lost += found.tell(probes);
+    let stored = of(Load::Stored).filter(|read| read.outcome == Outcome::Flag(false));
+    let stored =
+        stored.map(|read| format!("{} lacks its value at {} µs", read.key, read.return_us)).collect();
+    found.lost += found.tell(stored);
+    let refused = records.iter().filter(|read| read.client == CHECKER && !read.outcome.is_answer());
+    found.tell(refused.map(|read| format!("the final read of {}: {:?}", read.key, read.outcome)).collect());
     let counters = by_key(of(Load::Counter)).into_iter().chain(by_key(of(Load::NumberedCounter)));
     let counters = counters.flat_map(|(key, records)| counter(key, &records)).collect();
     found.counters_wrong = found.tell(counters);
@@ -372,8 +383,6 @@ pub fn quantile(values: &[f64], share: f64) -> f64 {
 mod tests {
     use super::*;
 
-    const CALM: Bounds = Bounds { expiry_us: 0, trouble_us: (0, u64::MAX) };
-
     fn record(load: Load, client: u16, key: &str, at_us: u64, action: Action, outcome: Outcome) -> Record {
         let key = key.to_owned();
         Record { load, client, node: None, key, action, invoke_us: at_us, return_us: at_us + 10, outcome }
@@ -381,7 +390,7 @@ mod tests {
 
     #[track_caller]
     fn check_that(records: &[Record], breaches: usize) {
-        let found = check(records, &CALM).breaches;
+        let found = check(records, &Bounds::ALWAYS_TROUBLED).breaches;
         assert_eq!(found.len(), breaches, "{found:?}");
     }
 
@@ -397,6 +406,15 @@ mod tests {
         check_that(&[set], 1);
         let doubt = record(Load::Unique, 0, "k", 0, Action::Set("v".into()), Outcome::Doubt(String::new()));
         check_that(&[doubt, read(None)], 0);
+    }
+
+    #[test]
+    fn a_wrong_stored_key_and_a_refused_final_read_are_found() {
+        let read = |load, client, outcome| [record(load, client, "k", 0, Action::Get, outcome)];
+        check_that(&read(Load::Stored, 0, Outcome::Flag(true)), 0);
+        check_that(&read(Load::Stored, 0, Outcome::Flag(false)), 1);
+        check_that(&read(Load::Counter, 0, Outcome::Refused(String::new())), 0);
+        check_that(&read(Load::Counter, CHECKER, Outcome::Refused(String::new())), 1);
     }
 
     #[test]

@@ -1,10 +1,16 @@
 //! Requests of clients and their outcomes, in the order of the replies.
 
+use crate::wait::wait;
 use serde::Serialize;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// The client number of the reads that only serve the checks.
+pub const CHECKER: u16 = u16::MAX;
+/// The beginning of the error of a request whose connection failed.
+pub const BROKEN: &str = "connection";
 
 /// The kind of work of a client, which decides the check that applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -12,6 +18,8 @@ use std::time::Instant;
 pub enum Load {
     /// Writes every key once.
     Unique,
+    /// Reads the numbered keys that were written before the clients started. The outcome says whether the value is right.
+    Stored,
     /// Increments counters without request ids, so an unanswered increment may or may not have been applied.
     Counter,
     /// Increments counters with request ids, so each increment is applied only once.
@@ -73,6 +81,11 @@ impl Outcome {
     pub fn is_answer(&self) -> bool {
         !matches!(self, Outcome::Refused(_) | Outcome::Doubt(_))
     }
+
+    /// Whether the client could not connect, or lost its connection.
+    pub fn is_broken(&self) -> bool {
+        matches!(self, Outcome::Refused(error) | Outcome::Doubt(error) if error.starts_with(BROKEN))
+    }
 }
 
 /// One action of a client.
@@ -118,6 +131,19 @@ impl Recorder {
     pub fn answered(&self) -> usize {
         let records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
         records.iter().filter(|record| record.outcome.is_answer()).count()
+    }
+
+    /// Waits until the clients have received `count` more replies.
+    ///
+    /// # Errors
+    /// If the replies do not arrive in time.
+    pub fn await_answers(&self, count: usize) -> Result<(), String> {
+        let until = self.answered() + count;
+        let look = || match self.answered() {
+            done if done >= until => Ok(()),
+            done => Err(format!("{done} of {until} answers")),
+        };
+        wait("the clients get answers", Duration::from_secs(60), look).map(drop)
     }
 
     /// Returns all records collected so far.

@@ -1,22 +1,25 @@
 //! The clients of a run.
 //!
 //! Each Redis client is a thread with one connection. It connects to its assigned node, and moves to the next
-//! node if that one fails. A single QUIC client is shared by many tasks, as in a real application.
+//! of its nodes if that one fails. A single QUIC client is shared by many tasks, as in a real application.
 
-use super::history::{Action, Load, Outcome, Record, Recorder};
+use super::history::{Action, BROKEN, CHECKER, Load, Outcome, Record, Recorder};
+use super::keys::Keys;
 use crate::hosts::Listeners;
 use crate::network::SECRET;
-use crate::resp::Resp;
+use crate::resp::{Resp, in_batches};
 use ringdove_client::client::{Client, ClientConfig};
 use ringdove_client::error::WriteOutcome;
 use ringdove_client::pki::Secret;
 use ringdove_core::ids::{PARTITION_COUNT_DEFAULT, PartitionId, Slot};
 use ringdove_core::resp::Reply;
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
+use tokio::task::spawn_local;
 
 use rand::RngExt;
 
@@ -32,6 +35,9 @@ const LEASE: Duration = Duration::from_millis(1_500);
 const LOCKS: usize = 2;
 const LOCK_CLIENTS: usize = 3;
 
+/// The number of the next Redis client. Keys contain this number, so several loads can share a cluster.
+static NEXT_CLIENT: AtomicU16 = AtomicU16::new(0);
+
 /// The rates of the clients.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
@@ -43,32 +49,43 @@ pub struct Pace {
     pub probe_every: Duration,
 }
 
-/// State that the clients share.
+/// What every client has.
 #[derive(Clone)]
-struct Shared {
+struct Worker {
     recorder: Recorder,
-    listeners: Listeners,
     stop: Arc<AtomicBool>,
-    pace: Pace,
+    load: Load,
+    client: u16,
+    /// The pause between two actions.
+    every: Duration,
 }
 
-impl Shared {
+impl Worker {
     fn is_stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
+
+    /// Records an action that has just ended.
+    fn record(&self, node: Option<usize>, key: &str, action: Action, invoke_us: u64, outcome: Outcome) {
+        let (load, client, key, return_us) = (self.load, self.client, key.to_owned(), self.recorder.now_us());
+        self.recorder.add(Record { load, client, node, key, action, invoke_us, return_us, outcome });
+    }
 }
 
-/// The running clients.
+/// The running clients. Dropping them ends the load, and waits for the requests in flight.
 pub struct Loads {
-    shared: Shared,
+    recorder: Recorder,
+    /// The keys that clients of [`Load::Unique`] read between their writes.
+    stored: Keys,
+    stop: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
 }
 
 /// A Redis client.
 struct RedisClient {
-    shared: Shared,
-    load: Load,
-    client: u16,
+    worker: Worker,
+    stored: Keys,
+    listeners: Listeners,
     home: usize,
     connection: Option<(usize, Resp)>,
 }
@@ -93,28 +110,8 @@ fn outcome(reply: Reply) -> Outcome {
 }
 
 impl RedisClient {
-    /// Connects to the home node, or to the next one that runs.
-    fn connection(&mut self) -> Option<&mut (usize, Resp)> {
-        if self.connection.is_none() {
-            let listeners = self.shared.listeners.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            let place = (self.home..self.home + listeners.len())
-                .map(|place| place % listeners.len())
-                .find_map(|place| Some((place, listeners[place]?)));
-            let (place, listener) = place?;
-            match Resp::connect(listener) {
-                Ok(resp) => self.connection = Some((place, resp)),
-                // From now on use the next node, and don't wait for this one.
-                Err(_) => {
-                    self.home = place + 1;
-                    return None;
-                }
-            }
-        }
-        self.connection.as_mut()
-    }
-
-    /// Runs a command, and records it with the outcome that `reads` finds in the reply. Returns the
-    /// reply, if there was one.
+    /// Runs a command, and records it with the outcome that `reads` finds in the reply. Connects to the home node if
+    /// necessary, or to the next one that runs. Returns `None` if the load has ended or no node runs.
     fn call(
         &mut self,
         key: &str,
@@ -122,31 +119,35 @@ impl RedisClient {
         command: &[&str],
         reads: impl FnOnce(&Reply) -> Option<Outcome>,
     ) -> Option<(Outcome, Option<Reply>)> {
-        std::thread::sleep(self.shared.pace.every);
-        let (load, client, recorder) = (self.load, self.client, self.shared.recorder.clone());
-        let (place, resp) = self.connection()?;
-        let node = Some(*place);
-        let invoke_us = recorder.now_us();
-        let (outcome, reply) = match resp.call(command) {
-            Ok(reply) => (reads(&reply).unwrap_or_else(|| outcome(reply.clone())), Some(reply)),
+        std::thread::sleep(self.worker.every);
+        if self.worker.is_stopped() {
+            return None;
+        }
+        let (place, connection) = match self.connection.take() {
+            Some((place, resp)) => (place, Ok(resp)),
+            None => self.next_node().map(|(place, listener)| (place, Resp::connect(listener)))?,
+        };
+        let invoke_us = self.worker.recorder.now_us();
+        let (outcome, reply) = match connection.map(|mut resp| (resp.call(command), resp)) {
+            Ok((Ok(reply), resp)) => {
+                self.connection = Some((place, resp));
+                (reads(&reply).unwrap_or_else(|| outcome(reply.clone())), Some(reply))
+            }
+            Ok((Err(error), _)) => (Outcome::Doubt(format!("{BROKEN}: {error}")), None),
             Err(error) => {
-                self.connection = None;
-                (Outcome::Doubt(format!("connection: {error}")), None)
+                // From now on use the next node, and don't wait for this one.
+                self.home = place + 1;
+                (Outcome::Refused(format!("{BROKEN}: {error}")), None)
             }
         };
-        let return_us = recorder.now_us();
-        let key = key.to_owned();
-        recorder.add(Record {
-            load,
-            client,
-            node,
-            key,
-            action,
-            invoke_us,
-            return_us,
-            outcome: outcome.clone(),
-        });
+        self.worker.record(Some(place), key, action, invoke_us, outcome.clone());
         Some((outcome, reply))
+    }
+
+    fn next_node(&self) -> Option<(usize, SocketAddr)> {
+        let listeners = self.listeners.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut places = (self.home..self.home + listeners.len()).map(|place| place % listeners.len());
+        places.find_map(|place| Some((place, listeners[place]?)))
     }
 
     fn set(&mut self, key: &str, value: String) -> Option<Outcome> {
@@ -157,107 +158,140 @@ impl RedisClient {
     fn get(&mut self, key: &str) -> Option<Outcome> {
         Some(self.call(key, Action::Get, &["GET", key], |_| None)?.0)
     }
+
+    fn delete(&mut self, key: &str) {
+        let removed = |reply: &Reply| match reply {
+            Reply::Integer(count) => Some(Outcome::Flag(*count == 1)),
+            _ => None,
+        };
+        let _recorded = self.call(key, Action::Delete, &["DEL", key], removed);
+    }
+
+    /// Repeats the step of this client's load until the load ends.
+    fn run(mut self) {
+        let mut expiring = VecDeque::new();
+        for number in 0.. {
+            match self.worker.load {
+                _ if self.worker.is_stopped() => return,
+                Load::Unique if number % 2 == 0 && self.stored.count > 0 => read_stored(&mut self),
+                Load::Unique => unique(&mut self, number),
+                Load::Counter => counters(&mut self, number),
+                Load::Register => registers(&mut self, number),
+                Load::Expiry => expiry(&mut self, number, &mut expiring),
+                Load::Delete => deletes(&mut self, number),
+                other => panic!("{other:?} has no Redis client of its own"),
+            }
+        }
+    }
 }
 
 impl Loads {
-    /// Starts all loads against the nodes at `homes`.
-    pub fn start(
-        recorder: &Recorder,
-        listeners: &Listeners,
-        homes: &[usize],
-        seeds: Vec<String>,
-        pace: Pace,
-    ) -> Loads {
-        let shared =
-            Shared { recorder: recorder.clone(), listeners: listeners.clone(), stop: Arc::default(), pace };
-        let mut threads = Vec::new();
-        let mut start = |load: Load, count: usize, run: fn(RedisClient)| {
-            for client in 0..count {
-                let redis = RedisClient {
-                    shared: shared.clone(),
-                    load,
-                    client: client as u16,
-                    home: homes[client % homes.len()],
-                    connection: None,
-                };
-                threads.push(std::thread::spawn(move || run(redis)));
-            }
-        };
-        start(Load::Unique, homes.len(), unique);
-        start(Load::Counter, homes.len(), counters);
-        start(Load::Register, REGISTER_CLIENTS, registers);
-        start(Load::Expiry, 3, expiry);
-        start(Load::Delete, 3, deletes);
-        let quic = shared.clone();
-        threads.push(std::thread::spawn(move || {
-            let runtime =
-                tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-            tokio::task::LocalSet::new().block_on(&runtime, quic_loads(quic, seeds));
-        }));
-        Loads { shared, threads }
+    /// A load that has no clients yet.
+    pub fn new(recorder: &Recorder, stored: Keys) -> Loads {
+        Loads { recorder: recorder.clone(), stored, stop: Arc::default(), threads: Vec::new() }
     }
 
-    /// Ends the load, and waits for requests in flight.
-    pub fn stop(&mut self) {
-        self.shared.stop.store(true, Ordering::Relaxed);
-        for thread in self.threads.drain(..) {
-            thread.join().expect("a client doesn't panic");
+    fn worker(&self, load: Load, client: u16, every: Duration) -> Worker {
+        Worker { recorder: self.recorder.clone(), stop: self.stop.clone(), load, client, every }
+    }
+
+    /// Starts a Redis client that begins at `listeners[home]`, and pauses for `every` before each request.
+    pub fn add(&mut self, load: Load, listeners: &Listeners, home: usize, every: Duration) {
+        let worker = self.worker(load, NEXT_CLIENT.fetch_add(1, Ordering::Relaxed) % CHECKER, every);
+        let redis =
+            RedisClient { worker, stored: self.stored, listeners: listeners.clone(), home, connection: None };
+        self.threads.push(std::thread::spawn(move || redis.run()));
+    }
+
+    /// Starts the clients of all loads. The first nodes of `listeners` run, and `seeds` are their addresses for QUIC.
+    pub fn add_all(&mut self, listeners: &Listeners, seeds: Vec<String>, pace: Pace) {
+        let nodes: usize = seeds.len();
+        for (load, count) in [
+            (Load::Unique, nodes),
+            (Load::Counter, nodes),
+            (Load::Register, REGISTER_CLIENTS),
+            (Load::Expiry, 3),
+            (Load::Delete, 3),
+        ] {
+            (0..count).for_each(|client| self.add(load, listeners, client % nodes, pace.every));
         }
+        let worker = self.worker(Load::Probe, 0, pace.every);
+        self.threads.push(std::thread::spawn(move || {
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+            tokio::task::LocalSet::new().block_on(&runtime, quic_loads(worker, seeds, pace));
+        }));
+    }
+
+    /// Lets the clients send no further request, but doesn't wait for the requests in flight.
+    pub fn stop(&self) {
+        self.stop.store(true, Ordering::Relaxed);
     }
 }
 
 impl Drop for Loads {
     fn drop(&mut self) {
-        self.shared.stop.store(true, Ordering::Relaxed);
-        for thread in self.threads.drain(..) {
-            // The thread has printed its panic.
-            let _panicked = thread.join();
-        }
+        self.stop();
+        let panics: usize = self.threads.drain(..).filter_map(|thread| thread.join().err()).count();
+        assert!(panics == 0 || std::thread::panicking(), "{panics} clients have panicked");
     }
 }
 
-fn unique(mut redis: RedisClient) {
-    for number in 0.. {
-        if redis.shared.is_stopped() {
-            return;
-        }
-        let key = format!("unique:{}:{number}", redis.client);
-        let value = format!("value of {key}");
-        let _recorded = redis.set(&key, value);
-    }
+/// Reads every key whose final value a check needs at one node, and returns the records of these reads.
+///
+/// # Errors
+/// If the connection breaks.
+pub fn read_back(
+    records: &[Record],
+    node: Option<usize>,
+    address: SocketAddr,
+) -> Result<Vec<Record>, String> {
+    let is_needed = |record: &&Record| match record.load {
+        Load::Unique | Load::Probe => record.outcome == Outcome::Done,
+        Load::Counter | Load::NumberedCounter | Load::Delete => true,
+        Load::Stored | Load::Register | Load::Expiry | Load::Lock => false,
+    };
+    let keys: BTreeSet<(Load, &String)> =
+        records.iter().filter(is_needed).map(|it| (it.load, &it.key)).collect();
+    // The checks only need to know that these reads follow all other requests.
+    let invoke_us: u64 = records.iter().map(|record| record.return_us + 1).max().unwrap_or(0);
+    let mut reads: Vec<Record> = Vec::new();
+    let command = |&(_, key): &(Load, &String)| vec!["GET".to_owned(), key.clone()];
+    in_batches(address, &Vec::from_iter(keys), command, |&(load, key), reply| {
+        let (client, key, action, outcome) = (CHECKER, key.clone(), Action::Get, outcome(reply));
+        reads.push(Record { load, client, node, key, action, invoke_us, return_us: invoke_us, outcome });
+    })?;
+    Ok(reads)
 }
 
-fn counters(mut redis: RedisClient) {
-    for number in usize::from(redis.client).. {
-        if redis.shared.is_stopped() {
-            return;
-        }
-        let key = format!("counter:{}", number % COUNTERS);
-        let _recorded = redis.call(&key, Action::Add(1), &["INCR", &key], |_| None);
-    }
+fn unique(redis: &mut RedisClient, number: usize) {
+    let key = format!("unique:{}:{number}", redis.worker.client);
+    let _recorded = redis.set(&key, format!("value of {key}"));
 }
 
-fn registers(mut redis: RedisClient) {
-    let mut rng = rand::rng();
-    for number in 0.. {
-        if redis.shared.is_stopped() {
-            return;
-        }
-        let life = redis.shared.recorder.now_us() / REGISTER_LIFE_US;
-        let key = format!("register:{life}:{}", rng.random_range(0..REGISTERS));
-        let value = format!("{}.{number}", redis.client);
-        match rng.random_range(0..10) {
-            0..4 => drop(redis.get(&key)),
-            4..6 => drop(redis.set(&key, value)),
-            6 => {
-                let removed = |reply: &Reply| match reply {
-                    Reply::Integer(count) => Some(Outcome::Flag(*count == 1)),
-                    _ => None,
-                };
-                drop(redis.call(&key, Action::Delete, &["DEL", &key], removed));
-            }
-            _ => swap(&mut redis, &key, value),
-        }
+fn read_stored(redis: &mut RedisClient) {
+    let number = rand::rng().random_range(0..redis.stored.count);
+    let (key, value) = (Keys::name(number), Reply::Bulk(redis.stored.value(number).into_bytes()));
+    let is_right = |reply: &Reply| reply.error().is_none().then(|| Outcome::Flag(*reply == value));
+    let own: Load = std::mem::replace(&mut redis.worker.load, Load::Stored);
+    let _recorded = redis.call(&key, Action::Get, &["GET", &key], is_right);
+    redis.worker.load = own;
+}
+
+fn counters(redis: &mut RedisClient, number: usize) {
+    let key = format!("counter:{}", (usize::from(redis.worker.client) + number) % COUNTERS);
+    let _recorded = redis.call(&key, Action::Add(1), &["INCR", &key], |_| None);
+}
+
+fn registers(redis: &mut RedisClient, number: usize) {
+    let life = redis.worker.recorder.now_us() / REGISTER_LIFE_US;
+    let key = format!("register:{life}:{}", rand::rng().random_range(0..REGISTERS));
+    let value = format!("{}.{number}", redis.worker.client);
+    match rand::rng().random_range(0..10) {
+        0..4 => drop(redis.get(&key)),
+        4..6 => drop(redis.set(&key, value)),
+        6 => redis.delete(&key),
+        _ => swap(redis, &key, value),
     }
 }
 
@@ -291,47 +325,28 @@ fn swap(redis: &mut RedisClient, key: &str, value: String) {
     let _recorded = redis.call(key, action, &["RD.CAS", key, &version.to_string(), &value], swapped);
 }
 
-fn expiry(mut redis: RedisClient) {
-    let mut rng = rand::rng();
-    // Keys that may exist, and the time after which they are no longer read.
-    let mut recent: VecDeque<(String, u64)> = VecDeque::new();
-    for number in 0.. {
-        if redis.shared.is_stopped() {
-            return;
+/// `recent` holds the keys that may exist, and the time after which they are no longer read.
+fn expiry(redis: &mut RedisClient, number: usize, recent: &mut VecDeque<(String, u64)>) {
+    let now_us = redis.worker.recorder.now_us();
+    if number.is_multiple_of(4) {
+        let ttl_ms = rand::rng().random_range(300..4_000);
+        let key = format!("expiry:{}:{number}", redis.worker.client);
+        let action = Action::SetFor { value: key.clone(), ttl_ms };
+        let set = redis.call(&key, action, &["SET", &key, &key, "PX", &ttl_ms.to_string()], |_| None);
+        if matches!(set, Some((Outcome::Done, _))) {
+            recent.push_back((key, now_us + ttl_ms * 1_000 + 3_000_000));
         }
-        let now_us = redis.shared.recorder.now_us();
-        if number % 4 == 0 {
-            let ttl_ms = rng.random_range(300..4_000);
-            let key = format!("expiry:{}:{number}", redis.client);
-            let action = Action::SetFor { value: key.clone(), ttl_ms };
-            let ttl = ttl_ms.to_string();
-            let set = redis.call(&key, action, &["SET", &key, &key, "PX", &ttl], |_| None);
-            if matches!(set, Some((Outcome::Done, _))) {
-                recent.push_back((key, now_us + ttl_ms * 1_000 + 3_000_000));
-            }
-        } else if !recent.is_empty() {
-            let index = rng.random_range(0..recent.len());
-            let _recorded = redis.get(&recent[index].0.clone());
-        }
-        recent.retain(|(_, until_us)| *until_us > now_us);
+    } else if !recent.is_empty() {
+        let _recorded = redis.get(&recent[rand::rng().random_range(0..recent.len())].0);
     }
+    recent.retain(|(_, until_us)| *until_us > now_us);
 }
 
-fn deletes(mut redis: RedisClient) {
-    for number in 0.. {
-        if redis.shared.is_stopped() {
-            return;
-        }
-        let key = format!("delete:{}:{number}", redis.client);
-        if redis.set(&key, key.clone()) != Some(Outcome::Done) {
-            continue;
-        }
+fn deletes(redis: &mut RedisClient, number: usize) {
+    let key = format!("delete:{}:{number}", redis.worker.client);
+    if redis.set(&key, key.clone()) == Some(Outcome::Done) {
         let _recorded = redis.get(&key);
-        let removed = |reply: &Reply| match reply {
-            Reply::Integer(count) => Some(Outcome::Flag(*count == 1)),
-            _ => None,
-        };
-        let _recorded = redis.call(&key, Action::Delete, &["DEL", &key], removed);
+        redis.delete(&key);
         let _recorded = redis.get(&key);
     }
 }
@@ -340,7 +355,7 @@ fn deletes(mut redis: RedisClient) {
 /// lower ones.
 type Resources = Arc<Mutex<BTreeMap<String, [u64; 3]>>>;
 
-async fn quic_loads(shared: Shared, seeds: Vec<String>) {
+async fn quic_loads(worker: Worker, seeds: Vec<String>, pace: Pace) {
     let secret = Secret::new(SECRET.as_bytes()).expect("long enough");
     let config = ClientConfig::new(seeds).secret(&secret).expect("a secret");
     let client = match Client::connect(config).await {
@@ -348,18 +363,19 @@ async fn quic_loads(shared: Shared, seeds: Vec<String>) {
         Err(error) => panic!("the QUIC client can't connect: {error}"),
     };
     let partitions = client.view().await.map_or(PARTITION_COUNT_DEFAULT, |view| view.partition_count());
+    let of = |load: Load, client: u16| Worker { load, client, ..worker.clone() };
     let mut tasks = Vec::new();
     for id in 0..COUNTERS as u16 {
-        tasks.push(tokio::task::spawn_local(numbered_counter(shared.clone(), client.clone(), id)));
+        tasks.push(spawn_local(numbered_counter(of(Load::NumberedCounter, id), client.clone())));
     }
     let resources = Resources::default();
     for id in 0..LOCK_CLIENTS as u16 {
-        let (shared, client, resources) = (shared.clone(), client.clone(), resources.clone());
-        tasks.push(tokio::task::spawn_local(locks(shared, client, id, resources)));
+        tasks.push(spawn_local(locks(of(Load::Lock, id), client.clone(), resources.clone())));
     }
-    let step = (partitions / shared.pace.probed.max(1)).max(1);
+    let step = (partitions / pace.probed.max(1)).max(1);
     for partition in (0..partitions).step_by(usize::from(step)) {
-        tasks.push(tokio::task::spawn_local(probe(shared.clone(), client.clone(), partition, partitions)));
+        let worker = Worker { every: pace.probe_every, ..of(Load::Probe, partition) };
+        tasks.push(spawn_local(probe(worker, client.clone(), partitions)));
     }
     for task in tasks {
         task.await.expect("a client doesn't panic");
@@ -373,44 +389,30 @@ fn failed(error: &ringdove_client::Error) -> Outcome {
     }
 }
 
-async fn numbered_counter(shared: Shared, client: Client, id: u16) {
-    let key = format!("numbered:{id}");
+async fn numbered_counter(worker: Worker, client: Client) {
+    let key = format!("numbered:{}", worker.client);
     let counters = client.open_unnamed::<str, i64>().await.expect("the unnamed map");
-    while !shared.is_stopped() {
-        let invoke_us = shared.recorder.now_us();
+    while !worker.is_stopped() {
+        let invoke_us = worker.recorder.now_us();
         let outcome = match counters.increment(&key, 1).await {
             Ok(sum) => Outcome::Number(sum),
             Err(error) => failed(&error),
         };
-        shared.recorder.add(Record {
-            load: Load::NumberedCounter,
-            client: id,
-            node: None,
-            key: key.clone(),
-            action: Action::Add(1),
-            invoke_us,
-            return_us: shared.recorder.now_us(),
-            outcome,
-        });
-        tokio::time::sleep(shared.pace.every).await;
+        worker.record(None, &key, Action::Add(1), invoke_us, outcome);
+        tokio::time::sleep(worker.every).await;
     }
 }
 
-async fn locks(shared: Shared, client: Client, id: u16, resources: Resources) {
+async fn locks(worker: Worker, client: Client, resources: Resources) {
     let map = client.open_unnamed::<str, ()>().await.expect("the unnamed map exists");
-    let record = |key: &str, action, invoke_us, outcome| {
-        let (key, return_us) = (key.to_owned(), shared.recorder.now_us());
-        let record =
-            Record { load: Load::Lock, client: id, node: None, key, action, invoke_us, return_us, outcome };
-        shared.recorder.add(record);
-    };
-    for number in usize::from(id).. {
-        if shared.is_stopped() {
+    let record = |key: &str, action, invoke_us, outcome| worker.record(None, key, action, invoke_us, outcome);
+    for number in usize::from(worker.client).. {
+        if worker.is_stopped() {
             return;
         }
-        tokio::time::sleep(shared.pace.every * 2).await;
+        tokio::time::sleep(worker.every * 2).await;
         let key = format!("lock:{}", number % LOCKS);
-        let invoke_us = shared.recorder.now_us();
+        let invoke_us = worker.recorder.now_us();
         let taken = map.try_lock(&key, LEASE).await;
         let action = Action::Lock { lease_ms: LEASE.as_millis() as u64 };
         let lock = match taken {
@@ -428,7 +430,7 @@ async fn locks(shared: Shared, client: Client, id: u16, resources: Resources) {
         let token = [token.incarnation.0, token.epoch.0, token.sequence.0];
         record(&key, action, invoke_us, Outcome::Token(token));
         for _ in 0..2 {
-            let invoke_us = shared.recorder.now_us();
+            let invoke_us = worker.recorder.now_us();
             let accepted = {
                 let mut resources = resources.lock().unwrap_or_else(PoisonError::into_inner);
                 let highest = resources.entry(key.clone()).or_default();
@@ -439,9 +441,9 @@ async fn locks(shared: Shared, client: Client, id: u16, resources: Resources) {
             record(&key, Action::Guarded(token), invoke_us, Outcome::Flag(accepted));
             // Sometimes a holder is slow, and continues after its lease has expired.
             let slow = rand::rng().random_bool(0.05);
-            tokio::time::sleep(if slow { LEASE.mul_f64(1.2) } else { shared.pace.every }).await;
+            tokio::time::sleep(if slow { LEASE.mul_f64(1.2) } else { worker.every }).await;
         }
-        let invoke_us = shared.recorder.now_us();
+        let invoke_us = worker.recorder.now_us();
         let outcome = match lock.unlock().await {
             Ok(held) => Outcome::Flag(held),
             Err(error) => failed(&error),
@@ -462,34 +464,24 @@ pub fn probe_key(partition: u16, partitions: u16) -> String {
 ///
 /// Each write returns the value that it replaces, which is recorded like a final read. Otherwise the next write would
 /// hide a lost one.
-async fn probe(shared: Shared, client: Client, partition: u16, partitions: u16) {
-    let key = probe_key(partition, partitions);
+async fn probe(worker: Worker, client: Client, partitions: u16) {
+    let key = probe_key(worker.client, partitions);
+    let checker = Worker { client: CHECKER, ..worker.clone() };
     let pause = rand::rng().random_range(0.0..1.0);
-    tokio::time::sleep(shared.pace.probe_every.mul_f64(pause)).await;
+    tokio::time::sleep(worker.every.mul_f64(pause)).await;
     for number in 0_u64.. {
-        if shared.is_stopped() {
+        if worker.is_stopped() {
             return;
         }
         let value = number.to_string();
-        let invoke_us = shared.recorder.now_us();
+        let invoke_us = worker.recorder.now_us();
         let reply = client.command(&[b"SET", key.as_bytes(), value.as_bytes(), b"GET"]).await;
-        let return_us = shared.recorder.now_us();
-        let write = Record {
-            load: Load::Probe,
-            client: partition,
-            node: None,
-            key: key.clone(),
-            action: Action::Set(value),
-            invoke_us,
-            return_us,
-            outcome: reply.as_ref().map_or_else(failed, |_| Outcome::Done),
-        };
+        let written = reply.as_ref().map_or_else(failed, |_| Outcome::Done);
         if let Ok(previous) = reply {
-            let (client, outcome) = (u16::MAX, outcome(previous));
-            shared.recorder.add(Record { client, action: Action::Get, outcome, ..write.clone() });
+            checker.record(None, &key, Action::Get, invoke_us, outcome(previous));
         }
-        shared.recorder.add(write);
-        let spent = Duration::from_micros(return_us - invoke_us);
-        tokio::time::sleep(shared.pace.probe_every.saturating_sub(spent)).await;
+        worker.record(None, &key, Action::Set(value), invoke_us, written);
+        let spent = Duration::from_micros(worker.recorder.now_us() - invoke_us);
+        tokio::time::sleep(worker.every.saturating_sub(spent)).await;
     }
 }

@@ -4,7 +4,7 @@ use super::checks::{Findings, quantile};
 use super::rows::Row;
 use std::collections::BTreeMap;
 
-/// The results of one run of a fault test.
+/// The results of one run of a fault test or a scenario.
 pub struct Report {
     pub row: &'static Row,
     pub run: u32,
@@ -25,7 +25,7 @@ pub struct Report {
     pub healed_s: f64,
     pub promotions: u64,
     pub digests_equal: u64,
-    /// Measurements that are specific to this fault test.
+    /// Measurements that are specific to this row.
     pub figures: BTreeMap<&'static str, f64>,
     /// Events with their times, in microseconds.
     pub marks: Vec<(u64, String)>,
@@ -54,6 +54,12 @@ impl Report {
         }
     }
 
+    /// Records a figure. If a name has several values, the highest one counts.
+    pub fn figure(&mut self, name: &'static str, value: f64) {
+        let highest = self.figures.entry(name).or_insert(value);
+        *highest = highest.max(value);
+    }
+
     /// Records a figure, and a missed goal if it is more than `most`.
     pub fn at_most(&mut self, name: &'static str, value: f64, most: f64) {
         self.figures.insert(name, value);
@@ -76,8 +82,8 @@ impl Report {
         for (at_us, what) in &self.marks {
             text += &format!("  {:>5.1} s  {what}\n", *at_us as f64 / 1e6);
         }
-        // A run that loses data on purpose has checks of its own.
-        if self.row.keeps_all {
+        // A run that has no clients, or loses all data on purpose, has checks of its own.
+        if self.findings.acknowledged > 0 {
             let Findings {
                 acknowledged, lost, registers, nonlinear, counters_wrong, stale, two_holders, ..
             } = &self.findings;
@@ -99,21 +105,23 @@ impl Report {
         };
         let Findings { acknowledged, in_doubt, refused, expiry_error_ms, .. } = &self.findings;
         let mut line = format!(
-            "{:<12} #{:<2} {verdict:<16} {:>5.1} s · {acknowledged} acknowledged, {in_doubt} in doubt, \
-             {refused} refused · unavailable p50 {:.2} s, max {:.2} s ({}) · p99 {:.1} ms before, others {:.1} ms · \
-             all {:.0?} ms · healed {:.1} s · {} promotions · expiry off by {expiry_error_ms:.0} ms",
-            self.row.name,
-            self.run,
-            self.took_s,
-            quantile(&self.unavailable_s, 0.5),
-            quantile(&self.unavailable_s, 1.0),
-            self.unavailable_s.len(),
-            self.p99_before_ms,
-            self.others_p99_ms,
-            self.all_ms,
-            self.healed_s,
-            self.promotions,
+            "{:<12} #{:<2} {verdict:<16} {:>5.1} s · {acknowledged} acknowledged, {in_doubt} in doubt, {refused} refused",
+            self.row.name, self.run, self.took_s,
         );
+        if !self.row.is_scenario() {
+            line += &format!(
+                " · unavailable p50 {:.2} s, max {:.2} s ({}) · p99 {:.1} ms before, others {:.1} ms · \
+                 all {:.0?} ms · healed {:.1} s · {} promotions · expiry off by {expiry_error_ms:.0} ms",
+                quantile(&self.unavailable_s, 0.5),
+                quantile(&self.unavailable_s, 1.0),
+                self.unavailable_s.len(),
+                self.p99_before_ms,
+                self.others_p99_ms,
+                self.all_ms,
+                self.healed_s,
+                self.promotions,
+            );
+        }
         for (name, value) in &self.figures {
             line += &format!(" · {name} {value:.2}");
         }

@@ -1,11 +1,11 @@
 //! The table of fault tests. Each row defines a fault and its performance targets. The consistency checks are
 //! the same for all rows.
 
-use super::bulk::Bulk;
 use super::checks::quantile;
 use super::history::{Outcome, Record};
+use super::keys::Keys;
 use super::report::Report;
-use super::stage::Stage;
+use super::stage::{Done, Stage};
 use super::upgrade;
 use crate::fake_clock;
 use crate::network::Need;
@@ -18,100 +18,91 @@ use ringdove_server::admin_http::{ClusterStatus, PartitionsStatus};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-type Done = Result<(), String>;
-
-/// One kind of fault.
+/// One kind of fault, or one of the operators' scenarios.
 pub struct Row {
-    /// The name that selects this fault on the command line.
+    /// The name that selects this row on the command line.
     pub name: &'static str,
     /// The description in the summary table.
     pub title: &'static str,
     pub network: Need,
-    /// The number of nodes at the start. `places` is the number of hosts, including spare hosts.
+    /// The requirement of this row that the machine doesn't meet, if any.
+    pub missing: fn() -> Option<String>,
+    /// The number of nodes that run under load when `act` begins. A scenario has none, and starts its nodes and clients itself.
     pub nodes: usize,
-    pub places: usize,
+    /// The number of hosts, including spare hosts.
+    pub hosts: usize,
     pub flags: &'static [&'static str],
     /// Pause between two actions of one client: 10 ms leave the machine half idle, 2 ms keep it busy.
     pub pace: Duration,
-    /// Whether all acknowledged writes must still be there.
-    pub keeps_all: bool,
     /// Runs before any node is started.
     pub prepare: fn(&mut Stage),
-    pub fault: fn(&mut Stage) -> Done,
+    pub act: fn(&mut Stage) -> Done,
     /// Compares the figures with their goals.
     pub goals: fn(&mut Report),
 }
 
-const PLAIN: Row = Row {
+impl Row {
+    pub fn is_scenario(&self) -> bool {
+        self.nodes == 0
+    }
+}
+
+/// The defaults of a fault.
+pub const PLAIN: Row = Row {
     name: "",
     title: "",
     network: Need::Cuts,
+    missing: || None,
     nodes: 5,
-    places: 5,
+    hosts: 5,
     flags: &[],
     pace: Duration::from_millis(10),
-    keeps_all: true,
     prepare: |_| (),
-    fault: |_| Ok(()),
+    act: |_| Ok(()),
     goals: |_| (),
 };
 
-/// A placeholder, for a report whose row isn't known.
-pub static NONE: Row = PLAIN;
-
-/// All rows.
+/// All faults.
 pub static ROWS: &[Row] = &[
-    Row { name: "kill", title: "SIGKILL of any node", fault: kill_any, goals: failover_goals, ..PLAIN },
+    Row { name: "kill", title: "SIGKILL of any node", act: kill_any, goals: failover_goals, ..PLAIN },
     Row {
         name: "kill-leader",
         title: "SIGKILL of the log's leader",
-        fault: kill_leader,
+        act: kill_leader,
         goals: failover_goals,
         ..PLAIN
     },
-    Row { name: "pause", title: "SIGSTOP 10 s, then SIGCONT", fault: pause, goals: pause_goals, ..PLAIN },
-    Row {
-        name: "flicker",
-        title: "SIGSTOP 1 s, thirty times",
-        fault: flicker,
-        goals: flicker_goals,
-        ..PLAIN
-    },
-    Row { name: "cut", title: "cut 2 from 3, 20 s", fault: cut, goals: cut_goals, ..PLAIN },
-    Row { name: "deaf", title: "one-way cut 10 s: deaf", fault: deaf, goals: one_way_goals, ..PLAIN },
-    Row { name: "mute", title: "one-way cut 10 s: mute", fault: mute, goals: one_way_goals, ..PLAIN },
-    Row { name: "bridge", title: "bridge cut 20 s", fault: bridge, goals: one_way_goals, ..PLAIN },
-    Row {
-        name: "loss",
-        title: "loss 5/10/20 %, delay, doubling",
-        network: Need::Relays,
-        fault: loss,
-        ..PLAIN
-    },
+    Row { name: "pause", title: "SIGSTOP 10 s, then SIGCONT", act: pause, goals: failover_goals, ..PLAIN },
+    Row { name: "flicker", title: "SIGSTOP 1 s, thirty times", act: flicker, goals: flicker_goals, ..PLAIN },
+    Row { name: "cut", title: "cut 2 from 3, 20 s", act: cut, goals: cut_goals, ..PLAIN },
+    Row { name: "deaf", title: "one-way cut 10 s: deaf", act: deaf, goals: one_way_goals, ..PLAIN },
+    Row { name: "mute", title: "one-way cut 10 s: mute", act: mute, goals: one_way_goals, ..PLAIN },
+    Row { name: "bridge", title: "bridge cut 20 s", act: bridge, goals: one_way_goals, ..PLAIN },
+    Row { name: "loss", title: "loss 5/10/20 %, delay, doubling", network: Need::Relays, act: loss, ..PLAIN },
     Row {
         name: "zone",
         title: "three zones, 10 ms apart with 1 % loss: one cut off",
         network: Need::Relays,
         nodes: 6,
-        places: 6,
+        hosts: 6,
         prepare: assign_zones,
-        fault: cut_zone,
+        act: cut_zone,
         goals: cut_goals,
         ..PLAIN
     },
-    Row { name: "slow", title: "one node at 5 % CPU", fault: slow, ..PLAIN },
+    Row { name: "slow", title: "one node at 5 % CPU", act: slow, ..PLAIN },
     Row {
         name: "clock",
         title: "clock ±60 s and jumps on one node",
         prepare: skew,
-        fault: clock,
+        act: clock,
         goals: clock_goals,
         ..PLAIN
     },
     Row {
         name: "rolling",
         title: "rolling restart of all five",
-        fault: rolling,
+        act: rolling,
         goals: rolling_goals,
         ..PLAIN
     },
@@ -119,9 +110,9 @@ pub static ROWS: &[Row] = &[
         name: "upgrade",
         title: "released build to this one, back, and again",
         nodes: 3,
-        places: 4,
+        hosts: 4,
         prepare: upgrade::begin_released,
-        fault: upgrade::there_and_back,
+        act: upgrade::there_and_back,
         goals: rolling_goals,
         ..PLAIN
     },
@@ -129,9 +120,9 @@ pub static ROWS: &[Row] = &[
         name: "upgrade-data",
         title: "the same with data directories, then SIGKILL of all",
         nodes: 3,
-        places: 4,
+        hosts: 4,
         prepare: upgrade::begin_released_with_directories,
-        fault: upgrade::there_and_back,
+        act: upgrade::there_and_back,
         ..PLAIN
     },
     Row {
@@ -139,7 +130,7 @@ pub static ROWS: &[Row] = &[
         title: "all released nodes stop, this build opens their directories",
         nodes: 3,
         prepare: upgrade::begin_released_with_directories,
-        fault: upgrade::all_at_once,
+        act: upgrade::all_at_once,
         ..PLAIN
     },
     Row {
@@ -147,23 +138,23 @@ pub static ROWS: &[Row] = &[
         title: "SIGKILL of all in the middle of an upgrade",
         nodes: 3,
         prepare: upgrade::begin_released_with_directories,
-        fault: upgrade::outages_in_between,
+        act: upgrade::outages_in_between,
         ..PLAIN
     },
     Row {
         name: "grow",
         title: "join 5→7 and leave 7→5 at full load",
-        places: 7,
+        hosts: 7,
         pace: Duration::from_millis(2),
-        fault: grow,
+        act: grow,
         goals: grow_goals,
         ..PLAIN
     },
     Row {
         name: "migration",
         title: "SIGKILL of source, target, leader during migration",
-        places: 6,
-        fault: migration,
+        hosts: 6,
+        act: migration,
         goals: migration_goals,
         ..PLAIN
     },
@@ -171,32 +162,26 @@ pub static ROWS: &[Row] = &[
         name: "two-of-three",
         title: "3 copies, min 2: two killed at once",
         flags: &["--replicas", "3", "--min-copies", "2"],
-        fault: two_of_three,
+        act: two_of_three,
         goals: failover_goals,
         ..PLAIN
     },
     Row {
         name: "second-kill",
         title: "second kill after copies are full again",
-        fault: second_kill,
+        act: second_kill,
         goals: failover_goals,
         ..PLAIN
     },
     Row {
         name: "refill",
         title: "SIGKILL of a node that holds 1 GB",
-        fault: refill,
+        act: refill,
         goals: refill_goals,
         ..PLAIN
     },
-    Row {
-        name: "all-killed",
-        title: "whole cluster SIGKILLed",
-        fault: all_killed,
-        keeps_all: false,
-        ..PLAIN
-    },
-    Row { name: "random", title: "random faults", fault: random, ..PLAIN },
+    Row { name: "all-killed", title: "whole cluster SIGKILLed", act: all_killed, ..PLAIN },
+    Row { name: "random", title: "random faults", act: random, ..PLAIN },
 ];
 
 fn failover_goals(report: &mut Report) {
@@ -215,7 +200,7 @@ fn others_goal(report: &mut Report) {
 /// Kills a node now.
 fn kill(stage: &mut Stage, place: usize) -> Done {
     stage.trouble(&format!("SIGKILL of node {}", place + 1), &[place])?;
-    stage.nodes.kill(place);
+    stage.hosts.kill(place);
     stage.heal()
 }
 
@@ -225,7 +210,7 @@ fn kill_any(stage: &mut Stage) -> Done {
 }
 
 fn kill_leader(stage: &mut Stage) -> Done {
-    let leader = stage.nodes.leader()?;
+    let leader = stage.hosts.leader()?;
     kill(stage, leader)
 }
 
@@ -236,9 +221,9 @@ fn pause(stage: &mut Stage) -> Done {
 
 fn pause_one(stage: &mut Stage, place: usize, time: Duration) -> Done {
     stage.trouble(&format!("SIGSTOP of node {}", place + 1), &[place])?;
-    stage.nodes.pause(place);
+    stage.hosts.pause(place);
     stage.pause_for(time);
-    stage.nodes.resume(place);
+    stage.hosts.resume(place);
     stage.calm("SIGCONT");
     let resumed = Instant::now();
     stage.heal()?;
@@ -247,17 +232,13 @@ fn pause_one(stage: &mut Stage, place: usize, time: Duration) -> Done {
     Ok(())
 }
 
-fn pause_goals(report: &mut Report) {
-    failover_goals(report);
-}
-
 fn flicker(stage: &mut Stage) -> Done {
     let place = stage.report.run as usize % 5;
     stage.trouble(&format!("SIGSTOP of node {}, 1 s, again and again", place + 1), &[place])?;
     for _ in 0..stage.either(4, 30) {
-        stage.nodes.pause(place);
+        stage.hosts.pause(place);
         stage.pause_for(Duration::from_secs(1));
-        stage.nodes.resume(place);
+        stage.hosts.resume(place);
         stage.pause_for(Duration::from_secs(1));
     }
     stage.calm("enough");
@@ -286,12 +267,12 @@ fn cut(stage: &mut Stage) -> Done {
 fn cut_off(stage: &mut Stage, minority: &[usize], meanwhile: impl FnOnce(&mut Stage) -> Done) -> Done {
     let is_inside = |place: usize| minority.contains(&place);
     stage.trouble(&format!("nodes {:?} cut off", places(minority)), minority)?;
-    stage.nodes.network.cut(|from, to| is_inside(from) != is_inside(to))?;
+    stage.hosts.network.cut(|from, to| is_inside(from) != is_inside(to))?;
     let cut_us = stage.recorder.now_us();
     let readers = Readers::start(stage, minority);
     meanwhile(stage)?;
     let join_us = stage.recorder.now_us();
-    stage.nodes.network.cut(|_, _| false)?;
+    stage.hosts.network.cut(|_, _| false)?;
     stage.calm("joined again");
     let joined = Instant::now();
     stage.heal()?;
@@ -328,7 +309,7 @@ impl Readers {
         let keys: Vec<String> = keys.collect();
         let mut threads = Vec::new();
         for &place in places {
-            let listener = stage.nodes.resp(place);
+            let listener = stage.hosts.resp(place);
             for turn in 0..120 {
                 let (key, recorder) = (keys[turn * 7 % keys.len()].clone(), stage.recorder.clone());
                 threads.push(std::thread::spawn(move || {
@@ -357,19 +338,19 @@ impl Readers {
 /// The nodes start zone by zone, so the first voters are not spread over the zones.
 fn assign_zones(stage: &mut Stage) {
     for (place, zone) in ["a", "a", "b", "b", "c", "c"].into_iter().enumerate() {
-        stage.nodes.add_flags(place, &["--zone", zone]);
+        stage.hosts.add_flags(place, &["--zone", zone]);
     }
 }
 
 /// Cuts off the zone of the Raft leader. The other zones must then serve every partition.
 fn cut_zone(stage: &mut Stage) -> Done {
-    stage.nodes.network.relay(|rules| (rules.delay, rules.loss) = (Duration::from_millis(5), 0.01));
-    let first: usize = stage.nodes.leader()? / 2 * 2;
+    stage.hosts.network.relay(|rules| (rules.delay, rules.loss) = (Duration::from_millis(5), 0.01));
+    let first: usize = stage.hosts.leader()? / 2 * 2;
     let survivor: usize = (first + 2) % 6;
     let check = |what: &str, holds: fn(&ClusterStatus) -> bool, stage: &Stage| {
         let status = || {
             stage
-                .nodes
+                .hosts
                 .status(survivor)
                 .and_then(|it| if holds(&it) { Ok(()) } else { Err(format!("{it:?}")) })
         };
@@ -412,17 +393,17 @@ fn partial_cut(
     } else {
         stage.trouble(what, troubled)?;
     }
-    stage.nodes.network.cut(is_cut)?;
+    stage.hosts.network.cut(is_cut)?;
     // Only the nodes in `troubled` may be declared dead.
     let healthy: Vec<usize> =
-        stage.nodes.running().into_iter().filter(|place| !troubled.contains(place)).collect();
+        stage.hosts.running().into_iter().filter(|place| !troubled.contains(place)).collect();
     let start = Instant::now();
     let mut wrongly_dead = BTreeSet::new();
     while start.elapsed() < time {
         for &witness in &healthy {
-            let Ok(status) = stage.nodes.status(witness) else { continue };
+            let Ok(status) = stage.hosts.status(witness) else { continue };
             for &place in &healthy {
-                let member = status.member(&stage.nodes.id(place));
+                let member = status.member(&stage.hosts.id(place));
                 if member.is_none_or(|member| member.status.as_str() == "down") {
                     wrongly_dead.insert(place);
                 }
@@ -430,7 +411,7 @@ fn partial_cut(
         }
         stage.pause_for(Duration::from_millis(200));
     }
-    stage.nodes.network.cut(|_, _| false)?;
+    stage.hosts.network.cut(|_, _| false)?;
     stage.calm("joined again");
     stage.heal()?;
     stage.report.at_most("healthy nodes declared dead", wrongly_dead.len() as f64, 0.0);
@@ -476,19 +457,19 @@ fn loss(stage: &mut Stage) -> Done {
     };
     let whole = rate(stage);
     stage.trouble_everywhere("packets overtake each other, and come twice");
-    stage.nodes.network.relay(|rules| {
+    stage.hosts.network.relay(|rules| {
         rules.delay_max = Duration::from_millis(2);
         rules.doubled = 0.05;
     });
     let _warm = rate(stage);
-    stage.nodes.network.relay(|rules| {
+    stage.hosts.network.relay(|rules| {
         rules.delay_max = Duration::ZERO;
         rules.doubled = 0.0;
     });
     let steps = [(5, "throughput at 5 % loss", 0.6), (10, "at 10 %", 0.35), (20, "at 20 %", 0.1)];
     for (percent, name, least) in steps {
-        stage.mark(&format!("{percent} % lost"));
-        stage.nodes.network.relay(|rules| rules.loss = f64::from(percent) / 100.0);
+        stage.mark(format!("{percent} % lost"));
+        stage.hosts.network.relay(|rules| rules.loss = f64::from(percent) / 100.0);
         let share = rate(stage) / whole;
         stage.report.at_least(name, share, least);
         if percent == 10 {
@@ -496,7 +477,7 @@ fn loss(stage: &mut Stage) -> Done {
             stage.report.at_most("promotions at ≤ 10 %", promotions, 0.0);
         }
     }
-    stage.nodes.network.relay(|rules| rules.loss = 0.0);
+    stage.hosts.network.relay(|rules| rules.loss = 0.0);
     stage.calm("no loss");
     stage.heal()
 }
@@ -504,7 +485,7 @@ fn loss(stage: &mut Stage) -> Done {
 fn slow(stage: &mut Stage) -> Done {
     let place = stage.report.run as usize % 5;
     stage.trouble(&format!("node {} runs 5 % of the time", place + 1), &[place])?;
-    let throttle = Throttle::hold(stage.nodes.at(place).pid(), 0.05);
+    let throttle = Throttle::hold(stage.hosts.at(place).pid(), 0.05);
     stage.pause_for(stage.either(Duration::from_secs(4), Duration::from_secs(20)));
     drop(throttle);
     stage.calm("runs freely");
@@ -527,7 +508,7 @@ fn skew(stage: &mut Stage) {
     let file = skew_file(stage);
     std::fs::write(&file, "+60s").expect("a file for the clock");
     let variables = fake_clock::environment(library, ("FAKETIME_TIMESTAMP_FILE", file.display().to_string()));
-    stage.nodes.command_lines[SKEWED].environment = variables;
+    stage.hosts.command_lines[SKEWED].environment = variables;
     stage.expiry_allowed = Duration::from_secs(1);
 }
 
@@ -565,13 +546,13 @@ pub fn client_errors(stage: &Stage, place: Option<usize>, from_us: u64, to_us: u
 fn rolling(stage: &mut Stage) -> Done {
     stage.trouble_everywhere("rolling restart");
     let mut errors = 0;
-    for place in stage.nodes.running().into_iter().take(stage.either(2, 5)) {
-        stage.mark(&format!("SIGTERM of node {}", place + 1));
+    for place in stage.hosts.running().into_iter().take(stage.either(2, 5)) {
+        stage.mark(format!("SIGTERM of node {}", place + 1));
         let from_us = stage.recorder.now_us();
-        stage.nodes.stop(place, Duration::from_secs(60))?;
+        stage.hosts.stop(place, Duration::from_secs(60))?;
         stage.mark("again");
-        stage.nodes.start(place);
-        stage.nodes.settle(Duration::from_secs(60))?;
+        stage.hosts.start(place);
+        stage.hosts.settle(Duration::from_secs(60))?;
         errors += client_errors(stage, Some(place), from_us, stage.recorder.now_us());
     }
     stage.calm("all restarted");
@@ -600,20 +581,20 @@ fn moved(before: &PartitionsStatus, after: &PartitionsStatus) -> f64 {
 }
 
 fn grow(stage: &mut Stage) -> Done {
-    let before = stage.nodes.partitions(0)?;
+    let before = stage.hosts.partitions(0)?;
     stage.trouble_everywhere("two join");
     let from_us = stage.recorder.now_us();
     for place in [5, 6] {
-        stage.nodes.start(place);
+        stage.hosts.start(place);
     }
-    stage.nodes.settle(Duration::from_secs(90))?;
+    stage.hosts.settle(Duration::from_secs(90))?;
     stage.rest()?;
-    let after = stage.nodes.partitions(0)?;
+    let after = stage.hosts.partitions(0)?;
     stage.report.at_most("moved share in %", moved(&before, &after) * 100.0, 100.0 * 2.0 / 7.0 + 2.0);
     for place in [5, 6] {
-        stage.mark(&format!("node {} leaves", place + 1));
-        stage.nodes.stop(place, Duration::from_secs(60))?;
-        stage.nodes.settle(Duration::from_secs(60))?;
+        stage.mark(format!("node {} leaves", place + 1));
+        stage.hosts.stop(place, Duration::from_secs(60))?;
+        stage.hosts.settle(Duration::from_secs(60))?;
     }
     stage.calm("both left");
     stage.heal()?;
@@ -630,18 +611,18 @@ fn grow_goals(report: &mut Report) {
 
 fn migration(stage: &mut Stage) -> Done {
     stage.mark("a node joins");
-    stage.nodes.start(5);
+    stage.hosts.start(5);
     let moving = || {
-        let status = stage.nodes.status(0)?;
+        let status = stage.hosts.status(0)?;
         let migration = status.migrations.first().ok_or("nothing moves")?;
-        let source = stage.nodes.host_of(&migration.from).ok_or("the source is gone")?;
-        Ok((source, stage.nodes.host_of(&migration.to).unwrap_or(5)))
+        let source = stage.hosts.host_of(&migration.from).ok_or("the source is gone")?;
+        Ok((source, stage.hosts.host_of(&migration.to).unwrap_or(5)))
     };
     let ((source, target), _) = wait("copies are under way", Duration::from_secs(20), moving)?;
     let victim = match stage.report.run % 3 {
         0 => target,
         1 => source,
-        _ => stage.nodes.leader()?,
+        _ => stage.hosts.leader()?,
     };
     kill(stage, victim)
 }
@@ -655,8 +636,8 @@ fn two_of_three(stage: &mut Stage) -> Done {
     let first = stage.report.run as usize % 5;
     let second = (first + 1 + stage.report.run as usize / 5 % 4) % 5;
     stage.trouble(&format!("SIGKILL of nodes {} and {}", first + 1, second + 1), &[first, second])?;
-    stage.nodes.kill(first);
-    stage.nodes.kill(second);
+    stage.hosts.kill(first);
+    stage.hosts.kill(second);
     stage.heal()
 }
 
@@ -670,18 +651,17 @@ fn second_kill(stage: &mut Stage) -> Done {
 fn refill(stage: &mut Stage) -> Done {
     let per_node: usize = stage.either(16 << 20, 1 << 30);
     stage.mark("filling");
-    let listeners = |stage: &Stage| -> Vec<_> {
-        stage.nodes.running().into_iter().map(|place| stage.nodes.resp(place)).collect()
-    };
-    let (nodes, copies) = (5, 2);
-    let bulk = Bulk::write(per_node * nodes / copies, &listeners(stage))?;
-    let place = stage.report.run as usize % nodes;
-    kill(stage, place)?;
-    let missing = bulk.missing(&listeners(stage))?;
-    if missing > 0 {
-        stage.report.breaches.push(format!("{missing} keys written before are not there"));
+    let (nodes, copies, value_bytes) = (5, 2, 4_096);
+    let keys = Keys { count: per_node * nodes / copies / value_bytes, value_bytes };
+    let numbers: Vec<usize> = keys.numbers();
+    for (place, share) in numbers.chunks(keys.count.div_ceil(nodes)).enumerate() {
+        if let Some(refused) = keys.write_once(stage.hosts.resp(place), share, &[])?.first() {
+            return Err(format!("a write was not acknowledged: {refused:?}"));
+        }
     }
-    Ok(())
+    kill(stage, stage.report.run as usize % nodes)?;
+    let mut shares = stage.hosts.running().into_iter().zip(numbers.chunks(keys.count.div_ceil(nodes - 1)));
+    shares.try_for_each(|(place, share)| stage.check_keys_at(place, keys, share))
 }
 
 fn refill_goals(report: &mut Report) {
@@ -692,19 +672,20 @@ fn refill_goals(report: &mut Report) {
 /// Kills four nodes and pauses the fifth. When the fifth node resumes, a new cluster runs at the addresses of
 /// its former peers.
 fn all_killed(stage: &mut Stage) -> Done {
-    let old = stage.nodes.status(0)?.incarnation;
-    let old_id = stage.nodes.id(4);
+    let old = stage.hosts.status(0)?.incarnation;
+    let old_id = stage.hosts.id(4);
     stage.trouble("SIGKILL of nodes 1 to 4, SIGSTOP of 5", &[0, 1, 2, 3])?;
-    stage.nodes.pause(4);
+    stage.kept.strike_all();
+    stage.hosts.pause(4);
     for place in 0..4 {
-        stage.nodes.kill(place);
+        stage.hosts.kill(place);
     }
-    let sleeper = stage.nodes.take(4);
+    let sleeper = stage.hosts.take(4);
     for place in 0..4 {
-        stage.nodes.start(place);
+        stage.hosts.start(place);
     }
     stage.heal()?;
-    let status = stage.nodes.status(0)?;
+    let status = stage.hosts.status(0)?;
     if status.incarnation == old {
         stage.report.breaches.push("the new cluster has the incarnation of the old".to_owned());
     }
@@ -716,7 +697,7 @@ fn all_killed(stage: &mut Stage) -> Done {
     let start = Instant::now();
     while start.elapsed() < Duration::from_secs(5) {
         for place in 0..4 {
-            let status = stage.nodes.status(place)?;
+            let status = stage.hosts.status(place)?;
             if status.incarnation == old || status.member(&old_id).is_some() {
                 stage.report.breaches.push(format!("node {} took the old node for a member", place + 1));
                 return Ok(());
@@ -737,47 +718,47 @@ fn random(stage: &mut Stage) -> Done {
         let time = Duration::from_millis(rng.random_range(500..12_000));
         match rng.random_range(0..7) {
             0 => {
-                stage.mark(&format!("SIGKILL of node {}", place + 1));
-                stage.nodes.kill(place);
-                stage.nodes.settle(Duration::from_secs(90))?;
-                stage.nodes.start(place);
+                stage.mark(format!("SIGKILL of node {}", place + 1));
+                stage.hosts.kill(place);
+                stage.hosts.settle(Duration::from_secs(90))?;
+                stage.hosts.start(place);
             }
             1 => {
-                stage.mark(&format!("SIGSTOP of node {} for {time:.1?}", place + 1));
-                stage.nodes.pause(place);
+                stage.mark(format!("SIGSTOP of node {} for {time:.1?}", place + 1));
+                stage.hosts.pause(place);
                 stage.pause_for(time);
-                stage.nodes.resume(place);
+                stage.hosts.resume(place);
             }
             2 => {
                 let other = (place + 1 + rng.random_range(0..4)) % 5;
-                stage.mark(&format!("nodes {} and {} cut off for {time:.1?}", place + 1, other + 1));
+                stage.mark(format!("nodes {} and {} cut off for {time:.1?}", place + 1, other + 1));
                 let is_inside = |here| here == place || here == other;
-                stage.nodes.network.cut(|from, to| is_inside(from) != is_inside(to))?;
+                stage.hosts.network.cut(|from, to| is_inside(from) != is_inside(to))?;
                 stage.pause_for(time);
             }
             3 => {
-                stage.mark(&format!("node {} hears nothing for {time:.1?}", place + 1));
-                stage.nodes.network.cut(|_, to| to == place)?;
+                stage.mark(format!("node {} hears nothing for {time:.1?}", place + 1));
+                stage.hosts.network.cut(|_, to| to == place)?;
                 stage.pause_for(time);
             }
             4 => {
-                stage.mark(&format!("node {} is not heard for {time:.1?}", place + 1));
-                stage.nodes.network.cut(|from, _| from == place)?;
+                stage.mark(format!("node {} is not heard for {time:.1?}", place + 1));
+                stage.hosts.network.cut(|from, _| from == place)?;
                 stage.pause_for(time);
             }
             5 => {
-                stage.mark(&format!("node {} at 5 % for {time:.1?}", place + 1));
-                let _throttle = Throttle::hold(stage.nodes.at(place).pid(), 0.05);
+                stage.mark(format!("node {} at 5 % for {time:.1?}", place + 1));
+                let _throttle = Throttle::hold(stage.hosts.at(place).pid(), 0.05);
                 stage.pause_for(time);
             }
             _ => {
-                stage.mark(&format!("node {} restarts", place + 1));
-                stage.nodes.stop(place, Duration::from_secs(90))?;
-                stage.nodes.start(place);
+                stage.mark(format!("node {} restarts", place + 1));
+                stage.hosts.stop(place, Duration::from_secs(90))?;
+                stage.hosts.start(place);
             }
         }
-        stage.nodes.network.cut(|_, _| false)?;
-        stage.nodes.settle(Duration::from_secs(90))?;
+        stage.hosts.network.cut(|_, _| false)?;
+        stage.hosts.settle(Duration::from_secs(90))?;
         faults += 1.0;
     }
     stage.calm("random faults end");

@@ -1,23 +1,24 @@
-//! Runs one fault test: starts a cluster and its clients, injects the fault, and checks the results.
+//! Runs one fault test or scenario: starts a cluster and its clients, lets the row act, and checks the results.
 
-use super::checks::{self, Bounds, Findings};
-use super::history::{self, Action, Load, Outcome, Record, Recorder};
-use super::loads::{Loads, Pace};
+use super::checks::{self, Bounds};
+use super::history::{self, Record, Recorder};
+use super::keys::{self, Kept, Keys};
+use super::loads::{self, Loads, Pace};
 use super::report::Report;
 use super::rows::Row;
 use super::timeline;
 use crate::hosts::Hosts;
-use crate::resp::Resp;
 use crate::wait::wait;
-use ringdove_core::ids::{PARTITION_COUNT_DEFAULT, Slot};
-use ringdove_core::resp::Reply;
+use ringdove_core::ids::PARTITION_COUNT_DEFAULT;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
-/// The number of keys in each pipeline of the final reads.
-const READ_BATCH: usize = 500;
+/// The result of a step: an error ends the run.
+pub type Done = Result<(), String>;
+
 /// Allows for two rounds of digest comparison, which nodes run every 30 s.
 const DIGESTS_DEADLINE: Duration = Duration::from_secs(75);
 
@@ -36,18 +37,24 @@ pub struct Settings {
     pub effort: Effort,
     /// The directory for histories, drawings and the nodes' output, if any.
     pub folder: Option<PathBuf>,
+    /// The program under test. `None` selects the current build.
+    pub program: Option<PathBuf>,
     /// Duration of the random faults.
     pub random_for: Duration,
 }
 
 /// A cluster with clients, during one run.
 pub struct Stage {
-    // Declared before `nodes`, so that the clients stop first.
+    // Declared before `hosts`, so that the clients stop first.
     loads: Option<Loads>,
-    pub nodes: Hosts,
+    pub hosts: Hosts,
     pub recorder: Recorder,
     pub settings: Settings,
     pub report: Report,
+    /// The keys that were written before the faults.
+    pub keys: Keys,
+    /// The partitions whose keys must still have their values. The checks ignore all others.
+    pub kept: Kept,
     pace: Pace,
     /// Partitions with replicas on both faulty and healthy nodes.
     affected: BTreeSet<u16>,
@@ -74,9 +81,16 @@ fn take_turn() -> Option<File> {
     file.lock().is_ok().then_some(file)
 }
 
-/// Runs a fault test once. A panic is reported as a violation.
+/// Runs a row once. A panic is reported as a violation.
 pub fn run(row: &'static Row, number: u32, settings: &Settings) -> Report {
-    let run = std::panic::AssertUnwindSafe(|| run_unguarded(row, number, settings));
+    let run = std::panic::AssertUnwindSafe(|| {
+        let mut stage = Stage::set(row, number, settings);
+        let started = Instant::now();
+        if let Err(reason) = stage.act(row) {
+            stage.breach(reason);
+        }
+        stage.finish(started)
+    });
     std::panic::catch_unwind(run).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic");
@@ -86,27 +100,13 @@ pub fn run(row: &'static Row, number: u32, settings: &Settings) -> Report {
     })
 }
 
-fn run_unguarded(row: &'static Row, number: u32, settings: &Settings) -> Report {
-    let mut stage = Stage::set(row, number, settings);
-    let started = Instant::now();
-    let acted = stage.act(row);
-    if let Err(reason) = acted {
-        stage.report.breaches.push(reason);
-    }
-    let mut report = stage.finish();
-    report.took_s = started.elapsed().as_secs_f64();
-    report
-}
-
 impl Stage {
-    /// Starts the nodes and waits until they are one cluster.
     fn set(row: &'static Row, number: u32, settings: &Settings) -> Stage {
-        let turn = if settings.effort == Effort::Full { take_turn() } else { None };
-        let recorder = Recorder::default();
-        let nodes = Hosts::new(row.places, row.network, row.flags);
-        let mut report = Report::new(row, number);
-        report.network = nodes.network.kind();
         let full = settings.effort == Effort::Full;
+        let turn = if full && !row.is_scenario() { take_turn() } else { None };
+        let mut hosts = Hosts::new(row.hosts, row.network, row.flags);
+        hosts.program.clone_from(&settings.program);
+        let report = Report { network: hosts.network.kind(), ..Report::new(row, number) };
         let pace = Pace {
             every: if full { row.pace } else { row.pace * 2 },
             probed: if full { 128 } else { 64 },
@@ -114,10 +114,12 @@ impl Stage {
         };
         Stage {
             loads: None,
-            nodes,
-            recorder,
+            hosts,
+            recorder: Recorder::default(),
             settings: settings.clone(),
             report,
+            keys: Keys::default(),
+            kept: Kept::default(),
             pace,
             affected: BTreeSet::new(),
             swallowed: BTreeSet::new(),
@@ -130,21 +132,26 @@ impl Stage {
         }
     }
 
-    fn act(&mut self, row: &Row) -> Result<(), String> {
+    fn act(&mut self, row: &Row) -> Done {
         (row.prepare)(self);
-        for place in 0..row.nodes {
-            self.nodes.start(place);
+        if row.is_scenario() {
+            let wall_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64() % 3_600.0;
+            self.mark(format_args!("the logs show xx:{:02}:{:06.3}", (wall_s / 60.0).floor(), wall_s % 60.0));
+            return (row.act)(self);
         }
-        self.nodes.settle(Duration::from_secs(90))?;
+        for place in 0..row.nodes {
+            self.hosts.start(place);
+        }
+        self.hosts.settle(Duration::from_secs(90))?;
         self.rest()?;
-        self.promotions_before = self.nodes.counters("promotions");
-        let homes: Vec<usize> = (0..row.nodes).collect();
-        let seeds = homes.iter().map(|&place| self.nodes.network.seed(place)).collect();
-        self.loads = Some(Loads::start(&self.recorder, &self.nodes.listeners, &homes, seeds, self.pace));
-        self.work(200)?;
+        self.promotions_before = self.hosts.counters("promotions");
+        let seeds = (0..row.nodes).map(|place| self.hosts.network.seed(place)).collect();
+        let loads = self.loads.insert(Loads::new(&self.recorder, self.keys));
+        loads.add_all(&self.hosts.listeners, seeds, self.pace);
+        self.recorder.await_answers(200)?;
         self.warm_us = self.recorder.now_us();
         self.pause_for(self.either(Duration::from_secs(1), Duration::from_secs(5)));
-        (row.fault)(self)?;
+        (row.act)(self)?;
         if self.healed_us.is_none() {
             self.heal()?;
         }
@@ -153,10 +160,10 @@ impl Stage {
     }
 
     /// Waits until the primaries are balanced, so that no handover disturbs the measurement.
-    pub fn rest(&self) -> Result<(), String> {
-        let first = *self.nodes.running().first().ok_or("no node")?;
+    pub fn rest(&self) -> Done {
+        let first = *self.hosts.running().first().ok_or("no node")?;
         let shares = || {
-            let status = self.nodes.status(first)?;
+            let status = self.hosts.status(first)?;
             let shares: Vec<u32> = status.members.iter().map(|member| member.primaries).collect();
             let (least, most) = (shares.iter().min().copied(), shares.iter().max().copied());
             match most.unwrap_or(0) - least.unwrap_or(0) <= 1 && status.migrations.is_empty() {
@@ -180,34 +187,42 @@ impl Stage {
         std::thread::sleep(time);
     }
 
-    /// Waits until the clients have received `count` more replies.
-    ///
-    /// # Errors
-    /// If the replies do not arrive in time.
-    pub fn work(&self, count: usize) -> Result<(), String> {
-        let until = self.recorder.answered() + count;
-        let look = || match self.recorder.answered() {
-            done if done >= until => Ok(()),
-            done => Err(format!("{done} of {until} answers")),
-        };
-        wait("the clients get answers", Duration::from_secs(60), look).map(drop)
+    /// Records an event for the report and the timeline.
+    pub fn mark(&mut self, what: impl Display) {
+        self.report.marks.push((self.recorder.now_us(), what.to_string()));
     }
 
-    /// Records an event, which is drawn into the timeline.
-    pub fn mark(&mut self, what: &str) {
-        let at_us = self.recorder.now_us();
-        self.report.marks.push((at_us, what.to_owned()));
+    /// Records a violated guarantee or an unmet expectation, which fails the run.
+    pub fn breach(&mut self, what: impl Display) {
+        self.mark(format_args!("BREACH: {what}"));
+        self.report.breaches.push(what.to_string());
+    }
+
+    /// Checks that the keys with these numbers have their values at one node.
+    ///
+    /// # Errors
+    /// If the connection breaks.
+    pub fn check_keys_at(&mut self, host: usize, keys: Keys, numbers: &[usize]) -> Done {
+        let wrong = keys.read(self.hosts.resp(host), numbers)?;
+        if let Some((number, reply)) = wrong.first() {
+            let (count, of, key) = (wrong.len(), numbers.len(), Keys::name(*number));
+            self.breach(format!(
+                "p{}: {count} of {of} keys lack their value; {key} reads {reply:?}",
+                host + 1
+            ));
+        }
+        Ok(())
     }
 
     /// Records the start of a fault that affects the partitions with a replica on these hosts.
     ///
     /// # Errors
     /// If no node returns the partition table.
-    pub fn trouble(&mut self, what: &str, places: &[usize]) -> Result<(), String> {
-        let healthy = self.nodes.running().into_iter().find(|place| !places.contains(place));
+    pub fn trouble(&mut self, what: &str, places: &[usize]) -> Done {
+        let healthy = self.hosts.running().into_iter().find(|place| !places.contains(place));
         let witness = healthy.or(places.first().copied()).ok_or("no node")?;
-        let ids: Vec<String> = places.iter().map(|&place| self.nodes.id(place)).collect();
-        let table = self.nodes.partitions(witness)?;
+        let ids: Vec<String> = places.iter().map(|&place| self.hosts.id(place)).collect();
+        let table = self.hosts.partitions(witness)?;
         for (number, partition) in table.partitions.iter().enumerate() {
             let holders = partition.primary.iter().chain(&partition.backups);
             let (inside, outside): (Vec<_>, Vec<_>) = holders.partition(|holder| ids.contains(holder));
@@ -233,7 +248,7 @@ impl Stage {
 
     /// Whether all replicas of a key are on faulty nodes.
     pub fn is_swallowed(&self, key: &str) -> bool {
-        self.swallowed.contains(&Slot::of(key.as_bytes()).partition(PARTITION_COUNT_DEFAULT).0)
+        self.swallowed.contains(&keys::partition(key))
     }
 
     /// Records that the last fault has just ended.
@@ -248,66 +263,73 @@ impl Stage {
     /// Returns the number of promotions on the running nodes since the first fault.
     pub fn promotions(&self) -> u64 {
         let before = |node| self.promotions_before.get(node).copied().unwrap_or(0);
-        self.nodes.counters("promotions").iter().map(|(node, count)| count - before(node)).sum()
+        self.hosts.counters("promotions").iter().map(|(node, count)| count - before(node)).sum()
     }
 
     /// Waits until the running members have fully replicated all partitions again.
     ///
     /// # Errors
     /// If that takes too long.
-    pub fn heal(&mut self) -> Result<(), String> {
-        let settled = self.nodes.settle(Duration::from_secs(90))?;
+    pub fn heal(&mut self) -> Done {
+        let settled = self.hosts.settle(Duration::from_secs(90))?;
         self.mark("healed");
         self.healed_us = Some(self.recorder.now_us());
         self.report.healed_s = settled.as_secs_f64();
         Ok(())
     }
 
-    /// Ends the load, reads everything back, and runs the checks.
-    fn finish(mut self) -> Report {
+    /// Ends the load, reads everything back at every node, and runs the checks.
+    fn finish(mut self, started: Instant) -> Report {
         let end_us = self.recorder.now_us();
-        if let Some(mut loads) = self.loads.take() {
-            loads.stop();
-        }
-        let mut report = std::mem::replace(&mut self.report, Report::new(&super::rows::NONE, 0));
-        if report.row.keeps_all
-            && let Err(reason) = self.read_back()
-        {
-            report.breaches.push(reason);
+        drop(self.loads.take());
+        let row: &Row = self.report.row;
+        let mut report = std::mem::replace(&mut self.report, Report::new(row, 0));
+        let all: Vec<Record> = self.recorder.all();
+        self.measure(&mut report, &all, end_us);
+        let (mut records, excused): (Vec<Record>, Vec<Record>) =
+            all.into_iter().partition(|it| self.kept.has(&it.key));
+        let requests: usize = records.len();
+        for host in self.hosts.running().into_iter().filter(|_| requests > 0) {
+            match loads::read_back(&records[..requests], Some(host), self.hosts.resp(host)) {
+                Ok(reads) => records.extend(reads),
+                Err(reason) => report.breaches.push(format!("reading back: {reason}")),
+            }
         }
         drop(self.turn.take());
-        if self.settings.effort == Effort::Full
-            && let Err(reason) = self.compare_digests()
-        {
-            report.breaches.push(reason);
+        // A scenario may end with several clusters, or without room for all replicas.
+        if self.settings.effort == Effort::Full && !row.is_scenario() {
+            report.breaches.extend(self.compare_digests().err());
         }
-        report.digests_equal = self.nodes.counter("digests_equal");
+        report.digests_equal = self.hosts.counter("digests_equal");
         for alarm in ["digest_mismatches", "invariant_alarms", "snapshot_mismatches"] {
-            let count = self.nodes.counter(alarm);
+            let count = self.hosts.counter(alarm);
             if count > 0 {
                 report.breaches.push(format!("{alarm}: {count}"));
             }
         }
         report.promotions = self.promotions();
-        report.breaches.extend(self.nodes.complaints());
-        let records = self.recorder.all();
-        let (from_us, calm_us) = self.trouble_us.unwrap_or((end_us, end_us));
+        report.breaches.extend(self.hosts.complaints());
+        // The operator of a scenario acts for as long as its clients run.
+        let (from_us, calm_us) =
+            self.trouble_us.unwrap_or((if row.is_scenario() { 0 } else { end_us }, end_us));
         // Requests that were in flight when the fault ended may still end in doubt.
         let to_us = self.healed_us.unwrap_or(calm_us).max(calm_us) + 10_000_000;
         let bounds =
             Bounds { expiry_us: self.expiry_allowed.as_micros() as u64, trouble_us: (from_us, to_us) };
-        self.measure(&mut report, &records, end_us);
-        if report.row.keeps_all {
-            report.take(checks::check(&records, &bounds));
-        }
-        (report.row.goals)(&mut report);
+        report.findings = checks::check(&records, &bounds);
+        report.breaches.extend_from_slice(&report.findings.breaches);
+        (row.goals)(&mut report);
+        report.took_s = started.elapsed().as_secs_f64();
         if !report.breaches.is_empty() && self.settings.folder.is_none() {
-            self.nodes.print_output();
+            eprint!("{}", report.story());
+            self.hosts.print_output();
         }
-        if let Some(folder) = &self.settings.folder
-            && let Err(error) = self.save(&report, &records, folder)
-        {
-            eprintln!("can't write to {}: {error}", folder.display());
+        if let Some(folder) = &self.settings.folder {
+            records.extend(excused);
+            records.sort_by_key(|record| record.return_us);
+            if let Err(error) = self.save(&report, &records, folder) {
+                eprintln!("can't write to {}: {error}", folder.display());
+            }
         }
         report
     }
@@ -326,57 +348,13 @@ impl Stage {
         report.all_ms = [0.5, 0.99, 1.0].map(|share| checks::quantile(&all, share));
     }
 
-    /// Reads every key whose final value a check needs, from one node after the other.
-    fn read_back(&mut self) -> Result<(), String> {
-        let mut keys = BTreeSet::new();
-        for record in self.recorder.all() {
-            let ended = match record.load {
-                Load::Unique | Load::Probe => record.outcome == Outcome::Done,
-                Load::Counter | Load::NumberedCounter | Load::Delete => true,
-                Load::Register | Load::Expiry | Load::Lock => false,
-            };
-            if ended {
-                keys.insert((record.load, record.key));
-            }
-        }
-        let keys: Vec<_> = keys.into_iter().collect();
-        let places = self.nodes.running();
-        for (number, batch) in keys.chunks(READ_BATCH).enumerate() {
-            let place = places[number % places.len()];
-            let mut resp = Resp::connect(self.nodes.resp(place)).map_err(|error| error.to_string())?;
-            let commands: Vec<_> =
-                batch.iter().map(|(_, key)| vec![b"GET".to_vec(), key.clone().into_bytes()]).collect();
-            let invoke_us = self.recorder.now_us();
-            let replies = resp.pipeline(&commands).map_err(|error| format!("reading back: {error}"))?;
-            let return_us = self.recorder.now_us();
-            for ((load, key), reply) in batch.iter().zip(replies) {
-                let outcome = match reply {
-                    Reply::Null => Outcome::Value(None),
-                    Reply::Bulk(value) => Outcome::Value(Some(String::from_utf8_lossy(&value).into_owned())),
-                    other => Outcome::Refused(format!("{other:?}")),
-                };
-                self.recorder.add(Record {
-                    load: *load,
-                    client: u16::MAX,
-                    node: Some(place),
-                    key: key.clone(),
-                    action: Action::Get,
-                    invoke_us,
-                    return_us,
-                    outcome,
-                });
-            }
-        }
-        Ok(())
-    }
-
     /// Waits until the digest of every replica has been compared with its primary's digest once more.
-    fn compare_digests(&self) -> Result<(), String> {
-        let begin = self.nodes.counter("digests_equal");
-        let status = self.nodes.status(*self.nodes.running().first().ok_or("no node")?)?;
+    fn compare_digests(&self) -> Done {
+        let begin = self.hosts.counter("digests_equal");
+        let status = self.hosts.status(*self.hosts.running().first().ok_or("no node")?)?;
         let copies =
             u64::from(status.copies_wanted.saturating_sub(1)) * u64::from(status.settings.partitions);
-        let look = || match self.nodes.counter("digests_equal") - begin {
+        let look = || match self.hosts.counter("digests_equal") - begin {
             done if done >= copies => Ok(()),
             done => Err(format!("{done} of {copies} digests were compared equal")),
         };
@@ -392,23 +370,19 @@ impl Stage {
         let folder = folder.join(format!("{}-{}", report.row.name, report.run));
         std::fs::create_dir_all(&folder)?;
         history::save(records, &folder.join("history.jsonl"))?;
-        self.nodes.save_output(&folder)?;
+        self.hosts.save_output(&folder)?;
         std::fs::write(folder.join("report.txt"), report.story() + &report.line())?;
-        timeline::draw(report, records, &folder.join("timeline.svg"))?;
-        Ok(())
+        if report.row.is_scenario() {
+            Ok(())
+        } else {
+            timeline::draw(report, records, &folder.join("timeline.svg"))
+        }
     }
 }
 
 impl Drop for Stage {
     fn drop(&mut self) {
         // A paused node would keep its clients waiting.
-        self.nodes.resume_all();
-    }
-}
-
-impl Report {
-    fn take(&mut self, findings: Findings) {
-        self.breaches.extend(findings.breaches.iter().cloned());
-        self.findings = findings;
+        self.hosts.resume_all();
     }
 }

@@ -1,6 +1,6 @@
 //! A drawing of a run: the latency of probes, the answers per second, and the events.
 
-use super::history::{Load, Outcome, Record};
+use super::history::{CHECKER, Load, Outcome, Record};
 use super::report::Report;
 use plotters::prelude::*;
 use std::path::Path;
@@ -23,7 +23,7 @@ pub fn draw(report: &Report, records: &[Record], file: &Path) -> Result<(), Box<
     let (above, below) = root.split_vertically(380);
     let end_s = records.iter().map(|record| record.return_us).max().unwrap_or(1) as f64 / 1e6;
 
-    let probes = || records.iter().filter(|record| record.load == Load::Probe && record.client != u16::MAX);
+    let probes = || records.iter().filter(|record| record.load == Load::Probe && record.client != CHECKER);
     let mut chart = ChartBuilder::on(&above)
         .margin(8)
         .x_label_area_size(20)
@@ -45,7 +45,7 @@ pub fn draw(report: &Report, records: &[Record], file: &Path) -> Result<(), Box<
     }
 
     let mut answered = vec![0.0; (end_s * 1e6) as usize / BUCKET_US as usize + 1];
-    for record in records.iter().filter(|record| record.outcome.is_answer() && record.client != u16::MAX) {
+    for record in records.iter().filter(|record| record.outcome.is_answer() && record.client != CHECKER) {
         answered[(record.return_us / BUCKET_US) as usize] += 1e6 / BUCKET_US as f64;
     }
     let most = answered.iter().copied().fold(1.0, f64::max);

@@ -6,7 +6,7 @@
 //! other, and continue each other's Raft logs.
 
 use super::rows::client_errors;
-use super::stage::Stage;
+use super::stage::{Done, Stage};
 use crate::child::Lines;
 use crate::http;
 use crate::resp::Resp;
@@ -66,10 +66,10 @@ pub fn release_has_directories() -> bool {
 
 /// Makes the cluster start with the released build. Upgraded nodes will not raise the feature level yet.
 pub fn begin_released(stage: &mut Stage) {
-    stage.nodes.holds_level = true;
-    stage.nodes.program = Some(released_program());
+    stage.hosts.holds_level = true;
+    stage.hosts.program = Some(released_program());
     if let Some(wait) = shortened_level_wait(stage) {
-        for command_line in &mut stage.nodes.command_lines[..NODES] {
+        for command_line in &mut stage.hosts.command_lines[..NODES] {
             command_line.environment.push((LEVEL_AFTER_MS.to_owned(), wait.as_millis().to_string()));
         }
     }
@@ -84,13 +84,13 @@ fn shortened_level_wait(stage: &Stage) -> Option<Duration> {
 pub fn begin_released_with_directories(stage: &mut Stage) {
     assert!(release_has_directories(), "the released program has no data directories");
     begin_released(stage);
-    stage.nodes.directories = Some(tempfile::tempdir().expect("a directory"));
+    stage.hosts.directories = Some(tempfile::tempdir().expect("a directory"));
 }
 
 /// Performs a rolling upgrade, a rollback and a second upgrade, and then lets the feature level rise. If the
 /// nodes have data directories, they are all killed and restarted as soon as the level has risen.
-pub fn there_and_back(stage: &mut Stage) -> Result<(), String> {
-    let has_directories = stage.nodes.directories.is_some();
+pub fn there_and_back(stage: &mut Stage) -> Done {
+    let has_directories = stage.hosts.directories.is_some();
     stage.trouble_everywhere("upgrade");
     let mut logs = RaftLogs::new();
     replace_all(stage, Build::Current, &mut logs)?;
@@ -108,19 +108,19 @@ pub fn there_and_back(stage: &mut Stage) -> Result<(), String> {
 }
 
 /// Stops all released nodes, and only then starts this build on their data directories.
-pub fn all_at_once(stage: &mut Stage) -> Result<(), String> {
+pub fn all_at_once(stage: &mut Stage) -> Done {
     stage.trouble_everywhere("SIGTERM of all nodes");
-    for place in stage.nodes.running() {
-        stage.nodes.stop(place, DEADLINE)?;
+    for place in stage.hosts.running() {
+        stage.hosts.stop(place, DEADLINE)?;
     }
-    stage.nodes.holds_level = false;
+    stage.hosts.holds_level = false;
     start_all(stage, &[Build::Current; NODES])?;
     stage.calm("upgraded");
     stage.heal()
 }
 
 /// Kills all nodes once while most of them run the released build, and once while most of them run this one.
-pub fn outages_in_between(stage: &mut Stage) -> Result<(), String> {
+pub fn outages_in_between(stage: &mut Stage) -> Done {
     stage.trouble_everywhere("upgrade");
     let mut builds = [Build::Released; NODES];
     for place in 0..2 {
@@ -133,46 +133,46 @@ pub fn outages_in_between(stage: &mut Stage) -> Result<(), String> {
 }
 
 fn start(stage: &mut Stage, place: usize, build: Build) {
-    stage.nodes.program = (build == Build::Released).then(released_program);
-    stage.nodes.start(place);
+    stage.hosts.program = (build == Build::Released).then(released_program);
+    stage.hosts.start(place);
 }
 
 /// Starts the given build on each host, and waits until the cluster serves its clients again.
-fn start_all(stage: &mut Stage, builds: &[Build]) -> Result<(), String> {
+fn start_all(stage: &mut Stage, builds: &[Build]) -> Done {
     for (place, &build) in builds.iter().enumerate() {
         start(stage, place, build);
     }
     await_readiness(stage)?;
-    stage.work(200)
+    stage.recorder.await_answers(200)
 }
 
 /// Kills all nodes, and restarts them with the given builds.
-fn outage(stage: &mut Stage, builds: &[Build]) -> Result<(), String> {
+fn outage(stage: &mut Stage, builds: &[Build]) -> Done {
     stage.mark("SIGKILL of all nodes");
-    for place in stage.nodes.running() {
-        stage.nodes.kill(place);
+    for place in stage.hosts.running() {
+        stage.hosts.kill(place);
     }
     start_all(stage, builds)
 }
 
 /// Waits until `/readyz?cluster=1` succeeds on all nodes, as operators must before they stop the next node.
-fn await_readiness(stage: &Stage) -> Result<(), String> {
-    stage.nodes.settle(DEADLINE)?;
+fn await_readiness(stage: &Stage) -> Done {
+    stage.hosts.settle(DEADLINE)?;
     let is_ready = |place: usize| {
-        http::succeeds(stage.nodes.admin(place), "/readyz?cluster=1")
+        http::succeeds(stage.hosts.admin(place), "/readyz?cluster=1")
             .map_err(|why| format!("node {}: {why}", place + 1))
     };
-    wait("all nodes are ready", DEADLINE, || stage.nodes.running().into_iter().try_for_each(is_ready))
+    wait("all nodes are ready", DEADLINE, || stage.hosts.running().into_iter().try_for_each(is_ready))
         .map(drop)
 }
 
 /// Lets the level rise to the newest. No client may see an error meanwhile.
-fn raise_level(stage: &mut Stage) -> Result<(), String> {
+fn raise_level(stage: &mut Stage) -> Done {
     stage.mark("the level may rise");
     let from_us = stage.recorder.now_us();
-    stage.nodes.holds_level = false;
-    for place in stage.nodes.running() {
-        let mut redis = connect(stage.nodes.resp(place))?;
+    stage.hosts.holds_level = false;
+    for place in stage.hosts.running() {
+        let mut redis = connect(stage.hosts.resp(place))?;
         let set = redis.words("CONFIG SET hold-level no").map_err(|error| error.to_string())?;
         if !matches!(set, Reply::Simple(_)) {
             return Err(format!("CONFIG SET hold-level no: {set:?}"));
@@ -188,21 +188,21 @@ fn raise_level(stage: &mut Stage) -> Result<(), String> {
 }
 
 /// Checks that a node of the released build can no longer join, and that it logs the reason.
-fn expect_refusal(stage: &mut Stage) -> Result<(), String> {
+fn expect_refusal(stage: &mut Stage) -> Done {
     const PLACE: usize = NODES;
     start(stage, PLACE, Build::Released);
     let levels = [Level::NEWEST, released_level()].map(|level| format!("level {level}"));
     let refused = || {
         let said = |line: &str| levels.iter().all(|level| line.contains(level)).then_some(());
-        stage.nodes.at(PLACE).lines.find(said).ok_or("it doesn't say why it can't join".to_owned())
+        stage.hosts.at(PLACE).lines.find(said).ok_or("it doesn't say why it can't join".to_owned())
     };
     wait("the released build is refused", DEADLINE, refused)?;
-    stage.nodes.kill(PLACE);
+    stage.hosts.kill(PLACE);
     Ok(())
 }
 
-fn expect_level(stage: &Stage, expected: Level) -> Result<(), String> {
-    stage.nodes.running().into_iter().try_for_each(|place| match stage.nodes.status(place)? {
+fn expect_level(stage: &Stage, expected: Level) -> Done {
+    stage.hosts.running().into_iter().try_for_each(|place| match stage.hosts.status(place)? {
         status if status.level == expected.0 => Ok(()),
         status => Err(format!("level {} at node {}: {:?}", status.level, place + 1, status.level_obstacle)),
     })
@@ -210,10 +210,10 @@ fn expect_level(stage: &Stage, expected: Level) -> Result<(), String> {
 
 /// Replaces all nodes, which run the other build, one after the other. The Raft leader is the last, so that it can only
 /// transfer its leadership to a node of `build`.
-fn replace_all(stage: &mut Stage, build: Build, logs: &mut RaftLogs) -> Result<(), String> {
-    let mut remaining: Vec<usize> = stage.nodes.running();
+fn replace_all(stage: &mut Stage, build: Build, logs: &mut RaftLogs) -> Done {
+    let mut remaining: Vec<usize> = stage.hosts.running();
     let leader = loop {
-        let leader = stage.nodes.leader()?;
+        let leader = stage.hosts.leader()?;
         if !remaining.contains(&leader) {
             return Err(format!("node {} became the Raft leader although no leader had stopped", leader + 1));
         }
@@ -224,12 +224,12 @@ fn replace_all(stage: &mut Stage, build: Build, logs: &mut RaftLogs) -> Result<(
     };
     // Without data directories, readiness does not wait for the voters. A leader that is the only voter hands over by a
     // change of the voters instead of a transfer.
-    let has_all_voters = || match stage.nodes.status(leader)?.voters.len() {
+    let has_all_voters = || match stage.hosts.status(leader)?.voters.len() {
         NODES => Ok(()),
         count => Err(format!("{count} voters")),
     };
     wait("all nodes vote", DEADLINE, has_all_voters)?;
-    let output = |place: usize| Output::from_now(&stage.nodes.at(place).lines);
+    let output = |place: usize| Output::from_now(&stage.hosts.at(place).lines);
     let former = output(leader);
     let others: Vec<Output> = (0..NODES).filter(|&place| place != leader).map(output).collect();
     replace(stage, leader, build, logs)?;
@@ -248,19 +248,19 @@ fn replace_all(stage: &mut Stage, build: Build, logs: &mut RaftLogs) -> Result<(
 }
 
 /// Replaces the node at `place`. Only clients of the stopped node may see an error.
-fn replace(stage: &mut Stage, place: usize, build: Build, logs: &mut RaftLogs) -> Result<(), String> {
+fn replace(stage: &mut Stage, place: usize, build: Build, logs: &mut RaftLogs) -> Done {
     let others: Vec<SocketAddr> = stage
-        .nodes
+        .hosts
         .running()
         .into_iter()
         .filter(|&other| other != place)
-        .map(|other| stage.nodes.resp(other))
+        .map(|other| stage.hosts.resp(other))
         .collect();
     let messages = Messages::between(&others)?;
     let step = format!("node {} becomes {build:?}", place + 1);
     stage.mark(&step);
     let from_us = stage.recorder.now_us();
-    stage.nodes.stop(place, DEADLINE)?;
+    stage.hosts.stop(place, DEADLINE)?;
     expect_continued_log(stage, place, logs).map_err(|reason| format!("{step}: {reason}"))?;
     start(stage, place, build);
     await_readiness(stage).map_err(|reason| format!("{step}: {reason}"))?;
@@ -274,8 +274,8 @@ fn replace(stage: &mut Stage, place: usize, build: Build, logs: &mut RaftLogs) -
 
 /// Checks that the node that has just stopped at `place` continued the Raft log of the node before it. A node that
 /// cannot use a log takes a new voter id, and a node that only reads a log adds no entries.
-fn expect_continued_log(stage: &Stage, place: usize, logs: &mut RaftLogs) -> Result<(), String> {
-    let Some(directory) = stage.nodes.directory(place).filter(|_| released_level() >= Level::DURABLE) else {
+fn expect_continued_log(stage: &Stage, place: usize, logs: &mut RaftLogs) -> Done {
+    let Some(directory) = stage.hosts.directory(place).filter(|_| released_level() >= Level::DURABLE) else {
         return Ok(());
     };
     // Read a copy, so that the next node is the first to open the file.
@@ -355,7 +355,7 @@ impl Messages {
         Ok(Messages { subscriber, stop, publisher })
     }
 
-    fn expect_all(mut self) -> Result<(), String> {
+    fn expect_all(mut self) -> Done {
         self.stop.store(true, Ordering::Relaxed);
         let count = self.publisher.join().map_err(|_| "the publisher panicked")??;
         for number in 0..count {

@@ -117,8 +117,8 @@ impl Hosts {
     /// Returns the value of a counter on each running node, by node id.
     pub fn counters(&self, name: &str) -> BTreeMap<String, u64> {
         let of = |host: usize| {
-            let count = self.status(host).ok()?.counters.get(name).copied()?;
-            Some((self.id(host), count))
+            let status = self.status(host).ok()?;
+            Some((status.node, status.counters.get(name).copied()?))
         };
         self.running().into_iter().filter_map(of).collect()
     }

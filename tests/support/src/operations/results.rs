@@ -1,7 +1,7 @@
 //! The results file, which has one line for each run of a scenario with a given build. Recorded runs are
 //! skipped, so an interrupted invocation can be resumed.
 
-use super::trial::Verdict;
+use crate::faults::report::Report;
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -24,16 +24,19 @@ pub struct Line {
 }
 
 impl Line {
-    /// The line for a verdict.
-    pub fn of(verdict: &Verdict, build: &str) -> Line {
+    /// The line for a report.
+    pub fn of(report: &Report, build: &str) -> Line {
+        let acknowledged =
+            Some(("acknowledged", report.findings.acknowledged as f64)).filter(|it| it.1 > 0.0);
+        let figures = report.figures.clone().into_iter().chain(acknowledged);
         Line {
-            scenario: verdict.scenario.to_owned(),
-            run: verdict.run,
+            scenario: report.row.name.to_owned(),
+            run: report.run,
             build: build.to_owned(),
-            passed: verdict.faults.is_empty(),
-            seconds: verdict.took.as_secs_f64(),
-            figures: verdict.figures.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect(),
-            faults: verdict.faults.join(" | ").replace(['\t', '\n', '\r'], " "),
+            passed: report.breaches.is_empty(),
+            seconds: report.took_s,
+            figures: figures.map(|(name, value)| (name.to_owned(), value)).collect(),
+            faults: report.breaches.join(" | ").replace(['\t', '\n', '\r'], " "),
         }
     }
 

@@ -1,43 +1,40 @@
 //! Scenarios in which the wall clocks are an hour apart. Expiry must still be accurate to one second.
 
-use super::{Needs, PLAIN, Scenario, secs};
+use super::{CLOCKS, secs};
 use crate::fake_clock;
-use crate::operations::allowance::allowance;
-use crate::operations::keys::Keys;
-use crate::operations::trial::{Done, Trial};
+use crate::faults::keys::Keys;
+use crate::faults::rows::Row;
+use crate::faults::stage::{Done, Stage};
 use crate::resp::Resp;
 use ringdove_core::resp::Reply;
-use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
-const CLOCKS: Scenario = Scenario { needs: Needs::Clocks, ..PLAIN };
-
-pub static SCENARIOS: &[Scenario] = &[
-    Scenario {
+pub static SCENARIOS: &[Row] = &[
+    Row {
         name: "clock-behind-stop",
         title: "a node whose clock is an hour behind is stopped",
-        act: |trial| long_lived(trial, 2, "-3600", End::Stop),
+        act: |stage| long_lived(stage, 2, "-3600", End::Stop),
         ..CLOCKS
     },
-    Scenario {
+    Row {
         name: "clock-behind-kill",
         title: "a node whose clock is an hour behind is killed",
-        act: |trial| long_lived(trial, 2, "-3600", End::Kill),
+        act: |stage| long_lived(stage, 2, "-3600", End::Kill),
         ..CLOCKS
     },
-    Scenario {
+    Row {
         name: "clock-ahead-stop",
         title: "a node whose clock is an hour ahead is stopped",
-        act: |trial| long_lived(trial, 2, "+3600", End::Stop),
+        act: |stage| long_lived(stage, 2, "+3600", End::Stop),
         ..CLOCKS
     },
-    Scenario {
+    Row {
         name: "clock-ahead-kill",
         title: "the same, killed before its keys expire: they expire in time",
-        act: |trial| short_lived(trial, 2, "+3600"),
+        act: |stage| short_lived(stage, 2, "+3600"),
         ..CLOCKS
     },
-    Scenario {
+    Row {
         name: "clock-first-ahead",
         title: "the first node's clock is an hour ahead: EXAT by the time that a node tells",
         act: first_ahead,
@@ -55,41 +52,37 @@ enum End {
 const ERROR_MAX: Duration = secs(1);
 
 /// Forms a cluster of three nodes, with a shifted wall clock on host `skewed`.
-fn form_skewed(trial: &mut Trial, skewed: usize, by_seconds: &str) -> Done {
+fn form_skewed(stage: &mut Stage, skewed: usize, by_seconds: &str) -> Done {
     let library = fake_clock::library().ok_or("libfaketime is not installed")?;
-    trial.hosts.command_lines[skewed].environment =
+    stage.hosts.command_lines[skewed].environment =
         fake_clock::environment(library, ("FAKETIME", by_seconds.to_owned()));
-    trial.form(3)
+    stage.form(3)
 }
 
 /// Checks that TTLs of ten minutes stay correct when the node with the shifted clock exits.
-fn long_lived(trial: &mut Trial, skewed: usize, by_seconds: &str, end: End) -> Done {
+fn long_lived(stage: &mut Stage, skewed: usize, by_seconds: &str, end: End) -> Done {
     const LIVE: Duration = secs(600);
-    form_skewed(trial, skewed, by_seconds)?;
-    trial.keys = Keys { count: 3_000, value_bytes: 10 };
+    form_skewed(stage, skewed, by_seconds)?;
+    stage.keys = Keys { count: 3_000, value_bytes: 10 };
     let from = Instant::now();
-    trial.keys.write(trial.hosts.resp(0), &["EX", "600"])?;
+    stage.keys.write(stage.hosts.resp(0), &["EX", "600"])?;
     let to = Instant::now();
-    check_lives(trial, from, to, LIVE)?;
+    check_lives(stage, from, to, LIVE)?;
     match end {
-        End::Kill => trial.kill(&[skewed]),
-        End::Stop => {
-            trial.hosts.at(skewed).signal(Signal::TERM);
-            trial.hosts.wait_for_end(skewed, allowance(secs(60)))?;
-            trial.step(format_args!("p{} has left", skewed + 1));
-        }
+        End::Kill => stage.kill(&[skewed]),
+        End::Stop => _ = stage.stop(skewed, secs(60))?,
     }
-    trial.settle()?;
-    trial.check_keys()?;
-    check_lives(trial, from, to, LIVE)
+    stage.settle()?;
+    stage.check_keys()?;
+    check_lives(stage, from, to, LIVE)
 }
 
 /// Reads the time to live of every key at every node.
-fn check_lives(trial: &mut Trial, from: Instant, to: Instant, live: Duration) -> Done {
-    for host in trial.hosts.running() {
-        let mut resp = Resp::connect(trial.hosts.resp(host)).map_err(|error| error.to_string())?;
+fn check_lives(stage: &mut Stage, from: Instant, to: Instant, live: Duration) -> Done {
+    for host in stage.hosts.running() {
+        let mut resp = Resp::connect(stage.hosts.resp(host)).map_err(|error| error.to_string())?;
         let (mut wrong, mut example) = (0, String::new());
-        for number in 0..trial.keys.count {
+        for number in 0..stage.keys.count {
             let asked = Instant::now();
             let name = Keys::name(number);
             let reply = resp.call(&["PTTL", &name]).map_err(|error| error.to_string())?;
@@ -102,51 +95,51 @@ fn check_lives(trial: &mut Trial, from: Instant, to: Instant, live: Duration) ->
             }
         }
         if wrong > 0 {
-            let of = trial.keys.count;
-            trial.fault(format!("p{}: {wrong} of {of} times to live are wrong: {example}", host + 1));
+            let of = stage.keys.count;
+            stage.breach(format!("p{}: {wrong} of {of} times to live are wrong: {example}", host + 1));
         }
     }
     Ok(())
 }
 
 /// Checks that keys with a TTL of 5 s expire on time after the node with the shifted clock is killed.
-fn short_lived(trial: &mut Trial, skewed: usize, by_seconds: &str) -> Done {
-    form_skewed(trial, skewed, by_seconds)?;
-    trial.keys = Keys { count: 3_000, value_bytes: 10 };
-    trial.keys.write(trial.hosts.resp(0), &["EX", "5"])?;
+fn short_lived(stage: &mut Stage, skewed: usize, by_seconds: &str) -> Done {
+    form_skewed(stage, skewed, by_seconds)?;
+    stage.keys = Keys { count: 3_000, value_bytes: 10 };
+    stage.keys.write(stage.hosts.resp(0), &["EX", "5"])?;
     let written = Instant::now();
-    trial.kill(&[skewed]);
-    trial.settle()?;
-    trial.pause((secs(5) + ERROR_MAX).saturating_sub(written.elapsed()));
-    let all: Vec<usize> = (0..trial.keys.count).collect();
-    for host in trial.hosts.running() {
-        let found = trial.keys.read(trial.hosts.resp(host), &all)?;
-        let after = written.elapsed().as_secs_f64();
-        if found.right > 0 {
-            let right = found.right;
-            trial
-                .fault(format!("p{}: {right} keys that live for 5 s are there after {after:.1} s", host + 1));
+    stage.kill(&[skewed]);
+    stage.settle()?;
+    stage.pause_for((secs(5) + ERROR_MAX).saturating_sub(written.elapsed()));
+    for host in stage.hosts.running() {
+        let right = stage.keys.count - stage.keys.read(stage.hosts.resp(host), &stage.keys.numbers())?.len();
+        if right > 0 {
+            let after = written.elapsed().as_secs_f64();
+            stage.breach(format!(
+                "p{}: {right} keys that live for 5 s are there after {after:.1} s",
+                host + 1
+            ));
         }
     }
     Ok(())
 }
 
 /// Checks absolute expiry times that a client computes from a node's reply to `TIME`.
-fn first_ahead(trial: &mut Trial) -> Done {
-    form_skewed(trial, 0, "+3600")?;
-    trial.keys = Keys { count: 1_000, value_bytes: 10 };
+fn first_ahead(stage: &mut Stage) -> Done {
+    form_skewed(stage, 0, "+3600")?;
+    stage.keys = Keys { count: 1_000, value_bytes: 10 };
     for host in 0..3 {
-        let mut resp = Resp::connect(trial.hosts.resp(host)).map_err(|error| error.to_string())?;
+        let mut resp = Resp::connect(stage.hosts.resp(host)).map_err(|error| error.to_string())?;
         let from = Instant::now();
         let Reply::Array(time) = resp.words("TIME").map_err(|error| error.to_string())? else {
             return Err("TIME tells no time".to_owned());
         };
         let Some(Reply::Bulk(seconds)) = time.first() else { return Err(format!("TIME: {time:?}")) };
         let seconds: u64 = String::from_utf8_lossy(seconds).parse().map_err(|_| "TIME tells no number")?;
-        trial.keys.write(trial.hosts.resp(host), &["EXAT", &(seconds + 600).to_string()])?;
-        trial.step(format_args!("keys written by the time of p{}", host + 1));
+        stage.keys.write(stage.hosts.resp(host), &["EXAT", &(seconds + 600).to_string()])?;
+        stage.mark(format_args!("keys written by the time of p{}", host + 1));
         // The seconds of TIME are rounded down.
-        check_lives(trial, from.checked_sub(secs(1)).unwrap_or(from), from, secs(600))?;
+        check_lives(stage, from.checked_sub(secs(1)).unwrap_or(from), from, secs(600))?;
     }
     Ok(())
 }

@@ -10,61 +10,23 @@ mod resources;
 mod starting;
 mod stopping;
 
-use super::trial::{Done, Trial};
 use crate::fake_clock;
+use crate::faults::rows::{self, Row};
 use crate::network::Need;
 use crate::network::namespaces::Namespaces;
 use std::time::Duration;
 
-/// The requirements of a scenario.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Needs {
-    Nothing,
-    /// Links that can be cut.
-    Cuts,
-    /// A separate hosts file for each node, which requires network namespaces.
-    Names,
-    /// Shifted wall clocks, which require libfaketime.
-    Clocks,
-}
-
-impl Needs {
-    /// The kind of network.
-    pub fn network(self) -> Need {
-        match self {
-            Needs::Nothing | Needs::Names | Needs::Clocks => Need::Any,
-            Needs::Cuts => Need::Cuts,
-        }
-    }
-}
-
-impl Needs {
-    /// The requirement that this machine doesn't meet, if any.
-    pub fn missing(self) -> Option<String> {
-        match self {
-            Needs::Nothing | Needs::Cuts => None,
-            Needs::Names => Namespaces::make(1).err(),
-            Needs::Clocks => {
-                fake_clock::library().is_none().then(|| "libfaketime is not installed".to_owned())
-            }
-        }
-    }
-}
-
-/// A sequence of steps and the result that is expected of it.
-pub struct Scenario {
-    /// The name that selects this scenario on the command line.
-    pub name: &'static str,
-    pub title: &'static str,
-    pub hosts: usize,
-    pub needs: Needs,
-    pub act: fn(&mut Trial) -> Done,
-}
-
-const PLAIN: Scenario = Scenario { name: "", title: "", hosts: 3, needs: Needs::Nothing, act: |_| Ok(()) };
+const PLAIN: Row = Row { nodes: 0, hosts: 3, network: Need::Any, ..rows::PLAIN };
+/// A scenario with a hosts file for each node, which requires network namespaces.
+const NAMES: Row = Row { missing: || Namespaces::make(1).err(), ..PLAIN };
+/// A scenario with shifted wall clocks.
+const CLOCKS: Row = Row {
+    missing: || fake_clock::library().is_none().then(|| "libfaketime is not installed".to_owned()),
+    ..PLAIN
+};
 
 /// All scenarios, by subject.
-pub fn all() -> impl Iterator<Item = &'static Scenario> {
+pub fn all() -> impl Iterator<Item = &'static Row> {
     let groups = [
         starting::SCENARIOS,
         recovery::SCENARIOS,

@@ -1,43 +1,44 @@
 //! Scenarios in which nodes are stopped gracefully and replaced.
 
-use super::{Needs, PLAIN, Scenario, ms, secs};
+use super::{NAMES, ms, secs};
+use crate::faults::rows::Row;
+use crate::faults::stage::{Done, Stage};
 use crate::hosts::SERVICE;
 use crate::operations::allowance::allowance;
-use crate::operations::trial::{Done, Trial};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
 /// The nodes' `--drain-timeout`.
 const DRAIN: Duration = secs(60);
 
-pub static SCENARIOS: &[Scenario] = &[
-    Scenario {
+pub static SCENARIOS: &[Row] = &[
+    Row {
         name: "replace-all-after",
         title: "all three nodes are stopped, three new ones start 0.2 s after",
-        act: |trial| replace_all(trial, Order::StopFirst(ms(200))),
+        act: |stage| replace_all(stage, Order::StopFirst(ms(200))),
         ..REPLACE
     },
-    Scenario {
+    Row {
         name: "replace-all-0.05s",
         title: "the new ones start 0.05 s before",
-        act: |trial| replace_all(trial, Order::StartFirst(ms(50))),
+        act: |stage| replace_all(stage, Order::StartFirst(ms(50))),
         ..REPLACE
     },
-    Scenario {
+    Row {
         name: "replace-all-0.5s",
         title: "the new ones start 0.5 s before",
-        act: |trial| replace_all(trial, Order::StartFirst(ms(500))),
+        act: |stage| replace_all(stage, Order::StartFirst(ms(500))),
         ..REPLACE
     },
-    Scenario {
+    Row {
         name: "replace-all-2s",
         title: "the new ones start 2 s before",
-        act: |trial| replace_all(trial, Order::StartFirst(secs(2))),
+        act: |stage| replace_all(stage, Order::StartFirst(secs(2))),
         ..REPLACE
     },
 ];
 
-const REPLACE: Scenario = Scenario { hosts: 6, needs: Needs::Names, ..PLAIN };
+const REPLACE: Row = Row { hosts: 6, ..NAMES };
 
 enum Order {
     StopFirst(Duration),
@@ -46,48 +47,47 @@ enum Order {
 
 /// Replaces all nodes at once with three nodes at new addresses. All nodes use the same host name as their
 /// seed.
-fn replace_all(trial: &mut Trial, order: Order) -> Done {
+fn replace_all(stage: &mut Stage, order: Order) -> Done {
     for host in 0..6 {
-        trial.hosts.network.resolve(host, SERVICE, &[0, 1, 2])?;
-        trial.hosts.add_flags(host, &["--seed", &format!("{SERVICE}:7379")]);
+        stage.seed_by_name(host, &[0, 1, 2])?;
     }
-    trial.start(0..3, Duration::ZERO);
-    trial.settle()?;
-    trial.write_keys(trial.either(5_000, 20_000), 500)?;
+    stage.start(0..3, Duration::ZERO);
+    stage.settle()?;
+    stage.write_keys(stage.either(5_000, 20_000), 500)?;
     match order {
         Order::StopFirst(apart) => {
-            stop_old(trial);
-            trial.pause(apart);
-            start_new(trial)?;
+            stop_old(stage);
+            stage.pause_for(apart);
+            start_new(stage)?;
         }
         Order::StartFirst(apart) => {
-            start_new(trial)?;
-            trial.pause(apart);
-            stop_old(trial);
+            start_new(stage)?;
+            stage.pause_for(apart);
+            stop_old(stage);
         }
     }
     let asked = Instant::now();
     for host in 0..3 {
-        let status = trial.hosts.wait_for_end(host, allowance(DRAIN))?;
-        trial.step(format_args!("p{} ended: {status}", host + 1));
+        let status = stage.hosts.wait_for_end(host, allowance(DRAIN))?;
+        stage.mark(format_args!("p{} ended: {status}", host + 1));
         if !status.success() {
-            trial.fault(format!("p{} ended with {status}", host + 1));
+            stage.breach(format!("p{} ended with {status}", host + 1));
         }
     }
-    trial.figure("old nodes gone s", asked.elapsed().as_secs_f64());
-    trial.recover()?;
-    trial.check_keys()
+    stage.report.figure("old nodes gone s", asked.elapsed().as_secs_f64());
+    stage.recover()?;
+    stage.check_keys()
 }
 
-fn stop_old(trial: &mut Trial) {
-    trial.step("SIGTERM to all three nodes");
-    (0..3).for_each(|host| trial.hosts.at(host).signal(Signal::TERM));
+fn stop_old(stage: &mut Stage) {
+    stage.mark("SIGTERM to all three nodes");
+    (0..3).for_each(|host| stage.hosts.at(host).signal(Signal::TERM));
 }
 
-fn start_new(trial: &mut Trial) -> Done {
+fn start_new(stage: &mut Stage) -> Done {
     for host in 0..6 {
-        trial.hosts.network.resolve(host, SERVICE, &[0, 1, 2, 3, 4, 5])?;
+        stage.hosts.network.resolve(host, SERVICE, &[0, 1, 2, 3, 4, 5])?;
     }
-    trial.start(3..6, Duration::ZERO);
+    stage.start(3..6, Duration::ZERO);
     Ok(())
 }
