@@ -1,6 +1,7 @@
 //! Scenarios in which two clusters share a secret, and one cluster reuses an address of the other.
 
 use super::{PLAIN, secs};
+use crate::faults::keys::Keys;
 use crate::faults::rows::Row;
 use crate::faults::stage::{Done, Stage};
 use crate::operations::steps::RECOVERY;
@@ -42,6 +43,10 @@ fn reused_address(stage: &mut Stage, named: bool) -> Done {
         hosts.are_one_cluster(&FIRST)?;
         hosts.are_one_cluster(&SECOND)
     })?;
+    // An unnamed cluster that has never held data gives way to the cluster of its seed, by design.
+    for host in [FIRST[0], SECOND[0]].into_iter().filter(|_| !named) {
+        Keys { count: 100, value_bytes: 10 }.write(stage.hosts.resp(host), &[])?;
+    }
     let own = stage.hosts.command_lines[SHARED].clone();
     for round in 0..stage.either(1, 3) {
         stage.kill(&[SHARED]);
