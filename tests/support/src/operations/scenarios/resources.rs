@@ -4,7 +4,6 @@ use super::{PLAIN, ms, secs};
 use crate::faults::keys::Keys;
 use crate::faults::rows::Row;
 use crate::faults::stage::{Done, Stage};
-use crate::resp::Resp;
 use ringdove_core::resp::Reply;
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -71,14 +70,20 @@ fn full(stage: &mut Stage, keys_max: usize, end: End) -> Done {
 
 /// Writes values of 1,000 bytes until a node is full, or `keys_max` are written.
 fn fill(stage: &mut Stage, keys_max: usize) -> Done {
-    let mut resp = Resp::connect(stage.hosts.resp(0)).map_err(|error| error.to_string())?;
     stage.keys = Keys { count: 0, value_bytes: 1_000 };
-    while stage.keys.count < keys_max {
-        let count = stage.keys.count;
-        match resp.call(&["SET", &Keys::name(count), &stage.keys.value(count)]) {
-            Ok(Reply::Simple(_)) => stage.keys.count += 1,
-            Ok(Reply::Error(error)) if error.starts_with("OOM") => break,
-            other => return Err(format!("SET of key {count}: {other:?}")),
+    // Pipelines are faster, and single writes then find the exact limit.
+    for batch in [100, 1] {
+        while stage.keys.count < keys_max {
+            let numbers: Vec<usize> = (stage.keys.count..keys_max).take(batch).collect();
+            let refused = stage.keys.write_once(stage.hosts.resp(0), &numbers, &[])?;
+            let is_full = |reply: &Reply| reply.error().is_some_and(|error| error.starts_with("OOM"));
+            if let Some((number, reply)) = refused.iter().find(|(_, reply)| !is_full(reply)) {
+                return Err(format!("SET of key {number}: {reply:?}"));
+            }
+            stage.keys.count = refused.first().map_or(stage.keys.count + numbers.len(), |first| first.0);
+            if !refused.is_empty() {
+                break;
+            }
         }
     }
     let count = stage.keys.count;
