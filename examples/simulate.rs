@@ -14,6 +14,7 @@
 //! - `--outages` runs only the seeds that include outages of nodes with data directories.
 //! - `--imports` runs only the seeds in which a standby follows the cluster.
 //! - `--full` runs only the seeds whose clusters are nearly full, which are the multiples of 3.
+//! - `--caches` runs only the seeds in which the full workload meets a policy that evicts any key.
 //! - `--drills` simulates only small pairs of a source and a standby, which lose power, directories and memory.
 //! - `--mutant NAME` injects a deliberate bug. A release build needs the feature `mutants` for that.
 //! - `--threads N` sets the number of threads (default: one per core).
@@ -21,7 +22,7 @@
 //!   reports how fast the cluster converges.
 //!
 //! If a run violates a guarantee, the program prints the command that replays the run, writes the trace to a
-//! file, and exits with status 1.
+//! file, and exits with status 1. So does a campaign of 200 runs or more in which a checker of its kinds of run has judged no case.
 
 use ringdove_sim::campaign::{self, Campaign};
 use ringdove_sim::fleet;
@@ -33,7 +34,7 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: simulate [--seeds N] [--start S] [--seed S] [--seconds T] [--threads N] [--trace] [--operations] [--outages] [--imports] [--full] [--drills] [--members N]";
+const USAGE: &str = "usage: simulate [--seeds N] [--start S] [--seed S] [--seconds T] [--threads N] [--trace] [--operations] [--outages] [--imports] [--full] [--caches] [--drills] [--members N]";
 
 fn main() -> ExitCode {
     let mut campaign = Campaign { progress: true, ..Campaign::default() };
@@ -60,6 +61,10 @@ fn main() -> ExitCode {
             }
             "--full" => {
                 campaign.only_full = true;
+                Some(())
+            }
+            "--caches" => {
+                campaign.only_caches = true;
                 Some(())
             }
             "--drills" => {
@@ -100,7 +105,7 @@ fn main() -> ExitCode {
     }
     let report = campaign.run();
     println!("{report}");
-    ExitCode::from(u8::from(!report.broken.is_empty()))
+    ExitCode::from(u8::from(!report.has_passed()))
 }
 
 fn one(campaign: &Campaign, trace: bool) -> ExitCode {

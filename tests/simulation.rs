@@ -3,6 +3,7 @@
 //! A failure prints the seed and the command that replays it.
 
 use ringdove_sim::campaign::Campaign;
+use ringdove_sim::cases::Checker;
 use ringdove_sim::scenario::Scenario;
 use ringdove_sim::testing::seed_count;
 
@@ -18,12 +19,12 @@ fn every_seed_keeps_every_promise() {
     let campaign = Campaign { seeds: seed_count(SEEDS), ..Campaign::default() };
     let report = campaign.run();
     println!("{report}");
-    assert!(report.broken.is_empty(), "{report}");
-    assert_eq!(report.totals.undecided, 0, "histories must be decidable: {report}");
-    assert!(report.runs < 10 || report.totals.work.sessions > 0, "idle times must end some keys: {report}");
-    let full = report.totals.capacity;
-    let has_promised: bool = full.promised_writes > 0 && full.tasks_without_eviction > 0;
-    assert!(full.runs < 10 || has_promised, "nearly full runs must promise something: {report}");
+    assert!(report.has_passed(), "{report}");
+    assert_eq!(
+        report.totals.cases.excused(Checker::Linearizability),
+        0,
+        "histories must be decidable: {report}"
+    );
 }
 
 #[test]

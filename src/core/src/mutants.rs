@@ -72,6 +72,10 @@ pub enum Mutant {
     AcknowledgeEarly,
     /// A primary serves reads without a lease.
     IgnoreLease,
+    /// A primary makes writes wait unless the partition has all its replicas, and reports that as an obstacle.
+    NeedAllReplicas,
+    /// A node that resumes from a pause considers itself to be in a minority, because no member has answered meanwhile.
+    BlameMembersForPause,
     /// A learner wipes its existing replica when it is attached again.
     WipeOnReattach,
     /// Followers delete expired entries by their own clocks.
@@ -296,7 +300,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that the random simulations of the long run must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 57] = [
+    pub const ALL: [Mutant; 58] = [
         Mutant::SkipBusyKeys,
         Mutant::IgnoreDeadlines,
         Mutant::RepeatOvertaken,
@@ -306,6 +310,7 @@ impl Mutant {
         Mutant::SkipEpochCheck,
         Mutant::AcknowledgeEarly,
         Mutant::IgnoreLease,
+        Mutant::NeedAllReplicas,
         Mutant::WipeOnReattach,
         Mutant::BackupsExpire,
         Mutant::DropSourceEarly,

@@ -1,6 +1,7 @@
 //! Runs many seeds in parallel, reports progress and totals, and prints how to replay each failure.
 
 use crate::capacity;
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::import::drill;
 use crate::operations::{self, OperationCounts};
@@ -21,6 +22,9 @@ use tracing_subscriber::EnvFilter;
 
 /// The log filter for the trace files of failed runs.
 pub const TRACE_FILTER: &str = "ringdove=trace,ringdove_engine::membership=info";
+
+/// A campaign of at least this many runs fails if a checker has judged no case. Fewer runs may lack the rare situations.
+pub const SEEDS_FOR_ALL_CHECKERS: u64 = 200;
 
 /// A range of consecutive seeds to simulate, and the options for their runs.
 #[derive(Clone, Debug)]
@@ -48,6 +52,8 @@ pub struct Campaign {
     pub only_imports: bool,
     /// Skip the seeds whose runs are not [nearly full](Scenario::is_nearly_full), which is two in three seeds.
     pub only_full: bool,
+    /// Skip the seeds whose runs are no [caches](Scenario::is_cache) with the full workload, which is 19 in 20 seeds.
+    pub only_caches: bool,
     /// Only run the [drills](drill), in which a standby and its source lose data: many more seeds per second.
     pub only_drills: bool,
     /// Seeds that are multiples of this number run twice, and must produce the same trace. 0 disables the check.
@@ -68,6 +74,7 @@ impl Default for Campaign {
             only_outages: false,
             only_imports: false,
             only_full: false,
+            only_caches: false,
             only_drills: false,
             twice_every: 100,
         }
@@ -113,13 +120,22 @@ pub struct Report {
     pub totals: Summary,
     /// Counts of the runs that simulate supervisors and operators.
     pub operations: OperationCounts,
+    /// The checkers that have judged no case, although the campaign is large enough for all of them.
+    pub silent: Vec<Checker>,
     /// The real time that the campaign took.
     pub elapsed: Duration,
 }
 
+impl Report {
+    /// Whether no run has failed, and no checker has stayed silent.
+    pub fn has_passed(&self) -> bool {
+        self.broken.is_empty() && self.silent.is_empty()
+    }
+}
+
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Report { runs, compared, broken, totals, operations, elapsed } = self;
+        let Report { runs, compared, broken, totals, operations, silent, elapsed } = self;
         let hours = totals.virtual_us as f64 / 3.6e9;
         let seconds = elapsed.as_secs_f64();
         writeln!(
@@ -131,19 +147,18 @@ impl fmt::Display for Report {
         writeln!(f, "  faults: {}", totals.faults)?;
         writeln!(f, "  agreed on: {}", totals.committed)?;
         writeln!(f, "  engines: {}; {} events", totals.work, totals.events)?;
-        writeln!(
-            f,
-            "  histories: {} keys, {} too hard to decide; unique keys: {}; transactions: {}",
-            totals.keys, totals.undecided, totals.unique, totals.transactions
-        )?;
         writeln!(f, "  nearly full: {}", totals.capacity)?;
         writeln!(f, "  supervisors: {operations}")?;
         writeln!(f, "  standby drills: {}", totals.drills)?;
         writeln!(f, "  run twice with the same trace: {compared}")?;
+        writeln!(f, "{}", totals.cases)?;
+        for checker in silent {
+            writeln!(f, "the checker {checker:?} has judged no {}", checker.cases())?;
+        }
         for broken in broken {
             writeln!(f, "{broken}")?;
         }
-        write!(f, "{} broken", broken.len())
+        write!(f, "{} broken, {} checkers silent", broken.len(), silent.len())
     }
 }
 
@@ -198,15 +213,38 @@ impl Campaign {
         });
         let mut report = report.into_inner().unwrap_or_else(|poisoned| poisoned.into_inner());
         sort::by_key(&mut report.broken, |broken| broken.scenario.seed);
+        report.silent = self.silent_checkers(&report);
         report.elapsed = begin.elapsed();
         report
     }
 
+    /// The checkers that should have judged a case in this campaign, and have not.
+    pub fn silent_checkers(&self, report: &Report) -> Vec<Checker> {
+        let expected: &[Checker] = match self {
+            _ if report.runs < SEEDS_FOR_ALL_CHECKERS => &[],
+            Campaign { only_operations: true, .. } => &[Checker::Operations],
+            Campaign { only_drills: true, .. } => &[Checker::Drills],
+            Campaign { only_full: true, .. } => &[Checker::Refusals, Checker::Tasks],
+            Campaign { only_outages: true, .. } => &[Checker::Histories, Checker::LostDirectory],
+            Campaign { only_imports: true, .. } => &[Checker::Cuts, Checker::Switches],
+            Campaign { only_caches: true, .. } => &[
+                Checker::EvictedRegisters,
+                Checker::Transactions,
+                Checker::Streams,
+                Checker::Pipelines,
+                Checker::Locks,
+            ],
+            _ => &Checker::ALL,
+        };
+        expected.iter().copied().filter(|&checker| report.totals.cases.judged(checker) == 0).collect()
+    }
+
     fn skips(&self, scenario: &Scenario) -> bool {
         if scenario.is_nearly_full() {
-            return self.only_imports || self.only_outages;
+            return self.only_imports || self.only_outages || self.only_caches;
         }
         self.only_full
+            || (self.only_caches && !scenario.is_cache())
             || (self.only_imports && !scenario.has_import())
             || (self.only_outages && scenario.fault_mode() != FaultMode::Outages)
     }
@@ -243,10 +281,13 @@ impl Campaign {
         if !self.only_operations {
             summary.drills = drill::run(seed, mutation)?;
         }
-        Ok((
-            summary,
-            if self.only_drills { OperationCounts::default() } else { operations::run(seed, mutation)? },
-        ))
+        let operations: OperationCounts =
+            if self.only_drills { OperationCounts::default() } else { operations::run(seed, mutation)? };
+        summary.cases.add(Checker::Drills, summary.drills.switches + summary.drills.promotions, 0);
+        summary.cases.add(Checker::Operations, operations.kept, operations.lost);
+        summary.cases.add(Checker::Forks, operations.forks, 0);
+        summary.cases.add(Checker::LoneLeavers, operations.lone_leavers, 0);
+        Ok((summary, operations))
     }
 
     fn simulate_and_compare(&self, scenario: &Scenario) -> Result<(Summary, OperationCounts), Violation> {

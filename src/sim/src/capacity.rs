@@ -9,6 +9,7 @@ mod client;
 pub mod operator;
 pub mod stage;
 
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::network::NetworkConfig;
@@ -101,6 +102,8 @@ pub fn run(scenario: &Scenario) -> Result<Summary, Violation> {
         operator.do_task()?;
     }
     stage.fill(fill, None)?;
+    let (tasks, promised) = (scenario.fault_s.div_ceil(TASK_S), stage.counts.tasks_without_eviction);
+    stage.cluster.cases.add(Checker::Tasks, promised, tasks.saturating_sub(promised));
     let Stage { cluster, counts, .. } = &stage;
     Ok(Summary {
         trace: cluster.trace,
@@ -110,6 +113,7 @@ pub fn run(scenario: &Scenario) -> Result<Summary, Violation> {
         committed: cluster.committed,
         work: Work::of(cluster),
         capacity: CapacityCounts { runs: 1, ..*counts },
+        cases: cluster.cases.counts(),
         ..Summary::default()
     })
 }

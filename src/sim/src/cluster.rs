@@ -5,22 +5,22 @@
 //! leave. This module takes the place of the drivers and carries out the engines' outputs: frames travel over
 //! [`Network`], and table entries go through the [Raft log](crate::raft_log).
 
+use crate::cases::Cases;
 use crate::checks::Monitor;
 use crate::clock::Clock;
 use crate::disk::Disk;
+use crate::evictions::Evictions;
 use crate::network::{Network, NetworkConfig};
 use crate::raft_log::{Committed, LogConfig, RaftLog};
 use crate::random::Random;
 use crate::trace;
 pub use blackout::{Blackout, Directories};
-use bytes::Bytes;
 pub use dialling::SimSeeds;
 pub(crate) use events::Event;
 use events::Scheduled;
 pub use process::{NodeSpec, SimNode};
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::clients::{ConnectionId, Query, Question};
-use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::mutants::Mutant;
@@ -52,18 +52,19 @@ pub enum Step {
 
 /// What decides which errors an operation may get.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct OpKind {
+pub struct OpKind {
     /// For how long the operation may block.
     pub wait_us: u64,
     /// Whether the operation belongs to a blocking command.
     pub is_cancellable: bool,
+    /// Whether the operation takes a lock, and so returns a fencing token.
     pub takes_lock: bool,
     /// Whether the operation waits for a change of the catalog, and so for the Raft log instead of a partition.
     pub needs_log: bool,
 }
 
 impl OpKind {
-    pub fn awaiting_log() -> OpKind {
+    pub(crate) fn awaiting_log() -> OpKind {
         OpKind { needs_log: true, ..OpKind::default() }
     }
 }
@@ -78,11 +79,11 @@ pub struct Cluster {
     pub nodes: SmallMap<NodeId, SimNode>,
     /// Replies that clients have not collected yet, each with the node that sent it.
     pub replies: Vec<(NodeId, RequestId, ReplyBytes)>,
-    /// The replies that report an unavailable partition or an unknown outcome to a client that is still there, if they are
-    /// collected.
-    pub(crate) errors: Option<Vec<(NodeId, RequestId, ReplyBytes)>>,
+    /// The operations that have ended for a client that is still there, if they are collected. Each has its reply if that reply
+    /// reports an unavailable partition or an unknown outcome.
+    pub(crate) outcomes: Option<Vec<(NodeId, RequestId, Option<ReplyBytes>)>>,
     /// The operations of clients that can be cancelled or take a lock.
-    pub(crate) op_kinds: Vec<(NodeId, RequestId, OpKind)>,
+    pub(crate) op_kinds: BTreeMap<(NodeId, RequestId), OpKind>,
     /// The sinks of the connections that have been closed.
     pub(crate) closed: BTreeSet<u64>,
     /// Messages that subscribers have not collected yet, each with the subscriber's node and connection.
@@ -138,6 +139,12 @@ pub struct Cluster {
     pub largest_frame_bytes: usize,
     /// The checks that the cluster runs by itself. A violation causes a panic.
     pub monitor: Option<Box<Monitor>>,
+    /// What the checkers have judged and excused.
+    pub cases: Cases,
+    /// The keys that the nodes have evicted, from the moment at which [`Cluster::records_evictions`] was set.
+    pub evictions: Arc<Evictions>,
+    /// Whether processes that start from now on report their evictions. Their policy must not change.
+    pub records_evictions: bool,
     now_us: u64,
     events: BinaryHeap<Scheduled>,
     /// A scratch buffer for an engine's outputs. It is empty between inputs.
@@ -153,10 +160,6 @@ fn address_of(machine: u16) -> SocketAddr {
 }
 
 const LINK_SETUP_US: u64 = 2_000;
-/// As for links in production: a link on which something is unanswered for this long is lost.
-const SILENCE_US: u64 = 2_800_000;
-/// How long a node that stops gracefully keeps its links open to send its last messages.
-const LINK_FLUSH_US: u64 = 500_000;
 const PULSE_US: u64 = 200_000;
 /// How often a member dials the seeds to which it has no link.
 const REDIAL_US: u64 = 5_000_000;
@@ -186,8 +189,8 @@ impl Cluster {
             network: Network::new(network),
             nodes: SmallMap::new(),
             replies: Vec::new(),
-            errors: None,
-            op_kinds: Vec::new(),
+            outcomes: None,
+            op_kinds: BTreeMap::new(),
             closed: BTreeSet::new(),
             messages: Vec::new(),
             woken: Vec::new(),
@@ -215,6 +218,9 @@ impl Cluster {
             events_count: 0,
             largest_frame_bytes: 0,
             monitor: None,
+            cases: Cases::default(),
+            evictions: Arc::default(),
+            records_evictions: false,
             now_us: 1_000_000,
             events: BinaryHeap::new(),
             outputs: Vec::new(),
@@ -315,6 +321,10 @@ impl Cluster {
         let mut engine = Engine::new(member, config, MembershipConfig::default(), self.random.next());
         engine.set_key_groups(self.key_groups.clone());
         engine.set_stopwatch(scripts::stopwatch(node));
+        if self.records_evictions && config.bytes_max > 0 {
+            let now: Now = engine.clocks(node_spec.clock.read(self.now_us));
+            engine.admin(now).watch_evictions(self.evictions.watch(config.eviction));
+        }
         let store: Option<Arc<lanes::Store>> = self.shares_lanes.then(Arc::default);
         store.iter().for_each(|store| engine.share_lanes(store.clone()));
         let disk = self.sync_us.map(|_| node_spec.machine);
@@ -555,11 +565,13 @@ impl Cluster {
     pub fn step(&mut self, end_us: u64) -> Step {
         if self.events.peek().is_none_or(|next| next.at_us > end_us) {
             self.now_us = self.now_us.max(end_us);
+            self.evictions.set_time(self.now_us);
             return Step::Idle;
         }
         let Some(Scheduled { at_us, event, .. }) = self.events.pop() else { return Step::Idle };
         self.now_us = self.now_us.max(at_us);
         trace::set_place(self.now_us, None);
+        self.evictions.set_time(self.now_us);
         let step: Step = self.handle_event(event);
         self.run_monitor(Monitor::after_event);
         step
@@ -681,13 +693,14 @@ impl Cluster {
         }
     }
 
-    /// Collects a reply among the [`errors`](Cluster::errors), if it is one.
+    /// Adds a reply to the [`outcomes`](Cluster::outcomes).
     pub(crate) fn note_outcome(&mut self, node: NodeId, request_id: RequestId, reply: &ReplyBytes) {
-        if let Some(errors) = &mut self.errors
-            && reply.outcome() != OpOutcome::Answered
-            && !self.closed.contains(&request_id.sink)
-        {
-            errors.push((node, request_id, reply.clone()));
+        if let Some(outcomes) = self.outcomes.as_mut().filter(|_| !self.closed.contains(&request_id.sink)) {
+            outcomes.push((
+                node,
+                request_id,
+                (reply.outcome() != OpOutcome::Answered).then(|| reply.clone()),
+            ));
         }
     }
 
@@ -697,40 +710,6 @@ impl Cluster {
             sim.left = true;
         }
         self.close_links(node);
-    }
-
-    /// Breaks the link between two nodes. They reconnect later if they can.
-    pub fn break_link(&mut self, a: NodeId, b: NodeId) {
-        if self.network.unlink(a, b) {
-            self.after(0, Event::LinkDown(a, b));
-            self.after(0, Event::LinkDown(b, a));
-        }
-    }
-
-    /// Closes all links of `node` in an orderly way, so that its peers notice without a timeout.
-    pub fn close_links(&mut self, node: NodeId) {
-        for peer in self.network.neighbours(node) {
-            self.after(LINK_FLUSH_US, Event::LinkDown(peer, node));
-        }
-    }
-
-    fn use_link(&mut self, from: NodeId, to: NodeId) {
-        if self.network.note_use(from, to) {
-            self.after(0, Event::LinkDown(from, to));
-        }
-    }
-
-    fn send(&mut self, from: NodeId, to: NodeId, class: Class, frame: Bytes) {
-        self.use_link(from, to);
-        self.largest_frame_bytes = self.largest_frame_bytes.max(frame.len());
-        if frame.len() > class.frame_bytes_max() {
-            return;
-        }
-        let (sent_us, reports) = self.network.transmit(self.now_us, (from, to), class, frame.len());
-        reports.into_iter().for_each(|at_us| self.at(at_us, Event::Receiving(from, to, class)));
-        for at_us in self.network.arrivals(&mut self.random, sent_us, from, to, class) {
-            self.at(at_us, Event::Frame(from, to, frame.clone()));
-        }
     }
 
     fn note(&mut self, event: &Event) {
@@ -755,15 +734,8 @@ impl Cluster {
         }
         self.note(&event);
         match event {
-            Event::Frame(from, to, frame) => {
-                // Frames in flight from a dead node are lost together with the link.
-                let delivered = self.network.linked(from, to) || self.lives(from);
-                if delivered && self.network.reaches(from, to) {
-                    self.input(to, |engine, now| engine.frame(now, from, &frame));
-                } else {
-                    self.network.unordered_frames += u64::from(self.network.linked(from, to));
-                }
-            }
+            Event::Frame(from, to, frame) => self.receive_harshly(from, to, &frame),
+            Event::Stream(id) => self.receive(id),
             Event::Receiving(from, to, class) => {
                 if self.network.reaches(from, to) {
                     self.input(to, |engine, _| engine.receiving(from, class));
@@ -839,14 +811,14 @@ impl Cluster {
         receiver.map_or(Step::Other, Step::Engine)
     }
 
-    /// Periodic work: drops idle links, redials lost peers and seeds, and drives Raft elections and replication.
+    /// Periodic work: drops idle links, retransmits frames, redials lost peers and seeds, and drives Raft elections and replication.
     fn pulse(&mut self) {
         let Cluster { network, nodes, now_us, .. } = self;
         let runs =
             |node| nodes.get(&node).is_some_and(|sim| sim.up && !sim.left && sim.paused_until_us <= *now_us);
-        for (node, peer) in network.drop_silent(*now_us, SILENCE_US, runs) {
-            self.after(0, Event::LinkDown(node, peer));
-        }
+        let (noticing, resumed) = (network.drop_silent(*now_us, runs), network.retransmit(runs));
+        noticing.into_iter().for_each(|(node, peer)| self.after(0, Event::LinkDown(node, peer)));
+        resumed.into_iter().for_each(|id| self.after(0, Event::Stream(id)));
         for node in self.live() {
             let maintained = &self.nodes[&node].maintained;
             let unlinked: Vec<NodeId> =
@@ -878,6 +850,7 @@ impl Cluster {
 mod blackout;
 mod dialling;
 mod events;
+mod frames;
 pub(crate) mod lanes;
 mod process;
 mod restart;

@@ -15,6 +15,7 @@ mod witnesses;
 
 pub use random_run::RandomImport;
 
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::{Cluster, Step};
 use crate::random::Random;
@@ -528,14 +529,15 @@ impl Import {
         self.may_lose |= source
             .agreed()
             .is_some_and(|table| table.partitions.iter().any(|it| it.lossless_since() > Epoch(1)));
-        self.check(&cut)
+        self.check(source, &cut)
     }
 
     /// Checks the standby, which claims to hold this cut.
-    fn check(&mut self, cut: &Cut) -> Result<(), String> {
+    fn check(&mut self, source: &Cluster, cut: &Cut) -> Result<(), String> {
         self.cuts += 1;
         let Some(own) = Contents::of(&self.target).filter(|_| self.checks_cuts) else { return Ok(()) };
         self.checked_branches = self.branches();
+        source.cases.judge_unless(Checker::StandbyDigests, cut.totals.digest.is_none());
         if cut.totals.digest.is_some_and(|digest| digest != own.digest()) {
             return Err(format!(
                 "the standby has the digest {}, and the source {:?}",
@@ -543,6 +545,8 @@ impl Import {
                 cut.totals
             ));
         }
-        if self.may_lose { Ok(()) } else { self.witnesses.check(&own) }
+        let is_judged: bool = !self.may_lose && self.witnesses.check(&own, &source.evictions)?;
+        source.cases.judge_unless(Checker::Cuts, !is_judged);
+        Ok(())
     }
 }

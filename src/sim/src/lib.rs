@@ -2,7 +2,7 @@
 //! everything that happens in a run.
 //!
 //! The modules, from the bottom up:
-//! - [`random`] is the only source of randomness. [`network`] simulates links, delay, loss, duplicates and cuts.
+//! - [`random`] is the only source of randomness. [`network`] simulates links, delay, loss and cuts.
 //!   [`clock`] and [`disk`] simulate the clocks and the disk of each machine. [`raft_log`] models the Raft log
 //!   (openraft in production), and [`raft_voter`] holds the Raft state of each voter.
 //! - [`cluster`] runs the engines, the event queue and virtual time.
@@ -15,7 +15,8 @@
 //! - [`campaign`] runs many seeds on all cores. [`fleet`] simulates a thousand nodes without data. [`trace`] adds the
 //!   virtual time to log lines.
 //! - [`checks`] verifies the invariants. [`linearizability`] checks whether the history of a key is linearizable, and
-//!   [`serializability`] whether a history of transactions is strictly serializable.
+//!   [`serializability`] whether a history of transactions is strictly serializable. [`evictions`] tells
+//!   the checkers which keys a cache has deleted, and [`cases`] counts what each checker has judged.
 //! - [`lone_node`] runs engines outside a simulation, to measure the cost of a command.
 //!
 //! Start with [`cluster`]. The directed tests in `tests/directed` show how to use it.
@@ -25,10 +26,12 @@
 pub mod branches;
 pub mod campaign;
 pub mod capacity;
+pub mod cases;
 pub mod checks;
 pub mod clock;
 pub mod cluster;
 pub mod disk;
+pub mod evictions;
 pub mod faults;
 pub mod fleet;
 pub mod import;

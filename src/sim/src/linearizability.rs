@@ -12,6 +12,13 @@ use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use xxhash_rust::xxh3::Xxh3Builder;
 
+const PART_SEPARATOR: &str = " at ";
+
+/// The name of a register that is a part of a key's value, such as a field of a hash.
+pub fn part_of(key: &str, part: &dyn fmt::Display) -> Bytes {
+    format!("{key}{PART_SEPARATOR}{part}").into()
+}
+
 /// A request of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
@@ -21,6 +28,9 @@ pub enum Op {
     Set(Bytes),
     /// Remove the value.
     Delete,
+    /// The delete that a primary has logged at this time to evict the key. It has no answer, because a failover may undo it. It
+    /// takes effect before each acknowledged write that is requested later, or never.
+    Evict(u64),
     /// Add to the value, read as a decimal number. A missing value counts as 0.
     Add(i64),
     /// Write `value` if the current value is `expected` (`None`: if there is none).
@@ -60,6 +70,13 @@ pub struct Operation {
     /// take effect at any time after the request, or never. Operations that are known not to have happened are left out
     /// of a history.
     pub answer: Option<(u64, Outcome)>,
+}
+
+impl Operation {
+    fn has_written_after(&self, at_us: u64) -> bool {
+        use Outcome::{Done, Sum, Swapped};
+        self.invoke_us > at_us && matches!(self.answer, Some((_, Done | Sum(_) | Swapped(true))))
+    }
 }
 
 /// Identifies an operation in a [`History`], so that its answer can be recorded later.
@@ -108,6 +125,28 @@ impl History {
                 _ => operation.answer = None,
             }
         }
+    }
+
+    /// Adds an [`Op::Evict`] for each time at which the key of a register was evicted. A register is named like its key, or by
+    /// [`part_of`].
+    pub fn add_evictions(&mut self, times_us: &dyn Fn(&str) -> Vec<u64>) {
+        for (register, operations) in &mut self.keys {
+            let register = String::from_utf8_lossy(register);
+            let first_us: u64 = operations.iter().flatten().next().map_or(u64::MAX, |first| first.invoke_us);
+            let mut times_us: Vec<u64> = times_us(register.split(PART_SEPARATOR).next().unwrap_or_default());
+            times_us.retain(|&at_us| at_us >= first_us);
+            let evict =
+                |at_us| Operation { client: u64::MAX, invoke_us: at_us, op: Op::Evict(at_us), answer: None };
+            operations.extend(times_us.into_iter().map(evict).map(Some));
+        }
+    }
+
+    /// Whether an answered operation on a register has begun after an eviction.
+    pub fn outlasts_eviction(&self, register: &[u8]) -> bool {
+        let operations = || self.keys.get(register).into_iter().flatten().flatten();
+        let first = operations().find(|it| matches!(it.op, Op::Evict(_)));
+        first
+            .is_some_and(|first| operations().any(|it| it.answer.is_some() && it.invoke_us > first.invoke_us))
     }
 
     fn slot(&mut self, id: &HistoryId) -> Option<&mut Option<Operation>> {
@@ -198,7 +237,7 @@ fn step(value: &Option<Bytes>, op: &Op, outcome: Option<&Outcome>) -> Option<Opt
     let (after, answer) = match op {
         Op::Get => (value.clone(), Outcome::Value(value.clone())),
         Op::Set(new) => (Some(new.clone()), Outcome::Done),
-        Op::Delete => (None, Outcome::Removed(value.is_some())),
+        Op::Delete | Op::Evict(_) => (None, Outcome::Removed(value.is_some())),
         Op::Add(delta) => {
             let sum = number(value)?.checked_add(*delta)?;
             (Some(Bytes::from(sum.to_string())), Outcome::Sum(sum))
@@ -362,6 +401,11 @@ impl<'h> Search<'h> {
         let Some(after) = step(&self.value, op, outcome) else {
             return false;
         };
+        if let Op::Evict(at_us) = *op
+            && self.path.iter().any(|choice| self.operations[choice.operation].has_written_after(at_us))
+        {
+            return false;
+        }
         // Skip this order if the previous operation is in doubt and makes no difference to `operation`. The order in
         // which the previous operation never happened explains the same answers.
         if let Some(last) = self.path.last()

@@ -1,11 +1,21 @@
 //! The network between simulated nodes: which nodes reach each other, delays, and losses.
+//!
+//! A [reliable](NetworkConfig::is_reliable) network carries frames as QUIC's streams do: a lost packet or a cut delays a stream, or
+//! ends its link. A *harsh* network drops single frames from a live link, and may also duplicate and reorder frames. QUIC does
+//! none of that, but the protocols stay safe even then, and a directed test can thereby lose exactly one message.
+
+mod streams;
+
+pub(crate) use streams::StreamId;
 
 use crate::random::Random;
+use bytes::Bytes;
 use ringdove_core::frame::{Class, RECEIVING_REPORT_US};
 use ringdove_core::ids::NodeId;
 use ringdove_core::small_map::SmallMap;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
+use streams::Streams;
 
 /// How the network behaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,11 +24,13 @@ pub struct NetworkConfig {
     pub delay_us_min: u64,
     /// Longest delay of a frame.
     pub delay_us_max: u64,
-    /// Frames lost, per million.
+    /// Whether frames arrive once and in order for as long as their link lasts. Set this before the first frame is sent.
+    pub is_reliable: bool,
+    /// Packets lost, per million. Each frame and each datagram is one packet.
     pub loss_per_million: u32,
-    /// Frames delivered twice, per million.
+    /// Frames delivered twice by a harsh network, per million.
     pub duplicate_per_million: u32,
-    /// If true, frames of the same traffic class may overtake each other, and duplicates may arrive seconds late.
+    /// If true, a harsh network lets frames of the same traffic class overtake each other, and duplicates may arrive seconds late.
     pub reorder: bool,
     /// The bandwidth of each link in each direction; 0 is no limit.
     pub bytes_per_s: u64,
@@ -29,6 +41,7 @@ impl Default for NetworkConfig {
         NetworkConfig {
             delay_us_min: 50,
             delay_us_max: 500,
+            is_reliable: false,
             loss_per_million: 0,
             duplicate_per_million: 0,
             reorder: false,
@@ -37,8 +50,26 @@ impl Default for NetworkConfig {
     }
 }
 
+impl NetworkConfig {
+    /// The longest usual delay of a frame. If losses are frequent, a frame often waits for a retransmission in its stream.
+    pub fn hop_us(&self) -> u64 {
+        let has_losses: bool = self.is_reliable && self.loss_per_million > 10_000;
+        self.delay_us_max + if has_losses { retransmission_us(self.delay_us_max) } else { 0 }
+    }
+}
+
+/// How long a sender waits before it sends a lost packet again: a round trip, and QUIC's longest delay of an acknowledgement.
+fn retransmission_us(delay_us: u64) -> u64 {
+    2 * delay_us + 25_000
+}
+
+/// As for links in production: a link on which something is unanswered for this long is lost.
+const SILENCE_US: u64 = 2_800_000;
 /// The maximum delay of a late duplicate.
 const LATE_US_MAX: u64 = 4_000_000;
+
+/// The share of lost packets that end their links. It stands for a burst of losses, or for a reset by a middlebox.
+const FATAL_LOSSES_PER_MILLION: u32 = 500;
 
 /// Two nodes, the lower id first.
 type Pair = (NodeId, NodeId);
@@ -69,11 +100,18 @@ pub struct Network {
     arrivals: BTreeMap<(NodeId, NodeId, usize), u64>,
     /// The streams from one node to another, by [`Class::index`], while the bandwidth is limited.
     streams: BTreeMap<(NodeId, NodeId), [Stream; Class::ALL.len()]>,
+    /// The frames of a reliable network that have not arrived yet.
+    in_transit: Streams,
+    /// The number of links that have been opened.
+    opened: u64,
 }
 
 /// The state of a link.
 #[derive(Clone, Copy, Debug, Default)]
 struct Link {
+    /// The position among all links that have been opened.
+    number: u64,
+    opened_us: u64,
     /// When the link last worked, or was idle.
     heard_us: u64,
     /// Whether each node of the pair has sent something since.
@@ -111,12 +149,12 @@ impl Network {
         self.slow_us.clear();
     }
 
-    /// Whether all nodes reach each other with the usual delay, and frames keep their order.
+    /// Whether all nodes reach each other with the usual delay, and no live link loses or reorders frames.
     pub fn is_sound(&self) -> bool {
+        let NetworkConfig { is_reliable, reorder, loss_per_million, .. } = self.config;
         self.cuts.is_empty()
             && self.slow_us.is_empty()
-            && !self.config.reorder
-            && self.config.loss_per_million == 0
+            && (is_reliable || (!reorder && loss_per_million == 0))
     }
 
     /// Whether messages of `from` reach `to`.
@@ -129,10 +167,36 @@ impl Network {
         self.links.contains_key(&pair(a, b))
     }
 
+    /// When the link between two nodes was opened, if they have one.
+    pub fn linked_since_us(&self, a: NodeId, b: NodeId) -> Option<u64> {
+        self.links.get(&pair(a, b)).map(|link| link.opened_us)
+    }
+
+    /// When the last byte that waits for bandwidth leaves, in the fullest stream of frames other than snapshots.
+    pub fn busy_until_us(&self) -> u64 {
+        let classes = || Class::ALL.into_iter().filter(|&class| class != Class::Bulk);
+        let streams = self.streams.values().flat_map(|all| classes().map(|class| all[class.index()]));
+        streams.map(|stream| stream.busy_until_us).max().unwrap_or(0)
+    }
+
     /// Adds a link. Returns false if the link already exists.
     pub fn link(&mut self, a: NodeId, b: NodeId, now_us: u64) -> bool {
         self.ends.extend([(a, b), (b, a)]);
-        self.links.insert(pair(a, b), Link { heard_us: now_us, ..Link::default() }).is_none()
+        let is_new: bool = !self.linked(a, b);
+        if is_new {
+            self.in_transit.end(a, b);
+            if self.config.is_reliable {
+                self.arrivals.retain(|&(from, to, _), _| pair(from, to) != pair(a, b));
+            }
+            self.opened += 1;
+        }
+        let link: &mut Link = self.links.entry(pair(a, b)).or_insert(Link {
+            number: self.opened,
+            opened_us: now_us,
+            ..Link::default()
+        });
+        (link.heard_us, link.has_sent) = (now_us, [false; 2]);
+        is_new
     }
 
     /// Removes a link. Returns false if there was no link.
@@ -160,22 +224,17 @@ impl Network {
         self.half_open.remove(&(node, peer))
     }
 
-    /// Drops the links on which something has been unanswered for `silence_us`. Returns each node that notices, with its
+    /// Drops the links on which something has been unanswered for too long. Returns each node that notices, with its
     /// peer. A node that has sent nothing and is cut off notices later.
-    pub fn drop_silent(
-        &mut self,
-        now_us: u64,
-        silence_us: u64,
-        runs: impl Fn(NodeId) -> bool,
-    ) -> Vec<(NodeId, NodeId)> {
+    pub fn drop_silent(&mut self, now_us: u64, runs: impl Fn(NodeId) -> bool) -> Vec<(NodeId, NodeId)> {
         let Network { links, cuts, .. } = self;
         let lost = links.extract_if(.., |&(a, b), link| {
             if link.has_sent == [false; 2]
                 || (runs(a) && runs(b) && !cuts.contains(&(a, b)) && !cuts.contains(&(b, a)))
             {
-                *link = Link { heard_us: now_us, ..Link::default() };
+                (link.heard_us, link.has_sent) = (now_us, [false; 2]);
             }
-            now_us >= link.heard_us + silence_us
+            now_us >= link.heard_us + SILENCE_US
         });
         let mut noticing: Vec<(NodeId, NodeId)> = Vec::new();
         for ((a, b), Link { has_sent, .. }) in lost.collect::<Vec<(Pair, Link)>>() {
@@ -231,7 +290,57 @@ impl Network {
         (ends_us, reports)
     }
 
-    /// The arrival times of a frame sent now: none if the frame is lost, and two if it is duplicated.
+    /// Puts a frame on its reliable stream. Returns the stream and the time at which the frame is due there, or `None` if the
+    /// link has ended, or must end because of a loss.
+    pub(crate) fn send(
+        &mut self,
+        random: &mut Random,
+        now_us: u64,
+        (from, to): (NodeId, NodeId),
+        class: Class,
+        frame: Bytes,
+    ) -> Option<(StreamId, u64)> {
+        let id = StreamId::new(from, to, class, self.links.get(&pair(from, to))?.number);
+        let delay_us: u64 = self.delay_between_us(random, from, to);
+        let (mut at_us, mut timeout_us) = (now_us + delay_us, retransmission_us(delay_us));
+        while random.per_million(self.config.loss_per_million) {
+            if random.per_million(FATAL_LOSSES_PER_MILLION) || at_us + timeout_us > now_us + SILENCE_US {
+                return None;
+            }
+            (at_us, timeout_us) = (at_us + timeout_us, 2 * timeout_us);
+        }
+        self.in_transit.push(id, frame);
+        Some((id, self.behind_earlier_frames((from, to), class, at_us)))
+    }
+
+    fn behind_earlier_frames(&mut self, (from, to): (NodeId, NodeId), class: Class, at_us: u64) -> u64 {
+        let latest_us: &mut u64 = self.arrivals.entry((from, to, class.index())).or_default();
+        *latest_us = at_us.max(*latest_us + 1);
+        *latest_us
+    }
+
+    /// Takes the frame that is due on a reliable stream, if it arrives. A link that has ended still delivers the frames of a
+    /// live sender up to the first one that meets a cut, as a socket's buffer does for a process that resumes.
+    pub(crate) fn receive(&mut self, id: StreamId, sender_lives: bool) -> Option<Bytes> {
+        self.in_transit.pop(id, !self.delivers(id.from, id.to, sender_lives))
+    }
+
+    /// Whether a frame that is due now arrives. The frames of a dead sender are lost together with the link.
+    pub(crate) fn delivers(&self, from: NodeId, to: NodeId, sender_lives: bool) -> bool {
+        self.reaches(from, to) && (sender_lives || self.linked(from, to))
+    }
+
+    /// Returns a stream once for each frame that a cut has held up, if a running sender can now send that frame again.
+    pub(crate) fn retransmit(&mut self, runs: impl Fn(NodeId) -> bool) -> Vec<StreamId> {
+        let Network { in_transit, links, cuts, .. } = self;
+        in_transit.resume(|id| {
+            links.get(&pair(id.from, id.to)).is_some_and(|link| link.number == id.link())
+                && !cuts.contains(&(id.from, id.to))
+                && runs(id.from)
+        })
+    }
+
+    /// The arrival times of a frame that is sent now over a harsh network: none if the frame is lost, and two if it is duplicated.
     pub fn arrivals(
         &mut self,
         random: &mut Random,
@@ -253,9 +362,7 @@ impl Network {
         for delivery in 0..deliveries {
             let mut at_us = now_us + self.delay_between_us(random, from, to);
             if !self.config.reorder {
-                let latest = self.arrivals.entry((from, to, class.index())).or_default();
-                at_us = at_us.max(*latest + 1);
-                *latest = at_us;
+                at_us = self.behind_earlier_frames((from, to), class, at_us);
             } else if delivery > 0 && random.per_million(300_000) {
                 at_us += random.below(LATE_US_MAX);
             }

@@ -1,6 +1,7 @@
 //! One simulation run. It derives a cluster, faults and clients from a seed, and checks the invariants.
 
 use crate::capacity::CapacityCounts;
+use crate::cases::{CaseCounts, Checker};
 use crate::checks::{
     Checks, Pauses, Reserve, Room, Violation, crowded_zone, describe_memory, locked_partitions, lost,
     unfinished_transaction, unsettled,
@@ -53,8 +54,6 @@ pub struct Summary {
     pub committed: Committed,
     /// The outcomes of the clients' operations.
     pub outcomes: Outcomes,
-    /// The number of unique keys that were checked at the end, because their write or deletion was acknowledged.
-    pub unique: usize,
     /// Counters of the engines, all nodes together.
     pub work: Work,
     /// What has happened in the seed's [drill](crate::import::drill), which a campaign adds.
@@ -63,12 +62,8 @@ pub struct Summary {
     pub capacity: CapacityCounts,
     /// The number of invalid messages that the rogue member sent, all of which were refused.
     pub rogue: u64,
-    /// Transactions on several keys that were acknowledged and checked.
-    pub transactions: u64,
-    /// Keys whose history was checked, including the undecided ones.
-    pub keys: u64,
-    /// Keys for which it could not be decided whether their history is linearizable.
-    pub undecided: u64,
+    /// What the checkers have judged and excused.
+    pub cases: CaseCounts,
 }
 
 ringdove_core::counters! {
@@ -98,14 +93,6 @@ ringdove_core::counters! {
         divergent,
         /// Partitions that stayed offline until their loss was accepted.
         dead,
-        /// Times that the loss of a data directory was checked on copies of the other directories.
-        losses_checked,
-        /// Cuts that a standby has reached, and that were checked.
-        cuts,
-        /// Outages of more than a second during which no client was allowed to get an error.
-        pauses,
-        /// Keys with an idle time that have ended within both bounds.
-        sessions,
     }
 }
 
@@ -181,14 +168,11 @@ impl AddAssign for Summary {
         self.faults += other.faults;
         self.committed += other.committed;
         self.outcomes += other.outcomes;
-        self.unique += other.unique;
         self.work += other.work;
         self.drills += other.drills;
         self.capacity += other.capacity;
         self.rogue += other.rogue;
-        self.transactions += other.transactions;
-        self.keys += other.keys;
-        self.undecided += other.undecided;
+        self.cases += other.cases;
     }
 }
 
@@ -219,6 +203,11 @@ impl Scenario {
     /// The kind of faults that the scenario injects.
     pub fn fault_mode(&self) -> FaultMode {
         Run::new(self).fault_mode
+    }
+
+    /// Whether the nodes have little memory, and may evict any key.
+    pub fn is_cache(&self) -> bool {
+        Run::new(self).cluster.config().eviction.evicts_any_key()
     }
 }
 
@@ -314,12 +303,13 @@ impl Run {
             terms.engine.backlog_bytes_max = limits.between(10_000, 200_000) as usize;
             terms.engine.observer_bytes_per_s = limits.between(200_000, 2_000_000);
         }
+        terms.draw_links(&mut Random::new(scenario.seed ^ 0x11_4C));
         terms.draw_pauses(&mut Random::new(scenario.seed ^ 0xDE_AD), has_import);
         terms.allow_long_members();
         crate::trace::set_place(0, None);
         tracing::info!(?terms, "scenario");
         let mut cluster = Cluster::new(random.next(), terms.network, terms.engine, terms.settings);
-        cluster.errors = Some(Vec::new());
+        (cluster.outcomes, cluster.records_evictions) = (Some(Vec::new()), true);
         cluster.key_groups = draw_key_groups(scenario.seed);
         cluster.earlier_builds = is_mixed.then_some(builds);
         (cluster.shares_lanes, cluster.zones) = (shares_lanes, terms.zones);
@@ -395,7 +385,10 @@ impl Run {
         // Only one directory is lost at a time, so the other directories prove which replica is complete. Only a power
         // cut can destroy that proof.
         let guessed = self.cluster.committed.guessed;
-        if self.fault_mode == FaultMode::Outages && guessed > 0 && self.faults.counts.power_cuts == 0 {
+        if self.fault_mode == FaultMode::Outages
+            && self.cluster.cases.judge_unless(Checker::Recoveries, self.faults.counts.power_cuts > 0)
+            && guessed > 0
+        {
             return Err(self.broken("no loss is accepted after outages", format!("{guessed} partitions")));
         }
         if !self.excused_partitions().is_empty() {
@@ -419,7 +412,10 @@ impl Run {
             self.excused_partitions().into_iter().filter(|id| dead.contains(id)).collect();
         self.accept_losses(&dead)?;
         self.audit_transactions()?;
-        let (keys, undecided) = self.workload.check_linearizability(&self.cluster)?;
+        let evicted = self.cluster.evictions.check();
+        let evicted: u64 = evicted.map_err(|detail| self.broken("evictions follow the policy", detail))?;
+        self.cluster.cases.add(Checker::Evictions, evicted, 0);
+        self.workload.check_linearizability(&self.cluster)?;
         self.switch_to_standby()?;
         Ok(Summary {
             trace: self.cluster.trace,
@@ -429,14 +425,11 @@ impl Run {
             faults: self.faults.counts,
             committed: self.cluster.committed,
             outcomes: self.workload.outcomes,
-            unique: self.workload.unique_count(),
-            work: self.work(),
+            work: Work { dead: self.dead, ..Work::of(&self.cluster) },
             drills: DrillCounts::default(),
             capacity: CapacityCounts::default(),
             rogue: self.rogue.refused,
-            transactions: self.workload.transactions.committed(),
-            keys,
-            undecided,
+            cases: self.cluster.cases.counts(),
         })
     }
 
@@ -478,18 +471,6 @@ impl Run {
         self.workload.transactions.check(&self.cluster)
     }
 
-    fn work(&self) -> Work {
-        let cuts: u64 = self.import.as_ref().map_or(0, |run| run.import.cuts);
-        Work {
-            cuts,
-            dead: self.dead,
-            losses_checked: self.losses_checked,
-            pauses: self.pauses.covered,
-            sessions: self.workload.sessions.checked,
-            ..Work::of(&self.cluster)
-        }
-    }
-
     fn broken(&self, invariant: &'static str, detail: String) -> Violation {
         Violation { invariant, detail, at_us: self.cluster.now().mono_us }
     }
@@ -519,6 +500,7 @@ impl Run {
                 self.broken("offline partitions are reported", format!("the leader doesn't name {dead:?}"))
             );
         }
+        self.cluster.cases.add(Checker::AcceptedLosses, self.dead, 0);
         self.checks.excuse(dead);
         let live = self.cluster.live();
         let asked = self.cluster.random.pick(&live).expect("a node lives");
@@ -587,6 +569,7 @@ impl Run {
                 Step::Engine(node) => Some(node),
                 Step::Wake(CHECK) => {
                     self.checks.across(&self.cluster)?;
+                    self.pauses.has_overlapping_transactions = self.workload.transactions.overlap();
                     self.pauses.observe(&self.cluster);
                     self.faults.upgrade_outdated(&mut self.cluster);
                     self.workload.observe(&self.cluster);
@@ -630,7 +613,7 @@ impl Run {
             if let Some(node) = touched {
                 self.checks.after_input(&self.cluster, node)?;
             }
-            self.check_errors()?;
+            self.check_outcomes()?;
             if self.cluster.sync_us.is_some() {
                 self.check_lost_directory()?;
             }
@@ -643,20 +626,17 @@ impl Run {
         }
     }
 
-    /// Checks the errors that clients have received since the last call.
-    fn check_errors(&mut self) -> Result<(), Violation> {
-        for (node, request_id, error) in self.cluster.errors.as_mut().map(std::mem::take).unwrap_or_default()
+    /// Checks the outcomes that clients have received since the last call.
+    fn check_outcomes(&mut self) -> Result<(), Violation> {
+        for (node, request_id, error) in
+            self.cluster.outcomes.as_mut().map(std::mem::take).unwrap_or_default()
         {
-            let noted = self.cluster.op_kinds.iter().rfind(|it| (it.0, it.1) == (node, request_id));
-            let kind = noted.map(|&(_, _, kind)| kind).unwrap_or_default();
-            if !self.workload.cancels(node, request_id, kind.is_cancellable) && !Import::owns(request_id.sink)
-            {
-                self.pauses.check(&self.cluster, node, &error, kind).map_err(|detail| {
-                    self.broken(
-                        "the failure of another node is only a pause",
-                        format!("{detail} to {request_id:?}"),
-                    )
-                })?;
+            let kind = self.cluster.op_kinds.get(&(node, request_id)).copied().unwrap_or_default();
+            if self.workload.cancels(node, request_id, kind.is_cancellable) || Import::owns(request_id.sink) {
+                self.cluster.cases.excuse(Checker::Errors);
+            } else if let Err(detail) = self.pauses.check(&self.cluster, node, error.as_deref(), kind) {
+                let detail: String = format!("{detail} to {request_id:?}");
+                return Err(self.broken("the failure of another node is only a pause", detail));
             }
         }
         Ok(())

@@ -22,6 +22,9 @@ pub(crate) const VOLATILE: [EvictionPolicy; 4] = [
     EvictionPolicy::VolatileRandom,
 ];
 
+/// The share of runs whose network loses, duplicates or reorders frames inside live links.
+const HARSH_PER_MILLION: u32 = 100_000;
+
 /// How far the machines' clocks are off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Clocks {
@@ -140,6 +143,7 @@ impl Terms {
         let network = NetworkConfig {
             delay_us_min: random.between(30, 300),
             delay_us_max: [500, 1_000, 5_000, 60_000][random.below(4) as usize],
+            is_reliable: false,
             loss_per_million: [0, 0, 1_000, 10_000, 50_000][random.below(5) as usize],
             duplicate_per_million: [0, 0, 1_000, 20_000][random.below(4) as usize],
             reorder: random.per_million(500_000),
@@ -158,14 +162,13 @@ impl Terms {
         };
         let clocks =
             [Clocks::Right, Clocks::Right, Clocks::Skewed, Clocks::Jumping][random.below(4) as usize];
-        // In some runs memory is scarce: keys with a time to live are evicted first, or writes are
-        // refused.
+        // In some runs memory is scarce: keys are evicted, or writes are refused.
         let scarce = random.per_million(200_000);
         // The policy is chosen without advancing `random`, so that recorded seeds keep their faults.
         let variant = random.clone().below(12) as usize;
         let eviction = match (scarce, random.below(5)) {
-            (true, 0) => ANY_KEY[variant % ANY_KEY.len()],
-            (true, 1 | 2) => VOLATILE[variant % VOLATILE.len()],
+            (true, 0 | 1) => ANY_KEY[variant % ANY_KEY.len()],
+            (true, 2) => VOLATILE[variant % VOLATILE.len()],
             _ => EvictionPolicy::NoEviction,
         };
         // In `Losses` runs, snapshots may be throttled so that nodes die before replicas are rebuilt.
@@ -191,8 +194,6 @@ impl Terms {
             think_us_max: [20_000, 60_000, 100_000][random.below(3) as usize],
             value_bytes: if scarce || lossy { 200 } else { 0 },
             clock_spread_ms: clocks.spread_ms(),
-            evicts: eviction != EvictionPolicy::NoEviction,
-            evicts_all: eviction.evicts_any_key(),
             splits: fault_mode == FaultMode::Pair,
             swaps: false,
         };
@@ -230,14 +231,22 @@ impl Terms {
         }
     }
 
+    /// Gives nine in ten runs links like those of QUIC.
+    pub fn draw_links(&mut self, random: &mut Random) {
+        if !random.per_million(HARSH_PER_MILLION) {
+            self.network =
+                NetworkConfig { is_reliable: true, duplicate_per_million: 0, reorder: false, ..self.network };
+        } else if self.network.loss_per_million == 0 {
+            self.network.reorder = true;
+        }
+    }
+
     /// Gives some runs the conditions under which no client may get an error, and lets some swap databases.
     pub fn draw_pauses(&mut self, random: &mut Random, has_import: bool) {
-        self.has_only_deaths =
-            matches!(self.fault_mode, FaultMode::Survivable | FaultMode::Pair) && random.per_million(300_000);
-        if self.has_only_deaths {
-            (self.network.loss_per_million, self.network.reorder) = (0, false);
-        }
-        let keeps_keys: bool = self.fault_mode == FaultMode::Survivable && !self.workload.evicts_all;
+        self.has_only_deaths = matches!(self.fault_mode, FaultMode::Survivable | FaultMode::Pair)
+            && random.per_million(300_000)
+            && self.network.is_reliable;
+        let keeps_keys: bool = self.fault_mode == FaultMode::Survivable;
         self.workload.swaps =
             keeps_keys && !self.network.reorder && !has_import && random.per_million(500_000);
     }

@@ -9,7 +9,7 @@ pub use policy::{Coldness, EvictionPolicy};
 
 use crate::EntryKind;
 use crate::arena::{Arena, EntryId};
-use crate::entry;
+use crate::entry::{self, EntryView};
 use crate::index::IndexPosition;
 use crate::keyspace::{Keyspace, mix};
 use crate::shard::Shard;
@@ -97,15 +97,15 @@ impl Shard {
 
 impl Keyspace<'_> {
     /// Evicts a candidate of this partition and logs the delete. Returns false if the entry is already gone, or if
-    /// a transaction needs the entry. `is_locked` tells whether a transaction has locked a key.
-    pub fn evict(&mut self, candidate: &Candidate, is_locked: impl Fn(&[u8]) -> bool) -> bool {
+    /// a transaction needs the entry. `confirm` has the last word.
+    pub fn evict(&mut self, candidate: &Candidate, confirm: impl Fn(&EntryView<'_>) -> bool) -> bool {
         debug_assert!(self.undo_log.is_none(), "no eviction may run during a transaction");
         self.shard.assert_not_paused();
         let prefix = candidate.scrambled_prefix ^ candidate.salt;
         let position = self.shard.index().position_of(prefix, EntryId(candidate.id));
         let position = position.filter(|&position| {
             let view = self.arena.view(self.shard.id(position));
-            view.map != MapId::TRANSACTIONS && view.value.kind() != EntryKind::LOCK && !is_locked(view.key)
+            view.map != MapId::TRANSACTIONS && view.value.kind() != EntryKind::LOCK && confirm(&view)
         });
         position.map(|position| self.remove_victim(position)).is_some()
     }

@@ -398,9 +398,9 @@ fn volatile_policies_offer_only_entries_with_an_expiry() {
     while let Some(candidate) =
         primary.shard.eviction_candidate(&primary.arena, EvictionPolicy::VolatileLru, START_MS, random.next())
     {
-        assert!(primary.keyspace().evict(&candidate, |_| false));
+        assert!(primary.keyspace().evict(&candidate, |_| true));
         assert!(
-            !primary.keyspace().evict(&candidate, |_| false),
+            !primary.keyspace().evict(&candidate, |_| true),
             "a candidate that was drawn twice is evicted once"
         );
     }
@@ -632,7 +632,7 @@ fn evicting_a_long_value_gives_its_bytes() {
     drop(large);
     let before = primary.arena.bytes_used();
     let candidate = primary.shard.eviction_candidate(&primary.arena, EvictionPolicy::AllKeysLru, START_MS, 1);
-    assert!(primary.keyspace().evict(&candidate.expect("the only entry"), |_| false));
+    assert!(primary.keyspace().evict(&candidate.expect("the only entry"), |_| true));
     let freed = before - primary.arena.bytes_used();
     assert!((5 << 20..6 << 20).contains(&freed), "{freed}");
     assert!(primary.arena.bytes_used() < 1 << 20);

@@ -31,7 +31,7 @@ pub use activity::Activity;
 pub(crate) use deadline::Deadline;
 pub(crate) use held_reads::HeldReads;
 pub use memory::Memory;
-pub use node_view::NodeView;
+pub use node_view::{EvictionWatch, NodeView};
 pub(crate) use observers::Observed;
 pub(crate) use outbox::HELD_BACK_BYTES_MIN;
 pub use outbox::{ForNode, Outbox};

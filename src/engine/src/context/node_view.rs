@@ -15,10 +15,13 @@ use ringdove_core::role::OutOfService;
 use ringdove_core::script::{CountingStopwatch, Stopwatch};
 use ringdove_core::table::{Assignment, ClusterSettings, MemberStatus, Survival, Table};
 use ringdove_core::time::Now;
-use ringdove_store::EvictionPolicy;
+use ringdove_store::{EntryView, EvictionPolicy};
 use smallvec::SmallVec;
 use std::fmt::Write as _;
 use std::sync::Arc;
+
+/// Sees each entry that the node's policy is about to evict.
+pub type EvictionWatch = Arc<dyn Fn(&EntryView<'_>) + Send + Sync>;
 
 /// Node-wide state of which each lane has a copy. The node passes changes on to the lanes.
 #[derive(Clone)]
@@ -29,6 +32,8 @@ pub struct NodeView {
     pub now: Now,
     /// Measures how long scripts run.
     pub stopwatch: Arc<dyn Stopwatch>,
+    /// Tells the simulator which keys a cache may have lost.
+    pub eviction_watch: Option<EvictionWatch>,
     /// Limits and timeouts.
     pub config: EngineConfig,
     /// The current partition table.
@@ -37,8 +42,8 @@ pub struct NodeView {
     pub majority_until_us: u64,
     /// The latest table version that members had announced when this node last regained its majority.
     pub missed_version: TableVersion,
-    /// When the set of live members last changed.
-    pub live_since_us: u64,
+    /// Since when the members have had the chance to answer: the set of live members has not changed, and this node has run.
+    pub listening_since_us: u64,
     /// The other nodes whose memory is full.
     pub full: SmallVec<[NodeId; 4]>,
     /// While the cluster is read-only, the other nodes that exceed their memory limits, each with its usage and its limit.
@@ -103,11 +108,12 @@ impl NodeView {
             me,
             now: Now::default(),
             stopwatch: CountingStopwatch::shared(1),
+            eviction_watch: None,
             config,
             table: Arc::new(Table::new(Incarnation(0), settings)),
             majority_until_us: u64::MAX,
             missed_version: TableVersion(0),
-            live_since_us: 0,
+            listening_since_us: 0,
             full: SmallVec::new(),
             overfull: Vec::new(),
             outgrown: SmallVec::new(),
@@ -273,10 +279,10 @@ impl NodeView {
                 || (self.table.requires_majority() && !self.table.is_live(self.me)))
     }
 
-    /// Whether this node has had no quorum for longer than `minority_timeout_us`. After the live members change,
-    /// they first get the duration of one lease to answer.
+    /// Whether this node has had no quorum for longer than `minority_timeout_us`. After the live members change, and after
+    /// a pause of this node, the members first get the duration of one lease to answer.
     pub fn in_minority(&self) -> bool {
-        let until_us = self.majority_until_us.max(self.live_since_us + self.config.peers.lease_us);
+        let until_us = self.majority_until_us.max(self.listening_since_us + self.config.peers.lease_us);
         self.now.mono_us >= until_us.saturating_add(self.config.minority_timeout_us)
     }
 

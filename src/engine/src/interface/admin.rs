@@ -2,6 +2,7 @@
 
 use super::Engine;
 use crate::config::EngineConfig;
+use crate::context::EvictionWatch;
 use crate::message::Message;
 use crate::node::{Node, SwapError};
 use ringdove_commands::op::Submitted;
@@ -37,6 +38,11 @@ impl Admin<'_> {
         self.engine.update_ceiling();
         // Update the lanes now, because the very next write must be checked against the new memory limit.
         self.engine.lanes().divide_memory();
+    }
+
+    /// Shows each entry to `watch` before the node's policy evicts it.
+    pub fn watch_evictions(&mut self, watch: EvictionWatch) {
+        self.engine.node.cx.view.edit().eviction_watch = Some(watch);
     }
 
     /// Sets the host name that this node announces to Redis clients in the place of its IP address.

@@ -5,6 +5,7 @@ use crate::config::EngineConfig;
 use crate::context::NodeView;
 use crate::peers::Peers;
 use ringdove_core::ids::{NodeId, TableVersion};
+use ringdove_core::mutants::Mutant;
 use ringdove_core::pubsub::Subscribers;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
@@ -39,7 +40,19 @@ impl SharedView {
     /// Sets the time of the current input. The engine passes the time to a lane whenever it calls that lane.
     #[inline(always)]
     pub(crate) fn set_now(&mut self, now: Now) {
+        if now.mono_us > self.view.now.mono_us + self.view.config.minority_timeout_us {
+            self.note_pause(now);
+        }
         self.view.now = now;
+    }
+
+    /// Keeps the silence of the members during a pause of this node from putting the node in a minority. The node would otherwise
+    /// refuse the operations that healthy nodes have forwarded, before it has read the answers of those nodes.
+    #[cold]
+    fn note_pause(&mut self, now: Now) {
+        if !self.in_minority() && !self.config.mutation.is(Mutant::BlameMembersForPause) {
+            self.edit().listening_since_us = now.mono_us;
+        }
     }
 
     /// Sets the partition table, which all lanes must already have installed.
@@ -81,7 +94,7 @@ impl SharedView {
 
     /// Records that the set of live members has changed, and recomputes the majority.
     pub(crate) fn live_members_changed(&mut self, peers: &Peers) {
-        self.view.live_since_us = self.view.now.mono_us;
+        self.view.listening_since_us = self.view.now.mono_us;
         self.update_majority(peers);
     }
 
@@ -133,6 +146,7 @@ impl SharedView {
     /// count.
     pub(super) fn distrust_leases(&mut self, peers: &mut Peers, now: Now) {
         self.set_now(now);
+        self.note_pause(now);
         peers.distrust_leases(now.mono_us);
         self.edit_subscribers().trusted_from_us = now.mono_us;
         self.update_majority(peers);

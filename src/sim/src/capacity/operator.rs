@@ -6,6 +6,7 @@
 //!   cache. It comprises a short stop of a node with a directory, and in a cache also a short crash or pause of such a node.
 
 use super::stage::{Fill, Promise, Stage};
+use crate::cases::Checker;
 use crate::checks::{Change, Reserve, Room, Violation};
 use crate::clock::Clock;
 use crate::cluster::{NodeSpec, STOP_STEP_US, STOP_US_MAX, SimSeeds};
@@ -366,6 +367,7 @@ impl<'s> Operator<'s> {
         let after: Room = self.room().after(change);
         self.begin(&format!("{change:?}"), self.promise_for(after.fits(Reserve::Kept), false));
         let is_accepted: bool = self.request(node, request)?;
+        self.stage.cluster.cases.judge(Checker::Resizes);
         if let Some(detail) = wrong_answer(&after, self.is_cache, is_accepted) {
             return Err(self.stage.broken("a change is refused if it cannot fit, and only then", detail));
         }

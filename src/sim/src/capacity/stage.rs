@@ -2,6 +2,7 @@
 
 use super::CapacityCounts;
 use super::client::{Client, Written};
+use crate::cases::Checker;
 use crate::checks::{
     Change, Checks, Reserve, Room, Violation, crowded_zone, describe_memory, missing_reserve, uneven_memory,
     uneven_primaries, unsettled,
@@ -119,7 +120,8 @@ impl Stage {
         for Written { sent_us, refusal } in
             written.map_err(|detail| self.broken("reads and deletes work on full nodes", &detail))?
         {
-            match (refusal, self.accepts_from_us.is_some_and(|from_us| sent_us >= from_us)) {
+            let may_fail: bool = self.accepts_from_us.is_none_or(|from_us| sent_us < from_us);
+            match (refusal, self.cluster.cases.judge_unless(Checker::Refusals, may_fail)) {
                 (Some(refusal), true) => return Err(self.broken("no needless OOM", &refusal)),
                 (Some(_), false) => self.counts.refused_writes += 1,
                 (None, is_promised) => self.counts.promised_writes += u64::from(is_promised),
@@ -253,6 +255,7 @@ impl Stage {
     /// Checks the reserve, the memory and the primaries of each node, and the zones if the data fits.
     pub fn check_evenness(&self) -> Result<(), Violation> {
         let cluster: &Cluster = &self.cluster;
+        cluster.cases.judge(Checker::Balance);
         let crowded = || crowded_zone(cluster, &[]).filter(|_| Room::of(cluster).fits(Reserve::Kept));
         match uneven_memory(cluster).or_else(|| uneven_primaries(cluster)).or_else(crowded) {
             Some(detail) => Err(self.broken("a full cluster ends even", &detail)),

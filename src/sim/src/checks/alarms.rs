@@ -1,11 +1,13 @@
 //! Checks that no engine raises one of its internal alarms, because every alarm indicates a bug.
 
 use super::Finding;
+use crate::cases::Checker;
 use crate::cluster::Cluster;
 
 pub(super) fn silent(cluster: &Cluster) -> Finding {
     for (node, sim) in &cluster.nodes {
         let stats = sim.engine.view().stats();
+        cluster.cases.judge(Checker::Alarms);
         let alarms = [
             ("digest_mismatches", stats.digest_mismatches),
             ("snapshot_mismatches", stats.snapshot_mismatches),

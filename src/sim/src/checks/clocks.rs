@@ -3,6 +3,7 @@
 //! The `commits` module checks that a partition's clock does not go back when another replica becomes primary.
 
 use super::{Finding, Observation};
+use crate::cases::Checker;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId, Version};
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ impl Clocks {
             self.latest.remove(&(node, partition.id));
             return Ok(());
         };
-        if partition.paused_script().is_some() {
+        if !seen.cluster.cases.judge_unless(Checker::Clocks, partition.paused_script().is_some()) {
             // Nobody sees the versions of a paused script, and undoing the script takes them back.
             return Ok(());
         }

@@ -6,6 +6,7 @@
 //! majority.
 
 use super::{Finding, Observation};
+use crate::cases::Checker;
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, Version};
 use ringdove_core::small_map::SmallMap;
@@ -103,6 +104,7 @@ impl Commits {
         // Skip nodes that have moved to another incarnation: they have started over, or follow another primary.
         let same = |holder: &&NodeId| cluster.engine(**holder).table().incarnation == incarnation;
         for &holder in holders.iter().filter(|_| replica.commit > Sequence(0)).filter(same) {
+            cluster.cases.judge(Checker::Commits);
             let other = cluster.nodes[&holder].partition(id);
             let held = other.and_then(|other| other.replica.as_ref()).map(|replica| replica.last);
             if held.is_none_or(|held| held < replica.commit) {
@@ -135,6 +137,7 @@ impl Commits {
             return Ok(());
         }
         let reached = self.until(id, (incarnation, epoch));
+        seen.cluster.cases.add(Checker::Promotions, u64::from(reached.sequence > Sequence(0)), 0);
         if replica.last < reached.sequence {
             let committed = reached.sequence;
             return Err(format!(

@@ -5,6 +5,7 @@
 //! type, and it notices a write that was in doubt and reappears beneath later writes.
 
 use super::Finding;
+use crate::cases::Checker;
 use crate::cluster::{Cluster, SimNode};
 use ringdove_core::ids::{Epoch, Incarnation, PartitionId, Sequence};
 use ringdove_core::sort;
@@ -79,12 +80,12 @@ impl Histories {
                 members.filter_map(|sim| sim.partition(partition.id)).collect();
             earlier.retain(|other| other.epoch < partition.epoch);
             sort::by_key(&mut earlier, |other| other.epoch);
-            earlier.into_iter().try_for_each(|other| self.extend(incarnation, other))?;
+            earlier.into_iter().try_for_each(|other| self.extend(cluster, incarnation, other))?;
         }
-        self.extend(incarnation, partition)
+        self.extend(cluster, incarnation, partition)
     }
 
-    fn extend(&mut self, incarnation: Incarnation, partition: &Partition) -> Finding {
+    fn extend(&mut self, cluster: &Cluster, incarnation: Incarnation, partition: &Partition) -> Finding {
         let (Role::Primary(primary), Some(replica)) = (&partition.role, &partition.replica) else {
             return Ok(());
         };
@@ -94,6 +95,7 @@ impl Histories {
         }
         let (epoch, last, digest) = primary.began_with();
         if epoch > history.epoch && history.epoch > Epoch(0) {
+            cluster.cases.judge(Checker::Histories);
             history.allows((last, digest)).map_err(|why| format!("{} {epoch}: {why}", partition.id))?;
             history.digests.split_off(&last.next());
         }

@@ -4,6 +4,7 @@
 //! checks the leases themselves.
 
 use super::{Finding, Observation};
+use crate::cases::Checker;
 use ringdove_core::ids::{Epoch, Incarnation, PartitionId, Sequence};
 use ringdove_engine::partition::Role;
 use std::collections::BTreeMap;
@@ -53,7 +54,7 @@ fn alone(seen: Observation<'_>, committed: Sequence) -> Finding {
         let survivor = cluster.engine(node).table().carried_by;
         let is_split = their_incarnation != incarnation
             && !followers.clone().any(|follower| Some(follower.node) == survivor);
-        if is_split {
+        if !cluster.cases.judge_unless(Checker::Leases, is_split) {
             continue;
         }
         let alone = followers.peek().is_none();

@@ -2,6 +2,7 @@
 //! number have the same digest.
 
 use super::Finding;
+use crate::cases::Checker;
 use crate::cluster::Cluster;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_engine::partition::{Partition, Replica};
@@ -39,6 +40,7 @@ pub(super) fn prefixes(cluster: &Cluster) -> Finding {
             continue;
         }
         for (node, replica) in others {
+            cluster.cases.judge(Checker::Prefixes);
             if replica.last > first.last {
                 return Err(format!(
                     "{id}: {node} holds {}, its primary {primary} {}",
@@ -71,10 +73,13 @@ pub(super) fn digests(cluster: &Cluster) -> Finding {
     for (id, replicas) in in_sync_replicas(cluster) {
         let Some(((primary, first), others)) = replicas.split_first() else { continue };
         let Some(partition) = cluster.nodes[primary].partition(id) else { continue };
-        if !partition.is_primary() || partition.paused_script().is_some() {
+        if !partition.is_primary() {
             continue;
         }
         for (node, replica) in others.iter().filter(|(_, replica)| replica.last == first.last) {
+            if !cluster.cases.judge_unless(Checker::Digests, partition.paused_script().is_some()) {
+                continue;
+            }
             let (mine, theirs) = (first.shard.digest(), replica.shard.digest());
             if mine != theirs || first.shard.len() != replica.shard.len() {
                 return Err(format!(

@@ -7,6 +7,7 @@
 
 use super::Finding;
 use super::histories::Histories;
+use crate::cases::Checker;
 use crate::cluster::{Cluster, Step};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion, VoterId};
 use ringdove_core::table::Table;
@@ -107,11 +108,13 @@ impl LostDirectory {
             };
             for partition in second.engine(node).partitions().iter().filter(|it| it.is_primary()) {
                 if awaited.remove(&partition.id) || excused.remove(&partition.id) {
+                    cluster.cases.judge(Checker::LostDirectory);
                     continues_history(histories, table, partition)
                         .map_err(|why| describe(table, partition.id, lost, &why))?;
                 }
             }
         }
+        cluster.cases.add(Checker::LostDirectory, 0, (excused.len() + awaited.len()) as u64);
         let has_leader: bool = second.live().into_iter().any(|node| second.engine(node).is_leading());
         match awaited.first() {
             Some(&id) if has_leader => Err(describe(table, id, lost, "it stays offline")),

@@ -1,6 +1,7 @@
 //! Invariant (n): no snapshot takes a node far over its memory limit.
 
 use super::Finding;
+use crate::cases::Checker;
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::small_map::SmallMap;
@@ -15,14 +16,15 @@ impl Memory {
     pub(super) fn check(&mut self, cluster: &Cluster, node: NodeId) -> Finding {
         let engine = cluster.engine(node);
         let bytes_max: u64 = engine.config().bytes_max;
-        if bytes_max == 0
-            || engine.config().eviction != EvictionPolicy::NoEviction
-            || engine.table().level < Level::PLACEMENT_BY_BYTES
-        {
+        if bytes_max == 0 {
             return Ok(());
         }
         let received: u64 = engine.stats().snapshot_bytes_received;
-        if self.0.insert(node, received).unwrap_or(0) == received {
+        let is_excused: bool = engine.config().eviction != EvictionPolicy::NoEviction
+            || engine.table().level < Level::PLACEMENT_BY_BYTES;
+        if self.0.insert(node, received).unwrap_or(0) == received
+            || !cluster.cases.judge_unless(Checker::Memory, is_excused)
+        {
             return Ok(());
         }
         // An old replica remains until its successor is complete.

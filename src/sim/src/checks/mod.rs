@@ -29,13 +29,14 @@ mod transactions;
 mod zones;
 
 pub use monitor::Monitor;
-pub(crate) use pauses::Pauses;
+pub use pauses::Pauses;
 pub use room::{Change, Reserve, Room, uneven_memory, uneven_primaries};
 pub(crate) use room::{describe_memory, missing_reserve};
 pub use settled::{lost, unsettled};
 pub use transactions::{locked_partitions, unfinished_transaction};
 pub use zones::crowded_zone;
 
+use crate::cases::Checker;
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version, VoterId};
 use ringdove_core::small_map::SmallMap;
@@ -191,6 +192,9 @@ impl Checks {
         named("(a) one active primary per epoch", self.primaries.check(seen))?;
         named("(b) a promised epoch never decreases", self.promises.check(seen))?;
         if self.excused.contains(&seen.partition.id) {
+            use Checker::{Clocks, Commits, Histories, Leases, Promotions, Readers, Replicas, StandIns};
+            let skipped = [Promotions, Commits, Leases, Readers, Replicas, StandIns, Histories, Clocks];
+            skipped.into_iter().for_each(|checker| seen.cluster.cases.excuse(checker));
             return Ok(());
         }
         named("(d) a new primary has every committed write", self.commits.promoted(seen))?;

@@ -1,16 +1,15 @@
 //! The failure of another node is only a pause: a client gets no error, as long as its own node keeps serving and every
 //! partition is served again within the timeout of operations.
 //!
-//! The conditions are judged by the true state of the cluster. They must have held for longer than any operation can have
-//! waited. The check does not cover a network that loses or reorders frames, which QUIC hides from a real node.
+//! The conditions are judged by the processes, the network and the Raft log, and never by an engine's own opinion, which would let
+//! a wrong obstacle excuse its own errors. The conditions must have held for longer than any operation can have waited. The check
+//! does not cover a harsh network.
 
-use super::Finding;
+use crate::cases::Checker;
 use crate::cluster::{Cluster, OpKind};
-use ringdove_commands::op::ReplyBytes;
-use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId};
+use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId};
 use ringdove_core::small_map::SmallMap;
-use ringdove_core::table::{Assignment, Table};
-use ringdove_engine::partition::Role;
+use ringdove_core::table::{Assignment, Table, TableChange};
 use ringdove_engine::waiting::WaitReason;
 use std::ops::Range;
 
@@ -20,6 +19,8 @@ const LATE_US: u64 = 3_000_000;
 const RESUMING_US: u64 = 1_000_000;
 /// The messages in a row that a resumed transaction on several slots needs.
 const RESUMING_HOPS: u64 = 16;
+/// Frames that wait longer for bandwidth make a link a slow one, on which a few round trips exceed the timeout.
+const QUEUED_US_MAX: u64 = 1_000_000;
 /// With slower commits, the clients change the catalog more often than the Raft log can commit.
 const COMMIT_US_MAX: u64 = 1_000_000;
 
@@ -41,26 +42,26 @@ pub struct Pauses {
     unordered_frames: u64,
     /// When a frame was last lost or reordered.
     lost_us: u64,
-    /// The number of times that a partition was served again while the conditions held.
-    pub covered: u64,
+    /// Whether several clients are waiting for transactions on common keys.
+    pub has_overlapping_transactions: bool,
 }
 
 impl Pauses {
     /// Examines the cluster. Call this ten times a second.
     pub fn observe(&mut self, cluster: &Cluster) {
         let (now_us, timeout_us) = (cluster.now().mono_us, cluster.config().op_timeout_us);
-        let resuming_us: u64 = RESUMING_US + RESUMING_HOPS * cluster.network.config.delay_us_max;
+        let resuming_us: u64 = RESUMING_US + RESUMING_HOPS * cluster.network.config.hop_us();
         let Some(table) = cluster.agreed() else { return self.disturbed_us = now_us };
-        if is_contended(cluster)
-            || table.partition_ids().zip(&table.partitions).any(|(id, held)| !is_served(cluster, id, held))
+        if (has_long_links(cluster) && self.has_overlapping_transactions)
+            || table.partition_ids().any(|id| !can_be_served(cluster, table, id))
         {
             self.outage_us.get_or_insert(now_us..now_us).end = now_us;
-        } else if let Some(outage) = self.outage_us.take_if(|outage| now_us > outage.end + resuming_us) {
-            let is_long: bool = outage.end > outage.start + RESUMING_US;
-            self.covered += u64::from(is_long && self.has_held(cluster, self.disturbed_us));
+        } else if let Some(outage) = self.outage_us.take_if(|outage| now_us > outage.end + resuming_us)
+            && outage.end > outage.start + RESUMING_US
+        {
+            cluster.cases.judge_unless(Checker::Outages, !self.has_held(cluster, self.disturbed_us));
         }
-        let log = &cluster.log_config;
-        if log.slow_us_max + log.sync_us > COMMIT_US_MAX || now_us < log.unavailable_until_us {
+        if has_slow_log(cluster) {
             self.slow_log_us = now_us;
         }
         let has_lost_frame: bool = self.unordered_frames != cluster.network.unordered_frames;
@@ -77,6 +78,7 @@ impl Pauses {
                 .as_ref()
                 .is_some_and(|outage| outage.end + resuming_us >= outage.start + timeout_us)
             || !cluster.network.is_sound()
+            || cluster.network.busy_until_us() > now_us + QUEUED_US_MAX
             || table.catalog.is_read_only()
         {
             self.disturbed_us = now_us;
@@ -86,27 +88,40 @@ impl Pauses {
             let awaits_lost_frame: bool = self.lost_us + cluster.config().op_timeout_us < now_us
                 && cluster.engine(node).unanswered_us().is_some_and(|us| now_us <= self.lost_us + us);
             let is_superseded: bool = is_new_incarnation && table.carried_by != Some(node);
-            if awaits_lost_frame || is_superseded || !is_serving(cluster, node, table) {
+            let is_new: bool = !self.stopped_us.contains_key(&node);
+            if is_new || awaits_lost_frame || is_superseded || !is_serving(cluster, node, table) {
                 self.stopped_us.insert(node, now_us);
             }
         }
     }
 
-    /// Checks an error that `node` has given to a client.
-    pub fn check(&mut self, cluster: &Cluster, node: NodeId, error: &ReplyBytes, kind: OpKind) -> Finding {
-        let text = String::from_utf8_lossy(error);
-        self.observe(cluster);
-        let Some(&stopped_us) = self.stopped_us.get(&node).filter(|_| cluster.lives(node)) else {
-            return Ok(());
-        };
+    /// Checks the outcome of an operation of a client of `node`, which is either an error or a normal reply.
+    ///
+    /// # Errors
+    /// Fails for an error if the guarantee's conditions have held for as long as the operation can have waited.
+    pub fn check(
+        &mut self,
+        cluster: &Cluster,
+        node: NodeId,
+        error: Option<&[u8]>,
+        kind: OpKind,
+    ) -> Result<(), String> {
+        let text = error.map(String::from_utf8_lossy);
+        if text.is_some() {
+            self.observe(cluster);
+        }
+        let stopped_us: Option<&u64> = self.stopped_us.get(&node).filter(|_| cluster.lives(node));
+        let since_us: u64 = stopped_us.map_or(cluster.now().mono_us, |&at_us| at_us.max(self.disturbed_us));
         // A takeover gives out no fencing token of the former incarnation.
-        let since_us: u64 = stopped_us.max(if kind.takes_lock { self.incarnation_us } else { 0 });
+        let since_us: u64 = since_us.max(if kind.takes_lock { self.incarnation_us } else { 0 });
         let since_us: u64 = since_us.max(if kind.needs_log { self.slow_log_us } else { 0 });
         // A command that waits at several keys cancels the remaining waits itself, and hides their errors.
-        let is_cancelled: bool = kind.is_cancellable && text.contains(WaitReason::Cancelled.cause());
-        match self.has_held(cluster, since_us.max(self.disturbed_us) + kind.wait_us) && !is_cancelled {
-            true => Err(format!("{node} answers {}", text.trim_end())),
-            false => Ok(()),
+        let is_cancelled: bool =
+            kind.is_cancellable && text.as_ref().is_some_and(|it| it.contains(WaitReason::Cancelled.cause()));
+        let is_excused: bool = is_cancelled || !self.has_held(cluster, since_us + kind.wait_us);
+        match (cluster.cases.judge_unless(Checker::Errors, is_excused), text) {
+            (true, Some(text)) => Err(format!("{node} answers {}", text.trim_end())),
+            _ => Ok(()),
         }
     }
 
@@ -128,27 +143,39 @@ fn is_serving(cluster: &Cluster, node: NodeId, agreed: &Table) -> bool {
         && [own, agreed].into_iter().all(|table| table.is_live(node) && has_majority(table))
 }
 
-/// Whether a partition is held up by the locks of transactions, on links so long that each transaction takes over a second.
-/// Operations then queue for seconds even without a failure.
-fn is_contended(cluster: &Cluster) -> bool {
-    let waits_for_locks = |node: NodeId| {
-        cluster
-            .engine(node)
-            .waiting_by_reason()
-            .iter()
-            .any(|&(reason, count)| reason == WaitReason::Lock && count > 0)
-    };
-    RESUMING_HOPS * cluster.network.config.delay_us_max > RESUMING_US
-        && cluster.live().into_iter().any(waits_for_locks)
+/// Whether the Raft log is unavailable or too slow.
+fn has_slow_log(cluster: &Cluster) -> bool {
+    let log = &cluster.log_config;
+    log.slow_us_max + log.sync_us > COMMIT_US_MAX || cluster.now().mono_us < log.unavailable_until_us
 }
 
-/// Whether the primary of a partition can execute a write, and has the replicas to commit it.
-fn is_served(cluster: &Cluster, id: PartitionId, held: &Assignment) -> bool {
-    let is_ready = |node: NodeId| cluster.runs(node) && !cluster.engine(node).partitions().is_busy(id);
-    held.epoch > Epoch(0)
+/// Whether the links are so long that each transaction takes over a second. Operations then queue for seconds behind
+/// transactions that overlap, even without a failure.
+fn has_long_links(cluster: &Cluster) -> bool {
+    RESUMING_HOPS * cluster.network.config.hop_us() > RESUMING_US
+}
+
+/// Whether nothing outside the engines keeps a partition from committing a write. Enough replicas run as members, all of them have
+/// received the partition's assignment, and the Raft log is not working on a new epoch.
+fn can_be_served(cluster: &Cluster, table: &Table, id: PartitionId) -> bool {
+    let held: &Assignment = &table.partitions[id.index()];
+    let is_ready = |node: NodeId| {
+        cluster.runs(node) && table.is_live(node) && !cluster.nodes[&node].has_job_at(id) && {
+            let own: &Table = cluster.engine(node).table();
+            own.incarnation == table.incarnation
+                && own
+                    .assignment(id)
+                    .is_some_and(|own| own.epoch == held.epoch && own.ack_set().eq(held.ack_set()))
+        }
+    };
+    let ends_epoch = |change: &TableChange| match *change {
+        TableChange::Failover { partition, .. } | TableChange::Handover { partition, .. } => partition == id,
+        // Clients swap databases more often than a slow log can commit, and each swap seals two partitions.
+        TableChange::Swap { .. } => has_slow_log(cluster),
+        _ => false,
+    };
+    held.isr.contains(&held.primary)
         && held.ack_set().all(is_ready)
-        && cluster.engine(held.primary).partitions().get_with_state(id).is_some_and(|(partition, lane)| {
-            partition.obstacle(lane).is_none()
-                && matches!(&partition.role, Role::Primary(primary) if primary.ack_set_len() == held.ack_set().count())
-        })
+        && held.ack_set().count() >= table.replicas_needed_by(held.primary)
+        && !cluster.proposals().any(ends_epoch)
 }

@@ -1,6 +1,7 @@
 //! Invariant (a): each partition has at most one active primary per epoch.
 
 use super::{Finding, Observation};
+use crate::cases::Checker;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
 use std::collections::BTreeMap;
 
@@ -16,6 +17,7 @@ impl Primaries {
         if !partition.is_primary() {
             return Ok(());
         }
+        seen.cluster.cases.judge(Checker::Primaries);
         let full_epoch = (incarnation, partition.id, partition.epoch);
         let first = *self.seen.entry(full_epoch).or_insert(node);
         match first == node {

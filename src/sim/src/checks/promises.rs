@@ -5,6 +5,7 @@
 //! By *promising* an epoch, a node agrees to accept no more records of earlier epochs.
 
 use super::{Finding, Observation};
+use crate::cases::Checker;
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
 use std::collections::BTreeMap;
@@ -34,7 +35,9 @@ impl Promises {
         let now = (incarnation, partition.promised, partition.epoch);
         let before = self.latest.insert((node, partition.id), now).unwrap_or(now);
         let same_life = before.0 == incarnation;
-        if same_life && (now.1 < before.1 || now.2 < before.2) {
+        if seen.cluster.cases.judge_unless(Checker::Promises, !same_life)
+            && (now.1 < before.1 || now.2 < before.2)
+        {
             return Err(format!("{node} {}: {now:?} after {before:?}", partition.id));
         }
         if partition.promised < partition.epoch {
@@ -83,6 +86,7 @@ impl Promises {
             let stands = (engine.table().incarnation, partition.promised) == promised
                 && partition.promised > partition.epoch
                 && partition.primary() == deposed;
+            cluster.cases.add(Checker::Seals, u64::from(stands), 0);
             if stands && until_us > granted_until_us {
                 return Err(format!(
                     "{node} promised {id} {} away and granted {deposed} a lease until {until_us}",

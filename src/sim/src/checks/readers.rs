@@ -3,6 +3,7 @@
 //! Like `leases.rs`, this module checks the permission itself, because clients seldom read the right key at the right moment.
 
 use super::{Finding, Observation};
+use crate::cases::Checker;
 
 /// Compares the commit position of a primary with the replicas of all followers that may answer reads.
 pub(super) fn check(seen: Observation<'_>) -> Finding {
@@ -13,7 +14,7 @@ pub(super) fn check(seen: Observation<'_>) -> Finding {
         let Some((follower, lane)) = engine.partitions().get_with_state(partition.id) else { continue };
         // A paused process may resume at any moment, so check its clock even though it is not running.
         if let Some(theirs) = follower.replica.as_ref().filter(|theirs| theirs.last < replica.commit)
-            && engine.table().incarnation == incarnation
+            && cluster.cases.judge_unless(Checker::Readers, engine.table().incarnation != incarnation)
             && follower.may_read_replica(lane, cluster.now_at(other).mono_us)
         {
             return Err(format!(

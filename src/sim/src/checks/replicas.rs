@@ -2,6 +2,7 @@
 
 use super::commits::Commits;
 use super::{Finding, Observation};
+use crate::cases::Checker;
 use crate::cluster::SimNode;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
 use ringdove_core::table::Table;
@@ -66,6 +67,7 @@ impl Replicas {
             })
             .map(|(other, _)| *other)
             .collect();
+        cluster.cases.judge(Checker::Replicas);
         let up = table.owners().count();
         let wanted = usize::from(table.settings.replicas).min(up.max(1));
         if complete.len() < wanted {

@@ -3,6 +3,7 @@
 //! place of an absent member. Its snapshot is deferred in the hope that the member returns.
 
 use super::{Finding, Observation};
+use crate::cases::Checker;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_engine::partition::Role;
 use std::collections::BTreeMap;
@@ -42,6 +43,7 @@ impl StandIns {
             let staging = staging.filter(|staging| staging.attempt() == follower.attempt);
             let (Some(staging), Some(since)) = (staging, assignment.attachment(learner)) else { continue };
             let (key, after) = ((incarnation, id, learner, since, absent.node), staging.after());
+            cluster.cases.judge(Checker::StandIns);
             match self.began_after.get(&key) {
                 Some(&first) if first < after => {
                     return Err(format!(

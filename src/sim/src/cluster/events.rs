@@ -1,5 +1,6 @@
 //! The events of a simulation, and their order in the queue.
 
+use crate::network::StreamId;
 use bytes::Bytes;
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, NodeId, VoterId};
@@ -11,7 +12,10 @@ use std::sync::Arc;
 /// An event of the simulation.
 #[derive(Debug)]
 pub(crate) enum Event {
+    /// A frame of a harsh network.
     Frame(NodeId, NodeId, Bytes),
+    /// The next frame of a reliable stream is due.
+    Stream(StreamId),
     /// A part of a frame has arrived.
     Receiving(NodeId, NodeId, Class),
     Datagram(NodeId, NodeId, Bytes),
@@ -46,6 +50,7 @@ impl Event {
     pub(super) fn receiver(&self) -> Option<NodeId> {
         match self {
             Event::Frame(_, to, _) | Event::Receiving(_, to, _) | Event::Datagram(_, to, _) => Some(*to),
+            Event::Stream(id) => Some(id.to),
             Event::Tick(node, _) | Event::LinkUp(node, _) | Event::LinkDown(node, _) => Some(*node),
             Event::Applied(node, _) | Event::Lead(_, node, ..) | Event::Synced(node, _) => Some(*node),
             Event::LogWritten(node, ..) | Event::ScriptTurn(node) | Event::JobDone(node, _) => Some(*node),
@@ -58,6 +63,7 @@ impl Event {
     pub(super) fn summary(&self) -> (u64, u64, u64, u64) {
         match self {
             Event::Frame(from, to, frame) => (1, from.0, to.0, xxhash_rust::xxh3::xxh3_64(frame)),
+            Event::Stream(id) => (20, id.from.0, id.to.0, 0),
             Event::Datagram(from, to, bytes) => (2, from.0, to.0, xxhash_rust::xxh3::xxh3_64(bytes)),
             Event::Receiving(from, to, class) => (16, from.0, to.0, class.index() as u64),
             Event::LinkUp(node, peer) => (3, node.0, peer.0, 0),

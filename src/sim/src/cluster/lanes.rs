@@ -105,6 +105,11 @@ impl SimNode {
         let in_job = || self.jobs.values().find_map(|job| Some(job.lane().get_with_state(id)?.0));
         self.engine.view().partitions().get(id.index()).or_else(in_job)
     }
+
+    /// Whether the lane of a partition is lent to a job.
+    pub(crate) fn has_job_at(&self, id: PartitionId) -> bool {
+        self.jobs.values().any(|job| job.lane().get_with_state(id).is_some())
+    }
 }
 
 impl Cluster {

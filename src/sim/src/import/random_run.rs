@@ -1,6 +1,7 @@
 //! The import of a random run: its standby, its faults, and the operator who restarts it.
 
 use super::Import;
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::clock::Clock;
 use crate::cluster::{Blackout, Cluster, Directories, NodeSpec};
@@ -71,7 +72,7 @@ impl RandomImport {
         (import.delay_us, import.has_witnesses) = (random.pick(&[200, 2_000, 50_000]).unwrap_or(200), true);
         import.target_delay_us_max = random.pick(&[0, 0, 5_000]).unwrap_or(0);
         import.kills_per_million = random.pick(&[0, 2_000, 20_000]).unwrap_or(0);
-        import.may_lose = terms.workload.splits || terms.workload.evicts_all;
+        import.may_lose = terms.workload.splits;
         import.start();
         let expects_loss: bool = match terms.fault_mode {
             FaultMode::Survivable => false,
@@ -200,8 +201,14 @@ impl RandomImport {
             Some(Ok(())) if source.agreed().is_some_and(|table| !table.catalog.is_read_only()) => {
                 broken("a switch leaves one cluster open", "both are open".to_owned())
             }
-            Some(Ok(())) => Ok(true),
-            Some(Err(error)) if is_ahead && error.to_string().contains("ahead") => Ok(true),
+            Some(Ok(())) => {
+                source.cases.judge(Checker::Switches);
+                Ok(true)
+            }
+            Some(Err(error)) if is_ahead && error.to_string().contains("ahead") => {
+                source.cases.excuse(Checker::Switches);
+                Ok(true)
+            }
             Some(Err(error)) if error.to_string().contains("differ") => {
                 broken("a standby has the contents of its source", error.to_string())
             }

@@ -6,6 +6,7 @@
 use super::contents::Contents;
 use super::{SINK, submit};
 use crate::cluster::Cluster;
+use crate::evictions::Evictions;
 use crate::random::Random;
 use ringdove_commands::command::distributed::{Form, RequestWriter};
 use ringdove_core::ids::MapId;
@@ -80,8 +81,8 @@ impl Witnesses {
         format!("SETBIT bits:{} {} 1", self.bits % KEYS, self.bits / KEYS).split(' ').map(Vec::from).collect()
     }
 
-    /// Checks a copy of the source at the latest cut.
-    pub fn check(&self, copy: &Contents<'_>) -> Result<(), String> {
+    /// Checks a copy of the source at the latest cut. Returns false if keys of both clients have been evicted.
+    pub fn check(&self, copy: &Contents<'_>, evictions: &Evictions) -> Result<bool, String> {
         let ones = |key: u64| {
             copy.string(&format!("bits:{key}")).iter().map(|byte| u64::from(byte.count_ones())).sum()
         };
@@ -91,16 +92,18 @@ impl Witnesses {
         let (counts, balances): (Vec<u64>, Vec<i64>) =
             ((0..KEYS).map(ones).collect(), (0..ACCOUNTS).map(balance).collect());
         let total: u64 = counts.iter().sum();
-        if (0..KEYS).zip(&counts).any(|(key, &count)| count != (total + KEYS - 1 - key) / KEYS) {
+        let has_bits: bool = !(0..KEYS).any(|key| evictions.has(&format!("bits:{key}")));
+        let has_accounts: bool = !(0..ACCOUNTS).any(|account| evictions.has(&format!("account:{account}")));
+        if has_bits && (0..KEYS).zip(&counts).any(|(key, &count)| count != (total + KEYS - 1 - key) / KEYS) {
             return Err(format!("the cut has a write, but not an earlier one: {counts:?}"));
         }
-        if total < self.bits_before_cut {
+        if has_bits && total < self.bits_before_cut {
             return Err(format!("the cut has {total} of {} acknowledged writes", self.bits_before_cut));
         }
-        if balances.iter().sum::<i64>() != 0 {
+        if has_accounts && balances.iter().sum::<i64>() != 0 {
             return Err(format!("the cut has a part of a transaction: {balances:?}"));
         }
-        Ok(())
+        Ok(has_bits || has_accounts)
     }
 }
 

@@ -1,24 +1,30 @@
 //! Clients that cache counters with CLIENT TRACKING, one at each node, while other clients increment the counters.
 //!
-//! Two seconds after an increment is acknowledged, no cache at a running node may hold an older value.
+//! Two seconds after an increment is acknowledged, no cache at a running node may hold an older value. The same holds
+//! once a client has seen that an evicted counter is gone. The clients then continue with another counter.
 
 use super::connections::Connections;
 use super::single_writes::SingleWrites;
 use super::violation;
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::small_map::SmallMap;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The longest time for which a cache may be stale.
 const STALE_US_MAX: u64 = 2_000_000;
 /// The number of counters. A counter must often stay unchanged for seconds, because its next write repairs a cache.
 const KEYS: u64 = 16;
-/// One of this many runs has caches. The feeds of writes make a run slower.
+/// Where any key may be evicted, the clients switch to new counters after this time, so that cached keys grow cold.
+const WINDOW_US: u64 = 5_000_000;
+/// One of this many runs has caches, and so has each run that may evict any key. The feeds of writes make a run slower.
 const RUNS_PER_USE: u64 = 3;
+/// The floor of a counter whose eviction is known to be committed.
+const GONE: i64 = i64::MAX;
 /// Reads a key without declaring it.
 const UNDECLARED_GET: &str = "EVAL return(redis.call('get',ARGV[1])) 0";
 
@@ -50,6 +56,8 @@ pub(crate) struct Caches {
     recent: VecDeque<(u64, String, i64)>,
     /// The lowest value of each counter that a cache may hold.
     floors: BTreeMap<String, i64>,
+    /// The counters that caches have held, and that no client has asked about since their eviction.
+    cached: BTreeSet<String>,
     single_writes: SingleWrites,
 }
 
@@ -60,13 +68,17 @@ impl Client {
     }
 }
 
+fn evicts_any_key(cluster: &Cluster) -> bool {
+    cluster.config().eviction.evicts_any_key()
+}
+
 impl Caches {
     /// `loses_writes` is true if counters may fall, so that the run cannot check caches.
-    pub(crate) fn new(seed: u64, loses_writes: bool) -> Caches {
+    pub(crate) fn new(cluster: &Cluster, seed: u64, loses_writes: bool) -> Caches {
         let mut random = Random::new(!seed);
-        let is_active = !loses_writes && random.below(RUNS_PER_USE) == 0;
-        let (connections, of_nodes, recent, floors, single_writes) = Default::default();
-        Caches { random, is_active, connections, of_nodes, recent, floors, single_writes }
+        let is_active = !loses_writes && (random.below(RUNS_PER_USE) == 0 || evicts_any_key(cluster));
+        let (connections, of_nodes, recent, floors, cached, single_writes) = Default::default();
+        Caches { random, is_active, connections, of_nodes, recent, floors, cached, single_writes }
     }
 
     /// Sends no more commands, and checks no more caches.
@@ -90,16 +102,23 @@ impl Caches {
             if !cluster.runs(node) {
                 clients.runs_since_us = now_us;
             }
-            let is_stale =
-                |(key, value): &(&String, &i64)| self.floors.get(*key).is_some_and(|floor| *value < floor);
-            if let Some((key, value)) = clients.cache.iter().find(is_stale)
-                && now_us >= clients.runs_since_us + STALE_US_MAX
-            {
+            let was_paused: bool = now_us < clients.runs_since_us + STALE_US_MAX;
+            let is_stale = |(key, value): &(&String, &i64)| {
+                let floor: Option<&i64> = self.floors.get(*key);
+                floor.is_some_and(|&floor| {
+                    cluster.cases.judge_unless(Checker::Caches, was_paused)
+                        && **value < floor
+                        && (floor, **value) != (GONE, 0)
+                })
+            };
+            if let Some((key, value)) = clients.cache.iter().find(is_stale) {
                 let detail = format!("a client of {node} holds {key} = {value}, not {}", self.floors[key]);
                 return Err(violation(cluster, "no client cache stays stale", detail));
             }
         }
-        let key = format!("cached:{}", self.random.below(KEYS));
+        let window: u64 = if evicts_any_key(cluster) { now_us / WINDOW_US } else { 0 };
+        let key: String =
+            cluster.evictions.unevicted(&format!("cached:{}", window * KEYS + self.random.below(KEYS)));
         let mut nodes = cluster.live();
         nodes.retain(|&node| cluster.runs(node) && cluster.engine(node).level_max() >= Level::FEEDS);
         self.single_writes.step(cluster, &mut self.connections, &mut self.random, &nodes)?;
@@ -118,6 +137,12 @@ impl Caches {
                 if uses_script { UNDECLARED_GET } else { command },
                 &key,
             );
+        }
+        if let Some((_, Clients { writer, .. })) =
+            self.of_nodes.iter_mut().find(|(node, _)| cluster.runs(**node))
+        {
+            let evicted: Vec<String> = self.cached.extract_if(.., |key| cluster.evictions.has(key)).collect();
+            evicted.iter().for_each(|key| writer.send(&mut self.connections, cluster, "GET", key));
         }
         self.take_replies(cluster);
         Ok(())
@@ -155,7 +180,9 @@ impl Caches {
                     (b'>', key) => drop(cache.remove(key)),
                     (kind, value) => {
                         let key = reader.in_flight.pop_front().expect("each reply has a command");
-                        if matches!(kind, b'$' | b'_') {
+                        // An evicted counter may have begun again.
+                        if matches!(kind, b'$' | b'_') && !cluster.evictions.has(&key) {
+                            self.cached.insert(key.clone());
                             cache.insert(key, value.parse().unwrap_or(0));
                         }
                     }
@@ -163,7 +190,10 @@ impl Caches {
             }
             for reply in self.connections.take(writer.id) {
                 let key = writer.in_flight.pop_front().expect("each reply has a command");
-                let value = reply.strip_prefix(':').and_then(|value| value.parse().ok());
+                let is_gone: bool = reply == "$-1";
+                cluster.cases.add(Checker::EvictedEntries, is_gone.into(), 0);
+                let value =
+                    reply.strip_prefix(':').and_then(|value| value.parse().ok()).or(is_gone.then_some(GONE));
                 self.recent.extend(value.map(|value| (cluster.now().mono_us, key, value)));
             }
         }

@@ -10,6 +10,7 @@ mod exclusions;
 mod users;
 
 use super::violation;
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::{Cluster, OpKind};
 use crate::random::Random;
@@ -176,7 +177,7 @@ impl CatalogWorkload {
         // A call may wait for code that its node is loading.
         let is_load = |&(at, request): &(NodeId, Request)| at == node && matches!(request, Request::Load(_));
         if is_load(&(node, request)) || self.pending.values().any(is_load) {
-            cluster.op_kinds.push((node, request_id, OpKind::awaiting_log()));
+            cluster.op_kinds.insert((node, request_id), OpKind::awaiting_log());
         }
         match submit_call(cluster, node, request_id, args) {
             Some(reply) => return self.check(cluster, node, request, &reply),
@@ -204,8 +205,15 @@ impl CatalogWorkload {
                 self.acknowledged.push(code);
                 return self.call_everywhere(cluster, code);
             }
-            (Request::ExcusedCall(_), _) => true,
-            (Request::Call(code), _) if !self.must_have(cluster, node, code) => true,
+            (Request::ExcusedCall(_), _) => {
+                cluster.cases.excuse(Checker::Code);
+                true
+            }
+            (Request::Call(code), _)
+                if !cluster.cases.judge_unless(Checker::Code, !self.must_have(cluster, node, code)) =>
+            {
+                true
+            }
             // A version whose load was in doubt may be applied at any later time.
             (Request::Call(code), Some(result)) if code.is_function => {
                 result >= code.number || self.acknowledged.iter().all(|earlier| earlier.number != result)

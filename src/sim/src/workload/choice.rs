@@ -70,14 +70,14 @@ impl Workload {
             return pending;
         }
         let has_hashes = cluster.earlier_builds.is_none();
-        // With splits or eviction, a hash could vanish before the client renames or copies it.
-        let may_build = has_hashes && !self.config.splits && !self.config.evicts;
+        // With splits, a hash could vanish before the client renames or copies it.
+        let may_build = has_hashes && !self.config.splits;
         if may_build && let Some(pending) = self.choose_built(cluster, index, node, &fresh) {
             return pending;
         }
-        if !self.config.evicts && cluster.random.below(100) < SCRIPT_PERCENT {
-            let args = transfers::choose(cluster, node, &fresh);
-            return Pending { node, invoke_us: now.mono_us, args, intent: Intent::Transfer };
+        if cluster.random.below(100) < SCRIPT_PERCENT {
+            let (args, tag) = transfers::choose(cluster, node, &fresh);
+            return Pending { node, invoke_us: now.mono_us, args, intent: Intent::Transfer(tag) };
         }
         if cluster.random.below(100) < TEXT_PERCENT {
             return texts::choose(cluster, &mut self.history, index, node, &fresh);
@@ -100,15 +100,6 @@ impl Workload {
         let choice = random.below(100);
         let mut record = |key: &str, op: lin::Op| {
             self.history.invoke(index as u64, Bytes::copy_from_slice(key.as_bytes()), op, now.mono_us)
-        };
-        // Stores the key as a field of a hash, provided that all nodes support hashes.
-        let in_hash = |args: &[&str], intent| {
-            let mut pending = pending(args, intent);
-            if has_hashes {
-                pending.args[0].insert(0, b'H');
-                pending.args.insert(1, hash_of(args[1], &table).into_bytes());
-            }
-            pending
         };
         match choice {
             0..16 => {
@@ -144,33 +135,33 @@ impl Workload {
                     }
                 }
             }
-            55..62 => {
-                let key = format!("sum-{window}-{}", random.below(2));
-                match random.below(3) {
-                    0 => in_hash(&["GET", &key], Intent::Recorded(record(&key, lin::Op::Get), Shape::Value)),
-                    _ => {
-                        let delta = random.between(1, 9) as i64;
-                        let history_id = record(&key, lin::Op::Add(delta));
-                        in_hash(
-                            &["INCRBY", &key, &delta.to_string()],
-                            Intent::Recorded(history_id, Shape::Sum),
-                        )
-                    }
+            55..70 => {
+                let is_sum: bool = choice < 62;
+                let key: String = match is_sum {
+                    true => format!("sum-{window}-{}", random.below(2)),
+                    false => format!("private-{index}-{}", window % 1_000),
+                };
+                let amount: String;
+                let (args, op, shape): (&[&str], lin::Op, Shape) =
+                    match (is_sum, random.below(if is_sum { 3 } else { 4 })) {
+                        (true, 1..) => {
+                            let delta = random.between(1, 9) as i64;
+                            amount = delta.to_string();
+                            (&["INCRBY", &key, &amount], lin::Op::Add(delta), Shape::Sum)
+                        }
+                        (false, 0) => {
+                            (&["SET", &key, &fresh], lin::Op::Set(fresh.clone().into()), Shape::Done)
+                        }
+                        (false, 1) => (&["DEL", &key], lin::Op::Delete, Shape::Removed),
+                        _ => (&["GET", &key], lin::Op::Get, Shape::Value),
+                    };
+                if !has_hashes {
+                    return pending(args, Intent::Recorded(record(args[1], op), shape));
                 }
-            }
-            62..70 => {
-                let key = format!("private-{index}-{}", window % 1_000);
-                match random.below(4) {
-                    0 => {
-                        let history_id = record(&key, lin::Op::Set(Bytes::from(fresh.clone())));
-                        in_hash(&["SET", &key, &fresh], Intent::Recorded(history_id, Shape::Done))
-                    }
-                    1 => in_hash(
-                        &["DEL", &key],
-                        Intent::Recorded(record(&key, lin::Op::Delete), Shape::Removed),
-                    ),
-                    _ => in_hash(&["GET", &key], Intent::Recorded(record(&key, lin::Op::Get), Shape::Value)),
-                }
+                // The key is stored as a field of a hash.
+                let (name, hash) = (format!("H{}", args[0]), hash_of(args[1], &table));
+                let id = self.history.invoke(index as u64, lin::part_of(&hash, &args[1]), op, now.mono_us);
+                pending(&[&[name.as_str(), &hash], &args[1..]].concat(), Intent::Recorded(id, shape))
             }
             70..76 => {
                 let key = format!("counter-{}", random.below(3));
@@ -249,7 +240,7 @@ impl Workload {
         let (args, intent) = if let Some(staged_hash) = client.staged_hash.take() {
             let args = staged_hash.move_args(random.below(2) == 0, invoke_us)?;
             let history_id = record(&staged_hash.key, lin::Op::Set(Bytes::from(staged_hash.value)));
-            (args, Intent::Recorded(history_id, Shape::Moved))
+            (args, Intent::Recorded(history_id, Shape::Moved { built_us: staged_hash.asked_us }))
         } else if random.below(100) >= BUILT_PERCENT {
             return None;
         } else if random.below(2) == 0 {

@@ -16,20 +16,20 @@ pub(super) struct ExpiringKey {
 
 impl ExpiringKey {
     /// Checks a read that was sent at `asked_ms` and answered at `answered_ms`. Clocks may differ by up to
-    /// `spread_ms`. If `evicts` is true, the value may be missing before it expires.
+    /// `spread_ms`. If `may_be_lost`, the value may be missing before it expires.
     pub(super) fn check(
         &self,
         found: bool,
         asked_ms: u64,
         answered_ms: u64,
         spread_ms: u64,
-        evicts: bool,
+        may_be_lost: bool,
     ) -> Result<(), String> {
         let ExpiringKey { key, lives_until_ms, gone_from_ms, .. } = self;
         if found && asked_ms > gone_from_ms + spread_ms {
             return Err(format!("{key} was served at {asked_ms}, expired since {gone_from_ms}"));
         }
-        if !found && !evicts && answered_ms + spread_ms < *lives_until_ms {
+        if !found && !may_be_lost && answered_ms + spread_ms < *lives_until_ms {
             return Err(format!("{key} was gone at {answered_ms}, expires at {lives_until_ms}"));
         }
         Ok(())

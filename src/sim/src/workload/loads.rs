@@ -5,6 +5,7 @@
 
 use super::connections::Connections;
 use super::violation;
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
@@ -121,7 +122,10 @@ impl Loads {
                     format!("{key} after {write}"),
                 ));
             }
-            Stage::Storing { .. } => return Ok(false),
+            Stage::Storing { write } => {
+                cluster.cases.judge_unless(Checker::Loads, write.is_none() || reply.starts_with('-'));
+                return Ok(false);
+            }
         };
         Ok(true)
     }

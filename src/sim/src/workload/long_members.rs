@@ -4,8 +4,7 @@
 
 use super::{Intent, Pending, Shape, WINDOW_US};
 use crate::cluster::Cluster;
-use crate::linearizability::{History, Op};
-use bytes::Bytes;
+use crate::linearizability::{History, Op, part_of};
 use ringdove_core::ids::{NodeId, Slot};
 use ringdove_core::limits::KEY_BYTES_MAX;
 
@@ -34,7 +33,7 @@ pub(super) fn choose(
             Shape::Done,
         ),
     };
-    let id = history.invoke(index as u64, Bytes::from(format!("{key} at {number}")), op, invoke_us);
+    let id = history.invoke(index as u64, part_of(&key, &number), op, invoke_us);
     Pending {
         node,
         invoke_us,

@@ -25,6 +25,9 @@
 //! - Members that are longer than a key, and transactions that exceed a limit (`long_members.rs`).
 //! - JSON documents and Bloom filters (`module_types.rs`).
 //! - Transactions on keys of several partitions, which have their own clients (`transactions`).
+//!
+//! In a cache, each [eviction](crate::evictions) counts as a delete of its key. A client that checks a growing value, such as a
+//! stream or a list of appended numbers, ends that key's history there, and continues with a new key.
 
 mod answer;
 mod caches;
@@ -62,6 +65,7 @@ mod visits;
 pub use connections::Connections;
 
 use crate::branches::{Branches, Mark};
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::import::Import;
@@ -115,8 +119,8 @@ enum Intent {
     /// Writes two keys with the same hash tag in one transaction.
     StorePair,
     LoadPair(String),
-    /// Runs a script that moves an amount between keys, or reads those keys.
-    Transfer,
+    /// Runs a script that moves an amount between the keys with this hash tag, or reads those keys.
+    Transfer(String),
     /// Builds a hash under a temporary key, to be moved to its destination key later.
     Build(StagedHash),
     /// Reads or writes fields of a long string.
@@ -152,8 +156,10 @@ enum Shape {
     Removed,
     Sum,
     Swapped,
-    /// A hash was renamed or copied.
-    Moved,
+    /// A hash that was built from this time on has been renamed or copied.
+    Moved {
+        built_us: u64,
+    },
 }
 
 #[derive(Clone, Debug)]
@@ -165,6 +171,11 @@ struct Pending {
 }
 
 impl Pending {
+    /// The first argument, which is the key of most commands.
+    fn key(&self) -> String {
+        String::from_utf8_lossy(&self.args[1]).into_owned()
+    }
+
     /// The same exactly-once request, sent again.
     fn again(mut self, node: NodeId, now_us: u64) -> Pending {
         if let Intent::CountOnce { tag, first_us, .. } = &mut self.intent {
@@ -204,10 +215,6 @@ pub struct WorkloadConfig {
     pub value_bytes: usize,
     /// The maximum difference between the wall clocks of machines.
     pub clock_spread_ms: u64,
-    /// True if keys with a time to live may be evicted before they expire.
-    pub evicts: bool,
-    /// True if any key may be evicted.
-    pub evicts_all: bool,
     /// Both sides of a split may continue: operations that only one side acknowledged may be lost.
     pub splits: bool,
     /// Whether two databases are swapped again and again.
@@ -279,8 +286,8 @@ impl Workload {
             let delay = cluster.random.below(100_000);
             cluster.wake_after(delay, token << 32);
         }
-        // A split or an eviction may lose stream entries.
-        if !config.splits && !config.evicts_all {
+        // A split may lose stream entries.
+        if !config.splits {
             cluster.wake_after(0, streams::TOKEN);
         }
         // No Redis connections if the cluster may split. A pipelined reply waits for earlier replies, and the side that
@@ -299,20 +306,16 @@ impl Workload {
             expiring_keys: Vec::new(),
             locks: Locks::default(),
             catalog: CatalogWorkload::new(seed, config.splits),
-            caches: caches::Caches::new(seed, config.splits || config.evicts_all),
-            transactions: transactions::Transactions::new(cluster, seed, config.splits || config.evicts_all),
+            caches: caches::Caches::new(cluster, seed, config.splits),
+            transactions: transactions::Transactions::new(cluster, seed, config.splits),
             subscribers: subscribers::Subscribers::new(seed),
             users: users::Users::new(seed, config.splits),
             visits: visits::Visits::new(seed),
-            pipelines: pipelines::Pipelines::new(cluster, seed, config.splits || config.evicts_all),
+            pipelines: pipelines::Pipelines::new(cluster, seed, config.splits),
             swaps: swaps::Swaps::new(seed, config.swaps),
             loads: loads::Loads::new(seed, config.splits),
             sessions: sessions::Sessions::new(seed, &config),
-            monotonic_reads: monotonic::MonotonicReads::new(
-                cluster,
-                seed,
-                config.splits || config.evicts_all,
-            ),
+            monotonic_reads: monotonic::MonotonicReads::new(cluster, seed, config.splits),
             transfers: transfers::Transfers::default(),
             front_ends: FrontEnds::default(),
             branches: Branches::default(),
@@ -592,7 +595,7 @@ impl Workload {
         if self.config.splits {
             let key: String = match &pending.intent {
                 Intent::Text(op) => op.key.clone(),
-                _ => String::from_utf8_lossy(&pending.args[1]).into_owned(),
+                _ => pending.key(),
             };
             let mark = self.mark(cluster, pending, &key);
             self.marked.push((request_id.clone(), mark));
@@ -657,11 +660,6 @@ impl Workload {
         checked.map_err(|detail| violation(cluster, ANSWERED, detail))
     }
 
-    /// The number of unique keys whose write or delete was acknowledged.
-    pub fn unique_count(&self) -> usize {
-        self.uniques.stored().len() + self.uniques.deleted().len()
-    }
-
     /// Checks that the nodes which abandoned their data after a split have reported their lost writes.
     ///
     /// # Errors
@@ -670,6 +668,7 @@ impl Workload {
         let lost: u64 =
             self.lost.iter().filter(|(node, _)| cluster.lives(**node)).map(|(_, lost)| lost).sum();
         let reported: u64 = cluster.nodes.values().map(|sim| sim.engine.view().stats().divergent).sum();
+        cluster.cases.add(Checker::Divergence, lost, 0);
         if lost > reported {
             let detail = format!(
                 "{lost} were lost by {:?}, {reported} reported",
@@ -680,17 +679,11 @@ impl Workload {
         Ok(())
     }
 
-    /// Checks that the recorded histories are linearizable (invariant j). Returns the number of keys, and the
-    /// number of keys for which the search gave up.
+    /// Checks that the recorded histories are linearizable (invariant j). A history is excused if the search gives up.
     ///
     /// # Errors
     /// Names the first key whose history isn't linearizable.
-    pub fn check_linearizability(&mut self, cluster: &Cluster) -> Result<(u64, u64), Violation> {
-        let (mut keys, mut undecided) = (0, 0);
-        if self.config.evicts_all {
-            // Any value may have been evicted at any time.
-            return Ok((keys, undecided));
-        }
+    pub fn check_linearizability(&mut self, cluster: &Cluster) -> Result<(), Violation> {
         if let Some(incarnation) = cluster.agreed().map(|table| table.incarnation) {
             for (request_id, mark) in std::mem::take(&mut self.marked) {
                 if !self.branches.is_part_of(&mark, incarnation) {
@@ -698,18 +691,25 @@ impl Workload {
                 }
             }
         }
+        self.history.add_evictions(&|key| cluster.evictions.times(key));
         for (key, checked) in self.history.check_each(HISTORY_STEPS_MAX) {
-            keys += 1;
             match checked {
-                Ok(()) => {}
-                Err(lin::Failure::TooHard) => undecided += 1,
+                Ok(()) => {
+                    cluster.cases.judge(Checker::Linearizability);
+                    cluster.cases.add(
+                        Checker::EvictedRegisters,
+                        self.history.outlasts_eviction(key).into(),
+                        0,
+                    );
+                }
+                Err(lin::Failure::TooHard) => cluster.cases.excuse(Checker::Linearizability),
                 Err(failure) => {
                     let detail = format!("{}: {failure}", key.escape_ascii());
                     return Err(violation(cluster, "(j) linearizability", detail));
                 }
             }
         }
-        Ok((keys, undecided))
+        Ok(())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Intent, Pending, Shape, WINDOW_US};
 use crate::cluster::Cluster;
-use crate::linearizability::{History, Op};
+use crate::linearizability::{History, Op, part_of};
 use bytes::Bytes;
 use ringdove_core::ids::NodeId;
 
@@ -39,10 +39,7 @@ pub(super) fn choose(
             (format!("BF.INSERT {key} CAPACITY 1000 ITEMS {part}"), Op::Set(PRESENT.into()), Shape::Inserted)
         }
     };
-    let intent = Intent::Recorded(
-        history.invoke(index as u64, Bytes::from(format!("{key} at {part}")), op, invoke_us),
-        shape,
-    );
+    let intent = Intent::Recorded(history.invoke(index as u64, part_of(&key, &part), op, invoke_us), shape);
     Pending { node, invoke_us, args: command.split(' ').map(Vec::from).collect(), intent }
 }
 

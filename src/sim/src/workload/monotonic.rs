@@ -5,6 +5,7 @@
 
 use super::connections::Connections;
 use super::{partition_of, violation};
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
@@ -24,8 +25,8 @@ enum Role {
 #[derive(Debug)]
 struct Client {
     connection: ConnectionId,
-    /// The least value that the command in flight may return.
-    awaited: Option<i64>,
+    /// The key of the command in flight, and the least value that the command may return.
+    awaited: Option<(String, i64)>,
 }
 
 /// The readers and writers of the counter.
@@ -35,12 +36,14 @@ pub(crate) struct MonotonicReads {
     pub(super) is_active: bool,
     pub(super) connections: Connections,
     clients: BTreeMap<(NodeId, Role), Client>,
+    /// The counter's key, which changes when it has been evicted.
+    key: String,
     /// The highest value in any reply.
     highest: i64,
 }
 
 impl MonotonicReads {
-    /// `loses_writes` is true if a split or an eviction may lower the counter.
+    /// `loses_writes` is true if a split may lower the counter.
     pub(super) fn new(cluster: &Cluster, seed: u64, loses_writes: bool) -> MonotonicReads {
         MonotonicReads {
             random: Random::new(seed ^ 0x30_70),
@@ -48,6 +51,7 @@ impl MonotonicReads {
             is_active: !loses_writes && cluster.settings().replicas > 2,
             connections: Connections::of_set(4),
             clients: BTreeMap::new(),
+            key: KEY.to_owned(),
             highest: 0,
         }
     }
@@ -58,7 +62,7 @@ impl MonotonicReads {
             return Ok(());
         }
         self.clients.retain(|&(node, _), _| cluster.lives(node));
-        let partition = partition_of(KEY, cluster);
+        let partition = partition_of(&self.key, cluster);
         let mut nodes: Vec<NodeId> = cluster.live();
         nodes.retain(|&node| {
             cluster.runs(node)
@@ -73,12 +77,15 @@ impl MonotonicReads {
     /// Sends a client's next command, unless the client is waiting for a reply.
     fn send(&mut self, cluster: &mut Cluster, node: NodeId, role: Role) -> Result<(), Violation> {
         self.check_replies(cluster)?;
+        if cluster.evictions.has(&self.key) {
+            (self.key, self.highest) = (cluster.evictions.unevicted(KEY), 0);
+        }
         let connect = || Client { connection: self.connections.connect(cluster, node), awaited: None };
         let client: &mut Client = self.clients.entry((node, role)).or_insert_with(connect);
         if client.awaited.is_none() {
-            client.awaited = Some(self.highest);
+            client.awaited = Some((self.key.clone(), self.highest));
             let command: &str = if role == Role::Reader { "GET" } else { "INCR" };
-            self.connections.send(cluster, client.connection, &format!("{command} {KEY}"));
+            self.connections.send(cluster, client.connection, &format!("{command} {}", self.key));
         }
         Ok(())
     }
@@ -86,8 +93,10 @@ impl MonotonicReads {
     fn check_replies(&mut self, cluster: &Cluster) -> Result<(), Violation> {
         for (&(node, role), client) in &mut self.clients {
             let Some(reply) = self.connections.take(client.connection).pop() else { continue };
-            let least: i64 = client.awaited.take().expect("each reply has a command");
-            if reply.starts_with('-') {
+            let (key, least) = client.awaited.take().expect("each reply has a command");
+            if reply.starts_with('-')
+                || !cluster.cases.judge_unless(Checker::Monotonic, cluster.evictions.has(&key))
+            {
                 continue;
             }
             let value: i64 = reply.rsplit([' ', ':']).next().and_then(|word| word.parse().ok()).unwrap_or(0);

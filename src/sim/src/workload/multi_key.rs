@@ -24,12 +24,14 @@ pub(super) fn ask(
 }
 
 /// The part of the reply for each of the `count` keys. None if the reply doesn't have `count`
-/// parts.
-pub(super) fn split(reply: &Reply, count: usize) -> Option<Vec<Reply>> {
+/// parts. `evicted` is the number of the keys that have been evicted.
+pub(super) fn split(reply: &Reply, count: usize, evicted: usize) -> Option<Vec<Reply>> {
     let each = match reply {
         Reply::Array(Some(values)) => return (values.len() == count).then(|| values.clone()),
-        // DEL must find all of the keys.
-        Reply::Integer(removed) => Reply::Integer(i64::from(*removed == count as i64)),
+        // DEL must find all of the other keys.
+        Reply::Integer(removed) => {
+            Reply::Integer(i64::from((count - evicted..=count).contains(&(*removed as usize))))
+        }
         // Some of the keys may have been written before memory ran out.
         Reply::Full => Reply::InDoubt,
         Reply::Simple | Reply::Refused | Reply::InDoubt => reply.clone(),

@@ -2,6 +2,7 @@
 //! keys at once must never see different values.
 
 use super::answer::Reply;
+use crate::evictions::Evictions;
 use ringdove_core::ids::Slot;
 
 /// The arguments that give both keys with this tag the same value.
@@ -16,13 +17,15 @@ pub(super) fn load(tag: &str) -> Vec<Vec<u8>> {
     ["MGET".to_owned(), format!("{{{tag}}}a"), format!("{{{tag}}}b")].map(String::into_bytes).into()
 }
 
-/// Checks the values of two keys that were read together.
+/// Checks the values of two keys that were read together. Returns false if an eviction explains a difference.
 ///
 /// # Errors
-/// Fails if the values differ.
-pub(super) fn check(tag: &str, values: &[Reply]) -> Result<(), String> {
+/// Fails if the values differ otherwise.
+pub(super) fn check(tag: &str, values: &[Reply], evictions: &Evictions) -> Result<bool, String> {
     match values {
-        [one, other] if one == other => Ok(()),
+        [one, other] if one == other => Ok(true),
+        [Reply::Bulk(None), _] if evictions.has(&format!("{{{tag}}}a")) => Ok(false),
+        [_, Reply::Bulk(None)] if evictions.has(&format!("{{{tag}}}b")) => Ok(false),
         _ => Err(format!("{tag}: {values:?}")),
     }
 }

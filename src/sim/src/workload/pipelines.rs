@@ -6,10 +6,12 @@
 //!
 //! The nodes have a tiny budget for these connections, so that they often slow the pipelines down and repeat their reads.
 //!
-//! The check needs links that keep frames in order, as QUIC does, so a round ends if the network has lost a frame.
+//! The check needs links that keep frames in order, as QUIC does, so a round ends if a harsh network has lost a frame. A round also
+//! ends with the eviction of its key.
 
 use super::connections::Connections;
 use super::violation;
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
@@ -126,7 +128,7 @@ pub(crate) struct Pipelines {
 }
 
 impl Pipelines {
-    /// `loses_keys` is true if a split or an eviction may lose acknowledged writes.
+    /// `loses_keys` is true if a split may lose acknowledged writes.
     pub(super) fn new(cluster: &Cluster, seed: u64, loses_keys: bool) -> Pipelines {
         let is_active: bool = !loses_keys && !cluster.network.config.reorder;
         Pipelines {
@@ -144,10 +146,12 @@ impl Pipelines {
             let is_paused: bool = cluster.lives(round.node) && !cluster.runs(round.node);
             let is_current: bool = cluster.lives(round.node)
                 && cluster.now().mono_us < round.ends_us
-                && cluster.network.unordered_frames == round.unordered_frames;
+                && cluster.network.unordered_frames == round.unordered_frames
+                && !cluster.evictions.has(&round.key);
             if is_paused || (is_current && self.advance(cluster, &mut round)?) {
                 self.rounds.push(round);
             } else {
+                cluster.cases.add(Checker::Pipelines, 0, round.unanswered.len() as u64);
                 self.connections.close(cluster, round.connection);
             }
         }
@@ -180,7 +184,9 @@ impl Pipelines {
             .map_err(|detail| violation(cluster, "work in progress keeps to its budget", detail))?;
         for reply in self.connections.take(round.connection) {
             tracing::trace!(key = round.key, number = round.effects.len(), reply, "pipeline answered");
-            match round.unanswered.pop_front().expect("each reply has its request") {
+            let request = round.unanswered.pop_front().expect("each reply has its request");
+            cluster.cases.add(Checker::Pipelines, u64::from(request.2 == 1), 0);
+            match request {
                 (kind, request, 1) => round.check(kind, &reply).map_err(|detail| {
                     let detail = format!(
                         "command {} on {} at {}, {request}, returns {detail}",

@@ -60,7 +60,7 @@ impl PendingRequests {
 
     /// Tells the cluster about the operations that have just been submitted to `node`.
     pub(super) fn report(&mut self, cluster: &mut Cluster, node: NodeId) {
-        cluster.op_kinds.extend(self.kinds.drain(..).map(|(request_id, kind)| (node, request_id, kind)));
+        cluster.op_kinds.extend(self.kinds.drain(..).map(|(request_id, kind)| ((node, request_id), kind)));
         self.errors.drain(..).for_each(|(request_id, error)| cluster.note_outcome(node, request_id, &error));
     }
 

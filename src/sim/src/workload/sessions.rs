@@ -7,6 +7,7 @@ use super::answer::Reply;
 use super::requests::PendingRequests;
 use super::tracked_engine::TrackedEngine;
 use super::{ANSWERED, PATIENCE_US, WorkloadConfig, violation};
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
@@ -92,8 +93,6 @@ pub(crate) struct Sessions {
     calls: SmallMap<NodeId, Calls>,
     pub(super) operations: PendingRequests,
     number: u64,
-    /// The number of sessions that have ended within both bounds.
-    pub(crate) checked: u64,
 }
 
 impl Sessions {
@@ -102,15 +101,14 @@ impl Sessions {
         Sessions {
             idle_ms: MAPS.map(|(_, (least_ms, most_ms))| random.between(least_ms, most_ms)),
             random,
-            // A split or an eviction may lose any key.
-            is_active: !config.splits && !config.evicts_all,
+            // A split may lose any key.
+            is_active: !config.splits,
             spread_us: config.clock_spread_ms * 1_000,
             sessions: Default::default(),
             begun: Default::default(),
             calls: SmallMap::new(),
             operations: PendingRequests::default(),
             number: 0,
-            checked: 0,
         }
     }
 
@@ -217,6 +215,9 @@ impl Sessions {
         let Some(asked) = session.asked.take() else { return Ok(()) };
         let now_us: u64 = cluster.now().mono_us;
         tracing::trace!(key = session.key, map = %session.map, ?asked, ?reply, "session answered");
+        if !cluster.evictions.times_in(session.map, &session.key).is_empty() {
+            session.lives_until_us = session.lives_until_us.map(|_| 0);
+        }
         let exists =
             session.check(&asked, reply, now_us, self.spread_us).map_err(|(invariant, detail)| {
                 let Session { key, map, idle_us, .. } = &*session;
@@ -228,7 +229,8 @@ impl Sessions {
         let pause_us_max: u64 = if is_watching { session.idle_us / 8 } else { session.pause_us_max };
         session.next_us = now_us + self.random.below(pause_us_max);
         if !exists {
-            self.checked += u64::from(session.lives_until_us.is_some() && session.gone_from_us.is_some());
+            let has_both_bounds: bool = session.lives_until_us > Some(0) && session.gone_from_us.is_some();
+            cluster.cases.judge_unless(Checker::Sessions, !has_both_bounds);
             self.sessions[client] = None;
         }
         Ok(())
@@ -275,8 +277,9 @@ impl Session {
         }
         if is_use {
             // A use takes effect between its command and its reply. A use that has failed may have done so too, and one that is
-            // in doubt may still do so at any time.
-            let is_over: bool = !matches!(reply, Reply::InDoubt | Reply::Forgotten);
+            // in doubt may still do so at any time. So may a read that is refused after its node has forwarded it.
+            let may_be_in_transit: bool = *reply == Reply::Refused && now_us > asked.at_us;
+            let is_over: bool = !may_be_in_transit && !matches!(reply, Reply::InDoubt | Reply::Forgotten);
             self.gone_from_us = self.gone_from_us.filter(|_| is_over).map(|_| now_us + self.idle_us * 5 / 4);
             self.uses_left = self.uses_left.saturating_sub(u64::from(!is_new));
         }

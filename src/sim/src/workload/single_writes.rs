@@ -4,7 +4,8 @@
 //! without a reply. A key that such a read does not find must never be invalidated.
 
 use super::connections::Connections;
-use super::violation;
+use super::{partition_of, violation};
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
@@ -15,13 +16,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A connection with this many reads in flight gets no further ones.
 const READS_MAX: usize = 16;
+/// Both engines know of a link after this time.
+const LINK_KNOWN_US: u64 = 10_000;
 
 /// The guarantee that a read tests.
 #[derive(Clone, Copy, Debug)]
 enum Occasion {
     Invalidation,
     /// The read follows the write's route, unless the network loses or reorders frames. This is their number at the write.
-    LostReply(u64),
+    /// It is `None` if the write may be relayed, because a read over a new link can then overtake it.
+    LostReply(Option<u64>),
 }
 
 #[derive(Debug)]
@@ -77,7 +81,13 @@ impl SingleWrites {
         }
         self.written += 1;
         let key: String = format!("single:{}", self.written);
-        let occasion = Occasion::LostReply(cluster.network.unordered_frames);
+        let is_linked = |other: NodeId| {
+            let since_us: Option<u64> = cluster.network.linked_since_us(node, other);
+            other == node || since_us.is_some_and(|at_us| at_us + LINK_KNOWN_US < cluster.now().mono_us)
+        };
+        let held = cluster.engine(node).table().assignment(partition_of(&key, cluster));
+        let is_direct: bool = held.is_some_and(|held| is_linked(held.primary));
+        let occasion = Occasion::LostReply(is_direct.then_some(cluster.network.unordered_frames));
         tracing::trace!(%node, key, "single write sent");
         connections.send(cluster, id, &format!("SET {key} 1"));
         self.writer = Some((node, id, (key, occasion)));
@@ -126,8 +136,17 @@ impl SingleWrites {
             for reply in connections.take(reader.id) {
                 let (key, occasion) = reader.in_flight.pop_front().expect("each reply has a command");
                 tracing::trace!(%node, key, reply, "single read answered");
-                let may_overtake: bool = matches!(occasion, Occasion::LostReply(frames) if frames != cluster.network.unordered_frames);
-                if reply == "$-1" && !may_overtake {
+                let may_overtake: bool = matches!(occasion, Occasion::LostReply(frames) if frames != Some(cluster.network.unordered_frames));
+                let checker: Checker = if let Occasion::Invalidation = occasion {
+                    Checker::Invalidations
+                } else {
+                    Checker::LostReplies
+                };
+                if cluster.cases.judge_unless(
+                    checker,
+                    may_overtake || reply.starts_with('-') || cluster.evictions.has(&key),
+                ) && reply == "$-1"
+                {
                     self.missed.entry(key).or_insert((node, occasion));
                 }
             }

@@ -23,7 +23,7 @@ pub(super) struct StagedHash {
     pub(super) value: String,
     /// The temporary key under which the hash is built.
     from: String,
-    asked_us: u64,
+    pub(super) asked_us: u64,
 }
 
 impl StagedHash {

@@ -7,6 +7,7 @@ mod replies;
 use super::requests::PendingRequests;
 use super::tracked_engine::TrackedEngine;
 use super::{ANSWERED, PATIENCE_US, partition_of};
+use crate::cases::Checker;
 use crate::cluster::Cluster;
 use model::{Checked, Model};
 use ringdove_commands::op::ReplyBytes;
@@ -21,7 +22,7 @@ use std::ops::Range;
 
 /// The token of this workload's timer, and the sink of its replies.
 pub(super) const TOKEN: u64 = 1 << 62;
-/// The keys of the streams, which are in different slots.
+/// The first keys of the streams, which are in different slots.
 const KEYS: [&str; 2] = ["stream-a", "stream-b"];
 /// The maximum pause between two commands.
 const PAUSE_US_MAX: u64 = 100_000;
@@ -79,7 +80,7 @@ enum Intent {
 struct Request {
     client: Option<Client>,
     node: NodeId,
-    /// The indexes of the command's keys in `KEYS`.
+    /// The indexes of the command's streams.
     streams: Range<usize>,
     command: String,
     intent: Intent,
@@ -91,6 +92,8 @@ struct Request {
 /// The clients of the streams.
 #[derive(Debug, Default)]
 pub(super) struct Streams {
+    /// The key of each stream, which changes when the stream has been evicted.
+    keys: [String; 2],
     models: [Model; 2],
     /// The follower's position in each stream.
     positions: [StreamId; 2],
@@ -109,8 +112,21 @@ impl Streams {
         Some(format!("{command}, sent to {node} at {sent_us} us"))
     }
 
+    /// Begins a new stream in place of each evicted one, and stops waiting for the commands on the evicted stream.
+    fn follow_evictions(&mut self, cluster: &Cluster) {
+        for (at, first_key) in KEYS.into_iter().enumerate() {
+            if self.keys[at].is_empty() || cluster.evictions.has(&self.keys[at]) {
+                self.keys[at] = cluster.evictions.unevicted(first_key);
+                (self.models[at], self.positions[at], self.received[at]) = Default::default();
+                let ended = self.requests.extract_if(.., |_, request| request.streams.contains(&at));
+                cluster.cases.add(Checker::Streams, 0, ended.count() as u64);
+            }
+        }
+    }
+
     /// Lets a random client send its next command. If `is_stopping`, cancels the blocked commands instead.
     pub fn wake(&mut self, cluster: &mut Cluster, is_stopping: bool) -> Checked {
+        self.follow_evictions(cluster);
         let (now_us, live) = (cluster.now().mono_us, cluster.live());
         self.requests.retain(|_, request| {
             cluster.lives(request.node) && now_us < request.sent_us + BLOCK_MS_MAX * 1_000 + PATIENCE_US
@@ -143,7 +159,7 @@ impl Streams {
             Some(client),
             node,
             streams,
-            format!("RD.XLASTID {}", KEYS[at]),
+            format!("RD.XLASTID {}", self.keys[at]),
             Intent::Probe { tail: number },
         )
     }
@@ -152,10 +168,13 @@ impl Streams {
         let ahead_ms = cluster.now().wall_ms + 2_000;
         let random = &mut cluster.random;
         let at = if let Client::Tail(at) = client { at } else { random.below(2) as usize };
-        let (key, one) = (KEYS[at], at..at + 1);
+        let (key, one) = (&self.keys[at].clone(), at..at + 1);
         let some = if random.below(2) == 0 && self.models[1 - at].has_group { 0..2 } else { one.clone() };
-        let options =
-            format!("COUNT 8 BLOCK {} STREAMS {}", random.between(1, 3_000), KEYS[some.clone()].join(" "));
+        let options = format!(
+            "COUNT 8 BLOCK {} STREAMS {}",
+            random.between(1, 3_000),
+            self.keys[some.clone()].join(" ")
+        );
         match (client, random.below(10)) {
             _ if !self.models[at].has_group => {
                 (one, format!("XGROUP CREATE {key} g 0 MKSTREAM"), Intent::CreateGroup)
@@ -196,7 +215,9 @@ impl Streams {
     /// After the faults, reads the rest of each stream that is not offline, and checks that one entry wakes all readers.
     pub fn audit(&mut self, cluster: &mut Cluster, offline: &[PartitionId]) -> Checked {
         let live = cluster.live();
-        for (at, key) in KEYS.into_iter().enumerate() {
+        for at in 0..KEYS.len() {
+            self.follow_evictions(cluster);
+            let key: &str = &self.keys[at].clone();
             if !self.models[at].has_group || offline.contains(&partition_of(key, cluster)) {
                 continue;
             }
@@ -206,9 +227,20 @@ impl Streams {
             for (command, intent) in
                 [follow, (compare_pending(key), Intent::ComparePending), wait.clone(), wait]
             {
-                self.send(cluster, None, node, at..at + 1, command, intent)?;
+                if self.keys[at] == key {
+                    self.send(cluster, None, node, at..at + 1, command, intent)?;
+                }
             }
-            self.send(cluster, None, node, at..at + 1, self.add(key, &format!("{FINAL_MS}-1")), Intent::Add)?;
+            if self.keys[at] == key {
+                self.send(
+                    cluster,
+                    None,
+                    node,
+                    at..at + 1,
+                    self.add(key, &format!("{FINAL_MS}-1")),
+                    Intent::Add,
+                )?;
+            }
         }
         Ok(())
     }
@@ -266,6 +298,7 @@ impl Streams {
     }
 
     fn answered(&mut self, cluster: &Cluster, number: u64, bytes: &ReplyBytes) -> Checked {
+        self.follow_evictions(cluster);
         let Some(request) = self.requests.remove(&number) else { return Ok(()) };
         let Request { command, node, sent_us, .. } = &request;
         tracing::trace!(number, command, %node, sent_us, reply = %bytes.escape_ascii(), "stream command answered");
@@ -275,6 +308,7 @@ impl Streams {
         {
             return Ok(());
         }
+        cluster.cases.judge(Checker::Streams);
         let reply = Reply::parse(bytes, &ReplyLimits::default()).ok().flatten();
         let checked = request.streams.clone().try_for_each(|at| {
             let checked =
@@ -296,7 +330,7 @@ impl Streams {
         reply: &Reply,
     ) -> Option<Checked> {
         let (model, highest) = (&mut self.models[at], request.highest[at]);
-        let entries = || replies::entries(reply, KEYS[at]);
+        let entries = || replies::entries(reply, &self.keys[at]);
         Some(match (request.intent, reply.error()) {
             (Intent::CreateGroup, error) => {
                 // The command fails if the primary has not yet learned that the cluster supports streams.

@@ -1,6 +1,7 @@
 //! Checks that no node counts 0 subscribers for a channel whose subscription another node has confirmed.
 
 use super::violation;
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
@@ -98,7 +99,9 @@ impl Subscribers {
                 Publication { sharded: kind == Kind::Shard, channel: name.as_bytes(), payload: b"" };
             for publisher in cluster.live() {
                 let engine = cluster.engine(publisher);
-                if (publisher == node || engine.table().is_live(node))
+                if cluster
+                    .cases
+                    .judge_unless(Checker::Subscribers, publisher != node && !engine.table().is_live(node))
                     && engine.count_subscribers(cluster.now_at(publisher), &publication) == 0
                 {
                     let detail = format!("{publisher} counts none for {name}, which {node} has confirmed");

@@ -6,6 +6,7 @@
 
 use super::connections::Connections;
 use super::violation;
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
@@ -54,10 +55,12 @@ struct Round {
 
 impl Round {
     /// Checks the appends against the reply to the audit.
-    fn check(&self) -> Result<(), String> {
+    fn check(&self, cluster: &Cluster) -> Result<(), String> {
         let [_, appends @ .., audit] = &self.requests[..] else { return Ok(()) };
-        if audit.swaps.start != audit.swaps.end || !audit.reply.starts_with('*') || audit.reply.contains(" -")
-        {
+        let has_audit: bool = audit.swaps.start == audit.swaps.end
+            && audit.reply.starts_with('*')
+            && !audit.reply.contains(" -");
+        if !cluster.cases.judge_unless(Checker::Swaps, !has_audit || cluster.evictions.has(&self.key)) {
             return Ok(());
         }
         let numbers = |text: &str| -> Vec<usize> {
@@ -146,12 +149,13 @@ impl Swaps {
         let Some(node) = self.random.pick(&nodes).filter(|_| self.is_active) else { return Ok(()) };
         let mut round: Round = self.round.take().unwrap_or_else(|| self.begin(cluster, node, state));
         if !cluster.lives(round.node) || cluster.now().mono_us >= round.ends_us || round.began_with != state {
+            cluster.cases.excuse(Checker::Swaps);
             self.connections.close(cluster, round.connection);
             return Ok(());
         }
         if cluster.runs(round.node) && self.advance(cluster, &mut round) {
             self.connections.close(cluster, round.connection);
-            return round.check().map_err(|detail| {
+            return round.check(cluster).map_err(|detail| {
                 let audit: &str = round.requests.last().map_or("", |audit| &audit.reply);
                 let detail = format!(
                     "{} at {}: {detail}; after {} swaps: {audit}",

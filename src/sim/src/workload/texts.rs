@@ -6,7 +6,7 @@
 use super::answer::Reply;
 use super::{Intent, Pending, WINDOW_US};
 use crate::cluster::Cluster;
-use crate::linearizability::{History, HistoryId, Op, Outcome};
+use crate::linearizability::{History, HistoryId, Op, Outcome, part_of};
 use bytes::Bytes;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_store::value::paged_string::PAGE_BYTES;
@@ -66,8 +66,7 @@ pub(super) fn choose(
     let is_read: bool = args[0].starts_with("GET");
     let fields = fields.into_iter().map(|field| {
         let op: Op = if is_read { Op::Get } else { Op::Set(Bytes::from(value.clone())) };
-        let id: HistoryId =
-            history.invoke(index as u64, Bytes::from(format!("{key} at {field}")), op, invoke_us);
+        let id: HistoryId = history.invoke(index as u64, part_of(&key, &field), op, invoke_us);
         (if args[0] == "GET" { field } else { 0 }, id)
     });
     let intent = Intent::Text(TextOp { key: key.clone(), fields: fields.collect(), is_read });

@@ -3,6 +3,7 @@
 
 use super::WINDOW_US;
 use super::answer::Reply;
+use crate::cases::Checker;
 use crate::cluster::Cluster;
 use ringdove_core::ids::NodeId;
 use ringdove_core::pubsub::Kind;
@@ -52,8 +53,8 @@ pub(super) struct Transfers {
     checked: usize,
 }
 
-/// Chooses a transfer, or a read of its keys. `name` must be unique.
-pub(super) fn choose(cluster: &mut Cluster, node: NodeId, name: &str) -> Vec<Vec<u8>> {
+/// Chooses a transfer, or a read of its keys. `name` must be unique. Returns the arguments and the hash tag.
+pub(super) fn choose(cluster: &mut Cluster, node: NodeId, name: &str) -> (Vec<Vec<u8>>, String) {
     cluster.input(node, |engine, _| engine.registry_mut().subscribe(SUBSCRIBER, Kind::Channel, b"transfers"));
     let tag = format!("{{bank-{}}}", cluster.now().mono_us / WINDOW_US / WINDOWS);
     let (amount, flag) = (cluster.random.between(1, 99).to_string(), format!("{tag}flag"));
@@ -65,14 +66,26 @@ pub(super) fn choose(cluster: &mut Cluster, node: NodeId, name: &str) -> Vec<Vec
         8 => &["SCRIPT", "KILL"],
         _ => &["GET", &flag],
     };
-    args.iter().map(|arg| arg.as_bytes().to_vec()).collect()
+    (args.iter().map(|arg| arg.as_bytes().to_vec()).collect(), tag)
 }
 
 impl Transfers {
     /// Checks the reply to a chosen command, and the messages that have arrived since the last check. If `may_split`,
     /// both sides of a split may commit the same serial number.
-    pub(super) fn check(&mut self, cluster: &Cluster, reply: &Reply, may_split: bool) -> Result<(), String> {
+    pub(super) fn check(
+        &mut self,
+        cluster: &Cluster,
+        command: &[Vec<u8>],
+        tag: &str,
+        reply: &Reply,
+        may_split: bool,
+    ) -> Result<(), String> {
+        let lacks_amounts =
+            || ["cash", "debts"].iter().any(|key| cluster.evictions.has(&format!("{tag}{key}")));
         match reply {
+            Reply::Integer(_)
+                if command[1] == TOTAL.as_bytes()
+                    && !cluster.cases.judge_unless(Checker::Transfers, lacks_amounts()) => {}
             Reply::Integer(0) | Reply::Bulk(None) | Reply::Simple | Reply::Refused => {}
             Reply::InDoubt | Reply::Forgotten => {}
             _ => return Err(format!("a reader saw a part of a transfer: {reply:?}")),
@@ -82,7 +95,10 @@ impl Transfers {
             let text = String::from_utf8_lossy(&message.payload);
             let (serial, name) = text.split_once(' ').unwrap_or_default();
             let first = self.serials.entry(serial.to_owned()).or_insert_with(|| name.to_owned());
-            if first != name && !may_split {
+            let counter: String = format!("{}serial", serial.trim_end_matches(char::is_numeric));
+            if cluster.cases.judge_unless(Checker::Serials, may_split || cluster.evictions.has(&counter))
+                && first != name
+            {
                 return Err(format!(
                     "{serial} was published by {first}, which never committed, and by {name}"
                 ));

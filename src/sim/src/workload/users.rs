@@ -6,6 +6,7 @@
 
 use super::connections::Connections;
 use super::violation;
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
@@ -114,6 +115,7 @@ impl Users {
             (Stage::Revoking, None) if self.is_revoked(cluster, round.nodes[1]) => {
                 self.send(cluster, round.writer, round.commands.1);
                 round.stage = Stage::Writing;
+                cluster.cases.judge_unless(Checker::Revocations, cluster.network.config.reorder);
             }
             (_, None) => {}
             (_, Some(reply)) if reply.contains("secret") && !cluster.network.config.reorder => {

@@ -9,6 +9,7 @@ use super::{
     Intent, Mark, Pending, REFUSED_US_MAX, Shape, Workload, WorkloadConfig, lin, module_types, multi_key,
     pairs, staged_hash,
 };
+use crate::cases::Checker;
 use crate::clock::Clock;
 use crate::cluster::Cluster;
 
@@ -32,6 +33,14 @@ struct AnsweredOp<'a> {
 }
 
 impl AnsweredOp<'_> {
+    /// Whether a reply says that the hash to be renamed or copied is missing, and an eviction explains that.
+    fn misses_evicted_source(&self, reply: &Reply) -> bool {
+        let Intent::Recorded(_, Shape::Moved { built_us }) = self.pending.intent else { return false };
+        let is_missing: bool = *reply == Reply::Integer(0)
+            || matches!(reply, Reply::Unexpected(text) if text.contains("no such key"));
+        is_missing && self.cluster.evictions.times(&self.pending.key()).last() >= Some(&built_us)
+    }
+
     fn unexpected(&self, reply: &Reply) -> (&'static str, String) {
         (ANSWERS, format!("{:?} to {}", reply, self.pending.args.join(&b' ').escape_ascii()))
     }
@@ -53,9 +62,14 @@ impl Workload {
     ) -> CheckResult {
         let asked = AnsweredOp { cluster, index, pending };
         match (&pending.intent, &reply) {
+            _ if asked.misses_evicted_source(&reply) => {
+                return self.check_reply(cluster, index, pending, Reply::Refused);
+            }
             (_, Reply::Unexpected(_)) => return Err(asked.unexpected(&reply)),
             (Intent::MultiKey(parts), reply) => {
-                let replies = multi_key::split(reply, parts.len()).ok_or_else(|| asked.unexpected(reply))?;
+                let evicted: usize = parts.iter().filter(|part| cluster.evictions.has(&part.key())).count();
+                let replies =
+                    multi_key::split(reply, parts.len(), evicted).ok_or_else(|| asked.unexpected(reply))?;
                 for (part, reply) in parts.iter().zip(replies) {
                     self.check_reply(cluster, index, part, reply)?;
                 }
@@ -82,9 +96,9 @@ impl Workload {
             }
             Intent::StoreExpiring(..) | Intent::LoadExpiring(_) => self.check_expiring(&asked, &reply),
             Intent::StorePair | Intent::LoadPair(_) => self.check_pair(&asked, &reply),
-            Intent::Transfer => self
+            Intent::Transfer(ref tag) => self
                 .transfers
-                .check(cluster, &reply, self.config.splits)
+                .check(cluster, &pending.args, tag, &reply, self.config.splits)
                 .map_err(|detail| ("scripts are atomic", detail)),
             Intent::Build(_) => self.check_staged_hash(&asked, &reply),
             Intent::Text(ref op) => self.check_text(&asked, op, &reply),
@@ -106,34 +120,40 @@ impl Workload {
             (Intent::LoadUnique(key), Reply::Bulk(value)) => {
                 let stored = self.stored.get(key).copied();
                 let is_known = self.is_known(cluster, stored.as_ref(), pending.node);
-                let excused = !is_known || self.config.evicts_all;
-                let checked = self.uniques.check_stored(key, value.as_ref(), excused);
+                let is_evicted: bool = cluster.evictions.has(key);
+                cluster.cases.judge_unless(Checker::Uniques, !is_known || is_evicted);
+                let checked = self.uniques.check_stored(key, value.as_ref(), !is_known || is_evicted);
                 checked.map_err(|detail| (LOST, detail))?;
                 if let (None, None, false, Some(Mark { primary: Some(primary), .. })) =
-                    (index, value, is_known, stored)
+                    (index, value, is_known || is_evicted, stored)
                 {
                     *self.lost.entry(primary).or_default() += 1;
                 }
             }
-            (Intent::DeleteUnique(key), Reply::Integer(1)) => {
+            (Intent::DeleteUnique(key), &Reply::Integer(count))
+                if count == 1 || (count == 0 && cluster.evictions.has(key)) =>
+            {
+                cluster.cases.judge_unless(Checker::Uniques, cluster.evictions.has(key));
                 let mark = self.mark(cluster, pending, key);
                 self.deleted.insert(key.clone(), mark);
                 self.uniques.delete(key.clone());
             }
             (Intent::DeleteUnique(key), Reply::Integer(_)) => {
                 let is_known = self.is_known(cluster, self.stored.get(key), pending.node);
-                if is_known && !self.config.evicts_all {
+                if cluster.cases.judge_unless(Checker::Uniques, !is_known) {
                     return Err((LOST, format!("{key} was not there to be deleted")));
                 }
             }
             (Intent::DeleteUnique(key), Reply::Refused) => self.uniques.cancel_delete(key.clone()),
             (Intent::LoadDeleted(key), Reply::Bulk(value)) => {
                 let checked = self.uniques.check_deleted(key, value.as_ref());
-                if self.is_known(cluster, self.deleted.get(key), pending.node) {
+                let is_known: bool = self.is_known(cluster, self.deleted.get(key), pending.node);
+                if cluster.cases.judge_unless(Checker::Deletes, !is_known) {
                     checked.map_err(|detail| (BACK, detail))?;
                 }
             }
             (Intent::ReadOffline(_), Reply::Refused) if now.mono_us <= pending.invoke_us + REFUSED_US_MAX => {
+                cluster.cases.judge(Checker::Offline);
             }
             (Intent::ReadOffline(key), Reply::Refused) => {
                 let waited_ms = (now.mono_us - pending.invoke_us) / 1_000;
@@ -165,6 +185,7 @@ impl Workload {
                 let outcome = match (shape, reply) {
                     (Shape::Value, Reply::Bulk(value)) => lin::Outcome::Value(value.clone()),
                     (Shape::Fields, Reply::Array(Some(fields))) => {
+                        cluster.cases.add(Checker::Renames, u64::from(!fields.is_empty()), 0);
                         lin::Outcome::Value(staged_hash::value_of(fields).map_err(|detail| (WHOLE, detail))?)
                     }
                     (Shape::Match, Reply::Bulk(text)) => {
@@ -178,7 +199,7 @@ impl Workload {
                     {
                         lin::Outcome::Done
                     }
-                    (Shape::Moved, Reply::Simple | Reply::Integer(1)) => lin::Outcome::Done,
+                    (Shape::Moved { .. }, Reply::Simple | Reply::Integer(1)) => lin::Outcome::Done,
                     (Shape::Done, Reply::Simple | Reply::Integer(_)) => lin::Outcome::Done,
                     (Shape::Removed, Reply::Integer(count)) => lin::Outcome::Removed(*count > 0),
                     (Shape::Sum, Reply::Integer(sum)) => lin::Outcome::Sum(*sum),
@@ -234,10 +255,15 @@ impl Workload {
             (Intent::Count(key) | Intent::CountOnce { key, .. }, Reply::Integer(value)) => {
                 let mark = self.mark(cluster, pending, key);
                 let counter = self.counters.entry(key.clone()).or_default();
-                let counted = counter.acknowledged(key, *value, mark);
-                // A counter that was evicted starts from 0 again.
-                counted
-                    .or_else(|detail| if self.config.evicts_all { Ok(()) } else { Err((COUNTS, detail)) })?;
+                let sent_us: u64 = if let Intent::CountOnce { first_us, .. } = pending.intent {
+                    first_us
+                } else {
+                    pending.invoke_us
+                };
+                let counted =
+                    counter.acknowledged(key, *value, (mark, sent_us), cluster.evictions.times(key).len());
+                cluster.cases.judge(Checker::Counters);
+                counted.map_err(|detail| (COUNTS, detail))?;
             }
             (Intent::Count(key), Reply::InDoubt) => {
                 self.counters.entry(key.clone()).or_default().in_doubt += 1;
@@ -257,9 +283,12 @@ impl Workload {
                 let value =
                     value.as_ref().map_or(Some(0), |digits| std::str::from_utf8(digits).ok()?.parse().ok());
                 let incarnation = cluster.engine(pending.node).table().incarnation;
-                let WorkloadConfig { splits, evicts_all, .. } = self.config;
-                let counts =
-                    |mark: &Mark| !evicts_all && (!splits || self.branches.is_part_of(mark, incarnation));
+                let evicted_us: Option<u64> = cluster.evictions.times(key).pop();
+                let counts = |mark: &Mark, sent_us: u64| {
+                    Some(sent_us) > evicted_us
+                        && (!self.config.splits || self.branches.is_part_of(mark, incarnation))
+                };
+                cluster.cases.judge(Checker::Counters);
                 let none = Counter::default();
                 let counter = self.counters.get(key).unwrap_or(&none);
                 let checked = counter.check(key, value.unwrap_or(u64::MAX), counts);
@@ -286,10 +315,11 @@ impl Workload {
                 });
             }
             (Intent::LoadExpiring(expiring), Reply::Bulk(value)) => {
-                let WorkloadConfig { clock_spread_ms, evicts, .. } = self.config;
-                let evicts = evicts || !self.is_known(cluster, Some(&expiring.mark), pending.node);
-                let asked_ms = wall_ms(pending.invoke_us);
-                let checked = expiring.check(value.is_some(), asked_ms, now.wall_ms, clock_spread_ms, evicts);
+                let is_known: bool = self.is_known(cluster, Some(&expiring.mark), pending.node);
+                let may_be_lost: bool = !cluster.cases.judge_unless(Checker::Expiry, !is_known)
+                    || cluster.evictions.has(&expiring.key);
+                let (asked_ms, spread_ms) = (wall_ms(pending.invoke_us), self.config.clock_spread_ms);
+                let checked = expiring.check(value.is_some(), asked_ms, now.wall_ms, spread_ms, may_be_lost);
                 checked.map_err(|detail| ("keys expire on time", detail))?;
             }
             (_, Reply::Refused | Reply::InDoubt) => {}
@@ -300,13 +330,13 @@ impl Workload {
 
     /// Checks a reply about a pair of keys that are written in one transaction.
     fn check_pair(&mut self, asked: &AnsweredOp<'_>, reply: &Reply) -> CheckResult {
-        let AnsweredOp { pending, .. } = *asked;
+        let AnsweredOp { cluster, pending, .. } = *asked;
         match (&pending.intent, reply) {
             (Intent::StorePair, Reply::Array(Some(_))) => {}
-            // One of the two keys may have been evicted without the other.
-            (Intent::LoadPair(_), Reply::Array(Some(_))) if self.config.evicts_all => {}
             (Intent::LoadPair(tag), Reply::Array(Some(values))) => {
-                pairs::check(tag, values).map_err(|detail| ("transactions are seen whole", detail))?;
+                let checked = pairs::check(tag, values, &cluster.evictions);
+                let is_judged: bool = checked.map_err(|detail| ("transactions are seen whole", detail))?;
+                cluster.cases.judge_unless(Checker::Pairs, !is_judged);
             }
             (_, Reply::Refused | Reply::InDoubt) => {}
             _ => return Err(asked.unexpected(reply)),
@@ -336,14 +366,10 @@ impl Workload {
             (Intent::Lock { key, owner, lease_ms, latest }, Reply::Array(Some(parts))) => {
                 let token: Option<Vec<u64>> = parts.iter().map(Reply::number).collect();
                 let Some(Ok(token)) = token.map(Token::try_from) else { return Err(asked.unexpected(reply)) };
-                let until_ms = match self.config {
-                    // With eviction, a lock may disappear before its lease ends.
-                    WorkloadConfig { evicts: true, .. } => 0,
-                    WorkloadConfig { clock_spread_ms, .. } => {
-                        (wall_ms(pending.invoke_us) + lease_ms - 1).saturating_sub(clock_spread_ms)
-                    }
-                };
-                let WorkloadConfig { splits, .. } = self.config;
+                let WorkloadConfig { splits, clock_spread_ms, .. } = self.config;
+                let until_ms: u64 =
+                    (wall_ms(pending.invoke_us) + lease_ms - 1).saturating_sub(clock_spread_ms);
+                cluster.cases.judge(Checker::Locks);
                 let granted = self.locks.granted(
                     key,
                     owner,

@@ -6,6 +6,7 @@
 
 use super::connections::Connections;
 use super::violation;
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
@@ -60,6 +61,9 @@ impl Visits {
                 ["-TRYAGAIN", "-INDOUBT"].iter().any(|error| reply.starts_with(error))
                     || (reply.contains("late") && is_ordered)
             };
+            if visit.steps == STEPS {
+                cluster.cases.judge_unless(Checker::Visits, !is_ordered);
+            }
             if visit.steps == 1 {
                 self.connections.wind_down(cluster, worker);
                 self.send(cluster, producer, "RPUSH visit:# late");

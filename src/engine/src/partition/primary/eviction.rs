@@ -3,7 +3,7 @@
 
 use super::transactions::{Locks, Participant};
 use super::{Context, Primary};
-use crate::context::LaneState;
+use crate::context::{EvictionWatch, LaneState};
 use crate::partition::Partition;
 use ringdove_commands::command::distributed::FlushMark;
 use ringdove_core::ids::MapId;
@@ -66,7 +66,15 @@ impl Partition {
 
     /// Evicts a candidate that was drawn from this partition. Returns false if that is no longer possible.
     pub fn evict(&mut self, lane: &mut LaneState, candidate: &Candidate) -> bool {
-        self.evict_with(lane, |keys, is_locked| _ = keys.evict(candidate, is_locked)) > 0
+        let watch: Option<EvictionWatch> = lane.view.eviction_watch.clone();
+        let evicted: usize = self.evict_with(lane, |keys, is_locked| {
+            keys.evict(candidate, |victim| {
+                let is_free: bool = !is_locked(victim.key);
+                watch.iter().filter(|_| is_free).for_each(|watch| watch(victim));
+                is_free
+            });
+        });
+        evicted > 0
     }
 
     /// Evicts some entries of the maps that exceed their own memory limits.

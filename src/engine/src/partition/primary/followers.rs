@@ -103,6 +103,8 @@ impl Followers {
     #[inline]
     pub(super) fn is_short(&self, lane: &LaneState) -> bool {
         self.ack_set_len() < lane.view.replicas_min()
+            || (lane.view.config.mutation.is(Mutant::NeedAllReplicas)
+                && self.ack_set_len() < usize::from(lane.view.table.settings.replicas))
     }
 
     /// Whether this node has a quorum, and holds a valid lease from every replica that must acknowledge writes. While

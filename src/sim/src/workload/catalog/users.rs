@@ -4,6 +4,7 @@
 //! user whose deletion was acknowledged must never log in again. No user may read a forbidden key through `RD.EXEC`.
 
 use super::exclusions::Exclusions;
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
@@ -148,10 +149,10 @@ impl UsersWorkload {
         let commands = if matches!(change, Change::Delete(_)) { &commands[..1] } else { &commands[..] };
         self.exclusions.observe(cluster);
         for node in cluster.live() {
-            if serves(cluster, node)
+            let must_know: bool = serves(cluster, node)
                 && !self.exclusions.excuse(cluster, node)
-                && (!self.splits || cluster.engine(node).table().incarnation == incarnation)
-            {
+                && (!self.splits || cluster.engine(node).table().incarnation == incarnation);
+            if cluster.cases.judge_unless(Checker::Logins, !must_know) {
                 let replies = self.ask(cluster, node, commands);
                 if !replies.starts_with(expected) {
                     let detail = format!("after {change:?}, {node} answers {commands:?} with {replies:?}");

@@ -1,5 +1,10 @@
 //! The commands of the clients in `mod.rs`, and the record of their replies.
+//!
+//! An eviction ends the history of its key. A reply that arrives later says nothing about that key, but still counts for the other
+//! keys of its transaction.
 
+use crate::cases::Checker;
+use crate::cluster::Cluster;
 use crate::serializability::{Access, Accesses, Element, History, TransactionId};
 use crate::workload::answer::Reply;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,18 +71,23 @@ pub(super) struct Watch {
     read: Option<(String, Access)>,
 }
 
+/// The push of a token.
+#[derive(Debug)]
+pub(super) struct Token {
+    pub sent_us: u64,
+    pub is_acknowledged: bool,
+}
+
 /// Everything that the clients have sent and seen.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     history: History,
     /// All keys that commands have named.
     pub keys: BTreeSet<String>,
-    /// The tokens that may exist, and whether each must exist.
-    pub tokens: BTreeMap<Element, bool>,
+    /// The tokens that may exist.
+    pub tokens: BTreeMap<Element, Token>,
     /// The tokens at the end of the run.
     found: Vec<Element>,
-    /// The number of acknowledged transactions on several keys.
-    pub committed: u64,
 }
 
 impl Ledger {
@@ -95,7 +105,13 @@ impl Ledger {
     }
 
     /// Records a reply. Returns `None` if the reply does not fit its command.
-    pub fn record(&mut self, awaited: &Awaited, reply: &Reply, watch: &mut Watch) -> Option<()> {
+    pub fn record(
+        &mut self,
+        cluster: &Cluster,
+        awaited: &Awaited,
+        reply: &Reply,
+        watch: &mut Watch,
+    ) -> Option<()> {
         use Awaited::{Ignored, Move, Push, Single, Tokens, Transaction, WatchedRead};
         match (awaited, reply) {
             (Ignored, _) | (Move, Reply::Bulk(_) | Reply::Array(None)) => {}
@@ -108,22 +124,41 @@ impl Ledger {
             | (Transaction(id, _), Reply::Array(None) | Reply::Bulk(None)) => self.history.refused(*id),
             (Push(token), Reply::Refused | Reply::Full) => drop(self.tokens.remove(token)),
             (_, Reply::Refused | Reply::Full | Reply::InDoubt | Reply::Forgotten) => {}
-            (Push(token), Reply::Integer(_)) => drop(self.tokens.insert(*token, true)),
-            (Single(id, command), _) => self.history.committed(*id, vec![command.access(reply)?]),
+            (Push(token), Reply::Integer(_)) => self.tokens.get_mut(token)?.is_acknowledged = true,
+            (Single(id, command), _) => self.commit(cluster, *id, vec![command.access(reply)?]),
             (WatchedRead(id, command), _) => {
                 let read: (String, Access) = command.access(reply)?;
                 watch.read = watch.is_set.then(|| read.clone());
-                self.history.committed(*id, vec![read]);
+                self.commit(cluster, *id, vec![read]);
             }
             (Transaction(id, commands), Reply::Array(Some(replies))) if replies.len() == commands.len() => {
                 let accesses = commands.iter().zip(replies).map(|(command, reply)| command.access(reply));
+                if let Some((key, _)) = &watch.read {
+                    cluster.cases.judge_unless(Checker::Watches, cluster.evictions.has(key));
+                }
                 let accesses: Option<Accesses> = accesses.chain(watch.read.take().map(Some)).collect();
-                self.history.committed(*id, accesses?);
-                self.committed += u64::from(commands.len() > 1);
+                self.commit(cluster, *id, accesses?);
             }
             _ => return None,
         }
         Some(())
+    }
+
+    fn commit(&mut self, cluster: &Cluster, id: TransactionId, mut accesses: Accesses) {
+        let has_several_keys: bool = accesses.iter().any(|(key, _)| *key != accesses[0].0);
+        accesses.retain_mut(|(key, access)| {
+            let is_judged: bool = !cluster.evictions.has(key);
+            if has_several_keys {
+                cluster.cases.judge_unless(Checker::Transactions, !is_judged);
+            }
+            match access {
+                // An earlier read may have seen the element.
+                Access::Append(_, index) => *index = index.filter(|_| is_judged),
+                Access::Read(_) => return is_judged,
+            }
+            true
+        });
+        self.history.committed(id, accesses);
     }
 
     /// Whether a transaction was acknowledged.
@@ -136,15 +171,16 @@ impl Ledger {
         self.history.check()
     }
 
-    /// Checks the tokens, once all their lists have been read.
-    pub fn check_tokens(&self) -> Result<(), String> {
+    /// Checks the tokens, once all their lists have been read. A list was last evicted at `evicted_us`.
+    pub fn check_tokens(&self, cluster: &Cluster, evicted_us: Option<u64>) -> Result<(), String> {
         let count = |token: &Element| self.found.iter().filter(|&other| other == token).count();
-        let is_kept: bool = self.tokens.iter().all(|(token, &must)| !must || count(token) > 0);
+        let is_kept: bool = self.tokens.iter().all(|(token, push)| {
+            let must_exist: bool = push.is_acknowledged && Some(push.sent_us) > evicted_us;
+            !cluster.cases.judge_unless(Checker::Tokens, !must_exist) || count(token) > 0
+        });
         match is_kept && self.found.iter().all(|token| count(token) == 1 && self.tokens.contains_key(token)) {
             true => Ok(()),
-            false => {
-                Err(format!("found {:?}; sent, and whether acknowledged: {:?}", self.found, self.tokens))
-            }
+            false => Err(format!("found {:?}; sent: {:?}", self.found, self.tokens)),
         }
     }
 }

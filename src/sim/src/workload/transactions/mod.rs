@@ -11,11 +11,12 @@ use super::connections::Connections;
 use super::requests::PendingRequests;
 use super::tracked_engine::TrackedEngine;
 use super::{ANSWERED, PATIENCE_US, violation};
+use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
 use crate::random::Random;
 use crate::serializability::{Element, TransactionId};
-use ledger::{Awaited, Command, Ledger, Watch};
+use ledger::{Awaited, Command, Ledger, Token, Watch};
 use ringdove_commands::command::distributed::{Form, RequestWriter};
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::dedup::RequestTag;
@@ -103,9 +104,9 @@ impl Transactions {
         self.clients.iter().all(|client| client.sent.is_none())
     }
 
-    /// The number of acknowledged transactions on several keys.
-    pub(crate) fn committed(&self) -> u64 {
-        self.ledger.committed
+    /// Whether several clients await replies.
+    pub(crate) fn overlap(&self) -> bool {
+        self.clients.iter().filter(|client| client.sent.is_some()).count() > 1
     }
 
     /// Abandons the requests whose nodes are dead or silent, and lets one client send a request.
@@ -163,7 +164,7 @@ impl Transactions {
         let mut unused: Vec<u64> = (0..KEYS).collect();
         let mut key = |random: &mut Random| {
             let number: u64 = unused.swap_remove(random.below(unused.len() as u64) as usize);
-            format!("appended-{}-{number}", now_us / WINDOW_US)
+            cluster.evictions.unevicted(&format!("appended-{}-{number}", now_us / WINDOW_US))
         };
         let keys: Vec<String> = (0..self.random.between(1, 4)).map(|_| key(&mut self.random)).collect();
         let commands: Vec<Command> = keys.iter().map(|key| self.command(key.clone())).collect();
@@ -194,7 +195,7 @@ impl Transactions {
                 let multi: TransactionId = self.add_multi(&mut lines, commands, Some(before), now_us);
                 self.add_single(&mut lines, &keys[keys.len() - 1], Some(multi), now_us);
             }
-            7 => lines.push(self.choose_move()),
+            7 => lines.push(self.choose_move(cluster)),
             _ => drop(self.add_single(&mut lines, &keys[0], None, now_us)),
         }
         self.send(cluster, index, node, lines);
@@ -228,12 +229,15 @@ impl Transactions {
         id
     }
 
-    fn choose_move(&mut self) -> (String, Awaited) {
+    fn choose_move(&mut self, cluster: &Cluster) -> (String, Awaited) {
         let from: u64 = self.random.below(TOKEN_LISTS);
         let to: u64 = (from + self.random.between(1, TOKEN_LISTS - 1)) % TOKEN_LISTS;
-        if self.ledger.tokens.len() < TOKENS {
+        let evicted_us: Option<u64> = tokens_evicted_us(cluster);
+        if self.ledger.tokens.values().filter(|token| Some(token.sent_us) > evicted_us).count() < TOKENS {
             let token: Element = self.next_number();
-            self.ledger.tokens.insert(token, false);
+            self.ledger
+                .tokens
+                .insert(token, Token { sent_us: cluster.now().mono_us, is_acknowledged: false });
             return (format!("RPUSH tokens-{to} {token}"), Awaited::Push(token));
         }
         match self.random.below(2) {
@@ -293,7 +297,9 @@ impl Transactions {
             return Ok(());
         }
         let awaited = Awaited::Transaction(call.id, call.commands);
-        self.ledger.record(&awaited, reply, &mut client.watch).ok_or_else(|| unfit(cluster, &awaited, reply))
+        self.ledger
+            .record(cluster, &awaited, reply, &mut client.watch)
+            .ok_or_else(|| unfit(cluster, &awaited, reply))
     }
 
     /// Takes the replies for these clients.
@@ -320,9 +326,14 @@ impl Transactions {
                 // A transaction on one slot is sent right behind the watched read. Unlike QUIC, the simulated network
                 // can let the transaction overtake that read.
                 if client.unordered_frames.is_some_and(|before| cluster.network.unordered_frames > before) {
+                    cluster.cases.add(
+                        Checker::Watches,
+                        0,
+                        u64::from(matches!(awaited, Awaited::Transaction(..))),
+                    );
                     client.watch = Watch::default();
                 }
-                let recorded: Option<()> = self.ledger.record(&awaited, &reply, &mut client.watch);
+                let recorded: Option<()> = self.ledger.record(cluster, &awaited, &reply, &mut client.watch);
                 recorded.ok_or_else(|| unfit(cluster, &awaited, &reply))?;
             }
             if client.awaited.is_empty() || self.connections.is_closed(id) {
@@ -356,14 +367,20 @@ impl Transactions {
         self.ledger.check_history().map_err(named("transactions are strictly serializable"))?;
         match self.audit {
             None => Ok(()),
-            Some(id) if self.is_idle() && self.ledger.is_committed(id) => {
-                self.ledger.check_tokens().map_err(named("moves neither lose nor double an element"))
-            }
+            Some(id) if self.is_idle() && self.ledger.is_committed(id) => self
+                .ledger
+                .check_tokens(cluster, tokens_evicted_us(cluster))
+                .map_err(named("moves neither lose nor double an element")),
             Some(_) => {
                 Err(violation(cluster, "liveness", "the last transaction has not committed".to_owned()))
             }
         }
     }
+}
+
+/// When a list of tokens was last evicted. Any token that was sent by then may have been in that list.
+fn tokens_evicted_us(cluster: &Cluster) -> Option<u64> {
+    (0..TOKEN_LISTS).filter_map(|list| cluster.evictions.times(&format!("tokens-{list}")).pop()).max()
 }
 
 fn unfit(cluster: &Cluster, awaited: &Awaited, reply: &Reply) -> Violation {

@@ -4,7 +4,7 @@ use super::catches;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
-use ringdove_sim::testing::{Fixture, SECOND_US, call, formed_with, mutated, submit};
+use ringdove_sim::testing::{Fixture, SECOND_US, arrived, call, formed_with, mutated, submit};
 
 /// Three nodes, and for each node a key of which it has the only replica. The value of a key is its node's index.
 fn three_keys(seed: u64, mutation: Mutation) -> (Fixture, Vec<NodeId>, [String; 3]) {
@@ -42,6 +42,22 @@ fn the_reply_of_a_fast_node_waits_for_that_of_a_slow_node() {
         let replies = cluster.take_after(client, SECOND_US);
         assert!(replies == ["$1 1", "$1 2"] || replies[0] == "$1 2", "{replies:?}");
         replies[0] == "$1 1"
+    });
+}
+
+#[test]
+fn a_primary_that_resumes_from_a_short_pause_refuses_no_forwarded_write() {
+    catches(Mutant::BlameMembersForPause, |seed, mutation| {
+        let (mut cluster, nodes, keys) = three_keys(seed, mutation);
+        // The members need more than half a second to answer the node that resumes, and no failover begins meanwhile.
+        (cluster.network.config.delay_us_min, cluster.network.config.delay_us_max) = (350_000, 350_000);
+        cluster.log_config.unavailable_until_us = cluster.now().mono_us + 5 * SECOND_US;
+        cluster.pause(nodes[2], 2_200_000);
+        assert_eq!(submit(&mut cluster, nodes[0], 1, &[b"SET", keys[2].as_bytes(), b"new"]), None);
+        assert_eq!(submit(&mut cluster, nodes[0], 2, &[b"SET", keys[2].as_bytes(), b"newer"]), None);
+        cluster.run(2_210_000);
+        assert_eq!(submit(&mut cluster, nodes[2], 3, &[b"SET", keys[2].as_bytes(), b"local"]), None);
+        [1, 2, 3].into_iter().all(|number| arrived(&mut cluster, number).unwrap() == b"+OK\r\n")
     });
 }
 

@@ -173,7 +173,7 @@ fn serve(current: &mut Option<Bytes>, op: &Op) -> Outcome {
             *current = Some(new.clone());
             Outcome::Done
         }
-        Op::Delete => Outcome::Removed(current.take().is_some()),
+        Op::Delete | Op::Evict(_) => Outcome::Removed(current.take().is_some()),
         Op::Add(delta) => {
             let digits = current.as_deref().unwrap_or(b"0");
             let before: i64 = String::from_utf8_lossy(digits).parse().expect("only digits here");

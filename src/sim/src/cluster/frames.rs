@@ -1,0 +1,83 @@
+//! The part of the simulated driver that carries frames over the links, and ends links.
+
+use super::{Cluster, Event};
+use crate::network::StreamId;
+use bytes::Bytes;
+use ringdove_core::frame::Class;
+use ringdove_core::ids::NodeId;
+use ringdove_engine::message::{self, Message};
+
+/// How long a node that stops gracefully keeps its links open to send its last messages.
+const LINK_FLUSH_US: u64 = 500_000;
+
+fn messages_of(frame: &[u8]) -> Vec<Message<'_>> {
+    let mut rest: &[u8] = message::open(frame).map_or(&[], |(_, rest)| rest);
+    std::iter::from_fn(|| message::next(&mut rest).ok()).collect()
+}
+
+impl Cluster {
+    /// Breaks the link between two nodes. They reconnect later if they can.
+    pub fn break_link(&mut self, a: NodeId, b: NodeId) {
+        if self.network.unlink(a, b) {
+            self.after(0, Event::LinkDown(a, b));
+            self.after(0, Event::LinkDown(b, a));
+        }
+    }
+
+    /// Closes all links of `node` in an orderly way, so that its peers notice without a timeout.
+    pub fn close_links(&mut self, node: NodeId) {
+        for peer in self.network.neighbours(node) {
+            self.after(LINK_FLUSH_US, Event::LinkDown(peer, node));
+        }
+    }
+
+    pub(super) fn use_link(&mut self, from: NodeId, to: NodeId) {
+        if self.network.note_use(from, to) {
+            self.after(0, Event::LinkDown(from, to));
+        }
+    }
+
+    pub(super) fn send(&mut self, from: NodeId, to: NodeId, class: Class, frame: Bytes) {
+        self.use_link(from, to);
+        self.largest_frame_bytes = self.largest_frame_bytes.max(frame.len());
+        if frame.len() > class.frame_bytes_max() {
+            return;
+        }
+        let (sent_us, reports) = self.network.transmit(self.now_us, (from, to), class, frame.len());
+        reports.into_iter().for_each(|at_us| self.at(at_us, Event::Receiving(from, to, class)));
+        if !self.network.config.is_reliable {
+            for at_us in self.network.arrivals(&mut self.random, sent_us, from, to, class) {
+                self.at(at_us, Event::Frame(from, to, frame.clone()));
+            }
+        } else if let Some((id, at_us)) =
+            self.network.send(&mut self.random, sent_us, (from, to), class, frame)
+        {
+            self.at(at_us, Event::Stream(id));
+        } else if self.network.linked(from, to) {
+            tracing::info!(%from, %to, "fault: a loss ends a link");
+            self.break_link(from, to);
+        }
+    }
+
+    pub(super) fn receive(&mut self, id: StreamId) {
+        if let Some(frame) = self.network.receive(id, self.lives(id.from)) {
+            self.trace ^= xxhash_rust::xxh3::xxh3_64(&frame);
+            self.deliver(id.from, id.to, &frame);
+        }
+    }
+
+    fn deliver(&mut self, from: NodeId, to: NodeId, frame: &Bytes) {
+        self.input(to, |engine, now| {
+            tracing::trace!(target: "frames", %from, "{:?}", messages_of(frame));
+            engine.frame(now, from, frame)
+        });
+    }
+
+    pub(super) fn receive_harshly(&mut self, from: NodeId, to: NodeId, frame: &Bytes) {
+        if self.network.delivers(from, to, self.lives(from)) {
+            self.deliver(from, to, frame);
+        } else {
+            self.network.unordered_frames += u64::from(self.network.linked(from, to));
+        }
+    }
+}
