@@ -128,15 +128,20 @@ fn other_lanes_serve_and_fail_over_while_a_command_runs() {
     }
 }
 
+/// A key of the busy lane whose primary is another node than `busy`.
+fn key_with_busy_follower(cluster: &Cluster, busy: NodeId) -> String {
+    keys(cluster)
+        .into_iter()
+        .find(|key| is_in_busy_lane(cluster, key) && cluster.primary_of(key) != busy)
+        .unwrap()
+}
+
 #[test]
 fn writes_to_a_busy_follower_continue_as_soon_as_its_job_ends() {
     catches(Mutant::AcknowledgeForBusyLane, |seed, mutation| {
         let mut cluster = with_sets(seed, 2, mutation);
         let busy = cluster.primary_of("t");
-        let key = keys(&cluster)
-            .into_iter()
-            .find(|key| is_in_busy_lane(&cluster, key) && cluster.primary_of(key) != busy)
-            .unwrap();
+        let key = key_with_busy_follower(&cluster, busy);
         start_union(&mut cluster, busy, 100_000);
         cluster.job_us = Some(1);
         let began_us = cluster.now().mono_us;
@@ -320,10 +325,7 @@ fn large_results_in_different_lanes_do_not_exceed_the_limit_together() {
 fn overtakes_parked_operation(seed: u64, mutation: Mutation) -> bool {
     let mut cluster = with_sets(seed, 2, mutation);
     let busy = cluster.primary_of("t");
-    let key = keys(&cluster)
-        .into_iter()
-        .find(|key| is_in_busy_lane(&cluster, key) && cluster.primary_of(key) != busy)
-        .unwrap();
+    let key = key_with_busy_follower(&cluster, busy);
     // The lane rests after the first union, because it has refused records. The second union is parked meanwhile.
     start_union(&mut cluster, busy, 100_000);
     let other = cluster.primary_of(&key);

@@ -4,7 +4,10 @@ use super::catches;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
-use ringdove_sim::testing::{Fixture, SECOND_US, arrived, call, formed_with, mutated, submit};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::clock::Clock;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{Fixture, SECOND_US, arrived, call, formed_on, formed_with, mutated, submit};
 
 /// Three nodes, and for each node a key of which it has the only replica. The value of a key is its node's index.
 fn three_keys(seed: u64, mutation: Mutation) -> (Fixture, Vec<NodeId>, [String; 3]) {
@@ -58,6 +61,32 @@ fn a_primary_that_resumes_from_a_short_pause_refuses_no_forwarded_write() {
         cluster.run(2_210_000);
         assert_eq!(submit(&mut cluster, nodes[2], 3, &[b"SET", keys[2].as_bytes(), b"local"]), None);
         [1, 2, 3].into_iter().all(|number| arrived(&mut cluster, number).unwrap() == b"+OK\r\n")
+    });
+}
+
+#[test]
+fn a_primary_that_corrects_its_time_refuses_no_write() {
+    catches(Mutant::BlameMembersForPause, |seed, mutation| {
+        let settings =
+            ClusterSettings { partitions: 4, replicas: 1, min_copies: 1, survival: Survival::Auto };
+        let clock = Clock { boot_us: 60 * SECOND_US, ..Clock::TRUE };
+        let mut cluster =
+            formed_on(seed, EngineConfig { mutation, ..EngineConfig::default() }, settings, 3, clock, None);
+        cluster.run(3 * SECOND_US);
+        let node = cluster.primary_of("k");
+        // The node does not notice the pause itself, because its clocks stand still.
+        cluster.freeze(node, SECOND_US);
+        cluster.run(SECOND_US);
+        let is_corrected = |cluster: &Cluster| {
+            cluster.engine(node).cluster_now(cluster.now_at(node)).wall_ms + 500 > cluster.now().wall_ms
+        };
+        assert!(!is_corrected(&cluster) && cluster.step_until(10 * SECOND_US, &is_corrected));
+        // The members take less than a lease to answer.
+        cluster.isolate(node);
+        assert_eq!(submit(&mut cluster, node, 1, &[b"SET", b"k", b"new"]), None);
+        cluster.run(800_000);
+        cluster.network.heal();
+        arrived(&mut cluster, 1).unwrap() == b"+OK\r\n"
     });
 }
 
