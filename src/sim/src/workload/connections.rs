@@ -4,6 +4,7 @@ use super::redis::{Node, encode, write_output};
 use super::requests::PendingRequests;
 use super::tracked_engine::TrackedEngine;
 use crate::cluster::{Cluster, Step};
+use crate::testing::words;
 use ringdove_core::clients::{Query, Question};
 use ringdove_core::flow::{AccountId, Demand, Ledger, UNKNOWN_REPLY_BYTES, Usage, Withheld};
 use ringdove_core::ids::NodeId;
@@ -185,7 +186,12 @@ impl Connections {
 
     /// Sends a command whose arguments are separated by spaces.
     pub fn send(&mut self, cluster: &mut Cluster, id: ConnectionId, command: &str) {
-        let bytes = encode(&command.split(' ').map(str::as_bytes).collect::<Vec<&[u8]>>());
+        self.send_together(cluster, id, &[command]);
+    }
+
+    /// As [`Connections::send`], for commands that reach the node at the same moment.
+    pub fn send_together(&mut self, cluster: &mut Cluster, id: ConnectionId, commands: &[&str]) {
+        let bytes: Vec<u8> = commands.iter().map(|it| encode(&words(it))).collect::<Vec<Vec<u8>>>().concat();
         match self.clients.get_mut(&id).filter(|_| self.budget_bytes.is_some()) {
             Some(client) => {
                 client.socket.extend(bytes);

@@ -61,6 +61,7 @@ mod replica_reads;
 mod reserve;
 mod resizing;
 mod reuse;
+mod round_trips;
 mod script;
 mod script_jobs;
 mod sharing;
