@@ -132,7 +132,12 @@ fn for_level(error: CommandError, backend: &impl Backend) -> CommandError {
 
 /// Whether the reply to a blocking command says that the command has found nothing.
 pub(crate) fn is_cancellation(reply: &[u8]) -> bool {
-    reply.starts_with(b"-TRYAGAIN") || matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
+    reply.starts_with(b"-TRYAGAIN") || is_null(reply)
+}
+
+/// Whether a reply is a null of RESP2 or RESP3.
+fn is_null(reply: &[u8]) -> bool {
+    matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
 }
 
 /// The part of [`begin`] that follows the command's plan.

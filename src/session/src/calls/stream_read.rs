@@ -8,7 +8,7 @@
 //! A cancelled wait may already have been answered, so it must not consume entries. The parts of an XREADGROUP
 //! therefore wait with RD.XWAIT, and read again afterwards.
 
-use super::Command;
+use super::{Command, is_null};
 use crate::backend::Backend;
 use crate::host::OpId;
 use ringdove_commands::command::{
@@ -153,7 +153,7 @@ impl StreamRead {
         let index = (op_id.0 - self.first.0) as usize;
         let Some(stage) = self.parts.get_mut(index).and_then(|part| part.in_progress.take()) else { return };
         self.unanswered -= usize::from(stage != Stage::Wait);
-        let is_null = matches!(reply, b"*-1\r\n" | b"_\r\n");
+        let is_null: bool = is_null(reply);
         match stage {
             Stage::Wait if self.is_ending => {}
             _ if reply.starts_with(b"-") => self.fail(ReplyBytes::of(outcome, reply.to_vec())),

@@ -3,6 +3,7 @@
 use super::{HOP_US, Stage};
 use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_sim::testing::SECOND_US;
 
@@ -68,4 +69,111 @@ fn pop_locked_key(seed: u64, mutation: Mutation) -> bool {
         assert!(reply.ends_with("$1 x"), "{reply} after {delay} half hops");
     }
     true
+}
+
+/// A pop on the keys `KEYS`, and a command that adds the element `x` to `KEY`.
+const KINDS: [(&str, &str); 4] = [
+    ("BRPOP KEYS 5", "RPUSH KEY x"),
+    ("BLMPOP 5 8 KEYS LEFT", "RPUSH KEY x"),
+    ("BZPOPMIN KEYS 5", "ZADD KEY 1 x"),
+    ("BZMPOP 5 8 KEYS MAX COUNT 2", "ZADD KEY 1 x"),
+];
+
+/// Eight keys without a replica at the entry node.
+fn remote_queues(stage: &Stage) -> Vec<String> {
+    let is_remote = |key: &String| !stage.cluster.assignment_of(key).isr.contains(&stage.entry);
+    (0..).map(|number| format!("q{number}:")).filter(is_remote).take(8).collect()
+}
+
+/// The reply to the client's command, which must arrive within this many round trips.
+fn reply_within(stage: &mut Stage, client: ConnectionId, trips: u64) -> String {
+    stage.cluster.pass((2 * trips + 1) * HOP_US);
+    stage.cluster.last_reply(client).unwrap_or_else(|| panic!("no reply within {trips} round trips"))
+}
+
+#[test]
+fn a_pop_finds_the_first_key_with_an_element_in_one_round_trip() {
+    let mut stage = Stage::new(1, Mutation::default());
+    let queues: Vec<String> = remote_queues(&stage);
+    for (pop, push) in KINDS {
+        for at in [7, 0, 4, 1] {
+            stage.ask(&push.replace("KEY", &queues[at]));
+        }
+        for (at, trips) in [(0, 2), (1, 3), (4, 3), (7, 3)] {
+            let client: ConnectionId =
+                stage.cluster.send(stage.entry, &pop.replace("KEYS", &queues.join(" ")));
+            let reply: String = reply_within(&mut stage, client, trips);
+            assert!(reply.contains(&queues[at]), "{pop}: {reply} instead of key {at}");
+        }
+    }
+}
+
+#[test]
+fn a_woken_pop_checks_the_earlier_keys_in_one_round_trip() {
+    let mut stage = Stage::new(1, Mutation::default());
+    let queues: Vec<String> = remote_queues(&stage);
+    for (pop, push) in KINDS {
+        let client: ConnectionId = stage.cluster.send(stage.entry, &pop.replace("KEYS", &queues.join(" ")));
+        stage.cluster.pass(SECOND_US);
+        stage.cluster.send(stage.entry, &push.replace("KEY", &queues[7]));
+        assert!(reply_within(&mut stage, client, 5).contains(&queues[7]), "{pop}");
+    }
+}
+
+#[test]
+fn an_earlier_key_keeps_its_priority_although_its_primary_answers_later() {
+    for is_blocked in [false, true] {
+        let mut stage = Stage::new(1, Mutation::default());
+        let client: ConnectionId = stage.cluster.open(stage.entry);
+        if is_blocked {
+            stage.cluster.send_on(client, "BLPOP none $a $b 0");
+            stage.cluster.pass(SECOND_US);
+        }
+        stage.cluster.network.slow_down(stage.a.primary, 30 * HOP_US);
+        stage.cluster.ask(stage.a.primary, "RPUSH $a first");
+        stage.cluster.ask(stage.b.primary, "RPUSH $b second");
+        if !is_blocked {
+            stage.cluster.send_on(client, "BLPOP none $a $b 0");
+        }
+        assert!(stage.cluster.wait_last(client).ends_with("first"));
+        assert_eq!(stage.ask("LLEN $b"), ":1");
+    }
+}
+
+#[test]
+fn a_later_key_neither_delays_nor_fails_a_pop() {
+    let mut stage = Stage::new(1, Mutation::default());
+    let text: String = stage.cluster.key_in(stage.a.partition, "text");
+    stage.ask(&format!("RPUSH $a x y; SET {text} v"));
+    assert!(stage.ask(&format!("BLPOP none {text} $a 1")).starts_with("-WRONGTYPE"));
+    assert!(stage.ask(&format!("BLPOP none $a {text} 1")).ends_with("$1 x"));
+    stage.cluster.crash(stage.b.primary);
+    let client: ConnectionId = stage.cluster.send(stage.entry, "BLPOP $a $b 0");
+    assert!(reply_within(&mut stage, client, 2).ends_with("$1 y"));
+    // The late reply to the probe reaches no other command.
+    stage.cluster.send_on(client, "BLPOP $a $b 0");
+    stage.finish_transactions();
+    stage.ask("RPUSH $b z");
+    assert!(stage.cluster.wait_last(client).ends_with("$1 z"));
+}
+
+#[test]
+fn competing_pops_take_each_element_once() {
+    let mut stage = Stage::new(1, Mutation::default());
+    let queues: Vec<String> = (0..40).map(|number| format!("q{number}")).collect();
+    let pops: String = vec![format!("BLPOP {} 0", queues.join(" ")); 6].join("; ");
+    let nodes: Vec<NodeId> = stage.cluster.ready();
+    let workers: Vec<ConnectionId> = nodes.iter().map(|&node| stage.cluster.send(node, &pops)).collect();
+    let jobs: Vec<usize> = (0..6 * workers.len()).collect();
+    for job in &jobs {
+        stage
+            .cluster
+            .send(nodes[job % nodes.len()], &format!("RPUSH {} {job}", queues[job * 13 % queues.len()]));
+        stage.cluster.pass(*job as u64 % 4 * 3 * HOP_US);
+    }
+    let replies = workers.into_iter().flat_map(|worker| stage.cluster.wait(worker, 6));
+    let mut taken: Vec<usize> =
+        replies.map(|reply| reply.rsplit(' ').next().unwrap().parse().unwrap()).collect();
+    taken.sort_unstable();
+    assert_eq!(taken, jobs);
 }
