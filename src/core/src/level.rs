@@ -143,6 +143,8 @@ impl Level {
     pub const LONG_ELEMENTS: Level = Level(7);
     /// From this level on, each key of a map with an idle time has a replicated deadline.
     pub const IDLE_DEADLINES: Level = Level(7);
+    /// From this level on, the cursor of a SCAN states how many partitions the next page is expected to need.
+    pub const SCAN_ESTIMATES: Level = Level(7);
 
     /// The next level.
     pub fn next(self) -> Level {

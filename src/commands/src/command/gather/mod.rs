@@ -11,13 +11,13 @@ use super::scan::ScanArgs;
 use super::spec::{CommandSpec, Flags, Gathering, Route};
 use ringdove_core::database::Spread;
 use ringdove_core::hashed_map::HashedMap;
-use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::ids::{Level, MapId, PartitionId};
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use waves::{CURSOR_BITS, Scan, WAVE_MAX, Wave};
+use waves::{Scan, Wave};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum number of parts in progress.
@@ -25,6 +25,8 @@ const WINDOW: usize = 1_024;
 /// The maximum number of parts in progress that fetch the value of the same key. Without this limit, a short command
 /// could request gigabytes before the first reply shows how large the value is.
 const SAME_KEY_MAX: u32 = 16;
+/// The factor by which the waves of RANDOMKEY grow while they find no key.
+const WAVE_GROWTH: usize = 16;
 
 /// One part of a command, to be run at the primary of its partition.
 #[derive(Debug)]
@@ -214,26 +216,12 @@ impl Gather {
         let parts = match gathering {
             Gathering::FirstValue => {
                 let start = partitions.start + (entropy % partitions.len() as u64) as u16;
-                Parts::FirstValue { wave: Wave::new(start, partitions.len()), value: None }
+                Parts::FirstValue { wave: Wave::new(start, partitions.len(), 1), value: None }
             }
             Gathering::Scan => {
-                let ScanArgs { cursor, count, .. } = ScanArgs::parse(args)?;
-                // A cursor that the client made up may name a partition that doesn't exist. The scan is then at its
-                // end.
-                let partition =
-                    u16::try_from(cursor >> CURSOR_BITS).unwrap_or(u16::MAX).max(partitions.start);
-                let left = usize::from(partitions.end.saturating_sub(partition));
-                let inner = (cursor & ((1 << CURSOR_BITS) - 1)).to_string();
-                let scan = Scan {
-                    inner,
-                    wanted: count,
-                    wanted_text: count.to_string(),
-                    next: 0,
-                    entries: 0,
-                    body: Vec::new(),
-                };
-                let mut wave = Wave::new(partition, left);
-                wave.replies.truncate(left);
+                let has_values: bool = spec.flags.has(Flags::RETURNS_VALUES);
+                let (scan, wave) =
+                    Scan::begin(ScanArgs::parse(args)?, has_values, partitions.clone(), spread.partitions);
                 Parts::Scan { wave, scan: Box::new(scan) }
             }
             _ => Parts::Fixed {
@@ -270,7 +258,7 @@ impl Gather {
         self.submitted += 1;
         let arg = |at: usize| &self.text[self.args[at].clone()];
         let (mut args, mut spec) = (SmallVec::new(), self.spec);
-        let partition = match &self.parts {
+        let partition = match &mut self.parts {
             Parts::Fixed { per_key: true, .. } => {
                 let step = usize::from(self.spec.keys.step);
                 let at = usize::from(self.spec.keys.first) + index as usize * step;
@@ -291,12 +279,11 @@ impl Gather {
             }
             Parts::Scan { wave, scan } => {
                 let offset = (index - wave.first) as u16;
-                args.push(arg(0));
-                args.push(if offset == 0 { scan.inner.as_bytes() } else { b"0" });
+                let [cursor, count] = scan.request(offset.into(), wave);
+                args.extend([arg(0), cursor]);
                 args.extend((2..self.args.len()).map(arg));
                 // If COUNT is given several times, the last one applies.
-                args.push(&b"COUNT"[..]);
-                args.push(scan.wanted_text.as_bytes());
+                args.extend([b"COUNT", count]);
                 PartitionId(wave.partition + offset)
             }
             Parts::Copies(copies) => {
@@ -347,7 +334,11 @@ impl Gather {
     /// True if further parts may be submitted after those in progress have replied.
     pub fn has_more(&self) -> bool {
         self.error.is_none() && self.submitted < self.submit_end()
-            || !matches!(self.parts, Parts::Fixed { .. })
+            || match &self.parts {
+                Parts::Fixed { .. } => false,
+                Parts::FirstValue { wave, .. } => wave.len() < wave.left,
+                Parts::Scan { .. } | Parts::Copies(_) => true,
+            }
     }
 
     /// Handles the encoded reply of part `index`, and returns what the caller must do next.
@@ -387,16 +378,11 @@ impl Gather {
             Parts::FirstValue { wave, value } => {
                 let is_value = |reply: &Vec<u8>| reply.first() == Some(&b'$') && !reply.starts_with(b"$-");
                 *value = wave.replies.iter().flatten().find(|reply| is_value(reply)).cloned();
-                let asked = wave.len();
-                if value.is_some() {
-                    wave.replies.clear();
-                    wave.first = self.submitted;
-                } else {
-                    wave.advance(asked, (asked * 2).min(WAVE_MAX), self.partition_count);
-                }
+                let len: usize = if value.is_some() { 0 } else { wave.len() * WAVE_GROWTH };
+                wave.advance(wave.len(), len, self.partition_count);
             }
             Parts::Scan { wave, scan } => {
-                if scan.end_wave(wave, self.submitted, self.partitions.end).is_none() {
+                if scan.end_wave(wave, self.partition_count).is_none() {
                     self.error = Some(format!("-{}\r\n", CommandError::UnexpectedReply).into_bytes());
                 }
             }
@@ -422,8 +408,8 @@ impl Gather {
         }))
     }
 
-    /// Appends the whole reply to `out`.
-    pub fn write_reply(&mut self, out: &mut Vec<u8>) {
+    /// Appends the whole reply to `out`. `level` is that of the cluster, any of whose nodes may receive the cursor of a SCAN.
+    pub fn write_reply(&mut self, level: Level, out: &mut Vec<u8>) {
         if let Some(error) = &self.error {
             out.extend_from_slice(error);
             return;
@@ -440,12 +426,7 @@ impl Gather {
             },
             Parts::FirstValue { value: Some(value), .. } => writer.out.extend_from_slice(value),
             Parts::FirstValue { value: None, .. } => writer.null(),
-            Parts::Scan { scan, .. } => {
-                writer.array(2);
-                writer.bulk(scan.next.to_string().as_bytes());
-                writer.array(scan.entries);
-                writer.out.extend_from_slice(&scan.body);
-            }
+            Parts::Scan { wave, scan } => scan.write_reply(wave, self.partition_count, level, &mut writer),
             Parts::Copies(copies) => {
                 let args: Vec<&[u8]> = self.args.iter().map(|arg| &self.text[arg.clone()]).collect();
                 copies.run(self.spec, &args, self.proto, out);
