@@ -48,7 +48,9 @@ const SHAPES: &[(&str, [u64; 2], Client, &str)] = &[
     ("small reads after a large one", [17, 17],   Shared, "SET @page <500000> => GET @page / 200*[GET @k#;]"),
     ("SINTER and PFCOUNT",            [20, 1],    Shared, "10*[SADD @s# x; PFADD @h# x;] => 10*[SINTER @s @s#; PFCOUNT @h @h#;]"),
     ("SINTER among writes",           [12, 12],   Shared, "10*[SINTER @s @s#; SET @k# v;]"),
-    ("full SCAN",                     [190, 4],   Shared, "MSET 2000*[k# v] => SCAN CURSOR MATCH k1* COUNT 1000"),
+    ("DBSIZE and full SCAN",          [4, 4],     Shared, "MSET 2000*[k# v] => DBSIZE / SCAN CURSOR MATCH k1* COUNT 1000"),
+    ("SCAN in small pages",           [6, 6],     Shared, "MSET 500*[k# v] => SCAN CURSOR COUNT 100"),
+    ("DBSIZE and SCAN of few keys",   [4, 2],     Shared, "MSET 5*[k# v] => DBSIZE / SCAN CURSOR"),
 
     ("session with a lock",           [7, 7],     New,    "SET @lock me NX EX 30 / GET @s / SETEX @s 900 <500> / DEL @lock"),
     ("handshake",                     [1, 1],     New,    "HELLO 3; CLIENT SETNAME web; PING; GET @k"),
@@ -70,8 +72,9 @@ const SHAPES: &[(&str, [u64; 2], Client, &str)] = &[
     ("MULTI with PUBLISH",            [40, 40],   Shared, "20*[MULTI; SET @k# v; PUBLISH news x; EXEC;]"),
     ("NUMSUB and PUBLISH",            [21, 21],   Shared, "20*[PUBSUB NUMSUB news; PUBLISH news x;]"),
 
-    ("BRPOP on eight queues",         [9, 2],     Shared, "LPUSH @q7 job => BRPOP 8*[@q#] 2"),
-    ("BRPOP that is woken",           [7, 3],     Shared, "BRPOP 4*[@q#] 2 & LPUSH @q3 job"),
+    ("BRPOP on a busy first queue",   [2, 2],     Shared, "LPUSH @q0 job => BRPOP 8*[@q#] 2"),
+    ("BRPOP on eight queues",         [3, 2],     Shared, "LPUSH @q7 job => BRPOP 8*[@q#] 2"),
+    ("BRPOP that is woken",           [5, 3],     Shared, "BRPOP 4*[@q#] 2 & LPUSH @q3 job"),
     ("stream with a group",           [6, 6],     Shared, "XGROUP CREATE @s g 0 MKSTREAM => 20*[XADD @s 1-# f v;] / XREADGROUP GROUP g me STREAMS @s > / 20*[XACK @s g 1-#;]"),
 
     ("key group: MULTI",              [2, 2],     Shared, "10*[MULTI; HSET bull:# a 1; LPUSH bull:wait #; EXEC;]"),
