@@ -7,6 +7,7 @@
 mod blocked;
 mod completion;
 mod dispatch;
+mod exec;
 mod messages;
 mod oversight;
 mod overtaking;
@@ -21,6 +22,7 @@ mod tentative;
 mod timing;
 mod transactions;
 mod users;
+mod watches;
 
 use crate::awaited::Awaited;
 use pipeline::{Pending, Pipeline, ReplyStart, State};
@@ -48,6 +50,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::rc::Rc;
 use transactions::Split;
+use watches::Watches;
 
 /// The number of low bits in an operation ID that hold the part number. The bits above them hold the command's number.
 const PART_BITS: u32 = 21;
@@ -164,6 +167,7 @@ impl Connection {
                 batch_len_max: COMMANDS_MAX,
                 messages_after: 0,
                 publications: Publications::default(),
+                watches: Watches::default(),
                 translates_excess: false,
                 closing: false,
                 is_held: false,
@@ -678,6 +682,9 @@ pub(crate) fn op_id(number: u64, part: u32) -> OpId {
 }
 
 impl OpId {
+    /// The ID of the operations whose replies a Redis connection ignores. Several of them may be in progress.
+    pub const UNAWAITED: OpId = OpId(u64::MAX);
+
     /// The number of the command to which this operation of a Redis connection belongs.
     pub fn command_number(self) -> u64 {
         self.0 >> PART_BITS

@@ -62,9 +62,15 @@ pub(crate) struct Watched {
     pub version: Version,
     /// The map that stored the database at that time.
     pub map: MapId,
+    /// The number of the WATCH in its connection, until that command has replied.
+    awaited: Option<u64>,
 }
 
 impl Watched {
+    fn has_failed(&self) -> bool {
+        self.version == NO_VERSION && self.awaited.is_none()
+    }
+
     /// The version as an argument of the transaction. SWAPDB changes a key unless the key is absent in both databases.
     pub fn version_word(&self, table: &Table) -> String {
         match table.level >= Level::WATCHED_MAPS {
@@ -80,8 +86,6 @@ impl Watched {
 /// The state of a client's transaction.
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
-    /// The watched keys. While a WATCH is pending, the versions of its keys (the last in the
-    /// list) are not known yet.
     pub watched: Vec<Watched>,
     pub commands: CommandList,
     /// The number of values that the commands read.
@@ -101,6 +105,36 @@ pub(crate) struct Transaction {
     pub uses_catalog: bool,
     /// True if a command was refused, in which case EXEC runs none of the commands.
     is_aborted: bool,
+}
+
+impl Transaction {
+    /// The commands that EXEC runs.
+    pub fn each_command(&self) -> impl Iterator<Item = impl Deref<Target = [&[u8]]>> {
+        let mut at = 0;
+        std::iter::from_fn(move || self.commands.next(&mut at))
+    }
+
+    /// Whether the connection has to run some of the commands itself.
+    pub fn needs_stages(&self) -> bool {
+        self.uses_catalog || self.has_server_commands
+    }
+}
+
+/// Stores the versions in the reply to the WATCH with this number, unless its keys have been unwatched. Returns the reply for
+/// the client.
+pub(crate) fn take_versions(transaction: Option<&mut Transaction>, number: u64, reply: &[u8]) -> Vec<u8> {
+    let (versions, reply): (Vec<Reply>, &[u8]) = match Reply::parse(reply, &ReplyLimits::default()) {
+        Ok(Some((Reply::Array(versions), _))) => (versions, b"+OK\r\n"),
+        _ => (Vec::new(), reply),
+    };
+    let all = transaction.into_iter().flat_map(|transaction| &mut transaction.watched);
+    for (at, watched) in all.filter(|watched| watched.awaited == Some(number)).enumerate() {
+        watched.awaited = None;
+        if let Some(&Reply::Integer(version)) = versions.get(at) {
+            watched.version = Version(version as u64);
+        }
+    }
+    reply.to_vec()
 }
 
 /// Whether a command is about the server or the connection, and may be part of a transaction. No partition can run such a
@@ -274,8 +308,7 @@ impl Session {
 
     /// The commands that EXEC would run.
     pub(crate) fn queued_commands(&self) -> impl Iterator<Item = impl Deref<Target = [&[u8]]>> {
-        let mut at = 0;
-        std::iter::from_fn(move || self.transaction.as_ref()?.commands.next(&mut at))
+        self.transaction.iter().flat_map(|transaction| transaction.each_command())
     }
 
     /// The number of watched keys.
@@ -289,13 +322,11 @@ impl Session {
         self.info.tracking.is_some().then_some(Writer { node, connection: self.info.id })
     }
 
-    /// Whether the version of a key is known.
+    /// Whether the version of a key is known or has been requested.
     pub(crate) fn watches(&self, key: &[u8]) -> bool {
         let watched = self.transaction.as_ref().map(|transaction| &transaction.watched);
         watched.is_some_and(|watched| {
-            watched
-                .iter()
-                .any(|it| it.database == self.info.database && *it.key == *key && it.version != NO_VERSION)
+            watched.iter().any(|it| it.database == self.info.database && *it.key == *key && !it.has_failed())
         })
     }
 
@@ -315,9 +346,10 @@ impl Session {
         Err(CommandError::err(format_args!("no more than {WATCHED_MAX} keys can be watched at a time")))
     }
 
-    /// WATCH: adds keys whose versions are not [known](Session::watches), and have been requested.
+    /// WATCH: adds keys that are not [watched](Session::watches) yet. The command with this `number` requests their versions.
     pub(crate) fn watch(
         &mut self,
+        number: u64,
         keys: &[&[u8]],
         spread: Spread<'_>,
         table: &Table,
@@ -328,30 +360,20 @@ impl Session {
         if table.level < Level::TRANSACTIONS && keys.iter().any(|key| spread.slot(key) != slot) {
             return Err(CommandError::CrossSlot);
         }
-        let stays =
-            |it: &Watched| it.version != NO_VERSION || it.database != database || !keys.contains(&&*it.key);
+        let stays = |it: &Watched| !it.has_failed() || it.database != database || !keys.contains(&&*it.key);
         let count: usize = transaction.watched.iter().filter(|it| stays(it)).count() + keys.len();
         self.check_watched(count)?;
         let transaction = self.transaction.get_or_insert_default();
         transaction.watched.retain(stays);
-        let watched = |key: &&[u8]| Watched { database, key: Box::from(*key), version: NO_VERSION, map };
+        let watched = |key: &&[u8]| Watched {
+            database,
+            key: Box::from(*key),
+            version: NO_VERSION,
+            map,
+            awaited: Some(number),
+        };
         transaction.watched.extend(keys.iter().map(watched));
         Ok(())
-    }
-
-    /// Stores the versions of the last `count` watched keys. Returns the reply to WATCH.
-    pub(crate) fn take_versions(&mut self, count: usize, reply: &[u8]) -> Vec<u8> {
-        let Some(transaction) = &mut self.transaction else { return reply.to_vec() };
-        let at = transaction.watched.len().saturating_sub(count);
-        let versions = match Reply::parse(reply, &ReplyLimits::default()) {
-            Ok(Some((Reply::Array(versions), _))) if versions.len() == count => versions,
-            _ => return reply.to_vec(),
-        };
-        for (watched, version) in transaction.watched[at..].iter_mut().zip(versions) {
-            let Reply::Integer(version) = version else { continue };
-            watched.version = Version(version as u64);
-        }
-        b"+OK\r\n".to_vec()
     }
 
     /// Stops watching all keys.

@@ -2,7 +2,7 @@
 //! from their primaries, and runs the command on these temporary copies.
 //!
 //! Each value is copied atomically, but the values are copied at different times. The reply may therefore combine
-//! values that never existed at the same time.
+//! values that never existed at the same time. No value is requested twice, so later commands on its key may follow at once.
 
 use super::error::CommandError;
 use super::execution::{Execution, Request, execute};
@@ -28,15 +28,12 @@ pub(super) const SPECS: &[CommandSpec] = &[
 
 /// The maximum total size of the values that one command may copy, in bytes.
 const BYTES_MAX: usize = 128 << 20;
-/// The maximum size of a small value, as decimal text. Larger values are copied one at a time, so that only one of them
-/// is in flight.
-const SMALL_BYTES_MAX: &str = "1048576";
 /// Values of more bytes than this in total are long work to decode.
 const SHORT_BYTES_MAX: usize = 128 << 10;
 /// A command on the copies that takes more steps than this is long work.
 const SHORT_STEPS_MAX: u64 = 10_000_000;
-/// The maximum number of requests for small values that are in flight at the same time.
-const IN_FLIGHT_MAX: usize = 64;
+/// The maximum number of requests for values that are in flight at the same time.
+pub(super) const IN_FLIGHT_MAX: usize = 64;
 
 /// `RD.RECORDS key bytes-max` replies with the value encoded as records, or only with its length if that exceeds
 /// `bytes-max`.
@@ -63,8 +60,6 @@ pub(super) struct Copies {
     map: MapId,
     /// The indices of the distinct keys among the arguments.
     keys: Vec<usize>,
-    /// The indices of the keys whose values were too long for the first request, and must be requested again.
-    large_keys: Vec<u32>,
     /// The number of bytes that may still be copied. The next field holds the same number as text.
     bytes_left: usize,
     bytes_left_text: String,
@@ -89,7 +84,6 @@ impl Copies {
         Copies {
             map,
             keys: distinct.map(|(at, _)| at).collect(),
-            large_keys: Vec::new(),
             bytes_left: BYTES_MAX,
             bytes_left_text: BYTES_MAX.to_string(),
             encoded: Vec::new(),
@@ -100,40 +94,20 @@ impl Copies {
         }
     }
 
-    /// The number of parts (requests for a value) known so far: one per key, and another for each value that turned out
-    /// to be large.
+    /// The number of parts, each of which requests the value of one key.
     pub fn parts(&self) -> u32 {
-        self.count() + self.large_keys.len() as u32
-    }
-
-    /// The number of distinct keys.
-    fn count(&self) -> u32 {
         self.keys.len() as u32
-    }
-
-    /// The maximum number of parts that may be in flight once `part` has been submitted.
-    pub fn window(&self, part: u32) -> usize {
-        if part < self.count() { IN_FLIGHT_MAX } else { 1 }
     }
 
     /// The index of a part's key among the arguments, and the maximum length of the value.
     pub fn key_and_limit(&self, part: u32) -> (usize, &[u8]) {
-        match part.checked_sub(self.count()) {
-            None => (self.keys[part as usize], SMALL_BYTES_MAX.as_bytes()),
-            Some(again) => {
-                (self.keys[self.large_keys[again as usize] as usize], self.bytes_left_text.as_bytes())
-            }
-        }
+        (self.keys[part as usize], self.bytes_left_text.as_bytes())
     }
 
-    /// Handles the reply to a part. Stores the value, or schedules a second request if the value was too long.
-    pub fn take(&mut self, part: u32, reply: &[u8]) -> Result<(), CommandError> {
+    /// Stores the value in the reply to a part.
+    pub fn take(&mut self, reply: &[u8]) -> Result<(), CommandError> {
         if reply.starts_with(b":") {
-            if part >= self.count() {
-                return Err(CommandError::CopiesTooLong { bytes_max: BYTES_MAX });
-            }
-            self.large_keys.push(part);
-            return Ok(());
+            return Err(CommandError::CopiesTooLong { bytes_max: BYTES_MAX });
         }
         let Some((length, rest)) = number_of(reply, b'$') else {
             // Null in RESP3.
@@ -198,11 +172,11 @@ mod tests {
         let args = [&b"SUNION"[..], b"a", b"b"];
         let spec = &CommandSpec { keys: ringdove_core::key_spec::KeySpec::ALL, ..SPECS[0] };
         let copies = || Copies::new(spec, &args, MapId(0));
-        assert_eq!(copies().take(0, b"$-1\r\n"), Ok(()));
-        assert_eq!(copies().take(0, b"_\r\n"), Ok(()));
+        assert_eq!(copies().take(b"$-1\r\n"), Ok(()));
+        assert_eq!(copies().take(b"_\r\n"), Ok(()));
         for reply in [&b"+OK\r\n"[..], b"$3\r\nabc\r\n", b"$99\r\nabc\r\n", b"*0\r\n", b"$", b""] {
             let mut copies = copies();
-            let decoded = copies.take(0, reply).and_then(|()| copies.decode());
+            let decoded = copies.take(reply).and_then(|()| copies.decode());
             assert_eq!(decoded, Err(CommandError::UnexpectedReply), "{reply:?}");
         }
     }

@@ -65,13 +65,18 @@ impl FanOut {
     pub(crate) fn has_more(&self) -> bool {
         match self {
             FanOut::Scatter(scatter) => scatter.has_more(),
-            FanOut::StreamRead(_) | FanOut::Pop(_) | FanOut::Distributed(..) => true,
+            FanOut::StreamRead(read) => read.has_more(),
+            FanOut::Pop(_) | FanOut::Distributed(..) => true,
         }
     }
 
     /// The bytes that the command has gathered from its parts.
     pub(crate) fn gathered_bytes(&self) -> usize {
-        if let FanOut::Scatter(scatter) = self { scatter.gathered_bytes } else { 0 }
+        match self {
+            FanOut::Scatter(scatter) => scatter.gathered_bytes,
+            FanOut::StreamRead(read) => read.reply_bytes,
+            FanOut::Pop(_) | FanOut::Distributed(..) => 0,
+        }
     }
 
     /// See [`Scatter::take_awaited`].

@@ -6,7 +6,7 @@ use crate::awaited::{Awaited, Earlier};
 use crate::backend::Backend;
 use crate::batch::{Key, locate};
 use crate::host::OpId;
-use ringdove_commands::command::{Flags, Gather, Gathering, InlineGather, Step};
+use ringdove_commands::command::{Flags, Gather, Gathering, InlineGather, Route, Step};
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::mutants::Mutant;
@@ -45,6 +45,8 @@ pub(crate) struct Scatter {
     is_tentative: bool,
     /// The total length of the replies to the parts.
     pub gathered_bytes: usize,
+    /// Whether the parts fetch whole values, on which the command then runs.
+    pub copies_values: bool,
 }
 
 impl Scatter {
@@ -64,6 +66,7 @@ impl Scatter {
             is_computing: false,
             primary: None,
             gathered_bytes: 0,
+            copies_values: matches!(spec.route, Route::Copies),
             earlier: None,
             connected_us: command.connected_us,
             is_tentative: command.is_tentative,

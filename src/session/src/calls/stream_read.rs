@@ -75,7 +75,8 @@ pub(crate) struct StreamRead {
     /// True if no further stage begins, because of entries, an error, the timeout or a disconnected client.
     is_ending: bool,
     has_begun: bool,
-    reply_bytes: usize,
+    /// The total length of the parts' replies.
+    pub reply_bytes: usize,
     failure: Option<ReplyBytes>,
 }
 
@@ -141,6 +142,11 @@ impl StreamRead {
     /// Whether the command has the BLOCK option.
     pub(super) fn blocks(&self) -> bool {
         self.until_us.is_some()
+    }
+
+    /// Whether a reply may lead to further operations.
+    pub(super) fn has_more(&self) -> bool {
+        self.blocks() || self.has_group
     }
 
     /// Prevents further reads and waits of a blocking command, because its client has disconnected.

@@ -53,7 +53,7 @@ fn add(node: &mut TestNode, key: &str, members: usize) -> String {
 }
 
 #[test]
-fn large_values_are_copied_one_at_a_time_within_a_limit() {
+fn large_values_are_copied_once_and_within_a_limit() {
     let mut node = TestNode::new(16);
     let short = add(&mut node, "a", 1);
     for key in ["b", "c"] {
@@ -71,15 +71,9 @@ fn large_values_are_copied_one_at_a_time_within_a_limit() {
 
     node.deferring = true;
     connection.receive(b"SDIFF a b c\r\nSADD a x\r\n", &mut node);
-    // The SADD must wait until the values have been copied.
-    assert_eq!(node.waiting.len(), 3);
-    (0..3).rev().for_each(|index| node.release(index, &mut connection));
-    for _ in 0..2 {
-        assert_eq!(node.waiting.len(), 1);
-        node.release(0, &mut connection);
-    }
-    assert_eq!(sent(&mut connection), format!("*1{short}"));
-    connection.process(&mut node);
-    node.release(0, &mut connection);
-    assert_eq!(sent(&mut connection), ":1");
+    // The SADD follows the requests for the values, none of which may be repeated after it.
+    assert_eq!(node.waiting.len(), 4);
+    (0..4).rev().for_each(|index| node.release(index, &mut connection));
+    assert!(node.waiting.is_empty());
+    assert_eq!(sent(&mut connection), format!("*1{short} :1"));
 }

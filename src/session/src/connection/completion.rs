@@ -1,6 +1,7 @@
 //! Handles the replies of pending commands. Each reply moves to the output once the replies to all earlier commands
 //! have done so.
 
+use super::watches::Watches;
 use super::{OpId, OpOutcome, PART_BITS, Pending, Pipeline, State};
 use crate::calls::Followed;
 use crate::{Backend, Host};
@@ -47,8 +48,11 @@ impl Pipeline {
             }),
             State::Ready(_) => {}
         }
+        if self.watches.are_open() {
+            Watches::release(self, host);
+        }
         self.release_publications(host);
-        self.start_first(host);
+        self.start_waiting(0, host);
     }
 
     /// Withdraws the pending command `number` if its `reply` has been withheld, and notes how long that reply is.

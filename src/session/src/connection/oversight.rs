@@ -1,6 +1,7 @@
 //! The part of a connection that serves CLIENT TRACKING, MONITOR and CLIENT PAUSE.
 
 use super::task::Task;
+use super::watches::Watches;
 use super::{Connection, Pipeline, op_id};
 use crate::backend::{Backend, ClientRequest, ClusterRequest, Oversight};
 use crate::hooks::Hooks;
@@ -72,11 +73,12 @@ impl Pipeline {
     }
 
     /// Whether a command has to stay in the input: until the node knows its users, until a pause ends, until earlier
-    /// messages are published, or for good because it would block on a connection that is being closed.
+    /// messages are published or earlier watches have replied, or for good because it would block on a connection that is being closed.
     #[inline(always)]
     pub(super) fn holds_back(&mut self, args: &[&[u8]], host: &mut impl Host) -> bool {
         (self.session.hooks.has(Hooks::GATES) && self.hold_at_gates(args, host))
             || self.awaits_publications(args)
+            || (self.watches.are_open() && Watches::bar(self, args, host))
     }
 
     #[cold]
@@ -189,7 +191,7 @@ impl Pipeline {
         is_cached && reads
     }
 
-    /// Begins a command that needs an answer from all nodes. Later commands wait for its reply.
+    /// Begins a command that needs an answer from all nodes.
     pub(super) fn ask_nodes(&mut self, request: ClusterRequest, wants_reply: bool, host: &mut impl Host) {
         let (op_id, proto) = (op_id(self.next, 0), self.session.proto());
         let submitted = host.backend().ask_nodes(op_id, request.clone(), proto, &mut self.scratch);

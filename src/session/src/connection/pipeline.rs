@@ -5,6 +5,7 @@ use super::task::{Running, Task};
 use super::tentative::TentativeReads;
 use super::timing::{CommandPrefixes, PrefixRange};
 use super::transactions::Split;
+use super::watches::Watches;
 use super::{ConnectionLimits, HELD_BYTES_MAX, RETAINED_BYTES_MAX};
 use crate::awaited::Awaited;
 use crate::batch::Batch;
@@ -75,6 +76,7 @@ pub(super) struct Pipeline {
     /// Pub/sub messages are held back until all commands with a lower number than this have replied.
     pub messages_after: u64,
     pub publications: Publications,
+    pub watches: Watches,
     /// Whether the oversized command that is being skipped is an Olric command, which needs an error in Olric's form.
     pub translates_excess: bool,
     pub closing: bool,
@@ -153,6 +155,7 @@ impl Pipeline {
             && !self.is_barred()
             && !self.is_held
             && !self.publications.is_barring
+            && !self.watches.is_barring
             && self.turn_us < TURN_US
             && self.pending.len() < self.limits.pending_max
             && self.output_len() + self.pending_bytes < reply_bytes_max

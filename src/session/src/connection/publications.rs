@@ -6,6 +6,7 @@
 //! Later commands may begin while a message is held, so a pipeline of writes and messages does not wait for each round trip.
 //! Only those wait that publish in another way, or change the connection's subscriptions.
 
+use super::task::Task;
 use super::{Connection, Pending, Pipeline, State, op_id};
 use crate::{Backend, Host, calls};
 use ringdove_commands::command::{Route, SessionOp, resolve};
@@ -17,11 +18,25 @@ use std::collections::VecDeque;
 #[derive(Debug, Default)]
 pub(super) struct Publications {
     /// The messages, with the numbers of their commands.
-    held: VecDeque<(u64, OwnedPublication)>,
+    held: VecDeque<(u64, Held)>,
     /// Each command with a lower number has replied, or is a message that has been published.
     settled: u64,
     /// Whether the next command waits for the held messages.
     pub is_barring: bool,
+}
+
+#[derive(Debug)]
+enum Held {
+    Message(OwnedPublication),
+    /// The messages of an [`Exec`](super::exec::Exec), which also wait for the reply to that transaction.
+    Transaction,
+}
+
+impl Publications {
+    /// Holds the messages of the pending transaction with this number.
+    pub fn hold_transaction(&mut self, number: u64) {
+        self.held.push_back((number, Held::Transaction));
+    }
 }
 
 /// Whether a command must not begin before the earlier messages of its connection are published.
@@ -57,11 +72,9 @@ impl Pipeline {
     fn bar_if_ordered(&mut self, args: &[&[u8]]) -> bool {
         let route_of =
             |args: &[&[u8]]| (!args.is_empty()).then(|| resolve(args).ok()).flatten().map(|spec| spec.route);
-        let publishes =
-            |route: Route| follows_messages(route) || matches!(route, Route::Session(SessionOp::Publish(_)));
         self.publications.is_barring = match route_of(args) {
             Some(Route::Session(SessionOp::Exec)) => {
-                self.session.queued_commands().any(|args| route_of(&args).is_some_and(publishes))
+                self.session.queued_commands().any(|args| route_of(&args).is_some_and(follows_messages))
             }
             route => route.is_some_and(follows_messages),
         };
@@ -78,7 +91,7 @@ impl Pipeline {
         } else {
             let Publication { sharded, channel, payload } = publication;
             let owned = OwnedPublication { sharded, channel: channel.into(), payload: payload.into() };
-            self.publications.held.push_back((self.next, owned));
+            self.publications.held.push_back((self.next, Held::Message(owned)));
             self.follow(None, Submitted::Pending(channel.len() + payload.len()), wants_reply);
         }
     }
@@ -89,29 +102,37 @@ impl Pipeline {
         while let Some(&(number, _)) = self.publications.held.front()
             && self.is_settled_before(number)
         {
+            let at: usize = (number - self.first_pending()) as usize;
+            if self.pending[at].exec_mut().is_some_and(|exec| !exec.has_replied()) {
+                return;
+            }
             self.release_first_publication(host);
         }
     }
 
+    /// Publishes the first held message or transaction. A transaction without a reply loses its messages.
     #[inline(never)]
     fn release_first_publication(&mut self, host: &mut impl Host) {
-        let Some((number, OwnedPublication { sharded, channel, payload })) =
-            self.publications.held.pop_front()
-        else {
-            return;
-        };
+        let Some((number, held)) = self.publications.held.pop_front() else { return };
         self.publications.settled = number + 1;
         self.publications.is_barring &= !self.publications.held.is_empty();
+        let at: usize = (number - self.first_pending()) as usize;
+        let Held::Message(OwnedPublication { sharded, channel, payload }) = held else {
+            return self.advance_task(at, host, |pipeline, task, host, out| match task {
+                Task::Exec(exec) if exec.has_replied() => exec.publish(pipeline, host, out),
+                _ => Submitted::Pending(0),
+            });
+        };
         let (publication, mut reply) =
             (Publication { sharded, channel: &channel, payload: &payload }, Vec::new());
         if host.backend().publish(op_id(number, 0), &publication, &mut reply).outcome().is_some() {
             self.pending_bytes -= channel.len() + payload.len();
-            self.store_reply(self.pending.len() - (self.next - number) as usize, &reply, host.now());
+            self.store_reply(at, &reply, host.now());
         }
     }
 
     /// Whether a message with this number has no earlier command to wait for.
-    fn is_settled_before(&mut self, number: u64) -> bool {
+    pub(super) fn is_settled_before(&mut self, number: u64) -> bool {
         let first: u64 = self.first_pending();
         let from: u64 = self.publications.settled.max(first);
         let has_replied = |pending: &&Pending| matches!(pending.state, State::Ready(_));
@@ -163,17 +184,45 @@ mod tests {
     fn no_later_message_overtakes_a_held_one() {
         let script = "EVAL \"redis.call('PUBLISH', 'news', 2)\" 1 d";
         for (commands, begun) in [
-            ("SET a 1; PUBLISH news 1; MULTI; PUBLISH news 2; EXEC".to_owned(), 4),
+            ("SET a 1; PUBLISH news 1; MULTI; PUBLISH news 2; EXEC".to_owned(), 5),
             (format!("SET a 1; PUBLISH news 1; PING; MULTI; SET b 1; EXEC; {script}"), 6),
         ] {
             let (mut node, mut client) = after(&commands);
-            assert!(node.messages.is_empty() && !client.wants_input());
+            assert!(node.messages.is_empty());
             assert_eq!(client.commands(), begun);
             while !node.waiting.is_empty() {
                 node.release(0, &mut client);
             }
             assert_eq!(node.messages[0].1.payload, "1");
         }
+    }
+
+    #[test]
+    fn the_messages_of_transactions_wait_for_their_own_and_for_earlier_replies() {
+        let (mut node, mut client) = after(
+            "SET a 1; MULTI; SET b 1; PUBLISH news 1; EXEC; PUBLISH news 2; MULTI; SET c 1; PUBLISH news 3; EXEC; \
+             MULTI; SET d 1; PUBLISH news 4; EXEC; SUBSCRIBE other",
+        );
+        assert_eq!((node.waiting.len(), client.commands()), (4, 14));
+        node.deferring = false;
+        for (index, expected) in [(3, ""), (1, ""), (0, "12"), (0, "1234")] {
+            node.release(index, &mut client);
+            assert_eq!(published(&node), expected.as_bytes());
+        }
+        let exec = "+OK +QUEUED +QUEUED *2 +OK :1";
+        assert!(sent(&mut client).starts_with(&format!("+OK {exec} :1 {exec} {exec} *3 $9 subscribe")));
+        assert_eq!(client.info().output_bytes, 0);
+    }
+
+    #[test]
+    fn a_client_that_leaves_publishes_the_messages_of_its_answered_transactions() {
+        let (mut node, mut client) = after(
+            "MULTI; SET a 1; PUBLISH news 1; EXEC; MULTI; SET b 1; PUBLISH news 2; EXEC; PUBLISH news 3",
+        );
+        node.release(1, &mut client);
+        assert!(client.stop_with_held_messages());
+        client.publish_held(&mut node);
+        assert_eq!(published(&node), b"23");
     }
 
     #[test]

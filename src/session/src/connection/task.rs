@@ -1,10 +1,13 @@
 //! Commands that need more than the reply to one operation, and their order among a connection's commands.
 //!
 //! Operations on one partition keep their order because they take the same route, so most commands begin without waiting
-//! for each other. Any other command is a [`Task`], and [`Task::order`] alone decides what it waits for and what waits for it.
+//! for each other. Any other command is a [`Task`], and [`Task::order`] decides what it waits for and what waits for it.
+//! Behind an unanswered WATCH or an unpublished message, only some commands begin; see [`Watches`] and [`super::publications`].
 
 use super::blocked::Blocked;
+use super::exec::Exec;
 use super::stages::Stages;
+use super::watches::Watches;
 use super::{Pending, Pipeline, State, op_id};
 use crate::backend::{Backend, ClusterRequest};
 use crate::calls::{FanOut, take_written};
@@ -13,6 +16,7 @@ use crate::host::{Host, OpId};
 use crate::olric::Translation;
 use ringdove_commands::command::CommandList;
 use ringdove_commands::op::Submitted;
+use ringdove_core::clients::Question;
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
@@ -25,8 +29,10 @@ pub(super) enum Task {
     Exclusive,
     /// Runs several operations, or one distributed transaction.
     FanOut(FanOut),
-    /// WATCH waits for the versions of this many keys, which arrive in parts if the keys are in several slots.
-    Watch(usize, Option<FanOut>),
+    /// WATCH waits for the versions of its keys, which arrive in parts if the keys are in several slots.
+    Watch(Option<FanOut>),
+    /// Runs a transaction on one slot that waits for watches or publishes messages.
+    Exec(Box<Exec>),
     /// Runs an Olric command.
     Olric(Translation),
     /// Waits until the other nodes have noted a change of subscriptions, and then sends this reply.
@@ -46,6 +52,8 @@ pub(super) enum Task {
 enum Order {
     /// The task runs beside the other commands.
     Free,
+    /// The task starts once all earlier watches have replied. [`Watches`] says which commands begin meanwhile.
+    AfterWatches,
     /// No later command begins.
     HoldsBack,
     /// The task starts once all earlier commands have replied, and no later command begins.
@@ -59,10 +67,12 @@ impl Task {
             Task::Stages(_) | Task::FanOut(FanOut::Distributed(..) | FanOut::Pop(_)) => Order::Alone,
             Task::FanOut(fan_out) if !fan_out.has_more() => Order::Free,
             Task::Olric(translation) if !translation.has_later_steps => Order::Free,
-            Task::Confirm(_) => Order::Free,
+            // The node has counted its own subscribers at once, so a later SUBSCRIBE cannot change the reply.
+            Task::Ask(ClusterRequest::Ask(Question::Subscribers(..))) => Order::Free,
+            Task::Confirm(_) | Task::Watch(_) => Order::Free,
+            Task::Exec(_) => Order::AfterWatches,
             Task::Exclusive
             | Task::FanOut(_)
-            | Task::Watch(..)
             | Task::Olric(_)
             | Task::AddReplicas(_)
             | Task::Ask(_)
@@ -105,7 +115,11 @@ impl Pipeline {
 
     /// Begins a task, now or when the earlier commands have replied.
     pub(super) fn begin_task(&mut self, mut task: Task, wants_reply: bool, host: &mut impl Host) {
-        let has_started: bool = self.pending.is_empty() || task.order() != Order::Alone;
+        let has_started: bool = match task.order() {
+            Order::Free | Order::HoldsBack => true,
+            Order::AfterWatches => !self.watches.are_open(),
+            Order::Alone => self.pending.is_empty(),
+        };
         let mut reply: Vec<u8> = std::mem::take(&mut self.scratch);
         let progress: Submitted = match has_started {
             true => self.start(&mut task, op_id(self.next, 0), wants_reply, host, &mut reply),
@@ -159,6 +173,7 @@ impl Pipeline {
         let progress: Submitted = match task {
             Task::FanOut(fan_out) => progress_of(fan_out.start(host.backend(), out)),
             Task::Stages(stages) => self.run_stages(stages, op_id, wants_reply, host, out),
+            Task::Exec(exec) => exec.send(self, op_id, host, out),
             Task::Walk(walk) => self.continue_walk(walk, op_id, host, out),
             // The other tasks are created when their first operation has been submitted.
             _ => Submitted::Pending(0),
@@ -183,13 +198,12 @@ impl Pipeline {
                 let ended: Option<OpOutcome> = fan_out.take(op_id, outcome, reply, host.backend(), out);
                 return ended.map_or(Submitted::Pending(fan_out.gathered_bytes()), Submitted::of);
             }
-            Task::Watch(count, None) => *out = self.session.take_versions(*count, reply),
-            Task::Watch(count, Some(fan_out)) => {
-                match fan_out.take(op_id, outcome, reply, host.backend(), out) {
-                    Some(_) => *out = self.session.take_versions(*count, out),
-                    None => return Submitted::Pending(0),
-                }
-            }
+            Task::Watch(None) => *out = Watches::end(self, at, reply),
+            Task::Watch(Some(fan_out)) => match fan_out.take(op_id, outcome, reply, host.backend(), out) {
+                Some(_) => *out = Watches::end(self, at, out),
+                None => return Submitted::Pending(0),
+            },
+            Task::Exec(exec) => return exec.take(reply.to_vec(), out),
             Task::Olric(translation) => return translation.take(answer, host, out),
             Task::AddReplicas(command) => {
                 out.extend_from_slice(reply);
@@ -227,14 +241,14 @@ impl Pipeline {
         Submitted::Done
     }
 
-    /// Starts the first pending command, if it is a task that has waited for the earlier ones.
+    /// Starts `pending[at]`, if it is a task that has waited for earlier commands.
     #[inline]
-    pub(super) fn start_first(&mut self, host: &mut impl Host) {
-        if let Some(Pending { state: State::Task(running), wants_reply, .. }) = self.pending.front_mut()
+    pub(super) fn start_waiting(&mut self, at: usize, host: &mut impl Host) {
+        if let Some(Pending { state: State::Task(running), wants_reply, .. }) = self.pending.get_mut(at)
             && !std::mem::replace(&mut running.has_started, true)
         {
-            let (wants_reply, first) = (*wants_reply, op_id(self.first_pending(), 0));
-            self.advance_task(0, host, |pipeline, task, host, out| {
+            let (wants_reply, first) = (*wants_reply, op_id(self.first_pending() + at as u64, 0));
+            self.advance_task(at, host, |pipeline, task, host, out| {
                 pipeline.start(task, first, wants_reply, host, out)
             });
         }
@@ -262,6 +276,12 @@ impl Pipeline {
         } else if let Some((blocked, outcome)) = running.blocked.zip(progress.outcome()) {
             self.end_blocked(at, blocked, (outcome, reply), host);
         } else {
+            // The next such commands are charged for the values that they copy, which may be far longer than the reply.
+            if let Task::FanOut(FanOut::Scatter(scatter)) = &running.task
+                && scatter.copies_values
+            {
+                self.meter.release(std::mem::take(&mut self.pending[at].charge), scatter.gathered_bytes);
+            }
             self.store_reply(at, &reply, host.now());
         }
     }
@@ -275,6 +295,6 @@ impl Running {
 
     #[inline(never)]
     fn holds_back(&self) -> bool {
-        self.task.order() != Order::Free && !self.is_overtaken
+        matches!(self.task.order(), Order::HoldsBack | Order::Alone) && !self.is_overtaken
     }
 }

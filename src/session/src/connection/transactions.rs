@@ -1,9 +1,10 @@
-//! Checks and queues the commands of a transaction, and runs EXEC and WATCH, which involve partitions.
+//! Checks and queues the commands of a transaction, and decides how EXEC runs them.
 
+use super::exec::Exec;
 use super::stages::{Stages, header_len};
 use super::task::Task;
 use super::{Pipeline, op_id};
-use crate::calls::{Command, Dispatch, Distributed, ScriptRequest};
+use crate::calls::{Distributed, ScriptRequest};
 use crate::hooks::Hooks;
 use crate::state::Session;
 use crate::transaction::{
@@ -176,7 +177,7 @@ impl Pipeline {
     }
 
     /// Decides where a transaction runs. Returns `None` if its commands run one after the other, like ordinary commands.
-    fn destination(
+    pub(super) fn destination(
         &self,
         transaction: &Transaction,
         host: &impl Host,
@@ -223,11 +224,13 @@ impl Pipeline {
                 return Ok(());
             }
             Some(Destination::Slot(slot))
-                if !transaction.uses_catalog
-                    && !transaction.has_server_commands
-                    && !flags.has(Flags::PUBSUB) =>
+                if !transaction.needs_stages() && !flags.has(Flags::PUBSUB) && !self.watches.are_open() =>
             {
                 slot
+            }
+            Some(Destination::Slot(Some(slot))) if Exec::suits(&transaction) => {
+                Exec::begin(self, (transaction, slot), wants_reply, host);
+                return Ok(());
             }
             Some(destination) => {
                 self.begin_task(
@@ -342,8 +345,7 @@ impl Pipeline {
                     let publication = calls::publication(kind, &args);
                     let receivers = host.count_subscribers(&publication);
                     let before = whole.len();
-                    // The replies of other nodes are ignored.
-                    let submitted = host.backend().publish(OpId(u64::MAX), &publication, &mut whole);
+                    let submitted = host.backend().publish(OpId::UNAWAITED, &publication, &mut whole);
                     if submitted.outcome().is_none() {
                         whole.truncate(before);
                         ReplyWriter::new(&mut whole, self.session.proto()).count(receivers);
@@ -405,56 +407,5 @@ impl Pipeline {
         }
         self.split = Some(split);
         false
-    }
-
-    /// WATCH: requests the versions of the keys. No later command begins until the versions have arrived.
-    pub(super) fn watch(
-        &mut self,
-        args: &[&[u8]],
-        wants_reply: bool,
-        host: &mut impl Host,
-    ) -> Result<(), CommandError> {
-        self.session.check_watched(args.len() - 1)?;
-        // A key that is already watched keeps its earlier version.
-        let keys: Vec<&[u8]> = args[1..].iter().filter(|key| !self.session.watches(key)).copied().collect();
-        let Some(first) = keys.first() else {
-            ReplyWriter::new(&mut self.scratch, self.session.proto()).ok();
-            self.push_scratch(wants_reply);
-            return Ok(());
-        };
-        let spread = self.spread(host);
-        let (map, slot) = (spread.map, spread.slot(first));
-        let mut words: Vec<&[u8]> = vec![b"RD.VERSION"];
-        words.extend(&keys);
-        let (spec, proto, first) = (resolve(&words)?, self.session.proto(), op_id(self.next, 0));
-        self.check_redirect(slot, spec, &words, host)?;
-        self.session.watch(&keys, spread, host.table())?;
-        let command = Command {
-            spec,
-            map,
-            proto,
-            large: None,
-            args: &words,
-            earlier: None,
-            connected_us: 0,
-            is_tentative: false,
-        };
-        let task: Option<Task> = match calls::begin(&command, first, host.backend(), &mut self.scratch)? {
-            Dispatch::FanOut(fan_out) => Some(Task::Watch(keys.len(), Some(fan_out))),
-            Dispatch::One { partition, .. } => {
-                let op = Op::new(spec, partition, map, proto, &words);
-                let is_pending: bool =
-                    host.backend().submit(first, op, &mut self.scratch).outcome().is_none();
-                is_pending.then_some(Task::Watch(keys.len(), None))
-            }
-            _ => None,
-        };
-        if task.is_some() {
-            self.follow(task, Submitted::Pending(0), wants_reply);
-        } else {
-            self.scratch = self.session.take_versions(keys.len(), &self.scratch);
-            self.push_scratch(wants_reply);
-        }
-        Ok(())
     }
 }

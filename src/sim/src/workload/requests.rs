@@ -4,6 +4,7 @@ use crate::cluster::{Cluster, OpKind};
 use ringdove_commands::op::{Op, ReplyBytes};
 use ringdove_core::ids::NodeId;
 use ringdove_core::outcome::RequestId;
+use ringdove_session::OpId;
 use std::collections::BTreeSet;
 
 /// Operations that nodes have not answered yet, including those that clients have abandoned.
@@ -66,7 +67,7 @@ impl PendingRequests {
 
     /// Records a reply. Fails if `node` did not owe it.
     pub(super) fn answered(&mut self, node: NodeId, request_id: RequestId) -> Result<(), String> {
-        match self.open.remove(&(node, request_id)) {
+        match self.open.remove(&(node, request_id)) || request_id.number == OpId::UNAWAITED.0 {
             true => Ok(()),
             false => Err(format!("{node} answers {request_id:?}, for which it owes no answer")),
         }

@@ -5,7 +5,7 @@
 mod waves;
 
 use super::budget::{REPEATED_BYTES_MAX, Repeats};
-use super::cross_slot::Copies;
+use super::cross_slot::{Copies, IN_FLIGHT_MAX};
 use super::error::{CommandError, REPLY_BYTES_MAX};
 use super::scan::ScanArgs;
 use super::spec::{CommandSpec, Flags, Gathering, Route};
@@ -163,8 +163,7 @@ impl Gather {
         Gather::new(spec, args, proto, partition_count, parts)
     }
 
-    /// Splits a read into one part per key, which fetches the key's value. A value that is too long for the first
-    /// attempt gets a second part.
+    /// Splits a read into one part per key, which fetches the key's value.
     pub(super) fn of_copies(
         spec: &'static CommandSpec,
         args: &[&[u8]],
@@ -240,7 +239,7 @@ impl Gather {
         let index = self.submitted;
         let in_flight = (self.submitted - self.replied) as usize;
         let window = match &self.parts {
-            Parts::Copies(copies) => copies.window(index),
+            Parts::Copies(_) => IN_FLIGHT_MAX,
             _ => WINDOW,
         };
         if in_flight >= window || self.error.is_some() || index >= self.submit_end() {
@@ -335,9 +334,9 @@ impl Gather {
     pub fn has_more(&self) -> bool {
         self.error.is_none() && self.submitted < self.submit_end()
             || match &self.parts {
-                Parts::Fixed { .. } => false,
+                Parts::Fixed { .. } | Parts::Copies(_) => false,
                 Parts::FirstValue { wave, .. } => wave.len() < wave.left,
-                Parts::Scan { .. } | Parts::Copies(_) => true,
+                Parts::Scan { .. } => true,
             }
     }
 
@@ -357,7 +356,7 @@ impl Gather {
                         index.checked_sub(wave.first).and_then(|at| wave.replies.get_mut(at as usize));
                     stored.map(|stored| *stored = Some(reply.to_vec())).ok_or(CommandError::UnexpectedReply)
                 }
-                Parts::Copies(copies) => copies.take(index, reply),
+                Parts::Copies(copies) => copies.take(reply),
             });
             self.error = taken.err().map(|error| format!("-{error}\r\n").into_bytes());
         }

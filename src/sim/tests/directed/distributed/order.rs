@@ -3,6 +3,7 @@
 use super::{HOP_US, Stage};
 use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::testing::{SECOND_US, sample};
@@ -57,6 +58,45 @@ fn reads_and_scripts_keep_their_order_when_a_script_is_undone_or_repeated() {
         }
         assert!(replies.iter().all(|reply| !reply.starts_with("-ERR")), "{context}");
     }
+}
+
+/// The primary of `$b` is lost at each step of a pipeline whose commands do not wait for each other.
+#[test]
+fn reads_of_several_slots_watches_and_messages_keep_their_order_across_a_failover() {
+    let pipeline: &str = "SADD $b 1; SUNION $a $b; SADD $b 2; \
+        WATCH {$b}1; MULTI; INCR {$b}1; PUBLISH news 1; EXEC; WATCH {$a}2; MULTI; INCR {$a}2; PUBLISH news 2; EXEC; \
+        WATCH {$b}1; MULTI; INCR {$b}1; PUBLISH news 3; EXEC; PUBLISH news 4; SINTERCARD 2 $a $b; DEL $b";
+    for hops in sample(4, 1..13) {
+        let mut stage = Stage::new(1, Mutation::default());
+        let entry: NodeId = stage.a.primary;
+        stage.cluster.ask(entry, "SUBSCRIBE news");
+        let client: ConnectionId = stage.cluster.send(entry, pipeline);
+        stage.cluster.pass(hops * HOP_US);
+        stage.cluster.crash(stage.b.primary);
+        let replies: String = stage.cluster.wait(client, 21).join(" ");
+        assert_eq!(
+            replies.replace("+OK ", "").replace("+QUEUED ", ""),
+            ":1 *1 $1 1 :1 *2 :1 :1 *2 :1 :1 *2 :2 :1 :1 :0 :1",
+            "after {hops} hops"
+        );
+        let messages: Vec<u8> = stage.cluster.messages.iter().map(|(.., it)| it.payload[0]).collect();
+        assert_eq!(messages, b"1234", "after {hops} hops");
+    }
+}
+
+/// Another client writes a watched key while its version is on the way to the connection.
+#[test]
+fn a_pipelined_transaction_fails_if_its_watched_key_changes() {
+    let mut stage = Stage::new(1, Mutation::default());
+    let pipeline: &str =
+        "WATCH $b; MULTI; INCR $b; PUBLISH news 1; EXEC; WATCH {$b}2; MULTI; INCR {$b}2; EXEC";
+    stage.cluster.ask(stage.a.primary, "SUBSCRIBE news");
+    let client: ConnectionId = stage.cluster.send(stage.a.primary, pipeline);
+    stage.cluster.pass(HOP_US * 3 / 2);
+    stage.cluster.send(stage.b.primary, "SET $b 7");
+    let replies: Vec<String> = stage.cluster.wait(client, 9);
+    assert_eq!([&replies[4], &replies[8]], ["*-1", "*1 :1"]);
+    assert!(stage.cluster.messages.is_empty());
 }
 
 /// The client's node has no link to the primary, and the delay of every link varies.
