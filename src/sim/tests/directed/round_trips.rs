@@ -220,12 +220,12 @@ impl Stage<'_> {
         numbers.into_iter().map(|number| self.cluster.answer(number)).collect()
     }
 
-    /// Runs a shape in an empty database, with `id` as its Redis connection. Returns the number of round trips.
+    /// Runs a shape in an empty cluster, with `id` as its Redis connection. Returns the number of round trips.
     fn run(&mut self, client: Client, id: ConnectionId, shape: &str) -> u64 {
         let (given, steps) = shape.split_once(" => ").unwrap_or(("", shape));
         let (blocking, steps) = steps.split_once(" & ").unwrap_or(("", steps));
         let other: ConnectionId = self.connect();
-        let mut replies: Vec<String> = self.ask(other, &format!("FLUSHDB;{given}"));
+        let mut replies: Vec<String> = self.ask(other, &format!("FLUSHALL;{given}"));
         let blocked: usize = self.send(other, blocking);
         self.cluster.pass(20 * ROUND_TRIP_US);
 
