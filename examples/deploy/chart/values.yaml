@@ -35,7 +35,7 @@ zones: machine
 maxMemory: 1gb
 
 # The request covers a full node under ordinary load. The limit follows the formula in docs/deploy.md, which also covers overload:
-# 4/3 of maxMemory, plus 1,320 MiB, plus max-pipeline-size, which is an eighth of the limit by default.
+# 4/3 of maxMemory, plus 1,150 MiB, plus max-pipeline-size, which is an eighth of the limit by default.
 resources:
   requests: { cpu: "1", memory: 1536Mi }
   limits: { memory: 3072Mi }

@@ -35,7 +35,7 @@ use ringdove_commands::command::{
 };
 use ringdove_commands::op::{LargeArgs, NO_CLUSTER};
 use ringdove_core::database::Spread;
-use ringdove_core::flow::Work;
+use ringdove_core::flow::{FEW_VALUES_MAX, Work};
 use ringdove_core::forget::Forgetting;
 use ringdove_core::ids::{Incarnation, Level, MapId, NodeId, PartitionId, Slot};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -206,7 +206,20 @@ pub(crate) fn work_of(spec: &CommandSpec, args: usize, is_split: bool) -> Work {
     // Commands that add data or publish rarely return any.
     let returns_data: bool =
         matches!(spec.route, Route::Script(_)) || !spec.flags.has_any(Flags::DENYOOM.and(Flags::PUBSUB));
-    Work { name: spec.name, parts: if is_split { args } else { 0 }, held_bytes: 0, returns_data }
+    let (parts, values): (usize, usize) = (if is_split { args } else { 0 }, wide_values_of(spec, args));
+    Work { name: spec.name, parts, values, held_bytes: 0, returns_data }
+}
+
+/// The [values](values_of) of a [wide](FEW_VALUES_MAX) command; 0 for any other command.
+#[inline(always)]
+pub(crate) fn wide_values_of(spec: &CommandSpec, args: usize) -> usize {
+    if args > FEW_VALUES_MAX { if_wide(values_of(spec, args)) } else { 0 }
+}
+
+/// The number of values if they make a command [wide](FEW_VALUES_MAX); otherwise 0.
+#[inline(always)]
+pub(crate) fn if_wide(values: usize) -> usize {
+    if values > FEW_VALUES_MAX { values } else { 0 }
 }
 
 /// Estimates the number of keys whose values a command with this many `args` reads.

@@ -8,6 +8,7 @@ mod blocked;
 mod completion;
 mod dispatch;
 mod exec;
+mod intake;
 mod messages;
 mod oversight;
 mod overtaking;
@@ -25,29 +26,26 @@ mod users;
 mod watches;
 
 use crate::awaited::Awaited;
-use pipeline::{Pending, Pipeline, ReplyStart, State};
+use pipeline::{Pending, Pipeline, State};
 use publications::Publications;
 use tentative::TentativeReads;
+use timing::CommandPrefixes;
 pub(crate) use timing::is_measured_alone;
-use timing::{CommandPrefixes, Lap};
 
-use super::batch::{Batch, COMMANDS_MAX, Lookups, Stop};
+use super::batch::COMMANDS_MAX;
 use super::calls::{ScriptSender, values_of};
 use super::host::{ClientInfo, ConnectionId, Host, OpId};
-use super::olric::is_olric_command;
 use super::state::Session;
 use super::telemetry::Telemetry;
-use ringdove_commands::command::{CommandSpec, resolve};
+use ringdove_commands::command::resolve;
 use ringdove_commands::op::LargeArgs;
-use ringdove_core::flow::{Holdings, Meter, UNCHARGED_REPLY_BYTES_MAX, trim_input};
-use ringdove_core::ids::MapId;
+use ringdove_core::flow::{Holdings, Meter, UNCHARGED_REPLY_BYTES_MAX};
 use ringdove_core::large::{LargeInput, LargeOutput};
 use ringdove_core::outcome::OpOutcome;
-use ringdove_core::resp::{Decoder, DecoderLimits, Excess, ProtocolError, Trust};
+use ringdove_core::resp::{Decoder, DecoderLimits, Excess, ProtocolError};
 use ringdove_core::time::{Now, TURN_US};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::rc::Rc;
 use transactions::Split;
 use watches::Watches;
@@ -58,9 +56,6 @@ const PART_BITS: u32 = 21;
 const RETAINED_BYTES_MAX: usize = 16 << 10;
 /// Once the output has this many bytes, it is sent without waiting for more replies.
 const HELD_BYTES_MAX: usize = 16 << 10;
-
-/// A command of up to this length is decoded again when its rest has arrived, so that it joins a batch and can be tentative.
-const REDECODED_BYTES_MAX: usize = 2 << 10;
 
 /// The output is not held back for further turns once the connection itself has run for this long.
 const HELD_US_MAX: u64 = 1_000;
@@ -74,8 +69,6 @@ pub struct ConnectionLimits {
     pub pending_max: usize,
     /// Maximum bytes of unsent replies. At the limit, no further command begins. One reply may be longer.
     pub output_bytes_max: usize,
-    /// The length that is assumed for another node's reply with data, until the connection has seen such replies.
-    pub unknown_reply_bytes: usize,
     /// Whether the replies to reads may be [withheld](ringdove_core::flow::Withheld), in which case the connection repeats those reads.
     pub repeats_reads: bool,
 }
@@ -87,7 +80,6 @@ impl Default for ConnectionLimits {
             decoder: DecoderLimits::default(),
             pending_max: 1_024,
             output_bytes_max: 1 << 20,
-            unknown_reply_bytes: 0,
             repeats_reads: false,
         }
     }
@@ -156,7 +148,7 @@ impl Connection {
                 is_due: false,
                 pending_bytes: 0,
                 meter: Meter::default(),
-                last_exec: (0, 0),
+                last_exec: (0, 0, 0),
                 refused_wide: None,
                 tentative: TentativeReads::default(),
                 is_exhausted: false,
@@ -424,217 +416,6 @@ impl Connection {
         }
     }
 
-    /// Begins all whole commands of the input, as far as the limits allow.
-    pub fn process(&mut self, host: &mut impl Host) {
-        let Connection { decoder, input, large, needed, excess, protocol_error, pipeline } = self;
-        pipeline.follow_users(host);
-        if pipeline.split.is_some() && !pipeline.resume_split(host) {
-            return;
-        }
-        if pipeline.tentative.is_draining() && pipeline.return_withdrawn(input) {
-            decoder.rewind();
-        }
-        if input.is_empty() {
-            return;
-        }
-        pipeline.session.info.active_at_us = host.now().mono_us;
-        if let Some(mut incoming) = large.take() {
-            incoming.advance();
-            *needed = incoming.missing();
-            if *needed > 0 {
-                *large = Some(incoming);
-                return;
-            }
-            pipeline.session.info.received_bytes += incoming.len() as u64;
-            decoder.put_large(incoming.finish());
-        }
-        pipeline.read += 1;
-        pipeline.follow_oversight(host);
-        let mut at = 0;
-        while at < input.len() && pipeline.may_begin() {
-            if let Some(rest) = excess {
-                match rest.pass(&input[at..]) {
-                    Ok((passed, is_over)) => {
-                        at += passed;
-                        if !is_over {
-                            break;
-                        }
-                        let limit = rest.limit;
-                        *excess = None;
-                        pipeline.refuse_excess(limit);
-                    }
-                    Err(error) => {
-                        *protocol_error = Some(error);
-                        pipeline.end(error);
-                    }
-                }
-                continue;
-            }
-            let trust = if pipeline.session.is_authenticated() {
-                Trust::Authenticated
-            } else if super::sentinel::is_admitted(&pipeline.session, host) {
-                Trust::Sentinel
-            } else {
-                Trust::Unauthenticated
-            };
-            // The keys are prefetched from the map that stores the database now.
-            let map: MapId = host.table().places.named(pipeline.session.info.map);
-            let spread = host.table().spread_of(map);
-            let mut batch = Batch::new(pipeline.last);
-            // While replies are being withheld, each command is judged by itself.
-            let reply_start: Option<ReplyStart> =
-                (pipeline.is_exhausted || pipeline.tentative.is_repeating()).then(|| pipeline.reply_start());
-            let len_max: usize = if reply_start.is_some() { 1 } else { pipeline.batch_len_max };
-            let stop = batch.decode(decoder, &input[at..], trust, spread, len_max);
-            pipeline.last = batch.last;
-            let has_no_other: bool = match stop {
-                Stop::Full => true,
-                Stop::Incomplete(_) => decoder.awaits_large().is_none(),
-                Stop::Unbatched(_) | Stop::Invalid(_) => false,
-            };
-            if !pipeline.admits_batch(batch.only_reads && has_no_other) {
-                decoder.rewind();
-                break;
-            }
-            let first_number: u64 = pipeline.next;
-            let mut lookups = Lookups::default();
-            batch.prefetch(&mut lookups, host.backend());
-            let (mut begun, mut start, mut lap) = (0, at, Lap::default());
-            let batch_bytes: usize =
-                batch.commands.last().map_or(0, |last| last.end) + pipeline.session.queued_bytes();
-            let mut spare_bytes: usize = pipeline.spare_bytes(batch_bytes);
-            for command in &batch.commands {
-                if !(pipeline.is_open_below(spare_bytes)
-                    || pipeline.admits(at + command.end - start, batch.args_of(command)))
-                    || pipeline.holds_back(batch.args_of(command), host)
-                {
-                    break;
-                }
-                lookups.prefetch(begun, host.backend());
-                // The precomputed key is of no use in a swapped database, or after a SELECT earlier in the batch.
-                let is_selected = pipeline.session.info.map == map;
-                let key = if is_selected { batch.key_of(command) } else { None };
-                let args = batch.args_of(command);
-                if !args.is_empty() {
-                    if key.is_none()
-                        && !pipeline.admits_values(at + command.end - start, command.spec, args.len())
-                    {
-                        break;
-                    }
-                    let is_alone = is_measured_alone(command.spec, args, begun);
-                    if is_alone {
-                        pipeline.end_lap(&mut lap, begun, true, &batch, host);
-                    }
-                    let has_reply = pipeline.begin(args, command.spec, key, host);
-                    lap.note(begun, has_reply == Some(true));
-                    if has_reply == Some(false) {
-                        pipeline.save_prefix(&input[start..at + command.end]);
-                        pipeline.charge(at + command.end - start, command.spec, args.len());
-                        spare_bytes = pipeline.spare_bytes(batch_bytes);
-                    }
-                    if is_alone {
-                        pipeline.end_lap(&mut lap, begun + 1, true, &batch, host);
-                    }
-                }
-                start = at + command.end;
-                begun += 1;
-            }
-            let has_more = start < input.len();
-            pipeline.end_lap(&mut lap, begun, has_more, &batch, host);
-            if pipeline.next > first_number && pipeline.tentative.is_beginning() {
-                let queued: Range<usize> = begun - (pipeline.next - first_number) as usize..begun;
-                pipeline.keep_tentative(&input[at..start], &batch, queued);
-            }
-            if let Some(reply_start) = reply_start
-                && begun > 0
-                && pipeline.withholds_at_once(reply_start)
-            {
-                continue;
-            }
-            let commands = &batch.commands;
-            if pipeline.turn_us >= TURN_US || begun < commands.len() {
-                pipeline.batch_len_max = (begun + begun / 2).clamp(1, COMMANDS_MAX);
-            } else if begun == pipeline.batch_len_max {
-                pipeline.batch_len_max = (2 * begun).min(COMMANDS_MAX);
-            }
-            if begun < commands.len() {
-                // The rest is decoded again when the limits allow it.
-                decoder.rewind();
-                at += batch.start_of(begun);
-                break;
-            }
-            at += commands.last().map_or(0, |last| last.end);
-            *needed = 0;
-            match stop {
-                Stop::Full => {}
-                Stop::Unbatched(consumed) if pipeline.may_begin() => {
-                    let args = decoder.args(&input[at..]);
-                    let length: usize = consumed + decoder.large_bytes();
-                    let spec: Option<&'static CommandSpec> = args.first().and_then(|_| resolve(&args).ok());
-                    if !pipeline.admits(length, &args)
-                        || pipeline.holds_back(&args, host)
-                        || !pipeline.admits_values(length, spec, args.len())
-                    {
-                        drop(args);
-                        decoder.rewind();
-                        break;
-                    }
-                    if !args.is_empty() {
-                        pipeline.large = LargeArgs::of(decoder.large().to_vec());
-                        if let Some(has_reply) = pipeline.begin(&args, spec, None, host) {
-                            if !has_reply {
-                                pipeline.save_prefix_of_args(&args);
-                                pipeline.charge(length, spec, args.len());
-                            }
-                            pipeline.end_call(&args, has_reply, host);
-                        }
-                        pipeline.large = LargeArgs::default();
-                    }
-                    drop(args);
-                    decoder.release();
-                    at += consumed;
-                }
-                Stop::Unbatched(_) => decoder.rewind(),
-                Stop::Incomplete(missing) => {
-                    *needed = missing;
-                    if at < input.len() && trust == Trust::Authenticated {
-                        let received: usize =
-                            input.len() - at + decoder.large_bytes() + pipeline.session.queued_bytes();
-                        pipeline.meter.awaits(received + missing);
-                        if received + missing <= REDECODED_BYTES_MAX {
-                            decoder.rewind();
-                        }
-                    }
-                    break;
-                }
-                Stop::Invalid(error) => match decoder.take_excess() {
-                    Some((consumed, rest)) => {
-                        pipeline.translates_excess = is_olric_command(&input[at..]);
-                        at += consumed;
-                        pipeline.meter.awaits(0);
-                        *excess = Some(Box::new(rest));
-                    }
-                    None => {
-                        *protocol_error = Some(error);
-                        pipeline.end(error);
-                    }
-                },
-            }
-        }
-        pipeline.session.info.received_bytes += at as u64;
-        if !pipeline.closing {
-            *large = begin_large_input(decoder, input, at, needed);
-        }
-        if pipeline.closing || at == input.len() {
-            input.clear();
-        } else {
-            input.drain(..at);
-            if at > 0 || pipeline.is_slowed() {
-                trim_input(input, pipeline.is_slowed());
-            }
-        }
-    }
-
     /// Takes the encoded reply of a [pending](super::Submitted::Pending) operation, and then continues with any remaining input.
     /// Operation IDs of commands that are not pending are ignored.
     pub fn complete(&mut self, op_id: OpId, reply: &[u8], host: &mut impl Host) {
@@ -653,28 +434,6 @@ impl Connection {
         self.put_earlier_pushes(host);
         self.pipeline.complete(op_id, outcome, reply, host);
     }
-}
-
-/// If the command at `at` is waiting for the rest of a large argument, moves that argument into its own buffer, which
-/// then receives the rest. The argument is not copied again after that.
-fn begin_large_input(
-    decoder: &Decoder,
-    input: &mut Vec<u8>,
-    at: usize,
-    needed: &mut usize,
-) -> Option<LargeInput> {
-    const LINE_END: usize = 2;
-    let (start, length) = decoder.awaits_large()?;
-    let start = at + start;
-    let received = input.len().checked_sub(start).filter(|received| received + LINE_END < length)?;
-    // If this much contiguous memory is not available, the argument arrives in the input buffer, which grows piece by
-    // piece.
-    let mut large = LargeInput::new(length).ok()?;
-    large.bytes().extend_from_slice(&input[start..]);
-    large.advance();
-    input.truncate(start);
-    *needed = length - received;
-    Some(large)
 }
 
 pub(crate) fn op_id(number: u64, part: u32) -> OpId {

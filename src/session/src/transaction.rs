@@ -89,7 +89,7 @@ pub(crate) struct Transaction {
     pub watched: Vec<Watched>,
     pub commands: CommandList,
     /// The number of values that the commands read.
-    values: usize,
+    pub values: usize,
     pub route: TransactionRoute,
     /// The first command that works on the whole cluster, such as DBSIZE.
     pub whole_cluster: Option<&'static str>,

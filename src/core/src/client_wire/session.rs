@@ -338,7 +338,7 @@ impl ClientSession {
                 ToNode::Request(request) => {
                     if request.args.len() > FEW_VALUES_MAX
                         && let Some(width) = host.width(&request.args)
-                        && !self.meter.admits_wide(bytes, self.output.len(), width, 0)
+                        && !self.meter.admits_wide(bytes, self.output.len(), width)
                     {
                         taken -= bytes;
                         break;
@@ -347,10 +347,8 @@ impl ClientSession {
                     let run = |reply: &mut Vec<u8>| host.submit(call_id, &request, reply);
                     if frame::respond(&mut self.output, id, run).is_none() {
                         let work: Option<Work> = host.pending_work();
-                        // No length is assumed for a reply. A pending read usually waits for a failover, and a few such reads
-                        // would then stop the client's calls to all other partitions.
                         self.begin(call_id, id, bytes, |meter| {
-                            work.map_or_else(Charge::default, |work| meter.charge_work(bytes, work, 0))
+                            work.map_or_else(Charge::default, |work| meter.charge_work(bytes, work))
                         });
                         self.blocked.extend(work.is_none().then_some((id, call_id)));
                     }

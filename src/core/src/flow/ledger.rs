@@ -1,25 +1,32 @@
-//! The node's side of flow control: the sum of all clients' charges, and the queues of the clients that wait for room.
+//! The node's side of flow control: the sum of all clients' charges, and the clients that wait for room.
 //!
-//! Bytes are *active* if the node will release them by itself. The other bytes are the input of waiting clients, and the
-//! bytes that are *set aside* because their client is slow to send or to read. A client's demand is *light* or *heavy*, or it consists
-//! of *long replies*, which can take minutes to read. Each of these classes has a queue. The first client of a queue gets its turn if all
-//! bytes together take less than three quarters of the budget, or if the active bytes of its class take less than one quarter.
+//! The bytes of each client are in one [`Pool`]. Three quarters of the budget form the *main* pool, in which clients get their turns
+//! in the order of their arrival. The last quarter is a *reserve* for the waiting client with the smallest demand, which has to leave
+//! as much free as it takes. Large commands therefore never use up the room for small ones. A client that has made no progress for
+//! [`SLOW_US`] moves out of both pools, as far as the pools for such clients have room.
 //!
-//! **Invariant:** a client waits only while its own class has active bytes. Every wait therefore ends, a command of any size
-//! gets a turn, and heavy clients never stop light clients. A long command keeps its class and its place in the queue until the
-//! command has begun, so the node completes partly read commands before admitting new commands.
+//! **Invariant:** the oldest client waits only while the main pool has bytes that will be released without a further turn. Every wait
+//! therefore ends, and a command of any size gets its turn. A long command keeps its place from its first turn until it has begun, so the
+//! node completes partly read commands before it reads further ones.
 
+use super::buffers::{Buffers, SET_ASIDE_BYTES_MAX};
+use super::meter::Meter;
+use super::reply_sizes::RecentReplies;
 use crate::hashed_map::HashedMap;
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
-/// The bytes of slow clients are set aside up to this sum. Further bytes count as active.
-pub const SET_ASIDE_BYTES_MAX: usize = 128 << 20;
-/// The largest demand of a light client.
-pub(super) const LIGHT_BYTES_MAX: usize = 128 << 10;
 /// A grant exceeds the next command by this much, so that a pipeline of short commands continues in batches.
 const HEADROOM_BYTES: usize = 32 << 10;
-/// A guessed cost is divided by this for its place in the queue, because the command is probably light.
-const GUESS_DISCOUNT: usize = 32;
+/// The most that a turn reserves for the bytes of a command that have not arrived yet.
+const UPLOAD_STEP_BYTES: usize = 1 << 20;
+/// A client is slow once it has taken this long to send one command or one transaction, or has waited this long for a reply.
+const SLOW_US: u64 = 250_000;
+/// A slow client that keeps other clients waiting may make no progress for this long.
+pub const SILENT_US_MAX: u64 = 5_000_000;
+/// How often the ledger looks for slow clients while other clients wait.
+pub const TICK_US: u64 = 50_000;
 
 /// Identifies a client in a [`Ledger`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,16 +43,32 @@ pub struct Demand {
     pub(super) surplus: usize,
     /// The cost of the next command, as far as it is known. That cost includes the command's buffered bytes.
     pub(super) next: usize,
-    /// Whether `next` is mostly a guess.
-    pub(super) is_guess: bool,
+    /// Whether the next command has arrived completely.
+    pub(super) is_complete: bool,
     /// The number of the next command.
     pub(super) command: u64,
-    /// Whether the client has room for the next command already.
-    pub(super) has_room: bool,
-    /// Whether the buffered bytes wait for the client.
-    pub(super) is_slow: bool,
-    /// Whether the demand consists of long replies.
-    pub(super) has_long_replies: bool,
+    /// A number that changes with each reply; `None` if no command is in flight.
+    pub(super) awaited: Option<u32>,
+    /// Whether the client does not read its replies.
+    pub(super) is_unread: bool,
+}
+
+impl Demand {
+    /// Whether the client can continue with a grant of this size.
+    fn is_met_by(&self, grant: usize) -> bool {
+        grant >= if self.is_complete { self.next } else { self.next.min(self.buffered + HEADROOM_BYTES) }
+    }
+
+    /// The bytes that a turn reserves.
+    fn grant(&self) -> usize {
+        let step: usize = self.next.min(self.buffered + UPLOAD_STEP_BYTES);
+        HEADROOM_BYTES + if self.is_complete { self.next } else { step }
+    }
+
+    /// The bytes that the client will hold once its next command has begun.
+    fn size(&self) -> usize {
+        self.running + self.next.max(self.buffered) + HEADROOM_BYTES
+    }
 }
 
 /// The answer to a [`Demand`].
@@ -53,13 +76,15 @@ pub struct Demand {
 pub struct Verdict {
     /// The bytes that are reserved for the client's next commands.
     pub(super) grant: usize,
-    pub(super) is_set_aside: bool,
-    /// Whether the client is slow, and slow clients hold more than [`SET_ASIDE_BYTES_MAX`].
+    pub(super) is_waiting: bool,
+    /// Whether the client's replies are overdue, so that it may not take the free bytes.
+    pub(super) is_stalled: bool,
+    /// See [`Meter::is_excessive`].
     pub(super) is_excessive: bool,
-    /// See [`Meter::overdraft_bytes`](super::Meter::overdraft_bytes).
-    pub(super) overdraft: usize,
-    /// Whether any client waits.
-    pub(super) is_contended: bool,
+    /// See [`Meter::is_obstructive`].
+    pub(super) is_obstructive: bool,
+    /// See [`Meter::is_overdrawn`].
+    pub(super) is_overdrawn: bool,
 }
 
 /// The statistics of a [`Ledger`].
@@ -79,92 +104,148 @@ pub struct Usage {
     pub slowed_us: u64,
 }
 
+/// Where the bytes of a client count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Stage {
+enum Pool {
     #[default]
-    Running,
-    Waiting,
-    /// The client has been given its turn, and has not learned that yet.
-    Called,
-    SetAside,
+    Main,
+    Reserve,
+    /// For clients whose replies are overdue, as during a failover. This pool is as large as the budget.
+    Stalled,
+    /// For the buffered bytes of clients that are slow to send or to read. Their running bytes stay in the main pool.
+    Aside,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Account {
     demand: Demand,
-    stage: Stage,
+    pool: Pool,
     grant: usize,
-    /// The position of the next command in the queue of its class.
+    is_waiting: bool,
+    /// The position of the next command in the order of arrival.
     place: Option<u64>,
+    /// The time since the latest reply, or since the client began to send its next command.
+    idle_us: u64,
+    /// The time since the buffered bytes have changed.
+    silent_us: u64,
+    /// When these times were last brought up to date.
+    aged_us: u64,
 }
 
 impl Account {
-    fn class(&self) -> usize {
-        let Demand { running, buffered, next, has_long_replies, .. } = self.demand;
-        if has_long_replies { 2 } else { usize::from(running + next.max(buffered) > LIGHT_BYTES_MAX) }
+    /// The account at a later time. The time in which a client only waits for the budget does not count.
+    fn aged(self, now_us: u64) -> Account {
+        let counts: bool = !self.is_waiting || self.demand.awaited.is_some();
+        let us: u64 = if counts { now_us.saturating_sub(self.aged_us) } else { 0 };
+        Account { idle_us: self.idle_us + us, silent_us: self.silent_us + us, aged_us: now_us, ..self }
     }
-}
 
-#[derive(Debug, Default)]
-struct Class {
-    active: usize,
-    queue: BTreeSet<(u64, AccountId)>,
-    /// The highest place that has had its turn. A client is placed behind it by the size of its demand, as in fair queueing.
-    served: u64,
+    /// The account with a new demand.
+    fn with(self, demand: Demand) -> Account {
+        let is_same_command: bool = demand.command == self.demand.command;
+        let has_progressed: bool =
+            demand.awaited != self.demand.awaited || (demand.awaited.is_none() && !is_same_command);
+        let continues: bool = demand.next + demand.buffered > 0 && (is_same_command || self.is_waiting);
+        Account {
+            demand,
+            grant: if continues { self.grant } else { 0 },
+            place: self.place.filter(|_| continues),
+            idle_us: if has_progressed { 0 } else { self.idle_us },
+            silent_us: if has_progressed || demand.buffered != self.demand.buffered {
+                0
+            } else {
+                self.silent_us
+            },
+            ..self
+        }
+    }
+
+    /// Whether the client has been waiting too long for the node.
+    fn is_stalled(&self) -> bool {
+        self.idle_us >= SLOW_US && self.demand.awaited.is_some() && !self.demand.is_unread
+    }
+
+    /// Whether the node is waiting for the client.
+    fn is_slow(&self) -> bool {
+        let Demand { awaited, is_complete, is_unread, .. } = self.demand;
+        is_unread || (self.idle_us >= SLOW_US && awaited.is_none() && !is_complete)
+    }
+
+    /// The place of a client that waits for a turn.
+    fn queued_place(&self) -> Option<u64> {
+        self.place.filter(|_| self.is_waiting)
+    }
 }
 
 /// The budget of one node.
 #[derive(Debug, Default)]
 pub struct Ledger {
     limit: usize,
+    buffers: Arc<Buffers>,
+    replies: Arc<RecentReplies>,
     accounts: HashedMap<Account>,
-    /// The light clients, the heavy ones, and those with long replies.
-    classes: [Class; 3],
-    /// The buffered bytes of the clients that wait.
-    waiting: usize,
-    set_aside: usize,
+    /// The bytes in each [`Pool`].
+    pools: [usize; 4],
+    /// The part of the main pool that only a turn can release: the input of waiting clients.
+    unbegun: usize,
+    /// The clients that wait for a turn, by their places, and by their sizes and places.
+    by_arrival: BTreeSet<(u64, AccountId)>,
+    by_size: BTreeSet<(usize, u64, AccountId)>,
+    last_place: u64,
+    /// The number of those clients, and of the stalled clients that wait for their replies.
+    slowed_clients: usize,
     /// The surplus of all clients, and the number of clients that have any.
     surplus: usize,
     surplus_clients: usize,
-    /// The part of `set_aside` that is no surplus.
+    /// The part of the bytes set aside that is no surplus.
     predicted_aside: usize,
     slowdowns: u64,
     slowed_us: u64,
-    updated_us: u64,
+    now_us: u64,
+    next_tick_us: u64,
 }
 
 impl Ledger {
-    /// An unused budget of this size.
-    pub fn new(limit_bytes: usize) -> Ledger {
-        Ledger { limit: limit_bytes, ..Ledger::default() }
+    /// An unused budget of this size, which counts the bytes of slow clients in `buffers`.
+    pub fn new(limit_bytes: usize, buffers: Arc<Buffers>) -> Ledger {
+        Ledger { limit: limit_bytes, buffers, ..Ledger::default() }
     }
 
-    /// The bytes that clients may take without asking. There are none while a client waits.
+    /// The meter of a new client, which predicts replies from those that the node's other clients have had.
+    pub fn meter(&self) -> Meter {
+        Meter::new(self.replies.clone())
+    }
+
+    /// The bytes that clients may take without asking. There are none while a client waits for a turn.
     pub fn free_bytes(&self) -> usize {
-        (self.limit - self.limit / 4).saturating_sub(self.used_bytes() + self.set_aside)
+        (self.limit - self.limit / 4).saturating_sub(self.bytes(Pool::Main))
     }
 
     /// Whether the memory for slow clients is full, so that replies have no room beyond their charges.
     pub fn is_exhausted(&self) -> bool {
-        let beyond_budget: usize = self.set_aside + self.used_bytes().saturating_sub(self.limit);
-        beyond_budget.max(self.surplus + self.predicted_aside) >= SET_ASIDE_BYTES_MAX
+        let excess: usize = (self.bytes(Pool::Main) + self.bytes(Pool::Reserve)).saturating_sub(self.limit);
+        (self.bytes(Pool::Aside) + excess).max(self.slow_bytes()) >= SET_ASIDE_BYTES_MAX
+    }
+
+    /// Whether any client waits. The driver then calls [`Ledger::tick`] every [`TICK_US`].
+    pub fn is_contended(&self) -> bool {
+        self.slowed_clients > 0
     }
 
     /// The statistics at this time.
     pub fn usage(&self, now_us: u64) -> Usage {
-        let slowed_clients: usize = self.slowed_clients();
-        let recent_us: u64 = if slowed_clients > 0 { now_us.saturating_sub(self.updated_us) } else { 0 };
+        let recent_us: u64 = if self.is_contended() { now_us.saturating_sub(self.now_us) } else { 0 };
         Usage {
-            used_bytes: self.used_bytes(),
-            set_aside_bytes: self.set_aside,
+            used_bytes: self.bytes(Pool::Main) + self.bytes(Pool::Reserve) + self.bytes(Pool::Stalled),
+            set_aside_bytes: self.bytes(Pool::Aside),
             limit_bytes: self.limit,
-            slowed_clients,
+            slowed_clients: self.slowed_clients,
             slowdowns: self.slowdowns,
             slowed_us: self.slowed_us + recent_us,
         }
     }
 
-    /// Replaces the demand of a client. Calls `wake` for each other client whose turn has come, and that client has to state
+    /// Replaces the demand of a client. Calls `wake` for each other client whose verdict has changed, and that client has to state
     /// its demand again.
     pub fn update(
         &mut self,
@@ -173,119 +254,165 @@ impl Ledger {
         demand: Demand,
         wake: &mut dyn FnMut(AccountId),
     ) -> Verdict {
-        (self.slowed_us, self.updated_us) = (self.usage(now_us).slowed_us, now_us.max(self.updated_us));
-        let old: Account = self.remove(id);
-        let is_excessive: bool = demand.is_slow && self.set_aside + demand.buffered > SET_ASIDE_BYTES_MAX;
+        self.advance_clock(now_us);
+        let old: Account = self.remove(id).unwrap_or(Account { aged_us: self.now_us, ..Account::default() });
         if demand.running + demand.buffered + demand.surplus + demand.next > 0 {
-            self.insert(id, self.successor(old, demand));
+            self.assign(id, old.aged(self.now_us).with(demand));
         }
-        while let Some(called) = self.call_next() {
-            if called != id {
-                wake(called);
+        self.tick(now_us, &mut |other| {
+            if other != id {
+                wake(other);
+            }
+        });
+        let verdict: Verdict = self.verdict(id);
+        self.slowdowns += u64::from(verdict.is_waiting && !old.is_waiting);
+        verdict
+    }
+
+    /// Gives waiting clients their turns, and moves slow clients out of their way. `wake` is as for [`Ledger::update`].
+    pub fn tick(&mut self, now_us: u64, wake: &mut dyn FnMut(AccountId)) {
+        self.advance_clock(now_us);
+        self.give_turns(wake);
+        if self.is_contended() && self.now_us >= self.next_tick_us {
+            self.next_tick_us = self.now_us + TICK_US;
+            self.move_slow_clients(wake);
+            self.give_turns(wake);
+        }
+        if self.buffers.slow.load(Relaxed) != self.slow_bytes() {
+            self.buffers.slow.store(self.slow_bytes(), Relaxed);
+        }
+    }
+
+    fn advance_clock(&mut self, now_us: u64) {
+        (self.slowed_us, self.now_us) = (self.usage(now_us).slowed_us, now_us.max(self.now_us));
+    }
+
+    /// Puts an account that the ledger does not contain into its pool, and decides whether the client has to wait.
+    fn assign(&mut self, id: AccountId, mut account: Account) {
+        let demand: Demand = account.demand;
+        let is_free: bool =
+            self.free_bytes() > demand.running + demand.buffered && self.by_arrival.is_empty();
+        account.is_waiting = !demand.is_met_by(account.grant);
+        if account.pool != Pool::Reserve || self.free_bytes() > 0 {
+            account.pool = Pool::Main;
+        }
+        if account.is_stalled() {
+            // The client may use other partitions too, so it continues. Half of the pool is left to clients that stall later.
+            let with = |grant: usize| self.bytes(Pool::Stalled) + demand.running + demand.buffered.max(grant);
+            if account.is_waiting && with(demand.grant()) <= self.limit / 2 {
+                (account.grant, account.is_waiting) = (demand.grant(), false);
+            }
+            if with(account.grant) <= self.limit {
+                account.pool = Pool::Stalled;
+            }
+            account.place = None;
+        } else if account.is_slow() && self.bytes(Pool::Aside) < SET_ASIDE_BYTES_MAX {
+            (account.pool, account.grant, account.is_waiting) = (Pool::Aside, 0, false);
+        } else if account.is_waiting {
+            self.last_place += 1;
+            account.place.get_or_insert(self.last_place);
+            // While there is room, nothing is reserved for the bytes that have not arrived.
+            account.is_waiting = demand.is_complete || !is_free;
+        }
+        self.insert(id, account);
+    }
+
+    fn give_turns(&mut self, wake: &mut dyn FnMut(AccountId)) {
+        while let Some((id, pool)) = self.next_turn()
+            && let Some(account) = self.remove(id)
+        {
+            let grant: usize = account.demand.grant();
+            self.insert(id, Account { pool, grant, is_waiting: false, ..account.aged(self.now_us) });
+            wake(id);
+        }
+    }
+
+    /// The waiting client for which there is room, and its pool.
+    fn next_turn(&self) -> Option<(AccountId, Pool)> {
+        let (&(_, oldest), &(size, _, smallest)) = (self.by_arrival.first()?, self.by_size.first()?);
+        let main: usize = self.bytes(Pool::Main);
+        if self.free_bytes() > 0 || main - self.unbegun <= self.limit / 4 {
+            return Some((oldest, Pool::Main));
+        }
+        // The reserve grows with a command that exceeds the budget, because such a command takes long.
+        let fits: bool = self.bytes(Pool::Reserve) + 2 * size <= self.limit.max(main) / 4;
+        fits.then_some((smallest, Pool::Reserve))
+    }
+
+    fn move_slow_clients(&mut self, wake: &mut dyn FnMut(AccountId)) {
+        let aged = self.accounts.iter().map(|(&id, account)| (AccountId(id), account.aged(self.now_us)));
+        let slow: Vec<(AccountId, Account)> =
+            aged.filter(|(_, it)| it.is_slow() || it.is_stalled()).collect();
+        for (id, account) in slow {
+            self.remove(id);
+            self.assign(id, account);
+            let verdict: Verdict = self.verdict(id);
+            if (account.is_waiting && !verdict.is_waiting) || verdict.is_obstructive {
+                wake(id);
             }
         }
-        let is_contended: bool = self.slowed_clients() > 0;
-        let overdraft: usize = self.overdraft(demand.surplus);
-        let Some(account) = self.accounts.get_mut(&id.0) else { return Verdict::default() };
-        match account.stage {
-            Stage::Called => account.stage = Stage::Running,
-            Stage::Waiting => self.slowdowns += u64::from(old.stage != Stage::Waiting),
-            Stage::Running | Stage::SetAside => {}
-        }
+    }
+
+    fn verdict(&self, id: AccountId) -> Verdict {
+        let Some(account) = self.accounts.get(&id.0) else { return Verdict::default() };
+        let Demand { surplus, is_unread, .. } = account.demand;
+        let is_excessive: bool = account.is_slow()
+            && (account.pool != Pool::Aside || self.bytes(Pool::Aside) > SET_ASIDE_BYTES_MAX);
+        let is_silent: bool = !is_unread && !account.is_waiting && account.silent_us >= SILENT_US_MAX;
         Verdict {
             grant: account.grant,
-            is_set_aside: account.stage == Stage::SetAside,
+            is_waiting: account.is_waiting,
+            is_stalled: account.is_stalled(),
             is_excessive,
-            overdraft,
-            is_contended,
+            is_obstructive: is_excessive && is_silent && self.is_contended(),
+            // A client with less than half the average surplus is spared.
+            is_overdrawn: self.slow_bytes() > SET_ASIDE_BYTES_MAX
+                && 2 * surplus * self.surplus_clients >= self.surplus
+                && self.buffers.is_full(),
         }
-    }
-
-    /// The overdraft for a client with this surplus. A client with less than half the average is spared.
-    fn overdraft(&self, surplus: usize) -> usize {
-        let room: usize = SET_ASIDE_BYTES_MAX.saturating_sub(self.predicted_aside);
-        if 2 * surplus * self.surplus_clients < self.surplus { 0 } else { self.surplus.saturating_sub(room) }
-    }
-
-    /// The state of an account after its demand has changed.
-    fn successor(&self, old: Account, demand: Demand) -> Account {
-        let mut new = Account { demand, ..Account::default() };
-        let continues: bool = demand.next + demand.buffered > 0
-            && (old.demand.command == demand.command || matches!(old.stage, Stage::Waiting | Stage::Called));
-        let kept: usize = if continues { old.grant } else { 0 };
-        new.place = old.place.filter(|_| continues && old.class() == new.class());
-        if demand.is_slow && self.set_aside < SET_ASIDE_BYTES_MAX {
-            new.stage = Stage::SetAside;
-        } else if demand.next <= kept {
-            new.grant = kept;
-        } else {
-            let next: usize = if demand.is_guess { demand.next / GUESS_DISCOUNT } else { demand.next };
-            new.place.get_or_insert(self.classes[new.class()].served + (demand.running + next) as u64);
-            match demand.has_room {
-                true => new.grant = demand.next + HEADROOM_BYTES,
-                false => new.stage = Stage::Waiting,
-            }
-        }
-        new
-    }
-
-    /// Gives the next waiting client its turn, if there is room.
-    fn call_next(&mut self) -> Option<AccountId> {
-        let (is_free, quarter): (bool, usize) = (self.free_bytes() > 0, self.limit / 4);
-        let class: &mut Class = self
-            .classes
-            .iter_mut()
-            .find(|class| !class.queue.is_empty() && (is_free || class.active <= quarter))?;
-        let &(place, id) = class.queue.first()?;
-        class.served = class.served.max(place);
-        let account: Account = self.remove(id);
-        self.insert(
-            id,
-            Account { stage: Stage::Called, grant: account.demand.next + HEADROOM_BYTES, ..account },
-        );
-        Some(id)
     }
 
     fn insert(&mut self, id: AccountId, account: Account) {
         self.count(&account, |sum, bytes| *sum += bytes);
-        if let (Stage::Waiting, Some(place)) = (account.stage, account.place) {
-            self.classes[account.class()].queue.insert((place, id));
+        if let Some(place) = account.queued_place() {
+            self.by_arrival.insert((place, id));
+            self.by_size.insert((account.demand.size(), place, id));
         }
         self.accounts.insert(id.0, account);
     }
 
-    fn remove(&mut self, id: AccountId) -> Account {
-        let account: Account = self.accounts.remove(&id.0).unwrap_or_default();
+    fn remove(&mut self, id: AccountId) -> Option<Account> {
+        let account: Account = self.accounts.remove(&id.0)?;
         self.count(&account, |sum, bytes| *sum -= bytes);
-        if let (Stage::Waiting, Some(place)) = (account.stage, account.place) {
-            self.classes[account.class()].queue.remove(&(place, id));
+        if let Some(place) = account.queued_place() {
+            self.by_arrival.remove(&(place, id));
+            self.by_size.remove(&(account.demand.size(), place, id));
         }
-        account
+        Some(account)
     }
 
     /// Calls `apply` with each sum to which an account contributes.
     fn count(&mut self, account: &Account, apply: fn(&mut usize, usize)) {
-        let active: &mut usize = &mut self.classes[account.class()].active;
-        apply(active, account.demand.running);
-        let sum: &mut usize = match account.stage {
-            Stage::Running | Stage::Called => active,
-            Stage::Waiting => &mut self.waiting,
-            Stage::SetAside => &mut self.set_aside,
-        };
-        let Demand { buffered, surplus, .. } = account.demand;
-        apply(sum, buffered.max(account.grant));
+        let &Account { demand: Demand { running, buffered, surplus, .. }, pool, grant, is_waiting, .. } =
+            account;
+        apply(&mut self.pools[if pool == Pool::Aside { Pool::Main } else { pool } as usize], running);
+        apply(&mut self.pools[pool as usize], buffered.max(grant));
+        match pool {
+            Pool::Main if is_waiting => apply(&mut self.unbegun, buffered.max(grant)),
+            Pool::Aside => apply(&mut self.predicted_aside, buffered.saturating_sub(surplus)),
+            _ => {}
+        }
+        apply(&mut self.slowed_clients, usize::from(is_waiting));
         apply(&mut self.surplus, surplus);
         apply(&mut self.surplus_clients, usize::from(surplus > 0));
-        if account.stage == Stage::SetAside {
-            apply(&mut self.predicted_aside, buffered.saturating_sub(surplus));
-        }
     }
 
-    fn used_bytes(&self) -> usize {
-        self.classes.iter().map(|class| class.active).sum::<usize>() + self.waiting
+    fn bytes(&self, pool: Pool) -> usize {
+        self.pools[pool as usize]
     }
 
-    fn slowed_clients(&self) -> usize {
-        self.classes.iter().map(|class| class.queue.len()).sum()
+    /// The ledger's part of the [`Buffers`].
+    fn slow_bytes(&self) -> usize {
+        self.surplus + self.predicted_aside.min(SET_ASIDE_BYTES_MAX)
     }
 }

@@ -1,6 +1,6 @@
 //! Flow control: one budget for the memory of a node's work in progress.
 //!
-//! A command is charged to its client, from its first byte in the socket until its reply has been sent. The reply follows
+//! A command counts by its received bytes until it is complete. It is then charged until its reply has been sent. The reply follows
 //! forwarding, replication and the journal, so the charge covers their copies too. Only the start of a command and the reading
 //! of a long command ever wait for the budget. Nothing inside the cluster does.
 //!
@@ -11,9 +11,9 @@
 //! The charge for a reply is a prediction. **Invariant:** the prediction only sets a client's pace, and the limits on memory apply
 //! to true lengths. The bytes by which a client's unsent replies exceed their charges are its *surplus*, which the ledger adds up. Wherever
 //! the reply to a read finds no room, that reply is [withheld](Withheld), and the read is repeated with the true charge. Other
-//! commands cannot be repeated, so a driver closes the clients with the most surplus if the sum
-//! [cannot be held](Meter::overdraft_bytes).
+//! commands cannot be repeated, so a driver closes the clients with the most surplus if the node's [`Buffers`] are full.
 
+mod buffers;
 mod ledger;
 mod meter;
 mod reply_sizes;
@@ -21,9 +21,10 @@ mod reply_sizes;
 mod tests;
 mod withheld;
 
-pub use ledger::{AccountId, Demand, Ledger, SET_ASIDE_BYTES_MAX, Usage, Verdict};
-pub use meter::{Charge, Holdings, Meter, SILENT_US_MAX, Work};
-pub use reply_sizes::{FEW_VALUES_MAX, UNKNOWN_REPLY_BYTES};
+pub use buffers::{Buffers, SET_ASIDE_BYTES_MAX};
+pub use ledger::{AccountId, Demand, Ledger, SILENT_US_MAX, TICK_US, Usage, Verdict};
+pub use meter::{Charge, Holdings, Meter, Work};
+pub use reply_sizes::FEW_VALUES_MAX;
 pub use withheld::Withheld;
 
 /// The charge for the bookkeeping of one operation, in bytes.

@@ -13,6 +13,7 @@ struct Client {
     commands: VecDeque<usize>,
     /// The bytes that the client sends before it stops.
     sendable: usize,
+    announces: bool,
     holdings: Holdings,
     in_flight: VecDeque<Charge>,
     /// A client that is slowed runs again only when it is woken, or gets a reply.
@@ -28,21 +29,39 @@ struct Node {
 
 impl Node {
     fn new() -> Node {
-        Node { ledger: Ledger::new(LIMIT), clients: Vec::new(), now_us: 0, peak: 0 }
+        Node {
+            ledger: Ledger::new(LIMIT, Buffers::new(0, 0).into()),
+            clients: Vec::new(),
+            now_us: 0,
+            peak: 0,
+        }
     }
 
     fn connect(&mut self, commands: &[usize]) -> usize {
         self.clients.push(Client {
             commands: commands.to_vec().into(),
             sendable: usize::MAX,
+            meter: self.ledger.meter(),
             ..Client::default()
         });
         self.clients.len() - 1
     }
 
-    /// Reads once from a client, whose command shows its length only when it is complete.
+    /// Connects a client that sends one command, and states its length first.
+    fn upload(&mut self, length: usize) -> usize {
+        let at = self.connect(&[length]);
+        self.clients[at].announces = true;
+        at
+    }
+
+    fn has_begun(&self, at: usize) -> bool {
+        self.clients[at].commands.is_empty()
+    }
+
+    /// Reads once from a client, whose command shows its length only when it is complete, unless the client `announces` it.
     fn turn(&mut self, at: usize) {
-        let Client { meter, commands, sendable, holdings, in_flight, sleeps } = &mut self.clients[at];
+        let Client { meter, commands, sendable, announces, holdings, in_flight, sleeps } =
+            &mut self.clients[at];
         if *sleeps {
             return;
         }
@@ -51,7 +70,7 @@ impl Node {
             let read = READ_BYTES.min(length - holdings.input).min(*sendable);
             (holdings.input, *sendable) = (holdings.input + read, *sendable - read);
             if holdings.input < length {
-                meter.awaits(holdings.input + 1);
+                meter.awaits(if *announces { length } else { holdings.input + 1 });
             } else if meter.admits(length, 0, || None) {
                 in_flight.push_back(meter.charge(cost_of(length)));
                 (holdings.input, holdings.command) = (0, holdings.command + 1);
@@ -59,7 +78,7 @@ impl Node {
             }
         }
         let mut woken = Vec::new();
-        meter.settle(self.now_us, *holdings, &mut |demand| {
+        meter.settle(*holdings, &mut |demand| {
             self.ledger.update(self.now_us, AccountId(at as u64), demand, &mut |id| woken.push(id))
         });
         *sleeps = meter.is_slowed(0);
@@ -79,6 +98,7 @@ impl Node {
     fn pass_ms(&mut self, ms: usize) {
         for _ in 0..ms {
             self.now_us += 1_000;
+            self.ledger.tick(self.now_us, &mut |id| self.clients[id.0 as usize].sleeps = false);
             (0..self.clients.len()).for_each(|at| self.turn(at));
         }
     }
@@ -90,7 +110,8 @@ fn every_command_ends_and_the_budget_is_exceeded_by_little_more_than_one_command
         let mut node = Node::new();
         for _ in 0..100 {
             let lengths = [(); 4].map(|()| 1 + next_random(&mut random) as usize % longest);
-            node.connect(&lengths);
+            let at = node.connect(&lengths);
+            node.clients[at].announces = at.is_multiple_of(2);
         }
         while node.clients.iter().any(|client| !client.commands.is_empty() || !client.in_flight.is_empty()) {
             let can_move = |client: &Client| {
@@ -102,7 +123,7 @@ fn every_command_ends_and_the_budget_is_exceeded_by_little_more_than_one_command
             node.reply(next_random(&mut random) as usize % 100);
         }
         node.pass_ms(1);
-        assert!(node.peak <= LIMIT * 5 / 4 + cost_of(longest), "{} with {longest}", node.peak);
+        assert!(node.peak <= (LIMIT + cost_of(longest)) * 5 / 4, "{} with {longest}", node.peak);
         assert_eq!(node.ledger.usage(0).used_bytes, 0);
     }
 }
@@ -120,15 +141,52 @@ fn light_clients_are_served_while_heavy_ones_get_no_replies() {
 }
 
 #[test]
+fn an_upload_counts_by_its_received_bytes() {
+    let mut node = Node::new();
+    let uploads = [(); 3].map(|()| node.upload(8 << 20));
+    node.pass_ms(16);
+    assert!(node.peak <= 3 * 16 * READ_BYTES && node.ledger.usage(0).slowdowns == 0, "{}", node.peak);
+    let other = node.upload(16 * READ_BYTES);
+    node.pass_ms(17);
+    assert!(node.has_begun(other) && !node.has_begun(uploads[0]));
+}
+
+#[test]
+fn a_small_command_overtakes_a_burst_of_large_ones() {
+    let mut node = Node::new();
+    let uploads = [(); 30].map(|()| node.upload(2 << 20));
+    while !uploads.iter().all(|&at| node.has_begun(at)) {
+        let small = node.upload(50_000);
+        node.pass_ms(5);
+        assert!(node.has_begun(small), "after {} us", node.now_us);
+        (0..=small).for_each(|at| node.reply(at));
+    }
+}
+
+#[test]
+fn commands_without_replies_keep_to_a_share_and_leave_the_budget_to_others() {
+    let mut node = Node::new();
+    (0..4).for_each(|_| _ = node.connect(&[100_000; 100]));
+    node.pass_ms(400);
+    let healthy = node.upload(1 << 20);
+    node.pass_ms(40);
+    assert!(node.has_begun(healthy));
+    node.reply(healthy);
+    node.pass_ms(2_000);
+    assert!((LIMIT / 2..=LIMIT).contains(&node.ledger.usage(0).used_bytes));
+}
+
+#[test]
 fn clients_that_stop_sending_are_set_aside_up_to_a_limit() {
     let mut node = Node::new();
     let stop_after_50_mib = |node: &mut Node| {
         let stopped = node.connect(&[60 << 20]);
         node.clients[stopped].sendable = 50 << 20;
         node.pass_ms(2_000);
-        let other = node.connect(&[100_000]);
+        let other = node.connect(&[5 << 20]);
         node.pass_ms(6_000);
-        (node.clients[stopped].meter.is_obstructive(), node.clients[other].commands.is_empty())
+        node.reply(other);
+        (node.clients[stopped].meter.is_obstructive(), node.has_begun(other))
     };
     for _ in 0..2 {
         assert_eq!(stop_after_50_mib(&mut node), (false, true));
@@ -156,7 +214,18 @@ fn slow_readers_of_very_long_replies_stop_no_ordinary_command() {
 }
 
 fn read(meter: &mut Meter, name: &'static str) -> Charge {
-    meter.charge_work(1, Work { name, returns_data: true, ..Work::default() }, UNKNOWN_REPLY_BYTES)
+    meter.charge_work(1, Work { name, returns_data: true, ..Work::default() })
+}
+
+/// Lets a command get replies of these lengths, and returns the prediction for its next reply.
+fn predicted_after(meter: &mut Meter, name: &'static str, replies: &[usize]) -> usize {
+    for &reply_bytes in replies {
+        let charge = read(meter, name);
+        meter.release(charge, reply_bytes);
+    }
+    let before: usize = meter.expected_bytes();
+    read(meter, name);
+    meter.expected_bytes() - before
 }
 
 #[test]
@@ -165,13 +234,14 @@ fn only_clients_with_many_unpredicted_replies_are_overdrawn() {
     for (count, reply_bytes) in [(1, 500 << 20), (3, 1 << 20), (400, 1 << 20)] {
         let at = node.connect(&[]);
         let Client { meter, holdings, .. } = &mut node.clients[at];
+        *meter = Meter::default();
         let charges: Vec<Charge> = (0..count).map(|_| read(meter, "get")).collect();
         charges.into_iter().for_each(|charge| meter.release(charge, reply_bytes));
         holdings.output = count * reply_bytes;
     }
     let overdrawn = |node: &mut Node| {
         node.pass_ms(2);
-        [0, 1, 2].map(|at| node.clients[at].meter.overdraft_bytes() > 0)
+        [0, 1, 2].map(|at| node.clients[at].meter.is_overdrawn())
     };
     assert_eq!(overdrawn(&mut node), [false, false, true]);
     node.clients[2].meter.note_sent(100 << 20);
@@ -179,24 +249,28 @@ fn only_clients_with_many_unpredicted_replies_are_overdrawn() {
 }
 
 #[test]
-fn replies_are_predicted_for_each_command() {
+fn replies_are_predicted_for_each_command_without_single_large_ones() {
     let (mut meter, get, exists) = (Meter::default(), "get", "exists");
-    for _ in 0..30 {
-        let charge = read(&mut meter, exists);
-        meter.release(charge, 4);
-    }
-    read(&mut meter, exists);
-    let first = read(&mut meter, get);
-    assert_eq!(meter.expected_bytes(), 4 + UNKNOWN_REPLY_BYTES);
-    meter.release(first, 1_000_000);
-    read(&mut meter, get);
-    assert_eq!(meter.expected_bytes(), 1_000_004);
+    assert_eq!(predicted_after(&mut meter, get, &[10, 10, 500_000, 10]), 10);
+    assert_eq!(predicted_after(&mut meter, get, &[1_000_000, 1_000_000]), 1_000_000);
+    assert_eq!(predicted_after(&mut meter, exists, &[4, 4]), 4);
+    assert!(predicted_after(&mut meter, get, &[10; 25]) < 1_000);
+}
+
+#[test]
+fn a_new_client_begins_with_what_the_node_has_seen() {
+    let (ledger, get, pop) = (Ledger::new(LIMIT, Default::default()), "get", "lpop");
+    assert_eq!(predicted_after(&mut ledger.meter(), get, &[]), 0);
+    (0..2).for_each(|_| _ = predicted_after(&mut ledger.meter(), get, &[5_000]));
+    (0..2).for_each(|_| _ = ledger.meter().charge_work(70_000, Work { name: "set", ..Work::default() }));
+    assert_eq!([get, pop].map(|name| predicted_after(&mut ledger.meter(), name, &[])), [5_000, 70_000]);
+    assert_eq!(predicted_after(&mut ledger.meter(), pop, &[5]), 5);
 }
 
 #[test]
 fn a_spent_budget_stops_only_the_commands_with_long_replies() {
     let (mut meter, get, expire) = (Meter::default(), "get", "expire");
-    for (name, reply_bytes) in [(get, 1 << 20), (expire, 4)] {
+    for (name, reply_bytes) in [(get, 1 << 20), (get, 1 << 20), (expire, 4)] {
         let charge = read(&mut meter, name);
         meter.release(charge, reply_bytes);
     }
@@ -206,36 +280,11 @@ fn a_spent_budget_stops_only_the_commands_with_long_replies() {
 
 #[test]
 fn a_wide_command_is_predicted_from_its_values() {
-    let (mut meter, mget) = (Meter::default(), "mget");
-    meter.offer(0);
-    assert!(!meter.admits_wide(100, 0, (mget, 10), 0));
-    let (mut ledger, id) = (Ledger::new(LIMIT), AccountId(0));
-    let mut update = |demand: Demand| ledger.update(0, id, demand, &mut |_| {});
-    assert!(meter.settle(0, Holdings::default(), &mut update));
-    assert!(meter.admits_wide(100, 0, (mget, 10), 0));
-    let charge = read(&mut meter, mget);
-    meter.release(charge, 1_000);
-    meter.settle(0, Holdings::default(), &mut update);
-    assert_eq!([20, 1_000].map(|values| meter.admits_wide(100, 0, (mget, values), 0)), [true, false]);
-}
-
-#[test]
-fn a_wide_command_runs_in_the_class_in_which_it_has_waited() {
-    let (mut meter, mget, mut ledger) = (Meter::default(), "mget", Ledger::new(LIMIT));
-    let mut classes = Vec::new();
-    let mut update = |demand: Demand| {
-        classes.push(demand.has_long_replies);
-        ledger.update(0, AccountId(0), demand, &mut |_| {})
-    };
-    meter.offer(0);
-    for values in [10, 200] {
-        assert!(!meter.admits_wide(100, 0, (mget, values), 0));
-        assert!(meter.settle(0, Holdings::default(), &mut update));
-        assert!(meter.admits_wide(100, 0, (mget, values), 0));
-        let charge = read(&mut meter, mget);
-        meter.settle(0, Holdings::default(), &mut update);
-        meter.release(charge, 1_000_000);
-        meter.settle(0, Holdings::default(), &mut update);
+    let (mut meter, name) = (Meter::default(), "mget");
+    for _ in 0..2 {
+        let charge = meter.charge_work(100, Work { name, values: 10, returns_data: true, ..Work::default() });
+        meter.release(charge, 1_000);
     }
-    assert!(!classes.contains(&true), "{classes:?}");
+    meter.offer(0);
+    assert_eq!([20, 1_000].map(|values| meter.admits_wide(100, 0, (name, values))), [true, false]);
 }

@@ -1,7 +1,7 @@
 //! Counts the memory of the messages that wait for a node's subscribers. A message counts once, however many subscribers share it.
 
+use crate::flow::Buffers;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The default limit on the unread messages of one subscriber.
@@ -15,41 +15,48 @@ const SHRINKAGE: usize = 32;
 /// The memory of all messages at one node.
 #[derive(Debug)]
 pub struct MessageMemory {
-    bytes: AtomicUsize,
+    buffers: Arc<Buffers>,
     subscriber_bytes_max: usize,
 }
 
 impl Default for MessageMemory {
     fn default() -> MessageMemory {
-        MessageMemory::new(SUBSCRIBER_BYTES_DEFAULT)
+        MessageMemory::new(SUBSCRIBER_BYTES_DEFAULT, usize::MAX)
     }
 }
 
 impl MessageMemory {
-    /// Allows each subscriber this many bytes of unread messages.
-    pub fn new(subscriber_bytes_max: usize) -> MessageMemory {
-        MessageMemory { bytes: AtomicUsize::new(0), subscriber_bytes_max }
+    /// Allows each subscriber this many bytes of unread messages. The messages share their [`Buffers`] with `read_ahead_bytes` of
+    /// requests.
+    pub fn new(subscriber_bytes_max: usize, read_ahead_bytes: usize) -> MessageMemory {
+        let buffers = Buffers::new(read_ahead_bytes, subscriber_bytes_max.saturating_mul(SCARCE));
+        MessageMemory { buffers: Arc::new(buffers), subscriber_bytes_max }
+    }
+
+    /// The buffers of which the messages are a part.
+    pub fn buffers(&self) -> &Arc<Buffers> {
+        &self.buffers
     }
 
     /// Counts these bytes until the result is dropped.
     pub fn hold(self: &Arc<Self>, bytes: usize) -> HeldBytes {
-        self.bytes.fetch_add(bytes, Relaxed);
+        self.buffers.messages.fetch_add(bytes, Relaxed);
         HeldBytes { memory: self.clone(), bytes }
     }
 
     /// The bytes of all messages and of their queues.
     pub fn bytes(&self) -> usize {
-        self.bytes.load(Relaxed)
+        self.buffers.messages.load(Relaxed)
     }
 
     /// Whether subscribers that read nothing should be disconnected.
     pub fn is_scarce(&self) -> bool {
-        self.bytes() / SCARCE > self.subscriber_bytes_max
+        self.bytes() / SCARCE > self.subscriber_bytes_max || self.buffers.is_full()
     }
 
     /// The bytes of unread messages beyond which a subscriber is disconnected now.
     pub fn subscriber_bytes_max(&self) -> usize {
-        let is_full: bool = self.bytes() / FULL > self.subscriber_bytes_max;
+        let is_full: bool = self.bytes() / FULL > self.subscriber_bytes_max || self.buffers.is_full();
         self.subscriber_bytes_max / if is_full { SHRINKAGE } else { 1 }
     }
 }
@@ -70,6 +77,6 @@ impl HeldBytes {
 
 impl Drop for HeldBytes {
     fn drop(&mut self) {
-        self.memory.bytes.fetch_sub(self.bytes, Relaxed);
+        self.memory.buffers.messages.fetch_sub(self.bytes, Relaxed);
     }
 }

@@ -8,7 +8,7 @@ use ringdove_commands::command::{lookup, resolve, wait_ms};
 use ringdove_commands::op::{Failure, ReplyBytes, Submitted};
 use ringdove_core::clients::PauseMode;
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::flow::{Charge, Holdings, Meter, UNKNOWN_REPLY_BYTES};
+use ringdove_core::flow::{Charge, Holdings, Meter};
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{Incarnation, MapId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
@@ -86,7 +86,7 @@ pub(super) struct Commands {
 }
 
 impl Commands {
-    pub fn new(account: Account) -> Commands {
+    pub fn new(account: Account, meter: Meter) -> Commands {
         Commands {
             queue: VecDeque::new(),
             replies: Vec::new(),
@@ -94,7 +94,7 @@ impl Commands {
             paused: Paused::default(),
             in_flight: HashedMap::default(),
             begun: 0,
-            meter: Meter::default(),
+            meter,
             account,
         }
     }
@@ -143,9 +143,10 @@ impl Commands {
         let name = |command: &Command| Some(lookup(command.args.first()?)?.name);
         while let Some(command) = self.queue.pop_front_if(|command| {
             let bytes: usize = length(command);
-            self.meter.admits(bytes, 0, || name(command))
-                && width(command)
-                    .is_none_or(|width| self.meter.admits_wide(bytes, 0, width, UNKNOWN_REPLY_BYTES))
+            match width(command) {
+                Some(width) => self.meter.admits_wide(bytes, 0, width),
+                None => self.meter.admits(bytes, 0, || name(command)),
+            }
         }) {
             self.begin(length(&command), command, backend);
         }
@@ -175,9 +176,10 @@ impl Commands {
             }
             Some(outcome) => self.replies.push((command.reply, ReplyBytes::of(outcome, bytes))),
             None => {
-                let charge: Charge = self.calls.pending_work().map_or_else(Charge::default, |work| {
-                    self.meter.charge_work(length, work, UNKNOWN_REPLY_BYTES)
-                });
+                let charge: Charge = self
+                    .calls
+                    .pending_work()
+                    .map_or_else(Charge::default, |work| self.meter.charge_work(length, work));
                 let reply = Some(command.reply).filter(|reply| !reply.is_closed());
                 if reply.is_none() {
                     self.calls.cancel(self.begun, backend);

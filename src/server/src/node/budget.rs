@@ -6,12 +6,14 @@ use crate::clock::Clock;
 use crate::handoff::Padded;
 use crate::log_throttle::LogThrottle;
 use parking_lot::Mutex;
-use ringdove_core::flow::{AccountId, Demand, Holdings, Ledger, Meter, Usage, Verdict};
+use ringdove_core::flow::{AccountId, Buffers, Demand, Holdings, Ledger, Meter, TICK_US, Usage, Verdict};
 use ringdove_core::hashed_map::HashedMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Duration;
+use tokio::sync::Notify;
 
 /// The budget of one node.
 pub struct Budget {
@@ -21,6 +23,8 @@ pub struct Budget {
     free_bytes: AtomicUsize,
     /// A copy of [`Ledger::is_exhausted`].
     is_exhausted: AtomicBool,
+    /// Notified when the ledger [becomes contended](Ledger::is_contended).
+    contention: Notify,
     clock: Clock,
     pub(super) read_ahead: ReadAhead,
     obstructions: LogThrottle,
@@ -35,14 +39,20 @@ struct State {
 
 impl Budget {
     /// An unused budget of this size. `pipeline_bytes_max` is the setting `--max-pipeline-size`.
-    pub fn new(limit_bytes: usize, pipeline_bytes_max: Option<u64>, clock: Clock) -> Budget {
-        let ledger = Ledger::new(limit_bytes);
+    pub fn new(
+        limit_bytes: usize,
+        buffers: &Arc<Buffers>,
+        pipeline_bytes_max: usize,
+        clock: Clock,
+    ) -> Budget {
+        let ledger = Ledger::new(limit_bytes, buffers.clone());
         Budget {
             free_bytes: AtomicUsize::new(ledger.free_bytes()),
             is_exhausted: AtomicBool::new(false),
             state: Padded(Mutex::new(State { ledger, wakers: HashedMap::default(), opened: 0 })),
+            contention: Notify::new(),
             clock,
-            read_ahead: ReadAhead::new(pipeline_bytes_max),
+            read_ahead: ReadAhead::new(buffers.clone(), pipeline_bytes_max),
             obstructions: LogThrottle::default(),
             overdrafts: LogThrottle::default(),
         }
@@ -54,6 +64,25 @@ impl Budget {
         state.opened += 1;
         state.wakers.insert(state.opened, Box::new(wake));
         Account { budget: self.clone(), id: AccountId(state.opened) }
+    }
+
+    /// See [`Ledger::meter`].
+    pub fn meter(&self) -> Meter {
+        self.state.0.lock().ledger.meter()
+    }
+
+    /// [Ticks](Ledger::tick) the ledger whenever clients wait.
+    pub async fn run_ticker(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(Duration::from_micros(TICK_US)).await;
+            let is_contended: bool = self.change(|ledger, now_us, wake| {
+                ledger.tick(now_us, wake);
+                ledger.is_contended()
+            });
+            if !is_contended {
+                self.contention.notified().await;
+            }
+        }
     }
 
     /// The bytes that clients may take without asking.
@@ -78,7 +107,7 @@ impl Budget {
         }
     }
 
-    /// Logs, at most once a minute, that a client is closed because it [is overdrawn](Account::is_overdrawn).
+    /// Logs, at most once a minute, that a client is closed because it [is overdrawn](Meter::is_overdrawn).
     pub fn note_overdraft(&self, last_from: SocketAddr) {
         if let Some(closed) = self.overdrafts.note(self.clock.mono_us()) {
             tracing::warn!(
@@ -89,12 +118,22 @@ impl Budget {
         }
     }
 
-    fn update(&self, now_us: u64, id: AccountId, demand: Demand) -> Verdict {
+    fn update(&self, id: AccountId, demand: Demand) -> Verdict {
+        self.change(|ledger, now_us, wake| ledger.update(now_us, id, demand, wake))
+    }
+
+    /// Calls `change` with the ledger, the time and a function that wakes a client, and publishes the ledger's new state.
+    fn change<R>(&self, change: impl FnOnce(&mut Ledger, u64, &mut dyn FnMut(AccountId)) -> R) -> R {
+        let now_us: u64 = self.clock.mono_us();
         let State { ledger, wakers, .. } = &mut *self.state.0.lock();
-        let verdict: Verdict = ledger.update(now_us, id, demand, &mut |called| wakers[&called.0]());
+        let was_contended: bool = ledger.is_contended();
+        let result: R = change(ledger, now_us, &mut |called| wakers[&called.0]());
         self.free_bytes.store(ledger.free_bytes(), Relaxed);
         self.is_exhausted.store(ledger.is_exhausted(), Relaxed);
-        verdict
+        if ledger.is_contended() && !was_contended {
+            self.contention.notify_one();
+        }
+        result
     }
 }
 
@@ -123,23 +162,15 @@ impl Account {
         !meter.is_settled(&holdings) && self.report(meter, holdings)
     }
 
-    /// Whether the client has to be closed, because replies that are longer than predicted have filled both the memory for slow
-    /// clients and the memory for pipelines.
-    #[inline]
-    pub fn is_overdrawn(&self, meter: &Meter) -> bool {
-        meter.overdraft_bytes() > 0 && meter.overdraft_bytes() > self.budget.read_ahead.free_bytes()
-    }
-
     #[inline(never)]
     fn report(&self, meter: &mut Meter, holdings: Holdings) -> bool {
-        let now_us: u64 = self.budget.clock.mono_us();
-        meter.settle(now_us, holdings, &mut |demand| self.budget.update(now_us, self.id, demand))
+        meter.settle(holdings, &mut |demand| self.budget.update(self.id, demand))
     }
 }
 
 impl Drop for Account {
     fn drop(&mut self) {
-        self.budget.update(self.budget.clock.mono_us(), self.id, Demand::default());
+        self.budget.update(self.id, Demand::default());
         let _waker = self.budget.state.0.lock().wakers.remove(&self.id.0);
     }
 }

@@ -51,7 +51,7 @@ pub(super) enum Unsent {
     Overflow,
     /// The client has stopped reading, and slow clients hold too much memory.
     Stalled,
-    /// See [`Account::is_overdrawn`].
+    /// See [`Meter::is_overdrawn`](ringdove_core::flow::Meter::is_overdrawn).
     Overdrawn,
 }
 
@@ -82,7 +82,7 @@ pub(super) async fn send_all(
                 if stall.check(session.meter(), own, running) {
                     return Err(Unsent::Stalled);
                 }
-                if !is_observer && account.is_overdrawn(session.meter()) {
+                if !is_observer && session.meter().is_overdrawn() {
                     return Err(Unsent::Overdrawn);
                 }
                 tokio::select! {

@@ -12,7 +12,6 @@ use super::resp::{Caller, CallerThread, RespServer};
 use super::status_requests::StatusRequests;
 use super::top::Sampler;
 use crate::admin_http::AdminSource;
-use futures_util::future::OptionFuture;
 use ringdove_client::quic::ClientConnection;
 use ringdove_commands::op::Submitted;
 use ringdove_core::client_wire::frame::OFFLINE;
@@ -86,6 +85,7 @@ async fn serve(
     let first_view = view_of(&announced, None);
     let mut zone: Option<String> = None;
     let mut session = ClientSession::new(limits, first_view);
+    *session.meter() = core.budget().meter();
     let mut calls = Calls::at_primaries(user).with_address(addr);
     let mut caller: Caller = thread.register(number, addr, &hello.name, calls.user_name());
     let mut maps = AwaitedMaps::default();
@@ -144,7 +144,6 @@ async fn serve(
         }
         crate::scheduler::yield_if_due().await;
         let has_messages_due = sink.messages().bytes() > 0 && session.takes_messages();
-        let patience = session.meter().patience_us().map(|us| tokio::time::sleep(Duration::from_micros(us)));
         let chunk;
         let input: &[u8];
         tokio::select! {
@@ -158,7 +157,6 @@ async fn serve(
             () = sink.wake() => input = &[],
             () = caller.killed() => continue,
             _ = connection.closed(), if !session.wants_input() => break Ok(()),
-            Some(()) = OptionFuture::from(patience) => input = &[],
             () = std::future::ready(()), if session.is_behind() || has_messages_due => input = &[],
             () = std::future::ready(()), if status_requests.is_awaited() => continue,
             () = closing.begun(), if !calls.is_closing() => {

@@ -384,7 +384,7 @@ mod tests {
 
     #[test]
     fn a_reply_reaches_its_caller_whichever_of_them_comes_first() {
-        let budget = Arc::new(Budget::new(1 << 20, None, crate::clock::Clock::default()));
+        let budget = Arc::new(Budget::new(1 << 20, &Arc::default(), 0, crate::clock::Clock::default()));
         let sink = EmbeddedSink::new(&budget);
         let (numbers, reply) =
             ([1, 2, 3].map(|low| DIRECT << DIRECT_SHIFT | low), ReplyBytes::from_slice(b":1\r\n"));

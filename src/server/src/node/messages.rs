@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_shared_message_counts_once_and_separate_messages_are_bounded() {
-        let memory = Arc::new(MessageMemory::new(BYTES_MAX));
+        let memory = Arc::new(MessageMemory::new(BYTES_MAX, 0));
         let queues = [(); 100].map(|()| Messages::default());
         for _ in 0..5 {
             let shared = message_in(&memory, 100_000);
@@ -122,8 +122,17 @@ mod tests {
     }
 
     #[test]
+    fn messages_give_way_to_the_other_buffers_of_clients() {
+        let memory = Arc::new(MessageMemory::new(BYTES_MAX, 0));
+        let (messages, message) = (Messages::default(), message_in(&memory, 100_000));
+        assert!(messages.push(message.clone()) && messages.push(message.clone()));
+        memory.buffers().read_ahead.store(ringdove_core::flow::SET_ASIDE_BYTES_MAX, Relaxed);
+        assert!(messages.holds_scarce_memory() && !messages.push(message));
+    }
+
+    #[test]
     fn an_overflow_drops_all_messages() {
-        let memory = Arc::new(MessageMemory::new(BYTES_MAX));
+        let memory = Arc::new(MessageMemory::new(BYTES_MAX, 0));
         let message = |bytes| message_in(&memory, bytes);
         let messages = Messages::default();
         assert!(messages.push(message(BYTES_MAX * 2)), "one may be longer");

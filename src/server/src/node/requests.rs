@@ -13,9 +13,11 @@
 use crate::config::ByteSize;
 use crate::process;
 use bytes::{Buf, BufMut, BytesMut};
+use ringdove_core::flow::Buffers;
 use std::collections::VecDeque;
 use std::io::Result;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
@@ -31,27 +33,26 @@ const AHEAD_BYTES_DEFAULT: (u64, u64) = (64 << 20, 1 << 30);
 
 /// The requests that have been read ahead for all clients of a node.
 pub struct ReadAhead {
-    bytes: AtomicUsize,
+    buffers: Arc<Buffers>,
     bytes_max: usize,
 }
 
 impl ReadAhead {
-    /// Without `bytes_max`, the limit depends on the available memory.
-    pub fn new(bytes_max: Option<u64>) -> ReadAhead {
+    /// The limit for this value of `--max-pipeline-size`. The default depends on the available memory.
+    pub fn limit(setting: Option<u64>) -> usize {
         let (least, most) = AHEAD_BYTES_DEFAULT;
         let default = || (process::memory_max().unwrap_or(most) / 8).clamp(least, most);
-        let bytes_max = bytes_max.unwrap_or_else(default).try_into().unwrap_or(usize::MAX);
-        ReadAhead { bytes: AtomicUsize::new(0), bytes_max }
+        setting.unwrap_or_else(default).try_into().unwrap_or(usize::MAX)
+    }
+
+    /// Allows the requests to take `bytes_max` of the `buffers`.
+    pub fn new(buffers: Arc<Buffers>, bytes_max: usize) -> ReadAhead {
+        ReadAhead { buffers, bytes_max }
     }
 
     /// The memory of the requests, in bytes.
     pub fn bytes(&self) -> usize {
-        self.bytes.load(Relaxed)
-    }
-
-    /// The part of the limit that is not in use.
-    pub fn free_bytes(&self) -> usize {
-        self.bytes_max.saturating_sub(self.bytes())
+        self.buffers.read_ahead.load(Relaxed)
     }
 
     /// The error for a client whose pipeline exceeds the limit.
@@ -107,7 +108,7 @@ pub struct Requests<'a, R> {
 impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
     /// The requests that arrive at a socket.
     pub fn new(socket: R, all: &'a ReadAhead) -> Requests<'a, R> {
-        let (ahead_bytes, bytes_max) = (Share::new(&all.bytes, 0), all.bytes_max);
+        let (ahead_bytes, bytes_max) = (Share::new(&all.buffers.read_ahead, 0), all.bytes_max);
         Requests {
             socket,
             ahead: VecDeque::new(),
@@ -243,7 +244,7 @@ mod tests {
 
     #[test]
     fn requests_read_ahead_come_first_and_in_order() {
-        let all = ReadAhead::new(None);
+        let all = ReadAhead::new(Arc::default(), 1 << 20);
         let (ours, mut theirs) = duplex(1 << 20);
         let mut requests = Requests::new(ours, &all);
         let sent: Vec<u8> = (0..200_000u32).map(|number| (number % 251) as u8).collect();
@@ -253,18 +254,18 @@ mod tests {
         for _ in 0..100 {
             requests.read_ahead(&mut context);
         }
-        assert_eq!(all.bytes.load(Relaxed), early.len());
+        assert_eq!(all.bytes(), early.len());
         theirs.write_all(late).now_or_never().expect("room").expect("a pipe");
         drop(theirs);
         let mut got = Vec::new();
         requests.read_to_end(&mut got).now_or_never().expect("all is there").expect("a pipe");
         assert!(got == sent);
-        assert_eq!(all.bytes.load(Relaxed), 0);
+        assert_eq!(all.bytes(), 0);
     }
 
     #[tokio::test]
     async fn draining_ends_although_the_client_stays_connected() {
-        let all = ReadAhead::new(None);
+        let all = ReadAhead::new(Arc::default(), 1 << 20);
         let (short, deadline) = (Duration::from_millis(10), Duration::from_secs(60));
         let (silent, _theirs) = duplex(16);
         timeout(deadline, Requests::new(silent, &all).drain(short, Duration::MAX))
@@ -278,12 +279,13 @@ mod tests {
 
     #[test]
     fn read_ahead_stops_at_the_memory_limit() {
-        let all = ReadAhead { bytes: AtomicUsize::new(100), bytes_max: 100 };
+        let all = ReadAhead::new(Arc::default(), 100);
+        all.buffers.read_ahead.store(100, Relaxed);
         let (ours, mut theirs) = duplex(16);
         let mut requests = Requests::new(ours, &all);
         theirs.write_all(b"request").now_or_never().expect("room").expect("a pipe");
         requests.read_ahead(&mut Context::from_waker(Waker::noop()));
-        assert_eq!(all.bytes.load(Relaxed), 100);
+        assert_eq!(all.bytes(), 100);
         // The client's request can still be read.
         let mut got = [0; 7];
         requests.read_exact(&mut got).now_or_never().expect("it is there").expect("a pipe");

@@ -235,8 +235,11 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         engine.admin(Now::default()).set_acl_file(file.users());
     }
     let directory = directory.map(|directory| (directory, engine.begin_replay()));
-    engine.registry_mut().memory = Arc::new(MessageMemory::new(config.subscriber_bytes_max as usize));
-    let budget = Budget::new(config.work_bytes_max as usize, config.pipeline_bytes_max, clock.clone());
+    let pipeline_bytes_max: usize = super::requests::ReadAhead::limit(config.pipeline_bytes_max);
+    let messages = Arc::new(MessageMemory::new(config.subscriber_bytes_max as usize, pipeline_bytes_max));
+    let budget =
+        Budget::new(config.work_bytes_max as usize, messages.buffers(), pipeline_bytes_max, clock.clone());
+    engine.registry_mut().memory = messages;
     let (core, orders) = NodeCore::new(engine, clock, threads, budget, is_embedded || thread_count > 1);
     let (clients, client_connections) = mpsc::unbounded_channel();
     late.set(NodeLinks::new(core.clone(), mesh.clone(), log.clone(), clients));
@@ -252,6 +255,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         spawn_local(core.clone().run_worker(ThreadId::LINKS, delivers_replies)),
         spawn_local(core.clone().run_flusher(mesh.clone())),
         spawn_local(core.clone().run_ticker(mesh.clone())),
+        spawn_local(core.budget().clone().run_ticker()),
         spawn_local(core.clone().run_chunks()),
         spawn_local(core.clone().run_rests()),
         spawn_local(core.clone().run_scripts()),

@@ -4,7 +4,7 @@
 
 use super::user::{CallUser, LoginChange};
 use super::{
-    Command, Dispatch, FanOut, Followed, ScriptRequest, ScriptSender, is_cancellation, tags, values_of,
+    Command, Dispatch, FanOut, Followed, ScriptRequest, ScriptSender, is_cancellation, tags, wide_values_of,
     work_of,
 };
 use crate::acl::RunAs;
@@ -220,7 +220,7 @@ impl Calls {
     #[inline]
     pub fn width(name: &[u8], args: usize) -> Option<(&'static str, usize)> {
         let spec: &CommandSpec = Some(name).filter(|_| args > FEW_VALUES_MAX).and_then(lookup)?;
-        Some((spec.name, values_of(spec, args))).filter(|&(_, values)| values > FEW_VALUES_MAX)
+        Some((spec.name, wide_values_of(spec, args))).filter(|&(_, values)| values > 0)
     }
 
     /// The work of the latest call that has become pending; `None` if that call may wait for a key.

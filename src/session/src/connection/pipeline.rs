@@ -9,14 +9,14 @@ use super::watches::Watches;
 use super::{ConnectionLimits, HELD_BYTES_MAX, RETAINED_BYTES_MAX};
 use crate::awaited::Awaited;
 use crate::batch::Batch;
-use crate::calls::{ScriptSender, values_of, work_of};
+use crate::calls::{ScriptSender, if_wide, wide_values_of, work_of};
 use crate::cluster;
 use crate::host::Host;
 use crate::state::Session;
 use crate::telemetry::{Telemetry, Timing};
-use ringdove_commands::command::{CommandError, CommandSpec, Route, SessionOp, resolve};
+use ringdove_commands::command::{CommandError, CommandSpec, Route, SessionOp};
 use ringdove_commands::op::LargeArgs;
-use ringdove_core::flow::{Charge, FEW_VALUES_MAX, Meter, UNCHARGED_REPLY_BYTES_MAX, cost_of};
+use ringdove_core::flow::{Charge, Meter, UNCHARGED_REPLY_BYTES_MAX, Work, cost_of};
 use ringdove_core::ids::{MapId, PartitionId, Slot};
 use ringdove_core::large::LargeOutput;
 use ringdove_core::resp::ReplyWriter;
@@ -48,8 +48,8 @@ pub(super) struct Pipeline {
     pub pending: VecDeque<Pending>,
     pub next: u64,
     pub meter: Meter,
-    /// The count of the connection's commands at its latest EXEC, and the bytes of that transaction.
-    pub last_exec: (u64, usize),
+    /// The count of the connection's commands at its latest EXEC, and the bytes and the values of that transaction.
+    pub last_exec: (u64, usize, usize),
     /// The count of the connection's commands when the budget refused a wide command, and that command's length.
     pub refused_wide: Option<(u64, usize)>,
     pub tentative: TentativeReads,
@@ -166,29 +166,28 @@ impl Pipeline {
         self.meter.is_slowed(self.reply_bytes())
     }
 
-    /// Whether a command of this length may begin. The node's budget must also have room for the command's transaction so far.
+    /// Whether a command of this length may begin. A transaction is admitted as a whole, at its EXEC.
     #[inline(never)]
-    pub fn admits(&mut self, length: usize, args: &[&[u8]]) -> bool {
-        let name = || Some(args.first().and_then(|_| resolve(args).ok())?.name);
-        self.is_open() && self.meter.admits(length + self.session.queued_bytes(), self.reply_bytes(), name)
-    }
-
-    /// Whether the budget also has room for the values that a command with several keys, or a transaction, reads.
-    #[inline(never)]
-    pub fn admits_values(&mut self, length: usize, spec: Option<&'static CommandSpec>, args: usize) -> bool {
-        let Some(spec) = spec else { return true };
-        let values: usize = match spec.route {
-            Route::Session(SessionOp::Exec) => self.session.queued_values(),
-            _ if self.session.is_in_transaction() || !self.session.is_authenticated() => 0,
-            _ => values_of(spec, args),
+    pub fn admits(&mut self, length: usize, spec: Option<&'static CommandSpec>, args: usize) -> bool {
+        if !self.is_open() {
+            return false;
+        }
+        let values: usize = match spec {
+            Some(CommandSpec { route: Route::Session(SessionOp::Exec), .. }) => {
+                if_wide(self.session.queued_values())
+            }
+            _ if self.session.is_in_transaction() => {
+                self.meter.awaits(0);
+                return true;
+            }
+            Some(spec) if self.session.is_authenticated() => wide_values_of(spec, args),
+            _ => 0,
         };
-        let fits: bool = values <= FEW_VALUES_MAX
-            || self.meter.admits_wide(
-                length + self.session.queued_bytes(),
-                self.reply_bytes(),
-                (spec.name, values),
-                self.limits.unknown_reply_bytes,
-            );
+        let (request_bytes, name) = (length + self.session.queued_bytes(), spec.map(|spec| spec.name));
+        let (Some(name), 1..) = (name, values) else {
+            return self.meter.admits(request_bytes, self.reply_bytes(), || name);
+        };
+        let fits: bool = self.meter.admits_wide(request_bytes, self.reply_bytes(), (name, values));
         self.refused_wide = (!fits).then_some((self.session.info.commands, length));
         fits
     }
@@ -292,9 +291,9 @@ impl Pipeline {
     #[inline(always)]
     pub fn charge(&mut self, length: usize, spec: Option<&'static CommandSpec>, args: usize) {
         let Some(pending) = self.pending.back_mut() else { return };
-        let (exec, transaction_bytes): (u64, usize) = self.last_exec;
-        let length: usize =
-            if exec == self.session.info.commands { length + transaction_bytes } else { length };
+        let (exec, transaction_bytes, values) = self.last_exec;
+        let is_exec: bool = exec == self.session.info.commands;
+        let length: usize = if is_exec { length + transaction_bytes } else { length };
         pending.charge = match (&pending.state, spec) {
             (State::Ready(_), _) => return,
             (State::Task(running), _) if running.waits_for_key() => return,
@@ -303,7 +302,11 @@ impl Pipeline {
             (state, Some(spec)) => {
                 let is_split: bool =
                     matches!(state, State::Task(running) if matches!(running.task, Task::FanOut(_)));
-                self.meter.charge_work(length, work_of(spec, args, is_split), self.limits.unknown_reply_bytes)
+                let work: Work = work_of(spec, args, is_split);
+                self.meter.charge_work(
+                    length,
+                    if is_exec { Work { values: if_wide(values), ..work } } else { work },
+                )
             }
         };
     }

@@ -208,7 +208,7 @@ impl Pipeline {
     /// EXEC: runs all commands as one operation.
     pub(super) fn exec(&mut self, wants_reply: bool, host: &mut impl Host) -> Result<(), CommandError> {
         let transaction = transaction::exec(&mut self.session)?;
-        self.last_exec = (self.session.info.commands, transaction.commands.bytes());
+        self.last_exec = (self.session.info.commands, transaction.commands.bytes(), transaction.values);
         let Transaction { flags, runs_as_script, .. } = transaction;
         let destination: Option<Destination> = self.destination(&transaction, host)?;
         if flags.has(Flags::LOGGED) && destination.is_some() {

@@ -6,7 +6,7 @@ use super::tracked_engine::TrackedEngine;
 use crate::cluster::{Cluster, Step};
 use crate::testing::words;
 use ringdove_core::clients::{Query, Question};
-use ringdove_core::flow::{AccountId, Demand, Ledger, UNKNOWN_REPLY_BYTES, Usage, Withheld};
+use ringdove_core::flow::{AccountId, Demand, Ledger, Usage, Withheld};
 use ringdove_core::ids::NodeId;
 use ringdove_core::resp::reply_len;
 use ringdove_core::table::Table;
@@ -52,7 +52,7 @@ impl Client {
             let (holdings, meter) = (self.connection.holdings(), self.connection.meter());
             let mut update =
                 |demand: Demand| ledger.update(now_us, id, demand, &mut |other| called.push_back(other));
-            if !meter.settle(now_us, holdings, &mut update) && !has_moved {
+            if !meter.settle(holdings, &mut update) && !has_moved {
                 return;
             }
             meter.offer(ledger.free_bytes());
@@ -144,14 +144,13 @@ impl Connections {
         self.opened += 1;
         let (id, address) =
             (ConnectionId((self.set + 1) * IDS + self.opened), SocketAddr::from(([127, 0, 0, 1], 1)));
-        let unknown_reply_bytes: usize =
-            self.budget_bytes.map_or(0, |bytes| UNKNOWN_REPLY_BYTES.min(bytes / 16));
-        let limits = ConnectionLimits {
-            unknown_reply_bytes,
-            repeats_reads: self.budget_bytes.is_some(),
-            ..ConnectionLimits::default()
-        };
-        let connection = Connection::new(id, address, address, cluster.now_at(node), None, limits);
+        let limits =
+            ConnectionLimits { repeats_reads: self.budget_bytes.is_some(), ..ConnectionLimits::default() };
+        let mut connection = Connection::new(id, address, address, cluster.now_at(node), None, limits);
+        if let Some(bytes) = self.budget_bytes {
+            let ledger = self.ledgers.entry(node).or_insert_with(|| Ledger::new(bytes, Arc::default()));
+            *connection.meter() = ledger.meter();
+        }
         self.clients.insert(
             id,
             Client { node, connection, socket: VecDeque::new(), received: Vec::new(), table: None },
@@ -218,6 +217,12 @@ impl Connections {
 
     /// Passes the engines' replies to the connections.
     pub(super) fn serve_replies(&mut self, cluster: &mut Cluster) {
+        for (&node, ledger) in &mut self.ledgers {
+            if ledger.is_contended() && cluster.lives(node) {
+                ledger.tick(cluster.now_at(node).mono_us, &mut |called| self.called.push_back(called));
+            }
+        }
+        self.run_called(cluster);
         while let Some(at) = cluster.replies.iter().position(|(_, request_id, _)| self.owns(request_id.sink))
         {
             let (node, request_id, reply) = cluster.replies.remove(at);
@@ -307,9 +312,7 @@ impl Connections {
             return R::default();
         };
         let (operations, has_old_tables) = (&mut self.operations, self.has_old_tables);
-        let ledger = self
-            .budget_bytes
-            .map(|bytes| self.ledgers.entry(client.node).or_insert_with(|| Ledger::new(bytes)));
+        let ledger: Option<&mut Ledger> = self.ledgers.get_mut(&client.node);
         ledger.iter().for_each(|ledger| client.connection.meter().offer(ledger.free_bytes()));
         TrackedEngine::input(cluster, (client.node, id.0), operations, |backend| {
             let engine = &*backend.sink.engine;

@@ -29,8 +29,8 @@ const WIDTH: usize = 2;
 const BUDGET_BYTES: usize = 16 << 10;
 /// The length of the argument that replaces `~`.
 const PADDING_BYTES: usize = 3_000;
-/// The most that one turn of each client takes beyond the budget.
-const EXCESS_BYTES: usize = CLIENTS * (48 << 10);
+/// The most that one turn of each client takes beyond the budget, and the share of the commands whose replies are overdue.
+const EXCESS_BYTES: usize = CLIENTS * (48 << 10) + BUDGET_BYTES;
 
 /// What a command does to the key, and what its reply shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -49,17 +49,20 @@ fn pipelines_are_slowed_down_through_a_failover() {
     let mut stage = stage();
     let clients = flood(&mut stage, "INCR $", 400);
     stage.kill_primary();
-    assert!(drain(&mut stage, &clients, 4_000, 0) < BUDGET_BYTES / OPERATION_BYTES);
+    // The commands that wait for the failover have a share of their own.
+    assert!(drain(&mut stage, &clients, 4_000, BUDGET_BYTES / 4) < 2 * BUDGET_BYTES / OPERATION_BYTES);
     assert_eq!(stage.cluster.ask_all(stage.outsider, "GET $"), ["$4 4000"]);
 }
 
 #[test]
 fn long_requests_and_long_replies_are_counted() {
     let mut stage = stage();
-    for command in [format!("SET $ {}", "v".repeat(50_000)), "GET $".to_owned()] {
+    // The first read of a connection does not wait, because the node may have the key. Its reply is charged twice.
+    for (command, longest) in
+        [(format!("SET $ {}", "v".repeat(50_000)), 50_000), ("GET $".to_owned(), 250_000)]
+    {
         let clients = flood(&mut stage, &command, 20);
-        let most = drain(&mut stage, &clients, 200, 50_000);
-        // The first read of a connection begins before anything is known of its reply.
+        let most = drain(&mut stage, &clients, 200, longest);
         assert!(most <= clients.len() + BUDGET_BYTES / 50_000, "{most} operations");
     }
 }
@@ -126,6 +129,46 @@ fn a_light_client_is_served_while_heavy_clients_wait() {
     assert_eq!(stage.cluster.connections.usage(stage.outsider).slowed_clients, 10);
     let light = stage.cluster.send(stage.outsider, &format!("PING; ECHO {}", "v".repeat(10_000)));
     assert_eq!(stage.cluster.take(light).len(), 2);
+}
+
+#[test]
+fn commands_that_wait_for_a_failover_leave_room_for_other_commands() {
+    let mut stage = stage();
+    stage.lose_replies();
+    let value = "v".repeat(50_000);
+    (0..4)
+        .for_each(|_| _ = stage.cluster.send(stage.outsider, &vec![format!("SET $ {value}"); 20].join("; ")));
+    let other = stage.cluster.send(stage.outsider, &format!("ECHO {value}"));
+    stage.cluster.pass(400_000);
+    assert_eq!(stage.cluster.take(other).len(), 1);
+    let usage = stage.cluster.connections.usage(stage.outsider);
+    assert!(
+        usage.slowed_clients > 0 && (BUDGET_BYTES / 2..2 * BUDGET_BYTES).contains(&usage.used_bytes),
+        "{usage:?}"
+    );
+}
+
+/// Sends a pipeline, and returns how many of its commands have begun without a reply.
+fn begun_at_once(stage: &mut Stage, client: ConnectionId, commands: &[&str]) -> usize {
+    stage.cluster.send_on(client, &commands.join("; "));
+    let begun: usize = stage.cluster.engine(stage.outsider).waiting();
+    stage.cluster.wait(client, commands.len());
+    begun
+}
+
+#[test]
+fn replies_are_predicted_from_those_that_the_node_has_seen() {
+    let mut stage = stage();
+    let [first, second, third] = [(); 3].map(|()| stage.cluster.open(stage.outsider));
+    assert_eq!(begun_at_once(&mut stage, first, &["GET $"; 100]), 100);
+    assert_eq!(begun_at_once(&mut stage, first, &["DEL $"; 100]), 100);
+    // A single large value changes nothing.
+    stage.cluster.ask_all(stage.primary, "SETRANGE {$}page 199999 v");
+    begun_at_once(&mut stage, first, &["GET {$}page"]);
+    assert_eq!(begun_at_once(&mut stage, first, &["GET $"; 100]), 100);
+    // A new client is judged by the replies of other clients.
+    begun_at_once(&mut stage, second, &["GET {$}page"; 2]);
+    assert!(begun_at_once(&mut stage, third, &["GET {$}page"; 20]) <= 3);
 }
 
 #[test]

@@ -45,7 +45,7 @@ const SHAPES: &[(&str, [u64; 2], Client, &str)] = &[
     ("GET and EXPIRE",                [7, 44],    Shared, "40*[SET @s# <200>;] => 40*[GET @s#; EXPIRE @s# 900;]"),
     ("GET and INCR of one key",       [44, 44],   Shared, "20*[GET @n; INCR @n;]"),
     ("MSET, MGET and DEL",            [5, 5],     Shared, "MSET 50*[@k# v] / MGET 50*[@k#] / DEL 50*[@k#]"),
-    ("small reads after a large one", [17, 17],   Shared, "SET @page <500000> => GET @page / 200*[GET @k#;]"),
+    ("small reads after a large one", [2, 2],     Shared, "SET @page <500000> => GET @page / 200*[GET @k#;]"),
     ("SINTER and PFCOUNT",            [1, 1],     Shared, "10*[SADD @s# x; PFADD @h# x;] => 10*[SINTER @s @s#; PFCOUNT @h @h#;]"),
     ("SINTER among writes",           [2, 12],    Shared, "10*[SINTER @s @s#; SET @k# v;]"),
     ("XREAD of two streams",          [1, 1],     Shared, "XADD @s 1-1 f v => 10*[XREAD STREAMS @s @t# 0 0;]"),
@@ -56,7 +56,7 @@ const SHAPES: &[(&str, [u64; 2], Client, &str)] = &[
     ("session with a lock",           [7, 7],     New,    "SET @lock me NX EX 30 / GET @s / SETEX @s 900 <500> / DEL @lock"),
     ("handshake",                     [1, 1],     New,    "HELLO 3; CLIENT SETNAME web; PING; GET @k"),
     ("MGET",                          [1, 1],     New,    "MGET 200*[@k#]"),
-    ("varied pipeline",               [7, 7],     New,    "20*[GET @a#;] 20*[HGETALL @b#;] 20*[SMEMBERS @c#;] 20*[EXPIRE @d# 9;] 20*[DEL @e#;]"),
+    ("varied pipeline",               [1, 1],     New,    "20*[GET @a#;] 20*[HGETALL @b#;] 20*[SMEMBERS @c#;] 20*[EXPIRE @d# 9;] 20*[DEL @e#;]"),
 
     ("MULTI on one slot",             [2, 2],     Shared, "20*[MULTI; HSET @u# a 1; EXPIRE @u# 60; EXEC;]"),
     ("MULTI among reads",             [5, 21],    Shared, "10*[9*[GET @k#;] MULTI; INCR @n#; EXPIRE @n# 60; EXEC;]"),

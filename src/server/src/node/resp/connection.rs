@@ -7,7 +7,6 @@ use crate::node::outlet::Stall;
 use crate::node::reply_queue::TAKEN_BYTES_MAX;
 use crate::node::requests::Requests;
 use bytes::BufMut;
-use ringdove_core::flow::UNKNOWN_REPLY_BYTES;
 use ringdove_core::pubsub::Registry;
 use ringdove_core::resp::{DecoderLimits, LARGE_BYTES_MIN, ProtocolError};
 use ringdove_session::{Connection, ConnectionId, ConnectionLimits, Host, OpId};
@@ -72,7 +71,6 @@ impl RespThread {
                 bulk_bytes_max: self.server.config.lock().limits.value_bytes_max as usize,
                 ..DecoderLimits::default()
             },
-            unknown_reply_bytes: UNKNOWN_REPLY_BYTES,
             repeats_reads: true,
             ..ConnectionLimits::default()
         };
@@ -82,8 +80,9 @@ impl RespThread {
         let woken: Arc<RespSink> = sink.clone();
         let password = self.server.password.latest();
         let password = password.get().as_ref().map(|password| password.expose());
-        let connection =
+        let mut connection =
             Connection::new(ConnectionId(number), remote, self.server.local, now, password, limits);
+        *connection.meter() = self.server.core.budget().meter();
         let client = Rc::new(Client {
             number,
             sink,
@@ -195,7 +194,7 @@ impl RespThread {
             if (ends.is_some() || has_departed()) && !keeps_waiting && self.finish_input(client) {
                 continue;
             }
-            let (wants_input, runs_long, receives_large, holds_output, patience_us) = {
+            let (wants_input, runs_long, receives_large, holds_output) = {
                 let connection: &mut Connection = &mut client.connection.borrow_mut();
                 self.check_overdraft(client, connection)?;
                 let has_work = || keeps_waiting || connection.is_waiting() || connection.awaits_start();
@@ -205,20 +204,12 @@ impl RespThread {
                 }
                 let wants_input = connection.wants_input() && ends.is_none();
                 let runs_long = !wants_input && connection.runs_long();
-                let patience_us: Option<u64> = connection.meter().patience_us();
-                (
-                    wants_input,
-                    runs_long,
-                    connection.receives_large(),
-                    connection.output_len() > 0,
-                    patience_us,
-                )
+                if wants_input && connection.meter().is_obstructive() {
+                    self.server.core.budget().note_obstruction(connection.info().remote);
+                    return Err(ErrorKind::TimedOut.into());
+                }
+                (wants_input, runs_long, connection.receives_large(), connection.output_len() > 0)
             };
-            if patience_us.is_some() && wants_input && client.connection.borrow_mut().meter().is_obstructive()
-            {
-                self.server.core.budget().note_obstruction(client.connection.borrow().info().remote);
-                return Err(ErrorKind::TimedOut.into());
-            }
             if holds_output {
                 match held_since {
                     None => held_since = Some(Instant::now()),
@@ -271,8 +262,7 @@ impl RespThread {
                 }
                 event
             });
-            let settles_at = || patience_us.map(|us| Instant::now() + Duration::from_micros(us));
-            let event = match held_since.map(|since| since + OUTPUT_HELD_MAX).or(ends).or_else(settles_at) {
+            let event = match held_since.map(|since| since + OUTPUT_HELD_MAX).or(ends) {
                 Some(until) => tokio::time::timeout_at(until, event).await,
                 None => Ok(event.await),
             };
@@ -354,7 +344,7 @@ impl RespThread {
     /// Fails, and kills the client, if the node cannot hold the replies that other nodes have sent for the client.
     #[inline(always)]
     fn check_overdraft(&self, client: &Client, connection: &mut Connection) -> std::io::Result<()> {
-        if !client.account.is_overdrawn(connection.meter()) {
+        if !connection.meter().is_overdrawn() {
             return Ok(());
         }
         client.sink.kill();

@@ -128,7 +128,7 @@ impl Client {
     /// whether there were any.
     #[inline(always)]
     pub(super) fn withhold_replies(&self, connection: &mut Connection) -> bool {
-        let is_exhausted: bool = self.account.is_exhausted() || connection.meter().overdraft_bytes() > 0;
+        let is_exhausted: bool = self.account.is_exhausted();
         connection.set_exhausted(is_exhausted);
         is_exhausted
             && self.sink.replies.withhold(|number, bytes| connection.may_withhold(OpId(number), bytes))
