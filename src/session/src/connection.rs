@@ -9,6 +9,7 @@ mod completion;
 mod dispatch;
 mod exec;
 mod intake;
+pub mod life;
 mod messages;
 mod oversight;
 mod overtaking;
@@ -85,7 +86,7 @@ impl Default for ConnectionLimits {
     }
 }
 
-/// One RESP connection. A driver runs this loop around it:
+/// One RESP connection. A driver runs this loop around it, in which [`life::Life`] chooses each step:
 ///
 /// 1. While [`Connection::wants_input`], read into [`Connection::input`] and call [`process`](Connection::process).
 ///    Read at most [`Connection::input_bytes_max`] bytes at a time.
@@ -358,12 +359,12 @@ impl Connection {
     }
 
     /// Whether a read whose reply has found no room waits for the budget.
-    pub fn is_slowed_at_repetition(&self) -> bool {
+    fn is_slowed_at_repetition(&self) -> bool {
         self.is_slowed() && self.pipeline.tentative.is_repeating()
     }
 
     /// Whether the only remaining input is a wide command that waits for the budget and changes nothing.
-    pub fn is_slowed_at_last_read(&self) -> bool {
+    fn is_slowed_at_last_read(&self) -> bool {
         let reads = |args: &[&[u8]]| resolve(args).is_ok_and(|spec| values_of(spec, args.len()) > 0);
         self.pipeline.refused_wide == Some((self.commands(), self.input.len()))
             && self.pipeline.session.queued_commands().all(|args| reads(&args))

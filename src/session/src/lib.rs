@@ -41,6 +41,8 @@ mod keyspace;
 #[cfg(test)]
 mod large_value_tests;
 #[cfg(test)]
+mod life_tests;
+#[cfg(test)]
 mod limit_tests;
 mod memory;
 mod monitoring;
@@ -74,7 +76,7 @@ pub use calls::{Call, CallAccounts, CallUser, Calls, LoginChange, LoginError};
 pub use catalog::{CatalogCommand, CatalogQuery, CatalogUpdate};
 pub use client::{ClientCounts, ClientState, ClientStates};
 pub use config::{EVENTS, STREAM_BLOCK_LEN, StoredParameters};
-pub use connection::{Connection, ConnectionLimits};
+pub use connection::{Connection, ConnectionLimits, life};
 pub use host::{
     ClientInfo, ConfigSetError, ConnectionId, Host, JournalStats, LinkInfo, LocalReplica, NodeInfo, NodeTask,
     Op, OpId, SaveStats, Stats, Submitted,

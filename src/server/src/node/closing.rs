@@ -6,7 +6,7 @@ use tokio::sync::watch;
 
 /// Maximum time to deliver the remaining replies when the node closes a connection, or after a client has ended its input.
 /// A half-closed connection looks the same as a closed one, so the client may already be gone.
-pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_micros(ringdove_session::life::CLOSE_US);
 
 /// Belongs to a task that runs calls. A stopping node waits until the task has dropped it.
 pub(crate) struct Closing(watch::Receiver<bool>);

@@ -9,6 +9,7 @@ use crate::node::requests::Requests;
 use bytes::BufMut;
 use ringdove_core::pubsub::Registry;
 use ringdove_core::resp::{DecoderLimits, LARGE_BYTES_MIN, ProtocolError};
+use ringdove_session::life::{Action, Driver, Ending, Event, Life, Socket};
 use ringdove_session::{Connection, ConnectionId, ConnectionLimits, Host, OpId};
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -38,10 +39,6 @@ const SHORT_SILENCE_MAX: Duration = Duration::from_secs(1);
 /// A client that has read nothing for this long, and has more to send than the node may hold, is waiting for the node while the
 /// node waits for it.
 const DEADLOCK_SILENCE: Duration = Duration::from_secs(3);
-/// Maximum time that output is held back to be batched with later replies. Timer resolution may add a millisecond.
-const OUTPUT_HELD_MAX: Duration = Duration::from_millis(1);
-/// The same while the connection has commands to run. That time includes the turns of the other connections.
-const RUNNABLE_HELD_MAX: Duration = Duration::from_millis(100);
 /// After an error that ends a connection, the node discards the client's input until none has arrived for this long.
 const DRAIN_IDLE_MAX: Duration = Duration::from_secs(5);
 /// Maximum total time for which the node discards that input.
@@ -56,6 +53,34 @@ enum Written {
     Sent,
     /// The socket has failed, so the client is gone.
     Discarded,
+}
+
+/// The facts that a connection's [`Life`] asks for. Its times count from the start of the connection.
+struct Facts<'a> {
+    client: &'a Client,
+    is_input_exhausted: bool,
+}
+
+impl Driver for Facts<'_> {
+    fn now_us(&self) -> u64 {
+        self.client.opened_at.elapsed().as_micros() as u64
+    }
+
+    fn is_killed(&self) -> bool {
+        self.client.sink.is_killed()
+    }
+
+    fn ends_by_us(&self) -> Option<u64> {
+        self.client.ends_at.get().map(|at| at.duration_since(self.client.opened_at).as_micros() as u64)
+    }
+
+    fn has_pending(&self) -> bool {
+        self.client.has_pending()
+    }
+
+    fn is_input_exhausted(&self) -> bool {
+        self.is_input_exhausted
+    }
 }
 
 impl RespThread {
@@ -146,146 +171,35 @@ impl RespThread {
         mut write: impl AsyncWrite + Unpin,
         client: &Client,
     ) -> std::io::Result<()> {
-        // Since when output has been held back.
-        let mut held_since: Option<Instant> = None;
-        // Set when the client has ended its input: replies are still delivered, until this time.
-        let mut ends_at: Option<Instant> = None;
-        // Set while a read of a client that has closed its side waits for the budget.
-        let mut waits_until: Option<Instant> = None;
-        let has_departed = || client.connection.borrow().has_departed();
-        let depart = || self.with_host(client.number, |host| client.connection.borrow_mut().end_input(host));
-        loop {
-            if client.sink.is_killed() {
-                client.connection.borrow_mut().release_output();
-            } else if client.connection.borrow().output_may_wait()
-                && held_since.get_or_insert_with(Instant::now).elapsed() < RUNNABLE_HELD_MAX
-            {
-                self.yield_and_resume(client).await;
-                continue;
-            }
-            // Write the output that is due before reading more input.
-            while client.connection.borrow().output_is_due() {
-                // The commands of a client that has gone still run, up to the end of its input.
-                if self.deliver(read, &mut write, client).await? == Written::Discarded {
-                    depart();
-                }
-                held_since = None;
-                if client.connection.borrow().turn_is_over() {
-                    break;
-                }
-                // Usually there is nothing to do: no command was waiting for output space, and nothing has arrived.
-                if client.connection.borrow().has_input() || client.has_pending() {
+        let (mut life, mut event) = (Life::default(), Event::Done);
+        let ending: Ending = loop {
+            let facts = Facts { client, is_input_exhausted: read.is_exhausted() };
+            let action: Action = life.next(event, &mut client.connection.borrow_mut(), &facts);
+            event = Event::Done;
+            match action {
+                Action::Process => self.advance(client),
+                Action::Yield => self.yield_and_resume(client).await,
+                Action::Depart => {
+                    self.with_host(client.number, |host| client.connection.borrow_mut().end_input(host));
                     self.advance(client);
                 }
+                Action::GiveUp => self.cancel_waiting(client),
+                // The commands of a client that has gone still run, up to the end of its input.
+                Action::Write => match self.deliver(read, &mut write, client).await? {
+                    Written::Sent => event = Event::Written,
+                    Written::Discarded => event = Event::Left,
+                },
+                Action::Wait(socket, until_us) => event = self.wait(read, client, socket, until_us).await?,
+                Action::Close(ending) => break ending,
             }
-            if client.connection.borrow().turn_is_over() && !client.sink.is_killed() {
-                self.yield_and_resume(client).await;
-                continue;
-            }
-            // A read may run late or never, so clients that time out and retry cannot exceed the budget with reads.
-            let keeps_waiting: bool = has_departed() && {
-                let connection: &Connection = &client.connection.borrow();
-                connection.is_slowed_at_repetition()
-                    || (read.is_exhausted() && connection.is_slowed_at_last_read())
-            };
-            waits_until =
-                keeps_waiting.then(|| waits_until.unwrap_or_else(|| Instant::now() + CLOSE_TIMEOUT));
-            let ends = ends_at.or(client.ends_at.get()).or(waits_until);
-            if (ends.is_some() || has_departed()) && !keeps_waiting && self.finish_input(client) {
-                continue;
-            }
-            let (wants_input, runs_long, receives_large, holds_output) = {
-                let connection: &mut Connection = &mut client.connection.borrow_mut();
-                self.check_overdraft(client, connection)?;
-                let has_work = || keeps_waiting || connection.is_waiting() || connection.awaits_start();
-                let is_over = |at| !has_work() || Instant::now() >= at;
-                if connection.is_closed() || client.sink.is_killed() || ends.is_some_and(is_over) {
-                    break;
-                }
-                let wants_input = connection.wants_input() && ends.is_none();
-                let runs_long = !wants_input && connection.runs_long();
-                if wants_input && connection.meter().is_obstructive() {
-                    self.server.core.budget().note_obstruction(connection.info().remote);
-                    return Err(ErrorKind::TimedOut.into());
-                }
-                (wants_input, runs_long, connection.receives_large(), connection.output_len() > 0)
-            };
-            if holds_output {
-                match held_since {
-                    None => held_since = Some(Instant::now()),
-                    // Check the elapsed time here too, because the timer isn't checked while input keeps arriving.
-                    Some(since) if since.elapsed() >= OUTPUT_HELD_MAX => {
-                        client.connection.borrow_mut().release_output();
-                        continue;
-                    }
-                    Some(_) => {}
-                }
-            } else {
-                held_since = None;
-            }
-            let mut woken = pin!(client.sink.wake.notified());
-            let event = poll_fn(|context| {
-                // Check for input first. Replies can't starve, because they are also processed after every read.
-                if wants_input && let Poll::Ready(count) = self.poll_input(read, client, context) {
-                    return Poll::Ready(Some(count));
-                }
-                let mut has_given_up = || match client.connection.borrow().session().is_authenticated() {
-                    true => read.read_ahead(context),
-                    false => read.watch_for_end(context, false),
-                };
-                let (is_held, awaits_start) = {
-                    let connection: &Connection = &client.connection.borrow();
-                    (connection.is_held(), connection.awaits_start())
-                };
-                if awaits_start && !has_departed() && has_given_up() {
-                    depart();
-                    return Poll::Ready(None);
-                }
-                if is_held && !awaits_start && (has_departed() || has_given_up()) {
-                    // The client may retry on a new connection, so the commands that were held back must not run too.
-                    client.sink.kill();
-                    return Poll::Ready(None);
-                }
-                if runs_long && (has_departed() || read.read_ahead(context)) {
-                    // The client has disconnected. Cancel its long-running commands; its other commands still run.
-                    self.cancel_waiting(client);
-                } else if !wants_input && !has_departed() {
-                    let is_slowed: bool = client.connection.borrow().is_slowed();
-                    if read.watch_for_end(context, is_slowed) {
-                        depart();
-                        return Poll::Ready(None);
-                    }
-                }
-                let event = woken.as_mut().poll(context).map(|()| None);
-                if event.is_pending() {
-                    client.connection.borrow_mut().begin_turn();
-                }
-                event
-            });
-            let event = match held_since.map(|since| since + OUTPUT_HELD_MAX).or(ends) {
-                Some(until) => tokio::time::timeout_at(until, event).await,
-                None => Ok(event.await),
-            };
-            let Ok(count) = event else {
-                self.advance(client);
-                client.connection.borrow_mut().release_output();
-                continue;
-            };
-            if client.sink.is_killed() && client.connection.borrow().is_held() {
-                break;
-            }
-            match count.transpose()? {
-                Some(0) => {
-                    ends_at = Some(Instant::now() + CLOSE_TIMEOUT);
-                    depart();
-                }
-                Some(count) => self.stats().input_bytes.add_alone(count as u64),
-                None => {}
-            }
-            self.advance(client);
-            if receives_large {
-                tokio::task::yield_now().await;
-                client.connection.borrow_mut().begin_turn();
+        };
+        match ending {
+            Ending::Finished => {}
+            Ending::Abandoned => _ = client.sink.kill(),
+            Ending::Overdrawn => self.check_overdraft(client, &mut client.connection.borrow_mut())?,
+            Ending::Obstructive => {
+                self.server.core.budget().note_obstruction(client.connection.borrow().info().remote);
+                return Err(ErrorKind::TimedOut.into());
             }
         }
         let has_popped: bool =
@@ -295,6 +209,46 @@ impl RespThread {
             read.drain(LINGER_IDLE_MAX, CLOSE_TIMEOUT).await;
         }
         Ok(())
+    }
+
+    /// Carries out [`Action::Wait`].
+    #[inline(always)]
+    async fn wait(
+        &self,
+        read: &mut Requests<'_, impl AsyncRead + Unpin>,
+        client: &Client,
+        socket: Socket,
+        until_us: Option<u64>,
+    ) -> std::io::Result<Event> {
+        let mut woken = pin!(client.sink.wake.notified());
+        let event = poll_fn(|context| {
+            // Check for input first. Replies can't starve, because they are also processed after every read.
+            let has_left: bool = match socket {
+                Socket::Read => match self.poll_input(read, client, context)? {
+                    Poll::Ready(0) => return Poll::Ready(Ok(Event::InputEnded)),
+                    Poll::Ready(count) => {
+                        self.stats().input_bytes.add_alone(count as u64);
+                        return Poll::Ready(Ok(Event::Woken));
+                    }
+                    Poll::Pending => false,
+                },
+                Socket::ReadAhead => read.read_ahead(context),
+                Socket::Watch => read.watch_for_end(context, client.connection.borrow().is_slowed()),
+                Socket::Ignore => false,
+            };
+            if has_left {
+                return Poll::Ready(Ok(Event::Left));
+            }
+            let event = woken.as_mut().poll(context).map(|()| Ok(Event::Woken));
+            if event.is_pending() {
+                client.connection.borrow_mut().begin_turn();
+            }
+            event
+        });
+        match until_us.map(|us| client.opened_at + Duration::from_micros(us)) {
+            Some(until) => tokio::time::timeout_at(until, event).await.unwrap_or(Ok(Event::TimedOut)),
+            None => event.await,
+        }
     }
 
     /// Cancels the blocked pop of a killed client, and sends the element if the pop had been served already. Returns whether
@@ -330,15 +284,13 @@ impl RespThread {
         client.sink.wake.notify();
     }
 
-    /// Ends the wait for the budget of a connection that is ending, and returns whether there was such a wait. The client may retry
-    /// on a new connection, so its last commands must not run much later.
-    fn finish_input(&self, client: &Client) -> bool {
-        let is_slowed: bool = client.connection.borrow().is_slowed() && !client.sink.is_killed();
-        if is_slowed {
+    /// Ends the wait for the budget of a connection that has ended. The client may retry on a new connection, so its last commands
+    /// must not run much later.
+    fn finish_input(&self, client: &Client) {
+        if client.connection.borrow().is_slowed() && !client.sink.is_killed() {
             client.connection.borrow_mut().end_slowdown();
             self.advance(client);
         }
-        is_slowed
     }
 
     /// Fails, and kills the client, if the node cannot hold the replies that other nodes have sent for the client.

@@ -151,11 +151,8 @@ impl Client {
         }
     }
 
-    /// Whether replies or messages have arrived that the connection hasn't processed yet.
+    /// Whether replies or messages have arrived that the connection hasn't taken yet.
     pub(super) fn has_pending(&self) -> bool {
-        !self.sink.replies.is_empty()
-            || self.sink.messages.bytes() > 0
-            || self.sink.has_pushes.load(Relaxed)
-            || self.connection.borrow().has_pushes()
+        !self.sink.replies.is_empty() || self.sink.messages.bytes() > 0 || self.sink.has_pushes.load(Relaxed)
     }
 }
