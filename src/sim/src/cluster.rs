@@ -141,10 +141,8 @@ pub struct Cluster {
     pub monitor: Option<Box<Monitor>>,
     /// What the checkers have judged and excused.
     pub cases: Cases,
-    /// The keys that the nodes have evicted, from the moment at which [`Cluster::records_evictions`] was set.
+    /// The keys that the nodes have evicted, if the cluster collects the outcomes of operations. Their policy must not change then.
     pub evictions: Arc<Evictions>,
-    /// Whether processes that start from now on report their evictions. Their policy must not change.
-    pub records_evictions: bool,
     now_us: u64,
     events: BinaryHeap<Scheduled>,
     /// A scratch buffer for an engine's outputs. It is empty between inputs.
@@ -220,7 +218,6 @@ impl Cluster {
             monitor: None,
             cases: Cases::default(),
             evictions: Arc::default(),
-            records_evictions: false,
             now_us: 1_000_000,
             events: BinaryHeap::new(),
             outputs: Vec::new(),
@@ -321,7 +318,7 @@ impl Cluster {
         let mut engine = Engine::new(member, config, MembershipConfig::default(), self.random.next());
         engine.set_key_groups(self.key_groups.clone());
         engine.set_stopwatch(scripts::stopwatch(node));
-        if self.records_evictions && config.bytes_max > 0 {
+        if self.outcomes.is_some() && config.bytes_max > 0 {
             let now: Now = engine.clocks(node_spec.clock.read(self.now_us));
             engine.admin(now).watch_evictions(self.evictions.watch(config.eviction));
         }

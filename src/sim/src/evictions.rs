@@ -21,7 +21,6 @@ pub struct Evictions {
 struct Record {
     /// For each name, the map and the time of each eviction.
     keys: BTreeMap<Vec<u8>, Vec<(MapId, u64)>>,
-    count: u64,
     /// The first eviction that its node's policy forbids.
     forbidden: Option<String>,
 }
@@ -54,7 +53,6 @@ impl Evictions {
                 .forbidden
                 .get_or_insert(format!("{policy:?} has evicted {key} of {} at {now_us} us", victim.map));
         }
-        record.count += 1;
         record.keys.entry(victim.key.to_vec()).or_default().push((victim.map, now_us));
     }
 
@@ -64,7 +62,7 @@ impl Evictions {
     /// Names the first eviction that its node's policy forbids.
     pub(crate) fn check(&self) -> Result<u64, String> {
         let record = self.record();
-        record.forbidden.clone().map_or(Ok(record.count), Err)
+        record.forbidden.clone().map_or(Ok(record.keys.values().map(|times| times.len() as u64).sum()), Err)
     }
 
     /// When a key of `map` was evicted, in ascending order.

@@ -91,8 +91,6 @@ ringdove_core::counters! {
         recovered,
         /// Writes that a node accepted while separated from the cluster, and later dropped.
         divergent,
-        /// Partitions that stayed offline until their loss was accepted.
-        dead,
     }
 }
 
@@ -222,7 +220,7 @@ struct Run {
     /// The randomness of the rogue member; separate, so that the run's other choices stay the same.
     rogue_random: Random,
     nodes: usize,
-    dead: u64,
+    has_accepted_loss: bool,
     /// Chooses when the loss of a directory is checked; separate, so that the run's other choices stay the same.
     loss_random: Random,
     /// The number of checked losses.
@@ -309,7 +307,7 @@ impl Run {
         crate::trace::set_place(0, None);
         tracing::info!(?terms, "scenario");
         let mut cluster = Cluster::new(random.next(), terms.network, terms.engine, terms.settings);
-        (cluster.outcomes, cluster.records_evictions) = (Some(Vec::new()), true);
+        cluster.outcomes = Some(Vec::new());
         cluster.key_groups = draw_key_groups(scenario.seed);
         cluster.earlier_builds = is_mixed.then_some(builds);
         (cluster.shares_lanes, cluster.zones) = (shares_lanes, terms.zones);
@@ -345,7 +343,7 @@ impl Run {
             rogue,
             rogue_random,
             nodes,
-            dead: 0,
+            has_accepted_loss: false,
             loss_random: Random::new(scenario.seed ^ 0x10_55),
             losses_checked: 0,
             import,
@@ -425,7 +423,7 @@ impl Run {
             faults: self.faults.counts,
             committed: self.cluster.committed,
             outcomes: self.workload.outcomes,
-            work: Work { dead: self.dead, ..Work::of(&self.cluster) },
+            work: Work::of(&self.cluster),
             drills: DrillCounts::default(),
             capacity: CapacityCounts::default(),
             rogue: self.rogue.refused,
@@ -459,7 +457,7 @@ impl Run {
     /// Checks the history of the transactions, which includes a last read of all their keys unless a loss was accepted.
     fn audit_transactions(&mut self) -> Result<(), Violation> {
         self.await_transactions()?;
-        if self.dead == 0 {
+        if !self.has_accepted_loss {
             self.workload.transactions.audit(&mut self.cluster)?;
         }
         let end_us: u64 = self.cluster.now().mono_us + LOCKED_US;
@@ -487,7 +485,7 @@ impl Run {
     /// Accepts the loss of the offline partitions, as an operator would, and checks that all partitions soon become
     /// complete again.
     fn accept_losses(&mut self, dead: &[PartitionId]) -> Result<(), Violation> {
-        self.dead = dead.len() as u64;
+        self.has_accepted_loss = !dead.is_empty();
         if dead.is_empty() {
             return Ok(());
         }
@@ -500,7 +498,7 @@ impl Run {
                 self.broken("offline partitions are reported", format!("the leader doesn't name {dead:?}"))
             );
         }
-        self.cluster.cases.add(Checker::AcceptedLosses, self.dead, 0);
+        self.cluster.cases.add(Checker::AcceptedLosses, dead.len() as u64, 0);
         self.checks.excuse(dead);
         let live = self.cluster.live();
         let asked = self.cluster.random.pick(&live).expect("a node lives");
@@ -523,7 +521,7 @@ impl Run {
     fn settle(&mut self, healed_us: u64) -> Result<(), Violation> {
         loop {
             self.drive(SECOND_US / 4)?;
-            let dead = if self.dead == 0 { self.excused_partitions() } else { Vec::new() };
+            let dead = if self.has_accepted_loss { Vec::new() } else { self.excused_partitions() };
             // A lock can last as long as another partition of its transaction is offline, and it keeps scripts from running.
             let locked = locked_partitions(&self.cluster).filter(|_| !dead.is_empty());
             self.workload.give_up(dead.iter().copied().chain(locked).collect());
@@ -551,7 +549,7 @@ impl Run {
     fn check_lost_directory(&mut self) -> Result<(), Violation> {
         let Some(exposed) = self.checks.follow_table(&self.cluster) else { return Ok(()) };
         let is_due: bool = !self.faults.lacks_directory(&self.cluster)
-            && self.dead == 0
+            && !self.has_accepted_loss
             && self.losses_checked < LOSSES_CHECKED_MAX
             && self.loss_random.per_million(LOSS_CHECKS_PER_MILLION);
         if let Some(lost) = self.loss_random.pick(&exposed).filter(|_| is_due) {

@@ -134,6 +134,14 @@ impl<'a> IdleMap<'a> {
     }
 }
 
+/// See [`Keyspace::set_idle_deadline`]. `deadline_ms` receives the idle time of the key's map.
+fn end_idle_key_at(keys: &mut Keyspace<'_>, key: KeyRef<'_>, deadline_ms: impl FnOnce(IdleTime) -> u64) {
+    if let Some(IdleMap { idle, .. }) = IdleMap::of(keys, key.map).filter(|_| keys.may_expire) {
+        let until = Touch::Until(deadline_ms(idle).min(idle.new_deadline(keys.now_ms())));
+        Touched::note(&mut keys.touched, key.map, key.key, until);
+    }
+}
+
 impl Keyspace<'_> {
     /// Whether a key has been idle for longer than its map allows. A lock never has, because its holder relies on the lease.
     #[inline]
@@ -162,28 +170,24 @@ impl Keyspace<'_> {
     /// Notes the read of a live key that had this `usage` before, unless the read needs no record.
     #[inline(never)]
     pub(crate) fn touch_by_read(&mut self, key: &KeyRef<'_>, usage: Usage) {
-        let Some(map) = IdleMap::of(self, key.map) else { return };
+        let Some(map) = IdleMap::of(self, key.map).filter(|_| self.may_expire) else { return };
         let is_new = || self.touched.as_ref().is_none_or(|all| all.get(key.map, key.key).is_none());
         if map.must_record_read(key.key, usage) {
-            self.touch(key.map, key.key, Touch::Read);
+            Touched::note(&mut self.touched, key.map, key.key, Touch::Read);
         } else if self.undo_log.is_some() && !are_kept(self) && is_new() {
-            self.touch(key.map, key.key, Touch::Seen);
+            Touched::note(&mut self.touched, key.map, key.key, Touch::Seen);
         }
     }
 
     /// Lets a live key end at the wall time `deadline_ms` unless it is used before. The deadline is at most that of a key that is
     /// used now. Does nothing in a map without an idle time.
     pub fn set_idle_deadline(&mut self, key: KeyRef<'_>, deadline_ms: u64) {
-        if let Some(IdleMap { idle, .. }) = IdleMap::of(self, key.map) {
-            self.touch(key.map, key.key, Touch::Until(deadline_ms.min(idle.new_deadline(self.now_ms()))));
-        }
+        end_idle_key_at(self, key, |_| deadline_ms);
     }
 
     /// Gives a live key the deadline of a last use at the wall time `used_ms`.
     pub(crate) fn set_last_use(&mut self, key: KeyRef<'_>, used_ms: u64) {
-        if let Some(IdleMap { idle, .. }) = IdleMap::of(self, key.map) {
-            self.set_idle_deadline(key, idle.new_deadline(used_ms));
-        }
+        end_idle_key_at(self, key, |idle| idle.new_deadline(used_ms));
     }
 
     /// Updates and logs the deadlines of the keys that have been used or deleted. A primary must call this after each operation,

@@ -4,7 +4,7 @@ use super::Finding;
 use crate::cases::Checker;
 use crate::cluster::Cluster;
 
-pub(super) fn silent(cluster: &Cluster) -> Finding {
+pub(crate) fn silent(cluster: &Cluster) -> Finding {
     for (node, sim) in &cluster.nodes {
         let stats = sim.engine.view().stats();
         cluster.cases.judge(Checker::Alarms);

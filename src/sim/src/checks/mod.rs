@@ -7,7 +7,7 @@
 //! Most inputs change very little, so a partition is only checked if its `PartitionSummary`, a summary of the
 //! values that the invariants concern, has changed.
 
-mod alarms;
+pub(crate) mod alarms;
 mod clocks;
 mod commits;
 mod histories;

@@ -3,7 +3,8 @@
 //! The methods that need the agreed table panic if no cluster has formed.
 
 use crate::cluster::Cluster;
-use ringdove_core::ids::{MapId, NodeId, PartitionId};
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::pubsub::Publication;
 use ringdove_core::table::{Assignment, Table};
 
@@ -25,14 +26,11 @@ pub fn key_where(prefix: &str, is_wanted: &dyn Fn(&str) -> bool) -> String {
     (0..100_000).map(|number| format!("{prefix}{number}")).find(|key| is_wanted(key)).expect("such a key")
 }
 
-fn partition_in(table: &Table, key: &str) -> PartitionId {
-    table.spread_of(MapId(0)).partition(key.as_bytes())
-}
-
 impl Cluster {
     /// The partition of a key in database 0.
     pub fn partition_of(&self, key: &str) -> PartitionId {
-        partition_in(self.agreed().expect("a table"), key)
+        let groups = self.latest_log().map_or(KeyGroups::NONE, |log| &log.table.key_groups);
+        groups.slot(key.as_bytes()).partition(self.settings().partitions)
     }
 
     /// The agreed assignment of a key's partition.
@@ -58,7 +56,7 @@ impl Cluster {
     /// A key whose primary is `node` according to that node's own table; see [`key_where`].
     pub fn key_at(&self, node: NodeId, prefix: &str) -> String {
         let table: &Table = self.engine(node).table();
-        key_where(prefix, &|key| table.partitions[partition_in(table, key).index()].primary == node)
+        key_where(prefix, &|key| table.partitions[self.partition_of(key).index()].primary == node)
     }
 
     /// The live nodes that are ready for commands.
@@ -83,12 +81,9 @@ impl Cluster {
         self.engine(node).count_subscribers(self.now_at(node), &publication)
     }
 
-    /// Asserts that no live node has found a difference between replicas, in a digest or after a snapshot.
+    /// Asserts that no node has raised an alarm, for example because it has found a difference between replicas.
     #[track_caller]
-    pub fn assert_no_mismatches(&self) {
-        for node in self.live() {
-            let stats = self.engine(node).stats();
-            assert_eq!((stats.digest_mismatches, stats.snapshot_mismatches), (0, 0), "{node}");
-        }
+    pub fn assert_no_alarms(&self) {
+        assert_eq!(crate::checks::alarms::silent(self), Ok(()));
     }
 }

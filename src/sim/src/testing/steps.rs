@@ -65,7 +65,7 @@ impl Cluster {
     pub fn settle_and_compare(&mut self, us_max: u64) {
         self.settle(us_max);
         self.run(2 * SECOND_US);
-        self.assert_no_mismatches();
+        self.assert_no_alarms();
     }
 
     /// As [`Cluster::run_until`], but checks the condition after each event. It returns false instead of panicking.

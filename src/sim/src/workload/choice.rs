@@ -136,25 +136,18 @@ impl Workload {
                 }
             }
             55..70 => {
-                let is_sum: bool = choice < 62;
-                let key: String = match is_sum {
-                    true => format!("sum-{window}-{}", random.below(2)),
-                    false => format!("private-{index}-{}", window % 1_000),
+                let (sum, private) = (
+                    format!("sum-{window}-{}", random.below(2)),
+                    format!("private-{index}-{}", window % 1_000),
+                );
+                let delta = random.between(1, 9) as i64;
+                let (args, op, shape): (&[&str], lin::Op, Shape) = match choice {
+                    55..60 => (&["INCRBY", &sum, &delta.to_string()], lin::Op::Add(delta), Shape::Sum),
+                    60..62 => (&["GET", &sum], lin::Op::Get, Shape::Value),
+                    62..64 => (&["SET", &private, &fresh], lin::Op::Set(fresh.clone().into()), Shape::Done),
+                    64..66 => (&["DEL", &private], lin::Op::Delete, Shape::Removed),
+                    _ => (&["GET", &private], lin::Op::Get, Shape::Value),
                 };
-                let amount: String;
-                let (args, op, shape): (&[&str], lin::Op, Shape) =
-                    match (is_sum, random.below(if is_sum { 3 } else { 4 })) {
-                        (true, 1..) => {
-                            let delta = random.between(1, 9) as i64;
-                            amount = delta.to_string();
-                            (&["INCRBY", &key, &amount], lin::Op::Add(delta), Shape::Sum)
-                        }
-                        (false, 0) => {
-                            (&["SET", &key, &fresh], lin::Op::Set(fresh.clone().into()), Shape::Done)
-                        }
-                        (false, 1) => (&["DEL", &key], lin::Op::Delete, Shape::Removed),
-                        _ => (&["GET", &key], lin::Op::Get, Shape::Value),
-                    };
                 if !has_hashes {
                     return pending(args, Intent::Recorded(record(args[1], op), shape));
                 }

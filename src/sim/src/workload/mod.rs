@@ -81,7 +81,6 @@ use front_ends::{FrontEnds, Transport};
 use locks::{Locks, Token};
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
-use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::small_map::SmallMap;
 use staged_hash::StagedHash;
@@ -432,7 +431,7 @@ impl Workload {
             return Ok(None);
         }
         let again = self.clients[index].again.take().filter(|pending| match &pending.intent {
-            Intent::CountOnce { key, .. } if self.given_up.contains(&partition_of(key, cluster)) => {
+            Intent::CountOnce { key, .. } if self.given_up.contains(&cluster.partition_of(key)) => {
                 self.counters.entry(key.clone()).or_default().in_doubt += 1;
                 false
             }
@@ -577,7 +576,7 @@ impl Workload {
 
     /// Records and returns when, and on which side of a split, an operation on `key` was acknowledged.
     fn mark(&mut self, cluster: &Cluster, pending: &Pending, key: &str) -> Mark {
-        let partition = partition_of(key, cluster);
+        let partition = cluster.partition_of(key);
         match self.config.splits {
             true => self.branches.acknowledged(cluster, pending.node, partition),
             false => Mark { partition, at: 0, incarnation: Incarnation(0), primary: None },
@@ -626,7 +625,7 @@ impl Workload {
         if !dead.is_empty() {
             let mut audited = BTreeSet::new();
             questions.retain_mut(|(key, intent)| {
-                let partition = partition_of(key, cluster);
+                let partition = cluster.partition_of(key);
                 let is_dead = dead.contains(&partition);
                 if is_dead {
                     *intent = Intent::ReadOffline(key.clone());
@@ -717,12 +716,6 @@ const ANSWERED: &str = "every operation is answered once";
 
 fn violation(cluster: &Cluster, invariant: &'static str, detail: String) -> Violation {
     Violation { invariant, detail, at_us: cluster.now().mono_us }
-}
-
-/// The partition of a key of database 0.
-fn partition_of(key: &str, cluster: &Cluster) -> PartitionId {
-    let groups = cluster.latest_log().map_or(KeyGroups::NONE, |log| &log.table.key_groups);
-    groups.slot(key.as_bytes()).partition(cluster.settings().partitions)
 }
 
 fn some_of(random: &mut Random, keys: &[String]) -> Option<String> {

@@ -4,7 +4,7 @@
 //! replication stalls. These readers continue, so they see followers that differ in their uncommitted records.
 
 use super::connections::Connections;
-use super::{partition_of, violation};
+use super::violation;
 use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
@@ -62,7 +62,7 @@ impl MonotonicReads {
             return Ok(());
         }
         self.clients.retain(|&(node, _), _| cluster.lives(node));
-        let partition = partition_of(&self.key, cluster);
+        let partition = cluster.partition_of(&self.key);
         let mut nodes: Vec<NodeId> = cluster.live();
         nodes.retain(|&node| {
             cluster.runs(node)

@@ -4,7 +4,7 @@
 //! without a reply. A key that such a read does not find must never be invalidated.
 
 use super::connections::Connections;
-use super::{partition_of, violation};
+use super::violation;
 use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
@@ -85,7 +85,7 @@ impl SingleWrites {
             let since_us: Option<u64> = cluster.network.linked_since_us(node, other);
             other == node || since_us.is_some_and(|at_us| at_us + LINK_KNOWN_US < cluster.now().mono_us)
         };
-        let held = cluster.engine(node).table().assignment(partition_of(&key, cluster));
+        let held = cluster.engine(node).table().assignment(cluster.partition_of(&key));
         let is_direct: bool = held.is_some_and(|held| is_linked(held.primary));
         let occasion = Occasion::LostReply(is_direct.then_some(cluster.network.unordered_frames));
         tracing::trace!(%node, key, "single write sent");

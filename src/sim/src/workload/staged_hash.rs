@@ -3,6 +3,7 @@
 //! value, which represents the hash in the linearizability history.
 
 use super::answer::Reply;
+use crate::testing::words;
 use bytes::Bytes;
 use ringdove_core::ids::Slot;
 
@@ -42,6 +43,9 @@ impl StagedHash {
         let fields: String = (0..FIELDS).map(|field| format!(" {field} {value}")).collect();
         let hset = format!("{} HSET {from}{fields}", 2 + 2 * FIELDS);
         words(&format!("RD.EXEC GROW {slot} 0 {hset} 3 PEXPIRE {from} {TTL_MS}"))
+            .into_iter()
+            .map(Vec::from)
+            .collect()
     }
 
     /// The arguments that copy or rename the hash to its destination key, or `None` if the hash is too old.
@@ -49,12 +53,8 @@ impl StagedHash {
         let StagedHash { key, from, asked_us, .. } = self;
         let command =
             if is_copy { format!("COPY {from} {key} REPLACE") } else { format!("RENAME {from} {key}") };
-        (now_us < asked_us + MOVED_US_MAX).then(|| words(&command))
+        (now_us < asked_us + MOVED_US_MAX).then(|| words(&command).into_iter().map(Vec::from).collect())
     }
-}
-
-fn words(command: &str) -> Vec<Vec<u8>> {
-    command.split(' ').map(|word| word.as_bytes().to_vec()).collect()
 }
 
 /// The key that clients read in a window of time.

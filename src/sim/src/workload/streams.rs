@@ -6,7 +6,7 @@ mod replies;
 
 use super::requests::PendingRequests;
 use super::tracked_engine::TrackedEngine;
-use super::{ANSWERED, PATIENCE_US, partition_of};
+use super::{ANSWERED, PATIENCE_US};
 use crate::cases::Checker;
 use crate::cluster::Cluster;
 use model::{Checked, Model};
@@ -218,7 +218,7 @@ impl Streams {
         for at in 0..KEYS.len() {
             self.follow_evictions(cluster);
             let key: &str = &self.keys[at].clone();
-            if !self.models[at].has_group || offline.contains(&partition_of(key, cluster)) {
+            if !self.models[at].has_group || offline.contains(&cluster.partition_of(key)) {
                 continue;
             }
             let Some(node) = cluster.random.pick(&live) else { break };

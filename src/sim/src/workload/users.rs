@@ -115,10 +115,12 @@ impl Users {
             (Stage::Revoking, None) if self.is_revoked(cluster, round.nodes[1]) => {
                 self.send(cluster, round.writer, round.commands.1);
                 round.stage = Stage::Writing;
-                cluster.cases.judge_unless(Checker::Revocations, cluster.network.config.reorder);
             }
             (_, None) => {}
-            (_, Some(reply)) if reply.contains("secret") && !cluster.network.config.reorder => {
+            (Stage::Revoking | Stage::Writing, Some(reply))
+                if cluster.cases.judge_unless(Checker::Revocations, cluster.network.config.reorder)
+                    && reply.contains("secret") =>
+            {
                 let detail = format!("{} at {} in round {}", round.commands.0, round.nodes[1], self.number);
                 return Err(violation(cluster, "a blocked command ends with its permission", detail));
             }

@@ -57,17 +57,16 @@ impl Visits {
             let replies: Vec<String> = self.connections.take(worker);
             let is_ordered: bool =
                 !cluster.network.config.reorder && cluster.network.unordered_frames == visit.unordered_frames;
-            let is_wrong = |reply: &String| {
-                ["-TRYAGAIN", "-INDOUBT"].iter().any(|error| reply.starts_with(error))
-                    || (reply.contains("late") && is_ordered)
-            };
-            if visit.steps == STEPS {
-                cluster.cases.judge_unless(Checker::Visits, !is_ordered);
-            }
+            let has_popped: bool = replies.iter().any(|reply| reply.contains("late"));
+            let has_failed: bool = replies
+                .iter()
+                .any(|reply| ["-TRYAGAIN", "-INDOUBT"].iter().any(|error| reply.starts_with(error)));
+            let is_decided: bool = has_popped || visit.steps == STEPS;
+            let is_judged: bool = is_decided && cluster.cases.judge_unless(Checker::Visits, !is_ordered);
             if visit.steps == 1 {
                 self.connections.wind_down(cluster, worker);
                 self.send(cluster, producer, "RPUSH visit:# late");
-            } else if replies.iter().any(is_wrong) {
+            } else if has_failed || (is_judged && has_popped) {
                 let detail = format!("{replies:?} at {node} in visit {}", self.number);
                 return Err(violation(
                     cluster,

@@ -119,7 +119,7 @@ fn collections_survive_the_nodes_that_had_them() {
         }
         let stats =
             run.cluster.live().iter().map(|&node| run.cluster.engine(node).stats()).collect::<Vec<_>>();
-        run.cluster.assert_no_mismatches();
+        run.cluster.assert_no_alarms();
         assert!(stats.iter().any(|stats| stats.digests_equal > 0));
     }
 }

@@ -315,7 +315,7 @@ fn collections_behave_as_their_model_while_nodes_come_and_go() {
             run.step(|cluster| if crashes { cluster.crash(victim) } else { cluster.leave(victim) });
             delayed += u32::from(crashes && run.cluster.now().mono_us > began_us + SECOND_US / 2);
             run.work_until_whole(3);
-            run.cluster.assert_no_mismatches();
+            run.cluster.assert_no_alarms();
         }
     }
     assert!(delayed > 0 || !runs_all(0..5), "no write was in flight when its node died");
