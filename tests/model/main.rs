@@ -283,9 +283,10 @@ fn check_numbered(model: &str, properties: &[&str]) {
 
 #[test]
 fn repeated_commands_take_effect_once_and_in_order() {
+    let (ordered, answered) = ("keeps_order", "is_answered");
     check_numbered(
         "retries.pml",
-        &["keeps_order", "is_answered", "keeps_order", "is_answered", "is_truthful", "keeps_order"],
+        &[ordered, answered, ordered, answered, "is_truthful", ordered, answered, answered, ordered, ordered],
     );
 }
 

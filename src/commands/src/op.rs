@@ -4,9 +4,10 @@
 //! queue an operation or to forward it to another node. This module also defines the types for replies and outcomes.
 
 use crate::command::{self, CommandSpec, Flags};
+use crate::trailer::Trailer;
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::{ClientId, Epoch, MapId, PartitionId};
+use ringdove_core::ids::{ChainId, ClientId, Epoch, MapId, PartitionId};
 use ringdove_core::key::KeyRef;
 use ringdove_core::large::LargeValue;
 pub use ringdove_core::large::Splice;
@@ -29,8 +30,10 @@ pub struct Op<'a> {
     pub map: MapId,
     /// How to encode the reply.
     pub proto: Proto,
-    /// The tag by which the primary recognizes a retry of an exactly-once write.
+    /// The tag by which the primary recognizes a retry of an exactly-once write, or of a read whose reply it keeps.
     pub exactly_once: Option<RequestTag>,
+    /// What the operation was given when it was last forwarded.
+    pub trailer: Trailer<'a>,
     /// True if this is an exactly-once write that was sent before, to a node that never reported its outcome.
     pub may_have_run: bool,
     /// True if the reads of this operation do not count as uses of their keys (`CLIENT NO-TOUCH ON`).
@@ -126,6 +129,7 @@ impl<'a> Op<'a> {
             map,
             proto,
             exactly_once,
+            trailer: Trailer::default(),
             may_have_run,
             no_touch: false,
             is_cancellable: false,
@@ -152,6 +156,12 @@ impl<'a> Op<'a> {
     #[inline(always)]
     pub fn resolved_partition(&self, table: &Table) -> PartitionId {
         table.partition_of_database(self.map).unwrap_or(self.partition)
+    }
+
+    /// Whether the primary may have to answer the operation without running it, because it has a tag or belongs to a chain.
+    #[inline(always)]
+    pub fn is_conditional(&self) -> bool {
+        self.exactly_once.is_some() || self.trailer.chain().is_some()
     }
 
     /// How long the operation may block, in microseconds; 0 if its command is not a blocking command.
@@ -316,7 +326,7 @@ impl Submitted {
 
 /// An operation that is encoded for queueing or forwarding. All numbers are little-endian.
 ///
-/// `partition u16, map u16, flags u8, [client u64, request u64, below u64, age_ms u32], argc u32, (len u32, bytes)…, [epoch u64]`
+/// `partition u16, map u16, flags u8, [client u64, request u64, below u64, age_ms u32], argc u32, (len u32, bytes)…`, and a [`Trailer`]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnedOp {
     encoded: Vec<u8>,
@@ -350,8 +360,8 @@ pub struct OpenedOp<'a> {
     is_cancellable: bool,
     is_tentative: bool,
     args: Args<'a>,
-    /// The epoch that [`OwnedOp::note_epoch`] has appended.
-    pub noted_epoch: Option<Epoch>,
+    /// See [`Op::trailer`].
+    pub trailer: Trailer<'a>,
 }
 
 impl OpenedOp<'_> {
@@ -370,6 +380,7 @@ impl OpenedOp<'_> {
     pub fn as_op(&self) -> Op<'_> {
         Op {
             exactly_once: self.exactly_once,
+            trailer: self.trailer,
             may_have_run: self.may_have_run,
             no_touch: self.no_touch,
             is_cancellable: self.is_cancellable,
@@ -385,10 +396,12 @@ impl OwnedOp {
     /// Encodes an operation. The encoding names the client's database instead of the map that currently stores that
     /// database, because SWAPDB may change the map before the operation runs.
     pub fn new(op: &Op<'_>, places: &DatabaseMaps) -> OwnedOp {
-        OwnedOp::with_tag(op, op.exactly_once, places)
+        let mut owned = OwnedOp::with_tag(op, op.exactly_once, places);
+        owned.encoded.extend_from_slice(op.trailer.bytes());
+        owned
     }
 
-    /// Like [`OwnedOp::new`], with `tag` in the place of the operation's own tag.
+    /// Like [`OwnedOp::new`], with `tag` in the place of the operation's own tag, and without a trailer.
     pub fn with_tag(op: &Op<'_>, tag: Option<RequestTag>, places: &DatabaseMaps) -> OwnedOp {
         let body: usize = op.args.iter().map(|arg| arg.len() + 4).sum();
         let mut encoded = Vec::with_capacity(HEAD + TAG + 4 + body + size_of::<Epoch>());
@@ -423,9 +436,9 @@ impl OwnedOp {
         self.encoded[..2].copy_from_slice(&partition.0.to_le_bytes());
     }
 
-    /// Appends the epoch of the partition to which the operation was routed. Only level 6 and later understand it.
-    pub fn note_epoch(&mut self, epoch: Epoch) {
-        self.encoded.extend_from_slice(&epoch.0.to_le_bytes());
+    /// Appends a [`Trailer`] to an operation that has none.
+    pub fn add_trailer(&mut self, epoch: Epoch, chain: Option<ChainId>, needs: &[u64]) {
+        Trailer::encode(&mut self.encoded, epoch, chain, needs);
     }
 
     /// Records that the operation was sent to a node that never reported its outcome.
@@ -581,10 +594,7 @@ impl<'a> EncodedOp<'a> {
             let len = rest.u32()? as usize;
             args.push(rest.take(len)?);
         }
-        let noted_epoch: Option<Epoch> = rest.u64().map(Epoch);
-        if !rest.0.is_empty() {
-            return None;
-        }
+        let trailer: Trailer<'a> = Trailer::decode(rest.0)?;
         let spec = command::resolve(&args).ok()?;
         let proto = if flags & FLAG_RESP3 != 0 { Proto::Resp3 } else { Proto::Resp2 };
         let may_have_run = flags & FLAG_MAY_HAVE_RUN != 0;
@@ -600,7 +610,7 @@ impl<'a> EncodedOp<'a> {
             no_touch,
             is_cancellable: flags & FLAG_WAITS != 0,
             args,
-            noted_epoch,
+            trailer,
         })
     }
 }

@@ -27,7 +27,8 @@
 //! A forgotten request is answered as in doubt, and is never executed again.
 //!
 //! From level 6 on, nodes tag all writes that they forward. A table keeps their requests apart from those of clients, with
-//! a limit and a forgetting time of their own, so that neither kind of traffic makes the table forget the other.
+//! a limit and a forgetting time of their own, so that neither kind of traffic makes the table forget the other. From level 7
+//! on, the same holds for the replies to the reads that precede such writes.
 
 mod ledger;
 
@@ -40,6 +41,14 @@ pub const WINDOW_MAX: usize = 1_024;
 pub const REPLY_BYTES_MAX: usize = 64 << 10;
 /// Nodes number the writes that they forward from here on, which tells their requests from those of clients.
 pub const NODE_REQUESTS_FROM: u64 = 1 << 63;
+/// Nodes number their reads from here on.
+pub const NODE_READS_FROM: u64 = NODE_REQUESTS_FROM + (1 << 62);
+/// A primary keeps no further reply to a read once such replies take this much memory. That is a quarter of a table's limit for
+/// them, so no replica has to drop one.
+pub const READS_BYTES_MAX: usize = 2 << 20;
+/// The reply to a forwarded operation that its primary has returned without running it. It is not valid RESP. A table keeps it like
+/// any reply, until the operation runs.
+pub const RETURNED: &[u8] = b"!\r\n";
 /// The memory for the requests of nodes, as a multiple of [`DedupLimits::bytes_max`].
 const NODE_BYTES_FACTOR: usize = 2;
 /// The length of a [`RequestTag::name`].
@@ -61,10 +70,16 @@ pub struct RequestTag {
 }
 
 impl RequestTag {
-    /// Whether a node has given this tag to a write that it forwards.
+    /// Whether a node has given this tag to an operation that it forwards.
     #[inline]
     pub fn is_of_node(&self) -> bool {
         self.request >= NODE_REQUESTS_FROM
+    }
+
+    /// Whether a node has given this tag to a read.
+    #[inline]
+    pub fn is_of_read(&self) -> bool {
+        self.request >= NODE_READS_FROM
     }
 
     /// Names the request for [`DedupTable::release`]: the client and the number, both little-endian.
@@ -128,8 +143,14 @@ pub struct DedupDecodeError;
 /// The exactly-once state of one partition.
 #[derive(Clone, Debug)]
 pub struct DedupTable {
-    of_clients: Ledger,
-    of_nodes: Ledger,
+    /// The requests of clients, the writes of nodes, and the reads of nodes.
+    ledgers: [Ledger; 3],
+}
+
+/// The ledger of a request.
+#[inline]
+fn ledger_of(request: u64) -> usize {
+    usize::from(request >= NODE_REQUESTS_FROM) + usize::from(request >= NODE_READS_FROM)
 }
 
 impl Default for DedupTable {
@@ -142,20 +163,17 @@ impl DedupTable {
     /// An empty table.
     pub fn new(limits: DedupLimits) -> DedupTable {
         let bytes_max: usize = limits.bytes_max.saturating_mul(NODE_BYTES_FACTOR);
-        DedupTable {
-            of_clients: Ledger::new(limits),
-            of_nodes: Ledger::new(DedupLimits { bytes_max, ..limits }),
-        }
+        DedupTable { ledgers: [limits, DedupLimits { bytes_max, ..limits }, limits].map(Ledger::new) }
     }
 
     #[inline]
     fn ledger(&self, request: u64) -> &Ledger {
-        if request >= NODE_REQUESTS_FROM { &self.of_nodes } else { &self.of_clients }
+        &self.ledgers[ledger_of(request)]
     }
 
     #[inline]
     fn ledger_mut(&mut self, request: u64) -> &mut Ledger {
-        if request >= NODE_REQUESTS_FROM { &mut self.of_nodes } else { &mut self.of_clients }
+        &mut self.ledgers[ledger_of(request)]
     }
 
     /// Whether the write may run. `now_ms` is the reading of the partition's hybrid clock in wall
@@ -164,10 +182,31 @@ impl DedupTable {
         self.ledger(tag.request).check(tag, now_ms)
     }
 
-    /// Like [`check`](DedupTable::check), for a client that marks its retries, and whose writes must run in order.
+    /// Like [`check`](DedupTable::check), for a client that marks its retries, and whose writes must run in order. A
+    /// write that was [returned](RETURNED) may run after later ones.
     #[inline]
     pub fn check_in_order(&self, tag: &RequestTag, now_ms: u64, is_retry: bool) -> Verdict<'_> {
         self.ledger(tag.request).check_in_order(tag, now_ms, is_retry)
+    }
+
+    /// What the table knows of a request, whenever it was sent: [`Verdict::Fresh`] means nothing.
+    #[inline]
+    pub fn find(&self, client: ClientId, request: u64) -> Verdict<'_> {
+        self.ledger(request).find(client, request)
+    }
+
+    /// The number below which a node has acknowledged all its reads.
+    pub fn acknowledged_reads(&self, client: ClientId) -> u64 {
+        self.ledger(NODE_READS_FROM).floor(client).unwrap_or(NODE_READS_FROM)
+    }
+
+    /// If the table has the write with this tag or a later one, removes those writes and all reads of the tag's node. The table
+    /// then gives wrong verdicts on that node, so it can only serve as a buffer.
+    #[inline]
+    pub fn discard_from(&mut self, tag: &RequestTag) {
+        if self.ledger_mut(tag.request).truncate(tag.client, tag.request) {
+            self.ledger_mut(NODE_READS_FROM).remove(tag.client);
+        }
     }
 
     /// Records that a write ran. The primary calls this when it executes the write, and the other replicas when the
@@ -177,17 +216,18 @@ impl DedupTable {
         self.ledger_mut(update.request).record(update);
     }
 
-    /// Removes the client of `tag`. Calls `visit` for each of its requests that precedes the tag's request, and that the
-    /// tag does not acknowledge. The table then gives wrong verdicts on that client, so it can only serve as a buffer.
-    pub fn drain_before(&mut self, tag: &RequestTag, visit: &mut dyn FnMut(u64, &[u8])) {
-        self.ledger_mut(tag.request).drain(tag.client, tag.acknowledged_below..tag.request, visit);
+    /// Removes the node that has sent `update`. Calls `visit` for its reads, and for its writes that precede `update` and that are
+    /// not acknowledged. The table then gives wrong verdicts on that node, so it can only serve as a buffer.
+    pub fn drain_before(&mut self, update: &DedupUpdate<'_>, visit: &mut dyn FnMut(DedupUpdate<'_>)) {
+        self.acknowledge(update.client, update.acknowledged_below);
+        self.ledger_mut(NODE_READS_FROM).drain(update, u64::MAX, visit);
+        self.ledger_mut(NODE_REQUESTS_FROM).drain(update, update.request, visit);
     }
 
     /// Forgets all replies, but remembers that their requests ran. Retries are then answered as in doubt.
     /// [Merging](DedupTable::merge) the table of another replica restores the replies that it has.
     pub fn forget_replies(&mut self) {
-        self.of_clients.forget_replies();
-        self.of_nodes.forget_replies();
+        self.ledgers.iter_mut().for_each(Ledger::forget_replies);
     }
 
     /// Drops the replies to a client's requests below `below`: the client has received them.
@@ -200,7 +240,7 @@ impl DedupTable {
     pub fn release(&mut self, requests: &[u8]) -> bool {
         let (mut rest, before) = (Rest(requests), self.bytes());
         while let (Ok(client), Ok(request)) = (rest.u64(), rest.u64()) {
-            self.of_nodes.release(ClientId(client), request);
+            self.ledger_mut(request.max(NODE_REQUESTS_FROM)).release(ClientId(client), request);
         }
         self.bytes() < before
     }
@@ -208,39 +248,40 @@ impl DedupTable {
     /// Forgets up to `count_max` clients that have exceeded the idle time at `now_ms`, and returns how many. Each
     /// replica can do this independently, because its verdicts stay correct.
     pub fn forget_idle(&mut self, now_ms: u64, count_max: usize) -> usize {
-        let forgotten: usize = self.of_clients.forget_idle(now_ms, count_max);
-        forgotten + self.of_nodes.forget_idle(now_ms, count_max - forgotten)
+        self.ledgers.iter_mut().fold(0, |count, ledger| count + ledger.forget_idle(now_ms, count_max - count))
     }
 
     /// The number of clients that the table tracks, including nodes.
     pub fn client_count(&self) -> usize {
-        self.of_clients.client_count() + self.of_nodes.client_count()
+        self.ledgers.iter().map(Ledger::client_count).sum()
     }
 
     /// The number of bytes taken by replies and bookkeeping, roughly.
     pub fn bytes(&self) -> usize {
-        self.of_clients.bytes() + self.of_nodes.bytes()
+        self.ledgers.iter().map(Ledger::bytes).sum()
+    }
+
+    /// The part of [`DedupTable::bytes`] that belongs to reads.
+    pub fn read_bytes(&self) -> usize {
+        self.ledger(NODE_READS_FROM).bytes()
     }
 
     /// Forgets everything, for example when the node drops the partition or the partition restarts empty.
     pub fn clear(&mut self) {
-        *self = DedupTable::new(self.of_clients.limits());
+        *self = DedupTable::new(self.ledgers[0].limits());
     }
 
     /// Merges the state of another replica, for example from a snapshot. Newer local entries, from updates that
     /// overtook the snapshot, are kept. Replies that were forgotten locally are restored.
     pub fn merge(&mut self, other: &DedupTable) {
-        self.of_clients.merge(&other.of_clients);
-        self.of_nodes.merge(&other.of_nodes);
+        self.ledgers.iter_mut().zip(&other.ledgers).for_each(|(ledger, other)| ledger.merge(other));
     }
 
-    /// Appends the whole table, for a snapshot. The part for nodes only follows if it was ever used, so builds below
-    /// level 6 never meet it.
+    /// Appends the whole table, for a snapshot. The unused ledgers at its end are left out, so no build meets a
+    /// ledger of a later level.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        self.of_clients.encode(out);
-        if !self.of_nodes.is_unused() {
-            self.of_nodes.encode(out);
-        }
+        let last: usize = self.ledgers.iter().rposition(|ledger| !ledger.is_unused()).unwrap_or(0);
+        self.ledgers[..=last].iter().for_each(|ledger| ledger.encode(out));
     }
 
     /// Decodes a whole table. The result respects `limits`, even if the encoded table is larger.
@@ -249,11 +290,13 @@ impl DedupTable {
     /// Fails if the bytes aren't a table.
     pub fn decode(bytes: &[u8], limits: DedupLimits) -> Result<DedupTable, DedupDecodeError> {
         let (mut table, mut rest) = (DedupTable::new(limits), Rest(bytes));
-        table.of_clients.decode(&mut rest)?;
-        if !rest.0.is_empty() {
-            table.of_nodes.decode(&mut rest)?;
+        for ledger in &mut table.ledgers {
+            ledger.decode(&mut rest)?;
+            if rest.0.is_empty() {
+                return Ok(table);
+            }
         }
-        if rest.0.is_empty() { Ok(table) } else { Err(DedupDecodeError) }
+        Err(DedupDecodeError)
     }
 }
 
@@ -416,7 +459,7 @@ mod tests {
     fn a_forgotten_clients_old_request_is_in_doubt_and_its_new_one_is_not() {
         let mut table = table();
         run(&mut table, ALICE, 0, 1_000, b"+OK\r\n");
-        let later = 1_000 + LISTED_EVERY_MS + table.of_clients.limits().idle_ms + 1;
+        let later = 1_000 + LISTED_EVERY_MS + table.ledgers[0].limits().idle_ms + 1;
         assert_eq!(wait(&mut table, 1_000, later - 1), 0);
         assert_eq!(table.forget_idle(later, 10), 1);
         let mut again = tag(ALICE, 0);

@@ -44,6 +44,10 @@ id! {
     ClientId(u64), "{:016x}"
 }
 id! {
+    /// Identifies forwarded operations of one connection, of which a primary runs none after it has returned one.
+    ChainId(u64), "{:016x}"
+}
+id! {
     /// One of [`SLOT_COUNT`] key slots, as in Redis Cluster.
     Slot(u16), "slot {}"
 }

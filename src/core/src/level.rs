@@ -145,6 +145,8 @@ impl Level {
     pub const IDLE_DEADLINES: Level = Level(7);
     /// From this level on, the cursor of a SCAN states how many partitions the next page is expected to need.
     pub const SCAN_ESTIMATES: Level = Level(7);
+    /// From this level on, a primary keeps the replies to forwarded reads, so that a write need not wait for those reads.
+    pub const KEPT_READS: Level = Level(7);
 
     /// The next level.
     pub fn next(self) -> Level {

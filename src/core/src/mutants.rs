@@ -220,6 +220,10 @@ pub enum Mutant {
     AbortWakesNoPop,
     /// A write is forwarded while an earlier read of its connection and its key may still have to be repeated.
     RepeatOvertaken,
+    /// A primary runs a write although it could not keep the reply to a read that the write names.
+    RunWithoutKeptRead,
+    /// A primary runs the operations that follow a write which it has returned.
+    OvertakeReturned,
     /// The reply to a forwarded read overtakes an earlier reply on the same key that is held back.
     OvertakeHeldReply,
     /// The reply to a forwarded write without effects is not recorded with the next write of its node.

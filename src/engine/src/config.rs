@@ -60,6 +60,8 @@ pub struct EngineConfig {
     /// Maximum number of operations that are parked (queued until they can run) or forwarded; further ones are refused. The
     /// [budgets](ringdove_core::flow) of the nodes slow clients down long before that.
     pub waiting_max: usize,
+    /// The longest reply to a forwarded read that a primary replicates, so that a later write need not wait for the read.
+    pub kept_reply_bytes_max: usize,
     /// Maximum number of expired entries that one sweep deletes, summed over all partitions that it visits.
     pub sweep_budget: usize,
     /// If set, the defragmenter moves all data this often, even if no memory is wasted. The simulator tests the moves that way.
@@ -133,6 +135,7 @@ impl Default for EngineConfig {
             handover_us_max: 2_000_000,
             digest_period_us: 30_000_000,
             waiting_max: 2_000_000,
+            kept_reply_bytes_max: 8 << 10,
             sweep_budget: 5_000,
             move_period_us: None,
             keeps_journal: false,

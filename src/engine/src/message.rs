@@ -506,11 +506,11 @@ pub enum Message<'a> {
     ClaimSeeds(Vec<SocketAddr>),
     /// A step of a cut.
     Cut(CutId, Box<CutStep>),
-    /// The sender has received the replies to these writes, so the replicas need not keep those replies any longer.
+    /// The sender has received the replies to these operations, so the replicas need not keep those replies any longer.
     RepliesReceived {
         /// The partition.
         partition: PartitionId,
-        /// The [names](ringdove_core::dedup::RequestTag::name) of the writes.
+        /// The [names](ringdove_core::dedup::RequestTag::name) of the operations.
         #[serde(serialize_with = "at_once")]
         requests: &'a [u8],
     },

@@ -6,10 +6,11 @@
 //! keeps later operations from overtaking an operation that has to be sent again.
 //!
 //! If a link is lost, the unanswered reads and exactly-once writes that were sent over it are repeated. `tags.rs` makes every
-//! forwarded write an exactly-once write, `lines.rs` keeps writes from overtaking reads, and `departures.rs` stops the
+//! forwarded write an exactly-once write, `lines.rs` and `chain.rs` keep repeated reads from seeing later writes, and `departures.rs` stops the
 //! repetition for clients that have gone. Below level 6, only scripts get tags, and other writes fail with an unknown outcome.
 
 mod blocking;
+pub(crate) mod chain;
 mod departures;
 pub(crate) mod lines;
 mod received;
@@ -18,8 +19,8 @@ mod routes;
 pub(crate) mod tags;
 
 use crate::router::blocking::Blocking;
+use crate::router::chain::Link;
 use crate::router::departures::Departures;
-use crate::router::lines::Claim;
 use crate::router::received::{ReceivedReplies, SHORT_BYTES_MAX};
 use crate::router::relays::Relays;
 use crate::router::routes::Routes;
@@ -57,8 +58,8 @@ pub struct Forwarded {
     pub is_cancelled: bool,
     /// The operation's position on its route; `None` if the operation need not keep its order.
     pub(crate) ticket: Option<Ticket>,
-    /// What later operations of the connection may have to wait for.
-    pub(crate) claim: Option<Claim>,
+    /// The operation's part in the chain of its connection, if it has one.
+    pub(crate) link: Option<Link>,
     pub(crate) tagging: Tagging,
 }
 
@@ -75,7 +76,7 @@ impl Forwarded {
             extension_us: 0,
             is_cancelled: false,
             ticket: None,
-            claim: None,
+            link: None,
             tagging: Tagging::None,
         }
     }
@@ -205,17 +206,43 @@ impl Router {
 
     /// Removes and returns the operation that `from` has answered; `None` if no such operation was sent to `from`.
     pub fn answered(&mut self, from: NodeId, id: u64) -> Option<Forwarded> {
-        let answered: Option<Forwarded> = match self.forwarded.entry(id) {
+        let mut answered: Option<Forwarded> = match self.forwarded.entry(id) {
             Entry::Occupied(entry) if entry.get().to == from => Some(entry.remove()),
             _ if self.blocking.get(id).is_some_and(|blocking| blocking.to == from) => {
                 self.blocking.remove(id)
             }
             _ => None,
         };
-        if let Some(forwarded) = &answered {
-            self.ended(forwarded);
+        if let Some(forwarded) = &mut answered
+            && !self.ended(forwarded)
+            && matches!(forwarded.tagging, Tagging::Window(numbered) if numbered.is_read())
+        {
+            // No replica has the reply, and the next read acknowledges it to the primary.
+            forwarded.tagging = Tagging::None;
         }
         answered
+    }
+
+    /// Notes that `from` has returned an operation. Returns its partition, or `None` if no operation of a chain was sent to `from`
+    /// with this id.
+    pub(crate) fn returned(&mut self, from: NodeId, id: u64) -> Option<PartitionId> {
+        let forwarded: &mut Forwarded = self.forwarded.get_mut(&id).filter(|it| it.to == from)?;
+        let link: Link = std::mem::replace(forwarded.link.as_mut()?, Link::Returned);
+        if let (ReplyTo::Local(request_id), Link::Needs | Link::Follows) = (forwarded.reply_to, link) {
+            self.routes.returned(forwarded.partition(), request_id.sink, id, link);
+        }
+        Some(forwarded.partition())
+    }
+
+    /// Takes the returned operations of a connection in the order of sending, if they can be sent again.
+    pub(crate) fn take_returned(&mut self, partition: PartitionId, sink: u64) -> Vec<Forwarded> {
+        let ids: Vec<u64> = self.routes.route(partition).lines.take_returned(sink);
+        let taken: Vec<Forwarded> =
+            ids.into_iter().filter_map(|id| self.answered(self.forwarded.get(&id)?.to, id)).collect();
+        if !taken.is_empty() {
+            self.routes.route(partition).lines.restart_chain(sink);
+        }
+        taken
     }
 
     /// The member that is currently relaying operations on this partition. Later operations must not overtake them.
@@ -228,12 +255,9 @@ impl Router {
         self.relayed.keys().for_each(|&partition| self.routes.drain(partition));
     }
 
-    /// Updates the counts for an operation that is no longer in flight.
-    fn ended(&mut self, forwarded: &Forwarded) {
+    /// Updates the counts for an operation that is no longer in flight. Returns whether a write has needed it.
+    fn ended(&mut self, forwarded: &Forwarded) -> bool {
         let partition = forwarded.partition();
-        if forwarded.ticket.is_some() {
-            self.routes.ended(partition, forwarded);
-        }
         if forwarded.to != forwarded.primary
             && let Some((_, count)) = self.relayed.get_mut(&partition)
         {
@@ -242,6 +266,7 @@ impl Router {
                 self.relayed.remove(&partition);
             }
         }
+        forwarded.ticket.is_some() && self.routes.ended(partition, forwarded)
     }
 
     /// Takes all operations sent to `node`, in the order they were sent.
@@ -287,7 +312,7 @@ impl Router {
         let mut taken: Vec<_> = self.forwarded.extract_if(|_, forwarded| which(forwarded)).collect();
         taken.extend(blocking.into_iter().filter_map(|id| Some((id, self.blocking.remove(id)?))));
         taken.sort_unstable_by_key(|&(id, _)| id);
-        taken.iter().for_each(|(_, forwarded)| self.ended(forwarded));
+        taken.iter().for_each(|(_, forwarded)| _ = self.ended(forwarded));
         taken.into_iter().map(|(_, forwarded)| forwarded).collect()
     }
 

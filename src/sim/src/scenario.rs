@@ -129,6 +129,8 @@ const SECOND_US: u64 = 1_000_000;
 const LANES_MAX: u64 = 4;
 /// The range of the limit from which work runs in a job. It is so low that small commands and records exceed it.
 const SHORT_STEPS: (u64, u64) = (300, 5_000);
+/// The longest reply to a read that a primary keeps in some runs, so that it often has to return writes.
+const KEPT_REPLY_BYTES: usize = 24;
 /// The longest job while faults are injected.
 const LONG_JOB_US: u64 = 6 * SECOND_US;
 /// The maximum delay with which a lane receives a new partition table after the first lane.
@@ -303,6 +305,9 @@ impl Run {
         }
         terms.draw_links(&mut Random::new(scenario.seed ^ 0x11_4C));
         terms.draw_pauses(&mut Random::new(scenario.seed ^ 0xDE_AD), has_import);
+        if Random::new(scenario.seed ^ 0x4E_AD).per_million(400_000) {
+            terms.engine.kept_reply_bytes_max = KEPT_REPLY_BYTES;
+        }
         terms.allow_long_members();
         crate::trace::set_place(0, None);
         tracing::info!(?terms, "scenario");

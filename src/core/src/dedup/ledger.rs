@@ -1,10 +1,10 @@
 //! The requests that have run and their replies, within one limit on memory.
 
-use super::{DedupDecodeError, DedupLimits, DedupUpdate, RequestTag, Rest, Verdict, WINDOW_MAX, kept};
+use super::{DedupDecodeError, DedupLimits, DedupUpdate, RequestTag, Rest, Verdict, kept};
+use super::{NODE_READS_FROM, RETURNED, WINDOW_MAX};
 use crate::ids::ClientId;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Range;
 
 /// A client's position in the LRU order is updated at most this often.
 pub(super) const LISTED_EVERY_MS: u64 = 1_000;
@@ -40,7 +40,7 @@ pub(super) struct Ledger {
 
 /// The exactly-once state of one client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Window {
+pub(super) struct Window {
     /// When the table began to track this client. Every request that ran since then is in `ran` or below `floor`.
     since_ms: u64,
     used_ms: u64,
@@ -95,16 +95,33 @@ impl Ledger {
         self.clients.is_empty() && self.forgot_ms.is_none()
     }
 
+    #[inline]
+    pub(super) fn find(&self, client: ClientId, request: u64) -> Verdict<'_> {
+        self.clients.get(&client).and_then(|window| window.verdict(request)).unwrap_or(Verdict::Fresh)
+    }
+
+    /// The number below which the requests of a known client are forgotten.
+    #[inline]
+    pub(super) fn floor(&self, client: ClientId) -> Option<u64> {
+        self.clients.get(&client).map(|window| window.floor)
+    }
+
+    /// Removes the requests of a client from `request` on, unless that request is forgotten. Returns whether there were any.
+    #[inline]
+    pub(super) fn truncate(&mut self, client: ClientId, request: u64) -> bool {
+        let (window, before) = (self.clients.get_mut(&client).filter(|it| request >= it.floor), self.bytes);
+        if let Some(window) = window {
+            while let Some((_, reply)) = window.ran.pop_back_if(|(last, _)| *last >= request) {
+                self.bytes -= ENTRY_BYTES + reply.len();
+            }
+        }
+        self.bytes < before
+    }
+
     pub(super) fn check(&self, tag: &RequestTag, now_ms: u64) -> Verdict<'_> {
         let window = self.clients.get(&tag.client);
-        if let Some(window) = window {
-            if tag.request < window.floor {
-                return Verdict::Forgotten;
-            }
-            if let Ok(at) = window.find(tag.request) {
-                let reply = &window.ran[at].1;
-                return if reply.is_empty() { Verdict::Forgotten } else { Verdict::Duplicate(reply) };
-            }
+        if let Some(verdict) = window.and_then(|window| window.verdict(tag.request)) {
+            return verdict;
         }
         let sent_ms = now_ms.saturating_sub(u64::from(tag.age_ms) + self.limits.age_margin_ms);
         let known = window.is_some_and(|window| sent_ms > window.since_ms);
@@ -122,6 +139,7 @@ impl Ledger {
         }
         match self.check(tag, if is_retry { now_ms } else { u64::MAX }) {
             Verdict::Fresh if is_retry && !is_latest => Verdict::Forgotten,
+            Verdict::Duplicate(RETURNED) => Verdict::Fresh,
             verdict => verdict,
         }
     }
@@ -146,17 +164,16 @@ impl Ledger {
         }
     }
 
-    /// Removes a client without a trace, and calls `visit` for those of its requests that are in `requests`.
+    /// Removes the client of `later` without a trace, and calls `visit` for its requests below `end`, with the time of `later`.
     pub(super) fn drain(
         &mut self,
-        client: ClientId,
-        requests: Range<u64>,
-        visit: &mut dyn FnMut(u64, &[u8]),
+        later: &DedupUpdate<'_>,
+        end: u64,
+        visit: &mut dyn FnMut(DedupUpdate<'_>),
     ) {
-        for (request, reply) in self.remove(client).iter().flat_map(|window| &window.ran) {
-            if requests.contains(request) {
-                visit(*request, reply);
-            }
+        let Some(window) = self.remove(later.client) else { return };
+        for &(request, ref reply) in window.ran.iter().take_while(|(request, _)| *request < end) {
+            visit(DedupUpdate { request, acknowledged_below: window.floor, reply, ..*later });
         }
     }
 
@@ -348,7 +365,7 @@ impl Ledger {
         self.forgot_ms = self.forgot_ms.max(self.remove(client).map(|window| window.used_ms));
     }
 
-    fn remove(&mut self, client: ClientId) -> Option<Window> {
+    pub(super) fn remove(&mut self, client: ClientId) -> Option<Window> {
         let window: Window = self.clients.remove(&client)?;
         self.by_use.remove(&(window.listed_ms, client));
         self.bytes -=
@@ -373,7 +390,9 @@ impl Window {
         let reply = kept(update.reply);
         let mut taken = reply.len() as isize;
         match self.find(update.request) {
-            Ok(at) if self.ran[at].1.is_empty() => self.ran[at].1 = Reply::from_slice(reply),
+            Ok(at) if matches!(&self.ran[at].1[..], [] | RETURNED) => {
+                taken -= std::mem::replace(&mut self.ran[at].1, Reply::from_slice(reply)).len() as isize;
+            }
             Ok(_) => taken = 0,
             Err(at) => {
                 let entry = (update.request, Reply::from_slice(reply));
@@ -385,11 +404,21 @@ impl Window {
                 taken += ENTRY_BYTES as isize;
             }
         }
-        if self.ran.len() > WINDOW_MAX {
+        if self.ran.len() > WINDOW_MAX && update.request < NODE_READS_FROM {
             let oldest = self.ran[0].0;
             taken -= self.raise_floor(oldest.saturating_add(1)) as isize;
         }
         taken - freed
+    }
+
+    /// The verdict on a request, unless the request is unknown.
+    #[inline]
+    fn verdict(&self, request: u64) -> Option<Verdict<'_>> {
+        if request < self.floor {
+            return Some(Verdict::Forgotten);
+        }
+        let reply: &Reply = &self.ran[self.find(request).ok()?].1;
+        Some(if reply.is_empty() { Verdict::Forgotten } else { Verdict::Duplicate(reply) })
     }
 
     /// Whether `request` is higher than all requests that are known to have run.

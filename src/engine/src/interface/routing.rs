@@ -181,7 +181,7 @@ impl Engine {
         let is_earlier = |sent: Epoch| table.assignment(op.partition()).is_some_and(|held| sent < held.epoch);
         (op.map_name().is_swappable() && op.moved_to(table).is_some())
             || (matches!(reply_to, ReplyTo::Node(..))
-                && opened.noted_epoch.is_some_and(is_earlier)
+                && opened.trailer.epoch().is_some_and(is_earlier)
                 && !mutation.is(Mutant::RunInLaterEpoch))
     }
 

@@ -117,7 +117,7 @@ impl Backend for EngineSink<'_> {
             ClientRequest::Depart { has_writes } => {
                 node.ops.router.departures.note(connection.0);
                 if has_writes {
-                    node.ops.router.routes.drain_deferring(connection.0);
+                    node.ops.router.routes.drain_unsent(connection.0);
                     node.ops.abandon_writes(&mut node.cx);
                 }
             }

@@ -19,8 +19,10 @@ impl Engine {
         let (view, swapped) = (&self.node.cx.view, &mut self.node.ops.waiting.swapped);
         let op: EncodedOp<'_> = parked.op.encoded();
         let (has_moved, tag) = (op.moved_to(&view.table).is_some(), op.tag());
-        let unsettled: Option<RequestTag> =
-            tag.filter(|_| op.may_have_run() && !view.config.mutation.is(Mutant::RepeatAfterSwap));
+        // A later write may have recorded the reply to a read.
+        let unsettled: Option<RequestTag> = tag.filter(|tag| {
+            (op.may_have_run() || tag.is_of_read()) && !view.config.mutation.is(Mutant::RepeatAfterSwap)
+        });
         let is_collected: bool = has_moved || swapped.collects(op.map_name());
         match unsettled {
             None if is_collected => {
@@ -49,7 +51,7 @@ impl Engine {
         None
     }
 
-    /// Handles the answer to the step that settles a write.
+    /// Handles the answer to the step that settles a write, or a read that has a tag.
     pub(super) fn write_settled(&mut self, step: StepId, reply: ReplyBytes) {
         let Node { cx, ops, .. } = &mut self.node;
         let Some(mut parked) = ops.waiting.swapped.take_settled(step) else { return };
@@ -61,7 +63,8 @@ impl Engine {
             parked.op.clear_tag();
             ops.waiting.swapped.keep(parked);
         } else {
-            ops.refuse(cx, parked.reply_to, parked.partition(), Refusal::InDoubt { age_us: 0 });
+            let refusal = Refusal::of(parked.op.encoded().writes(), WaitReason::Rerouting);
+            ops.refuse(cx, parked.reply_to, parked.partition(), refusal);
         }
     }
 

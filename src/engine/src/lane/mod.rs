@@ -151,6 +151,11 @@ impl Lane {
             purposes.replication_logs += replica.tail.memory_bytes() as u64;
             purposes.saved_replies += replica.dedup.bytes() as u64;
         }
+        for partition in &self.partitions {
+            if let Role::Primary(primary) = &partition.role {
+                purposes.saved_replies += primary.unrecorded_bytes() as u64;
+            }
+        }
         purposes
     }
 

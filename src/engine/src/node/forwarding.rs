@@ -4,17 +4,19 @@ use super::{Context, Node, Operations};
 use crate::context::NodeView;
 use crate::partition::primary::Executed;
 use crate::router::Forwarded;
-use crate::router::lines::{Awaited, Claim, Deferred};
+use crate::router::chain::Link;
+use crate::router::lines::{Awaited, Claim, Deferred, Keys, Needs};
 use crate::router::tags::{ExpectedReply, Numbered, Tagging, Window};
-use crate::waiting::{Parked, ReplyTo, StepId, WaitReason};
+use crate::waiting::{Parked, ReplyTo, StepId, Ticket, WaitReason};
 use ringdove_commands::command::Flags;
 use ringdove_commands::command::distributed::Request;
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes, append_error};
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::{Epoch, Level, PartitionId};
+use ringdove_core::ids::{ChainId, Epoch, Level, PartitionId};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::RequestId;
+use ringdove_core::random::next_random;
 use ringdove_core::table::Assignment;
 use std::collections::VecDeque;
 
@@ -54,6 +56,25 @@ impl Order {
     }
 }
 
+/// How an operation is sent.
+struct Admission {
+    tag: Option<RequestTag>,
+    tagging: Tagging,
+    link: Option<Link>,
+    needs: Needs,
+    /// Whether later writes of its connection may need the operation's reply.
+    may_be_needed: bool,
+}
+
+/// Whether a read may get a number, so that a later write can follow at once. No write follows a tentative read. A read that is sent
+/// again gets no new number, because that would acknowledge the numbered reads behind it.
+#[inline]
+fn may_number_read(op: &Op<'_>) -> bool {
+    !(op.spec.is_write() || op.is_tentative || op.is_unordered || op.spec.flags.has(Flags::OBSERVER))
+        && op.exactly_once.is_none()
+        && op.trailer.epoch().is_none()
+}
+
 /// Whether the node has to give an operation a tag, so that it can repeat the operation.
 #[inline]
 fn needs_tag(view: &NodeView, op: &Op<'_>, request_id: RequestId) -> bool {
@@ -73,7 +94,7 @@ fn runs_scripts(view: &NodeView, op: &Op<'_>) -> bool {
 }
 
 impl Operations {
-    /// Returns the tag with which an operation is sent, unless the operation has to be deferred.
+    /// Decides how an operation is sent, unless the operation has to wait.
     #[inline(always)]
     fn admit(
         &mut self,
@@ -82,7 +103,7 @@ impl Operations {
         request_id: RequestId,
         order: Order,
         is_relayed: bool,
-    ) -> Result<(Option<RequestTag>, Tagging), Unsent> {
+    ) -> Result<Admission, Unsent> {
         let (view, router, sink): (&NodeView, _, u64) = (&cx.view, &mut self.router, request_id.sink);
         let (is_new, mutation) = (needs_tag(view, op, request_id), view.config.mutation);
         let route = router.routes.route(op.partition);
@@ -90,39 +111,98 @@ impl Operations {
             op.exactly_once.and_then(|tag| Window::number_in(view, tag)).filter(|_| order == Order::Routed);
         let has_departed = || router.departures.includes(ReplyTo::Local(request_id));
         let follows_reads = || op.spec.is_write() && !mutation.is(Mutant::RepeatOvertaken) && !has_departed();
+        let may_chain: bool = view.table.level >= Level::KEPT_READS
+            && order == Order::Routed
+            && !(is_relayed || op.is_cancellable || op.spec.flags.has(Flags::DISTRIBUTED));
+        let (mut link, mut needs, mut keys) = (None, Needs::new(), None);
         // A primary only keeps the order among the writes of the window.
         let follows_writes: bool = order == Order::Blocking && op.spec.is_write() && !op.is_unordered;
-        if order != Order::Free
-            && (route.lines.holds_back(sink, || (is_relayed || follows_reads()).then(|| Claim::of(op)))
-                || (follows_writes && route.window.has_write_of(sink)))
-        {
+        let mut must_wait: bool = follows_writes && route.windows.writes.has_write_of(sink);
+        if let Some(line) = route.lines.of(sink).filter(|_| order != Order::Free) {
+            link = line.is_chained().then_some(Link::Follows);
+            must_wait |= line.has_unsent() || (link.is_some() && !may_chain);
+            if !must_wait && (is_relayed || follows_reads()) {
+                let may_need: bool = may_chain && (resent.is_some() || (is_new && line.has_room_for_needs()));
+                match line.needs(keys.insert(Keys::of(op))) {
+                    Some(found) if found.is_empty() => keys = None,
+                    Some(found) if may_need => (link, needs) = (Some(Link::Needs), found),
+                    _ => must_wait = true,
+                }
+            }
+        }
+        if keys.is_some() {
+            route.windows.expect_needs();
+        }
+        if must_wait {
             if resent.is_none() {
                 return Err(Unsent::Deferred(Awaited::Answer));
             }
-            // No write with a higher number may precede this one, so the whole route waits.
+            // No operation with a higher number may precede this one, so the whole route waits.
             router.routes.drain(op.partition);
             return Err(Unsent::Parked(WaitReason::Order));
         }
+        let unnumbered =
+            |tag, tagging| Admission { tag, tagging, link, needs: Needs::new(), may_be_needed: false };
         if order != Order::Routed && is_new {
-            return Ok((Some(route.slots.issue(view, op.partition)), Tagging::Slot));
+            return Ok(unnumbered(Some(route.slots.issue(view, op.partition)), Tagging::Slot));
         }
-        if !is_new && resent.is_none() {
-            return Ok((op.exactly_once, Tagging::None));
+        let known: Option<(u64, RequestTag)> = match may_chain && may_number_read(op) {
+            true => route.windows.issue_read(view),
+            false => resent.zip(op.exactly_once),
+        };
+        if !is_new && known.is_none() {
+            return Ok(unnumbered(op.exactly_once, Tagging::None));
         }
         let reply: ExpectedReply = router.reply_lengths.expect(op.spec.name);
         let is_limited: bool = view.table.level >= Level::FORWARD_TAGS && !mutation.is(Mutant::ExceedWindow);
-        let (number, tag): (u64, RequestTag) = match resent.zip(op.exactly_once) {
-            Some(earlier) => earlier,
-            None if is_limited && !route.window.has_room(reply) => {
+        let (number, tag): (u64, RequestTag) = match known {
+            Some(known) => known,
+            None if is_limited && !route.windows.writes.has_room(reply) => {
                 if !has_departed() {
                     return Err(Unsent::Deferred(Awaited::Window));
                 }
                 router.routes.drain(op.partition);
                 return Err(Unsent::Parked(WaitReason::Order));
             }
-            None => route.window.issue(view),
+            None => route.windows.writes.issue(view),
         };
-        Ok((Some(tag), Tagging::Window(Numbered { number, sink, reply })))
+        if let Some(keys) = &keys {
+            route
+                .lines
+                .of(sink)
+                .into_iter()
+                .for_each(|line| line.note_needed(keys, is_new.then_some(tag.request)));
+        }
+        let (tagging, may_be_needed) =
+            (Tagging::Window(Numbered { number, sink, reply }), may_chain && !is_new);
+        Ok(Admission { tag: Some(tag), tagging, link, needs, may_be_needed })
+    }
+
+    /// Takes the operations that the primary has returned to a connection, if they can be sent again. They lose their numbers, so
+    /// that they need not precede the writes of other connections. But no new number may precede an operation that waits to be
+    /// sent again, so they join such operations instead.
+    fn take_returned(&mut self, cx: &Context, partition: PartitionId, sink: u64) -> VecDeque<Deferred> {
+        let (view, mut taken): (&NodeView, VecDeque<Deferred>) = (&cx.view, VecDeque::new());
+        for Forwarded { reply_to, op, deadline_us, ticket, .. } in self.router.take_returned(partition, sink)
+        {
+            let parked = |op| Parked::new(reply_to, op, deadline_us, WaitReason::Order, view.now.mono_us);
+            let is_clear: bool =
+                !self.router.routes.is_closed(partition) && self.waiting.first(partition).is_none();
+            let renewed: Option<OwnedOp> =
+                op.encoded().open(&view.table.places).filter(|_| is_clear).map(|opened| {
+                    let mut renewed =
+                        OwnedOp::with_tag(&opened.as_op(), op.encoded().tag(), &view.table.places);
+                    if op.encoded().tag().is_some_and(|tag| tag.is_of_node()) {
+                        renewed.clear_tag();
+                    }
+                    renewed
+                });
+            match renewed {
+                Some(renewed) => taken.push_back(Deferred { parked: parked(renewed), is_unordered: false }),
+                None => self.give_back(ticket.unwrap_or(Ticket::LAST), parked(op), false),
+            }
+        }
+        taken
     }
 
     /// Parks the deferred operations of a route that has been closed, ahead of the later operations.
@@ -195,20 +275,22 @@ impl Node {
             return Err(Unsent::Parked(WaitReason::Rerouting));
         }
         let is_relayed: bool = to != primary;
-        let (exactly_once, tagging) = ops.admit(cx, op, request_id, order, is_relayed)?;
-        let has_claim: bool =
-            order == Order::Routed && (is_relayed || !(op.spec.is_write() || op.is_unordered));
-        let claim: Option<Claim> = has_claim.then(|| Claim::of(op));
-        let mut encoded = OwnedOp::with_tag(op, exactly_once, &cx.view.table.places);
+        let Admission { tag, tagging, link, needs, may_be_needed } =
+            ops.admit(cx, op, request_id, order, is_relayed)?;
+        let mut encoded = OwnedOp::with_tag(op, tag, &cx.view.table.places);
         if cx.view.table.level < Level::NO_TOUCH {
             encoded.clear_no_touch();
         }
-        if encoded.encoded().0.len() > OPERATION_BYTES_MAX {
+        if encoded.encoded().0.len() + size_of_val(&needs[..]) > OPERATION_BYTES_MAX {
             return Err(Unsent::TooLong);
         }
         encoded.set_relay(is_relayed);
         if cx.view.table.level >= Level::FORWARD_TAGS {
-            encoded.note_epoch(epoch);
+            let chain: Option<ChainId> = link.map(|link| {
+                let fresh = ChainId(cx.view.me.0 ^ next_random(&mut ops.router.next_id()));
+                ops.router.routes.route(partition).lines.join(request_id.sink, link, fresh)
+            });
+            encoded.add_trailer(epoch, chain, &needs);
         }
         let reply_to = ReplyTo::Local(request_id);
         if op.spec.flags.has(Flags::SCRIPT) && cx.view.table.level >= Level::SCRIPT_READS {
@@ -218,6 +300,12 @@ impl Node {
             || cx.peers.get(primary).is_some_and(|peer| peer.table_version >= cx.view.table.version);
         let ticket =
             (order == Order::Routed).then(|| ops.router.routes.sent(partition, (epoch, primary), has_table));
+        let claimed: Option<Ticket> =
+            ticket.filter(|_| is_relayed || may_be_needed || !(op.spec.is_write() || op.is_unordered));
+        if let Some(ticket) = claimed {
+            let claim = Claim::new(op, ticket, tag.filter(|_| may_be_needed).map(|tag| tag.request));
+            ops.router.routes.route(partition).lines.claim(request_id.sink, claim);
+        }
         if is_relayed
             && order == Order::Routed
             && (op.may_have_run || (op.spec.is_write() && ops.router.departures.includes(reply_to)))
@@ -227,7 +315,7 @@ impl Node {
             ops.router.routes.drain(partition);
         }
         let direct = Forwarded::new(reply_to, encoded, primary, cx.view.now.mono_us..deadline_us);
-        ops.send_forward(cx, Forwarded { to, ticket, claim, tagging, ..direct });
+        ops.send_forward(cx, Forwarded { to, ticket, link, tagging, ..direct });
         Ok(())
     }
 
@@ -244,9 +332,14 @@ impl Node {
         }
     }
 
-    /// Sends deferred operations of one connection. Returns false if the window has no room for the first of them.
+    /// Sends returned and deferred operations of one connection. Returns false if the window has no room for the first of them.
     fn send_line(&mut self, partition: PartitionId, sink: u64) -> bool {
         let mut line: VecDeque<Deferred> = self.ops.router.routes.take_line(partition, sink);
+        self.ops
+            .take_returned(&self.cx, partition, sink)
+            .into_iter()
+            .rev()
+            .for_each(|it| line.push_front(it));
         let count: usize = line.len();
         while let Some(first) = line.front() {
             if let Err(awaited) = self.end_deferral(first) {
@@ -256,6 +349,7 @@ impl Node {
             }
             line.pop_front();
         }
+        self.ops.router.routes.route(partition).lines.tidy(sink);
         true
     }
 

@@ -7,6 +7,7 @@ use crate::message::{ForwardOutcome, Message};
 use crate::router::Forwarded;
 use crate::waiting::{Gone, Parked, ReplyTo, Ticket, WaitReason};
 use ringdove_commands::op::{EncodedOp, ReplyBytes};
+use ringdove_core::dedup::RETURNED;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
@@ -134,7 +135,7 @@ impl Operations {
     }
 
     /// Keeps an operation that has to be sent again, and closes its route.
-    fn give_back(&mut self, ticket: Ticket, parked: Parked, should_pause: bool) {
+    pub(super) fn give_back(&mut self, ticket: Ticket, parked: Parked, should_pause: bool) {
         self.router.routes.close(parked.partition(), should_pause);
         self.waiting.give_back(ticket, parked);
     }
@@ -278,6 +279,12 @@ impl Operations {
         outcome: ForwardOutcome,
         reply: &[u8],
     ) {
+        if outcome == ForwardOutcome::Done
+            && reply == RETURNED
+            && let Some(partition) = self.router.returned(from, id)
+        {
+            return self.router.routes.confirm(partition, cx.view.now.mono_us);
+        }
         let Some(forwarded) = self.router.answered(from, id) else {
             cx.stats.refused.unasked += 1;
             return;

@@ -15,12 +15,13 @@
 //! - `transactions/`: transactions on several partitions, and their locks.
 //! - `observers/`: the log and the cuts that observers read, and the writes of an import to a standby.
 //! - `overtaking.rs`: which replies to other nodes keep their order.
-//! - `retries.rs`: exactly-once writes.
+//! - `retries.rs`, `chains.rs`: exactly-once writes, and the reads that precede them.
 //! - `replies.rs`, `pending.rs`: replies that are held back, and the uncommitted writes that reads wait for.
 
 mod acks;
 mod announcements;
 mod blocked;
+mod chains;
 mod eviction;
 mod fencing;
 mod follower;
@@ -229,10 +230,14 @@ impl Partition {
         if cx.is_sealed {
             return Executed::NotNow(WaitReason::Failover);
         }
-        if op.spec.flags.has(Flags::PLAIN_READ) && primary.read_at_once(&mut cx, op, out) {
+        if op.spec.flags.has(Flags::PLAIN_READ)
+            && !op.is_conditional()
+            && primary.read_at_once(&mut cx, op, out)
+        {
             return Executed::Done;
         }
         if let Some(read) = op.spec.collection_read
+            && !op.is_conditional()
             && primary.read_collection_at_once(&mut cx, op, read, out)
         {
             return Executed::Done;
@@ -417,18 +422,16 @@ impl Primary {
         if op.map != MapId(0) && cx.lane.view.table.is_destroyed(op.map) {
             return Ok(asked.refuse(MAP_DESTROYED));
         }
-        if op.spec.is_write() {
-            if let Some(executed) = self.answer_retry(cx, &mut asked) {
-                return Ok(executed);
+        if let Some(executed) = self.answer_retry(cx, &mut asked) {
+            return Ok(executed);
+        }
+        if op.spec.flags.has(Flags::WRITE | Flags::DENYOOM) && !self.followers.has_capacity(cx.lane, op) {
+            if !cx.lane.has_freed_memory {
+                return Ok(Executed::Full);
             }
-            if op.spec.flags.has(Flags::DENYOOM) && !self.followers.has_capacity(cx.lane, op) {
-                if !cx.lane.has_freed_memory {
-                    return Ok(Executed::Full);
-                }
-                ReplyWriter::new(asked.out, op.proto).error(&self.followers.capacity_error(cx.lane, op));
-                op.exactly_once.iter().for_each(|tag| self.unrecorded.keep(cx, op, tag, &asked.out[start..]));
-                return Ok(Executed::Done);
-            }
+            ReplyWriter::new(asked.out, op.proto).error(&self.followers.capacity_error(cx.lane, op));
+            op.exactly_once.iter().for_each(|tag| self.unrecorded.keep(cx, op, tag, &asked.out[start..]));
+            return Ok(Executed::Done);
         }
         self.operations += 1;
         cx.lane.stats.operations += 1;

@@ -1,8 +1,11 @@
 //! Defers the operations of one connection that may not be sent yet, without delaying those of other connections.
 //!
-//! **Invariant:** no write is sent while an earlier read of the same connection and the same key is in flight. A read can
-//! therefore always be repeated after a failover. A relay may return one operation and pass the next one on, so a relayed
-//! operation waits for any earlier operation of its connection and its key.
+//! **Invariant:** while a read is in flight, a later write of the same connection and the same key is either deferred, or *needs*
+//! the read: the primary then records the read's reply with the write (`partition/primary/chains.rs`). A read can therefore always be
+//! repeated after a failover. A write also needs the resent writes of its key, which a primary may have returned before. A relay may
+//! return one operation and pass the next one on, so a relayed operation waits for any earlier operation of its connection and its key.
+//!
+//! A write with needs and the operations that follow it form a [chain](super::chain).
 //!
 //! A write is also deferred while its [window](super::tags::Window) is full. All later operations of the connection on the
 //! partition then wait behind the deferred one.
@@ -11,32 +14,77 @@
 //! such a connection therefore do not wait for its reads, which are then not repeated. If they find the window full, the whole
 //! route waits with them.
 
-use crate::waiting::{Gone, Parked};
-use ringdove_commands::command::Flags;
+use super::Forwarded;
+use super::chain::{Chain, Link};
+use crate::waiting::{Gone, Parked, Ticket};
+use ringdove_commands::command::{Flags, has_unnamed_keys, transaction_keys};
 use ringdove_commands::op::Op;
 use ringdove_core::hashed_map::HashedMap;
-use ringdove_core::ids::MapId;
+use ringdove_core::ids::{ChainId, MapId};
 use ringdove_core::key::KeyRef;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
-use std::collections::hash_map::Entry;
 
-/// The keys of an operation that later operations may have to wait for: the hash of its only key, or else all keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Claim(Option<u64>);
+/// A new operation with more keys than this counts as one that uses all keys.
+const KEYS_MAX: usize = 8;
 
-impl Claim {
-    pub fn of(op: &Op<'_>) -> Claim {
-        let is_named: bool = !op.spec.flags.has(Flags::ANY_KEY) && op.spec.target_database(op.args).is_none();
-        let mut keys = op.spec.keys.of(op.args).filter(|_| is_named);
-        let only_key: Option<&[u8]> = keys.next().filter(|_| keys.next().is_none());
-        // The hash leaves the map out, because SWAPDB may change it between two operations.
-        let known: Option<u64> = op.key_hash.filter(|_| op.map == MapId(0));
-        Claim(only_key.map(|key| known.unwrap_or_else(|| KeyRef::new(MapId(0), key).hash)))
+/// The numbers of the requests that a write needs, in ascending order.
+pub(crate) type Needs = SmallVec<[u64; 4]>;
+
+/// The hashes of an operation's keys, or `None` if the operation counts as one that uses all keys.
+pub(crate) struct Keys(Option<SmallVec<[u64; KEYS_MAX]>>);
+
+impl Keys {
+    /// The keys of an operation that names at most `count_max` of them.
+    fn at_most(op: &Op<'_>, count_max: usize) -> Keys {
+        // The hashes leave the map out, because SWAPDB may change it between two operations.
+        let hash = |key: &[u8]| KeyRef::new(MapId(0), key).hash;
+        let hashes: SmallVec<[u64; KEYS_MAX]> = match op.key_hash.filter(|_| op.map == MapId(0)) {
+            _ if op.spec.flags.has(Flags::ANY_KEY) || op.spec.target_database(op.args).is_some() => {
+                return Keys(None);
+            }
+            Some(known) if op.spec.has_one_key() => return Keys(Some([known].into_iter().collect())),
+            _ if !op.spec.flags.has(Flags::TRANSACTION) => {
+                op.spec.keys.of(op.args).take(count_max + 1).map(hash).collect()
+            }
+            _ if has_unnamed_keys(op.args) => return Keys(None),
+            _ => transaction_keys(op.args).take(count_max + 1).map(hash).collect(),
+        };
+        Keys((1..=count_max).contains(&hashes.len()).then_some(hashes))
     }
 
-    fn overlaps(self, other: Claim) -> bool {
-        self == other || self.0.is_none() || other.0.is_none()
+    pub fn of(op: &Op<'_>) -> Keys {
+        Keys::at_most(op, KEYS_MAX)
+    }
+
+    /// Returns a test of the claims that precede the operation, to be called with the latest one first. A reply that is recorded
+    /// counts as answered, so a claim on all keys brings all earlier claims with it.
+    fn overlap(&self) -> impl FnMut(&Claim) -> bool {
+        let mut hashes: Option<&[u64]> = self.0.as_deref();
+        move |claim: &Claim| {
+            hashes = hashes.filter(|_| claim.key.is_some());
+            hashes.zip(claim.key).is_none_or(|(hashes, key)| hashes.contains(&key))
+        }
+    }
+}
+
+/// An operation in flight that later operations of its connection must not overtake.
+#[derive(Debug)]
+pub(crate) struct Claim {
+    ticket: Ticket,
+    /// The hash of the operation's only key. `None` stands for all keys.
+    key: Option<u64>,
+    /// The request that a later write needs in order to follow at once: the operation itself, or a write in flight that stands in
+    /// for it. `None` if such a write has to wait.
+    need: Option<u64>,
+    /// Whether a write has needed the operation.
+    is_needed: bool,
+}
+
+impl Claim {
+    /// `number` is the operation's request, if the primary keeps the reply under that number.
+    pub fn new(op: &Op<'_>, ticket: Ticket, number: Option<u64>) -> Claim {
+        Claim { ticket, key: Keys::at_most(op, 1).0.map(|hashes| hashes[0]), need: number, is_needed: false }
     }
 }
 
@@ -62,11 +110,59 @@ pub(crate) enum Awaited {
 
 /// What one connection has on one route.
 #[derive(Debug, Default)]
-struct Line {
-    /// The claims of the operations in flight.
+pub(crate) struct Line {
+    /// The claims of the operations in flight, in the order of sending.
     claims: SmallVec<[Claim; 2]>,
     deferred: VecDeque<Deferred>,
     awaited: Awaited,
+    chain: Option<Box<Chain>>,
+}
+
+impl Line {
+    fn is_empty(&self) -> bool {
+        self.claims.is_empty()
+            && self.deferred.is_empty()
+            && self.chain.as_ref().is_none_or(|chain| chain.is_empty())
+    }
+
+    /// Whether earlier operations have yet to be sent, for the first time or again.
+    #[inline]
+    pub fn has_unsent(&self) -> bool {
+        !self.deferred.is_empty() || self.chain.as_ref().is_some_and(|chain| chain.has_returned())
+    }
+
+    /// Whether the primary may yet return an operation in flight, so that later ones have to join the chain.
+    #[inline]
+    pub fn is_chained(&self) -> bool {
+        self.chain.as_ref().is_some_and(|chain| chain.is_open())
+    }
+
+    /// Whether a further write may have needs.
+    pub fn has_room_for_needs(&self) -> bool {
+        self.chain.as_ref().is_none_or(|chain| chain.has_room())
+    }
+
+    /// What an operation with these keys needs in order to follow the operations in flight. `None` if it has to wait for one of them.
+    pub fn needs(&self, keys: &Keys) -> Option<Needs> {
+        let mut overlaps = keys.overlap();
+        let claims = self.claims.iter().rev().filter(|claim| overlaps(claim));
+        let mut needs = Needs::new();
+        for claim in claims {
+            needs.extend(Some(claim.need?).filter(|need| needs.last() != Some(need)));
+        }
+        needs.sort_unstable();
+        needs.dedup();
+        Some(needs)
+    }
+
+    /// Notes that a write is sent with the [needs](Line::needs) of its keys. Later writes need the request `stand_in` instead, which
+    /// keeps their lists short. A resent write cannot stand in, because the primary may answer it without looking at its needs.
+    pub fn note_needed(&mut self, keys: &Keys, stand_in: Option<u64>) {
+        let mut overlaps = keys.overlap();
+        for claim in self.claims.iter_mut().rev().filter(|claim| overlaps(claim)) {
+            (claim.need, claim.is_needed) = (stand_in.or(claim.need), true);
+        }
+    }
 }
 
 /// The lines of one route, by connection. No line is empty.
@@ -82,38 +178,79 @@ pub(crate) struct Lines {
 }
 
 impl Lines {
-    /// Whether a new operation of a connection has to wait. `claim` returns `None` if it may pass the operations in flight.
+    /// The line of a connection, unless it is empty.
     #[inline]
-    pub fn holds_back(&self, sink: u64, claim: impl FnOnce() -> Option<Claim>) -> bool {
-        !self.all.is_empty()
-            && self.all.get(&sink).is_some_and(|line| {
-                !line.deferred.is_empty()
-                    || claim().is_some_and(|claim| line.claims.iter().any(|other| other.overlaps(claim)))
-            })
+    pub fn of(&mut self, sink: u64) -> Option<&mut Line> {
+        if self.all.is_empty() { None } else { self.all.get_mut(&sink) }
     }
 
-    pub(super) fn claim(&mut self, sink: u64, claim: Claim) {
+    pub fn claim(&mut self, sink: u64, claim: Claim) {
         self.all.entry(sink).or_default().claims.push(claim);
     }
 
-    pub(super) fn release(&mut self, sink: u64, claim: Claim) {
-        let Entry::Occupied(mut entry) = self.all.entry(sink) else { return };
-        let line: &mut Line = entry.get_mut();
-        if let Some(at) = line.claims.iter().position(|&other| other == claim) {
-            line.claims.remove(at);
+    /// Adds an operation to the chain of its connection, and returns the chain's id. A new chain gets the id `fresh`.
+    pub fn join(&mut self, sink: u64, link: Link, fresh: ChainId) -> ChainId {
+        self.all.entry(sink).or_default().chain.get_or_insert_default().join(link, fresh)
+    }
+
+    /// Removes the claim and the link of an operation that is no longer in flight. Returns whether a write has needed it.
+    #[inline]
+    pub(super) fn release(&mut self, sink: u64, forwarded: &Forwarded) -> bool {
+        let Some(line) = self.of(sink) else { return false };
+        let at = line.claims.binary_search_by_key(&forwarded.ticket, |claim| Some(claim.ticket));
+        let is_needed: bool = at.is_ok_and(|at| line.claims.remove(at).is_needed);
+        let mut is_back: bool = false;
+        if let (Some(link), Some(chain)) = (forwarded.link, &mut line.chain) {
+            chain.leave(link);
+            is_back = chain.is_back();
+            if let Some(tag) = forwarded.op.encoded().tag().filter(|_| link != Link::Follows) {
+                line.claims.iter_mut().for_each(|claim| _ = claim.need.take_if(|need| *need == tag.request));
+            }
         }
-        if line.claims.is_empty() && line.deferred.is_empty() {
-            entry.remove();
+        if line.is_empty() {
+            self.all.remove(&sink);
         }
+        self.answered.extend(is_back.then_some(sink));
+        is_needed
+    }
+
+    /// Notes that the primary has returned the operation `id` of a connection's chain.
+    pub(super) fn note_returned(&mut self, sink: u64, id: u64, link: Link) {
+        if let Some(chain) = self.all.get_mut(&sink).and_then(|line| line.chain.as_mut()) {
+            chain.note_returned(id, link);
+            self.answered.extend(chain.is_back().then_some(sink));
+        }
+    }
+
+    /// Takes the ids of a connection's returned operations, once no other operation of their chain can be returned.
+    pub(super) fn take_returned(&mut self, sink: u64) -> Vec<u64> {
+        self.of(sink)
+            .and_then(|line| line.chain.as_mut())
+            .map(|chain| chain.take_returned())
+            .unwrap_or_default()
+    }
+
+    /// Begins the next chain of a connection after a return. [`Lines::tidy`] must follow.
+    pub(super) fn restart_chain(&mut self, sink: u64) {
+        self.all.entry(sink).or_default().chain = Some(Box::new(Chain::after_return()));
+    }
+
+    /// Removes the line of a connection if it has become empty.
+    pub fn tidy(&mut self, sink: u64) {
+        if self.all.get(&sink).is_some_and(Line::is_empty) {
+            self.all.remove(&sink);
+        }
+    }
+
+    /// Whether a connection is about to have its turn.
+    #[inline]
+    pub(super) fn has_answered(&self) -> bool {
+        !self.answered.is_empty()
     }
 
     #[inline]
     pub(super) fn has_deferred(&self) -> bool {
         self.deferring > 0
-    }
-
-    pub(super) fn has_deferred_of(&self, sink: u64) -> bool {
-        self.all.get(&sink).is_some_and(|line| !line.deferred.is_empty())
     }
 
     pub(super) fn deferred(&self) -> impl Iterator<Item = &Parked> {
@@ -157,13 +294,10 @@ impl Lines {
         self.at_window.rotate_right(1);
     }
 
-    /// Takes the deferred operations of a connection.
+    /// Takes the deferred operations of a connection. [`Lines::tidy`] must follow.
     pub(super) fn take(&mut self, sink: u64) -> VecDeque<Deferred> {
-        let Entry::Occupied(mut entry) = self.all.entry(sink) else { return VecDeque::new() };
-        let deferred: VecDeque<Deferred> = std::mem::take(&mut entry.get_mut().deferred);
-        if entry.get().claims.is_empty() {
-            entry.remove();
-        }
+        let Some(line) = self.all.get_mut(&sink) else { return VecDeque::new() };
+        let deferred: VecDeque<Deferred> = std::mem::take(&mut line.deferred);
         self.deferring -= usize::from(!deferred.is_empty());
         deferred
     }
@@ -175,6 +309,7 @@ impl Lines {
         let cancelled: VecDeque<Deferred>;
         if line.deferred.iter().all(is_cancelled) {
             cancelled = self.take(sink);
+            self.tidy(sink);
         } else {
             (cancelled, line.deferred) =
                 std::mem::take(&mut line.deferred).into_iter().partition(is_cancelled);
@@ -187,7 +322,7 @@ impl Lines {
         let mut taken: Vec<Parked> = Vec::new();
         self.all.retain(|_, line| {
             taken.extend(line.deferred.drain(..).map(|deferred| deferred.parked));
-            !line.claims.is_empty()
+            !line.is_empty()
         });
         self.deferring = 0;
         self.answered.clear();

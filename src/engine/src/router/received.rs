@@ -1,7 +1,7 @@
-//! The replies to this node's writes that have arrived, and that their replicas may still keep for a repetition.
+//! The replies to this node's tagged operations that have arrived, and that their replicas may still keep for a repetition.
 //!
 //! A write acknowledges the earlier replies of its window, but the last replies of a burst have no later write. The node
-//! therefore names the received replies to the replicas. It never repeats those writes, so the replicas can drop the replies.
+//! therefore names the received replies to the replicas. It never repeats those operations, so the replicas can drop the replies.
 
 use ringdove_commands::op::EncodedOp;
 use ringdove_core::dedup::{REPLY_BYTES_MAX, RequestTag};

@@ -13,8 +13,9 @@
 //! a [claim](super::lines::Claim).
 
 use super::Forwarded;
+use super::chain::Link;
 use super::lines::{Awaited, Deferred, Lines};
-use super::tags::{Slots, Tagging, Window};
+use super::tags::{Slots, Tagging, Windows};
 use crate::waiting::{Gone, Parked, ReplyTo, Ticket};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::table::Table;
@@ -32,7 +33,7 @@ pub(crate) struct Route {
     answered_us: u64,
     /// Whether the route is listed in [`Routes::advanced`].
     has_advanced: bool,
-    pub window: Window,
+    pub windows: Windows,
     pub slots: Slots,
     pub lines: Lines,
 }
@@ -45,7 +46,7 @@ pub(crate) struct Routes {
     /// The closed routes. A route's value is true if a retry would reach the node that has just returned an operation, and
     /// should wait for a table or a tick.
     closed: BTreeMap<PartitionId, bool>,
-    /// The routes with deferred operations on which an operation has ended.
+    /// The routes with deferred or returned operations on which an operation has ended.
     advanced: Vec<PartitionId>,
     deferred_count: usize,
 }
@@ -89,34 +90,44 @@ impl Routes {
         self.last_ticket
     }
 
-    /// Enters an operation that [`Routes::sent`] has counted in its window and its line.
+    /// Enters an operation that [`Routes::sent`] has counted in its window.
     #[inline]
     pub(super) fn enter(&mut self, partition: PartitionId, forwarded: &Forwarded) {
-        let route: &mut Route = &mut self.all[partition.index()];
-        if let Tagging::Window(write) = forwarded.tagging {
-            route.window.enter(write);
-        }
-        if let (Some(claim), ReplyTo::Local(request_id)) = (forwarded.claim, forwarded.reply_to) {
-            route.lines.claim(request_id.sink, claim);
+        if let Tagging::Window(numbered) = forwarded.tagging {
+            self.all[partition.index()].windows.of(numbered).enter(numbered);
         }
     }
 
-    /// Counts an operation that is no longer in flight.
+    /// Counts an operation that is no longer in flight. Returns whether a write has needed it.
     #[inline]
-    pub(super) fn ended(&mut self, partition: PartitionId, forwarded: &Forwarded) {
+    pub(super) fn ended(&mut self, partition: PartitionId, forwarded: &Forwarded) -> bool {
         let route: &mut Route = &mut self.all[partition.index()];
         route.in_flight -= 1;
-        if let Tagging::Window(write) = forwarded.tagging {
-            route.window.leave(write);
+        if let Tagging::Window(numbered) = forwarded.tagging {
+            route.windows.of(numbered).leave(numbered);
         }
-        if let (Some(claim), ReplyTo::Local(request_id)) = (forwarded.claim, forwarded.reply_to) {
-            route.lines.release(request_id.sink, claim);
-        }
-        if let (true, ReplyTo::Local(request_id)) = (route.lines.has_deferred(), forwarded.reply_to) {
+        let ReplyTo::Local(request_id) = forwarded.reply_to else { return false };
+        let is_needed: bool = route.lines.release(request_id.sink, forwarded);
+        if route.lines.has_deferred() {
             route.lines.note_answer(request_id.sink);
-            if !std::mem::replace(&mut route.has_advanced, true) {
-                self.advanced.push(partition);
-            }
+        }
+        self.advance(partition);
+        is_needed
+    }
+
+    /// Notes that the primary has returned the operation `id` of a connection's chain. The operation stays in flight.
+    pub(super) fn returned(&mut self, partition: PartitionId, sink: u64, id: u64, link: Link) {
+        self.all[partition.index()].lines.note_returned(sink, id, link);
+        self.advance(partition);
+    }
+
+    #[inline]
+    fn advance(&mut self, partition: PartitionId) {
+        let route: &mut Route = &mut self.all[partition.index()];
+        if (route.lines.has_deferred() || route.lines.has_answered())
+            && !std::mem::replace(&mut route.has_advanced, true)
+        {
+            self.advanced.push(partition);
         }
     }
 
@@ -206,11 +217,13 @@ impl Routes {
         self.closed.entry(partition).or_default();
     }
 
-    /// Drains the routes on which the connection `sink` has deferred operations, which are then routed again.
-    pub(crate) fn drain_deferring(&mut self, sink: u64) {
-        let deferring: Vec<PartitionId> =
-            self.deferring().filter(|id| self.all[id.index()].lines.has_deferred_of(sink)).collect();
-        deferring.into_iter().for_each(|partition| self.drain(partition));
+    /// Drains the routes on which the connection `sink` has operations that are deferred or may be returned. Those are then routed again.
+    pub(crate) fn drain_unsent(&mut self, sink: u64) {
+        for (partition, route) in (0..).map(PartitionId).zip(&mut self.all) {
+            if route.lines.of(sink).is_some_and(|line| line.has_unsent() || line.is_chained()) {
+                self.closed.entry(partition).or_default();
+            }
+        }
     }
 
     /// Closes the routes on which operations are in flight to another epoch than that of `table`. Call this before any

@@ -4,11 +4,14 @@
 //! their partition. A blocking command or a distributed transaction can stay in flight while any number of other writes
 //! pass it, so it takes one of the [`Slots`] instead, each of which counts as a client of its own.
 //!
+//! Reads that a write may [need](super::lines) are numbered in a window of their own. When that window is full,
+//! reads get no numbers.
+//!
 //! **Invariant:** the primary still remembers every write of a window that the node may repeat. The window therefore holds
 //! no more writes than a partition remembers of one client, and only as many long replies as the partition keeps.
 
 use crate::context::NodeView;
-use ringdove_core::dedup::{NODE_REQUESTS_FROM, REPLY_BYTES_MAX, RequestTag, WINDOW_MAX};
+use ringdove_core::dedup::{NODE_READS_FROM, NODE_REQUESTS_FROM, REPLY_BYTES_MAX, RequestTag, WINDOW_MAX};
 use ringdove_core::ids::{ClientId, Level, PartitionId};
 use ringdove_core::random::next_random;
 use std::collections::VecDeque;
@@ -16,7 +19,14 @@ use std::collections::VecDeque;
 /// The expected bytes of the replies in one window. A partition keeps at least eight times as much for all nodes.
 const REPLY_BYTES_IN_WINDOW_MAX: u32 = 1 << 20;
 
-/// Where the tag of a forwarded write comes from.
+/// The number of a partition's first read.
+const FIRST_READ: u64 = NODE_READS_FROM - NODE_REQUESTS_FROM;
+/// How many reads of a route get numbers after a write has followed a read of its key. Other traffic does not pay for them.
+const NUMBERED_READS: u32 = 1_024;
+/// The size of the window of reads. The primary notes each of those reads, and must have room for them all.
+const READS_WINDOW_MAX: u64 = 16 << 10;
+
+/// Where the tag of a forwarded operation comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tagging {
     /// The write has no tag, or one that this node does not manage.
@@ -26,13 +36,20 @@ pub(crate) enum Tagging {
     Slot,
 }
 
-/// A write in a window.
+/// An operation in a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Numbered {
     pub number: u64,
-    /// The write's connection.
+    /// The operation's connection.
     pub sink: u64,
     pub reply: ExpectedReply,
+}
+
+impl Numbered {
+    #[inline]
+    pub fn is_read(self) -> bool {
+        self.number >= FIRST_READ
+    }
 }
 
 #[inline]
@@ -43,20 +60,55 @@ fn tag(view: &NodeView, client: ClientId, number: u64, acknowledged_below: u64) 
     RequestTag { client, request: first + number, acknowledged_below: first + acknowledged_below, age_ms }
 }
 
-/// The numbered writes that are in flight to one partition.
+/// The numbered operations that are in flight to one partition.
+#[derive(Debug)]
+pub(crate) struct Windows {
+    pub writes: Window,
+    reads: Window,
+    /// How many further reads get numbers.
+    reads_left: u32,
+}
+
+impl Default for Windows {
+    fn default() -> Windows {
+        let reads = Window { next: FIRST_READ, ..Window::default() };
+        Windows { writes: Window::default(), reads, reads_left: NUMBERED_READS }
+    }
+}
+
+impl Windows {
+    #[inline]
+    pub(super) fn of(&mut self, numbered: Numbered) -> &mut Window {
+        if numbered.is_read() { &mut self.reads } else { &mut self.writes }
+    }
+
+    /// Notes that a write has followed a read of its key.
+    pub fn expect_needs(&mut self) {
+        self.reads_left = NUMBERED_READS;
+    }
+
+    /// Returns the number and the tag of a new read, if writes have lately needed reads.
+    #[inline]
+    pub fn issue_read(&mut self, view: &NodeView) -> Option<(u64, RequestTag)> {
+        self.reads_left = self.reads_left.checked_sub(1)?;
+        (self.reads.span() < READS_WINDOW_MAX).then(|| self.reads.issue(view))
+    }
+}
+
+/// The numbered writes that are in flight to one partition, or the numbered reads.
 ///
 /// A write that has to be sent again leaves the window meanwhile. It is never deferred, and later operations are parked behind it,
 /// so no later write acknowledges it too early.
 #[derive(Debug, Default)]
 pub(crate) struct Window {
     next: u64,
-    /// The writes in ascending order.
-    writes: VecDeque<Numbered>,
+    /// The operations in ascending order.
+    operations: VecDeque<Numbered>,
     reply_bytes: u32,
 }
 
 impl Window {
-    /// The number that the node has given to a write in an earlier attempt.
+    /// The number that the node has given to an operation in an earlier attempt.
     #[inline]
     pub fn number_in(view: &NodeView, tag: RequestTag) -> Option<u64> {
         (tag.client.0 == view.me.0).then_some(tag.request % NODE_REQUESTS_FROM)
@@ -65,45 +117,51 @@ impl Window {
     /// Whether a further write may be sent.
     #[inline]
     pub fn has_room(&self, reply: ExpectedReply) -> bool {
-        self.writes.front().is_none_or(|first| {
-            self.next < first.number + WINDOW_MAX as u64
-                && self.reply_bytes + reply.bytes <= REPLY_BYTES_IN_WINDOW_MAX
-        })
+        self.operations.is_empty()
+            || (self.span() < WINDOW_MAX as u64
+                && self.reply_bytes + reply.bytes <= REPLY_BYTES_IN_WINDOW_MAX)
+    }
+
+    /// The count of the numbers from the oldest one in flight on.
+    #[inline]
+    fn span(&self) -> u64 {
+        self.operations.front().map_or(0, |first| self.next - first.number)
     }
 
     /// Whether a write of this connection is in flight.
     pub fn has_write_of(&self, sink: u64) -> bool {
-        self.writes.iter().any(|write| write.sink == sink)
+        self.operations.iter().any(|write| write.sink == sink)
     }
 
-    /// Returns the number and the tag of a new write.
+    /// Returns the number and the tag of a new operation.
     #[inline]
     pub fn issue(&mut self, view: &NodeView) -> (u64, RequestTag) {
-        let number: u64 = self.next;
+        let (number, oldest): (u64, u64) = (self.next, self.next - self.span());
         self.next += 1;
-        let oldest: u64 = self.writes.front().map_or(number, |first| first.number);
         (number, tag(view, ClientId(view.me.0), number, oldest))
     }
 
     #[inline]
-    pub(super) fn enter(&mut self, write: Numbered) {
-        self.reply_bytes = self.reply_bytes.wrapping_add(write.reply.bytes);
-        match self.writes.back() {
-            Some(last) if last.number > write.number => self.writes.insert(self.position(write), write),
-            _ => self.writes.push_back(write),
+    pub(super) fn enter(&mut self, numbered: Numbered) {
+        self.reply_bytes = self.reply_bytes.wrapping_add(numbered.reply.bytes);
+        match self.operations.back() {
+            Some(last) if last.number > numbered.number => {
+                self.operations.insert(self.position(numbered), numbered)
+            }
+            _ => self.operations.push_back(numbered),
         }
     }
 
     #[inline]
-    pub(super) fn leave(&mut self, write: Numbered) {
-        self.reply_bytes = self.reply_bytes.wrapping_sub(write.reply.bytes);
-        if self.writes.pop_front_if(|first| first.number == write.number).is_none() {
-            self.writes.remove(self.position(write));
+    pub(super) fn leave(&mut self, numbered: Numbered) {
+        self.reply_bytes = self.reply_bytes.wrapping_sub(numbered.reply.bytes);
+        if self.operations.pop_front_if(|first| first.number == numbered.number).is_none() {
+            self.operations.remove(self.position(numbered));
         }
     }
 
-    fn position(&self, write: Numbered) -> usize {
-        self.writes.partition_point(|other| other.number < write.number)
+    fn position(&self, numbered: Numbered) -> usize {
+        self.operations.partition_point(|other| other.number < numbered.number)
     }
 }
 

@@ -3,7 +3,7 @@
 //! **Invariant:** an operation does not run again once a later write of its connection to the same key may have run. A read
 //! would see that write, and a write would overwrite it.
 //!
-//! For a read, the invariant holds because no such write is sent before the read's reply (`router/lines.rs`), unless
+//! For a read, the invariant holds because such a write waits for the read's reply or records it (`router/lines.rs`), unless
 //! its client has gone, in which case the read is refused here. For a write
 //! with a tag of level 6, the primary keeps it (`partition/primary/retries.rs`). And the Rust client, which tags its own writes,
 //! promises no order. Below level 6, the primary only keeps the order among the scripts that this node has tagged and that
@@ -37,7 +37,7 @@ impl Returned {
             let sink: u64 = request_id.sink;
             let has_later_write: bool = self.writes.get(&sink).is_some_and(|&write| write > ticket);
             let has_later_script: bool = with_later_script.contains(&sink);
-            let is_overtaken: bool = match op.tag() {
+            let is_overtaken: bool = match op.tag().filter(|tag| !tag.is_of_read()) {
                 Some(tag) if tag.is_of_node() || tag.client.0 != me.0 => false,
                 Some(_) => has_later_write || (has_later_script && !op.may_have_run()),
                 None => {

@@ -26,6 +26,7 @@ mod idle_time;
 mod inboxes;
 mod join;
 mod journal;
+mod kept_reads;
 mod key_groups;
 mod lanes;
 mod large_clusters;

@@ -21,13 +21,13 @@ use ringdove_sim::workload::Connections;
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
 /// The delay of every message.
-const HOP_US: u64 = 1_000;
+pub(crate) const HOP_US: u64 = 1_000;
 
 /// Three nodes, named by their roles for the partition of database 1.
 pub(crate) struct Stage {
     pub cluster: Fixture,
     pub primary: NodeId,
-    follower: NodeId,
+    pub follower: NodeId,
     pub outsider: NodeId,
     /// A key of database 0 in that partition. In commands, `$` stands for this key.
     pub key: String,
@@ -92,7 +92,7 @@ impl Stage {
     }
 
     /// A database whose partition has this primary.
-    fn database_of(&self, primary: NodeId) -> u16 {
+    pub fn database_of(&self, primary: NodeId) -> u16 {
         let table = self.cluster.agreed().unwrap();
         (2..16)
             .find(|&it| table.partitions[partition_of_database(&self.cluster, it).index()].primary == primary)
@@ -100,14 +100,14 @@ impl Stage {
     }
 
     /// Begins to swap database 1 with another one.
-    fn swap(&mut self, database: u16) {
+    pub fn swap(&mut self, database: u16) {
         self.cluster
             .input(self.follower, |engine, now| engine.admin(now).swap([1, database as u8]).map(drop).ok())
             .unwrap();
     }
 
     /// Waits until `node` knows that database 1 has been swapped.
-    fn await_swap(&mut self, node: NodeId) {
+    pub fn await_swap(&mut self, node: NodeId) {
         let is_swapped =
             |stage: &Stage| stage.cluster.engine(node).table().places.map_of(1) != MapId::of_database(1);
         assert!((0..10_000).any(|_| {
@@ -486,7 +486,6 @@ fn a_write_is_not_repeated_after_its_connection_has_ended() {
     catches(Mutant::RepeatForDeparted, |seed, mutation| {
         let mut stage = Stage::new(seed, mutation);
         stage.kill_primary();
-        // The last write waits for the read, and is not sent.
         let client = stage.cluster.send(stage.outsider, "INCR $; GET $; INCR $");
         stage.cluster.pass(SECOND_US);
         // The client gives up, and starts again.

@@ -155,7 +155,7 @@ impl Replies {
                 again = Some(OwnedOp::new(op, &lane.view.table.places));
             }
             (ReplyTo::Node(..), Some(op)) => {
-                is_tagged_by_peer = op.exactly_once.is_some_and(|tag| tag.is_of_node());
+                is_tagged_by_peer = op.exactly_once.is_some_and(|tag| tag.is_of_node() && !tag.is_of_read());
                 // A write with effects on its only key has marked that key as pending.
                 if release.condition != ReleaseCondition::Commit || !op.spec.has_one_key() {
                     let now_us: u64 = lane.undelayed_us();

@@ -5,15 +5,18 @@
 //! - **A repeated write does not run once a later write of its node has been recorded.** It gets its stored reply, or it is in doubt.
 //! - **The reply to a write without effects is recorded with the next write of its node that has effects,** unless the node has
 //!   acknowledged it by then. A client that polls an empty list therefore causes no records.
+//!
+//! `chains.rs` adds the replies to reads.
 
+use super::chains::Chains;
 use super::{Asked, Context, Executed, Primary};
 use crate::context::{LaneState, Refusal, Release, ReleaseCondition};
 use crate::journal::Item;
 use crate::partition::{Partition, Role};
-use crate::waiting::ReplyTo;
+use crate::waiting::{ReplyTo, WaitReason};
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::{FORGOTTEN, Op, ReplyBytes};
-use ringdove_core::dedup::{DedupTable, DedupUpdate, RequestTag, Verdict};
+use ringdove_core::dedup::{DedupTable, DedupUpdate, RETURNED, RequestTag, Verdict};
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_store::record::{Effect, RecordLog};
@@ -23,7 +26,7 @@ const FORGET_AT_A_TIME: usize = 64;
 
 /// The time by which stored replies age. A write without effects does not advance the partition's clock.
 #[inline(always)]
-fn now_ms(cx: &Context<'_>) -> u64 {
+pub(super) fn now_ms(cx: &Context<'_>) -> u64 {
     cx.replica.hlc.last().wall_ms().max(cx.lane.view.now.wall_ms)
 }
 
@@ -40,7 +43,8 @@ impl Partition {
         if let Role::Primary(primary) = &mut self.role
             && let Some(unrecorded) = &mut primary.unrecorded.0
         {
-            unrecorded.release(requests);
+            unrecorded.replies.release(requests);
+            unrecorded.chains.reads.release(requests);
         }
     }
 
@@ -50,25 +54,75 @@ impl Partition {
         let now_ms: u64 = replica.hlc.last().wall_ms().max(lane.view.now.wall_ms);
         replica.dedup.forget_idle(now_ms, FORGET_AT_A_TIME);
         if let Role::Primary(primary) = &mut self.role {
-            primary.unrecorded.0.take_if(|replies| {
-                replies.forget_idle(now_ms, FORGET_AT_A_TIME);
-                replies.client_count() == 0
+            primary.unrecorded.0.take_if(|kept| {
+                kept.replies.forget_idle(now_ms, FORGET_AT_A_TIME);
+                kept.chains.forget_idle(&lane.view.table, now_ms, FORGET_AT_A_TIME);
+                kept.replies.client_count() == 0 && kept.chains.is_empty()
             });
         }
     }
 }
 
 impl Primary {
-    /// Answers an exactly-once write that has run before. Returns `None` if the write has to run.
+    /// The memory of the replies that only the primary has.
+    pub(crate) fn unrecorded_bytes(&self) -> usize {
+        self.unrecorded.0.as_ref().map_or(0, |kept| kept.replies.bytes() + kept.chains.reads.bytes())
+    }
+
+    /// Answers an operation that has run before, or that has to be returned. Returns `None` if the operation has to run.
     #[inline(always)]
     pub(super) fn answer_retry(&mut self, cx: &mut Context<'_>, asked: &mut Asked<'_>) -> Option<Executed> {
         let &mut Asked { op, reply_to, ref mut out, .. } = asked;
-        let tag = op.exactly_once.as_ref().filter(|_| !cx.lane.view.config.mutation.is(Mutant::NoDedup))?;
-        self.answer_tagged(cx, op, tag, reply_to, out)
+        if op.is_conditional() { self.answer_conditional(cx, op, reply_to, out) } else { None }
     }
 
     #[inline(never)]
-    fn answer_tagged(
+    fn answer_conditional(
+        &mut self,
+        cx: &mut Context<'_>,
+        op: &Op<'_>,
+        reply_to: ReplyTo,
+        out: &mut Vec<u8>,
+    ) -> Option<Executed> {
+        let stored: Option<Executed> = match &op.exactly_once {
+            Some(_) if cx.lane.view.config.mutation.is(Mutant::NoDedup) => None,
+            Some(tag) if tag.is_of_read() => self.answer_read(cx, op, tag, reply_to, out),
+            Some(tag) => self.answer_write(cx, op, tag, reply_to, out),
+            None => None,
+        };
+        // The operations of the primary's own clients are not repeated after a later write.
+        if stored.is_some() || !matches!(reply_to, ReplyTo::Node(..)) || self.unrecorded.admits(cx, op) {
+            return stored;
+        }
+        let asked = Asked::new(op, reply_to, 0, out);
+        asked.out.extend_from_slice(RETURNED);
+        Some(self.conclude(cx, asked, 0))
+    }
+
+    /// Answers a repeated read whose reply has been recorded.
+    fn answer_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        op: &Op<'_>,
+        tag: &RequestTag,
+        reply_to: ReplyTo,
+        out: &mut Vec<u8>,
+    ) -> Option<Executed> {
+        let start: usize = out.len();
+        match cx.replica.dedup.find(tag.client, tag.request) {
+            Verdict::Fresh => return None,
+            Verdict::Duplicate(reply) => out.extend_from_slice(reply),
+            Verdict::Forgotten => {
+                cx.lane.refuse(reply_to, cx.id, Refusal::NotRun(WaitReason::Overtaken));
+                return Some(Executed::Waiting(0));
+            }
+        }
+        let release = Release { sequence: cx.replica.last, condition: ReleaseCondition::Leases };
+        Some(self.answer(cx, reply_to, release, Some(op), out, start))
+    }
+
+    /// Answers an exactly-once write that has run before.
+    fn answer_write(
         &mut self,
         cx: &mut Context<'_>,
         op: &Op<'_>,
@@ -105,18 +159,42 @@ impl Primary {
     }
 }
 
-/// The replies to forwarded writes without effects, which the log does not have.
+/// The replies to forwarded operations without effects, which the log does not have.
 #[derive(Default)]
-pub(super) struct Unrecorded(Option<Box<DedupTable>>);
+pub(super) struct Unrecorded(Option<Box<Kept>>);
+
+#[derive(Default)]
+struct Kept {
+    /// The replies that the next write of their node records.
+    replies: DedupTable,
+    chains: Chains,
+}
 
 impl Unrecorded {
-    /// Keeps the reply to an exactly-once write without effects, in case a later write of its node follows.
+    /// Whether an operation that has no recorded reply may run. Otherwise it has to be returned.
+    fn admits(&mut self, cx: &mut Context<'_>, op: &Op<'_>) -> bool {
+        if let (Some(kept), Some(tag)) = (&mut self.0, op.exactly_once.filter(|tag| !tag.is_of_read())) {
+            // A write that runs again may have an effect this time, which the replies to later operations would lack.
+            kept.replies.discard_from(&tag);
+        }
+        op.trailer.chain().is_none_or(|chain| {
+            let Kept { replies, chains } = &mut **self.0.get_or_insert_default();
+            chains.admits(cx, replies, (chain, op))
+        })
+    }
+
+    /// Keeps the reply to a tagged operation without effects, in case a later write of its node follows.
     #[inline(never)]
     pub(super) fn keep(&mut self, cx: &Context<'_>, op: &Op<'_>, tag: &RequestTag, reply: &[u8]) {
         let may_be_followed: bool =
             tag.is_of_node() && op.wait_us() == 0 && !op.spec.flags.has(Flags::DISTRIBUTED);
         if may_be_followed && !cx.lane.view.config.mutation.is(Mutant::ForgetIdleWrites) {
-            self.0.get_or_insert_default().record(&DedupUpdate::of(tag, now_ms(cx), reply));
+            let (kept, update) = (self.0.get_or_insert_default(), DedupUpdate::of(tag, now_ms(cx), reply));
+            match tag.is_of_read() {
+                // The update leaves out a reply that is too long for any table.
+                true => kept.chains.keep(cx, tag, DedupUpdate { reply, ..update }),
+                false => kept.replies.record(&update),
+            }
         }
     }
 
@@ -137,9 +215,8 @@ impl Unrecorded {
             dedup.record(&update);
             log.push_hashed(&Effect::Remember(update), None);
         };
-        if let Some(unrecorded) = &mut self.0 {
-            unrecorded
-                .drain_before(tag, &mut |request, reply| record(DedupUpdate { request, reply, ..update }));
+        if let Some(kept) = self.0.as_mut().filter(|_| tag.is_of_node()) {
+            kept.replies.drain_before(&update, &mut record);
         }
         record(update);
         log.count() - before

@@ -252,17 +252,15 @@ impl Primary {
             cx.lane.scripts.request_turn(cx.id);
             return WAIT;
         }
+        if let Some(executed) = self.answer_retry(cx, &mut asked) {
+            return executed;
+        }
         let mut out_of_memory = None;
-        if op.spec.is_write() {
-            if let Some(executed) = self.answer_retry(cx, &mut asked) {
-                return executed;
+        if op.spec.is_write() && !self.followers.has_capacity(cx.lane, op) {
+            if !cx.lane.has_freed_memory {
+                return Executed::Full;
             }
-            if !self.followers.has_capacity(cx.lane, op) {
-                if !cx.lane.has_freed_memory {
-                    return Executed::Full;
-                }
-                out_of_memory = Some(self.followers.capacity_error(cx.lane, op));
-            }
+            out_of_memory = Some(self.followers.capacity_error(cx.lane, op));
         }
         self.operations += 1;
         cx.lane.stats.operations += 1;
