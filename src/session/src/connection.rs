@@ -161,6 +161,7 @@ impl Connection {
                 messages_after: 0,
                 publications: Publications::default(),
                 watches: Watches::default(),
+                pops_from_first_key: false,
                 translates_excess: false,
                 closing: false,
                 is_held: false,

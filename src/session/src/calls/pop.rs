@@ -77,6 +77,10 @@ pub(crate) struct Pop {
     /// The sources that the current round has yet to reach.
     round: Range<usize>,
     is_trying: bool,
+    /// Whether a try has found nothing.
+    pub has_missed: bool,
+    /// Whether the client's previous pop was served by its first key. No key is then probed before a try has found nothing.
+    pub expects_first_key: bool,
     /// True if no further operation begins, because of a result, the timeout or a disconnected client.
     is_ending: bool,
     has_begun: bool,
@@ -139,6 +143,8 @@ impl Pop {
             first,
             until_us: backend.mono_us() + wait_ms(spec, args) * 1_000,
             is_trying: false,
+            has_missed: false,
+            expects_first_key: false,
             is_ending: false,
             has_begun: false,
             result: None,
@@ -192,6 +198,7 @@ impl Pop {
             Attempt::EachKey { .. } => only_reply(reply),
             Attempt::Move(_) => reply,
         };
+        self.has_missed |= is_null(reply);
         if !is_null(reply) {
             (self.is_ending, self.result) = (true, Some(ReplyBytes::of(outcome, reply.to_vec())));
         }
@@ -265,7 +272,9 @@ impl Pop {
         if let Some(outcome) = outcome {
             return self.take_try(outcome, &reply);
         }
-        for index in self.round.clone().take(self.round.start * PROBES_PER_KEY) {
+        let count: usize =
+            if self.expects_first_key && !self.has_missed { 0 } else { self.round.start * PROBES_PER_KEY };
+        for index in self.round.clone().take(count) {
             if matches!(self.sources[index].finding, Finding::Unknown) {
                 self.submit_probe(index, backend);
             }

@@ -131,7 +131,10 @@ impl Pipeline {
             Dispatch::Script(slot) => self.begin_script(spec, slot, args, wants_reply, host)?,
             Dispatch::Distributed => {
                 let client = (self.session.login.restricted.as_ref(), self.session.as_writer(host.me()));
-                let fan_out = FanOut::distributed(&command, first, client, None, host.backend())?;
+                let mut fan_out = FanOut::distributed(&command, first, client, None, host.backend())?;
+                if let FanOut::Pop(pop) = &mut fan_out {
+                    pop.expects_first_key = self.pops_from_first_key;
+                }
                 self.begin_task(Task::FanOut(fan_out), wants_reply, host);
             }
             Dispatch::Session(op) => self.answer(spec, op, args, wants_reply, host)?,

@@ -77,6 +77,8 @@ pub(super) struct Pipeline {
     pub messages_after: u64,
     pub publications: Publications,
     pub watches: Watches,
+    /// Whether the latest blocking pop on several slots was served by its first key.
+    pub pops_from_first_key: bool,
     /// Whether the oversized command that is being skipped is an Olric command, which needs an error in Olric's form.
     pub translates_excess: bool,
     pub closing: bool,

@@ -196,6 +196,9 @@ impl Pipeline {
             Task::Exclusive => out.extend_from_slice(reply),
             Task::FanOut(fan_out) => {
                 let ended: Option<OpOutcome> = fan_out.take(op_id, outcome, reply, host.backend(), out);
+                if let FanOut::Pop(pop) = fan_out {
+                    self.pops_from_first_key = !pop.has_missed;
+                }
                 return ended.map_or(Submitted::Pending(fan_out.gathered_bytes()), Submitted::of);
             }
             Task::Watch(None) => *out = Watches::end(self, at, reply),

@@ -109,6 +109,21 @@ fn a_pop_finds_the_first_key_with_an_element_in_one_round_trip() {
 }
 
 #[test]
+fn a_worker_with_a_backlog_in_its_first_queue_probes_no_other_queue() {
+    let mut stage = Stage::new(1, Mutation::default());
+    let queues: Vec<String> = remote_queues(&stage);
+    stage.ask(&format!("RPUSH {} a b", queues[0]));
+    stage.ask(&format!("RPUSH {} c d", queues[7]));
+    let client: ConnectionId = stage.cluster.open(stage.entry);
+    for (trips, forwarded) in [(2, 8), (2, 1), (4, 9), (3, 9)] {
+        let before: u64 = stage.cluster.engine(stage.entry).stats().forwarded;
+        stage.cluster.send_on(client, &format!("BRPOP {} 0", queues.join(" ")));
+        assert!(reply_within(&mut stage, client, trips).starts_with("*2"));
+        assert_eq!(stage.cluster.engine(stage.entry).stats().forwarded - before, forwarded);
+    }
+}
+
+#[test]
 fn a_woken_pop_checks_the_earlier_keys_in_one_round_trip() {
     let mut stage = Stage::new(1, Mutation::default());
     let queues: Vec<String> = remote_queues(&stage);
