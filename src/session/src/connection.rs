@@ -228,7 +228,9 @@ impl Connection {
 
     /// Whether there is input that [`process`](Connection::process) may have left unprocessed because of a limit.
     pub fn has_input(&self) -> bool {
-        (!self.input.is_empty() && self.large.is_none()) || self.pipeline.split.is_some()
+        (!self.input.is_empty() && self.large.is_none())
+            || self.pipeline.split.is_some()
+            || self.pipeline.watches.are_open()
     }
 
     /// The minimum number of bytes that are missing from the current command, to reserve memory before reading; 0 if

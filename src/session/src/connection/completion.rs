@@ -48,11 +48,11 @@ impl Pipeline {
             }),
             State::Ready(_) => {}
         }
-        if self.watches.are_open() {
-            Watches::release(self, host);
-        }
         self.release_publications(host);
-        self.start_waiting(0, host);
+        match self.watches.are_open() {
+            true => Watches::release(self, host),
+            false => self.start_waiting(0, host),
+        }
     }
 
     /// Withdraws the pending command `number` if its `reply` has been withheld, and notes how long that reply is.

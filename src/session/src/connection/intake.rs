@@ -2,6 +2,7 @@
 
 use super::pipeline::{Pipeline, ReplyStart};
 use super::timing::Lap;
+use super::watches::Watches;
 use super::{Connection, is_measured_alone};
 use crate::batch::{Batch, COMMANDS_MAX, Lookups, Stop};
 use crate::host::Host;
@@ -25,6 +26,9 @@ impl Connection {
     /// Begins all whole commands of the input, as far as the limits allow.
     pub fn process(&mut self, host: &mut impl Host) {
         self.pipeline.follow_users(host);
+        if self.pipeline.watches.are_open() {
+            Watches::release(&mut self.pipeline, host);
+        }
         if self.pipeline.split.is_some() && !self.pipeline.resume_split(host) {
             return;
         }

@@ -28,7 +28,7 @@ const UNSENT_KEYS_MAX: usize = 1_024;
 /// The watches of a connection that have not replied, and the transactions that wait for them.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    /// The numbers of the commands from the first such watch to the last such watch or transaction.
+    /// The numbers of the commands from the first such watch or transaction to the last.
     open: Range<u64>,
     /// The hashes of the keys of the transactions that have waited since `open` was last empty.
     unsent_keys: HashedMap<()>,
@@ -41,7 +41,7 @@ fn hash_of(key: &[u8]) -> u64 {
 }
 
 impl Watches {
-    /// Whether a WATCH has not replied yet.
+    /// Whether a WATCH has not replied yet, or a transaction that has waited for one has not been sent.
     #[inline(always)]
     pub fn are_open(&self) -> bool {
         !self.open.is_empty()
@@ -94,18 +94,24 @@ impl Watches {
         take_versions(unsent.map(|exec| &mut exec.transaction).or(queued), number, reply)
     }
 
-    /// Sends the transactions whose earlier watches have replied.
+    /// Sends the transactions whose earlier watches have replied. A local partition replies at once, so this stops at the limit
+    /// on unsent replies. It continues after the next reply, or when the output has been written.
     #[cold]
     pub fn release(pipeline: &mut Pipeline, host: &mut impl Host) {
         for number in pipeline.watches.open.clone() {
             let Some(at) = number.checked_sub(pipeline.first_pending()).map(|at| at as usize) else {
                 continue;
             };
-            if matches!(&pipeline.pending[at].state, State::Task(it) if matches!(it.task, Task::Watch(_))) {
+            let State::Task(running) = &pipeline.pending[at].state else { continue };
+            // The first command must run if there is no output, because all other replies wait for it.
+            let is_full: bool = (at > 0 || pipeline.output_len() > 0)
+                && pipeline.output_len() + pipeline.pending_bytes >= pipeline.limits.output_bytes_max;
+            if is_full || matches!(running.task, Task::Watch(_)) {
                 pipeline.watches.open.start = number;
                 return;
             }
             pipeline.start_waiting(at, host);
+            pipeline.release_publications(host);
         }
         pipeline.watches = Watches::default();
     }
@@ -225,6 +231,31 @@ mod tests {
             let (mut node, mut client) = after(&format!("WATCH a; {later}"));
             assert!(node.waiting.len() == 1 && !client.wants_input(), "{later}");
             assert!(!finish(&mut node, &mut client).contains("*-1"), "{later}");
+        }
+    }
+
+    #[test]
+    fn released_transactions_keep_to_the_limit_on_unsent_replies() {
+        for (mode, publish, replies) in
+            [("ON", "PING", 8), ("ON", "PUBLISH c 1", 8), ("OFF", "PUBLISH c 1", 0)]
+        {
+            let (mut node, mut client) = after("SETRANGE a 599999 x");
+            node.release(0, &mut client);
+            let transactions: String = format!("MULTI; GET a; {publish}; EXEC; ").repeat(8);
+            let commands = format!("CLIENT REPLY {mode}; WATCH a; {transactions}");
+            client.receive(commands.replace("; ", "\r\n").as_bytes(), &mut node);
+            node.deferring = false;
+            node.release(0, &mut client);
+            let mut received: usize = 0;
+            while client.output_is_due() {
+                assert!(client.info().output_bytes < 2 << 20, "{}", client.info().output_bytes);
+                received += client.output_len();
+                client.output_written();
+                if client.has_input() {
+                    client.process(&mut node);
+                }
+            }
+            assert!(received / 600_000 == replies && client.wants_input() && !client.is_waiting());
         }
     }
 
