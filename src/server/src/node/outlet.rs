@@ -29,7 +29,7 @@ impl<'a> Outlet<'a> {
     pub fn settle(self, meter: &mut Meter, mut holdings: Holdings) -> bool {
         if !self.replies.is_empty() {
             let (_, bytes, longest) = self.replies.measure();
-            holdings.arrived = bytes - longest;
+            holdings.arrived += bytes - longest;
         }
         self.account.settle(meter, holdings)
     }
@@ -100,7 +100,7 @@ impl Stall<'_> {
         self.awaits_replies = running > 0;
         let holdings = Holdings {
             output: own.output + bytes,
-            arrived: bytes - longest,
+            arrived: own.arrived + bytes - longest,
             is_unread: true,
             is_answered: is_noticed || count >= running,
             ..own

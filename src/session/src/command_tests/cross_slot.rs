@@ -1,6 +1,8 @@
 //! Reads that combine values of several slots.
 
+use crate::Connection;
 use crate::testing::{TestNode, command, script, script_on, sent};
+use ringdove_core::flow::Verdict;
 
 #[test]
 fn reads_take_keys_of_several_slots() {
@@ -76,4 +78,39 @@ fn large_values_are_copied_once_and_within_a_limit() {
     (0..4).rev().for_each(|index| node.release(index, &mut connection));
     assert!(node.waiting.is_empty());
     assert_eq!(sent(&mut connection), format!("*1{short} :1"));
+}
+
+/// A client with four pending reads, each of which has copied 1.2 MB and waits for another value.
+fn with_copies() -> (TestNode, Connection) {
+    let mut node = TestNode::new(16);
+    add(&mut node, "a", 20);
+    let mut connection = node.connect();
+    node.deferring = true;
+    connection.receive(&b"SINTERCARD 2 a b\r\n".repeat(4), &mut node);
+    (0..4).for_each(|index| node.release(index, &mut connection));
+    (node, connection)
+}
+
+/// The megabytes that the connection reports beyond its charges.
+fn surplus_mb(connection: &mut Connection) -> usize {
+    let (holdings, mut reported) = (connection.holdings(), String::new());
+    connection.meter().settle(0, holdings, &mut |demand| {
+        reported = format!("{demand:?}");
+        Verdict::default()
+    });
+    let surplus: Option<&str> = reported.split(", ").find_map(|field| field.strip_prefix("surplus: "));
+    surplus.and_then(|bytes| bytes.parse::<usize>().ok()).expect("a number") / 1_000_000
+}
+
+#[test]
+fn copies_count_as_surplus_except_for_those_of_one_command() {
+    assert_eq!(surplus_mb(&mut with_copies().1), 3);
+}
+
+#[test]
+fn copies_count_as_surplus_only_until_they_are_freed() {
+    let (mut node, mut connection) = with_copies();
+    node.deferring = false;
+    (0..3).for_each(|_| node.release(0, &mut connection));
+    assert_eq!((node.waiting.len(), surplus_mb(&mut connection)), (1, 0));
 }

@@ -113,6 +113,25 @@ impl Pipeline {
         self.last_task().is_some_and(Running::holds_back)
     }
 
+    /// The bytes that each unfinished command has gathered from its parts. Tentative reads are left out.
+    fn gathered(&self) -> impl Iterator<Item = usize> {
+        (self.first_pending()..).zip(&self.pending).filter_map(|(number, pending)| {
+            let State::Task(running) = &pending.state else { return None };
+            (matches!(running.task, Task::FanOut(_)) && !self.tentative.includes(number))
+                .then_some(running.bytes)
+        })
+    }
+
+    /// The gathered bytes of all commands but the largest. Many commands may have begun before any part showed how long the
+    /// values are.
+    #[inline]
+    pub(super) fn gathered_surplus(&self) -> usize {
+        match self.pending_bytes < self.limits.output_bytes_max {
+            true => 0,
+            false => self.gathered().sum::<usize>() - self.gathered().max().unwrap_or(0),
+        }
+    }
+
     /// Begins a task, now or when the earlier commands have replied.
     pub(super) fn begin_task(&mut self, mut task: Task, wants_reply: bool, host: &mut impl Host) {
         let has_started: bool = match task.order() {
@@ -284,6 +303,8 @@ impl Pipeline {
                 && scatter.copies_values
             {
                 self.meter.release(std::mem::take(&mut self.pending[at].charge), scatter.gathered_bytes);
+                // Unlike a reply, the copies are freed now.
+                self.meter.note_sent(self.reply_bytes() - self.gathered().sum::<usize>());
             }
             self.store_reply(at, &reply, host.now());
         }
