@@ -42,12 +42,12 @@ const SHAPES: &[(&str, [u64; 2], Client, &str)] = &[
     ("many reads",                    [1, 1],     Shared, "200*[GET @k#;]"),
     ("many writes",                   [2, 2],     Shared, "200*[SET @k# <100>;]"),
     ("reads among writes",            [2, 2],     Shared, "10*[9*[GET @k#;] SET @w# v;]"),
-    ("GET and EXPIRE",                [7, 44],    Shared, "40*[SET @s# <200>;] => 40*[GET @s#; EXPIRE @s# 900;]"),
-    ("GET and INCR of one key",       [44, 44],   Shared, "20*[GET @n; INCR @n;]"),
+    ("GET and EXPIRE",                [2, 2],     Shared, "40*[SET @s# <200>;] => 40*[GET @s#; EXPIRE @s# 900;]"),
+    ("GET and INCR of one key",       [2, 2],     Shared, "20*[GET @n; INCR @n;]"),
     ("MSET, MGET and DEL",            [5, 5],     Shared, "MSET 50*[@k# v] / MGET 50*[@k#] / DEL 50*[@k#]"),
     ("small reads after a large one", [2, 2],     Shared, "SET @page <500000> => GET @page / 200*[GET @k#;]"),
     ("SINTER and PFCOUNT",            [1, 1],     Shared, "10*[SADD @s# x; PFADD @h# x;] => 10*[SINTER @s @s#; PFCOUNT @h @h#;]"),
-    ("SINTER among writes",           [2, 12],    Shared, "10*[SINTER @s @s#; SET @k# v;]"),
+    ("SINTER among writes",           [2, 2],     Shared, "10*[SINTER @s @s#; SET @k# v;]"),
     ("XREAD of two streams",          [1, 1],     Shared, "XADD @s 1-1 f v => 10*[XREAD STREAMS @s @t# 0 0;]"),
     ("DBSIZE and full SCAN",          [4, 4],     Shared, "MSET 2000*[k# v] => DBSIZE / SCAN CURSOR MATCH k1* COUNT 1000"),
     ("SCAN in small pages",           [6, 6],     Shared, "MSET 500*[k# v] => SCAN CURSOR COUNT 100"),
@@ -59,7 +59,7 @@ const SHAPES: &[(&str, [u64; 2], Client, &str)] = &[
     ("varied pipeline",               [1, 1],     New,    "20*[GET @a#;] 20*[HGETALL @b#;] 20*[SMEMBERS @c#;] 20*[EXPIRE @d# 9;] 20*[DEL @e#;]"),
 
     ("MULTI on one slot",             [2, 2],     Shared, "20*[MULTI; HSET @u# a 1; EXPIRE @u# 60; EXEC;]"),
-    ("MULTI among reads",             [5, 21],    Shared, "10*[9*[GET @k#;] MULTI; INCR @n#; EXPIRE @n# 60; EXEC;]"),
+    ("MULTI among reads",             [2, 2],     Shared, "10*[9*[GET @k#;] MULTI; INCR @n#; EXPIRE @n# 60; EXEC;]"),
     ("MULTI of reads",                [3, 1],     Shared, "MULTI; 10*[HGETALL @u#; HGETALL ^u#;] EXEC"),
     ("MULTI on two slots",            [4, 2],     Shared, "MULTI; SET @a v; SADD ^b x; EXEC"),
     ("WATCH, read and write",         [4, 4],     Shared, "WATCH @n; GET @n / MULTI; INCR @n; EXEC"),
@@ -67,7 +67,7 @@ const SHAPES: &[(&str, [u64; 2], Client, &str)] = &[
     ("WATCH and MULTI",               [4, 4],     Shared, "20*[WATCH @k#; MULTI; SET @k# v; EXEC;]"),
 
     ("scripts",                       [2, 2],     Shared, "50*[EVAL LUA 1 @n;]"),
-    ("scripts among reads",           [44, 44],   Shared, "20*[HGETALL @q:#; EVAL LUA 1 @q:id;]"),
+    ("scripts among reads",           [2, 2],     Shared, "20*[HGETALL @q:#; EVAL LUA 1 @q:id;]"),
 
     ("SET and PUBLISH",               [3, 3],     Shared, "20*[SET @k# v; PUBLISH news x;]"),
     ("MULTI with PUBLISH",            [2, 2],     Shared, "20*[MULTI; SET @k# v; PUBLISH news x; EXEC;]"),
@@ -80,7 +80,7 @@ const SHAPES: &[(&str, [u64; 2], Client, &str)] = &[
 
     ("key group: MULTI",              [2, 2],     Shared, "10*[MULTI; HSET bull:# a 1; LPUSH bull:wait #; EXEC;]"),
     ("key group: BRPOP",              [2, 2],     Shared, "LPUSH bull:7 job => BRPOP 8*[bull:#] 2"),
-    ("key group: scripts and reads",  [44, 44],   Shared, "20*[HGETALL bull:#; EVAL LUA 1 bull:id;]"),
+    ("key group: scripts and reads",  [2, 2],     Shared, "20*[HGETALL bull:#; EVAL LUA 1 bull:id;]"),
 
     ("Rust: read and write",          [1, 1],     RustAtPrimary, "RD.GETV @k / SET @k v"),
     ("Rust: concurrent calls",        [2, 2],     RustAtPrimary, "20*[GET @n; INCR @n; EVAL LUA 1 @m;]"),
