@@ -203,11 +203,13 @@ pub(crate) fn leaves_database(spec: &CommandSpec, args: &[&[u8]], spread: Spread
 /// Describes a pending command with this many `args` to the node's budget.
 #[inline(always)]
 pub(crate) fn work_of(spec: &CommandSpec, args: usize, is_split: bool) -> Work {
-    // Commands that add data or publish rarely return any.
-    let returns_data: bool =
-        matches!(spec.route, Route::Script(_)) || !spec.flags.has_any(Flags::DENYOOM.and(Flags::PUBSUB));
+    let returns_data: bool = match spec.route {
+        Route::Key => spec.flags.has(Flags::RETURNS_VALUES),
+        Route::PerKey(gathering) => gathering == Gathering::Concat,
+        _ => !spec.flags.has(Flags::PUBSUB),
+    };
     let (parts, values): (usize, usize) = (if is_split { args } else { 0 }, wide_values_of(spec, args));
-    Work { name: spec.name, parts, values, held_bytes: 0, returns_data }
+    Work { name: spec.name, parts, values, held_bytes: 0, returns_data, is_tentative: false }
 }
 
 /// The [values](values_of) of a [wide](FEW_VALUES_MAX) command; 0 for any other command.

@@ -160,9 +160,11 @@ impl Account {
         }
     }
 
-    /// Whether the client has been waiting too long for the node.
+    /// Whether the client has been waiting too long for the node. A command that is far larger than those for which the client waits
+    /// is treated like the first command of a new client.
     fn is_stalled(&self) -> bool {
-        self.idle_us >= SLOW_US && self.demand.awaited.is_some() && !self.demand.is_unread
+        let Demand { awaited, is_unread, running, next, .. } = self.demand;
+        self.idle_us >= SLOW_US && awaited.is_some() && !is_unread && running >= next / 8
     }
 
     /// Whether the node is waiting for the client.
@@ -188,6 +190,8 @@ pub struct Ledger {
     pools: [usize; 4],
     /// The part of the main pool that only a turn can release: the input of waiting clients.
     unbegun: usize,
+    /// The input of slow clients that is not set aside.
+    slow_input: usize,
     /// The clients that wait for a turn, by their places, and by their sizes and places.
     by_arrival: BTreeSet<(u64, AccountId)>,
     by_size: BTreeSet<(usize, u64, AccountId)>,
@@ -293,6 +297,9 @@ impl Ledger {
         let is_free: bool =
             self.free_bytes() > demand.running + demand.buffered && self.by_arrival.is_empty();
         account.is_waiting = !demand.is_met_by(account.grant);
+        // The input that has had to return to the budget leaves no room for other input to grow.
+        let may_grow: bool = !demand.is_unread && (account.pool != Pool::Aside || account.silent_us == 0);
+        let aside: usize = self.bytes(Pool::Aside) + if may_grow { self.slow_input } else { 0 };
         if account.pool != Pool::Reserve || self.free_bytes() > 0 {
             account.pool = Pool::Main;
         }
@@ -306,7 +313,7 @@ impl Ledger {
                 account.pool = Pool::Stalled;
             }
             account.place = None;
-        } else if account.is_slow() && self.bytes(Pool::Aside) < SET_ASIDE_BYTES_MAX {
+        } else if account.is_slow() && aside < SET_ASIDE_BYTES_MAX {
             (account.pool, account.grant, account.is_waiting) = (Pool::Aside, 0, false);
         } else if account.is_waiting {
             self.last_place += 1;
@@ -401,6 +408,9 @@ impl Ledger {
             Pool::Main if is_waiting => apply(&mut self.unbegun, buffered.max(grant)),
             Pool::Aside => apply(&mut self.predicted_aside, buffered.saturating_sub(surplus)),
             _ => {}
+        }
+        if pool != Pool::Aside && account.is_slow() && !account.demand.is_unread {
+            apply(&mut self.slow_input, buffered);
         }
         apply(&mut self.slowed_clients, usize::from(is_waiting));
         apply(&mut self.surplus, surplus);

@@ -30,6 +30,8 @@ pub struct Work {
     pub held_bytes: usize,
     /// Whether the reply may be as long as a value.
     pub returns_data: bool,
+    /// Whether the reply may be [withheld](super::Withheld).
+    pub is_tentative: bool,
 }
 
 /// What a command in flight has been charged.
@@ -165,6 +167,9 @@ impl Meter {
         let cost: usize = cost_of(request_bytes) + REPLY_COPIES * reply_bytes;
         let fits: bool = self.in_flight + output_bytes + cost <= self.window;
         (self.next, self.is_next_complete) = (if fits { 0 } else { cost }, true);
+        if fits && values > 0 {
+            self.reply_sizes.begin_wide(name);
+        }
         fits
     }
 
@@ -208,11 +213,12 @@ impl Meter {
             return self.charge(cost + work.held_bytes);
         }
         let (command, predicted) = self.reply_sizes.expect(&work, request_bytes);
-        let reply: usize = predicted.max(self.foreseen).min(u32::MAX as usize);
+        let [reply, paced] =
+            [predicted.charged, predicted.paced].map(|bytes| bytes.max(self.foreseen).min(u32::MAX as usize));
         self.reply_cost_max = self.reply_cost_max.max(REPLY_COPIES * reply);
-        self.expected += reply;
+        self.expected += paced;
         Charge {
-            reply_bytes: reply as u32,
+            reply_bytes: paced as u32,
             values: work.values.try_into().unwrap_or(u32::MAX),
             command: Some(command),
             ..self.charge(cost + REPLY_COPIES * reply)

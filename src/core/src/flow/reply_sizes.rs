@@ -2,6 +2,9 @@
 //!
 //! Each client has an [`Estimate`] for each of its commands, which begins as a copy of the node's estimate for that command. A command
 //! that is new to the node is expected to return values like those that the node's clients have written.
+//!
+//! An inherited estimate may be wrong for the client's keys, in either direction. It is therefore charged only up to a limit, and a client
+//! whose replies cannot be withheld begins with few commands at a time.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -11,6 +14,13 @@ use std::sync::atomic::Ordering::Relaxed;
 pub const FEW_VALUES_MAX: usize = 8;
 /// The limit on a prediction for a wide command.
 const WIDE_BYTES_MAX: usize = 16 << 20;
+/// The length that is assumed for each value of a wide command while the node has seen no value at all, and the limit on their sum.
+const UNSEEN_VALUE_BYTES: usize = 16 << 10;
+const UNSEEN_BYTES_MAX: usize = 512 << 10;
+/// The limit on the charge for a narrow command to which the client has had no reply yet.
+const INHERITED_BYTES_MAX: usize = 256 << 10;
+/// Such a command counts as at least this long for its client's pace, unless its reply can be withheld. Each reply halves that length.
+const FIRST_PACE_BYTES: u32 = 32 << 10;
 /// The number of the node's estimates. Commands whose names have the same hash share an estimate.
 const SLOTS: usize = 1 << 10;
 /// The node learns from this many of every 256 replies to a client's command, because all threads share its estimates.
@@ -87,6 +97,14 @@ impl RecentReplies {
     fn assumed(&self, returns_data: bool) -> Estimate {
         self.written.get().filter(|_| returns_data).unwrap_or_default()
     }
+
+    fn estimate(&self, kind: Kind, returns_data: bool) -> Estimate {
+        self.slot(kind).get().unwrap_or_else(|| self.assumed(returns_data))
+    }
+
+    fn has_seen(&self, kind: Kind) -> bool {
+        self.slot(kind).get().or(self.written.get()).is_some()
+    }
 }
 
 /// The commands that share an estimate.
@@ -104,8 +122,21 @@ struct Entry {
     estimate: Estimate,
     returns_data: bool,
     has_replied: bool,
+    /// Whether the latest wide command has replied at once, because the node has its keys.
+    is_local: bool,
+    /// See [`FIRST_PACE_BYTES`].
+    pace_bytes: u32,
     /// The number of replies, which wraps around.
     replies: u8,
+}
+
+/// The predicted length of a reply.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Prediction {
+    /// The length for which the budget keeps room.
+    pub charged: usize,
+    /// The length that sets the client's pace.
+    pub paced: usize,
 }
 
 /// Names a command in [`ReplySizes`].
@@ -124,22 +155,42 @@ impl ReplySizes {
         ReplySizes { entries: Vec::new(), node: Some(node) }
     }
 
-    /// The likely length of the reply to a command that has not begun. Only a wide command is predicted before the client has had to
-    /// wait for such a reply, because the node may have all the client's keys.
-    pub fn predict(&self, name: &'static str, values: usize) -> usize {
+    /// The charge for the reply to a command that has not begun. Only a wide command is predicted before the client has had to wait for
+    /// such a reply, because the node may have all the client's keys.
+    pub fn predict(&mut self, name: &'static str, values: usize) -> usize {
         let kind = Kind { name, is_wide: values > 0 };
-        match self.position(kind) {
-            Some(at) => self.entries[at].estimate.of(values),
-            None if kind.is_wide => self.inherit(kind, true).of(values),
-            None => 0,
+        match self.position(kind).or_else(|| kind.is_wide.then(|| self.add(kind, true))) {
+            Some(at) if !self.entries[at].is_local => self.charged(&self.entries[at], values),
+            _ => 0,
         }
     }
 
-    /// Notes a command that awaits its reply, and returns the likely length of that reply.
+    /// Notes that a wide command begins. It counts as local unless [`ReplySizes::expect`] follows.
+    pub fn begin_wide(&mut self, name: &'static str) {
+        if let Some(at) = self.position(Kind { name, is_wide: true }) {
+            self.entries[at].is_local = true;
+        }
+    }
+
     #[inline]
-    pub fn expect(&mut self, work: &super::Work, request_bytes: usize) -> (CommandIndex, usize) {
+    fn charged(&self, entry: &Entry, values: usize) -> usize {
+        match &self.node {
+            Some(_) if !entry.has_replied && values == 0 => entry.estimate.of(0).min(INHERITED_BYTES_MAX),
+            // The node may have learned more while the client has waited.
+            Some(node) if !entry.has_replied && node.has_seen(entry.kind) => {
+                node.estimate(entry.kind, true).of(values)
+            }
+            Some(_) if !entry.has_replied => values.saturating_mul(UNSEEN_VALUE_BYTES).min(UNSEEN_BYTES_MAX),
+            _ => entry.estimate.of(values),
+        }
+    }
+
+    /// Notes a command that awaits its reply, and predicts that reply.
+    #[inline]
+    pub fn expect(&mut self, work: &super::Work, request_bytes: usize) -> (CommandIndex, Prediction) {
         let kind = Kind { name: work.name, is_wide: work.values > 0 };
         let at: usize = self.position(kind).unwrap_or_else(|| self.add(kind, work.returns_data));
+        self.entries[at].is_local = false;
         let entry: &Entry = &self.entries[at];
         if entry.replies < SAMPLES
             && !entry.returns_data
@@ -147,7 +198,9 @@ impl ReplySizes {
         {
             node.written.note(request_bytes, Estimate::default());
         }
-        (CommandIndex(at as u16), entry.estimate.of(work.values))
+        let first_pace: usize = if work.is_tentative { 0 } else { entry.pace_bytes as usize };
+        let paced: usize = entry.estimate.of(work.values).max(first_pace);
+        (CommandIndex(at as u16), Prediction { charged: self.charged(entry, work.values), paced })
     }
 
     /// Notes the length of a reply.
@@ -162,6 +215,7 @@ impl ReplySizes {
         }
         entry.estimate = entry.estimate.after(bytes, entry.has_replied);
         (entry.has_replied, entry.replies) = (true, entry.replies.wrapping_add(1));
+        entry.pace_bytes /= 2;
     }
 
     #[inline]
@@ -171,14 +225,18 @@ impl ReplySizes {
 
     #[cold]
     fn add(&mut self, kind: Kind, returns_data: bool) -> usize {
-        let estimate: Estimate = self.inherit(kind, returns_data);
-        self.entries.push(Entry { kind, estimate, returns_data, has_replied: false, replies: 0 });
+        let known = self.node.as_ref().map(|node| node.estimate(kind, returns_data));
+        let (estimate, pace_bytes) =
+            (known.unwrap_or_default(), if returns_data { FIRST_PACE_BYTES } else { 0 });
+        self.entries.push(Entry {
+            kind,
+            estimate,
+            returns_data,
+            has_replied: false,
+            is_local: false,
+            pace_bytes,
+            replies: 0,
+        });
         self.entries.len() - 1
-    }
-
-    /// The node's estimate.
-    fn inherit(&self, kind: Kind, returns_data: bool) -> Estimate {
-        let Some(node) = &self.node else { return Estimate::default() };
-        node.slot(kind).get().unwrap_or_else(|| node.assumed(returns_data))
     }
 }

@@ -214,7 +214,7 @@ fn slow_readers_of_very_long_replies_stop_no_ordinary_command() {
 }
 
 fn read(meter: &mut Meter, name: &'static str) -> Charge {
-    meter.charge_work(1, Work { name, returns_data: true, ..Work::default() })
+    meter.charge_work(1, Work { name, returns_data: true, is_tentative: true, ..Work::default() })
 }
 
 /// Lets a command get replies of these lengths, and returns the prediction for its next reply.
@@ -287,4 +287,61 @@ fn a_wide_command_is_predicted_from_its_values() {
     }
     meter.offer(0);
     assert_eq!([20, 1_000].map(|values| meter.admits_wide(100, 0, (name, values))), [true, false]);
+}
+
+#[test]
+fn slow_uploads_hold_little_more_than_is_set_aside() {
+    let (mut node, mut peak) = (Node::new(), 0);
+    let uploads = [(); 100].map(|()| node.upload(8 << 20));
+    for _ in 0..1_500 {
+        node.now_us += 7_000;
+        node.pass_ms(1);
+        peak = peak.max(node.clients.iter().map(|client| client.holdings.input).sum());
+        uploads.into_iter().for_each(|at| node.reply(at));
+    }
+    assert!(
+        peak <= SET_ASIDE_BYTES_MAX + 3 * LIMIT && uploads.iter().any(|&at| node.has_begun(at)),
+        "{peak}"
+    );
+}
+
+#[test]
+fn a_small_stalled_command_does_not_stop_a_large_one_of_its_client() {
+    let mut node = Node::new();
+    let at = node.connect(&[10_000]);
+    node.pass_ms(300);
+    node.clients[at].commands.push_back(2 << 20);
+    node.pass_ms(200);
+    assert!(node.has_begun(at));
+}
+
+#[test]
+fn a_new_client_is_paced_until_it_has_replies_and_is_charged_little_for_the_values_of_others() {
+    let (ledger, pop) = (
+        Ledger::new(LIMIT, Default::default()),
+        Work { name: "lpop", returns_data: true, ..Work::default() },
+    );
+    let mut meter = ledger.meter();
+    let first = meter.charge_work(1, pop);
+    assert!(meter.expected_bytes() >= 32 << 10 && meter.is_settled(&Holdings::default()));
+    meter.release(first, 5);
+
+    predicted_after(&mut ledger.meter(), pop.name, &[8 << 20; 3]);
+    let (mut meter, mut running) = (ledger.meter(), 0);
+    meter.charge_work(1, pop);
+    meter.settle(Holdings::default(), &mut |demand| {
+        running = demand.running;
+        Verdict::default()
+    });
+    assert!(meter.expected_bytes() == 8 << 20 && running < 1 << 20, "{running}");
+}
+
+#[test]
+fn a_wide_command_is_charged_on_a_new_node_unless_the_node_has_had_its_keys() {
+    let mut meter = Ledger::new(LIMIT, Default::default()).meter();
+    let admitted = [0, LIMIT, 0].map(|free_bytes| {
+        meter.offer(free_bytes);
+        meter.admits_wide(100, 0, ("mget", 20))
+    });
+    assert_eq!(admitted, [false, true, true]);
 }

@@ -304,7 +304,8 @@ impl Pipeline {
             (state, Some(spec)) => {
                 let is_split: bool =
                     matches!(state, State::Task(running) if matches!(running.task, Task::FanOut(_)));
-                let work: Work = work_of(spec, args, is_split);
+                let work =
+                    Work { is_tentative: self.tentative.is_beginning(), ..work_of(spec, args, is_split) };
                 self.meter.charge_work(
                     length,
                     if is_exec { Work { values: if_wide(values), ..work } } else { work },
