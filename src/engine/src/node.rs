@@ -78,7 +78,6 @@ pub use succession::Remedy;
 use surveys::Surveys;
 pub(crate) use surveys::{Answer, Purpose, Then};
 pub use surveys::{Durability, Finding, Inquiry, InquiryId};
-pub use tables::renumbers_maps;
 pub use upgrade::LevelObstacle;
 pub(crate) use upgrade::send_build;
 pub(crate) use view::SharedView;

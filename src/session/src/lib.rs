@@ -52,9 +52,13 @@ mod olric;
 mod pubsub;
 #[cfg(test)]
 mod pubsub_tests;
+#[cfg(test)]
+mod quic_life_tests;
 mod replicas;
 mod script_cache;
 pub mod sentinel;
+#[cfg(test)]
+mod silence_tests;
 mod state;
 pub mod telemetry;
 #[cfg(test)]

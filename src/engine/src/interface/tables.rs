@@ -6,11 +6,11 @@
 use super::{Engine, PendingSeals};
 use crate::lane::{LaneId, LaneSet};
 use crate::message::TableStep;
-use crate::node::renumbers_maps;
 use ringdove_core::catalog::TableDelta;
 use ringdove_core::ids::{Epoch, NodeId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{Assignment, Table};
+use ringdove_session::life::quic::renumbers_maps;
 use std::sync::Arc;
 
 /// A partition table that some lanes don't have yet. Until all lanes have it, the node uses and announces the previous

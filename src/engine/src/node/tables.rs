@@ -376,9 +376,3 @@ impl Node {
         }
     }
 }
-
-/// Whether `after` belongs to another incarnation than `before`, in which the id of a map may stand for another map.
-#[inline]
-pub fn renumbers_maps(before: &Table, after: &Table) -> bool {
-    before.incarnation != after.incarnation && !after.maps.starts_with(&before.maps)
-}

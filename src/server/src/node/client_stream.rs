@@ -7,13 +7,14 @@ use super::reply_queue::ReplyQueue;
 use quinn::{Connection, SendStream};
 use ringdove_client::quic::transport::widen_for_client;
 use ringdove_core::client_wire::ClientSession;
-use ringdove_core::flow::{Holdings, SILENT_US_MAX};
+use ringdove_core::flow::Holdings;
 use ringdove_core::large::LargeOutput;
+use ringdove_session::life::Reader;
+use ringdove_session::life::quic::Event;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
 
 /// The windows are fitted to the round trip each time that a client has moved this many bytes.
 const FIT_BYTES: usize = 512 << 10;
@@ -43,28 +44,16 @@ impl ClientWindows {
     }
 }
 
-/// Why output has not been sent.
-pub(super) enum Unsent {
-    /// The connection has ended.
-    Lost,
-    /// The client has too many unread messages.
-    Overflow,
-    /// The client has stopped reading, and slow clients hold too much memory.
-    Stalled,
-    /// See [`Meter::is_overdrawn`](ringdove_core::flow::Meter::is_overdrawn).
-    Overdrawn,
-}
-
-/// Sends the output of a session. The budget counts the output as unread while the stream is full. An observer limits its own
-/// replies, and is never overdrawn.
+/// Sends the output of a session. The budget counts the output as unread while the stream is full. Fails with the event that has
+/// interrupted the write.
 pub(super) async fn send_all(
     stream: &mut SendStream,
     (out, shared): (&[u8], LargeOutput),
     sink: &ReplyQueue,
     session: &mut ClientSession,
     account: &Account,
-    is_observer: bool,
-) -> Result<(), Unsent> {
+    reader: Reader,
+) -> Result<(), Event> {
     let (mut sent, whole): (usize, usize) = (0, out.len() + shared.bytes());
     let mut stall: Option<Stall<'_>> = None;
     while sent < whole {
@@ -73,26 +62,22 @@ pub(super) async fn send_all(
         let written = match attempt {
             Poll::Ready(written) => written,
             Poll::Pending => {
-                let stall = stall
-                    .get_or_insert_with(|| sink.outlet(account).stall(Duration::from_micros(SILENT_US_MAX)));
+                let stall = stall.get_or_insert_with(|| sink.outlet(account).stall());
                 let (own, running) = (
                     Holdings { output: out.len().min(whole - sent), ..session.holdings() },
                     session.running(),
                 );
-                if stall.check(session.meter(), own, running) {
-                    return Err(Unsent::Stalled);
-                }
-                if !is_observer && session.meter().is_overdrawn() {
-                    return Err(Unsent::Overdrawn);
+                if let Some(ending) = stall.check(reader, session.meter(), own, running) {
+                    return Err(Event::Unread(ending));
                 }
                 tokio::select! {
                     written = stream.write(piece) => written,
-                    () = sink.overflow() => return Err(Unsent::Overflow),
+                    () = sink.overflow() => return Err(Event::Lost),
                     () = stall.check_due() => continue,
                 }
             }
         };
-        sent += written.map_err(|_| Unsent::Lost)?;
+        sent += written.map_err(|_| Event::Lost)?;
         stall.iter_mut().for_each(Stall::restart);
     }
     session.meter().note_sent(0);

@@ -1,10 +1,11 @@
 //! Serves QUIC clients. Each connection has one task, which drives a [`ClientSession`] and submits its requests to the
-//! engine. The statistics and the list of clients are those of the Redis clients.
+//! engine. The task only carries out the actions that its [`Life`] chooses. The statistics and the list of clients are those of
+//! the Redis clients.
 
 use super::NodeCore;
 use super::access::Access;
 use super::budget::Account;
-use super::client_stream::{ClientWindows, Unsent, send_all};
+use super::client_stream::{ClientWindows, send_all};
 use super::closing::Closing;
 use super::leave_waiter::LeaveWaiter;
 use super::reply_queue::{ReplyQueue, TAKEN_BYTES_MAX};
@@ -12,9 +13,12 @@ use super::resp::{Caller, CallerThread, RespServer};
 use super::status_requests::StatusRequests;
 use super::top::Sampler;
 use crate::admin_http::AdminSource;
+use crate::handoff::Cached;
+use bytes::Bytes;
+use quinn::{Connection, RecvStream, SendStream};
 use ringdove_client::quic::ClientConnection;
 use ringdove_commands::op::Submitted;
-use ringdove_core::client_wire::frame::OFFLINE;
+use ringdove_core::client_wire::frame::{OFFLINE, WireError};
 use ringdove_core::client_wire::view::ZONE_REQUEST;
 use ringdove_core::client_wire::{
     CallId, ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, RequestHead, SessionLimits,
@@ -24,13 +28,15 @@ use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::Kind;
 use ringdove_core::table::{MapDefaults, Table};
-use ringdove_engine::node::renumbers_maps;
+use ringdove_engine::interface::Summary;
+use ringdove_session::life::quic::{Action, Driver, Event, Life};
+use ringdove_session::life::{Ending, Reader};
 use ringdove_session::{Backend, Call, CallAccounts, CallUser, Calls, LoginChange};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 /// Serves the clients that the node's QUIC endpoint accepts, until the node ends. The endpoint stays on the links
 /// thread, and the sessions are spread over all threads.
@@ -64,167 +70,262 @@ async fn serve(
     core: NodeCore,
     thread: CallerThread,
     limits: SessionLimits,
-    mut status_requests: StatusRequests,
+    status_requests: StatusRequests,
     connection: ClientConnection,
     user: Option<CallUser>,
 ) {
-    let ClientConnection { hello, addr, mut send, mut recv, connection } = connection;
+    let ClientConnection { hello, addr, send, recv, connection } = connection;
     tracing::debug!(%addr, name = %hello.name, "client connected");
     let sink = ReplyQueue::timed();
     let number = core.open_sink(sink.clone());
     let woken: Arc<ReplyQueue> = sink.clone();
-    let account: Account = core.budget().open(move || woken.wake.notify());
-    let settle = |session: &mut ClientSession| {
-        let holdings: Holdings = session.holdings();
-        sink.outlet(&account).settle(session.meter(), holdings);
-    };
-    let mut windows = ClientWindows::new(connection.clone(), core.budget().clone());
     let mut tables = core.tables();
-    // The client takes the ids of its maps from this table's cluster.
-    let mut announced: Arc<Table> = tables.borrow_and_update().clone();
-    let first_view = view_of(&announced, None);
-    let mut zone: Option<String> = None;
-    let mut session = ClientSession::new(limits, first_view);
+    let life = Life::new(tables.borrow_and_update().clone());
+    let mut session = ClientSession::new(limits, view_of(life.table(), None));
     *session.meter() = core.budget().meter();
-    let mut calls = Calls::at_primaries(user).with_address(addr);
-    let mut caller: Caller = thread.register(number, addr, &hello.name, calls.user_name());
-    let mut maps = AwaitedMaps::default();
-    let mut leave_waiter = LeaveWaiter::new(core.clone());
-    let mut closing = Closing::new(&core);
-    let mut out = Vec::new();
-    let (mut summary, mut has_changed) = (core.summary(), false);
-    let result = loop {
-        if sink.messages().has_overflowed() {
+    let calls = Calls::at_primaries(user).with_address(addr);
+    let mut client = Client {
+        core: &core,
+        number,
+        sink: &sink,
+        account: core.budget().open(move || woken.wake.notify()),
+        windows: ClientWindows::new(connection.clone(), core.budget().clone()),
+        connection,
+        send,
+        recv,
+        input: Bytes::new(),
+        out: Vec::new(),
+        life,
+        session,
+        caller: thread.register(number, addr, &hello.name, calls.user_name()),
+        calls,
+        tables,
+        summary: core.summary(),
+        zone: None,
+        has_changed: false,
+        maps: AwaitedMaps::default(),
+        leave_waiter: LeaveWaiter::new(core.clone()),
+        status_requests,
+        closing: Closing::new(&core),
+    };
+    let result: Result<Ending, WireError> = client.run().await;
+    core.with(|engine, now| {
+        engine.stop_waiting(now, number);
+        if client.session.in_flight() > 0 {
+            engine.abandon_writes(now);
+        }
+    });
+    match &result {
+        Ok(Ending::Finished) if sink.messages().has_overflowed() => {
             tracing::warn!(%addr, "closed a client whose unread messages exceed --max-subscriber-buffer");
-            break Ok(());
         }
-        if caller.is_killed() {
-            break Ok(());
-        }
-        if status_requests.is_awaited() {
-            status_requests.answer_one(&mut session).await;
-        }
-        let shared = session.take_output(&mut out);
-        if out.is_empty() {
-            caller.report(0, 0);
-        } else {
-            let Ok(waited_us) = core.commit(std::mem::take(&mut has_changed)).await else { break Ok(()) };
-            caller.report(waited_us, out.len() + shared.bytes());
-            windows.note(out.len() + shared.bytes(), calls.is_observer());
-            let sent = tokio::select! {
-                biased;
-                sent = send_all(&mut send, (&out[..], shared), &sink, &mut session, &account, calls.is_observer()) => sent,
-                () = caller.killed() => Err(Unsent::Lost),
+        Ok(Ending::Finished | Ending::Abandoned) => {}
+        Ok(Ending::Overdrawn) => core.budget().note_overdraft(addr),
+        Ok(Ending::Obstructive) => core.budget().note_obstruction(addr),
+        Err(error) => tracing::warn!(%addr, %error, "closed a client after a protocol error"),
+    }
+    ClientConnection::hang_up(&client.connection, if result.is_ok() { "done" } else { "protocol error" });
+    let (meter, running) = (std::mem::take(client.session.meter()), client.session.running());
+    drop((client.closing, client.caller, client.leave_waiter, client.session, client.out));
+    sink.outlet(&client.account).close(&core, number, meter, running).await;
+}
+
+/// The state of a connection's task.
+struct Client<'a> {
+    core: &'a NodeCore,
+    /// The number of `sink`.
+    number: u64,
+    sink: &'a ReplyQueue,
+    account: Account,
+    windows: ClientWindows,
+    connection: Connection,
+    send: SendStream,
+    recv: RecvStream,
+    /// What has been read, and has not been passed to the session.
+    input: Bytes,
+    out: Vec<u8>,
+    life: Life,
+    session: ClientSession,
+    caller: Caller,
+    calls: Calls,
+    tables: watch::Receiver<Arc<Table>>,
+    summary: Cached<Summary>,
+    /// The zone that the client has stated.
+    zone: Option<String>,
+    /// Whether the output may reveal changes that are not in the journal yet.
+    has_changed: bool,
+    maps: AwaitedMaps,
+    leave_waiter: LeaveWaiter,
+    status_requests: StatusRequests,
+    closing: Closing,
+}
+
+/// The facts that a connection's [`Life`] asks for.
+struct Facts<'a> {
+    core: &'a NodeCore,
+    number: u64,
+    sink: &'a ReplyQueue,
+    caller: &'a Caller,
+    leave_waiter: &'a LeaveWaiter,
+}
+
+impl Driver for Facts<'_> {
+    fn is_killed(&self) -> bool {
+        self.sink.messages().has_overflowed() || self.caller.is_killed()
+    }
+
+    fn has_messages(&self) -> bool {
+        self.sink.messages().bytes() > 0
+    }
+
+    fn has_subscriptions(&self) -> bool {
+        self.core.inspect(|engine, _| !engine.registry().counts(self.number).is_none())
+    }
+
+    fn knows_of_leave(&self) -> bool {
+        self.leave_waiter.has_answered()
+    }
+}
+
+impl Client<'_> {
+    /// Carries out actions until the connection has to be closed.
+    async fn run(&mut self) -> Result<Ending, WireError> {
+        let mut event = Event::Done;
+        loop {
+            let Client { core, number, sink, ref caller, ref leave_waiter, .. } = *self;
+            let facts = Facts { core, number, sink, caller, leave_waiter };
+            event = match self.life.next(event, &mut self.session, &self.calls, &facts) {
+                Action::Process => {
+                    let awaited: usize = self.maps.0.len();
+                    let received: Result<Event, WireError> = self.process();
+                    if self.maps.0.len() < awaited && !self.sync_maps().await {
+                        Event::Lost
+                    } else {
+                        received?
+                    }
+                }
+                Action::Write => self.write().await,
+                Action::Wait { reads, has_work } => self.wait(reads, has_work).await,
+                Action::WindDown => {
+                    self.calls.close(&mut core.access(&mut self.summary, number));
+                    self.caller.unlist();
+                    Event::Woken
+                }
+                Action::Announce => {
+                    let awaited: usize = self.maps.0.len();
+                    self.session.push_view(view_of(self.life.table(), self.zone.as_deref()));
+                    self.maps.open(self.life.table(), &mut self.session);
+                    if self.maps.0.len() < awaited && !self.sync_maps().await {
+                        Event::Lost
+                    } else {
+                        Event::Announced
+                    }
+                }
+                Action::Finish(receipt_us) => {
+                    if self.send.finish().is_ok() {
+                        let _gone =
+                            tokio::time::timeout(Duration::from_micros(receipt_us), self.send.stopped())
+                                .await;
+                    }
+                    return Ok(Ending::Finished);
+                }
+                Action::Close(ending) => return Ok(ending),
             };
-            match sent {
-                Ok(()) => settle(&mut session),
-                Err(Unsent::Overflow) => continue,
-                Err(Unsent::Lost) => break Ok(()),
-                Err(Unsent::Overdrawn) => {
-                    core.budget().note_overdraft(addr);
-                    break Ok(());
-                }
-                Err(Unsent::Stalled) => {
-                    core.budget().note_obstruction(addr);
-                    break Ok(());
-                }
-            }
-            ringdove_core::frame::empty(&mut out);
         }
-        if session.wants_input() && session.meter().is_obstructive() {
-            core.budget().note_obstruction(addr);
-            break Ok(());
+    }
+
+    /// Waits until new maps are on disk, so that their ids can't be given to other maps after a power failure. Returns false if
+    /// the disk has failed.
+    async fn sync_maps(&self) -> bool {
+        self.core.wait_all_synced().await.is_ok()
+    }
+
+    /// Carries out [`Action::Write`].
+    #[inline(always)]
+    async fn write(&mut self) -> Event {
+        if self.status_requests.is_awaited() {
+            self.status_requests.answer_one(&mut self.session).await;
         }
-        if calls.is_closing() && session.in_flight() == 0 && !leave_waiter.has_answered() {
-            // Closing the connection would discard the replies that the client has not received yet.
-            if send.finish().is_ok() {
-                let _gone = tokio::time::timeout(RECEIPT_TIMEOUT, send.stopped()).await;
-            }
-            break Ok(());
+        let shared = self.session.take_output(&mut self.out);
+        if self.out.is_empty() {
+            self.caller.report(0, 0);
+            return Event::Written;
         }
+        let Ok(waited_us) = self.core.commit(std::mem::take(&mut self.has_changed)).await else {
+            return Event::Lost;
+        };
+        let (bytes, is_observer): (usize, bool) = (self.out.len() + shared.bytes(), self.calls.is_observer());
+        self.caller.report(waited_us, bytes);
+        self.windows.note(bytes, is_observer);
+        let reader: Reader = if is_observer { Reader::Observer } else { Reader::Quic };
+        let sent: Result<(), Event> = tokio::select! {
+            biased;
+            sent = send_all(&mut self.send, (&self.out[..], shared), self.sink, &mut self.session, &self.account, reader) => sent,
+            () = self.caller.killed() => Err(Event::Lost),
+        };
+        if let Err(event) = sent {
+            return event;
+        }
+        self.settle();
+        ringdove_core::frame::empty(&mut self.out);
+        Event::Written
+    }
+
+    /// Carries out [`Action::Wait`].
+    #[inline(always)]
+    async fn wait(&mut self, reads: bool, has_work: bool) -> Event {
         crate::scheduler::yield_if_due().await;
-        let has_messages_due = sink.messages().bytes() > 0 && session.takes_messages();
-        let chunk;
-        let input: &[u8];
         tokio::select! {
-            read = recv.read_chunk(256 << 10, true), if session.wants_input() => match read {
+            read = self.recv.read_chunk(256 << 10, true), if reads => match read {
                 Ok(Some(read)) => {
-                    chunk = read.bytes;
-                    input = &chunk;
+                    self.input = read.bytes;
+                    Event::Woken
                 }
-                _ => break Ok(()),
+                _ => Event::Lost,
             },
-            () = sink.wake() => input = &[],
-            () = caller.killed() => continue,
-            _ = connection.closed(), if !session.wants_input() => break Ok(()),
-            () = std::future::ready(()), if session.is_behind() || has_messages_due => input = &[],
-            () = std::future::ready(()), if status_requests.is_awaited() => continue,
-            () = closing.begun(), if !calls.is_closing() => {
-                calls.close(&mut core.access(&mut summary, number));
-                caller.unlist();
-                input = &[];
+            () = self.sink.wake() => Event::Woken,
+            () = self.caller.killed() => Event::Done,
+            _ = self.connection.closed(), if !reads => Event::Lost,
+            () = std::future::ready(()), if has_work => Event::Woken,
+            () = std::future::ready(()), if self.status_requests.is_awaited() => Event::Done,
+            () = self.closing.begun(), if !self.calls.is_closing() => Event::Stopping,
+            () = self.leave_waiter.due(), if self.leave_waiter.is_awaited() => {
+                self.leave_waiter.answer(&mut self.session);
+                Event::Done
             }
-            () = leave_waiter.due(), if leave_waiter.is_awaited() => {
-                leave_waiter.answer(&mut session);
-                continue;
-            }
-            changed = tables.changed() => {
-                if changed.is_err() {
-                    break Ok(());
-                }
-                let table = tables.borrow_and_update().clone();
-                if renumbers_maps(&announced, &table) {
-                    break Ok(());
-                }
-                announced = table.clone();
-                // The client subscribes again, and is told why that fails.
-                if table.catalog.out_of_service().is_some()
-                    && core.inspect(|engine, _| !engine.registry().counts(number).is_none())
-                {
-                    break Ok(());
-                }
-                session.push_view(view_of(&table, zone.as_deref()));
-                let awaited = maps.0.len();
-                maps.open(&table, &mut session);
-                // Wait until the new maps are on disk, so that their ids can't be given to other maps after a power
-                // failure.
-                if maps.0.len() < awaited && core.wait_all_synced().await.is_err() {
-                    break Ok(());
-                }
-                if !calls.has_user() {
-                    continue;
-                }
-                input = &[];
-            }
+            changed = self.tables.changed() => match changed {
+                Ok(()) => Event::NewTable(self.tables.borrow_and_update().clone()),
+                Err(_) => Event::Lost,
+            },
         }
-        windows.note(input.len(), calls.is_observer());
-        // The writes that fill the budget may be waiting for an observer to end its pause.
-        if calls.is_observer() || calls.is_closing() {
-            session.meter().exempt();
-        }
-        account.offer(session.meter());
-        let maps_awaited = maps.0.len();
-        let received = {
+    }
+
+    /// Carries out [`Action::Process`].
+    fn process(&mut self) -> Result<Event, WireError> {
+        let (core, sink, session) = (self.core, self.sink, &mut self.session);
+        let input: Bytes = std::mem::take(&mut self.input);
+        self.windows.note(input.len(), self.calls.is_observer());
+        self.account.offer(session.meter());
+        let received: Result<(), WireError> = {
             let mut host = Host {
-                calls: &mut calls,
-                accounts: &mut caller.accounts,
-                maps: &mut maps,
-                leave_waiter: &mut leave_waiter,
-                status_requests: &mut status_requests,
-                zone: &mut zone,
+                calls: &mut self.calls,
+                accounts: &mut self.caller.accounts,
+                maps: &mut self.maps,
+                leave_waiter: &mut self.leave_waiter,
+                status_requests: &mut self.status_requests,
+                zone: &mut self.zone,
                 denied: Vec::new(),
                 work: None,
-                core: &core,
-                access: core.access(&mut summary, number),
+                core,
+                access: core.access(&mut self.summary, self.number),
             };
-            // Requests that are on their way would reach other maps. On a new connection, the client translates their ids.
-            if !host.follow_users() || renumbers_maps(&announced, host.access.table()) {
-                break Ok(());
+            if !host.follow_users() || !self.life.may_run_under(host.access.table()) {
+                return Ok(Event::Lost);
             }
             host.accounts.begin_turn(host.access.now());
             let mut taken_bytes: usize = 0;
             while let Some((operation, reply)) = sink.next() {
-                has_changed = true;
+                self.has_changed = true;
                 taken_bytes += reply.len();
                 if let Some(executions) = &sink.executions {
                     executions.take(|operation, us| host.accounts.note_execution(host.calls, operation, us));
@@ -239,7 +340,7 @@ async fn serve(
                     break;
                 }
             }
-            let received = session.receive(input, &mut host);
+            let received = session.receive(&input, &mut host);
             host.denied.iter().for_each(|(id, error)| session.complete(*id, Outcome::Ok, error.as_bytes()));
             if sink.take_missed() {
                 session.may_have_missed();
@@ -249,37 +350,23 @@ async fn serve(
             {
                 session.put_message(&message);
             }
-            host.maps.open(host.access.table(), &mut session);
+            host.maps.open(host.access.table(), session);
             host.accounts.end_turn(&|| core.mono_us());
-            has_changed |= host.access.finish();
+            self.has_changed |= host.access.finish();
             received
         };
-        settle(&mut session);
-        if maps.0.len() < maps_awaited && core.wait_all_synced().await.is_err() {
-            break Ok(());
-        }
-        if let Err(error) = received {
-            break Err(error);
-        }
-    };
-    core.with(|engine, now| {
-        engine.stop_waiting(now, number);
-        if session.in_flight() > 0 {
-            engine.abandon_writes(now);
-        }
-    });
-    if let Err(error) = &result {
-        tracing::warn!(%addr, %error, "closed a client after a protocol error");
+        self.settle();
+        received.map(|()| Event::Done)
     }
-    ClientConnection::hang_up(&connection, if result.is_ok() { "done" } else { "protocol error" });
-    let (meter, running) = (std::mem::take(session.meter()), session.running());
-    drop((closing, caller, leave_waiter, session, out));
-    sink.outlet(&account).close(&core, number, meter, running).await;
+
+    /// Reports the connection's memory to the budget.
+    fn settle(&mut self) {
+        let holdings: Holdings = self.session.holdings();
+        self.sink.outlet(&self.account).settle(self.session.meter(), holdings);
+    }
 }
 
 const ZONE_BYTES_MAX: usize = 1_024;
-/// How long a stopping node waits for a client to acknowledge its last replies. The client may be dead.
-const RECEIPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The names of the maps that a client is waiting for, with the ids of its requests.
 #[derive(Default)]

@@ -7,11 +7,10 @@ use super::messages::Messages;
 use super::reply_queue::Replies;
 use crate::handoff::Wake;
 use ringdove_core::flow::{Holdings, Meter};
+use ringdove_session::life::{Ending, Reader, Silence};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// The commands of a client that has read nothing for this long no longer hold up other clients.
-const STALL_NOTICED: Duration = Duration::from_millis(100);
 /// How long the commands of a client that has gone stay charged. That is longer than the default timeout of operations.
 const OUTLAST_MAX: Duration = Duration::from_secs(10);
 
@@ -34,14 +33,13 @@ impl<'a> Outlet<'a> {
         self.account.settle(meter, holdings)
     }
 
-    /// Begins to watch a client whose socket is full. While memory is scarce, the client may read nothing for `silence_max`.
-    pub fn stall(self, silence_max: Duration) -> Stall<'a> {
-        let now: Instant = Instant::now();
+    /// Begins to watch a client whose socket is full.
+    pub fn stall(self) -> Stall<'a> {
         Stall {
             outlet: self,
-            silence_max,
-            read_at: now,
-            check_at: now,
+            began_at: Instant::now(),
+            silence: Silence::since(0),
+            check_at_us: 0,
             awaits_replies: false,
             was_woken: false,
         }
@@ -68,52 +66,53 @@ impl<'a> Outlet<'a> {
     }
 }
 
-/// Watches a client whose socket has been full during the current write.
+/// Watches a client whose socket has been full during the current write, and gives its [`Silence`] a clock.
 pub(super) struct Stall<'a> {
     outlet: Outlet<'a>,
-    silence_max: Duration,
-    read_at: Instant,
-    check_at: Instant,
+    began_at: Instant,
+    silence: Silence,
+    check_at_us: u64,
     awaits_replies: bool,
     /// Whether the stall has taken a wake-up that was meant for the client's task.
     was_woken: bool,
 }
 
 impl Stall<'_> {
+    fn now_us(&self) -> u64 {
+        self.began_at.elapsed().as_micros() as u64
+    }
+
     /// Notes that the client has made progress.
     pub fn restart(&mut self) {
-        self.read_at = Instant::now();
+        self.silence = Silence::since(self.now_us());
     }
 
-    /// How long the client has made no progress.
-    pub fn silence(&self) -> Duration {
-        self.read_at.elapsed()
+    /// See [`Silence::may_be_deadlock`].
+    pub fn may_be_deadlock(&self, reader: Reader) -> bool {
+        self.silence.may_be_deadlock(self.now_us(), reader)
     }
 
-    /// Reports the output and the queued replies of a client with `running` commands as unread. Returns true if the client has
-    /// to be closed, because it has stopped reading and other clients need its memory.
-    pub fn check(&mut self, meter: &mut Meter, own: Holdings, running: usize) -> bool {
-        let (silence, (count, bytes, longest)) = (self.silence(), self.outlet.replies.measure());
-        let is_noticed: bool = silence >= STALL_NOTICED;
-        self.check_at = self.read_at
-            + if is_noticed { Duration::from_secs(silence.as_secs() + 1) } else { STALL_NOTICED };
+    /// Reports the output and the queued replies of a client with `running` commands as unread. Returns why the client has to be
+    /// closed, if it has to.
+    pub fn check(
+        &mut self,
+        reader: Reader,
+        meter: &mut Meter,
+        own: Holdings,
+        running: usize,
+    ) -> Option<Ending> {
+        let (now_us, Outlet { account, replies, messages, .. }) = (self.now_us(), self.outlet);
+        self.check_at_us = self.silence.check_at_us(now_us);
         self.awaits_replies = running > 0;
-        let holdings = Holdings {
-            output: own.output + bytes,
-            arrived: own.arrived + bytes - longest,
-            is_unread: true,
-            is_answered: is_noticed || count >= running,
-            ..own
-        };
-        self.outlet.account.settle(meter, holdings);
-        silence >= self.silence_max && (meter.is_excessive() || self.outlet.messages.holds_scarce_memory())
+        account.settle(meter, self.silence.holdings(now_us, own, running, replies.measure()));
+        self.silence.ending(now_us, reader, meter, || messages.holds_scarce_memory())
     }
 
     /// Waits until the next check is due, which is at once if further replies arrive.
     pub async fn check_due(&mut self) {
         tokio::select! {
             () = self.outlet.wake.notified(), if self.awaits_replies => self.was_woken = true,
-            () = sleep_until(self.check_at) => {}
+            () = sleep_until(self.began_at + Duration::from_micros(self.check_at_us)) => {}
         }
     }
 }

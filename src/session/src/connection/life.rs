@@ -2,6 +2,13 @@
 //!
 //! A client that ends its input may be retrying on another connection. Its commands therefore either run at once or never, and its
 //! outstanding replies are awaited for [`CLOSE_US`].
+//!
+//! [`quic`] makes the same decisions for a QUIC connection. While a write waits for a client of either kind, [`Silence`] decides.
+
+pub mod quic;
+mod silence;
+
+pub use silence::{Reader, Silence};
 
 use super::Connection;
 
@@ -67,7 +74,7 @@ pub enum Ending {
     Abandoned,
     /// See [`Meter::is_overdrawn`](ringdove_core::flow::Meter::is_overdrawn).
     Overdrawn,
-    /// See [`Meter::is_obstructive`](ringdove_core::flow::Meter::is_obstructive).
+    /// The client has stopped [sending](ringdove_core::flow::Meter::is_obstructive) or [reading](Silence) for too long.
     Obstructive,
 }
 

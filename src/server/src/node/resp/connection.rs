@@ -32,13 +32,6 @@ const READ_BYTES_MAX: usize = 1 << 20;
 const TURN_BYTES: usize = 32 << 10;
 /// Maximum bytes of a long output that are sent at a time.
 const SENT_BYTES_MAX: usize = 128 << 10;
-/// A client that reads none of its replies for this long is disconnected.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// The same if the client has been killed, or if slow clients hold [too much](ringdove_core::flow::SET_ASIDE_BYTES_MAX).
-const SHORT_SILENCE_MAX: Duration = Duration::from_secs(1);
-/// A client that has read nothing for this long, and has more to send than the node may hold, is waiting for the node while the
-/// node waits for it.
-const DEADLOCK_SILENCE: Duration = Duration::from_secs(3);
 /// After an error that ends a connection, the node discards the client's input until none has arrived for this long.
 const DRAIN_IDLE_MAX: Duration = Duration::from_secs(5);
 /// Maximum total time for which the node discards that input.
@@ -444,20 +437,24 @@ impl RespThread {
                 }
                 Poll::Pending => {}
             }
-            let stall = stall.get_or_insert_with(|| client.outlet().stall(SHORT_SILENCE_MAX));
-            let silence: Duration = stall.silence();
-            if silence >= SHORT_SILENCE_MAX && client.sink.is_killed() {
-                return Err(ErrorKind::ConnectionAborted.into());
-            }
-            if silence >= DEADLOCK_SILENCE && poll_fn(|context| Poll::Ready(read.overflows(context))).await {
+            let stall = stall.get_or_insert_with(|| client.outlet().stall());
+            if stall.may_be_deadlock(client.reader())
+                && poll_fn(|context| Poll::Ready(read.overflows(context))).await
+            {
                 stall.restart();
                 self.refuse_pipeline(client);
             }
-            if client.check_stall(stall) || silence >= SILENCE_MAX {
-                self.note_slow(whole - written);
-                return Err(ErrorKind::TimedOut.into());
+            match client.check_stall(stall) {
+                None => {}
+                Some(Ending::Finished | Ending::Abandoned) => return Err(ErrorKind::ConnectionAborted.into()),
+                Some(Ending::Overdrawn) => {
+                    self.check_overdraft(client, &mut client.connection.borrow_mut())?
+                }
+                Some(Ending::Obstructive) => {
+                    self.note_slow(whole - written);
+                    return Err(ErrorKind::TimedOut.into());
+                }
             }
-            self.check_overdraft(client, &mut client.connection.borrow_mut())?;
         }
     }
 

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::flow::Holdings;
 use ringdove_core::pubsub::Delivery;
+use ringdove_session::life::{Ending, Reader};
 use ringdove_session::telemetry::HeldCalls;
 use ringdove_session::{ClientInfo, ClientStates, Connection, OpId};
 use std::cell::{Cell, RefCell};
@@ -139,14 +140,18 @@ impl Client {
         Outlet { account: &self.account, replies, messages, wake }
     }
 
+    pub(super) fn reader(&self) -> Reader {
+        if self.sink.is_killed() { Reader::Killed } else { Reader::Redis }
+    }
+
     /// Calls [`Stall::check`] for a connection whose socket is full. The whole output counts, because its buffer is only freed at the end.
-    pub(super) fn check_stall(&self, stall: &mut Stall<'_>) -> bool {
+    pub(super) fn check_stall(&self, stall: &mut Stall<'_>) -> Option<Ending> {
         let connection: &mut Connection = &mut self.connection.borrow_mut();
         let (own, running): (Holdings, usize) = (connection.holdings(), connection.running());
         loop {
-            let must_close: bool = stall.check(connection.meter(), own, running);
+            let ending: Option<Ending> = stall.check(self.reader(), connection.meter(), own, running);
             if !self.withhold_replies(connection) {
-                return must_close;
+                return ending;
             }
         }
     }
