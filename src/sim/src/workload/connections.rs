@@ -10,6 +10,7 @@ use ringdove_core::flow::{AccountId, Demand, Ledger, Usage, Withheld};
 use ringdove_core::ids::NodeId;
 use ringdove_core::resp::reply_len;
 use ringdove_core::table::Table;
+use ringdove_session::life::{Action, CLOSE_US, Driver, Event, Life, Socket};
 use ringdove_session::{Connection, ConnectionId, ConnectionLimits, Host, OpId};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -30,9 +31,89 @@ struct Client {
     received: Vec<u8>,
     /// The node's table in the connection's last turn.
     table: Option<Arc<Table>>,
+    /// Whether the node has dropped the connection. The client can still take what it has received.
+    has_ended: bool,
+}
+
+/// The last phase of a connection, which begins when its client leaves or its node winds it down. [`Life`] decides in that phase.
+/// Before that, the simulator writes all output at once, and needs no timers.
+#[derive(Debug, Default)]
+struct LastPhase {
+    life: Life,
+    /// Whether the client has closed its side.
+    has_left: bool,
+    /// See [`Driver::ends_by_us`].
+    ends_by_us: Option<u64>,
+    /// When the current wait times out, on the node's clock.
+    until_us: Option<u64>,
+}
+
+/// The facts that a connection's [`Life`] asks for.
+struct Facts {
+    now_us: u64,
+    ends_by_us: Option<u64>,
+    is_input_exhausted: bool,
+}
+
+impl Driver for Facts {
+    fn now_us(&self) -> u64 {
+        self.now_us
+    }
+    fn is_killed(&self) -> bool {
+        false
+    }
+    fn ends_by_us(&self) -> Option<u64> {
+        self.ends_by_us
+    }
+    fn has_pending(&self) -> bool {
+        false
+    }
+    fn is_input_exhausted(&self) -> bool {
+        self.is_input_exhausted
+    }
+}
+
+impl LastPhase {
+    /// Carries out actions until the connection waits. `flush` reads and writes what is possible. Returns false if the connection
+    /// has to be closed.
+    fn drive(
+        &mut self,
+        client: &mut Client,
+        host: &mut Node<'_>,
+        mut flush: impl FnMut(&mut Client, &mut Node<'_>),
+    ) -> bool {
+        let (now_us, mut event): (u64, Event) = (host.0.sink.now.mono_us, Event::Done);
+        loop {
+            let is_input_exhausted: bool = self.has_left && client.socket.is_empty();
+            let facts = Facts { now_us, ends_by_us: self.ends_by_us, is_input_exhausted };
+            let connection: &mut Connection = &mut client.connection;
+            match self.life.next(std::mem::replace(&mut event, Event::Done), connection, &facts) {
+                Action::Process | Action::Yield => connection.receive(&[], host),
+                Action::Depart => {
+                    connection.end_input(host);
+                    connection.process(host);
+                }
+                Action::GiveUp => connection.give_up(host),
+                Action::Write => event = Event::Written,
+                Action::Wait(Socket::Read, _) if is_input_exhausted => event = Event::InputEnded,
+                Action::Wait(Socket::Read, _) if !client.socket.is_empty() => event = Event::Woken,
+                Action::Wait(Socket::ReadAhead | Socket::Watch, _) if self.has_left => event = Event::Left,
+                Action::Wait(_, until_us) => {
+                    self.until_us = until_us;
+                    return true;
+                }
+                Action::Close(_) => return false,
+            }
+            flush(client, host);
+        }
+    }
 }
 
 impl Client {
+    fn is_closed(&self) -> bool {
+        self.has_ended || self.connection.is_closed()
+    }
+
     /// Reads and runs commands as far as the budget allows. Adds the other clients whose turn has come to `called`.
     fn pump(
         &mut self,
@@ -60,10 +141,15 @@ impl Client {
     }
 }
 
+fn encode_all(commands: &[&str]) -> Vec<u8> {
+    commands.iter().flat_map(|it| encode(&words(it))).collect()
+}
+
 /// A set of connections, and the driver that the server has for them.
 #[derive(Debug, Default)]
 pub struct Connections {
     clients: BTreeMap<ConnectionId, Client>,
+    last_phases: BTreeMap<ConnectionId, LastPhase>,
     /// The number of the set, which determines its IDs.
     set: u64,
     opened: u64,
@@ -75,7 +161,7 @@ pub struct Connections {
     /// See [`Connections::with_withheld_replies`].
     withholds: bool,
     ledgers: BTreeMap<NodeId, Ledger>,
-    /// The clients whose turn in a budget has come.
+    /// The clients whose turn in a budget has come, or whose wait has timed out.
     called: VecDeque<AccountId>,
 }
 
@@ -112,7 +198,7 @@ impl Connections {
         let usage: Usage = self.usage(node);
         let clients = || self.clients.values().filter(|client| client.node == node);
         let is_busy = |client: &Client| {
-            client.connection.is_waiting() || client.connection.is_held() || client.connection.is_closed()
+            client.connection.is_waiting() || client.connection.is_held() || client.is_closed()
         };
         let is_idle: bool = !clients().any(is_busy);
         if usage.used_bytes > usage.limit_bytes / 4 * 5 + excess_bytes {
@@ -131,7 +217,7 @@ impl Connections {
 
     /// Whether the node has closed a connection.
     pub fn is_closed(&self, id: ConnectionId) -> bool {
-        self.clients.get(&id).is_none_or(|client| client.connection.is_closed())
+        self.clients.get(&id).is_none_or(Client::is_closed)
     }
 
     /// Checks that no live node still owes a reply to an operation.
@@ -153,34 +239,63 @@ impl Connections {
         }
         self.clients.insert(
             id,
-            Client { node, connection, socket: VecDeque::new(), received: Vec::new(), table: None },
+            Client {
+                node,
+                connection,
+                socket: VecDeque::new(),
+                received: Vec::new(),
+                table: None,
+                has_ended: false,
+            },
         );
         id
     }
 
-    /// Closes a connection, which cancels its blocked command.
+    /// Closes a connection, which cancels its blocked command. The node does not wait for the outstanding replies.
     pub fn close(&mut self, cluster: &mut Cluster, id: ConnectionId) {
         cluster.closed.insert(id.0);
-        self.run(cluster, id, |connection, host| connection.give_up(host));
-        if let Some(Client { node, .. }) = self.clients.remove(&id) {
-            cluster.input(node, |engine, _| engine.close_connection(id));
-            if let Some(ledger) = self.ledgers.get_mut(&node) {
-                ledger
-                    .update(0, AccountId(id.0), Demand::default(), &mut |other| self.called.push_back(other));
-                self.run_called(cluster);
-            }
+        self.end_input(cluster, id);
+        self.end(cluster, id);
+        self.clients.remove(&id);
+        self.run_called(cluster);
+    }
+
+    /// Frees what a node holds for a connection.
+    fn end(&mut self, cluster: &mut Cluster, id: ConnectionId) {
+        self.last_phases.remove(&id);
+        let Some(client) = self.clients.get_mut(&id).filter(|client| !client.has_ended) else { return };
+        client.has_ended = true;
+        if client.connection.is_waiting() {
+            TrackedEngine::input(cluster, (client.node, id.0), &mut self.operations, |backend| {
+                client.connection.give_up(&mut Node(backend, None));
+            });
+        }
+        cluster.input(client.node, |engine, _| engine.close_connection(id));
+        if let Some(ledger) = self.ledgers.get_mut(&client.node) {
+            ledger.update(0, AccountId(id.0), Demand::default(), &mut |other| self.called.push_back(other));
         }
     }
 
-    /// Begins to close a connection from the node's side, as a stopping node does.
-    pub fn wind_down(&mut self, cluster: &mut Cluster, id: ConnectionId) {
+    /// Begins to close a connection from the node's side, as a stopping node does. The node has just read the `commands`, and reads
+    /// no further ones.
+    pub fn wind_down(&mut self, cluster: &mut Cluster, id: ConnectionId, commands: &[&str]) {
+        let Some(client) = self.clients.get_mut(&id).filter(|client| !client.has_ended) else { return };
+        client.socket.clear();
+        let ends_by_us: u64 = cluster.now_at(client.node).mono_us + CLOSE_US;
+        self.last_phases.entry(id).or_default().ends_by_us.get_or_insert(ends_by_us);
         self.operations.cancel_client(id.0);
-        self.run(cluster, id, |connection, host| connection.wind_down(host.backend()));
+        self.run(cluster, id, |connection, host| {
+            connection.wind_down(host.backend());
+            connection.receive(&encode_all(commands), host);
+        });
     }
 
-    /// Closes the client's side of a connection. The client still receives its replies.
+    /// Closes the client's side of a connection. The client still receives its replies, for as long as [`Life`] allows.
     pub fn end_input(&mut self, cluster: &mut Cluster, id: ConnectionId) {
-        self.run(cluster, id, |connection, host| connection.end_input(host));
+        if self.clients.get(&id).is_some_and(|client| !client.has_ended) {
+            self.last_phases.entry(id).or_default().has_left = true;
+            self.run(cluster, id, |_, _| ());
+        }
     }
 
     /// Sends a command whose arguments are separated by spaces.
@@ -190,7 +305,7 @@ impl Connections {
 
     /// As [`Connections::send`], for commands that reach the node at the same moment.
     pub fn send_together(&mut self, cluster: &mut Cluster, id: ConnectionId, commands: &[&str]) {
-        let bytes: Vec<u8> = commands.iter().map(|it| encode(&words(it))).collect::<Vec<Vec<u8>>>().concat();
+        let bytes: Vec<u8> = encode_all(commands);
         match self.clients.get_mut(&id).filter(|_| self.budget_bytes.is_some()) {
             Some(client) => {
                 client.socket.extend(bytes);
@@ -220,6 +335,13 @@ impl Connections {
         for (&node, ledger) in &mut self.ledgers {
             if ledger.is_contended() && cluster.lives(node) {
                 ledger.tick(cluster.now_at(node).mono_us, &mut |called| self.called.push_back(called));
+            }
+        }
+        for (&id, phase) in &self.last_phases {
+            let node: NodeId = self.clients[&id].node;
+            if cluster.runs(node) && phase.until_us.is_some_and(|at_us| at_us <= cluster.now_at(node).mono_us)
+            {
+                self.called.push_back(AccountId(id.0));
             }
         }
         self.run_called(cluster);
@@ -271,7 +393,9 @@ impl Connections {
     }
 
     fn answer(&mut self, cluster: &mut Cluster, node: NodeId, query: &Arc<Query>) {
-        let is_here = |id: &ConnectionId| self.clients.get(id).is_some_and(|client| client.node == node);
+        let is_here = |id: &ConnectionId| {
+            self.clients.get(id).is_some_and(|client| client.node == node && !client.has_ended)
+        };
         let count = match &query.question {
             Question::Redirect(id) => u64::from(is_here(id)),
             Question::Unblock { connection: id, .. } if is_here(id) => {
@@ -308,25 +432,34 @@ impl Connections {
         id: ConnectionId,
         step: impl FnOnce(&mut Connection, &mut Node<'_>) -> R,
     ) -> R {
-        let Some(client) = self.clients.get_mut(&id) else {
+        let Some(client) = self.clients.get_mut(&id).filter(|client| !client.has_ended) else {
             return R::default();
         };
         let (operations, has_old_tables) = (&mut self.operations, self.has_old_tables);
-        let ledger: Option<&mut Ledger> = self.ledgers.get_mut(&client.node);
+        let mut ledger: Option<&mut Ledger> = self.ledgers.get_mut(&client.node);
         ledger.iter().for_each(|ledger| client.connection.meter().offer(ledger.free_bytes()));
-        TrackedEngine::input(cluster, (client.node, id.0), operations, |backend| {
+        let mut goes_on: bool = true;
+        let result: R = TrackedEngine::input(cluster, (client.node, id.0), operations, |backend| {
             let engine = &*backend.sink.engine;
             let is_comparable =
                 |old: &Arc<Table>| has_old_tables && old.incarnation == engine.table().incarnation;
             let old: Option<Arc<Table>> = client.table.replace(engine.table().clone()).filter(is_comparable);
             let mut host = Node(backend, old);
             let result = step(&mut client.connection, &mut host);
-            client.connection.put_pushes(&mut host);
-            match ledger {
-                Some(ledger) => client.pump(AccountId(id.0), ledger, &mut self.called, &mut host),
-                None => write_output(&mut client.connection, &mut client.received),
-            }
+            let mut flush = |client: &mut Client, host: &mut Node<'_>| {
+                client.connection.put_pushes(host);
+                match &mut ledger {
+                    Some(ledger) => client.pump(AccountId(id.0), ledger, &mut self.called, host),
+                    None => write_output(&mut client.connection, &mut client.received),
+                }
+            };
+            flush(client, &mut host);
+            goes_on = self.last_phases.get_mut(&id).is_none_or(|phase| phase.drive(client, &mut host, flush));
             result
-        })
+        });
+        if !goes_on {
+            self.end(cluster, id);
+        }
+        result
     }
 }

@@ -64,7 +64,7 @@ impl Visits {
             let is_decided: bool = has_popped || visit.steps == STEPS;
             let is_judged: bool = is_decided && cluster.cases.judge_unless(Checker::Visits, !is_ordered);
             if visit.steps == 1 {
-                self.connections.wind_down(cluster, worker);
+                self.connections.wind_down(cluster, worker, &[]);
                 self.send(cluster, producer, "RPUSH visit:# late");
             } else if has_failed || (is_judged && has_popped) {
                 let detail = format!("{replies:?} at {node} in visit {}", self.number);

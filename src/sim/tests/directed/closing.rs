@@ -1,5 +1,6 @@
 //! Tests the blocked commands of connections that their node closes.
 
+use ringdove_core::ids::NodeId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_sim::testing::{Fixture, SECOND_US, formed, seeds};
 
@@ -47,7 +48,7 @@ fn a_job_is_either_delivered_or_left_in_its_queue() {
                 cluster.pass(SECOND_US / 20);
                 cluster.send_on(producer, &push);
                 cluster.pass(delay_us);
-                cluster.connections.wind_down(&mut cluster.cluster, worker);
+                cluster.connections.wind_down(&mut cluster.cluster, worker, &[]);
                 cluster.pass(SECOND_US / 20);
                 let received: String = cluster.take(worker).concat();
                 let is_left: bool = cluster.ask(nodes[1], &look).contains("job");
@@ -63,18 +64,56 @@ fn a_job_is_either_delivered_or_left_in_its_queue() {
     }
 }
 
-#[test]
-fn a_pipeline_runs_up_to_its_first_command_that_may_block() {
+fn idle_cluster() -> (Fixture, Vec<NodeId>) {
     let (mut cluster, nodes) = formed(1, SETTINGS, 3);
     cluster.run(3 * SECOND_US);
-    let mut cluster = Fixture::new(cluster).polling(SECOND_US / 20, SECOND_US / 20);
+    (Fixture::new(cluster).polling(SECOND_US / 20, SECOND_US / 20), nodes)
+}
+
+#[test]
+fn a_pipeline_runs_up_to_its_first_command_that_may_block() {
+    let (mut cluster, nodes) = idle_cluster();
     let worker = cluster.open(nodes[0]);
-    cluster.connections.wind_down(&mut cluster.cluster, worker);
-    for command in ["RPUSH q 1 2", "XREAD STREAMS s 0", "MULTI", "BLPOP q 0", "EXEC", "BLPOP q 0", "DEL q"] {
-        cluster.send_on(worker, command);
-    }
+    let commands = ["RPUSH q 1 2", "XREAD STREAMS s 0", "MULTI", "BLPOP q 0", "EXEC", "BLPOP q 0", "DEL q"];
+    cluster.connections.wind_down(&mut cluster.cluster, worker, &commands);
     cluster.pass(SECOND_US);
     assert_eq!(cluster.take(worker), [":2", "*-1", "+OK", "+QUEUED", "*1 *2 $1 q $1 1"]);
     assert!(cluster.connections.is_closed(worker));
     assert_eq!(cluster.ask(nodes[1], "LLEN q"), ":1");
+}
+
+#[test]
+fn a_client_that_ends_its_input_gets_its_replies_but_pops_nothing_later() {
+    let (mut cluster, nodes) = idle_cluster();
+    let worker = cluster.open(nodes[0]);
+    cluster.connections.send_together(&mut cluster.cluster, worker, &["INCR n", "BLPOP q 0"]);
+    cluster.connections.end_input(&mut cluster.cluster, worker);
+    cluster.pass(SECOND_US);
+    assert_eq!(cluster.take(worker), [":1"]);
+    assert!(cluster.connections.is_closed(worker));
+    cluster.ask(nodes[1], "RPUSH q job");
+    assert_eq!(cluster.ask(nodes[1], "LLEN q"), ":1");
+}
+
+#[test]
+fn a_stopping_node_waits_two_seconds_for_a_reply() {
+    let (mut cluster, nodes) = idle_cluster();
+    let client = cluster.open(nodes[0]);
+    // A simulated node never opens a map for a Redis client, so this command gets no reply.
+    cluster.connections.wind_down(&mut cluster.cluster, client, &["DM.PUT map k v"]);
+    cluster.pass(SECOND_US);
+    assert!(!cluster.connections.is_closed(client));
+    cluster.pass(SECOND_US * 3 / 2);
+    assert_eq!((cluster.connections.is_closed(client), cluster.take(client)), (true, Vec::new()));
+}
+
+#[test]
+fn a_paused_write_never_runs_once_its_client_has_left() {
+    let (mut cluster, nodes) = idle_cluster();
+    cluster.ask(nodes[1], "CLIENT PAUSE 1000 WRITE");
+    let client = cluster.open(nodes[0]);
+    cluster.send_on(client, "INCR n");
+    cluster.connections.end_input(&mut cluster.cluster, client);
+    cluster.pass(2 * SECOND_US);
+    assert_eq!(cluster.ask(nodes[1], "EXISTS n"), ":0");
 }
