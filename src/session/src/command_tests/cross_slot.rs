@@ -94,7 +94,7 @@ fn with_copies() -> (TestNode, Connection) {
 /// The megabytes that the connection reports beyond its charges.
 fn surplus_mb(connection: &mut Connection) -> usize {
     let (holdings, mut reported) = (connection.holdings(), String::new());
-    connection.meter().settle(0, holdings, &mut |demand| {
+    connection.meter().settle(holdings, &mut |demand| {
         reported = format!("{demand:?}");
         Verdict::default()
     });
