@@ -323,7 +323,7 @@ impl Connection {
         Holdings {
             input: if session.is_authenticated() { self.input_bytes() } else { 0 },
             output: self.pipeline.reply_bytes(),
-            arrived: self.pipeline.gathered_surplus(),
+            arrived: task::Gathered::surplus(&self.pipeline),
             command: session.info.commands - session.queued().unwrap_or(0) as u64,
             ..Holdings::default()
         }

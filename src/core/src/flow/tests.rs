@@ -286,7 +286,7 @@ fn a_wide_command_is_predicted_from_its_values() {
         meter.release(charge, 1_000);
     }
     meter.offer(0);
-    assert_eq!([20, 1_000].map(|values| meter.admits_wide(100, 0, (name, values))), [true, false]);
+    assert_eq!([1_000, 20].map(|values| meter.admits_wide(100, 0, (name, values))), [false, true]);
 }
 
 #[test]
@@ -300,7 +300,8 @@ fn slow_uploads_hold_little_more_than_is_set_aside() {
         uploads.into_iter().for_each(|at| node.reply(at));
     }
     assert!(
-        peak <= SET_ASIDE_BYTES_MAX + 3 * LIMIT && uploads.iter().any(|&at| node.has_begun(at)),
+        peak <= SET_ASIDE_BYTES_MAX + LIMIT + cost_of(8 << 20)
+            && uploads.iter().any(|&at| node.has_begun(at)),
         "{peak}"
     );
 }

@@ -94,6 +94,39 @@ pub(super) struct Running {
     is_overtaken: bool,
 }
 
+/// The bytes that a connection's unfinished commands have gathered from their parts. Tentative reads are left out.
+#[derive(Default)]
+pub(super) struct Gathered {
+    bytes: usize,
+    /// The share of the command that has the most.
+    largest: usize,
+}
+
+impl Gathered {
+    fn by(pipeline: &Pipeline) -> Gathered {
+        let mut all = Gathered::default();
+        for (number, pending) in (pipeline.first_pending()..).zip(&pipeline.pending) {
+            if let State::Task(running) = &pending.state
+                && matches!(running.task, Task::FanOut(_))
+                && !pipeline.tentative.includes(number)
+            {
+                (all.bytes, all.largest) = (all.bytes + running.bytes, all.largest.max(running.bytes));
+            }
+        }
+        all
+    }
+
+    /// The bytes of all commands but the largest. Many commands may have begun before any part showed how long the values are.
+    #[inline]
+    pub fn surplus(pipeline: &Pipeline) -> usize {
+        if pipeline.pending_bytes < pipeline.limits.output_bytes_max {
+            return 0;
+        }
+        let Gathered { bytes, largest } = Gathered::by(pipeline);
+        bytes - largest
+    }
+}
+
 /// The state of a task that has ended with `outcome`, or that waits if there is none.
 fn progress_of(outcome: Option<OpOutcome>) -> Submitted {
     outcome.map_or(Submitted::Pending(0), Submitted::of)
@@ -111,25 +144,6 @@ impl Pipeline {
     #[inline(always)]
     pub(super) fn is_barred(&self) -> bool {
         self.last_task().is_some_and(Running::holds_back)
-    }
-
-    /// The bytes that each unfinished command has gathered from its parts. Tentative reads are left out.
-    fn gathered(&self) -> impl Iterator<Item = usize> {
-        (self.first_pending()..).zip(&self.pending).filter_map(|(number, pending)| {
-            let State::Task(running) = &pending.state else { return None };
-            (matches!(running.task, Task::FanOut(_)) && !self.tentative.includes(number))
-                .then_some(running.bytes)
-        })
-    }
-
-    /// The gathered bytes of all commands but the largest. Many commands may have begun before any part showed how long the
-    /// values are.
-    #[inline]
-    pub(super) fn gathered_surplus(&self) -> usize {
-        match self.pending_bytes < self.limits.output_bytes_max {
-            true => 0,
-            false => self.gathered().sum::<usize>() - self.gathered().max().unwrap_or(0),
-        }
     }
 
     /// Begins a task, now or when the earlier commands have replied.
@@ -304,7 +318,7 @@ impl Pipeline {
             {
                 self.meter.release(std::mem::take(&mut self.pending[at].charge), scatter.gathered_bytes);
                 // Unlike a reply, the copies are freed now.
-                self.meter.note_sent(self.reply_bytes() - self.gathered().sum::<usize>());
+                self.meter.note_sent(self.reply_bytes() - Gathered::by(self).bytes);
             }
             self.store_reply(at, &reply, host.now());
         }

@@ -84,17 +84,17 @@ impl Primary {
         reply_to: ReplyTo,
         out: &mut Vec<u8>,
     ) -> Option<Executed> {
+        let mut asked = Asked::new(op, reply_to, 0, out);
         let stored: Option<Executed> = match &op.exactly_once {
             Some(_) if cx.lane.view.config.mutation.is(Mutant::NoDedup) => None,
-            Some(tag) if tag.is_of_read() => self.answer_read(cx, op, tag, reply_to, out),
-            Some(tag) => self.answer_write(cx, op, tag, reply_to, out),
+            Some(tag) if tag.is_of_read() => self.answer_read(cx, tag, &mut asked),
+            Some(tag) => self.answer_write(cx, tag, &mut asked),
             None => None,
         };
         // The operations of the primary's own clients are not repeated after a later write.
         if stored.is_some() || !matches!(reply_to, ReplyTo::Node(..)) || self.unrecorded.admits(cx, op) {
             return stored;
         }
-        let asked = Asked::new(op, reply_to, 0, out);
         asked.out.extend_from_slice(RETURNED);
         Some(self.conclude(cx, asked, 0))
     }
@@ -103,12 +103,10 @@ impl Primary {
     fn answer_read(
         &mut self,
         cx: &mut Context<'_>,
-        op: &Op<'_>,
         tag: &RequestTag,
-        reply_to: ReplyTo,
-        out: &mut Vec<u8>,
+        asked: &mut Asked<'_>,
     ) -> Option<Executed> {
-        let start: usize = out.len();
+        let &mut Asked { op, reply_to, ref mut out, start, .. } = asked;
         match cx.replica.dedup.find(tag.client, tag.request) {
             Verdict::Fresh => return None,
             Verdict::Duplicate(reply) => out.extend_from_slice(reply),
@@ -125,11 +123,10 @@ impl Primary {
     fn answer_write(
         &mut self,
         cx: &mut Context<'_>,
-        op: &Op<'_>,
         tag: &RequestTag,
-        reply_to: ReplyTo,
-        out: &mut Vec<u8>,
+        asked: &mut Asked<'_>,
     ) -> Option<Executed> {
+        let &mut Asked { op, reply_to, ref mut out, start, .. } = asked;
         // Below level 6, a node tags only scripts, and numbers them as a client does.
         let is_of_node: bool = tag.is_of_node()
             || (op.spec.flags.has(Flags::SCRIPT)
@@ -141,7 +138,6 @@ impl Primary {
         match verdict {
             Verdict::Fresh => None,
             Verdict::Duplicate(reply) => {
-                let start: usize = out.len();
                 out.extend_from_slice(reply);
                 let release = Release { sequence: cx.replica.last, condition: ReleaseCondition::Commit };
                 Some(self.answer(cx, reply_to, release, None, out, start))
