@@ -659,8 +659,10 @@ fn a_pipeline_keeps_its_order_when_a_swap_is_undone() {
 #[test]
 fn the_pipeline_of_a_closed_connection_runs_without_holding_up_others() {
     let mut stage = Stage::new(1, Mutation::default());
-    stage.cluster.ask_all(stage.outsider, &["INCR {$}warm"; 50].join("; "));
-    let closed = stage.cluster.send(stage.outsider, &["GET $; INCR $"; 200].join("; "));
+    // The node learns that these replies are short, and then begins the whole pipeline at once.
+    let closed = stage.cluster.open(stage.outsider);
+    stage.cluster.ask_on(closed, &["GET {$}warm; INCR {$}warm"; 50].join("; "));
+    stage.cluster.send_on(closed, &["GET $; INCR $"; 200].join("; "));
     stage.cluster.close(closed);
     let reader = stage.cluster.send(stage.outsider, "GET $");
     stage.cluster.pass(50 * HOP_US);
