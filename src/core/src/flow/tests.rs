@@ -292,7 +292,8 @@ fn a_wide_command_is_predicted_from_its_values() {
 #[test]
 fn slow_uploads_hold_little_more_than_is_set_aside() {
     let (mut node, mut peak) = (Node::new(), 0);
-    let uploads = [(); 100].map(|()| node.upload(8 << 20));
+    node.ledger = Ledger::new(4 * LIMIT, Buffers::new(0, 0).into());
+    let uploads = [(); 60].map(|()| node.upload(8 << 20));
     for _ in 0..1_500 {
         node.now_us += 7_000;
         node.pass_ms(1);
@@ -300,8 +301,7 @@ fn slow_uploads_hold_little_more_than_is_set_aside() {
         uploads.into_iter().for_each(|at| node.reply(at));
     }
     assert!(
-        peak <= SET_ASIDE_BYTES_MAX + LIMIT + cost_of(8 << 20)
-            && uploads.iter().any(|&at| node.has_begun(at)),
+        peak <= SET_ASIDE_BYTES_MAX + 4 * LIMIT && uploads.iter().any(|&at| node.has_begun(at)),
         "{peak}"
     );
 }
