@@ -46,8 +46,8 @@ pub const NODE_READS_FROM: u64 = NODE_REQUESTS_FROM + (1 << 62);
 /// A primary keeps no further reply to a read once such replies take this much memory. That is a quarter of a table's limit for
 /// them, so no replica has to drop one.
 pub const READS_BYTES_MAX: usize = 2 << 20;
-/// The reply to a forwarded operation that its primary has returned without running it. It is not valid RESP. A table keeps it like
-/// any reply, until the operation runs.
+/// The reply to a forwarded operation that the primary has returned unrun. These bytes are not valid RESP. A table keeps this reply
+/// like any other, until the operation runs.
 pub const RETURNED: &[u8] = b"!\r\n";
 /// The memory for the requests of nodes, as a multiple of [`DedupLimits::bytes_max`].
 const NODE_BYTES_FACTOR: usize = 2;

@@ -6,8 +6,8 @@
 //! [`SLOW_US`] moves out of both pools, as far as the pools for such clients have room.
 //!
 //! **Invariant:** the oldest client waits only while the main pool has bytes that will be released without a further turn. Every wait
-//! therefore ends, and a command of any size gets its turn. A long command keeps its place from its first turn until it has begun, so the
-//! node completes partly read commands before it reads further ones.
+//! therefore ends, and a command of any size gets its turn. A long command keeps its place from the first turn until the command has begun,
+//! so the node completes partly read commands before reading further ones.
 
 use super::buffers::{Buffers, SET_ASIDE_BYTES_MAX};
 use super::meter::Meter;

@@ -1,6 +1,6 @@
 //! Flow control: one budget for the memory of a node's work in progress.
 //!
-//! A command counts by its received bytes until it is complete. It is then charged until its reply has been sent. The reply follows
+//! An incomplete command counts by the bytes received. A complete command is charged until its reply has been sent. The reply follows
 //! forwarding, replication and the journal, so the charge covers their copies too. Only the start of a command and the reading
 //! of a long command ever wait for the budget. Nothing inside the cluster does.
 //!

@@ -58,7 +58,7 @@ impl Node {
         self.clients[at].commands.is_empty()
     }
 
-    /// Reads once from a client, whose command shows its length only when it is complete, unless the client `announces` it.
+    /// Reads once from a client. Unless the client `announces` lengths, the node only learns the length of a complete command.
     fn turn(&mut self, at: usize) {
         let Client { meter, commands, sendable, announces, holdings, in_flight, sleeps } =
             &mut self.clients[at];

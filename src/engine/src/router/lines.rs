@@ -3,7 +3,7 @@
 //! **Invariant:** while a read is in flight, a later write of the same connection and the same key is either deferred, or *needs*
 //! the read: the primary then records the read's reply with the write (`partition/primary/chains.rs`). A read can therefore always be
 //! repeated after a failover. A write also needs the resent writes of its key, which a primary may have returned before. A relay may
-//! return one operation and pass the next one on, so a relayed operation waits for any earlier operation of its connection and its key.
+//! return one operation and pass the next one on, so a relayed operation waits for any earlier operation with the same connection and key.
 //!
 //! A write with needs and the operations that follow it form a [chain](super::chain).
 //!
