@@ -85,12 +85,8 @@ impl Primary {
         out: &mut Vec<u8>,
     ) -> Option<Executed> {
         let mut asked = Asked::new(op, reply_to, 0, out);
-        let stored: Option<Executed> = match &op.exactly_once {
-            Some(_) if cx.lane.view.config.mutation.is(Mutant::NoDedup) => None,
-            Some(tag) if tag.is_of_read() => self.answer_read(cx, tag, &mut asked),
-            Some(tag) => self.answer_write(cx, tag, &mut asked),
-            None => None,
-        };
+        let tag = op.exactly_once.as_ref().filter(|_| !cx.lane.view.config.mutation.is(Mutant::NoDedup));
+        let stored: Option<Executed> = tag.and_then(|tag| self.answer_tagged(cx, tag, &mut asked));
         // The operations of the primary's own clients are not repeated after a later write.
         if stored.is_some() || !matches!(reply_to, ReplyTo::Node(..)) || self.unrecorded.admits(cx, op) {
             return stored;
@@ -99,28 +95,8 @@ impl Primary {
         Some(self.conclude(cx, asked, 0))
     }
 
-    /// Answers a repeated read whose reply has been recorded.
-    fn answer_read(
-        &mut self,
-        cx: &mut Context<'_>,
-        tag: &RequestTag,
-        asked: &mut Asked<'_>,
-    ) -> Option<Executed> {
-        let &mut Asked { op, reply_to, ref mut out, start, .. } = asked;
-        match cx.replica.dedup.find(tag.client, tag.request) {
-            Verdict::Fresh => return None,
-            Verdict::Duplicate(reply) => out.extend_from_slice(reply),
-            Verdict::Forgotten => {
-                cx.lane.refuse(reply_to, cx.id, Refusal::NotRun(WaitReason::Overtaken));
-                return Some(Executed::Waiting(0));
-            }
-        }
-        let release = Release { sequence: cx.replica.last, condition: ReleaseCondition::Leases };
-        Some(self.answer(cx, reply_to, release, Some(op), out, start))
-    }
-
-    /// Answers an exactly-once write that has run before.
-    fn answer_write(
+    /// Answers an exactly-once write that has run before, or a read whose reply has been recorded.
+    fn answer_tagged(
         &mut self,
         cx: &mut Context<'_>,
         tag: &RequestTag,
@@ -132,6 +108,7 @@ impl Primary {
             || (op.spec.flags.has(Flags::SCRIPT)
                 && cx.lane.view.table.members.contains_key(&NodeId(tag.client.0)));
         let verdict: Verdict<'_> = match is_of_node {
+            _ if tag.is_of_read() => cx.replica.dedup.find(tag.client, tag.request),
             true => cx.replica.dedup.check_in_order(tag, now_ms(cx), op.may_have_run),
             false => cx.replica.dedup.check(tag, now_ms(cx)),
         };
@@ -139,8 +116,16 @@ impl Primary {
             Verdict::Fresh => None,
             Verdict::Duplicate(reply) => {
                 out.extend_from_slice(reply);
-                let release = Release { sequence: cx.replica.last, condition: ReleaseCondition::Commit };
-                Some(self.answer(cx, reply_to, release, None, out, start))
+                let (condition, op) = match tag.is_of_read() {
+                    true => (ReleaseCondition::Leases, Some(op)),
+                    false => (ReleaseCondition::Commit, None),
+                };
+                let release = Release { sequence: cx.replica.last, condition };
+                Some(self.answer(cx, reply_to, release, op, out, start))
+            }
+            Verdict::Forgotten if tag.is_of_read() => {
+                cx.lane.refuse(reply_to, cx.id, Refusal::NotRun(WaitReason::Overtaken));
+                Some(Executed::Waiting(0))
             }
             // This node has become the primary since it forwarded the write.
             Verdict::Forgotten if tag.is_of_node() && matches!(reply_to, ReplyTo::Local(_)) => {
