@@ -24,6 +24,8 @@ pub struct Changes {
     pub records: Vec<u8>,
     /// The keyspace events and the messages of scripts.
     pub notices: Vec<Notice>,
+    /// Whether a partition that has lent the keys must refuse the changes if its memory is full.
+    pub needs_memory: bool,
 }
 
 impl Changes {
@@ -33,7 +35,7 @@ impl Changes {
     }
 
     /// Whether an effect stores a value or an element.
-    pub fn adds_data(&self) -> bool {
+    fn adds_data(&self) -> bool {
         let mut rest: &[u8] = &self.records;
         std::iter::from_fn(|| record::decode(&mut rest).ok()).any(|effect| match effect {
             Effect::Put { .. } => true,
@@ -60,6 +62,8 @@ pub struct Trial {
     pub valid_until_ms: u64,
     /// Whether a script of a tracking client may have read keys that the request does not name.
     pub has_unnamed_reads: bool,
+    /// Whether a script has run a command that needs memory. A full disk then refuses the trial.
+    pub has_grown: bool,
 }
 
 /// The state of the node that limits a trial.
@@ -115,12 +119,11 @@ impl Request<'_> {
                 return Err(TrialError::Changed);
             }
         }
-        let needs_memory = |command: &Command<'_>| command.spec.flags.has(Flags::DENYOOM);
-        if let Some(error) = limits.out_of_memory.as_ref().filter(|_| self.commands.iter().any(needs_memory))
-        {
+        let needs_memory: bool = self.commands.iter().any(|command| command.spec.flags.has(Flags::DENYOOM));
+        if let Some(error) = limits.out_of_memory.as_ref().filter(|_| needs_memory) {
             return Err(CommandError::Text(error.clone()).into());
         }
-        let mut run = ScriptRun::of_trial(limits.out_of_memory.clone(), self.user, env);
+        let mut run = ScriptRun::of_trial(limits.out_of_memory, self.user, env);
         run.monitor(limits.is_monitored);
         let is_tracked: bool = self.writer.is_some() && self.has_scripts();
         if is_tracked {
@@ -165,13 +168,12 @@ impl Request<'_> {
                 run.take_read_keys().is_none_or(|read| read.iter().any(|key| !named.contains(&**key)));
         }
         trial.monitored = run.monitor(false);
-        match limits.out_of_memory {
-            // A command such as RENAME needs no memory within a partition, but may bring a value from another node.
-            Some(error) if !borrowed.is_empty() && trial.own.adds_data() => {
-                Err(CommandError::Text(error).into())
-            }
-            _ => Ok(trial),
+        trial.has_grown = run.has_grown();
+        // As within one slot, the commands decide whether full memory refuses an operation, so RENAME may bring a value to a full node.
+        if needs_memory || run.needs_memory() {
+            trial.foreign.values_mut().for_each(|changes| changes.needs_memory = changes.adds_data());
         }
+        Ok(trial)
     }
 
     /// The times at which the named keys of this partition, or their elements, may expire.

@@ -61,6 +61,8 @@ pub(super) struct OperationState {
     pub read_keys: ReadKeys,
     /// Whether a command that needs memory has run.
     pub has_grown: bool,
+    /// Whether a script or a command has run that full memory would have refused.
+    pub needs_memory: bool,
     /// The messages to publish once the writes are committed.
     pub publications: Vec<OwnedPublication>,
     pub published_bytes: usize,
@@ -221,6 +223,7 @@ impl ScriptHost<'_, '_> {
                 return Err(CallError::Reply(CommandError::Text(error.clone())));
             }
             self.operation.has_grown = true;
+            self.operation.needs_memory |= !self.script.ignores_memory;
         }
         self.operation.check_work(self.keys, self.script.map, spec, args).map_err(CallError::Abort)?;
         if spec.flags.has(Flags::LOGGED) {

@@ -94,6 +94,11 @@ impl ScriptRun {
         self.operation.has_grown
     }
 
+    /// Whether a script, or a command of a script, has run that full memory would have refused.
+    pub(in crate::command) fn needs_memory(&self) -> bool {
+        self.operation.needs_memory
+    }
+
     /// Sets whether the commands of scripts are recorded for MONITOR, and returns the lines that were recorded so far.
     pub fn monitor(&mut self, is_monitored: bool) -> Vec<Vec<u8>> {
         std::mem::replace(&mut self.operation.monitored, is_monitored.then(Vec::new)).unwrap_or_default()
@@ -400,7 +405,7 @@ impl ScriptRun {
 
     /// Decides what a script may do. A script that declares flags is refused before it starts if it might do more.
     fn apply_flags(
-        &self,
+        &mut self,
         flags: Option<ScriptFlags>,
         may_write: bool,
         spread: Spread<'_>,
@@ -415,12 +420,13 @@ impl ScriptRun {
         if writes && !may_write {
             return Err(CommandError::err("Can not execute a script with write flag using *_ro command."));
         }
-        match &self.operation.out_of_memory {
-            Some(error) if writes && !flags.has(ScriptFlags::ALLOW_OOM) => {
-                Err(CommandError::Text(error.clone()))
+        if writes && !flags.has(ScriptFlags::ALLOW_OOM) {
+            if let Some(error) = &self.operation.out_of_memory {
+                return Err(CommandError::Text(error.clone()));
             }
-            _ => Ok(ScriptState { map: spread.map, may_write: writes, ignores_memory: true }),
+            self.operation.needs_memory = true;
         }
+        Ok(ScriptState { map: spread.map, may_write: writes, ignores_memory: true })
     }
 }
 

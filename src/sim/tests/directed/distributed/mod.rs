@@ -3,6 +3,7 @@
 mod differential;
 mod edges;
 mod failures;
+mod full;
 mod jobs;
 mod locks;
 mod order;

@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn entries_decode_to_what_was_stored() {
         let locks = LockSet { keys: vec![(MapId(0), b"a"), (MapId(7), b"")], is_whole: true };
-        let changes = Changes { records: b"records".to_vec(), notices: Vec::new() };
+        let changes = Changes { records: b"records".to_vec(), ..Changes::default() };
         let value = encode_prepared(&locks, true, &changes);
         assert_eq!(decode_prepared(&value), Some((locks, &encode_changes(&changes)[..])));
         assert_eq!(decode_changes(&encode_changes(&changes)), (Vec::new(), &b"records"[..]));

@@ -307,7 +307,7 @@ impl Vote {
         let foreign = foreign
             .iter()
             .zip(&encoded)
-            .map(|((&to, changes), bytes)| (to, changes.adds_data(), bytes.len()));
+            .map(|((&to, changes), bytes)| (to, changes.needs_memory, bytes.len()));
         let vote: Vec<u8> = Vote::Yes { has_changes, out_of_memory, foreign: foreign.collect() }.to_bytes();
         let parts = [&vote].into_iter().chain(&encoded).map(Vec::as_slice).chain([replies]);
         parts.collect::<SmallVec<[&[u8]; 4]>>().concat()

@@ -110,7 +110,7 @@ impl Primary {
         cx.lane.view.now.wall_ms = time_ms;
         let result: Result<Trial, TrialError> = self.run_trial(cx, op, request, borrowed, limits);
         cx.lane.view.now = now;
-        match result {
+        match result.and_then(|trial| self.check_disks(cx, trial)) {
             Ok(mut trial) => {
                 if !op.spec.is_write() {
                     self.delete_expired(cx, locks, &mut trial)?;
@@ -140,6 +140,22 @@ impl Primary {
         }
     }
 
+    /// Refuses a trial whose scripts have added data, if a disk that would store its changes is full. A script on one slot
+    /// is undone in the same case.
+    fn check_disks(&self, cx: &Context<'_>, trial: Trial) -> Result<Trial, TrialError> {
+        let view = &cx.lane.view;
+        let error: Option<&str> = (view.is_tight && trial.has_grown)
+            .then(|| {
+                let lenders = trial.foreign.keys().filter_map(|&partition| view.table.assignment(partition));
+                let bytes: usize = trial.own.records.len();
+                self.followers
+                    .out_of_disk(cx.lane, bytes)
+                    .or_else(|| view.out_of_disk(bytes, lenders.flat_map(|it| it.ack_set())))
+            })
+            .flatten();
+        error.map_or(Ok(trial), |error| Err(CommandError::Text(error.to_owned()).into()))
+    }
+
     /// Deletes the keys that a read has found expired, as any other read does, so that no later read finds them alive.
     /// Afterwards, `trial` has no records, and all its remaining notices are its own.
     fn delete_expired(
@@ -154,7 +170,7 @@ impl Primary {
             if let Some(reason) = self.obstacle_to_housekeeping(cx) {
                 return Err(NoTrial::NotRun(Executed::NotNow(reason)));
             }
-            let Changes { records, notices } = std::mem::take(&mut trial.own);
+            let Changes { records, notices, .. } = std::mem::take(&mut trial.own);
             let (logged, ()) = self.with_keyspace(cx, |keys| apply(keys, &records));
             self.account_as_housekeeping(cx, logged);
             publish(cx, notices);
