@@ -176,6 +176,26 @@ impl<'a> Op<'a> {
         self.is_cancellable || self.wait_us() > 0
     }
 
+    /// The keys of the operation, all of which are in its map. Returns `None` if the operation names no key, or may use other keys too.
+    #[inline]
+    pub fn named_keys(&self) -> Option<impl Iterator<Item = &'a [u8]> + use<'a>> {
+        let Op { spec, args, .. } = *self;
+        let is_transaction: bool = spec.flags.has(Flags::TRANSACTION);
+        if spec.has_unnamed_keys(args) || (is_transaction && command::has_unnamed_keys(args)) {
+            return None;
+        }
+        let queued = is_transaction.then(|| command::transaction_keys(args));
+        let mut keys = spec.keys.of(args).chain(queued.into_iter().flatten()).peekable();
+        keys.peek().is_some().then_some(keys)
+    }
+
+    /// The hashes of the [named keys](Op::named_keys).
+    #[inline]
+    pub fn key_hashes(&self) -> Option<impl Iterator<Item = u64> + use<'a>> {
+        let map: MapId = self.map;
+        Some(self.named_keys()?.map(move |key| KeyRef::new(map, key).hash))
+    }
+
     /// The total length of the arguments. Eviction frees this much memory before a write. The resulting value
     /// may be much larger, but most of that value may be in memory already.
     #[inline]
@@ -439,6 +459,12 @@ impl OwnedOp {
     /// Appends a [`Trailer`] to an operation that has none.
     pub fn add_trailer(&mut self, epoch: Epoch, chain: Option<ChainId>, needs: &[u64]) {
         Trailer::encode(&mut self.encoded, epoch, chain, needs);
+    }
+
+    /// Removes the [`Trailer`], so that the operation counts as one that has not been forwarded.
+    pub fn clear_trailer(&mut self) {
+        let bytes = self.encoded().open(&DatabaseMaps::UNSWAPPED).map_or(0, |op| op.trailer.bytes().len());
+        self.encoded.truncate(self.encoded.len() - bytes);
     }
 
     /// Records that the operation was sent to a node that never reported its outcome.

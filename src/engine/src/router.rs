@@ -141,16 +141,17 @@ impl Router {
         }
     }
 
-    /// Notes the final answer to an operation, whose reply has `reply_bytes` if the operation has run.
+    /// Notes the final answer to an operation, whose reply has `reply_bytes` if the operation has run. `is_needed` comes from
+    /// [`Router::answered`].
     #[inline]
-    pub(crate) fn conclude(&mut self, forwarded: &Forwarded, reply_bytes: Option<usize>) {
+    pub(crate) fn conclude(&mut self, forwarded: &Forwarded, is_needed: bool, reply_bytes: Option<usize>) {
         match (forwarded.tagging, reply_bytes) {
-            (Tagging::Window(write), Some(bytes @ ..=SHORT_BYTES_MAX)) => {
-                self.reply_lengths.note(write.reply, bytes)
-            }
-            (Tagging::Window(write), Some(bytes)) => {
-                self.reply_lengths.note(write.reply, bytes);
-                self.received.note(forwarded.op.encoded(), bytes);
+            (Tagging::Window(numbered), Some(bytes)) => {
+                self.reply_lengths.note(numbered.reply, bytes);
+                // No replica has the reply to a read that no write has needed, and the next read acknowledges it to the primary.
+                if bytes > SHORT_BYTES_MAX && (is_needed || !numbered.is_read()) {
+                    self.received.note(forwarded.op.encoded(), bytes);
+                }
             }
             (Tagging::Slot, _) => {
                 let op: EncodedOp<'_> = forwarded.op.encoded();
@@ -204,23 +205,16 @@ impl Router {
         (self.next_id, &kept.op)
     }
 
-    /// Removes and returns the operation that `from` has answered; `None` if no such operation was sent to `from`.
-    pub fn answered(&mut self, from: NodeId, id: u64) -> Option<Forwarded> {
-        let mut answered: Option<Forwarded> = match self.forwarded.entry(id) {
-            Entry::Occupied(entry) if entry.get().to == from => Some(entry.remove()),
-            _ if self.blocking.get(id).is_some_and(|blocking| blocking.to == from) => {
-                self.blocking.remove(id)
-            }
-            _ => None,
+    /// Removes the operation that `from` has answered, and returns it with whether a write has needed it. Returns `None` if no such
+    /// operation was sent to `from`.
+    pub fn answered(&mut self, from: NodeId, id: u64) -> Option<(Forwarded, bool)> {
+        let forwarded: Forwarded = match self.forwarded.entry(id) {
+            Entry::Occupied(entry) if entry.get().to == from => entry.remove(),
+            _ if self.blocking.get(id)?.to == from => self.blocking.remove(id)?,
+            _ => return None,
         };
-        if let Some(forwarded) = &mut answered
-            && !self.ended(forwarded)
-            && matches!(forwarded.tagging, Tagging::Window(numbered) if numbered.is_read())
-        {
-            // No replica has the reply, and the next read acknowledges it to the primary.
-            forwarded.tagging = Tagging::None;
-        }
-        answered
+        let is_needed: bool = self.ended(&forwarded);
+        Some((forwarded, is_needed))
     }
 
     /// Notes that `from` has returned an operation. Returns its partition, or `None` if no operation of a chain was sent to `from`
@@ -237,8 +231,8 @@ impl Router {
     /// Takes the returned operations of a connection in the order of sending, if they can be sent again.
     pub(crate) fn take_returned(&mut self, partition: PartitionId, sink: u64) -> Vec<Forwarded> {
         let ids: Vec<u64> = self.routes.route(partition).lines.take_returned(sink);
-        let taken: Vec<Forwarded> =
-            ids.into_iter().filter_map(|id| self.answered(self.forwarded.get(&id)?.to, id)).collect();
+        let taken: Vec<Forwarded> = ids.iter().filter_map(|id| self.forwarded.remove(id)).collect();
+        taken.iter().for_each(|forwarded| _ = self.ended(forwarded));
         if !taken.is_empty() {
             self.routes.route(partition).lines.restart_chain(sink);
         }

@@ -682,6 +682,14 @@ impl CommandSpec {
         super::database(self.target_database?(args)?).ok()
     }
 
+    /// Whether the command may use keys that these arguments do not name, or keys of another database.
+    #[inline]
+    pub(crate) fn has_unnamed_keys(&self, args: &[&[u8]]) -> bool {
+        self.flags.has(Flags::ANY_KEY)
+            || matches!(self.route, Route::PerPartition(_))
+            || self.target_database(args).is_some()
+    }
+
     /// Whether the command neither returns, rewrites nor searches stored values of any length. A short transaction of such
     /// commands cannot fail at a limit. A row must override the default if it rewrites a value, as HEXPIRE does.
     pub(super) fn is_bounded(&self, args: &[&[u8]]) -> bool {

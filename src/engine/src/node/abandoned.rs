@@ -10,11 +10,9 @@
 
 use super::{Context, Operations};
 use crate::context::UnansweredKeys;
-use ringdove_commands::command::Flags;
 use ringdove_commands::op::EncodedOp;
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::ids::PartitionId;
-use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,11 +36,8 @@ pub(crate) struct Abandoned {
 /// The hash of an operation's key, if the operation changes no other key.
 fn only_key(op: EncodedOp<'_>, places: &DatabaseMaps) -> Option<u64> {
     let opened = op.open(places)?;
-    let op = opened.as_op();
-    let mut keys = op.spec.keys.of(op.args);
-    let names_all: bool = !op.spec.flags.has_any(Flags::ANY_KEY | Flags::SCRIPT | Flags::DISTRIBUTED)
-        && op.spec.target_database(op.args).is_none();
-    keys.next().filter(|_| names_all && keys.next().is_none()).map(|key| KeyRef::new(op.map, key).hash)
+    let mut hashes = opened.as_op().key_hashes()?;
+    hashes.next().filter(|_| hashes.next().is_none())
 }
 
 impl Operations {

@@ -5,7 +5,7 @@ use crate::context::NodeView;
 use crate::partition::primary::Executed;
 use crate::router::Forwarded;
 use crate::router::chain::Link;
-use crate::router::lines::{Awaited, Claim, Deferred, Keys, Needs};
+use crate::router::lines::{Awaited, Claim, Deferred, Needs};
 use crate::router::tags::{ExpectedReply, Numbered, Tagging, Window};
 use crate::waiting::{Parked, ReplyTo, StepId, Ticket, WaitReason};
 use ringdove_commands::command::Flags;
@@ -114,7 +114,7 @@ impl Operations {
         let may_chain: bool = view.table.level >= Level::KEPT_READS
             && order == Order::Routed
             && !(is_relayed || op.is_cancellable || op.spec.flags.has(Flags::DISTRIBUTED));
-        let (mut link, mut needs, mut keys) = (None, Needs::new(), None);
+        let (mut link, mut needs) = (None, Needs::default());
         // A primary only keeps the order among the writes of the window.
         let follows_writes: bool = order == Order::Blocking && op.spec.is_write() && !op.is_unordered;
         let mut must_wait: bool = follows_writes && route.windows.writes.has_write_of(sink);
@@ -123,15 +123,15 @@ impl Operations {
             must_wait |= line.has_unsent() || (link.is_some() && !may_chain);
             if !must_wait && (is_relayed || follows_reads()) {
                 let may_need: bool = may_chain && (resent.is_some() || (is_new && line.has_room_for_needs()));
-                match line.needs(keys.insert(Keys::of(op))) {
-                    Some(found) if found.is_empty() => keys = None,
+                match line.needs(op) {
+                    Some(found) if found.requests.is_empty() => {}
                     Some(found) if may_need => (link, needs) = (Some(Link::Needs), found),
                     _ => must_wait = true,
                 }
+                if must_wait || link == Some(Link::Needs) {
+                    route.windows.expect_needs();
+                }
             }
-        }
-        if keys.is_some() {
-            route.windows.expect_needs();
         }
         if must_wait {
             if resent.is_none() {
@@ -142,7 +142,7 @@ impl Operations {
             return Err(Unsent::Parked(WaitReason::Order));
         }
         let unnumbered =
-            |tag, tagging| Admission { tag, tagging, link, needs: Needs::new(), may_be_needed: false };
+            |tag, tagging| Admission { tag, tagging, link, needs: Needs::default(), may_be_needed: false };
         if order != Order::Routed && is_new {
             return Ok(unnumbered(Some(route.slots.issue(view, op.partition)), Tagging::Slot));
         }
@@ -153,7 +153,8 @@ impl Operations {
         if !is_new && known.is_none() {
             return Ok(unnumbered(op.exactly_once, Tagging::None));
         }
-        let reply: ExpectedReply = router.reply_lengths.expect(op.spec.name);
+        let reply: ExpectedReply =
+            if op.spec.is_write() { router.reply_lengths.expect(op.spec.name) } else { ExpectedReply::NONE };
         let is_limited: bool = view.table.level >= Level::FORWARD_TAGS && !mutation.is(Mutant::ExceedWindow);
         let (number, tag): (u64, RequestTag) = match known {
             Some(known) => known,
@@ -166,12 +167,10 @@ impl Operations {
             }
             None => route.windows.writes.issue(view),
         };
-        if let Some(keys) = &keys {
-            route
-                .lines
-                .of(sink)
-                .into_iter()
-                .for_each(|line| line.note_needed(keys, is_new.then_some(tag.request)));
+        if link == Some(Link::Needs)
+            && let Some(line) = route.lines.of(sink)
+        {
+            line.note_needed(&needs, is_new.then_some(tag.request));
         }
         let (tagging, may_be_needed) =
             (Tagging::Window(Numbered { number, sink, reply }), may_chain && !is_new);
@@ -183,24 +182,19 @@ impl Operations {
     /// sent again, so they join such operations instead.
     fn take_returned(&mut self, cx: &Context, partition: PartitionId, sink: u64) -> VecDeque<Deferred> {
         let (view, mut taken): (&NodeView, VecDeque<Deferred>) = (&cx.view, VecDeque::new());
-        for Forwarded { reply_to, op, deadline_us, ticket, .. } in self.router.take_returned(partition, sink)
+        for Forwarded { reply_to, mut op, deadline_us, ticket, .. } in
+            self.router.take_returned(partition, sink)
         {
             let parked = |op| Parked::new(reply_to, op, deadline_us, WaitReason::Order, view.now.mono_us);
-            let is_clear: bool =
-                !self.router.routes.is_closed(partition) && self.waiting.first(partition).is_none();
-            let renewed: Option<OwnedOp> =
-                op.encoded().open(&view.table.places).filter(|_| is_clear).map(|opened| {
-                    let mut renewed =
-                        OwnedOp::with_tag(&opened.as_op(), op.encoded().tag(), &view.table.places);
-                    if op.encoded().tag().is_some_and(|tag| tag.is_of_node()) {
-                        renewed.clear_tag();
-                    }
-                    renewed
-                });
-            match renewed {
-                Some(renewed) => taken.push_back(Deferred { parked: parked(renewed), is_unordered: false }),
-                None => self.give_back(ticket.unwrap_or(Ticket::LAST), parked(op), false),
+            if self.router.routes.is_closed(partition) || self.waiting.first(partition).is_some() {
+                self.give_back(ticket.unwrap_or(Ticket::LAST), parked(op), false);
+                continue;
             }
+            op.clear_trailer();
+            if op.encoded().tag().is_some_and(|tag| tag.is_of_node()) {
+                op.clear_tag();
+            }
+            taken.push_back(Deferred { parked: parked(op), is_unordered: false });
         }
         taken
     }
@@ -281,7 +275,7 @@ impl Node {
         if cx.view.table.level < Level::NO_TOUCH {
             encoded.clear_no_touch();
         }
-        if encoded.encoded().0.len() + size_of_val(&needs[..]) > OPERATION_BYTES_MAX {
+        if encoded.encoded().0.len() + size_of_val(&needs.requests[..]) > OPERATION_BYTES_MAX {
             return Err(Unsent::TooLong);
         }
         encoded.set_relay(is_relayed);
@@ -290,7 +284,7 @@ impl Node {
                 let fresh = ChainId(cx.view.me.0 ^ next_random(&mut ops.router.next_id()));
                 ops.router.routes.route(partition).lines.join(request_id.sink, link, fresh)
             });
-            encoded.add_trailer(epoch, chain, &needs);
+            encoded.add_trailer(epoch, chain, &needs.requests);
         }
         let reply_to = ReplyTo::Local(request_id);
         if op.spec.flags.has(Flags::SCRIPT) && cx.view.table.level >= Level::SCRIPT_READS {

@@ -285,7 +285,7 @@ impl Operations {
         {
             return self.router.routes.confirm(partition, cx.view.now.mono_us);
         }
-        let Some(forwarded) = self.router.answered(from, id) else {
+        let Some((forwarded, is_needed)) = self.router.answered(from, id) else {
             cx.stats.refused.unasked += 1;
             return;
         };
@@ -321,7 +321,7 @@ impl Operations {
                         self.note_write(&forwarded);
                     }
                 }
-                self.router.conclude(&forwarded, Some(reply.len()));
+                self.router.conclude(&forwarded, is_needed, Some(reply.len()));
                 // An earlier release calls an operation malformed if it does not know the command.
                 let reply: &[u8] = match cx.view.table.level {
                     level if level >= Level::LOADS || reply != b"-ERR malformed operation\r\n" => reply,
@@ -360,7 +360,7 @@ impl Operations {
                 }
             }
             ForwardOutcome::Expired(kind) => {
-                self.router.conclude(&forwarded, None);
+                self.router.conclude(&forwarded, is_needed, None);
                 match WaitReason::decode(kind, reply) {
                     // The primary has looked the tag up before it let the operation wait for its key.
                     reason @ WaitReason::Cancelled if has_tag_of_node(&forwarded) => {

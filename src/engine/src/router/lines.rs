@@ -17,55 +17,32 @@
 use super::Forwarded;
 use super::chain::{Chain, Link};
 use crate::waiting::{Gone, Parked, Ticket};
-use ringdove_commands::command::{Flags, has_unnamed_keys, transaction_keys};
 use ringdove_commands::op::Op;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{ChainId, MapId};
-use ringdove_core::key::KeyRef;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 
 /// A new operation with more keys than this counts as one that uses all keys.
 const KEYS_MAX: usize = 8;
 
-/// The numbers of the requests that a write needs, in ascending order.
-pub(crate) type Needs = SmallVec<[u64; 4]>;
-
-/// The hashes of an operation's keys, or `None` if the operation counts as one that uses all keys.
-pub(crate) struct Keys(Option<SmallVec<[u64; KEYS_MAX]>>);
-
-impl Keys {
-    /// The keys of an operation that names at most `count_max` of them.
-    fn at_most(op: &Op<'_>, count_max: usize) -> Keys {
-        // The hashes leave the map out, because SWAPDB may change it between two operations.
-        let hash = |key: &[u8]| KeyRef::new(MapId(0), key).hash;
-        let hashes: SmallVec<[u64; KEYS_MAX]> = match op.key_hash.filter(|_| op.map == MapId(0)) {
-            _ if op.spec.flags.has(Flags::ANY_KEY) || op.spec.target_database(op.args).is_some() => {
-                return Keys(None);
-            }
-            Some(known) if op.spec.has_one_key() => return Keys(Some([known].into_iter().collect())),
-            _ if !op.spec.flags.has(Flags::TRANSACTION) => {
-                op.spec.keys.of(op.args).take(count_max + 1).map(hash).collect()
-            }
-            _ if has_unnamed_keys(op.args) => return Keys(None),
-            _ => transaction_keys(op.args).take(count_max + 1).map(hash).collect(),
-        };
-        Keys((1..=count_max).contains(&hashes.len()).then_some(hashes))
+/// The hashes of an operation's keys, or `None` if the operation names more than `count_max` keys or may use any key.
+fn hashes_of(op: &Op<'_>, count_max: usize) -> Option<SmallVec<[u64; KEYS_MAX]>> {
+    if let Some(known) = op.key_hash.filter(|_| op.map == MapId(0) && op.spec.has_one_key()) {
+        return Some([known].into_iter().collect());
     }
+    // The hashes leave the map out, because SWAPDB may change it between two operations.
+    let hashes: SmallVec<_> = Op { map: MapId(0), ..*op }.key_hashes()?.take(count_max + 1).collect();
+    (hashes.len() <= count_max).then_some(hashes)
+}
 
-    pub fn of(op: &Op<'_>) -> Keys {
-        Keys::at_most(op, KEYS_MAX)
-    }
-
-    /// Returns a test of the claims that precede the operation, to be called with the latest one first. A reply that is recorded
-    /// counts as answered, so a claim on all keys brings all earlier claims with it.
-    fn overlap(&self) -> impl FnMut(&Claim) -> bool {
-        let mut hashes: Option<&[u64]> = self.0.as_deref();
-        move |claim: &Claim| {
-            hashes = hashes.filter(|_| claim.key.is_some());
-            hashes.zip(claim.key).is_none_or(|(hashes, key)| hashes.contains(&key))
-        }
-    }
+/// What a write needs in order to follow the operations in flight.
+#[derive(Default)]
+pub(crate) struct Needs {
+    /// The numbers of the needed requests, in ascending order.
+    pub requests: SmallVec<[u64; 4]>,
+    /// The positions of their claims in the line.
+    claims: SmallVec<[usize; 4]>,
 }
 
 /// An operation in flight that later operations of its connection must not overtake.
@@ -84,7 +61,7 @@ pub(crate) struct Claim {
 impl Claim {
     /// `number` is the operation's request, if the primary keeps the reply under that number.
     pub fn new(op: &Op<'_>, ticket: Ticket, number: Option<u64>) -> Claim {
-        Claim { ticket, key: Keys::at_most(op, 1).0.map(|hashes| hashes[0]), need: number, is_needed: false }
+        Claim { ticket, key: hashes_of(op, 1).map(|hashes| hashes[0]), need: number, is_needed: false }
     }
 }
 
@@ -142,24 +119,27 @@ impl Line {
         self.chain.as_ref().is_none_or(|chain| chain.has_room())
     }
 
-    /// What an operation with these keys needs in order to follow the operations in flight. `None` if it has to wait for one of them.
-    pub fn needs(&self, keys: &Keys) -> Option<Needs> {
-        let mut overlaps = keys.overlap();
-        let claims = self.claims.iter().rev().filter(|claim| overlaps(claim));
-        let mut needs = Needs::new();
-        for claim in claims {
-            needs.extend(Some(claim.need?).filter(|need| needs.last() != Some(need)));
+    /// What an operation needs in order to follow the operations in flight. `None` if it has to wait for one of them.
+    pub fn needs(&self, op: &Op<'_>) -> Option<Needs> {
+        let (mut hashes, mut needs) = (hashes_of(op, KEYS_MAX), Needs::default());
+        for (at, claim) in self.claims.iter().enumerate().rev() {
+            // A reply that is recorded counts as answered, so a claim on all keys brings all earlier claims with it.
+            hashes.take_if(|_| claim.key.is_none());
+            if hashes.as_ref().zip(claim.key).is_none_or(|(hashes, key)| hashes.contains(&key)) {
+                needs.requests.extend(Some(claim.need?).filter(|need| needs.requests.last() != Some(need)));
+                needs.claims.push(at);
+            }
         }
-        needs.sort_unstable();
-        needs.dedup();
+        needs.requests.sort_unstable();
+        needs.requests.dedup();
         Some(needs)
     }
 
-    /// Notes that a write is sent with the [needs](Line::needs) of its keys. Later writes need the request `stand_in` instead, which
-    /// keeps their lists short. A resent write cannot stand in, because the primary may answer it without looking at its needs.
-    pub fn note_needed(&mut self, keys: &Keys, stand_in: Option<u64>) {
-        let mut overlaps = keys.overlap();
-        for claim in self.claims.iter_mut().rev().filter(|claim| overlaps(claim)) {
+    /// Notes that a write is sent with the [`Needs`] that the line has just found. Later writes need the request `stand_in` instead,
+    /// which keeps their lists short. A resent write cannot stand in, because the primary may answer it without looking at its needs.
+    pub fn note_needed(&mut self, needs: &Needs, stand_in: Option<u64>) {
+        for &at in &needs.claims {
+            let claim: &mut Claim = &mut self.claims[at];
             (claim.need, claim.is_needed) = (stand_in.or(claim.need), true);
         }
     }

@@ -201,6 +201,11 @@ pub(crate) struct ExpectedReply {
     bytes: u32,
 }
 
+impl ExpectedReply {
+    /// For a read, whose window has no limit on the lengths of the replies.
+    pub const NONE: ExpectedReply = ExpectedReply { command: u32::MAX, bytes: 0 };
+}
+
 /// The recent lengths of the replies to each command. A long reply raises the expected length at once, and short replies
 /// lower it gradually. The first reply to a command is expected to be as long as a partition can keep.
 #[derive(Debug, Default)]
@@ -220,7 +225,8 @@ impl ReplyLengths {
 
     #[inline]
     pub fn note(&mut self, expected: ExpectedReply, reply_bytes: usize) {
-        let bytes: &mut u32 = &mut self.0[expected.command as usize].1;
-        *bytes = (*bytes - *bytes / 8).max(reply_bytes.min(REPLY_BYTES_MAX) as u32);
+        if let Some((_, bytes)) = self.0.get_mut(expected.command as usize) {
+            *bytes = (*bytes - *bytes / 8).max(reply_bytes.min(REPLY_BYTES_MAX) as u32);
+        }
     }
 }

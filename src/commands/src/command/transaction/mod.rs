@@ -171,10 +171,9 @@ pub fn keys_of<'a>(args: Words<'a>) -> impl Iterator<Item = &'a [u8]> {
     watched.iter().step_by(2).copied().chain(keys)
 }
 
-/// Whether a command of a transaction may use keys that it does not name, as KEYS and SORT do.
+/// Whether a command of a transaction may use keys that it does not name, as KEYS, SORT and MOVE do.
 pub fn has_unnamed_keys(args: Words<'_>) -> bool {
-    let mut specs = commands_of(args).filter_map(|args| resolve(args).ok());
-    specs.any(|spec| spec.flags.has(Flags::ANY_KEY) || matches!(spec.route, Route::PerPartition(_)))
+    commands_of(args).any(|args| resolve(args).is_ok_and(|spec| spec.has_unnamed_keys(args)))
 }
 
 /// Runs a transaction. Validates all of its commands before running the first.

@@ -4,7 +4,6 @@
 //! failover, a node repeats every operation whose reply it lacks, and only a write with effects is certain not to run again. While
 //! any other reply is held back, later replies on its keys therefore wait behind it.
 
-use super::pending::hashes_of;
 use super::{Pending, WHOLE_PARTITION};
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::Op;
@@ -39,7 +38,7 @@ impl HeldKeys {
             self.latest_us = self.latest_us.max(now_us);
             let mut insert =
                 |hash: u64| self.keys.insert(hash, Sequence(self.latest_us + 1), Sequence(oldest_us));
-            match hashes_of(op) {
+            match op.key_hashes() {
                 Some(hashes) => hashes.for_each(insert),
                 None => insert(WHOLE_PARTITION),
             }
@@ -52,7 +51,7 @@ impl HeldKeys {
         let is_held = |hash: u64| self.keys.get(hash) > Some(Sequence(oldest_us));
         is_pipelined(op)
             && self.latest_us >= oldest_us
-            && hashes_of(op).is_none_or(|hashes| hashes.chain([WHOLE_PARTITION]).any(is_held))
+            && op.key_hashes().is_none_or(|hashes| hashes.chain([WHOLE_PARTITION]).any(is_held))
     }
 
     /// Forgets all keys if their replies have left. `oldest_us` is `None` if the queue is empty.

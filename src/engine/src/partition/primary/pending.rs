@@ -3,11 +3,10 @@
 use super::{Stall, WHOLE_PARTITION};
 use crate::partition::Replica;
 use arrayvec::ArrayVec;
-use ringdove_commands::command::{self, Flags, Route};
+use ringdove_commands::command::Flags;
 use ringdove_commands::op::Op;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::Sequence;
-use ringdove_core::key::KeyRef;
 use ringdove_store::record::Effect;
 
 /// The number of keys stored inline. Most partitions have no more pending keys than this at a time.
@@ -119,17 +118,9 @@ impl Pending {
         if self.is_empty() {
             return replica.commit;
         }
-        if let Some(hashes) = hashes_of(op) {
-            return self.sequence_of(Some(hashes), replica, stall);
-        }
-        // Naming the keys of a transaction only pays if the other writes may never be committed.
-        let names_keys: bool = stall.is_some()
-            && op.spec.route == Route::Slot
-            && op.spec.flags.has(Flags::TRANSACTION)
-            && !op.spec.flags.has(Flags::SCRIPT)
-            && !command::has_unnamed_keys(op.args);
-        let hash = |key: &[u8]| KeyRef::new(op.map, key).hash;
-        self.sequence_of(names_keys.then(|| command::transaction_keys(op.args).map(hash)), replica, stall)
+        // Finding the keys of a transaction only pays if the other writes may never be committed.
+        let names_keys: bool = stall.is_some() || !op.spec.flags.has(Flags::TRANSACTION);
+        self.sequence_of(names_keys.then(|| op.key_hashes()).flatten(), replica, stall)
     }
 
     /// Like [`Pending::sequence_for`], for the keys with these hashes, or else for all keys.
@@ -149,14 +140,6 @@ impl Pending {
             None => stall.map_or(replica.last, Stall::written),
         }
     }
-}
-
-/// The hashes of an operation's keys, or `None` if it may use any key.
-#[inline]
-pub(super) fn hashes_of<'a>(op: &'a Op<'_>) -> Option<impl Iterator<Item = u64> + 'a> {
-    let mut keys = op.spec.keys.of(op.args).peekable();
-    let is_named: bool = keys.peek().is_some() && !op.spec.flags.has(Flags::ANY_KEY);
-    is_named.then(|| keys.map(|key| KeyRef::new(op.map, key).hash))
 }
 
 #[cfg(test)]
