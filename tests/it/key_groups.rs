@@ -39,6 +39,21 @@ fn a_script_works_after_a_backup_has_moved_its_keys_to_the_group_that_the_log_na
 }
 
 #[test]
+fn a_cluster_keeps_the_default_list_of_an_earlier_release_without_a_warning() {
+    let (_permit, directory) = (permit(), tempfile::tempdir().unwrap());
+    let data: String = directory.path().display().to_string();
+    let earlier: &str = "*queues:,bq:*:,bull:,docket:,dramatiq,resque:,rq:,rsmq:,saq:,shop:";
+    for (list, warns) in [(earlier, false), ("default,shop:", false), ("default,shop:,unacked", true)] {
+        let mut node: Process = serving(&["--key-groups", list, "--data", &data]);
+        node.lines.wait_for(if warns { "key groups have no effect" } else { "joined the cluster" });
+        let slot = |key: &str| node.connect().words(&format!("CLUSTER KEYSLOT {key}")).unwrap();
+        assert_ne!(slot("unacked"), slot("unacked_index"));
+        node.stop(START_DEADLINE);
+        assert_eq!(node.lines.all().concat().contains("key groups have no effect"), warns, "{list}");
+    }
+}
+
+#[test]
 fn programs_that_have_had_no_upgrade_write_grouped_keys_and_import_them_only_if_they_know_groups() {
     let Some(path) = released() else { return };
     let old = || without_settings(Command::new(&path));

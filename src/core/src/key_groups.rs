@@ -10,7 +10,7 @@ mod misfit;
 #[cfg(test)]
 mod tests;
 
-pub use misfit::{Misfit, common_group, remedy};
+pub use misfit::{Misfit, common_group, helpful_group, remedy};
 
 use crate::ids::{Slot, hashed_text};
 use crate::sort;
@@ -24,9 +24,11 @@ use std::sync::Arc;
 const COUNT_MAX: usize = GroupSet::BITS as usize;
 /// The longest group.
 const GROUP_BYTES_MAX: usize = 64;
-/// The groups of a new cluster. `docs/key-groups.md` names the library of each.
+/// The groups for which `default` always stands. `docs/key-groups.md` names the library of each.
 const JOB_QUEUES: [&str; 9] =
     ["*queues:", "bq:*:", "bull:", "docket:", "dramatiq", "resque:", "rq:", "rsmq:", "saq:"];
+/// The group that `default` also stands for since version 0.5.0, if the list has room for it.
+const CELERY: &str = "unacked";
 
 /// One bit for each group of a list.
 type GroupSet = u32;
@@ -34,11 +36,11 @@ type GroupSet = u32;
 /// The key groups of a cluster: prefixes whose keys share a slot in database 0. The default value is the empty list.
 ///
 /// The text form separates the groups by commas. In it, `default` stands for [`KeyGroups::job_queues`], and `none` for no group.
-#[derive(Clone, Default, PartialEq, Eq)]
+/// `default` leaves the group `unacked` out if the list would otherwise have more than 32 groups.
+#[derive(Clone, Default)]
 pub struct KeyGroups(Option<Arc<List>>);
 
 /// The groups, with two filters that rule out nearly all other keys. Both filters are indexed by [`bucket`].
-#[derive(PartialEq, Eq)]
 struct List {
     /// Sorted, and not empty.
     groups: Vec<String>,
@@ -46,6 +48,16 @@ struct List {
     by_start: [GroupSet; 256],
     /// The further groups that may match a text with two given bytes before its first colon.
     by_colon: [GroupSet; 256],
+    /// Whether only `default` has put [`CELERY`] into the list. Comparisons and encodings ignore this.
+    implies_celery: bool,
+}
+
+/// Whether a node's `setting` asks for the groups that its `cluster` has, given that `default` stood for fewer groups in version 0.4.0.
+pub fn asks_for(setting: &KeyGroups, cluster: &KeyGroups) -> bool {
+    let earlier = |list: &Arc<List>| {
+        list.implies_celery && list.groups.iter().filter(|group| *group != CELERY).eq(cluster.as_slice())
+    };
+    setting == cluster || setting.0.as_ref().is_some_and(earlier)
 }
 
 #[inline(always)]
@@ -104,7 +116,7 @@ impl List {
                 (None, None) => by_start.iter_mut().for_each(|set| *set |= bit),
             }
         }
-        List { groups, by_start, by_colon }
+        List { groups, by_start, by_colon, implies_celery: false }
     }
 
     #[inline(always)]
@@ -134,7 +146,17 @@ impl KeyGroups {
 
     /// The list that a new cluster gets unless a setting replaces it. It covers the common job queues.
     pub fn job_queues() -> KeyGroups {
-        KeyGroups(Some(Arc::new(List::new(JOB_QUEUES.map(String::from).into()))))
+        KeyGroups(Some(Arc::new(List::new(JOB_QUEUES.map(String::from).into())))).with_celery()
+    }
+
+    /// Adds [`CELERY`] for the word `default`, unless the list has that group or is full.
+    fn with_celery(self) -> KeyGroups {
+        let mut groups: Vec<String> = self.as_slice().to_vec();
+        match groups.binary_search_by(|group| group.as_str().cmp(CELERY)) {
+            Err(at) if groups.len() < COUNT_MAX => groups.insert(at, CELERY.to_owned()),
+            _ => return self,
+        }
+        KeyGroups(Some(Arc::new(List { implies_celery: true, ..List::new(groups) })))
     }
 
     /// The groups, in sorted order.
@@ -184,20 +206,32 @@ impl KeyGroups {
     }
 }
 
+impl PartialEq for KeyGroups {
+    fn eq(&self, other: &KeyGroups) -> bool {
+        self.as_slice() == other.as_slice()
+    }
+}
+
+impl Eq for KeyGroups {}
+
 impl FromStr for KeyGroups {
     type Err = String;
 
     fn from_str(text: &str) -> Result<KeyGroups, String> {
-        let mut groups: Vec<String> = Vec::new();
+        let (mut groups, mut has_default): (Vec<String>, bool) = (Vec::new(), false);
         for word in cleaned(text).split(',').map(str::trim) {
             match word {
                 "none" => {}
-                "default" => groups.extend(JOB_QUEUES.map(String::from)),
+                "default" => has_default = true,
                 "" => return Err("a key group is empty; `none` stands for a list without groups".to_owned()),
                 group => groups.push(group.to_owned()),
             }
         }
-        KeyGroups::new(groups)
+        if !has_default {
+            return KeyGroups::new(groups);
+        }
+        groups.extend(JOB_QUEUES.map(String::from));
+        KeyGroups::new(groups).map(KeyGroups::with_celery)
     }
 }
 

@@ -147,6 +147,8 @@ impl Level {
     pub const SCAN_ESTIMATES: Level = Level(7);
     /// From this level on, a primary keeps the replies to forwarded reads, so that a write need not wait for those reads.
     pub const KEPT_READS: Level = Level(7);
+    /// From this level on, a transaction can call KEYS and SCAN with a pattern whose keys share a slot.
+    pub const SLOT_LISTINGS: Level = Level(7);
 
     /// The next level.
     pub fn next(self) -> Level {

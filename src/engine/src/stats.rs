@@ -79,7 +79,7 @@ ringdove_core::counters! {
         lock_waits,
         /// Runs of scripts on several slots that needed 64 KiB or more from other partitions.
         copying_scripts,
-        /// Scripts that ran here, and were undone with a `CROSSSLOT` error.
+        /// Scripts that ran here, and were undone with a `CROSSSLOT` error or caught one.
         cross_slot_scripts;
         /// Invalid messages of other nodes, by reason.
         refused: Refused

@@ -7,9 +7,14 @@ use mlua::{BString, LuaString, MultiValue, Result, Value};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::resp::Proto;
 use smallvec::SmallVec;
+use std::fmt::Display;
 
 /// Larger buffers are freed after each slice.
 const KEPT_BYTES_MAX: usize = 64 << 10;
+/// The mode of `redis.call`. That of `redis.pcall` is 0.
+const RAISES_ERRORS: u8 = 1;
+/// The mode of `redis.acl_check_cmd`.
+const ONLY_CHECKS: u8 = 2;
 
 /// Executes the commands of a script.
 pub trait Host {
@@ -17,8 +22,22 @@ pub trait Host {
     /// name and arity, and whether this script may use the command.
     ///
     /// # Errors
-    /// An error aborts the script, and `pcall` cannot catch it.
+    /// An error aborts the script, unless the host [raises](Host::raise_refusal) it instead.
     fn call(&mut self, args: &[&[u8]], proto: Proto, out: &mut Vec<u8>) -> std::result::Result<(), Refused>;
+
+    /// Follows the refusal of a command of `redis.call`. Returns the text of a Lua error that replaces the abort, if `script` may
+    /// catch this refusal. The refusals of `redis.pcall` always abort, because scripts often ignore its result.
+    fn raise_refusal(&mut self, _script: &dyn Display) -> Option<String> {
+        None
+    }
+
+    /// Examines the message of the Lua error that has ended a script.
+    ///
+    /// # Errors
+    /// An error aborts the script, so that a raised refusal which was not caught still undoes the script's writes.
+    fn check_failure(&mut self, _message: &[u8]) -> std::result::Result<(), Refused> {
+        Ok(())
+    }
 
     /// Whether the last command is one whose time does not depend on the stored data.
     fn was_quick(&self) -> bool {
@@ -36,9 +55,9 @@ pub trait Host {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refused;
 
-/// What `prelude/redis.lua` passes to `host`: the table `host` itself, which is cheapest to skip as a boolean, whether
-/// only the permission is checked, and the command, either as up to six short strings or as any values.
-pub(crate) type Request = (bool, bool, Plain, Plain, Plain, Plain, Plain, Plain, MultiValue);
+/// What `prelude/redis.lua` passes to `host`: the table `host` itself, which is cheapest to skip as a boolean, the
+/// mode, and the command, either as up to six short strings or as any values.
+pub(crate) type Request = (bool, u8, Plain, Plain, Plain, Plain, Plain, Plain, MultiValue);
 type Plain = Option<BString>;
 
 /// The result, whether the result is an error, and the elements that [`values::fill_array`] must still convert.
@@ -53,10 +72,16 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    /// Runs a command, or only checks the permission for it.
-    pub fn call(&mut self, sandbox: &Sandbox, host: &mut dyn Host, request: &Request) -> Result<Response> {
+    /// Runs a command of `script`, or only checks the permission for it.
+    pub fn call(
+        &mut self,
+        sandbox: &Sandbox,
+        script: &dyn Display,
+        host: &mut dyn Host,
+        request: &Request,
+    ) -> Result<Response> {
         let Sandbox { lua, watchdog, .. } = sandbox;
-        let (_, only_checks, a, b, c, d, e, f, command) = request;
+        let (_, mode, a, b, c, d, e, f, command) = request;
         let failure = |text: &str| Ok((values::tagged(lua, "err", text)?, true, None));
         if !self.collect_arguments(command).map_err(|cause| watchdog.abort(cause))? {
             return failure("ERR Lua redis lib command arguments must be strings or integers");
@@ -71,7 +96,7 @@ impl Calls {
         if args.is_empty() {
             return failure("ERR Please specify at least one argument for this redis lib call");
         }
-        if *only_checks {
+        if *mode == ONLY_CHECKS {
             return match host.may_call(&args) {
                 Ok(is_allowed) => Ok((Value::Boolean(is_allowed), false, None)),
                 Err(text) => failure(&format!("ERR {}", text.strip_prefix("ERR ").unwrap_or(&text))),
@@ -79,8 +104,11 @@ impl Calls {
         }
         watchdog.check_stack()?;
         self.reply.clear();
-        host.call(&args, sandbox.run_state.proto(), &mut self.reply)
-            .map_err(|Refused| watchdog.abort(Cause::Refused))?;
+        if host.call(&args, sandbox.run_state.proto(), &mut self.reply).is_err() {
+            let raised: Option<String> =
+                (*mode == RAISES_ERRORS).then(|| host.raise_refusal(script)).flatten();
+            return raised.map_or_else(|| Err(watchdog.abort(Cause::Refused)), |text| failure(&text));
+        }
         if let Some(value) = values::from_scalar_reply(&self.reply).filter(|_| host.was_quick()) {
             // Neither the time nor the heap has grown much, so the watchdog's regular readings suffice.
             return Ok((value, false, None));

@@ -1,7 +1,7 @@
 //! Runs scripts in slices, each of which ends with a reply, a pause or an abort.
 
 use crate::cache::Cache;
-use crate::calls::{Calls, Host, Request};
+use crate::calls::{Calls, Host, Refused, Request};
 use crate::functions::{self, Registry};
 use crate::libraries::{self, Settings};
 use crate::prelude::SavedRunState;
@@ -368,6 +368,7 @@ impl Interpreter {
                 let position =
                     position.map(|position| format!(", on {}", position.display())).unwrap_or_default();
                 let message = message.as_bytes();
+                host.check_failure(&message).map_err(|Refused| sandbox.watchdog.abort(Cause::Refused))?;
                 let named = run.source.as_ref().and_then(|code| source::name_variable(code, &message));
                 encoder.failure(
                     named.as_ref().map_or(&message[..], String::as_bytes),
@@ -395,12 +396,11 @@ impl Interpreter {
         let mut panic = None;
         let call = |_: &_, request: Request| {
             // mlua would turn a panic of the host into an error that the script can catch.
-            catch_unwind(AssertUnwindSafe(|| self.calls.call(sandbox, host, &request))).unwrap_or_else(
-                |payload| {
+            catch_unwind(AssertUnwindSafe(|| self.calls.call(sandbox, &run.name, host, &request)))
+                .unwrap_or_else(|payload| {
                     panic = Some(payload);
                     Err(watchdog.abort(Cause::Refused))
-                },
-            )
+                })
         };
         let yielded = lua.scope(|scope| {
             let call = with_deferred_memory_check(lua, || scope.create_function_mut(call))?;

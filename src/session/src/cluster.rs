@@ -5,7 +5,9 @@
 
 use super::host::{LinkInfo, NodeInfo};
 use super::replicas;
-use ringdove_commands::command::{CommandError, CommandSpec, Flags, transaction_keys};
+use ringdove_commands::command::{
+    CommandError, CommandSpec, Flags, listed_prefix, listed_prefixes, transaction_keys,
+};
 use ringdove_core::ids::{NodeId, PartitionId, SLOT_COUNT, Slot};
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::table::{Member, MemberStatus, Table};
@@ -84,12 +86,12 @@ pub(crate) fn moved(slot: Slot, address: SocketAddr, table: &Table) -> CommandEr
     CommandError::Text(format!("MOVED {} {host}:{}", slot.0, address.port()))
 }
 
-/// Whether a command on database 0, or a transaction, names a key of a group.
+/// Whether a command on database 0, or a transaction, names or lists a key of a group.
 pub(crate) fn has_grouped_key(spec: &CommandSpec, args: &[&[u8]], table: &Table) -> bool {
     let is_grouped = |key: &[u8]| table.key_groups.contains(key);
     match spec.flags.has(Flags::TRANSACTION) {
-        true => transaction_keys(args).any(is_grouped),
-        false => spec.keys.of(args).any(is_grouped),
+        true => transaction_keys(args).chain(listed_prefixes(args)).any(is_grouped),
+        false => spec.keys.of(args).chain(listed_prefix(spec, args)).any(is_grouped),
     }
 }
 

@@ -78,8 +78,8 @@ pub use server::{info, mode::ServerMode};
 pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};
 pub use table::{all, is_secret, lookup, resolve, stream_reads, type_level, type_name};
 pub use transaction::{
-    CommandList, Locality, NO_VERSION, has_unnamed_keys, keys_of as transaction_keys, locality_of,
-    needs_script_run,
+    CommandList, Locality, NO_VERSION, has_unnamed_keys, keys_of as transaction_keys, listed_prefixes,
+    locality_of, needs_script_run,
 };
 pub use work::Stored;
 
@@ -90,6 +90,6 @@ pub use events::{Events, Misses, Notifier};
 pub use execution::{check_repeats, check_unguarded};
 pub use number::pop_count;
 pub use permissions::KeyUse;
-pub use scan::{ScanArgs, per_partition, reply_page};
+pub use scan::{ScanArgs, listed_prefix, per_partition, reply_page};
 pub use table::{CROSS_SLOT_ROWS, Rows, SCAN_ROWS, SERVER_ROWS, TRANSACTION_ROWS, check_rows, install};
 pub use work::{Estimation, Extent, READ_STEPS, SKIP_STEPS, WRITE_STEPS, Work, estimates, sum};

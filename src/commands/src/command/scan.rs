@@ -11,7 +11,7 @@ use super::execution::Execution;
 use super::spec::{CommandSpec, Exec, Flags, Gathering, Group, Route, SessionOp};
 use super::table::type_name;
 use super::work::estimates;
-use ringdove_core::database::DATABASES;
+use ringdove_core::database::{DATABASES, Spread};
 use ringdove_core::glob::{Glob, WILDCARD_BYTES_MAX, wildcard_len};
 use ringdove_core::ids::{Level, MapId, SLOT_COUNT, Slot};
 use ringdove_core::key_spec::KeySpec;
@@ -107,13 +107,22 @@ impl<'a> ScanArgs<'a> {
 }
 
 /// The text with which all keys begin that this KEYS or SCAN lists. `None` for another command.
-pub(in crate::command) fn listed_prefix<'a>(spec: &CommandSpec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+pub fn listed_prefix<'a>(spec: &CommandSpec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     let pattern: &[u8] = match spec.route {
         _ if !spec.flags.has(Flags::LISTING) => return None,
         Route::PerPartition(Gathering::Scan) => ScanArgs::parse(args).ok()?.pattern?,
         _ => args.get(1)?,
     };
     pattern.split(|byte| b"*?[\\".contains(byte)).next()
+}
+
+/// The slot of the keys that this KEYS or SCAN lists, if its pattern [determines one](Spread::slot_of_prefix).
+pub(in crate::command) fn listed_slot(
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    spread: Spread<'_>,
+) -> Option<Slot> {
+    spread.slot_of_prefix(listed_prefix(spec, args)?)
 }
 
 /// Refuses a pattern that is too slow to match against every key or element.

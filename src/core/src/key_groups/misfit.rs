@@ -1,7 +1,7 @@
 //! Describes a script whose keys do not fit the cluster's key groups, and finds the group that would help.
 
-use super::{JOB_QUEUES, check, match_len};
-use crate::ids::hashed_text;
+use super::{CELERY, JOB_QUEUES, KeyGroups, check, match_len};
+use crate::ids::{Slot, hashed_text};
 use serde::{Deserialize, Serialize};
 
 /// The most bytes of a function's name that a report includes.
@@ -68,19 +68,41 @@ pub fn common_group(keys: &[&[u8]]) -> Option<String> {
     let lens = others.map(|key| shared_len(hashed_text(key), first));
     let shared: usize = lens.filter(|&len| len >= PREFIX_BYTES_MIN || first[..len].contains(&b':')).min()?;
     let len: usize = first[..shared].iter().position(|&byte| byte == b':').map_or(shared, |colon| colon + 1);
-    str::from_utf8(&first[..len]).ok().filter(|group| check(group).is_ok()).map(String::from)
+    match str::from_utf8(&first[..len]).ok()? {
+        // Python's `limits` gives some of its keys a hash tag that begins with `LIMITER`. Its reset would miss those keys.
+        "LIMITS:" => Some("LIMIT".to_owned()),
+        group => check(group).is_ok().then(|| group.to_owned()),
+    }
+}
+
+/// The group to add to `groups` so that a script reaches all the `used` keys. `declared` has the script's keys if they are in
+/// several slots. Returns `None` unless the [advised](remedy) list is valid, and gives the script the slot of all used keys.
+pub fn helpful_group(groups: &KeyGroups, used: &[&[u8]], declared: &[&[u8]]) -> Option<String> {
+    let group: String = common_group(&[used, declared].concat())?;
+    let advised: KeyGroups = advised_list(groups.as_slice(), &group).parse().ok()?;
+    let slot_of = |key: &&[u8]| advised.contains(key).then(|| advised.slot(key));
+    let slot: Slot = slot_of(used.first()?)?;
+    let mut grouped = declared.iter().filter_map(slot_of).peekable();
+    let runs_there: bool = declared.is_empty() || (grouped.peek().is_some() && grouped.all(|it| it == slot));
+    (runs_there && used.iter().all(|key| slot_of(key) == Some(slot))).then_some(group)
+}
+
+/// The text form of `groups` with a further group, which replaces the groups that begin with it.
+fn advised_list(groups: &[String], group: &str) -> String {
+    let mut words: Vec<&str> = groups.iter().map(String::as_str).collect();
+    let has_default: bool = words.is_empty() || JOB_QUEUES.iter().all(|default| words.contains(default));
+    words.retain(|word| !word.starts_with(group));
+    if has_default {
+        words.retain(|word| !JOB_QUEUES.contains(word) && *word != CELERY);
+        words.insert(0, "default");
+    }
+    words.push(group);
+    words.join(",")
 }
 
 /// What the operator of a cluster with these `groups` can do about a misfit whose keys would be in `group`.
 pub fn remedy(groups: &[String], group: Option<&str>) -> String {
-    let setting: String = group.map_or("--together 0".to_owned(), |group| {
-        let mut words: Vec<&str> = groups.iter().map(String::as_str).collect();
-        if words.is_empty() || JOB_QUEUES.iter().all(|default| words.contains(default)) {
-            words.retain(|word| !JOB_QUEUES.contains(word));
-            words.insert(0, "default");
-        }
-        words.push(group);
-        format!("--key-groups '{}'", words.join(","))
-    });
+    let setting: String = group
+        .map_or("--together 0".to_owned(), |group| format!("--key-groups '{}'", advised_list(groups, group)));
     format!("Let the application use a database from 1 to 15, or form a new cluster with {setting}")
 }

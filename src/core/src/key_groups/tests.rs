@@ -44,6 +44,47 @@ fn lists_are_parsed_and_checked() {
     assert!(postcard::from_bytes::<KeyGroups>(b"\x01\x01*").is_err());
 }
 
+/// The list for which `default` stood in version 0.4.0, and `count` further groups.
+fn earlier_default_and(count: usize) -> (String, String) {
+    let further: String = (0..count).map(|number| format!(",g{number}:")).collect::<Vec<_>>().concat();
+    (JOB_QUEUES.join(",") + &further, format!("default{further}"))
+}
+
+#[test]
+fn default_includes_celerys_group_if_the_list_has_room() {
+    let parsed = |text: &str| text.parse::<KeyGroups>().unwrap();
+    assert_eq!(parsed("default").slot(b"unacked_index"), parsed("default").slot(b"unacked"));
+    for (count, has_room) in [(0, true), (1, true), (22, true), (23, false)] {
+        let (earlier, setting) = earlier_default_and(count);
+        assert_eq!(parsed(&setting).contains(b"unacked"), has_room, "{setting}");
+        assert!(asks_for(&parsed(&setting), &parsed(&earlier)), "{setting}");
+        assert!(asks_for(&parsed(&setting), &parsed(&parsed(&setting).to_string())), "{setting}");
+    }
+    assert!(format!("{},unacked", earlier_default_and(23).1).parse::<KeyGroups>().is_err());
+    let earlier: KeyGroups = parsed(&earlier_default_and(0).0);
+    assert!(asks_for(&KeyGroups::job_queues(), &earlier) && !asks_for(&earlier, &KeyGroups::job_queues()));
+    for setting in ["default,unacked", "default,shop:", "none"] {
+        assert!(!asks_for(&parsed(setting), &earlier), "{setting}");
+    }
+}
+
+#[test]
+fn a_group_is_only_advised_if_it_helps() {
+    let keys = |keys: &'static str| Vec::from_iter(keys.split_whitespace().map(str::as_bytes));
+    let advice = |list: &str, used, declared| {
+        let groups: KeyGroups = list.parse().unwrap();
+        helpful_group(&groups, &keys(used), &keys(declared)).map(|it| advised_list(groups.as_slice(), &it))
+    };
+    assert_eq!(advice("default,gate:", "gate-bell:1 gate:", "").unwrap(), "default,gate");
+    assert_eq!(advice(&earlier_default_and(0).0, "shop:2", "shop:1 17").unwrap(), "default,shop:");
+    assert_eq!(advice("rq:", "LIMITS:", "").unwrap(), "rq:,LIMIT");
+    assert_eq!(advice("default", "shop:2 shop:1 sale:1", ""), None);
+    assert_eq!(advice("default", "shop:2", "shop:1 bull:1"), None);
+    assert_eq!(advice("default", "shop:2", "one two"), None);
+    assert!(advice(&earlier_default_and(22).1, "shop:", "").is_some());
+    assert_eq!(advice(&earlier_default_and(23).1, "shop:", ""), None);
+}
+
 #[test]
 fn the_remedy_names_a_group_of_all_keys() {
     let group = |keys: &str| common_group(&Vec::from_iter(keys.split(' ').map(str::as_bytes)));

@@ -50,7 +50,7 @@ pub struct ForNode {
     pub runnable: BTreeSet<PartitionId>,
     /// Reports to the controller.
     pub reports: Vec<Report>,
-    /// The last script that has failed with `CROSSSLOT`.
+    /// The last script that has met a `CROSSSLOT` error.
     pub cross_slot_script: Option<Box<CrossSlotScript>>,
     /// The last script that has needed large values from other partitions.
     pub copying_script: Option<Box<Misfit>>,
@@ -233,7 +233,7 @@ impl Outbox {
 }
 
 impl LaneState {
-    /// Counts a script that has failed with `CROSSSLOT`, and reports it to the node.
+    /// Counts a script that has met a `CROSSSLOT` error, and reports it to the node.
     pub(crate) fn note_cross_slot(&mut self, failed: CrossSlotScript) {
         self.stats.cross_slot_scripts += 1;
         self.outbox.for_node().cross_slot_script = Some(Box::new(failed));

@@ -15,7 +15,7 @@ const REPORTS_MAX: usize = 16;
 /// The scripts that do not fit the cluster's key groups. All times are on the boot-time clock.
 #[derive(Default)]
 pub(crate) struct CrossSlotScripts {
-    /// The last script that has failed with `CROSSSLOT` on this node, and the time of its failure.
+    /// The last script that has met a `CROSSSLOT` error on this node, and the time of that error.
     pub latest: Option<(CrossSlotScript, u64)>,
     /// The latest reports of all members, each with its node and its time, oldest first.
     pub reports: Vec<(Misfit, NodeId, u64)>,
@@ -26,9 +26,14 @@ pub(crate) struct CrossSlotScripts {
 impl CrossSlotScripts {
     pub fn note_failure(&mut self, cx: &mut Context, failed: CrossSlotScript) {
         if let Some(remedy) = self.report(cx, Misfit::new(&failed.script, failed.group.clone(), None)) {
+            let event: &str = if failed.is_caught {
+                "a script caught the error for a key that it cannot reach, and may have left work undone"
+            } else {
+                "a script failed, and its client library may hide the error"
+            };
             tracing::warn!(
                 script = %failed.script,
-                "a script failed, and its client library may hide the error (logged once a minute). {remedy}. The error was: {}",
+                "{event} (logged once a minute). {remedy}. The error was: {}",
                 failed.error
             );
         }

@@ -34,8 +34,11 @@ local function plain(value)
   return type(value) == "number" and value % 1 == 0 and math.abs(value) < 1e15 and (if value == 0 then "0" else tostring(value))
 end
 
+-- The modes of a call, as in `calls.rs`.
+local RETURNS_ERRORS, RAISES_ERRORS, ONLY_CHECKS = 0, 1, 2
+
 -- Creates a function that passes a command to the host: as six plain arguments if possible, and otherwise after six nils.
-local function caller(only_checks, raises_errors)
+local function caller(mode)
   return function(...)
     local count, a, b, c, d, e, f = select("#", ...), ...
     a, b = plain(a), plain(b)
@@ -47,11 +50,11 @@ local function caller(only_checks, raises_errors)
     end
     local reply, is_error, elements
     if a and b and c ~= false and d ~= false and e ~= false and f ~= false then
-      reply, is_error, elements = host(only_checks, a, b, c, d, e, f)
+      reply, is_error, elements = host(mode, a, b, c, d, e, f)
     else
-      reply, is_error, elements = host(only_checks, nil, nil, nil, nil, nil, nil, ...)
+      reply, is_error, elements = host(mode, nil, nil, nil, nil, nil, nil, ...)
     end
-    if is_error and raises_errors then error(reply) end
+    if is_error and mode ~= RETURNS_ERRORS then error(reply) end
     if elements then
       local offset, index = 0, 0
       while offset < #elements do offset, index = native.fill_array(reply, elements, offset, index) end
@@ -60,7 +63,7 @@ local function caller(only_checks, raises_errors)
   end
 end
 
-redis.call, redis.pcall, redis.acl_check_cmd = caller(false, true), caller(false, false), caller(true, true)
+redis.call, redis.pcall, redis.acl_check_cmd = caller(RAISES_ERRORS), caller(RETURNS_ERRORS), caller(ONLY_CHECKS)
 
 function redis.setresp(...)
   if select("#", ...) ~= 1 then fail("redis.setresp() requires one argument.") end

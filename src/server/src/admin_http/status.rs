@@ -88,8 +88,8 @@ pub struct ClusterStatus {
     /// The operations at the answering node that cannot run yet, by reason.
     #[serde(default)]
     pub waiting: Vec<WaitingView>,
-    /// The last script that has failed with `CROSSSLOT` on the answering node, if there is one. The counter
-    /// `cross_slot_scripts` counts such failures.
+    /// The last script that has failed with `CROSSSLOT` on the answering node or has caught that error, if there is one.
+    /// The counter `cross_slot_scripts` counts such scripts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cross_slot_script: Option<CrossSlotScriptView>,
     /// The prefixes whose keys share a slot in database 0.

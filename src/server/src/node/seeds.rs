@@ -13,7 +13,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use names::{Answers, Names};
 use ringdove_client::quic::DialError;
 use ringdove_core::ids::NodeId;
-use ringdove_core::key_groups::KeyGroups;
+use ringdove_core::key_groups::{KeyGroups, asks_for};
 use ringdove_engine::node::bootstrap::{BootstrapStep, Reason};
 use ringdove_engine::node::{DialResult, Seeds};
 use std::cell::{Cell, RefCell};
@@ -146,7 +146,7 @@ fn log_joined(core: &NodeCore, config: &NodeConfig) {
         core.inspect(|engine, _| (engine.table().settings, engine.table().members.len()));
     tracing::info!(members, "joined the cluster");
     let groups: KeyGroups = core.inspect(|engine, _| engine.table().key_groups.clone());
-    if groups != config.key_groups
+    if !asks_for(&config.key_groups, &groups)
         && settings.partitions > 1
         && (config.given_keys.contains(&"key_groups") || config.key_groups != KeyGroups::job_queues())
     {

@@ -57,6 +57,23 @@ fn grouped_keys_are_never_redirected() {
         MULTI => +OK
         INCR bull:b => +QUEUED
         EXEC => *1 :1
+        MULTI => +OK
+        KEYS bull:a* => +QUEUED
+        EXEC => *1 *1 $6 bull:a
     "#;
+    script_on(&mut node, &mut connection, lines);
+}
+
+#[test]
+fn a_split_transaction_also_lists_the_keys_that_have_a_hash_tag() {
+    let mut node = node();
+    node.splits = true;
+    let mut connection = node.connect();
+    let lines = "
+        SET bull:{a} 1 => +OK
+        MULTI => +OK
+        KEYS bull:* => +QUEUED
+        EXEC => *1 *1 $8 bull:{a}
+    ";
     script_on(&mut node, &mut connection, lines);
 }

@@ -39,7 +39,8 @@ fn an_error_keeps_earlier_writes_but_a_foreign_key_or_a_limit_undoes_them() {
         reply(&mut node, &["EVAL", "redis.call('set', 'a', 1) error('x')", "1", "a"]).starts_with("-ERR")
     );
     for (rest, expected) in [
-        ("pcall(redis.call, 'get', 'b')", "hash tag"),
+        ("redis.call('get', 'b')", "hash tag"),
+        ("pcall(redis.pcall, 'get', 'b')", "hash tag"),
         ("redis.pcall('keys', '*')", "database from 1 to 15"),
         ("redis.pcall('select', 1)", "--together 0"),
         ("local v = ('x'):rep(1e6) for i = 1, 99 do redis.pcall('set', '{a}' .. i, v) end", "64 MiB"),

@@ -145,8 +145,7 @@ impl Pipeline {
             || matches!(spec.route, Route::Session(SessionOp::Publish(_) | SessionOp::Scripting(_)))
         {
             spread.together().filter(|_| as_script).map_or(Locality::Anywhere, Locality::Slot)
-        } else if matches!(spec.route, Route::PerPartition(_)) && host.table().level < Level::DATABASES {
-            // A primary of the first release would refuse this command in a transaction, even with a single partition.
+        } else if matches!(spec.route, Route::PerPartition(_)) && self.needs_all_partitions(spread, host) {
             Locality::CrossSlot
         } else if selected.is_some() || calls::leaves_database(spec, args, spread, level) {
             Locality::CrossSlot
@@ -170,6 +169,20 @@ impl Pipeline {
         ReplyWriter::new(&mut self.scratch, self.session.proto()).simple("QUEUED");
         self.push_scratch(wants_reply);
         Ok(true)
+    }
+
+    /// Whether a command on the whole keyspace counts as one on several slots, whatever its arguments are.
+    fn needs_all_partitions(&self, spread: Spread<'_>, host: &impl Host) -> bool {
+        let level: Level = host.table().level;
+        match spread.together() {
+            // A primary of the first release would refuse the command in a transaction, even with a single partition.
+            Some(_) => level < Level::DATABASES,
+            // In a split transaction, KEYS also finds the keys whose hash tags put them outside their group.
+            None => {
+                level < Level::SLOT_LISTINGS
+                    || (host.splits_transactions() && self.session.watched_count() == 0)
+            }
+        }
     }
 
     pub(super) fn spread<'h>(&self, host: &'h impl Host) -> Spread<'h> {

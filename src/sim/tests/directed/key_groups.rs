@@ -3,7 +3,7 @@
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::NodeId;
 use ringdove_core::ids::{ClientId, Level, Slot};
-use ringdove_core::key_groups::KeyGroups;
+use ringdove_core::key_groups::{KeyGroups, remedy};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
@@ -15,8 +15,11 @@ const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 8, replicas: 2, min_copies: 2, survival: Survival::Auto };
 
 fn pair(config: EngineConfig) -> Fixture {
-    let cluster: Cluster =
-        formed_in_groups(1, config, (SETTINGS, KeyGroups::job_queues()), 2, Clock::TRUE, None);
+    pair_with(config, KeyGroups::job_queues())
+}
+
+fn pair_with(config: EngineConfig, groups: KeyGroups) -> Fixture {
+    let cluster: Cluster = formed_in_groups(1, config, (SETTINGS, groups), 2, Clock::TRUE, None);
     Fixture::with_requests(cluster, FrontEnd::CallsAtPrimaries).polling(10_000, 10 * SECOND_US)
 }
 
@@ -92,7 +95,7 @@ fn every_member_names_the_group_that_a_script_needs() {
         );
         assert_eq!(named.len(), 3, "{named:?}");
         assert!(
-            [("shop:", false), ("LIMITS:", false), ("jobs:", true)]
+            [("shop:", false), ("LIMIT", false), ("jobs:", true)]
                 .iter()
                 .all(|&(group, copies)| named.contains(&(Some(group), copies))),
             "{named:?}"
@@ -119,4 +122,105 @@ fn each_script_gets_one_report_with_a_group_that_helps_all_its_calls() {
     let misfits = cluster.engine(cluster.live()[0]).misfits().iter();
     let groups = BTreeSet::from_iter(misfits.map(|(misfit, ..)| misfit.group.as_deref()));
     assert_eq!(groups, [None, Some("asgi"), Some("shop:"), Some("user*:")].into());
+}
+
+#[test]
+fn the_second_advice_for_a_script_on_related_prefixes_works() {
+    for (script, keys) in [
+        ("redis.call('keys','gate:*')redis.call('set','gate-bell:1',1)", "0"),
+        ("redis.call('scan',0,'match','gate-bell:*')redis.call('keys','gate:*')", "0"),
+        ("redis.call('get','gate:b')redis.call('get','gate-bell:1')", "1 gate:a"),
+        ("redis.call('get','gate:b')redis.call('get','gate-bell:1')", "2 gate:a other"),
+        ("redis.call('mget','gate:a','gate-bell:1','gate-bell:2')", "0"),
+    ] {
+        let mut list: String = "default".to_owned();
+        let works: bool = (0..3).any(|_| {
+            let mut cluster: Fixture = pair_with(EngineConfig::default(), list.parse().unwrap());
+            let node: NodeId = cluster.live()[0];
+            if cluster.call(node, &format!("EVAL {script}return(1) {keys}")) == ":1" {
+                return true;
+            }
+            cluster.run(SECOND_US);
+            let (groups, misfits) =
+                (&cluster.engine(node).table().key_groups, cluster.engine(node).misfits());
+            let advice: String = remedy(groups.as_slice(), misfits[0].0.group.as_deref());
+            list = advice.split('\'').nth(1).unwrap_or_else(|| panic!("{script}: {advice}")).to_owned();
+            false
+        });
+        assert!(works && list == "default,gate", "{script} {keys}: {list}");
+    }
+}
+
+#[test]
+fn a_script_that_catches_the_error_for_a_foreign_key_keeps_its_writes_and_is_reported() {
+    let mut cluster: Fixture = pair(EngineConfig::default());
+    let node: NodeId = cluster.live()[0];
+    let count = |cluster: &Fixture| -> u64 {
+        cluster.live().iter().map(|&node| cluster.engine(node).stats().cross_slot_scripts).sum()
+    };
+    let cases = [
+        ("return select(2, pcall(foreign))", "$", true),
+        ("for i = 1, 100 do pcall(foreign) end return 7", ":7", true),
+        ("return select(2, xpcall(foreign, function() return 7 end))", ":7", true),
+        ("coroutine.resume(coroutine.create(foreign)) return 7", ":7", true),
+        ("pcall(foreign) error('another')", "-ERR", true),
+        ("return redis.error_reply(select(2, pcall(foreign)))", "-CROSSSLOT", true),
+        ("foreign()", "-CROSSSLOT", false),
+        ("pcall(foreign) foreign()", "-CROSSSLOT", false),
+        ("coroutine.wrap(foreign)()", "-CROSSSLOT", false),
+        ("local _, text = pcall(foreign) for i = 1, 1000 do end error(text)", "-CROSSSLOT", false),
+        ("pcall(redis.pcall, 'del', 'shop:b')", "-CROSSSLOT", false),
+        ("pcall(redis.call, 'keys', 'shop:*')", "-CROSSSLOT", false),
+    ];
+    for keys in [&["0"][..], &["1", "shop:a"], &["2", "shop:a", "other"]] {
+        for (rest, expected, is_kept) in cases {
+            let script = format!(
+                "local function foreign() redis.call('del', 'shop:b') end pcall(redis.call, 'set', 'shop:a', 1) {rest}"
+            );
+            let before: u64 = count(&cluster);
+            let reply: String = cluster.call_args(node, &[&["EVAL", &script], keys].concat());
+            assert!(
+                reply.starts_with(expected) && reply.contains("undone") != is_kept,
+                "{rest} {keys:?}: {reply}"
+            );
+            assert_eq!(cluster.call(node, "DEL shop:a") == ":1", is_kept, "{rest} {keys:?}");
+            assert!(count(&cluster) > before, "{rest} {keys:?}");
+            cluster.run(SECOND_US / 10);
+            let (misfit, ..) = cluster.engine(node).misfits().last().unwrap();
+            assert_eq!(misfit.group.as_deref(), Some("shop:"), "{rest} {keys:?}");
+        }
+    }
+}
+
+#[test]
+fn a_transaction_lists_the_keys_of_a_group() {
+    let mut cluster: Fixture = pair(EngineConfig::default());
+    for node in cluster.live() {
+        let mut exec = |commands: &str| {
+            cluster.ask(node, &format!("SET bull:1:slow x; SET bull:ready x; MULTI; {commands}; EXEC"))
+        };
+        assert_eq!(exec("KEYS bull:*:slow; DEL bull:ready"), "*2 *1 $11 bull:1:slow :1");
+        assert_eq!(exec("SCAN 0 MATCH bull:r* COUNT 100"), "*1 *2 $1 0 *1 $10 bull:ready");
+        assert_eq!(exec("KEYS bull:r*; EVAL return(1) 0"), "*2 *1 $10 bull:ready :1");
+        assert_eq!(exec("SET {a}1 x; KEYS {a}*"), "*2 +OK *1 $4 {a}1");
+        assert_eq!(exec("SET rq:1 x; KEYS rq:*; KEYS bull:r*"), "*3 +OK *1 $4 rq:1 *1 $10 bull:ready");
+        // Some of these keys are in higher partitions than the group, and some in lower ones.
+        for other in 0..8 {
+            assert_eq!(
+                exec(&format!("RENAME bull:ready k{other}; KEYS bull:*")),
+                "*2 +OK *1 $11 bull:1:slow"
+            );
+        }
+        assert_eq!(exec("SETRANGE large 300000 x"), "*1 :300001");
+        assert_eq!(exec("RENAME large bull:ready; KEYS bull:r*"), "*2 +OK *1 $10 bull:ready");
+        for listing in ["KEYS *", "KEYS bull*", "KEYS bull:{*", "SCAN 0", "DBSIZE"] {
+            assert!(exec(&format!("{listing}; DEL bull:ready")).starts_with("-CROSSSLOT"), "{listing}");
+        }
+    }
+
+    let mut config = EngineConfig::default();
+    config.peers.level_max = Level(6);
+    let mut cluster: Fixture = pair(config);
+    let node: NodeId = cluster.live()[0];
+    assert!(cluster.ask(node, "MULTI; KEYS bull:*; EXEC").starts_with("-CROSSSLOT KEYS works on"));
 }

@@ -5,7 +5,7 @@ use super::excerpt::Excerpt;
 use super::replies::Layout;
 use super::request::{Command, Key, Request, RequestWriter, not_allowed};
 use crate::command::error::CommandError;
-use crate::command::spec::{Gathering, Group, Route};
+use crate::command::spec::{Flags, Gathering, Group, Route};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::ids::{MapId, PartitionId, Slot};
 use smallvec::{SmallVec, smallvec};
@@ -88,7 +88,8 @@ impl Plan {
                 request.partitions_of(command).any(|other| other != open).then_some(open)
             })
         };
-        let (pinned, preferred) = (open_partition(false), open_partition(true));
+        let pinned: Option<PartitionId> = open_partition(false).or_else(|| listing_partition(request));
+        let preferred: Option<PartitionId> = open_partition(true);
         let chosen: Option<PartitionId> = choice.partition.filter(|partition| partitions.contains(partition));
         let executor: PartitionId =
             pinned.or(chosen).or(preferred).or(partitions.last().copied()).ok_or(CommandError::Syntax)?;
@@ -159,6 +160,19 @@ impl Fragment {
         self.request.command(places.name_of(map), &args);
         self.lent += 1;
     }
+}
+
+/// The partition of a KEYS or SCAN whose partition has a key that another command combines with other partitions. The listing could not
+/// follow that key to another executor.
+fn listing_partition(request: &Request<'_>) -> Option<PartitionId> {
+    let listing: &Command<'_> = request.commands.iter().find(|it| it.spec.flags.has(Flags::LISTING))?;
+    let listed: PartitionId = listing.open_slot?.partition(request.partitions);
+    let combines = |command: &Command<'_>| {
+        gathering_of(command).is_none()
+            && request.partitions_of(command).any(|partition| partition == listed)
+            && request.partitions_of(command).any(|partition| partition != listed)
+    };
+    request.commands.iter().any(combines).then_some(listed)
 }
 
 fn gathering_of(command: &Command<'_>) -> Option<Gathering> {

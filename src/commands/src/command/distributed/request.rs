@@ -10,6 +10,7 @@ use crate::command::error::CommandError;
 use crate::command::permissions::{
     Denial, check_database, check_permission, check_watched_key, unnamed_keys,
 };
+use crate::command::scan::listed_slot;
 use crate::command::script::{ScriptCall, ScriptSource};
 use crate::command::server::basic::is_answered_anywhere;
 use crate::command::spec::{CommandSpec, Flags, Group, Route};
@@ -320,7 +321,8 @@ impl<'a> Command<'a> {
         command.open_slot = match spec.route {
             Route::PerPartition(_) => {
                 let is_local = !spec.flags.has(Flags::ALL_DATABASES) || spread.partitions == 1;
-                Some(spread.together().filter(|_| is_local).ok_or_else(|| on_all_slots(spec))?)
+                let slot: Option<Slot> = spread.together().or_else(|| listed_slot(spec, args, spread));
+                Some(slot.filter(|_| is_local).ok_or_else(|| on_all_slots(spec))?)
             }
             Route::Script(_) => spread
                 .together()

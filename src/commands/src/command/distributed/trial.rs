@@ -4,7 +4,7 @@
 use super::request::{Command, Request};
 use super::{BYTES_MAX, too_large};
 use crate::command::error::CommandError;
-use crate::command::script::{Environment, ScriptRun};
+use crate::command::script::{CrossSlotScript, Environment, ScriptRun};
 use crate::command::spec::{Flags, Route};
 use crate::op::Op;
 use ringdove_core::ids::PartitionId;
@@ -64,6 +64,8 @@ pub struct Trial {
     pub has_unnamed_reads: bool,
     /// Whether a script has run a command that needs memory. A full disk then refuses the trial.
     pub has_grown: bool,
+    /// The first script that has caught a `CROSSSLOT` error.
+    pub caught: Option<CrossSlotScript>,
 }
 
 /// The state of the node that limits a trial.
@@ -168,7 +170,7 @@ impl Request<'_> {
                 run.take_read_keys().is_none_or(|read| read.iter().any(|key| !named.contains(&**key)));
         }
         trial.monitored = run.monitor(false);
-        trial.has_grown = run.has_grown();
+        (trial.has_grown, trial.caught) = (run.has_grown(), run.take_cross_slot());
         // As within one slot, the commands decide whether full memory refuses an operation, so RENAME may bring a value to a full node.
         if needs_memory || run.needs_memory() {
             trial.foreign.values_mut().for_each(|changes| changes.needs_memory = changes.adds_data());

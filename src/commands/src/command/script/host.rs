@@ -1,13 +1,12 @@
 //! Checks and runs the commands that a script calls.
 
-use super::operation::redirection;
+use super::reach::{CrossSlotScript, Reach, catchable_text, has_catchable_text};
 use super::read_keys::ReadKeys;
 use crate::command::ServerMode;
 use crate::command::error::CommandError;
 use crate::command::info::write_static_info;
 use crate::command::number::database;
 use crate::command::permissions::check_permission;
-use crate::command::scan::listed_prefix;
 use crate::command::server::basic::is_answered_anywhere;
 use crate::command::server::monitor::monitor_line;
 use crate::command::server::pubsub::check_channel;
@@ -16,35 +15,27 @@ use crate::command::table::resolve;
 use crate::command::transaction::{WRITTEN_BYTES_MAX, run_part};
 use crate::command::work::Stored;
 use ringdove_core::acl::User;
-use ringdove_core::ids::{MapId, Slot, hashed_text};
+use ringdove_core::ids::MapId;
 use ringdove_core::pubsub::{Census, Kind, OwnedPublication, Publication};
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_script::{Host, Refused};
 use ringdove_store::Keyspace;
-use smallvec::SmallVec;
-use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::sync::Arc;
 
 /// The maximum memory that an operation may hold in order to undo its writes.
 const UNDO_BYTES_MAX: usize = 256 << 20;
 /// The bytes that each published message counts in addition to its channel and its payload.
 const PUBLICATION_OVERHEAD_BYTES: usize = 128;
-/// The maximum number of a key's bytes that an error quotes.
-const QUOTED_BYTES_MAX: usize = 128;
-/// The bytes of a script's first key that are kept.
-const FIRST_KEY_BYTES: usize = 64;
 
 /// The state that all scripts of one operation share.
 #[derive(Debug, Default)]
 pub(super) struct OperationState {
-    /// The slot of all keys in a sharded database; `None` if no key has been used or declared.
-    pub slot: Option<Slot>,
-    /// If set, the script may only use the keys of `slot`, and these keys of several slots, which it has declared.
-    pub declared: Option<BTreeSet<Box<[u8]>>>,
-    /// The key, or the beginning of the pattern, for which a script on database 0 was aborted.
-    pub foreign_key: Option<Box<[u8]>>,
-    /// The beginning of the first key that a script has used. A group only helps if it contains that key too.
-    pub first_key: SmallVec<[u8; FIRST_KEY_BYTES]>,
+    pub reach: Reach,
+    /// The last refusal that the running script has received as a Lua error. It undoes the operation unless the script catches it.
+    pub raised: Option<CommandError>,
+    /// The report of the first such refusal.
+    pub caught: Option<Box<CrossSlotScript>>,
     /// Whether the scripts run on trial, as part of a distributed transaction.
     pub is_trial: bool,
     /// The user whose permissions limit the scripts; `None` if the scripts may do everything.
@@ -149,6 +140,28 @@ impl Host for ScriptHost<'_, '_> {
         Ok(())
     }
 
+    fn raise_refusal(&mut self, script: &dyn Display) -> Option<String> {
+        let text: String = catchable_text(self.abort.as_ref()?)?;
+        let OperationState { reach, raised, caught, .. } = &mut *self.operation;
+        *raised = self.abort.take();
+        caught.get_or_insert_with(|| {
+            let spread = self.keys.context().spread_of(self.script.map);
+            Box::new(CrossSlotScript {
+                is_caught: true,
+                ..reach.describe(script.to_string(), text.clone(), spread)
+            })
+        });
+        Some(text)
+    }
+
+    fn check_failure(&mut self, message: &[u8]) -> Result<(), Refused> {
+        let Some(error) = self.operation.raised.take_if(|_| has_catchable_text(message)) else {
+            return Ok(());
+        };
+        self.abort = Some(error);
+        Err(Refused)
+    }
+
     fn was_quick(&self) -> bool {
         self.was_quick
     }
@@ -235,7 +248,7 @@ impl ScriptHost<'_, '_> {
             spec.keys.of(args).for_each(|key| self.operation.read_keys.add(key));
         }
         self.script.ignores_memory |= spec.is_write();
-        self.keys.spans_slots = self.operation.declared.is_some() && spec.flags.has(Flags::ANY_KEY);
+        self.keys.spans_slots = self.operation.reach.declared.is_some() && spec.flags.has(Flags::ANY_KEY);
         let outcome: Result<(), CommandError> = run_part(self.keys, self.script.map, spec, args, reply);
         self.keys.spans_slots = false;
         outcome.map_err(CallError::Abort)
@@ -246,41 +259,12 @@ impl ScriptHost<'_, '_> {
         let spread = self.keys.context().spread_of(self.script.map);
         let name = || spec.name.to_ascii_uppercase();
         if spec.flags.has(Flags::ALL_DATABASES) && spread.partitions > 1 {
-            return Err(other_databases(&name()));
+            return Err(self.operation.reach.other_databases(&name()));
         }
         if self.operation.is_trial && spec.target_database(args).is_some() && spread.partitions > 1 {
-            return Err(other_databases(&name()));
+            return Err(self.operation.reach.other_databases(&name()));
         }
-        if spread.together().is_some() && self.operation.declared.is_none() {
-            return Ok(());
-        }
-        let OperationState { slot, declared, foreign_key, first_key, .. } = &mut *self.operation;
-        let may_move: bool = slot.is_none() && declared.is_none();
-        if matches!(spec.route, Route::PerPartition(_)) {
-            let prefix: Option<&[u8]> = listed_prefix(spec, args);
-            return match prefix.and_then(|prefix| spread.slot_of_prefix(prefix)) {
-                Some(listed) if Some(listed) == *slot => Ok(()),
-                Some(listed) if may_move => Err(redirection(listed)),
-                _ => {
-                    *foreign_key = prefix.filter(|_| spread.map == MapId(0)).map(Box::from);
-                    Err(all_slots(&name()))
-                }
-            };
-        }
-        let is_declared = |key: &[u8]| declared.as_ref().is_some_and(|declared| declared.contains(key));
-        match spec.keys.of(args).find(|key| !is_declared(key) && Some(spread.slot(key)) != *slot) {
-            None if first_key.is_empty() => {
-                let text: &[u8] = spec.keys.of(args).next().map_or(&[], hashed_text);
-                first_key.extend_from_slice(&text[..text.len().min(FIRST_KEY_BYTES)]);
-                Ok(())
-            }
-            None => Ok(()),
-            Some(key) if may_move => Err(redirection(spread.slot(key))),
-            Some(key) => {
-                *foreign_key = (spread.map == MapId(0)).then(|| key.into());
-                Err(if declared.is_some() { undeclared(key) } else { other_slot(key) })
-            }
-        }
+        self.operation.reach.check(spec, args, spread)
     }
 
     /// Queues a message until the commit. The reply is the present number of subscribers.
@@ -300,42 +284,10 @@ impl ScriptHost<'_, '_> {
         let context = self.keys.context();
         let map = context.places.map_of(database(number).map_err(CallError::Reply)?);
         if map != self.script.map && context.partition_count > 1 {
-            return Err(CallError::Abort(other_databases("SELECT")));
+            return Err(CallError::Abort(self.operation.reach.other_databases("SELECT")));
         }
         self.script.map = map;
         reply.ok();
         Ok(())
     }
-}
-
-fn all_slots(command: &str) -> CommandError {
-    CommandError::Text(format!(
-        "CROSSSLOT The script called {command}, which works on the keys of all slots, so its writes were undone. Use a \
-         database from 1 to 15, or create the cluster with --together 0"
-    ))
-}
-
-fn other_slot(key: &[u8]) -> CommandError {
-    CommandError::Text(format!(
-        "CROSSSLOT The script used the key '{}', which is not in the slot of its other keys, so its writes were \
-         undone. Give the keys a common hash tag such as {{queue}}, use a database from 1 to 15, or create the \
-         cluster with --together 0",
-        key[..key.len().min(QUOTED_BYTES_MAX)].escape_ascii()
-    ))
-}
-
-fn undeclared(key: &[u8]) -> CommandError {
-    CommandError::Text(format!(
-        "CROSSSLOT The script used the key '{}' without declaring it, so its writes were undone. A script on keys of \
-         several slots must declare all of them. Pass the key in KEYS, give the keys a common hash tag such as {{queue}}, \
-         use a database from 1 to 15, or create the cluster with --together 0",
-        key[..key.len().min(QUOTED_BYTES_MAX)].escape_ascii()
-    ))
-}
-
-fn other_databases(command: &str) -> CommandError {
-    CommandError::Text(format!(
-        "CROSSSLOT The script called {command}, which reaches other databases, so its writes were undone. A script can \
-         only do that in a cluster that was created with --together 0"
-    ))
 }

@@ -3,18 +3,20 @@
 //! The node that receives EVAL, EVALSHA or FCALL wraps the command in `RD.EVAL` (`operation.rs`), and sends it to the
 //! primary of its keys. A transaction that contains a script travels in the same way. The primary runs the operation in
 //! time slices (`run.rs`), inside a transaction of the keyspace. `host.rs` checks and runs the commands that a script
-//! calls, and `read_keys.rs` notes their keys for client-side caching. The engine decides when each slice runs, and
-//! commits or rolls back the writes.
+//! calls, `reach.rs` checks the slots of their keys, and `read_keys.rs` notes those keys for client-side caching. The engine
+//! decides when each slice runs, and commits or rolls back the writes.
 
 mod host;
 pub(super) mod management;
 mod operation;
+mod reach;
 mod read_keys;
 mod run;
 
 pub use operation::{ScriptCall, ScriptHeader, redirected_slot};
 pub use operation::{required_version, wrapped_command};
-pub use run::{CrossSlotScript, Environment, ScriptRun, Slice};
+pub use reach::CrossSlotScript;
+pub use run::{Environment, ScriptRun, Slice};
 
 use super::events::Events;
 use super::spec::{CommandSpec, Flags, Group, Route, SessionOp};

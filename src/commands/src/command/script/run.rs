@@ -3,6 +3,7 @@
 use super::ScriptSource;
 use super::host::{OperationState, ScriptHost, ScriptState};
 use super::operation::{ScriptCall, redirected_slot, restricted_user, slot_of, user_named, wrapped_command};
+use super::reach::{CrossSlotScript, Reach};
 use super::read_keys::ReadKeys;
 use crate::command::ServerMode;
 use crate::command::error::CommandError;
@@ -13,7 +14,6 @@ use crate::command::transaction::{self, next_command, run_part};
 use crate::op::Op;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, MapId, Slot};
-use ringdove_core::key_groups::common_group;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::pubsub::{Census, OwnedPublication};
 use ringdove_core::resp::ReplyWriter;
@@ -54,17 +54,6 @@ pub enum Slice {
     Long,
 }
 
-/// A script that was undone with a `CROSSSLOT` error.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CrossSlotScript {
-    /// The hash of the script, or the name of the function.
-    pub script: String,
-    /// The error reply, which names the key or the command, and the remedy.
-    pub error: String,
-    /// A key group that would contain the script's keys.
-    pub group: Option<String>,
-}
-
 /// The progress of an operation.
 #[derive(Default)]
 pub struct ScriptRun {
@@ -78,6 +67,7 @@ pub struct ScriptRun {
     reply: Vec<u8>,
     /// The database that a SELECT of the transaction has chosen.
     selected: Option<MapId>,
+    /// The report of an operation that has been aborted.
     cross_slot: Option<Box<CrossSlotScript>>,
 }
 
@@ -114,9 +104,9 @@ impl ScriptRun {
         self.operation.read_keys.take()
     }
 
-    /// Takes the script that has aborted the operation with a `CROSSSLOT` error, if there is one.
+    /// Takes the script that has aborted the operation with a `CROSSSLOT` error, or else the first one that has caught such an error.
     pub fn take_cross_slot(&mut self) -> Option<CrossSlotScript> {
-        self.cross_slot.take().map(|script| *script)
+        self.cross_slot.take().or(self.operation.caught.take()).map(|script| *script)
     }
 
     /// Takes the messages that the scripts have published.
@@ -156,14 +146,12 @@ impl ScriptRun {
     ) -> Result<bool, CommandError> {
         let result: Result<(), CommandError> = match spec.route {
             Route::Script(_) => {
-                self.operation.slot = open_slot;
                 let spread = keys.context().spread_of(op.map);
                 let has_one_slot: bool =
                     open_slot.is_some_and(|slot| spec.keys.of(op.args).all(|key| spread.slot(key) == slot));
-                self.operation.declared =
-                    (!has_one_slot).then(|| spec.keys.of(op.args).map(Box::from).collect());
+                let declared = (!has_one_slot).then(|| spec.keys.of(op.args).map(Box::from).collect());
+                self.operation.reach = Reach::new(open_slot, declared);
                 self.start_script(env, op, spec, op.args, keys, reply)
-                    .map_err(|error| self.with_group(error, op.args))
             }
             _ => self
                 .operation
@@ -171,22 +159,6 @@ impl ScriptRun {
                 .and_then(|()| run_part(keys, op.map, spec, op.args, reply)),
         };
         if self.operation.is_long || self.current.is_some() { Ok(false) } else { result.map(|()| true) }
-    }
-
-    /// Adds the group that would help to the error of a script that has used a foreign key. `command` has run the script.
-    #[cold]
-    fn with_group(&mut self, mut error: CommandError, command: &[&[u8]]) -> CommandError {
-        if let (CommandError::CrossSlotInScript(failed), Some(key)) =
-            (&mut error, self.operation.foreign_key.take())
-        {
-            let mut keys: Vec<&[u8]> = vec![&key];
-            keys.extend(Some(&self.operation.first_key[..]).filter(|first| !first.is_empty()));
-            if let Ok(spec) = resolve(command) {
-                keys.extend(spec.keys.of(command));
-            }
-            failed.group = common_group(&keys);
-        }
-        error
     }
 
     /// Runs the next time slice of `op`. `keys` must be in the transaction that covers the whole operation.
@@ -203,16 +175,14 @@ impl ScriptRun {
         self.operation.steps_max = env.steps_max;
         if let Err(error) = self.run_slice(env, op, keys, &mut reply) {
             reply.out.truncate(start);
-            let error: CommandError = self.with_group(error, wrapped_command(op.args));
-            let OperationState { is_long, read_keys, .. } = std::mem::take(&mut self.operation);
+            let OperationState { is_long, read_keys, caught, .. } = std::mem::take(&mut self.operation);
             if is_long {
                 return Slice::Long;
             }
             self.operation.read_keys = read_keys;
             reply.error(&error.to_string());
-            if let CommandError::CrossSlotInScript(script) = error {
-                self.cross_slot = Some(script);
-            }
+            self.cross_slot =
+                if let CommandError::CrossSlotInScript(script) = error { Some(script) } else { caught };
             return Slice::Aborted;
         }
         if self.current.is_some() || self.words_left != Some(0) {
@@ -223,7 +193,7 @@ impl ScriptRun {
             out.splice(start..start, self.reply.drain(..));
         }
         // A script may return the text of a redirection. The sender then runs the script again, so this run must not count.
-        if self.operation.slot.is_none() && redirected_slot(&out[start..]).is_some() {
+        if self.operation.reach.slot.is_none() && redirected_slot(&out[start..]).is_some() {
             Slice::Aborted
         } else {
             Slice::Done
@@ -261,6 +231,7 @@ impl ScriptRun {
             match spec.route {
                 Route::Script(_) => self.start_script(env, op, spec, args, keys, reply)?,
                 _ => {
+                    spec.keys.of(args).take(1).for_each(|key| self.operation.reach.note(key));
                     self.operation.check_work(keys, op.map, spec, args)?;
                     run_part(keys, op.map, spec, args, reply)?;
                 }
@@ -299,7 +270,7 @@ impl ScriptRun {
                 "the script was sent to a partition that its slot doesn't belong to",
             ));
         }
-        self.operation.slot = slot;
+        self.operation.reach.slot = slot;
         self.operation.user = restricted_user(op.args, &env.table.catalog);
         self.operation.mode = env.mode;
         let command = wrapped_command(op.args);
@@ -352,6 +323,10 @@ impl ScriptRun {
                 return Ok(());
             }
         };
+        if let (Some(key), None) = (call.keys.first(), &self.operation.reach.declared) {
+            self.operation.reach.note(key);
+        }
+        self.operation.raised = None;
         let entropy = keys.next_entropy();
         let invocation = Invocation { program, keys: call.keys, args: call.args, proto: op.proto, entropy };
         let interpreter = env.interpreter.as_deref_mut().ok_or(CommandError::NoScript)?;
@@ -382,11 +357,9 @@ impl ScriptRun {
             (Step::Aborted(Abort::Refused { script }), Some(CommandError::Text(error)))
                 if error.starts_with("CROSSSLOT ") =>
             {
-                return Err(CommandError::CrossSlotInScript(Box::new(CrossSlotScript {
-                    script,
-                    error,
-                    group: None,
-                })));
+                let spread = host.keys.context().spread_of(host.script.map);
+                let failed: CrossSlotScript = host.operation.reach.describe(script, error, spread);
+                return Err(CommandError::CrossSlotInScript(Box::new(failed)));
             }
             (_, Some(error)) => return Err(error),
             (Step::Done, None) => {}

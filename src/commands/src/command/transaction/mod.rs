@@ -22,7 +22,7 @@ use super::events::Events;
 use super::execution::{Execution, Request, execute_within};
 use super::number::database;
 use super::plan::common_slot;
-use super::scan::{scan_whole_map, slot_argument};
+use super::scan::{listed_prefix, listed_slot, scan_whole_map, slot_argument};
 use super::script::ScriptCall;
 use super::server::basic::{answer_anywhere, is_answered_anywhere};
 use super::spec::{CommandSpec, Exec, Flags, Gathering, Group, Route, SessionOp};
@@ -108,7 +108,9 @@ pub fn locality_of(
         Route::PerKey(_) | Route::Copies | Route::Streams => {
             Ok(common_slot(spec, args, spread).map_or(Locality::CrossSlot, Locality::Slot))
         }
-        Route::PerPartition(_) => Ok(only_slot(spec, spread).map_or(Locality::CrossSlot, Locality::Slot)),
+        Route::PerPartition(_) => {
+            Ok(only_slot(spec, args, spread).map_or(Locality::CrossSlot, Locality::Slot))
+        }
         Route::Session(_) | Route::Slot | Route::Key => {
             Err(CommandError::err("Command not allowed inside a transaction"))
         }
@@ -133,12 +135,13 @@ pub fn needs_script_run(
     }
 }
 
-/// The single slot in which a command on the whole keyspace can run, if there is one. SCAN is excluded, because a
-/// partition's reply to SCAN has a different format from the reply to the client.
-fn only_slot(spec: &CommandSpec, spread: Spread<'_>) -> Option<Slot> {
+/// The single slot in which a command on the whole keyspace can run, if there is one. In a sharded database, the pattern
+/// decides. Otherwise SCAN is excluded, because it [travels as a script](needs_script_run).
+fn only_slot(spec: &CommandSpec, args: &[&[u8]], spread: Spread<'_>) -> Option<Slot> {
+    let Some(slot) = spread.together() else { return listed_slot(spec, args, spread) };
     let is_scan = spec.route == Route::PerPartition(Gathering::Scan);
     let spans_partitions = spec.flags.has(Flags::ALL_DATABASES) && spread.partitions > 1;
-    spread.together().filter(|_| !is_scan && !spans_partitions)
+    (!is_scan && !spans_partitions).then_some(slot)
 }
 
 /// A command of a transaction.
@@ -169,6 +172,11 @@ pub fn keys_of<'a>(args: Words<'a>) -> impl Iterator<Item = &'a [u8]> {
     let (watched, _) = split(args.get(WATCHED_AT..).unwrap_or_default()).unwrap_or_default();
     let keys = commands_of(args).filter_map(|args| Some(resolve(args).ok()?.keys.of(args))).flatten();
     watched.iter().step_by(2).copied().chain(keys)
+}
+
+/// The beginnings of the patterns with which a transaction calls KEYS and SCAN.
+pub fn listed_prefixes<'a>(args: Words<'a>) -> impl Iterator<Item = &'a [u8]> {
+    commands_of(args).filter_map(|args| listed_prefix(resolve(args).ok()?, args))
 }
 
 /// Whether a command of a transaction may use keys that it does not name, as KEYS, SORT and MOVE do.

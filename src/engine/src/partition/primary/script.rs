@@ -354,7 +354,11 @@ impl Primary {
         script.used_us += slice_us;
         cx.lane.stats.hits += hits;
         cx.lane.stats.misses += lookups - hits;
-        if cx.lane.view.reported.writes && matches!(slice, Slice::Done | Slice::Aborted) {
+        let has_ended: bool = matches!(slice, Slice::Done | Slice::Aborted);
+        if has_ended && let Some(refused) = script.run.take_cross_slot() {
+            cx.lane.note_cross_slot(refused);
+        }
+        if cx.lane.view.reported.writes && has_ended {
             // This report precedes that of the script's writes, which may invalidate the same keys.
             let (partition, epoch, keys, by) =
                 (cx.id, cx.epoch, script.run.take_read_keys(), script.reply_to);
@@ -368,7 +372,6 @@ impl Primary {
                 return Sliced::Paused(Box::new(script));
             }
             Slice::Aborted => {
-                script.run.take_cross_slot().into_iter().for_each(|failed| cx.lane.note_cross_slot(failed));
                 self.roll_back(cx, script.undo_log);
                 // The error may depend on what the script has read, so it waits like the reply to a read.
                 self.conclude(cx, asked, 0)

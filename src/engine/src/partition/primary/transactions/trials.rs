@@ -122,6 +122,7 @@ impl Primary {
                 {
                     cx.lane.note_copying_script(misfit);
                 }
+                trial.caught.take().into_iter().for_each(|script| cx.lane.note_cross_slot(script));
                 trial
                     .monitored
                     .drain(..)
