@@ -15,7 +15,7 @@ mod departures;
 pub(crate) mod lines;
 mod received;
 mod relays;
-mod routes;
+pub(crate) mod routes;
 pub(crate) mod tags;
 
 use crate::router::blocking::Blocking;

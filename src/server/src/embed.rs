@@ -668,7 +668,8 @@ async fn take_calls(
     cluster: Arc<AtomicU64>,
 ) {
     let woken: Arc<EmbeddedSink> = sink.clone();
-    let mut commands = Commands::new(core.budget().open(move || woken.wake()), core.budget().meter());
+    let (account, meter) = core.budget().open(move || woken.wake());
+    let mut commands = Commands::new(account, meter);
     let sink = &sink.queue;
     let (mut batch, mut summary) = (Vec::new(), core.summary());
     let mut closing: Option<Closing> = Some(Closing::new(&core));

@@ -16,6 +16,7 @@ mod overtaking;
 mod pipeline;
 mod publications;
 mod resizing;
+mod scopes;
 mod scripts;
 mod stages;
 mod supervision;
@@ -325,6 +326,7 @@ impl Connection {
             output: self.pipeline.reply_bytes(),
             arrived: task::Gathered::surplus(&self.pipeline),
             command: session.info.commands - session.queued().unwrap_or(0) as u64,
+            awaited_scope: self.pipeline.pending.front().map(|pending| pending.scope),
             ..Holdings::default()
         }
     }

@@ -232,6 +232,12 @@ pub fn split(input: &[u8], frame_bytes_max: usize) -> Result<Option<(RawFrame<'_
     Ok(Some((RawFrame { kind: frame[0], body: &frame[1..] }, LENGTH_BYTES + bytes)))
 }
 
+/// The partition that the request at the front of `input` names. The request may be incomplete.
+pub fn partition_hint(input: &[u8]) -> Option<PartitionId> {
+    let (&kind, rest) = input.get(LENGTH_BYTES..)?.split_first()?;
+    (kind == REQUEST).then(|| Body { kind, rest }.head())?.ok()?.0.partition
+}
+
 /// The longest frame that a node accepts if a value has at most `value_bytes_max` bytes. It has room for one such
 /// value, plus 1 MiB for the rest of the request.
 pub const fn frame_bytes_max(value_bytes_max: u32) -> usize {

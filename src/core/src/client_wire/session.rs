@@ -15,7 +15,7 @@
 //! When `wants_input` returns false and the driver stops reading, QUIC's flow control stops the client.
 
 use super::frame::{self, FromNode, Outcome, Refusal, Request, ToNode, WireError};
-use crate::flow::{Charge, FEW_VALUES_MAX, Holdings, Meter, Work, cost_of, trim_input};
+use crate::flow::{Charge, FEW_VALUES_MAX, Holdings, Meter, Scope, Work, cost_of, trim_input};
 use crate::hashed_map::HashedMap;
 use crate::ids::{MapId, PartitionId};
 use crate::large::LargeOutput;
@@ -137,6 +137,8 @@ struct InFlight {
     id: u64,
     bytes: usize,
     charge: Charge,
+    /// The partition that the request names.
+    partition: Option<PartitionId>,
 }
 
 impl ClientSession {
@@ -267,12 +269,18 @@ impl ClientSession {
 
     /// The session's memory, as its meter reports it.
     pub fn holdings(&self) -> Holdings {
-        Holdings {
+        let mut holdings = Holdings {
             input: self.input.len(),
             output: self.output.len(),
             command: self.next_call_id,
             ..Holdings::default()
+        };
+        if !self.meter.is_settled(&holdings) {
+            // Requests keep no order. If none has had a reply for long, any of them names a stalled partition.
+            let running = self.in_flight.values().next().filter(|it| !self.blocked.contains_key(&it.id));
+            holdings.awaited_scope = running.map(|it| it.partition.into());
         }
+        holdings
     }
 
     /// The number of further operations that may be submitted.
@@ -347,7 +355,7 @@ impl ClientSession {
                     let run = |reply: &mut Vec<u8>| host.submit(call_id, &request, reply);
                     if frame::respond(&mut self.output, id, run).is_none() {
                         let work: Option<Work> = host.pending_work();
-                        self.begin(call_id, id, bytes, |meter| {
+                        self.begin(call_id, (id, request.head.partition), bytes, |meter| {
                             work.map_or_else(Charge::default, |work| meter.charge_work(bytes, work))
                         });
                         self.blocked.extend(work.is_none().then_some((id, call_id)));
@@ -355,7 +363,7 @@ impl ClientSession {
                 }
                 ToNode::OpenMap { id, name, defaults } => {
                     let call_id = self.call_id();
-                    self.begin(call_id, id, bytes, |meter| meter.charge(cost_of(bytes)));
+                    self.begin(call_id, (id, None), bytes, |meter| meter.charge(cost_of(bytes)));
                     host.open_map(call_id, name, defaults);
                 }
                 ToNode::TableRequest => self.view = Some(host.view()),
@@ -366,7 +374,7 @@ impl ClientSession {
                         Poll::Ready(Ok(())) => "+OK\r\n".to_owned(),
                         Poll::Ready(Err(error)) => format!("-{error}\r\n"),
                         Poll::Pending => {
-                            self.begin(call_id, id, bytes, |meter| meter.charge(cost_of(bytes)));
+                            self.begin(call_id, (id, None), bytes, |meter| meter.charge(cost_of(bytes)));
                             self.last_unconfirmed = Some(call_id);
                             continue;
                         }
@@ -375,6 +383,9 @@ impl ClientSession {
                         .encode(&mut self.output);
                 }
             }
+        }
+        if taken < input.len() {
+            self.meter.describe_next(|| (Some(Scope::from(frame::partition_hint(&input[taken..]))), true));
         }
         self.held_back = self.has_yielded || !self.is_below_limits();
         Ok(taken)
@@ -426,8 +437,14 @@ impl ClientSession {
     }
 
     /// Notes an operation in progress.
-    fn begin(&mut self, call_id: CallId, id: u64, bytes: usize, charge: impl FnOnce(&mut Meter) -> Charge) {
-        self.in_flight.insert(call_id.0, InFlight { id, bytes, charge: charge(&mut self.meter) });
+    fn begin(
+        &mut self,
+        call_id: CallId,
+        (id, partition): (u64, Option<PartitionId>),
+        bytes: usize,
+        charge: impl FnOnce(&mut Meter) -> Charge,
+    ) {
+        self.in_flight.insert(call_id.0, InFlight { id, bytes, charge: charge(&mut self.meter), partition });
         self.in_flight_bytes += bytes;
     }
 

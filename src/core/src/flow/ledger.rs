@@ -1,18 +1,23 @@
 //! The node's side of flow control: the sum of all clients' charges, and the clients that wait for room.
 //!
 //! The bytes of each client are in one [`Pool`]. Three quarters of the budget form the *main* pool, in which clients get their turns
-//! in the order of their arrival. The last quarter is a *reserve* for the waiting client with the smallest demand, which has to leave
-//! as much free as it takes. Large commands therefore never use up the room for small ones. A client that has made no progress for
-//! [`SLOW_US`] moves out of both pools, as far as the pools for such clients have room.
+//! in the order of their arrival. Before each turn of the oldest client, much smaller commands may overtake it until they add up to its
+//! size. The last quarter is a *reserve* for the waiting client with the smallest demand, which has to leave as much free as it takes.
+//! Large commands therefore never use up the room for small ones.
 //!
-//! **Invariant:** the oldest client waits only while the main pool has bytes that will be released without a further turn. Every wait
-//! therefore ends, and a command of any size gets its turn. A long command keeps its place from the first turn until the command has begun,
-//! so the node completes partly read commands before reading further ones.
+//! A client that has made no progress for [`SLOW_US`] moves out of both pools, as far as the pools for such clients have room. Once
+//! overdue commands hold half a budget, the commands for their partitions are *held*: they get no turn, and keep their places.
+//!
+//! **Invariant:** the oldest client waits only while the main pool has bytes that will be released without a further turn, and a held
+//! client only while other commands are overdue. Every wait therefore ends, and a command of any size gets its turn. A long command keeps
+//! its place from the first turn until the command has begun, so the node completes partly read commands before reading further ones.
 
 use super::buffers::{Buffers, SET_ASIDE_BYTES_MAX};
 use super::meter::Meter;
 use super::reply_sizes::RecentReplies;
+use super::stalls::{Scope, add_common_causes};
 use crate::hashed_map::HashedMap;
+use crate::table::Table;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -27,6 +32,8 @@ const SLOW_US: u64 = 250_000;
 pub const SILENT_US_MAX: u64 = 5_000_000;
 /// How often the ledger looks for slow clients while other clients wait.
 pub const TICK_US: u64 = 50_000;
+/// The place of a command that has overtaken the oldest one.
+const FRONT: u64 = 0;
 
 /// Identifies a client in a [`Ledger`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,6 +52,12 @@ pub struct Demand {
     pub(super) next: usize,
     /// Whether the next command has arrived completely.
     pub(super) is_complete: bool,
+    /// Whether the next command may be much longer than the client has announced so far.
+    pub(super) is_open_ended: bool,
+    /// The partitions of the next command, if it has keys and they are known.
+    pub(super) next_scope: Option<Scope>,
+    /// The partitions of the oldest command in flight, if they are known.
+    pub(super) awaited_scope: Option<Scope>,
     /// The number of the next command.
     pub(super) command: u64,
     /// A number that changes with each reply; `None` if no command is in flight.
@@ -110,9 +123,10 @@ enum Pool {
     #[default]
     Main,
     Reserve,
-    /// For clients whose replies are overdue, as during a failover. This pool is as large as the budget.
+    /// For clients whose replies are overdue, as during a failover. This pool takes clients until it holds two budgets, so it has room for
+    /// all that has begun before the ledger holds the commands of the stalled partitions.
     Stalled,
-    /// For the buffered bytes of clients that are slow to send or to read. Their running bytes stay in the main pool.
+    /// For the buffered bytes of clients that are held, or slow to send or to read. Their running bytes stay in the main pool.
     Aside,
 }
 
@@ -120,6 +134,8 @@ enum Pool {
 struct Account {
     demand: Demand,
     pool: Pool,
+    /// Whether the running bytes count in [`Pool::Stalled`], whatever the pool of the other bytes is.
+    has_stalled_charges: bool,
     grant: usize,
     is_waiting: bool,
     /// The position of the next command in the order of arrival.
@@ -148,6 +164,7 @@ impl Account {
         let continues: bool = demand.next + demand.buffered > 0 && (is_same_command || self.is_waiting);
         Account {
             demand,
+            has_stalled_charges: self.has_stalled_charges && demand.running <= self.demand.running,
             grant: if continues { self.grant } else { 0 },
             place: self.place.filter(|_| continues),
             idle_us: if has_progressed { 0 } else { self.idle_us },
@@ -160,11 +177,19 @@ impl Account {
         }
     }
 
-    /// Whether the client has been waiting too long for the node. A command that is far larger than those for which the client waits
-    /// is treated like the first command of a new client.
+    /// Whether the client has been waiting too long for the node.
+    fn is_overdue(&self) -> bool {
+        self.idle_us >= SLOW_US && self.demand.awaited.is_some() && !self.demand.is_unread
+    }
+
+    /// Whether the next command has to fit into [`Pool::Stalled`] too. A command that is far larger than the overdue ones is treated like
+    /// the first command of a new client.
     fn is_stalled(&self) -> bool {
-        let Demand { awaited, is_unread, running, next, .. } = self.demand;
-        self.idle_us >= SLOW_US && awaited.is_some() && !is_unread && running >= next / 8
+        self.is_overdue() && self.demand.running >= self.demand.next / 8
+    }
+
+    fn is_held(&self) -> bool {
+        self.is_waiting && self.pool == Pool::Aside
     }
 
     /// Whether the node is waiting for the client.
@@ -175,8 +200,33 @@ impl Account {
 
     /// The place of a client that waits for a turn.
     fn queued_place(&self) -> Option<u64> {
-        self.place.filter(|_| self.is_waiting)
+        self.place.filter(|_| self.is_waiting && !self.is_held())
     }
+}
+
+/// Orders the waiting clients by their sizes. Those whose next commands are open-ended come last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_open_ended: bool,
+    size: usize,
+    place: u64,
+    id: AccountId,
+}
+
+impl Rank {
+    const FIRST_OPEN_ENDED: Rank = Rank { is_open_ended: true, size: 0, place: 0, id: AccountId(0) };
+
+    fn of(demand: &Demand, place: u64, id: AccountId) -> Rank {
+        Rank { is_open_ended: demand.is_open_ended, size: demand.size(), place, id }
+    }
+}
+
+/// Why a waiting client may continue.
+#[derive(Clone, Copy, Debug)]
+enum Turn {
+    Oldest,
+    Overtaking,
+    Reserve,
 }
 
 /// The budget of one node.
@@ -192,11 +242,16 @@ pub struct Ledger {
     unbegun: usize,
     /// The input of slow clients that is not set aside.
     slow_input: usize,
-    /// The clients that wait for a turn, by their places, and by their sizes and places.
+    /// The clients that wait for a turn, by their places and by their sizes.
     by_arrival: BTreeSet<(u64, AccountId)>,
-    by_size: BTreeSet<(usize, u64, AccountId)>,
+    by_size: BTreeSet<Rank>,
     last_place: u64,
-    /// The number of those clients, and of the stalled clients that wait for their replies.
+    /// The grants of the clients that have overtaken the oldest one since its latest turn.
+    overtaken: usize,
+    /// The partitions whose commands are held. The set is empty unless half a budget is stalled.
+    held_scopes: BTreeSet<Scope>,
+    table: Option<Arc<Table>>,
+    /// The number of clients that wait for a turn, are held, or are stalled and wait for their replies.
     slowed_clients: usize,
     /// The surplus of all clients, and the number of clients that have any.
     surplus: usize,
@@ -220,8 +275,18 @@ impl Ledger {
         Meter::new(self.replies.clone())
     }
 
-    /// The bytes that clients may take without asking. There are none while a client waits for a turn.
+    /// Tells the ledger which nodes have the partitions. The driver calls this before each [`Ledger::tick`].
+    pub fn follow(&mut self, table: Arc<Table>) {
+        self.table = Some(table);
+    }
+
+    /// The bytes that clients may take without asking. There are none while a client waits for a turn, or commands have to be held.
     pub fn free_bytes(&self) -> usize {
+        if self.held_scopes.is_empty() { self.room() } else { 0 }
+    }
+
+    /// The unused bytes of the main pool.
+    fn room(&self) -> usize {
         (self.limit - self.limit / 4).saturating_sub(self.bytes(Pool::Main))
     }
 
@@ -277,9 +342,14 @@ impl Ledger {
     pub fn tick(&mut self, now_us: u64, wake: &mut dyn FnMut(AccountId)) {
         self.advance_clock(now_us);
         self.give_turns(wake);
-        if self.is_contended() && self.now_us >= self.next_tick_us {
+        if !self.held_scopes.is_empty() && !self.is_crowded() {
+            self.held_scopes.clear();
+        }
+        if (self.is_contended() || !self.held_scopes.is_empty()) && self.now_us >= self.next_tick_us {
             self.next_tick_us = self.now_us + TICK_US;
-            self.move_slow_clients(wake);
+            self.reassign(&|_, account| account.is_slow() || account.is_overdue(), wake);
+            self.find_held_scopes();
+            self.reassign(&|ledger, account| account.is_held() != ledger.has_to_hold(account), wake);
             self.give_turns(wake);
         }
         if self.buffers.slow.load(Relaxed) != self.slow_bytes() {
@@ -294,67 +364,119 @@ impl Ledger {
     /// Puts an account that the ledger does not contain into its pool, and decides whether the client has to wait.
     fn assign(&mut self, id: AccountId, mut account: Account) {
         let demand: Demand = account.demand;
-        let is_free: bool =
-            self.free_bytes() > demand.running + demand.buffered && self.by_arrival.is_empty();
+        let is_free: bool = self.room() > demand.running + demand.buffered && self.by_arrival.is_empty();
         account.is_waiting = !demand.is_met_by(account.grant);
         // The input that has had to return to the budget leaves no room for other input to grow.
         let may_grow: bool = !demand.is_unread && (account.pool != Pool::Aside || account.silent_us == 0);
         let aside: usize = self.bytes(Pool::Aside) + if may_grow { self.slow_input } else { 0 };
-        if account.pool != Pool::Reserve || self.free_bytes() > 0 {
+        if account.pool != Pool::Reserve || self.room() > 0 {
             account.pool = Pool::Main;
         }
+        account.has_stalled_charges = account.is_overdue()
+            && (account.has_stalled_charges || self.bytes(Pool::Stalled) / 2 < self.limit);
         if account.is_stalled() {
-            // The client may use other partitions too, so it continues. Half of the pool is left to clients that stall later.
-            let with = |grant: usize| self.bytes(Pool::Stalled) + demand.running + demand.buffered.max(grant);
-            if account.is_waiting && with(demand.grant()) <= self.limit / 2 {
+            // The client may use other partitions too, so it continues until the pool is crowded.
+            let with_grant: usize =
+                self.bytes(Pool::Stalled) + demand.running + demand.buffered.max(demand.grant());
+            if account.is_waiting && with_grant <= self.limit / 2 {
                 (account.grant, account.is_waiting) = (demand.grant(), false);
             }
-            if with(account.grant) <= self.limit {
+            if account.has_stalled_charges {
                 account.pool = Pool::Stalled;
             }
             account.place = None;
+        } else if self.has_to_hold(&account) && (aside < SET_ASIDE_BYTES_MAX || demand.buffered == 0) {
+            (account.pool, account.grant) = (Pool::Aside, 0);
+            self.give_place(&mut account);
         } else if account.is_slow() && aside < SET_ASIDE_BYTES_MAX {
             (account.pool, account.grant, account.is_waiting) = (Pool::Aside, 0, false);
         } else if account.is_waiting {
-            self.last_place += 1;
-            account.place.get_or_insert(self.last_place);
+            self.give_place(&mut account);
             // While there is room, nothing is reserved for the bytes that have not arrived.
             account.is_waiting = demand.is_complete || !is_free;
         }
         self.insert(id, account);
     }
 
+    fn give_place(&mut self, account: &mut Account) {
+        self.last_place += 1;
+        account.place.get_or_insert(self.last_place);
+    }
+
     fn give_turns(&mut self, wake: &mut dyn FnMut(AccountId)) {
-        while let Some((id, pool)) = self.next_turn()
+        while let Some((id, turn)) = self.next_turn()
             && let Some(account) = self.remove(id)
         {
-            let grant: usize = account.demand.grant();
-            self.insert(id, Account { pool, grant, is_waiting: false, ..account.aged(self.now_us) });
+            let mut account: Account = account.aged(self.now_us);
+            (account.pool, account.grant, account.is_waiting) = (Pool::Main, account.demand.grant(), false);
+            match turn {
+                Turn::Oldest if account.place == Some(FRONT) => {}
+                Turn::Oldest => self.overtaken = 0,
+                Turn::Overtaking => {
+                    // The grant covers the whole command, which would otherwise wait for a large one at each step.
+                    (account.grant, account.place) = (account.demand.next + HEADROOM_BYTES, Some(FRONT));
+                    self.overtaken += account.grant;
+                }
+                Turn::Reserve => account.pool = Pool::Reserve,
+            }
+            self.insert(id, account);
             wake(id);
         }
     }
 
-    /// The waiting client for which there is room, and its pool.
-    fn next_turn(&self) -> Option<(AccountId, Pool)> {
-        let (&(_, oldest), &(size, _, smallest)) = (self.by_arrival.first()?, self.by_size.first()?);
+    /// The waiting client for which there is room.
+    fn next_turn(&self) -> Option<(AccountId, Turn)> {
+        let (&(place, oldest), first) = (self.by_arrival.first()?, self.by_size.first()?);
         let main: usize = self.bytes(Pool::Main);
-        if self.free_bytes() > 0 || main - self.unbegun <= self.limit / 4 {
-            return Some((oldest, Pool::Main));
+        if self.room() > 0 || main - self.unbegun <= self.limit / 4 {
+            let ahead: &Demand = &self.accounts.get(&oldest.0)?.demand;
+            let large: usize = ahead.size().max(if ahead.is_open_ended { self.limit } else { 0 });
+            let overtakes: bool = place != FRONT
+                && !first.is_open_ended
+                && 2 * first.size <= large
+                && self.overtaken < ahead.size();
+            return Some(if overtakes && first.id != oldest {
+                (first.id, Turn::Overtaking)
+            } else {
+                (oldest, Turn::Oldest)
+            });
         }
+        let open_ended: Option<&Rank> = self.by_size.range(Rank::FIRST_OPEN_ENDED..).next();
+        let smallest: &Rank = open_ended.filter(|rank| rank.size < first.size).unwrap_or(first);
         // The reserve grows with a command that exceeds the budget, because such a command takes long.
-        let fits: bool = self.bytes(Pool::Reserve) + 2 * size <= self.limit.max(main) / 4;
-        fits.then_some((smallest, Pool::Reserve))
+        let fits: bool = self.bytes(Pool::Reserve) + 2 * smallest.size <= self.limit.max(main) / 4;
+        fits.then_some((smallest.id, Turn::Reserve))
     }
 
-    fn move_slow_clients(&mut self, wake: &mut dyn FnMut(AccountId)) {
+    /// Whether the pool for stalled clients has to keep its room for the commands that have begun.
+    fn is_crowded(&self) -> bool {
+        self.bytes(Pool::Stalled) > self.limit / 2
+    }
+
+    fn find_held_scopes(&mut self) {
+        self.held_scopes.clear();
+        if self.is_crowded() {
+            let overdue = self.accounts.values().filter(|account| account.is_overdue());
+            self.held_scopes.extend(overdue.filter_map(|account| account.demand.awaited_scope));
+            self.table.iter().for_each(|table| add_common_causes(&mut self.held_scopes, table));
+        }
+    }
+
+    fn has_to_hold(&self, account: &Account) -> bool {
+        account.is_waiting
+            && account.demand.next_scope.is_some_and(|scope| self.held_scopes.contains(&scope))
+            && !account.is_stalled()
+    }
+
+    /// Brings the accounts that `is_due` selects up to date.
+    fn reassign(&mut self, is_due: &dyn Fn(&Ledger, &Account) -> bool, wake: &mut dyn FnMut(AccountId)) {
         let aged = self.accounts.iter().map(|(&id, account)| (AccountId(id), account.aged(self.now_us)));
-        let slow: Vec<(AccountId, Account)> =
-            aged.filter(|(_, it)| it.is_slow() || it.is_stalled()).collect();
-        for (id, account) in slow {
+        let due: Vec<(AccountId, Account)> = aged.filter(|(_, account)| is_due(self, account)).collect();
+        for (id, account) in due {
             self.remove(id);
             self.assign(id, account);
             let verdict: Verdict = self.verdict(id);
-            if (account.is_waiting && !verdict.is_waiting) || verdict.is_obstructive {
+            if account.is_waiting != verdict.is_waiting || verdict.is_obstructive {
                 wake(id);
             }
         }
@@ -383,7 +505,7 @@ impl Ledger {
         self.count(&account, |sum, bytes| *sum += bytes);
         if let Some(place) = account.queued_place() {
             self.by_arrival.insert((place, id));
-            self.by_size.insert((account.demand.size(), place, id));
+            self.by_size.insert(Rank::of(&account.demand, place, id));
         }
         self.accounts.insert(id.0, account);
     }
@@ -393,7 +515,7 @@ impl Ledger {
         self.count(&account, |sum, bytes| *sum -= bytes);
         if let Some(place) = account.queued_place() {
             self.by_arrival.remove(&(place, id));
-            self.by_size.remove(&(account.demand.size(), place, id));
+            self.by_size.remove(&Rank::of(&account.demand, place, id));
         }
         Some(account)
     }
@@ -402,7 +524,12 @@ impl Ledger {
     fn count(&mut self, account: &Account, apply: fn(&mut usize, usize)) {
         let &Account { demand: Demand { running, buffered, surplus, .. }, pool, grant, is_waiting, .. } =
             account;
-        apply(&mut self.pools[if pool == Pool::Aside { Pool::Main } else { pool } as usize], running);
+        let running_pool: Pool = match pool {
+            _ if account.has_stalled_charges => Pool::Stalled,
+            Pool::Aside => Pool::Main,
+            pool => pool,
+        };
+        apply(&mut self.pools[running_pool as usize], running);
         apply(&mut self.pools[pool as usize], buffered.max(grant));
         match pool {
             Pool::Main if is_waiting => apply(&mut self.unbegun, buffered.max(grant)),

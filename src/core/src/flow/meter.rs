@@ -2,7 +2,7 @@
 
 use super::ledger::{Demand, Verdict};
 use super::reply_sizes::{CommandIndex, RecentReplies, ReplySizes};
-use super::{OPERATION_BYTES, cost_of};
+use super::{OPERATION_BYTES, Scope, cost_of};
 use std::sync::Arc;
 
 /// A client may always have work of this cost in progress. The ledger does not hear of it, so clients with short commands
@@ -55,6 +55,8 @@ pub struct Holdings {
     pub arrived: usize,
     /// A number that changes whenever a command or a transaction has begun.
     pub command: u64,
+    /// The partitions of the oldest command in flight, if they are known.
+    pub awaited_scope: Option<Scope>,
     /// Whether the output waits because the client does not read.
     pub is_unread: bool,
     /// Whether the commands in flight no longer count, because `output` includes their replies or because they wait for the
@@ -76,6 +78,9 @@ pub struct Meter {
     /// The cost of the next command, if that command has been refused, or is long and incomplete.
     next: usize,
     is_next_complete: bool,
+    /// See [`Meter::describe_next`].
+    next_scope: Option<Scope>,
+    is_next_announced: bool,
     /// See [`Meter::foresee`].
     foreseen: usize,
     /// An upper bound on the charge for any command's reply.
@@ -101,6 +106,8 @@ impl Default for Meter {
             longest: 0,
             next: 0,
             is_next_complete: false,
+            next_scope: None,
+            is_next_announced: false,
             foreseen: 0,
             reply_cost_max: 0,
             window: usize::MAX,
@@ -185,6 +192,15 @@ impl Meter {
     pub fn awaits(&mut self, request_bytes: usize) {
         self.next = if request_bytes > INPUT_BYTES { cost_of(request_bytes) } else { 0 };
         self.is_next_complete = false;
+    }
+
+    /// Describes the command that has just been refused or is awaited, if the ledger will hear of it. `describe` returns that command's
+    /// partitions, and whether the client has announced nearly all of its length.
+    #[inline]
+    pub fn describe_next(&mut self, describe: impl FnOnce() -> (Option<Scope>, bool)) {
+        if self.next > 0 {
+            (self.next_scope, self.is_next_announced) = describe();
+        }
     }
 
     /// Whether the client has to wait, so that its next command is neither read nor begun.
@@ -305,7 +321,7 @@ impl Meter {
     }
 
     fn demand(&self, holdings: &Holdings) -> Demand {
-        let &Holdings { input, output, arrived, command, is_unread, is_answered } = holdings;
+        let &Holdings { input, output, arrived, command, awaited_scope, is_unread, is_answered } = holdings;
         let in_flight: usize = if is_answered { 0 } else { self.in_flight };
         let (sending, unread): (usize, usize) = if is_unread { (0, output) } else { (output, 0) };
         let next: usize = if is_unread || self.granted == usize::MAX { 0 } else { self.next };
@@ -315,6 +331,9 @@ impl Meter {
             surplus: (self.surplus + arrived.saturating_sub(self.in_flight)).saturating_sub(SURPLUS_BYTES),
             next,
             is_complete: next > 0 && self.is_next_complete,
+            is_open_ended: !(self.is_next_complete || self.is_next_announced),
+            next_scope: self.next_scope,
+            awaited_scope,
             command,
             awaited: (in_flight > 0).then_some(self.replies),
             is_unread,

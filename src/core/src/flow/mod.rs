@@ -17,6 +17,7 @@ mod buffers;
 mod ledger;
 mod meter;
 mod reply_sizes;
+mod stalls;
 #[cfg(test)]
 mod tests;
 mod withheld;
@@ -25,6 +26,7 @@ pub use buffers::{Buffers, SET_ASIDE_BYTES_MAX};
 pub use ledger::{AccountId, Demand, Ledger, SILENT_US_MAX, TICK_US, Usage, Verdict};
 pub use meter::{Charge, Holdings, Meter, Work};
 pub use reply_sizes::FEW_VALUES_MAX;
+pub use stalls::Scope;
 pub use withheld::Withheld;
 
 /// The charge for the bookkeeping of one operation, in bytes.

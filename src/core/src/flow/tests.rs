@@ -1,6 +1,7 @@
 //! Meters and a ledger, with clients that send commands of given lengths.
 
 use super::*;
+use crate::ids::PartitionId;
 use crate::random::next_random;
 use std::collections::VecDeque;
 
@@ -14,6 +15,8 @@ struct Client {
     /// The bytes that the client sends before it stops.
     sendable: usize,
     announces: bool,
+    /// The partitions of all commands.
+    scope: Option<Scope>,
     holdings: Holdings,
     in_flight: VecDeque<Charge>,
     /// A client that is slowed runs again only when it is woken, or gets a reply.
@@ -54,13 +57,32 @@ impl Node {
         at
     }
 
+    fn upload_to(&mut self, partition: u16, length: usize) -> usize {
+        let at = self.upload(length);
+        self.clients[at].scope = Some(Scope::One(PartitionId(partition)));
+        at
+    }
+
+    /// Answers the commands of these clients every 20 ms, until one of them has begun its last command. Returns the number of the
+    /// others that have done so meanwhile.
+    fn passing(&mut self, others: &[usize], awaited: usize) -> usize {
+        let begun = |node: &Node| others.iter().filter(|&&at| node.has_begun(at)).count();
+        let before: usize = begun(self);
+        while !self.has_begun(awaited) {
+            self.pass_ms(20);
+            others.iter().for_each(|&at| self.reply(at));
+        }
+        self.reply(awaited);
+        begun(self) - before
+    }
+
     fn has_begun(&self, at: usize) -> bool {
         self.clients[at].commands.is_empty()
     }
 
     /// Reads once from a client. Unless the client `announces` lengths, the node only learns the length of a complete command.
     fn turn(&mut self, at: usize) {
-        let Client { meter, commands, sendable, announces, holdings, in_flight, sleeps } =
+        let Client { meter, commands, sendable, announces, scope, holdings, in_flight, sleeps } =
             &mut self.clients[at];
         if *sleeps {
             return;
@@ -77,6 +99,8 @@ impl Node {
                 commands.pop_front();
             }
         }
+        meter.describe_next(|| (*scope, *announces));
+        holdings.awaited_scope = *scope;
         let mut woken = Vec::new();
         meter.settle(*holdings, &mut |demand| {
             self.ledger.update(self.now_us, AccountId(at as u64), demand, &mut |id| woken.push(id))
@@ -161,6 +185,63 @@ fn a_small_command_overtakes_a_burst_of_large_ones() {
         assert!(node.has_begun(small), "after {} us", node.now_us);
         (0..=small).for_each(|at| node.reply(at));
     }
+}
+
+#[test]
+fn a_command_of_known_length_waits_for_one_command_of_a_burst() {
+    for (announces, length) in [(true, 512 << 10), (false, 128 << 10), (false, 512 << 10)] {
+        let mut node = Node::new();
+        let burst: Vec<usize> = (0..200).map(|_| node.connect(&[2 << 20])).collect();
+        burst.iter().for_each(|&at| node.clients[at].announces = announces);
+        node.passing(&burst[1..], burst[0]);
+        for _ in 0..3 {
+            let small = node.upload(length);
+            let passed: usize = node.passing(&burst, small);
+            assert!(passed <= 1, "{passed} before {length} bytes");
+        }
+        assert!(node.peak <= 3 * LIMIT + burst.len() * READ_BYTES, "{}", node.peak);
+    }
+}
+
+#[test]
+fn small_commands_do_not_starve_a_large_one() {
+    let mut node = Node::new();
+    let small: Vec<usize> = (0..100).map(|_| node.connect(&[30_000; 200])).collect();
+    node.pass_ms(10);
+    let large = node.upload(2 << 20);
+    assert_eq!(node.passing(&small, large), 0);
+}
+
+#[test]
+fn any_number_of_clients_of_a_stalled_partition_leave_the_budget_to_others() {
+    for length in [50_000, 1 << 20, 5 << 20] {
+        let mut node = Node::new();
+        let stalled: Vec<usize> = (0..400).map(|_| node.upload_to(1, length)).collect();
+        node.pass_ms(1_000);
+        for healthy_length in [50_000, 1 << 20] {
+            let healthy = node.upload_to(2, healthy_length);
+            node.pass_ms(40);
+            assert!(node.has_begun(healthy), "{healthy_length} bytes beside {length}");
+            node.reply(healthy);
+        }
+        let bytes_max: usize = 2 * LIMIT + cost_of(length) + stalled.len() * READ_BYTES;
+        assert!(node.peak <= bytes_max, "{} with {length}", node.peak);
+        node.passing(&stalled, stalled[10]);
+    }
+}
+
+#[test]
+fn small_stalled_commands_leave_the_budget_while_their_clients_wait_with_large_ones() {
+    let mut node = Node::new();
+    for _ in 0..200 {
+        let at = node.upload_to(1, 10_000);
+        node.clients[at].commands.push_back(1 << 20);
+        node.turn(at);
+    }
+    node.pass_ms(1_000);
+    let healthy = node.upload_to(2, 1 << 20);
+    node.pass_ms(40);
+    assert!(node.has_begun(healthy));
 }
 
 #[test]

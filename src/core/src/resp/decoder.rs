@@ -365,12 +365,23 @@ impl Decoder {
 
     /// The arguments of the command that [`Decoder::decode`] just completed at the front of `buffer`.
     pub fn args<'a>(&'a self, buffer: &'a [u8]) -> SmallVec<[&'a [u8]; 8]> {
+        self.first_args(buffer, usize::MAX)
+    }
+
+    /// Up to `count` of the [arguments](Decoder::args) that have arrived. The command may be incomplete.
+    #[inline]
+    pub fn first_args<'a>(&'a self, buffer: &'a [u8], count: usize) -> SmallVec<[&'a [u8]; 8]> {
         let source = if self.is_inline { &self.unquoted[..] } else { buffer };
         let arg = |span: &Span| match *span {
             Span { start: IS_LARGE, end } => self.large.get(end).map_or(&[][..], |value| value.bytes()),
             Span { start, end } => source.get(start..end).unwrap_or_default(),
         };
-        self.spans.iter().map(arg).collect()
+        self.spans[..count.min(self.spans.len())].iter().map(arg).collect()
+    }
+
+    /// The number of arguments that an incomplete command still lacks.
+    pub fn missing_args(&self) -> usize {
+        self.missing
     }
 
     /// The position and length of the next argument of an incomplete command, if it has at least

@@ -3,10 +3,11 @@
 use super::{Context, Node, Operations};
 use crate::context::NodeView;
 use crate::partition::primary::Executed;
-use crate::router::Forwarded;
 use crate::router::chain::Link;
 use crate::router::lines::{Awaited, Claim, Deferred, Needs};
-use crate::router::tags::{ExpectedReply, Numbered, Tagging, Window};
+use crate::router::routes::{Route, Routes};
+use crate::router::tags::{ExpectedReply, Numbered, ReplyLengths, Tagging, Window};
+use crate::router::{Forwarded, Router};
 use crate::waiting::{Parked, ReplyTo, StepId, Ticket, WaitReason};
 use ringdove_commands::command::Flags;
 use ringdove_commands::command::distributed::Request;
@@ -30,6 +31,17 @@ enum Unsent {
     /// The operations of its connection have to wait.
     Deferred(Awaited),
     TooLong,
+}
+
+impl Unsent {
+    /// The wait of an operation, in which the other connections on its route join if it `bars_route`.
+    fn until(awaited: Awaited, bars_route: bool, routes: &mut Routes, partition: PartitionId) -> Unsent {
+        if !bars_route {
+            return Unsent::Deferred(awaited);
+        }
+        routes.drain(partition);
+        Unsent::Parked(WaitReason::Order)
+    }
 }
 
 /// How an operation is ordered among the others of its partition.
@@ -93,6 +105,83 @@ fn runs_scripts(view: &NodeView, op: &Op<'_>) -> bool {
             && matches!(op.args, [_, b"RUN", _, words @ ..] if has_scripts(words)))
 }
 
+/// An operation that is about to be sent.
+struct Candidate<'a> {
+    op: &'a Op<'a>,
+    sink: u64,
+    order: Order,
+    is_relayed: bool,
+    /// See [`needs_tag`].
+    is_new: bool,
+    /// The number under which the operation has been sent before.
+    resent: Option<u64>,
+    /// Whether the operation may be part of a chain.
+    may_chain: bool,
+}
+
+impl Candidate<'_> {
+    /// How the operation follows the earlier ones of its connection; `None` if the operation has to wait for those.
+    #[inline(always)]
+    fn follow(
+        &self,
+        route: &mut Route,
+        follows_reads: impl FnOnce() -> bool,
+    ) -> Option<(Option<Link>, Needs)> {
+        let &Candidate { op, sink, order, is_relayed, is_new, resent, may_chain } = self;
+        // A primary only keeps the order among the writes of the window.
+        let follows_writes: bool = order == Order::Blocking && op.spec.is_write() && !op.is_unordered;
+        if follows_writes && route.windows.writes.has_write_of(sink) {
+            return None;
+        }
+        let Some(line) = route.lines.of(sink).filter(|_| order != Order::Free) else {
+            return Some((None, Needs::default()));
+        };
+        let link: Option<Link> = line.is_chained().then_some(Link::Follows);
+        if line.has_unsent() || (link.is_some() && !may_chain) {
+            return None;
+        }
+        let needs: Option<Needs> =
+            if is_relayed || follows_reads() { line.needs(op) } else { Some(Needs::default()) };
+        if needs.as_ref().is_some_and(|needs| needs.requests.is_empty()) {
+            return Some((link, Needs::default()));
+        }
+        route.windows.expect_needs();
+        let may_need: bool = may_chain && (resent.is_some() || (is_new && line.has_room_for_needs()));
+        needs.filter(|_| may_need).map(|needs| (Some(Link::Needs), needs))
+    }
+
+    /// The operation's tag and its kind; `None` if the window has no room for the operation.
+    #[inline(always)]
+    fn tag(
+        &self,
+        view: &NodeView,
+        route: &mut Route,
+        lengths: &mut ReplyLengths,
+    ) -> Option<(Option<RequestTag>, Tagging)> {
+        let &Candidate { op, sink, order, is_new, resent, may_chain, .. } = self;
+        if order != Order::Routed && is_new {
+            return Some((Some(route.slots.issue(view, op.partition)), Tagging::Slot));
+        }
+        let known: Option<(u64, RequestTag)> = match may_chain && may_number_read(op) {
+            true => route.windows.issue_read(view),
+            false => resent.zip(op.exactly_once),
+        };
+        if !is_new && known.is_none() {
+            return Some((op.exactly_once, Tagging::None));
+        }
+        let reply: ExpectedReply =
+            if op.spec.is_write() { lengths.expect(op.spec.name) } else { ExpectedReply::NONE };
+        let is_limited: bool =
+            view.table.level >= Level::FORWARD_TAGS && !view.config.mutation.is(Mutant::ExceedWindow);
+        let (number, tag): (u64, RequestTag) = match known {
+            Some(known) => known,
+            None if is_limited && !route.windows.writes.has_room(reply) => return None,
+            None => route.windows.writes.issue(view),
+        };
+        Some((Some(tag), Tagging::Window(Numbered { number, sink, reply })))
+    }
+}
+
 impl Operations {
     /// Decides how an operation is sent, unless the operation has to wait.
     #[inline(always)]
@@ -104,77 +193,33 @@ impl Operations {
         order: Order,
         is_relayed: bool,
     ) -> Result<Admission, Unsent> {
-        let (view, router, sink): (&NodeView, _, u64) = (&cx.view, &mut self.router, request_id.sink);
-        let (is_new, mutation) = (needs_tag(view, op, request_id), view.config.mutation);
-        let route = router.routes.route(op.partition);
+        let (view, sink): (&NodeView, u64) = (&cx.view, request_id.sink);
+        let Router { routes, departures, reply_lengths, .. } = &mut self.router;
+        let is_new: bool = needs_tag(view, op, request_id);
         let resent: Option<u64> =
             op.exactly_once.and_then(|tag| Window::number_in(view, tag)).filter(|_| order == Order::Routed);
-        let has_departed = || router.departures.includes(ReplyTo::Local(request_id));
-        let follows_reads = || op.spec.is_write() && !mutation.is(Mutant::RepeatOvertaken) && !has_departed();
         let may_chain: bool = view.table.level >= Level::KEPT_READS
             && order == Order::Routed
             && !(is_relayed || op.is_cancellable || op.spec.flags.has(Flags::DISTRIBUTED));
-        let (mut link, mut needs) = (None, Needs::default());
-        // A primary only keeps the order among the writes of the window.
-        let follows_writes: bool = order == Order::Blocking && op.spec.is_write() && !op.is_unordered;
-        let mut must_wait: bool = follows_writes && route.windows.writes.has_write_of(sink);
-        if let Some(line) = route.lines.of(sink).filter(|_| order != Order::Free) {
-            link = line.is_chained().then_some(Link::Follows);
-            must_wait |= line.has_unsent() || (link.is_some() && !may_chain);
-            if !must_wait && (is_relayed || follows_reads()) {
-                let may_need: bool = may_chain && (resent.is_some() || (is_new && line.has_room_for_needs()));
-                match line.needs(op) {
-                    Some(found) if found.requests.is_empty() => {}
-                    Some(found) if may_need => (link, needs) = (Some(Link::Needs), found),
-                    _ => must_wait = true,
-                }
-                if must_wait || link == Some(Link::Needs) {
-                    route.windows.expect_needs();
-                }
-            }
-        }
-        if must_wait {
-            if resent.is_none() {
-                return Err(Unsent::Deferred(Awaited::Answer));
-            }
-            // No operation with a higher number may precede this one, so the whole route waits.
-            router.routes.drain(op.partition);
-            return Err(Unsent::Parked(WaitReason::Order));
-        }
-        let unnumbered =
-            |tag, tagging| Admission { tag, tagging, link, needs: Needs::default(), may_be_needed: false };
-        if order != Order::Routed && is_new {
-            return Ok(unnumbered(Some(route.slots.issue(view, op.partition)), Tagging::Slot));
-        }
-        let known: Option<(u64, RequestTag)> = match may_chain && may_number_read(op) {
-            true => route.windows.issue_read(view),
-            false => resent.zip(op.exactly_once),
+        let candidate = Candidate { op, sink, order, is_relayed, is_new, resent, may_chain };
+        let has_departed = || departures.includes(ReplyTo::Local(request_id));
+        let follows_reads =
+            || op.spec.is_write() && !view.config.mutation.is(Mutant::RepeatOvertaken) && !has_departed();
+        let route: &mut Route = routes.route(op.partition);
+        let Some((link, needs)) = candidate.follow(route, follows_reads) else {
+            // No operation with a higher number may precede one that is sent again.
+            return Err(Unsent::until(Awaited::Answer, resent.is_some(), routes, op.partition));
         };
-        if !is_new && known.is_none() {
-            return Ok(unnumbered(op.exactly_once, Tagging::None));
-        }
-        let reply: ExpectedReply =
-            if op.spec.is_write() { router.reply_lengths.expect(op.spec.name) } else { ExpectedReply::NONE };
-        let is_limited: bool = view.table.level >= Level::FORWARD_TAGS && !mutation.is(Mutant::ExceedWindow);
-        let (number, tag): (u64, RequestTag) = match known {
-            Some(known) => known,
-            None if is_limited && !route.windows.writes.has_room(reply) => {
-                if !has_departed() {
-                    return Err(Unsent::Deferred(Awaited::Window));
-                }
-                router.routes.drain(op.partition);
-                return Err(Unsent::Parked(WaitReason::Order));
-            }
-            None => route.windows.writes.issue(view),
+        let Some((tag, tagging)) = candidate.tag(view, route, reply_lengths) else {
+            return Err(Unsent::until(Awaited::Window, has_departed(), routes, op.partition));
         };
         if link == Some(Link::Needs)
             && let Some(line) = route.lines.of(sink)
         {
-            line.note_needed(&needs, is_new.then_some(tag.request));
+            line.note_needed(&needs, tag.filter(|_| is_new).map(|tag| tag.request));
         }
-        let (tagging, may_be_needed) =
-            (Tagging::Window(Numbered { number, sink, reply }), may_chain && !is_new);
-        Ok(Admission { tag: Some(tag), tagging, link, needs, may_be_needed })
+        let may_be_needed: bool = may_chain && !is_new && matches!(tagging, Tagging::Window(_));
+        Ok(Admission { tag, tagging, link, needs, may_be_needed })
     }
 
     /// Takes the operations that the primary has returned to a connection, if they can be sent again. They lose their numbers, so

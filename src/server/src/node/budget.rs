@@ -8,12 +8,13 @@ use crate::log_throttle::LogThrottle;
 use parking_lot::Mutex;
 use ringdove_core::flow::{AccountId, Buffers, Demand, Holdings, Ledger, Meter, TICK_US, Usage, Verdict};
 use ringdove_core::hashed_map::HashedMap;
+use ringdove_core::table::Table;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 /// The budget of one node.
 pub struct Budget {
@@ -58,24 +59,22 @@ impl Budget {
         }
     }
 
-    /// Opens the account of a client. After a call of `wake`, the client's task has to [settle](Account::settle).
-    pub fn open(self: &Arc<Self>, wake: impl Fn() + Send + 'static) -> Account {
+    /// Opens the account of a client, and returns its [meter](Ledger::meter) too. After a call of `wake`, the client's task has to
+    /// [settle](Account::settle).
+    pub fn open(self: &Arc<Self>, wake: impl Fn() + Send + 'static) -> (Account, Meter) {
         let state: &mut State = &mut self.state.0.lock();
         state.opened += 1;
         state.wakers.insert(state.opened, Box::new(wake));
-        Account { budget: self.clone(), id: AccountId(state.opened) }
-    }
-
-    /// See [`Ledger::meter`].
-    pub fn meter(&self) -> Meter {
-        self.state.0.lock().ledger.meter()
+        (Account { budget: self.clone(), id: AccountId(state.opened) }, state.ledger.meter())
     }
 
     /// [Ticks](Ledger::tick) the ledger whenever clients wait.
-    pub async fn run_ticker(self: Arc<Self>) {
+    pub async fn run_ticker(self: Arc<Self>, tables: watch::Receiver<Arc<Table>>) {
         loop {
             tokio::time::sleep(Duration::from_micros(TICK_US)).await;
+            let table: Arc<Table> = tables.borrow().clone();
             let is_contended: bool = self.change(|ledger, now_us, wake| {
+                ledger.follow(table);
                 ledger.tick(now_us, wake);
                 ledger.is_contended()
             });

@@ -82,13 +82,14 @@ async fn serve(
     let mut tables = core.tables();
     let life = Life::new(tables.borrow_and_update().clone());
     let mut session = ClientSession::new(limits, view_of(life.table(), None));
-    *session.meter() = core.budget().meter();
+    let (account, meter) = core.budget().open(move || woken.wake.notify());
+    *session.meter() = meter;
     let calls = Calls::at_primaries(user).with_address(addr);
     let mut client = Client {
         core: &core,
         number,
         sink: &sink,
-        account: core.budget().open(move || woken.wake.notify()),
+        account,
         windows: ClientWindows::new(connection.clone(), core.budget().clone()),
         connection,
         send,

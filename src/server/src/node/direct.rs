@@ -124,7 +124,6 @@ pub(crate) struct EmbeddedSink {
 }
 
 /// The operations that have run on their callers' threads, and wait for other replicas.
-#[derive(Default)]
 struct Pending {
     meetings: HashMap<u64, (Meeting, Charge)>,
     meter: Meter,
@@ -138,7 +137,9 @@ enum Meeting {
 
 impl EmbeddedSink {
     pub(crate) fn new(budget: &Arc<Budget>) -> EmbeddedSink {
-        EmbeddedSink { queue: ReplyQueue::default(), pending: Mutex::default(), account: budget.open(|| ()) }
+        let (account, meter) = budget.open(|| ());
+        let pending = Mutex::new(Pending { meetings: HashMap::default(), meter });
+        EmbeddedSink { queue: ReplyQueue::default(), pending, account }
     }
 
     /// Pairs a caller with its reply. The party that comes first is charged `cost` meanwhile.

@@ -255,7 +255,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         spawn_local(core.clone().run_worker(ThreadId::LINKS, delivers_replies)),
         spawn_local(core.clone().run_flusher(mesh.clone())),
         spawn_local(core.clone().run_ticker(mesh.clone())),
-        spawn_local(core.budget().clone().run_ticker()),
+        spawn_local(core.budget().clone().run_ticker(core.tables())),
         spawn_local(core.clone().run_chunks()),
         spawn_local(core.clone().run_rests()),
         spawn_local(core.clone().run_scripts()),

@@ -3,6 +3,7 @@
 //! The transaction takes the route of its partition, so it waits for no earlier operation, and later operations do not wait for
 //! it. Its messages leave when it has replied, in the order of the connection's other [messages](super::publications).
 
+use super::scopes::note_slot;
 use super::task::Task;
 use super::{Pending, Pipeline, State};
 use crate::transaction::{Destination, Transaction};
@@ -49,6 +50,7 @@ impl Exec {
         let exec = Box::new(Exec { transaction, slot, reply: None });
         let publishes: bool = exec.publishes();
         pipeline.begin_task(Task::Exec(exec), wants_reply, host);
+        note_slot(pipeline, number, Some(slot), host.table());
         if publishes && pipeline.awaited > awaited {
             pipeline.publications.hold_transaction(number);
         }

@@ -1,6 +1,7 @@
 //! Decodes a connection's input, and begins its commands as far as the limits allow.
 
 use super::pipeline::{Pipeline, ReplyStart};
+use super::scopes::{ARGS_MAX, describe_next};
 use super::timing::Lap;
 use super::watches::Watches;
 use super::{Connection, is_measured_alone};
@@ -13,7 +14,9 @@ use ringdove_core::flow::trim_input;
 use ringdove_core::ids::MapId;
 use ringdove_core::large::LargeInput;
 use ringdove_core::resp::{Decoder, ProtocolError, Trust};
+use ringdove_core::table::Table;
 use ringdove_core::time::TURN_US;
+use smallvec::SmallVec;
 use std::ops::{ControlFlow, Range};
 
 /// A command of up to this length is decoded again when its rest has arrived, so that it joins a batch and can be tentative.
@@ -54,7 +57,7 @@ impl Connection {
                 }
             }
         }
-        self.consume(at);
+        self.consume(at, host.table());
     }
 
     /// Passes the large argument to the decoder. Returns false if a part of that argument is still missing.
@@ -147,7 +150,7 @@ impl Connection {
                 false => Step::Break(consumed),
             },
             Stop::Incomplete(missing) => {
-                self.await_rest(at + consumed, missing, trust);
+                self.await_rest(at + consumed, missing, trust, host.table());
                 Step::Break(consumed)
             }
             Stop::Invalid(error) => Step::Continue(consumed + self.reject(at + consumed, error)),
@@ -160,6 +163,7 @@ impl Connection {
         let (args, length) = (decoder.args(&input[at..]), input_bytes + decoder.large_bytes());
         let spec: Option<&'static CommandSpec> = args.first().and_then(|_| resolve(&args).ok());
         if !pipeline.admits(length, spec, args.len()) || pipeline.holds_back(&args, host) {
+            describe_next(pipeline, &|| decoder.first_args(&input[at..], ARGS_MAX), 0, host.table());
             drop(args);
             decoder.rewind();
             return false;
@@ -181,7 +185,7 @@ impl Connection {
     }
 
     /// Notes that at least `missing` bytes of the command at this offset have not arrived.
-    fn await_rest(&mut self, at: usize, missing: usize, trust: Trust) {
+    fn await_rest(&mut self, at: usize, missing: usize, trust: Trust, table: &Table) {
         self.needed = missing;
         if at < self.input.len() && trust == Trust::Authenticated {
             let earlier: usize = self.decoder.large_bytes() + self.pipeline.session.queued_bytes();
@@ -189,6 +193,9 @@ impl Connection {
             self.pipeline.meter.awaits(length);
             if length <= REDECODED_BYTES_MAX {
                 self.decoder.rewind();
+            } else {
+                let args = || self.decoder.first_args(&self.input[at..], ARGS_MAX);
+                describe_next(&mut self.pipeline, &args, self.decoder.missing_args(), table);
             }
         }
     }
@@ -210,7 +217,7 @@ impl Connection {
 
     /// Removes the first `at` bytes from the input.
     #[inline(always)]
-    fn consume(&mut self, at: usize) {
+    fn consume(&mut self, at: usize, table: &Table) {
         let Connection { decoder, input, large, needed, pipeline, .. } = self;
         pipeline.session.info.received_bytes += at as u64;
         if !pipeline.closing {
@@ -220,6 +227,7 @@ impl Connection {
             input.clear();
             if pipeline.session.is_in_transaction() {
                 pipeline.meter.awaits(pipeline.session.queued_bytes());
+                describe_next(pipeline, &SmallVec::new, 0, table);
             }
         } else {
             input.drain(..at);
@@ -254,6 +262,7 @@ fn begin_batch(
         if !(is_covered || pipeline.admits(command.end - start, command.spec, args.len()))
             || pipeline.holds_back(args, host)
         {
+            describe_next(pipeline, &|| args.into(), 0, host.table());
             break;
         }
         lookups.prefetch(begun, host.backend());

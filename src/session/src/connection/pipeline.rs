@@ -16,7 +16,7 @@ use crate::state::Session;
 use crate::telemetry::{Telemetry, Timing};
 use ringdove_commands::command::{CommandError, CommandSpec, Route, SessionOp};
 use ringdove_commands::op::LargeArgs;
-use ringdove_core::flow::{Charge, Meter, UNCHARGED_REPLY_BYTES_MAX, Work, cost_of};
+use ringdove_core::flow::{Charge, Meter, Scope, UNCHARGED_REPLY_BYTES_MAX, Work, cost_of};
 use ringdove_core::ids::{MapId, PartitionId, Slot};
 use ringdove_core::large::LargeOutput;
 use ringdove_core::resp::ReplyWriter;
@@ -107,6 +107,7 @@ pub(super) struct Pending {
     pub timing: Timing,
     pub prefix: PrefixRange,
     pub charge: Charge,
+    pub scope: Scope,
 }
 
 #[derive(Debug)]
@@ -407,9 +408,13 @@ impl Pipeline {
         wants_reply: bool,
         partitions: impl IntoIterator<Item = Option<PartitionId>>,
     ) {
+        let mut scope: Option<Scope> = None;
         if !matches!(state, State::Ready(_)) {
             self.awaited += 1;
-            partitions.into_iter().for_each(|partition| self.awaited_partitions.note(self.next, partition));
+            for partition in partitions {
+                self.awaited_partitions.note(self.next, partition);
+                scope = Some(scope.map_or(partition.into(), |scope| scope.and(partition.into())));
+            }
         }
         let (name, begun_us) = (self.session.info.command, self.session.info.active_at_us);
         self.pending.push_back(Pending {
@@ -419,6 +424,7 @@ impl Pipeline {
             timing: Timing { name, begun_us, executed_us: 0 },
             prefix: PrefixRange::default(),
             charge: Charge::default(),
+            scope: scope.unwrap_or(Scope::Several),
         });
         self.next += 1;
     }

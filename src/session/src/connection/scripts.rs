@@ -1,5 +1,6 @@
 //! Begins EVAL, EVALSHA and FCALL for a Redis client.
 
+use super::scopes::note_slot;
 use super::task::Task;
 use super::{Pipeline, op_id};
 use crate::Host;
@@ -17,9 +18,17 @@ impl Pipeline {
     }
 
     /// Like [`Pipeline::follow`], for an operation that may run scripts. A script that is redirected takes another route.
-    pub(super) fn follow_script(&mut self, submitted: Submitted, wants_reply: bool, host: &impl Host) {
+    pub(super) fn follow_script(
+        &mut self,
+        submitted: Submitted,
+        slot: Option<Slot>,
+        wants_reply: bool,
+        host: &impl Host,
+    ) {
         self.note_script_reply(&self.scratch, host);
+        let number: u64 = self.next;
         self.follow(self.scripts.may_redirect().then_some(Task::Exclusive), submitted, wants_reply);
+        note_slot(self, number, slot, host.table());
     }
 
     pub(super) fn begin_script(
@@ -38,7 +47,7 @@ impl Pipeline {
         }
         let request = self.script_request(slot);
         let submitted = self.scripts.send_script(request, spec, args, host.backend(), &mut self.scratch)?;
-        self.follow_script(submitted, wants_reply, host);
+        self.follow_script(submitted, slot, wants_reply, host);
         Ok(())
     }
 }

@@ -264,7 +264,7 @@ impl Pipeline {
         }
         let submitted =
             self.submit_transaction(op_id(self.next, 0), &transaction, Destination::Slot(slot), host)?;
-        self.follow_script(submitted, wants_reply, host);
+        self.follow_script(submitted, slot, wants_reply, host);
         Ok(())
     }
 

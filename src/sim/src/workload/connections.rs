@@ -334,6 +334,7 @@ impl Connections {
     pub(super) fn serve_replies(&mut self, cluster: &mut Cluster) {
         for (&node, ledger) in &mut self.ledgers {
             if ledger.is_contended() && cluster.lives(node) {
+                ledger.follow(cluster.engine(node).table().clone());
                 ledger.tick(cluster.now_at(node).mono_us, &mut |called| self.called.push_back(called));
             }
         }

@@ -4,12 +4,13 @@ use crate::repeats::Stage;
 use ringdove_commands::op::OwnedOp;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::flow::{OPERATION_BYTES, cost_of};
+use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::script::CountingStopwatch;
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::message::{self, Message};
 use ringdove_engine::waiting::WaitReason;
-use ringdove_sim::testing::{SECOND_US, call, node_spec, op_of};
+use ringdove_sim::testing::{SECOND_US, call, key_where, node_spec, op_of};
 use ringdove_sim::workload::Connections;
 
 const BUDGET_BYTES: usize = 1 << 20;
@@ -146,6 +147,38 @@ fn commands_that_wait_for_a_failover_leave_room_for_other_commands() {
         usage.slowed_clients > 0 && (BUDGET_BYTES / 2..2 * BUDGET_BYTES).contains(&usage.used_bytes),
         "{usage:?}"
     );
+}
+
+#[test]
+fn clients_of_stalled_partitions_delay_no_other_partition() {
+    let value = "v".repeat(50_000);
+    for commands in [
+        "SET KEY VALUE",
+        "MULTI; SET KEY VALUE; EXEC",
+        "EVAL return(redis.call('SET',KEYS[1],ARGV[1])) 1 KEY VALUE",
+        "MSET HEALTHY v KEY VALUE",
+    ] {
+        let mut stage = stage();
+        let (slow, near): (NodeId, NodeId) = (stage.primary, stage.outsider);
+        let healthy: String = key_where("h", &|key| !stage.cluster.assignment_of(key).holds(slow));
+        let keys: Vec<String> =
+            (0..60).map(|number| stage.cluster.key_at(slow, &format!("k{number}-"))).collect();
+        stage.lose_replies();
+        let commands: String =
+            commands.replace("KEY ", "$ ").replace("HEALTHY", &healthy).replace("VALUE", &value);
+        let stalled: Vec<ConnectionId> =
+            keys.iter().map(|key| stage.cluster.send(near, &commands.replace('$', key))).collect();
+        stage.cluster.pass(700_000);
+        let other = stage.cluster.send(near, &format!("SET {healthy} {value}"));
+        assert_eq!(stage.cluster.take_after(other, 10_000), ["+OK"], "{commands:.30}");
+        let usage = stage.cluster.connections.usage(near);
+        assert!(usage.slowed_clients > 40 && usage.used_bytes < 3 * BUDGET_BYTES, "{usage:?}");
+        stage.kill_primary();
+        for client in stalled {
+            let replies: Vec<String> = stage.cluster.wait(client, commands.split("; ").count());
+            assert!(replies.iter().all(|reply| !reply.starts_with('-')), "{replies:?}");
+        }
+    }
 }
 
 /// Sends a pipeline, and returns how many of its commands have begun without a reply.

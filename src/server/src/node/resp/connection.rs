@@ -100,7 +100,8 @@ impl RespThread {
         let password = password.get().as_ref().map(|password| password.expose());
         let mut connection =
             Connection::new(ConnectionId(number), remote, self.server.local, now, password, limits);
-        *connection.meter() = self.server.core.budget().meter();
+        let (account, meter) = self.server.core.budget().open(move || woken.wake.notify());
+        *connection.meter() = meter;
         let client = Rc::new(Client {
             number,
             sink,
@@ -111,7 +112,7 @@ impl RespThread {
             listed_us: Cell::new(None),
             has_changed: Cell::new(false),
             held: RefCell::default(),
-            account: self.server.core.budget().open(move || woken.wake.notify()),
+            account,
             connection: RefCell::new(connection.on_thread(self.id.0, self.telemetry.clone())),
         });
         self.report(&client, &client.connection.borrow());
