@@ -73,7 +73,8 @@ fn a_group_is_only_advised_if_it_helps() {
     let keys = |keys: &'static str| Vec::from_iter(keys.split_whitespace().map(str::as_bytes));
     let advice = |list: &str, used, declared| {
         let groups: KeyGroups = list.parse().unwrap();
-        helpful_group(&groups, &keys(used), &keys(declared)).map(|it| advised_list(groups.as_slice(), &it))
+        let group: Option<String> = helpful_group(&groups, &keys(used), &keys(declared));
+        remedy(groups.as_slice(), group.as_deref()).split('\'').nth(1).map(String::from)
     };
     assert_eq!(advice("default,gate:", "gate-bell:1 gate:", "").unwrap(), "default,gate");
     assert_eq!(advice(&earlier_default_and(0).0, "shop:2", "shop:1 17").unwrap(), "default,shop:");
