@@ -8,6 +8,7 @@ byte transactions; /* TRANSACTIONS: 1 or 2. Transaction t increments both keys, 
 byte faults;       /* FAULTS: the total number of failovers, timeouts and lost messages. */
 byte writes;       /* WRITES: 1 if a client also increments the key of partition 1. */
 byte stalls;       /* STALLS: how often a partition loses the replicas that acknowledgements need. */
+byte ranked;       /* RANKED: 1 if transactions have ranks, and 0 if they lock in ascending order. Transaction 0 is the older. */
 byte broken;       /* BROKEN: the number of one of the following broken rules. */
 
 #define VOTE_EARLY 1        /* A participant votes before its PREPARE is acknowledged. */
@@ -19,11 +20,16 @@ byte broken;       /* BROKEN: the number of one of the following broken rules. *
 #define QUEUE_COMMIT 7      /* COMMIT waits behind the parked operations. */
 #define STALL_REFUSES 8     /* A stalled primary refuses COMMIT and ABORT, like other writes. */
 #define OUTCOME_WRITES 9    /* OUTCOME needs a write, also for an attempt of the current term. */
+#define NEVER_YIELD 10      /* A waiter never asks a younger holder to give way. */
+#define YIELD_DECIDED 11    /* A transaction gives way although it has been decided. */
+#define YIELD_TO_ANY 12     /* A waiter also asks older holders to give way. */
+#define QUEUE_IN_ARRIVAL 13 /* A PREPARE stays behind a write that waits for a younger transaction. */
 
-/* Each transaction has a parallel and a sequential attempt, with the ids 2t and 2t + 1. */
+/* Each transaction has two attempts, with the ids 2t and 2t + 1. Without ranks, the second one is sequential. */
 #define IDS 4
 #define HOME(id) ((id) / 2)
 #define BIT(n) (1 << (n))
+#define IS_SEQUENTIAL(id) ((id) % 2 && !ranked)
 
 /* The keys of a partition. DATA has a counter of two bits for each transaction and for the single write. */
 #define DATA 0
@@ -44,12 +50,13 @@ byte broken;       /* BROKEN: the number of one of the following broken rules. *
 #define YES 4
 #define NO 5
 #define DONE 6
+#define YIELD 7
 #define HAS(id, p, message) (net[2 * (id) + (p)] & BIT(message))
 #define SEND(id, p, message) net[2 * (id) + (p)] = net[2 * (id) + (p)] | BIT(message)
 #define TAKE(id, p, message) net[2 * (id) + (p)] = net[2 * (id) + (p)] & ~BIT(message)
 
 #define LOG_MAX 2
-#define QUEUE_MAX 4
+#define QUEUE_MAX 5
 #define DELETED 255
 
 typedef Partition {
@@ -59,8 +66,11 @@ typedef Partition {
     byte stored[LOG_MAX]; /* and the value that each of them stores. */
     byte logged;
     byte queue[QUEUE_MAX];
+    byte turn[QUEUE_MAX]; /* The queue is sorted by these numbers. */
     byte parked;
     byte locks;           /* A set of ids. */
+    byte rebuilt;         /* The locks whose ranks the primary does not know. */
+    byte contested;       /* The locks whose transactions have been asked to give way. */
     bit is_stalled;       /* The partition lacks replicas, so no write is acknowledged. */
     byte begun;           /* The ids of the attempts that the primary has begun in its term. */
     bit remembers;        /* The reply to the client is acknowledged, so a retry does not run. */
@@ -80,12 +90,12 @@ byte asked[IDS], answered[IDS], sent[IDS]; /* Sets of partitions. */
 #define KNOWN(id) (phase[id] == voting || phase[id] == restored || phase[id] == deciding || phase[id] == committing)
 
 byte net[2 * IDS]; /* The messages under way between each attempt and each partition. */
-bit write_acked;
+bit write_acked, is_calm;
 hidden byte i, k, step, who, value, kept;
 hidden byte lost[KEYS];
 
 #define CHECK(property, condition) property = (condition); assert(property)
-hidden byte atomic_commit, applied_once, keeps_write, releases_locks, releases_when_stalled;
+hidden byte atomic_commit, applied_once, keeps_write, releases_locks, releases_when_stalled, oldest_commits;
 
 inline append(entry, content) {
     P.log[P.logged] = entry; P.stored[P.logged] = content; P.logged++
@@ -140,7 +150,17 @@ inline reply(attempt, message) {
     fi
 }
 
-inline park(entry) { P.queue[P.parked] = entry; P.parked++ }
+/* A PREPARE takes its turn by rank. Any other operation follows the transactions that hold locks or wait for them. */
+inline park(entry) {
+    if
+    :: !ranked -> value = 0
+    :: ranked && (entry) % 8 == PREPARE && broken != QUEUE_IN_ARRIVAL -> value = 2 * HOME((entry) / 8)
+    :: else -> value = (P.locks & 12 || (P.parked && P.turn[P.parked - 1] > 1) -> 3 : 1)
+    fi;
+    k = P.parked;
+    do :: k && P.turn[k - 1] > value -> P.queue[k] = P.queue[k - 1]; P.turn[k] = P.turn[k - 1]; k-- :: else -> break od;
+    P.queue[k] = entry; P.turn[k] = value; P.parked++
+}
 
 /* Runs a step that does not have to wait. */
 inline execute(what, attempt) {
@@ -156,6 +176,7 @@ inline execute(what, attempt) {
         value = (what == COMMIT -> P.latest[PREPARED(attempt)] : 0);
         P.latest[DATA] = (value -> value : P.latest[DATA]);
         P.latest[PREPARED(attempt)] = 0; P.locks = P.locks & ~BIT(attempt);
+        P.rebuilt = P.rebuilt & P.locks; P.contested = P.contested & P.locks;
         append(8 * attempt + what, value)
     fi
 }
@@ -166,6 +187,7 @@ inline execute(what, attempt) {
 #define NEEDS_NO_WRITE(begun) (broken == OUTCOME_UNWRITTEN || (((begun) & BIT(id)) && broken != OUTCOME_WRITES))
 #define IS_ASKING ((P.locks & BIT(id)) && !HAS(id, p, ABORT))
 #define H part[HOME(id)]
+#define IS_YOUNGER (P.rebuilt & BIT(id) || 2 * HOME(id) > P.turn[0] || broken == YIELD_TO_ANY)
 
 /* The steps between one attempt and one partition. */
 active [2 * IDS] proctype link() {
@@ -175,8 +197,8 @@ end:
     :: d_step { /* Begins an attempt, or a retry of the client. */
         p == HOME(id) && p < transactions && phase[id] == unused && !P.is_stalled &&
             (id % 2 == 0 || (phase[id - 1] != unused && !KNOWN(id - 1) && !P.remembers)) ->
-        phase[id] = voting; P.begun = P.begun | BIT(id); asked[id] = (id % 2 -> 1 : 3); SEND(id, 0, PREPARE);
-        if :: id % 2 == 0 -> SEND(id, 1, PREPARE) :: else fi
+        phase[id] = voting; P.begun = P.begun | BIT(id); asked[id] = (IS_SEQUENTIAL(id) -> 1 : 3); SEND(id, 0, PREPARE);
+        if :: !IS_SEQUENTIAL(id) -> SEND(id, 1, PREPARE) :: else fi
     }
     :: d_step { /* A request arrives. */
         (HAS(id, p, PREPARE) && MAY_WRITE) -> TAKE(id, p, PREPARE);
@@ -184,7 +206,7 @@ end:
         :: !P.locks && !P.parked -> execute(PREPARE, id)
         :: else ->
             if
-            :: id % 2 || p == 1 || broken == WAIT_ANYWHERE -> park(8 * id + PREPARE)
+            :: ranked || id % 2 || p == 1 || broken == WAIT_ANYWHERE -> park(8 * id + PREPARE)
             :: else -> reply(id, NO)
             fi
         fi
@@ -199,6 +221,18 @@ end:
         if :: asked[id] == 1 -> asked[id] = 3; SEND(id, 1, PREPARE) :: else fi
     }
     :: d_step { HAS(id, p, NO) -> abort(id) }
+    :: d_step { /* The first waiter asks a younger holder to give way. */
+        ranked && P.parked && (P.locks & ~P.contested & BIT(id)) && IS_YOUNGER && broken != NEVER_YIELD ->
+        P.contested = P.contested | BIT(id); SEND(id, p, YIELD)
+    }
+    :: d_step {
+        HAS(id, p, YIELD) -> TAKE(id, p, YIELD);
+        if
+        :: phase[id] == voting -> abort(id)
+        :: phase[id] == deciding && broken == YIELD_DECIDED -> SEND(id, p, ABORT)
+        :: else
+        fi
+    }
     :: d_step { /* It writes its decision, or rewrites a decision that it has found. */
         p == HOME(id) && MAY_WRITE && ((phase[id] == voting && answered[id] == 3) || phase[id] == restored) ->
         P.latest[DECIDED(id)] = 1; append(8 * id + DECIDE, 1); asked[id] = 0; answered[id] = 0;
@@ -237,7 +271,7 @@ end:
         P.is_stalled && phase[id] == voting && (asked[id] & ~answered[id] & BIT(p) || p == HOME(id)) -> abort(id)
     }
     :: d_step { /* All messages are lost, and the sender times out. */
-        faults && net[_pid] -> faults--; net[_pid] = 0;
+        faults && net[_pid] -> faults--; net[_pid] = 0; P.contested = P.contested & ~BIT(id);
         if :: asked[id] & ~answered[id] & BIT(p) -> reply(id, NO) :: else fi;
         sent[id] = sent[id] & (answered[id] | ~BIT(p))
     }
@@ -259,8 +293,8 @@ inline fail_over() {
     }
     do :: P.logged -> shift(); effects() :: else -> break od;
     for (k : 0 .. KEYS - 1) { P.former[k] = lost[k] }
-    for (k : 0 .. QUEUE_MAX - 1) { P.queue[k] = 0 }
-    P.parked = 0; P.locks = 0; P.newer = 0; P.has_former = 1; P.former_knows = 0;
+    for (k : 0 .. QUEUE_MAX - 1) { P.queue[k] = 0; P.turn[k] = 0 }
+    P.parked = 0; P.contested = 0; P.locks = 0; P.newer = 0; P.has_former = 1; P.former_knows = 0;
     P.former_begun = P.begun; P.begun = 0;
     for (i : 0 .. IDS - 1) {
         if :: P.acked[PREPARED(i)] && broken != FORGET_LOCKS -> P.locks = P.locks | BIT(i) :: else fi;
@@ -278,6 +312,7 @@ inline fail_over() {
         :: else
         fi
     }
+    P.rebuilt = (ranked -> P.locks : 0)
 }
 
 active [2] proctype primary() {
@@ -299,8 +334,8 @@ end:
     :: d_step { /* The first parked operation runs. */
         P.parked && MAY_WRITE && (!P.locks || P.queue[0] % 8 == COMMIT) ->
         step = P.queue[0] % 8; who = P.queue[0] / 8;
-        for (k : 1 .. QUEUE_MAX - 1) { P.queue[k - 1] = P.queue[k] }
-        P.queue[QUEUE_MAX - 1] = 0; P.parked--;
+        for (k : 1 .. QUEUE_MAX - 1) { P.queue[k - 1] = P.queue[k]; P.turn[k - 1] = P.turn[k] }
+        P.queue[QUEUE_MAX - 1] = 0; P.turn[QUEUE_MAX - 1] = 0; P.parked--;
         execute(step, who)
     }
     :: d_step { writes && p == 1 -> writes = 0; park(WRITE) }
@@ -329,6 +364,7 @@ active proctype judge() {
     c_code {
         now.transactions = setting("TRANSACTIONS"); now.faults = setting("FAULTS");
         now.writes = setting("WRITES"); now.stalls = setting("STALLS"); now.broken = setting("BROKEN");
+        now.ranked = setting("RANKED"); now.is_calm = !now.faults && !now.stalls;
     };
     atomic {
         timeout;
@@ -341,6 +377,7 @@ active proctype judge() {
         CHECK(releases_locks, !part[0].locks && !part[1].locks && !part[0].parked && !part[1].parked);
         CHECK(keeps_write, !write_acked || COUNT(1, SINGLE) == 1);
         CHECK(applied_once, COUNT(0, 0) < 2 && COUNT(1, 0) < 2 && COUNT(0, 1) < 2 && COUNT(1, 1) < 2);
-        CHECK(atomic_commit, IS_DONE(0) && IS_DONE(1))
+        CHECK(atomic_commit, IS_DONE(0) && IS_DONE(1));
+        CHECK(oldest_commits, !is_calm || COUNT(0, 0) == 1)
     }
 }
