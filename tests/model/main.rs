@@ -226,7 +226,13 @@ fn distributed_transactions_survive_failovers_and_lost_messages() {
 
     let (one, two) = ("TRANSACTIONS=1 FAULTS=1 WRITES=1", "TRANSACTIONS=2");
     let stalled = "TRANSACTIONS=1 STALLS=2";
-    for bounds in [one, two, stalled, "TRANSACTIONS=1 FAULTS=2", "TRANSACTIONS=1 FAULTS=1 STALLS=1"] {
+    let ranked = "RANKED=1 TRANSACTIONS=2 WRITES=1";
+    let further = [
+        "RANKED=1 TRANSACTIONS=1 FAULTS=1 WRITES=1",
+        "TRANSACTIONS=1 FAULTS=2",
+        "TRANSACTIONS=1 FAULTS=1 STALLS=1",
+    ];
+    for bounds in [one, two, stalled, ranked].into_iter().chain(further) {
         let result = search(bounds);
         assert!(result.is_complete_and_clean(), "{bounds}:\n{}", result.report);
         println!("{bounds}: {} states", result.states());
@@ -241,6 +247,10 @@ fn distributed_transactions_survive_failovers_and_lost_messages() {
         (two, 7, "releases_locks"),
         (stalled, 8, "releases_when_stalled"),
         (stalled, 9, "releases_when_stalled"),
+        (ranked, 10, "releases_locks"),
+        (ranked, 11, "atomic_commit"),
+        (ranked, 12, "oldest_commits"),
+        (ranked, 13, "releases_locks"),
     ] {
         let report = search(&format!("{bounds} BROKEN={rule}")).report;
         let is_caught = report.contains(&format!("assertion violated {property} "));

@@ -4,7 +4,7 @@
 //! queue an operation or to forward it to another node. This module also defines the types for replies and outcomes.
 
 use crate::command::{self, CommandSpec, Flags};
-use crate::trailer::Trailer;
+use crate::trailer::{Origin, Trailer};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ChainId, ClientId, Epoch, MapId, PartitionId};
@@ -424,7 +424,7 @@ impl OwnedOp {
     /// Like [`OwnedOp::new`], with `tag` in the place of the operation's own tag, and without a trailer.
     pub fn with_tag(op: &Op<'_>, tag: Option<RequestTag>, places: &DatabaseMaps) -> OwnedOp {
         let body: usize = op.args.iter().map(|arg| arg.len() + 4).sum();
-        let mut encoded = Vec::with_capacity(HEAD + TAG + 4 + body + size_of::<Epoch>());
+        let mut encoded = Vec::with_capacity(HEAD + TAG + 4 + body + size_of::<(Epoch, Origin)>());
         let mut flags = 0;
         flags |= if op.proto == Proto::Resp3 { FLAG_RESP3 } else { 0 };
         flags |= if tag.is_some() { FLAG_EXACTLY_ONCE } else { 0 };
@@ -457,8 +457,14 @@ impl OwnedOp {
     }
 
     /// Appends a [`Trailer`] to an operation that has none.
-    pub fn add_trailer(&mut self, epoch: Epoch, chain: Option<ChainId>, needs: &[u64]) {
-        Trailer::encode(&mut self.encoded, epoch, chain, needs);
+    pub fn add_trailer(
+        &mut self,
+        epoch: Epoch,
+        origin: Option<Origin>,
+        chain: Option<ChainId>,
+        needs: &[u64],
+    ) {
+        Trailer::encode(&mut self.encoded, epoch, origin, chain, needs);
     }
 
     /// Removes the [`Trailer`], so that the operation counts as one that has not been forwarded.

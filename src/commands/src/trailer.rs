@@ -1,8 +1,20 @@
 //! What a node appends to an [operation](crate::op) when it forwards that operation.
 
-use ringdove_core::ids::{ChainId, Epoch};
+use ringdove_core::ids::{ChainId, Epoch, NodeId};
 
-/// The end of an encoded operation: `[epoch u64, [chain u64, [needed request u64]…]]`, in little-endian. It is empty unless the
+/// Stands for the connection of an operation. Two connections rarely have the same origin, which then only adds order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Origin(pub u64);
+
+impl Origin {
+    /// The origin of the connection `sink` of a node.
+    #[inline]
+    pub fn new(node: NodeId, sink: u64) -> Origin {
+        Origin(!node.0.rotate_left(u32::BITS) ^ sink)
+    }
+}
+
+/// The end of an encoded operation: `[epoch u64, [origin u64, [chain u64, [needed request u64]…]]]`, in little-endian. It is empty unless the
 /// operation has been forwarded. The epoch exists since level 6, and the rest since level 7.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Trailer<'a>(&'a [[u8; 8]]);
@@ -18,9 +30,18 @@ impl<'a> Trailer<'a> {
         self.0.as_flattened()
     }
 
-    /// Appends a trailer. `needs` must be empty without a `chain`.
-    pub(crate) fn encode(out: &mut Vec<u8>, epoch: Epoch, chain: Option<ChainId>, needs: &[u64]) {
+    /// Appends a trailer. A `chain` requires an `origin`, and `needs` must be empty without a `chain`.
+    pub(crate) fn encode(
+        out: &mut Vec<u8>,
+        epoch: Epoch,
+        origin: Option<Origin>,
+        chain: Option<ChainId>,
+        needs: &[u64],
+    ) {
         out.extend_from_slice(&epoch.0.to_le_bytes());
+        if let Some(origin) = origin {
+            out.extend_from_slice(&origin.0.to_le_bytes());
+        }
         if let Some(chain) = chain {
             [chain.0].iter().chain(needs).for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
         }
@@ -32,14 +53,19 @@ impl<'a> Trailer<'a> {
         self.0.first().map(|bytes| Epoch(u64::from_le_bytes(*bytes)))
     }
 
+    /// The connection that has sent the operation.
+    pub fn origin(self) -> Option<Origin> {
+        self.0.get(1).map(|bytes| Origin(u64::from_le_bytes(*bytes)))
+    }
+
     /// The chain of the operation, if it belongs to one.
     #[inline]
     pub fn chain(self) -> Option<ChainId> {
-        self.0.get(1).map(|bytes| ChainId(u64::from_le_bytes(*bytes)))
+        self.0.get(2).map(|bytes| ChainId(u64::from_le_bytes(*bytes)))
     }
 
     /// The numbers of the node's earlier requests whose replies the primary must have before it runs the operation.
     pub fn needs(self) -> impl Iterator<Item = u64> + 'a {
-        self.0.iter().skip(2).map(|bytes| u64::from_le_bytes(*bytes))
+        self.0.iter().skip(3).map(|bytes| u64::from_le_bytes(*bytes))
     }
 }

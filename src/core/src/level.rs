@@ -146,9 +146,12 @@ impl Level {
     /// From this level on, the cursor of a SCAN states how many partitions the next page is expected to need.
     pub const SCAN_ESTIMATES: Level = Level(7);
     /// From this level on, a primary keeps the replies to forwarded reads, so that a write need not wait for those reads.
+    /// Forwarded operations also name their connections.
     pub const KEPT_READS: Level = Level(7);
     /// From this level on, a transaction can call KEYS and SCAN with a pattern whose keys share a slot.
     pub const SLOT_LISTINGS: Level = Level(7);
+    /// From this level on, a distributed transaction waits for all its locks at once, and gives way to older transactions.
+    pub const RANKED_LOCKS: Level = Level(7);
 
     /// The next level.
     pub fn next(self) -> Level {

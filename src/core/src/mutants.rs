@@ -210,8 +210,14 @@ pub enum Mutant {
     KeepTrialVersions,
     /// Expiry and eviction delete locked keys.
     SweepLockedKeys,
-    /// A transaction waits for locks in any order of partitions, so transactions can deadlock.
+    /// A transaction without a rank waits for locks in any order of partitions, so transactions can deadlock.
     LockInAnyOrder,
+    /// A transaction keeps its locks although an older one waits for them, so transactions can deadlock.
+    NeverGiveWay,
+    /// An operation that waits for a lock holds up all later operations of its partition.
+    WaiterStopsPartition,
+    /// An operation passes a waiter for locks, although both belong to one connection or are numbered writes of one node.
+    PassOwnSeries,
     /// A connection begins later commands before a distributed transaction has replied.
     OvertakeTransaction,
     /// The step that releases locks queues behind the operations that wait for those locks.

@@ -12,22 +12,28 @@
 //! Only the operations in the first four queues are counted. An operation that a lane gives back stays in that lane's
 //! outbox until the node collects the outbox. `interface/waiting.rs` retries, expires and refuses the operations.
 //!
+//! Parked operations run in the order of their arrival, unless some of them wait for locks (`turns.rs`).
+//!
 //! The router keeps the operations that wait for an earlier operation of their own connection (`router/lines.rs`).
 //!
 //! Operations in progress wait elsewhere: forwarded operations in the router, and paused scripts, blocked commands,
 //! held-back replies and the attempts of transactions at their primary.
 
+mod footprint;
 mod queue;
 mod reason;
 mod reply_to;
 mod returned;
 mod swapped;
+mod turns;
 
+pub(crate) use footprint::Footprint;
 pub(crate) use queue::Queue;
 pub use reason::WaitReason;
 pub(crate) use reply_to::{ByReceiver, Gone};
 pub use reply_to::{ReplyTo, StepId};
 pub(crate) use swapped::Swapped;
+pub(crate) use turns::Turn;
 
 use queue::Place;
 use returned::Returned;
@@ -166,6 +172,12 @@ impl Waiting {
     /// Whether an operation of another node is among those that are parked at a partition.
     pub fn parks_for_others(&self, partition: PartitionId) -> bool {
         self.parked.get(&partition).is_some_and(Queue::has_forwarded)
+    }
+
+    /// Whether the operations that are parked at a partition [take turns](Queue::is_contended).
+    #[inline]
+    pub fn is_contended(&self, partition: PartitionId) -> bool {
+        self.len > 0 && self.parked.get(&partition).is_some_and(Queue::is_contended)
     }
 
     /// The partitions with parked operations.

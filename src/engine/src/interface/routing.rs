@@ -5,7 +5,7 @@ use crate::context::HELD_BACK_BYTES_MIN;
 use crate::message::{ForwardOutcome, Interest, Message, RECEIVED_BYTES_MAX};
 use crate::node::{MISDIRECTED, Node};
 use crate::partition::Partition;
-use crate::partition::primary::Executed;
+use crate::partition::primary::{Executed, leaves_outage};
 use crate::waiting::{Parked, ReplyTo, WaitReason};
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::{EncodedOp, LOADING, NO_CLUSTER, Op, OpenedOp, ReplyBytes, append_error};
@@ -138,7 +138,7 @@ impl Engine {
             && op.open(&self.table().places).is_some_and(|it| it.fits(self.table()))
         {
             let Node { cx, ops, .. } = &mut self.node;
-            match cx.view.now.mono_us < deadline_us {
+            match cx.view.now.mono_us < deadline_us && !leaves_outage(op, reason) {
                 true if ops.has_room_to_wait(cx) => ops.waiting.park(parked(reason)),
                 true => ops.expire(cx, reply_to, op, WaitReason::Overload),
                 false => ops.expire(cx, reply_to, op, reason),
@@ -146,6 +146,7 @@ impl Engine {
         } else if let Some(reason) = self.run_encoded(op, reply_to, deadline_us) {
             self.park_or_refuse(parked(reason));
         }
+        self.node.note_arrival(op.partition());
     }
 
     /// Tells the replicas which replies they need not keep any longer (`router/received.rs`).
@@ -209,7 +210,7 @@ impl Engine {
             return Some(WaitReason::Overload);
         }
         let mut out = std::mem::take(&mut self.scratch);
-        let is_tentative: bool = op.is_tentative() && !self.has_room_for(reply_to, HELD_REPLY_BYTES);
+        let is_tentative: bool = op.is_tentative() && !self.node.cx.has_room_for(reply_to, HELD_REPLY_BYTES);
         let asked = Op { is_tentative, ..opened.as_op() };
         let attempt: Executed =
             match asked.spec.flags.has_any(Flags::FAST | Flags::CHEAP) && op.0.len() < LARGE_BYTES_MIN {
@@ -239,13 +240,6 @@ impl Engine {
         self.timed(reply_to, |engine| engine.attempt(op, reply_to, deadline_us, out))
     }
 
-    /// Whether `reply_to` is another node, whose link has room for a tentative read's reply of this length.
-    #[inline]
-    fn has_room_for(&self, reply_to: ReplyTo, reply_bytes: usize) -> bool {
-        let ReplyTo::Node(node, _) = reply_to else { return false };
-        self.node.cx.peers.get(node).is_none_or(|peer| peer.takes_tentative(reply_bytes))
-    }
-
     /// Answers an operation that has run, unless its reply waits for its commit.
     pub(super) fn conclude(
         &mut self,
@@ -261,7 +255,7 @@ impl Engine {
             (Executed::Done, ReplyTo::Node(..))
                 if reply.len() >= Withheld::BYTES_MIN
                     && op.is_tentative()
-                    && !self.has_room_for(reply_to, reply.len()) =>
+                    && !self.node.cx.has_room_for(reply_to, reply.len()) =>
             {
                 self.node.cx.answer(reply_to, ForwardOutcome::Done, &Withheld(reply.len()).encode());
             }

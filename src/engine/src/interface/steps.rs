@@ -4,6 +4,7 @@
 use super::Engine;
 use crate::lane::LaneInput;
 use crate::waiting::Parked;
+use ringdove_core::ids::PartitionId;
 
 /// The most rounds of steps and answers per call. A transaction whose partitions have no other replicas needs six.
 const ROUNDS_MAX: usize = 8;
@@ -35,10 +36,12 @@ impl Engine {
                 self.tell_lanes(&LaneInput::Cut(cut, order));
             }
             for step in steps {
+                let partition: PartitionId = step.partition();
                 match self.must_queue(step.op.encoded(), step.reply_to) {
                     Some(reason) => self.park_or_refuse(Parked { reason, ..step }),
                     None => self.run(step),
                 }
+                self.node.note_arrival(partition);
             }
             self.collect();
             if !self.has_steps() {

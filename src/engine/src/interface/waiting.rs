@@ -9,9 +9,11 @@ use crate::context::Refusal;
 use crate::lane::LaneId;
 use crate::message::ForwardOutcome;
 use crate::node::{NO_LINK, Node};
-use crate::waiting::{Parked, ReplyTo, WaitReason};
+use crate::partition::Partition;
+use crate::partition::primary::leaves_outage;
+use crate::waiting::{Parked, Queue, ReplyTo, Turn, WaitReason};
 use ringdove_commands::op::{EncodedOp, Op, OwnedOp, Submitted};
-use ringdove_core::ids::PartitionId;
+use ringdove_core::ids::{PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::{RequestId, Unavailable};
 
@@ -87,6 +89,7 @@ impl Engine {
             return Submitted::Failed(reply.outcome());
         }
         self.node.cx.stats.parked += 1;
+        let partition: PartitionId = op.partition;
         let (reply_to, op) = (ReplyTo::Local(request_id), OwnedOp::new(op, &self.node.cx.view.table.places));
         self.node.ops.waiting.park(Parked::new(
             reply_to,
@@ -95,6 +98,7 @@ impl Engine {
             reason,
             self.node.cx.view.now.mono_us,
         ));
+        self.node.note_arrival(partition);
         Submitted::Pending(0)
     }
 
@@ -110,7 +114,8 @@ impl Engine {
             let version = if has_no_link { NO_LINK } else { self.node.cx.view.table.version };
             return self.node.cx.answer(parked.reply_to, ForwardOutcome::Stale(version), &[]);
         }
-        let is_overdue: bool = self.node.cx.view.is_overdue(parked.deadline_us);
+        let is_overdue: bool = self.node.cx.view.is_overdue(parked.deadline_us)
+            || leaves_outage(parked.op.encoded(), parked.reason);
         let has_place: bool = matches!(parked.reply_to, ReplyTo::Local(_));
         match self
             .reason_to_refuse(partition, parked.reason, has_place)
@@ -141,12 +146,21 @@ impl Engine {
     /// Retries the operations that are parked at a partition. Once all further operations would have to queue again, they
     /// stay in their queue unvisited.
     pub(super) fn run_parked(&mut self, id: PartitionId) {
-        let mut queue = self.node.ops.waiting.unpark(id);
+        let takes_turns = |engine: &Engine| {
+            let Node { cx, ops, .. } = &engine.node;
+            ops.waiting.is_contended(id)
+                && !ops.router.routes.is_closed(id)
+                && engine.lanes.get(id.index()).is_some_and(Partition::is_primary)
+                && !cx.view.config.mutation.is(Mutant::WaiterStopsPartition)
+                && !cx.view.config.mutation.is(Mutant::ParkCommit)
+        };
+        let (is_contended, mut queue) = (takes_turns(self), self.node.ops.waiting.unpark(id));
         if queue.len() > 1 && self.node.cx.view.config.mutation.is(Mutant::LoseLastQueued) {
             queue.pop_back();
         }
         // Whatever holds back the operation of another node also holds back a local one.
         while let Some(parked) = match self.reason_to_queue(id, !queue.has_forwarded()) {
+            _ if is_contended => queue.pop_out_of_turn(self.node.cx.view.now.mono_us),
             Some(_) if queue.has_any_for_primary() && self.returns_forwarded(id) => queue.pop_front(),
             Some(_) => queue.pop_out_of_turn(self.node.cx.view.now.mono_us),
             None => queue.pop_front(),
@@ -154,6 +168,40 @@ impl Engine {
             self.resume_waiting(parked);
         }
         self.node.ops.waiting.park_rest(id, queue);
+        if takes_turns(self) {
+            let mut queue: Queue = self.node.ops.waiting.unpark(id);
+            self.run_turns(id, &mut queue);
+            self.node.ops.waiting.park_rest(id, queue);
+        }
+    }
+
+    /// Retries the operations of a primary whose turns have come, until one of them has to wait for something else than a lock.
+    fn run_turns(&mut self, id: PartitionId, queue: &mut Queue) {
+        let holder = self.lanes.get(id.index()).map(Partition::latest_holder).unwrap_or_default();
+        for outdated in queue.give_turns(&self.node.cx.view, holder) {
+            self.node.ops.expire_parked(&mut self.node.cx, &outdated, WaitReason::Cancelled);
+        }
+        let (mut last, version): (Option<Turn>, TableVersion) = (None, self.table().version);
+        while let Some(waiter) = queue.turns.as_mut().and_then(|turns| turns.next(last)) {
+            let Some((partition, lane)) = self.enter(id) else { return };
+            let turn: Turn = *last.insert(waiter.turn);
+            // A new table may have moved the operation's database, or may refuse the operation. An operation without known keys
+            // may need fewer than all locks.
+            if waiter.locked_under == Some(version)
+                && waiter.footprint.keys.is_some()
+                && partition.contest(lane, &waiter.footprint, turn.rank, !waiter.footprint.writes)
+            {
+                continue;
+            }
+            let reason: Option<WaitReason> = queue.take_turn(turn, |parked| {
+                self.resume_waiting(parked);
+                self.node.ops.waiting.unpark(id).pop_front()
+            });
+            let Some(waiter) = queue.turns.as_mut().and_then(|turns| turns.get(turn)) else { continue };
+            waiter.locked_under = (reason == Some(WaitReason::Lock)).then_some(version);
+            let Some((partition, lane)) = waiter.locked_under.and_then(|_| self.enter(id)) else { return };
+            partition.contest(lane, &waiter.footprint, turn.rank, false);
+        }
     }
 
     /// Retries the operations that are parked for a lane, beginning with the partition that has waited longest.
@@ -199,6 +247,16 @@ impl Engine {
         }
         if !node.ops.waiting.swapped.is_idle() {
             self.end_swap();
+        }
+    }
+}
+
+impl Node {
+    /// Notes that an operation has arrived at a partition. If the operation has been parked, its turn may have come already.
+    #[inline]
+    pub(super) fn note_arrival(&mut self, partition: PartitionId) {
+        if self.ops.waiting.is_contended(partition) {
+            self.cx.queues.mark_runnable(partition);
         }
     }
 }

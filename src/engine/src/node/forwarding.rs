@@ -12,6 +12,7 @@ use crate::waiting::{Parked, ReplyTo, StepId, Ticket, WaitReason};
 use ringdove_commands::command::Flags;
 use ringdove_commands::command::distributed::Request;
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes, append_error};
+use ringdove_commands::trailer::Origin;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ChainId, Epoch, Level, PartitionId};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
@@ -329,7 +330,9 @@ impl Node {
                 let fresh = ChainId(cx.view.me.0 ^ next_random(&mut ops.router.next_id()));
                 ops.router.routes.route(partition).lines.join(request_id.sink, link, fresh)
             });
-            encoded.add_trailer(epoch, chain, &needs.requests);
+            let origin: Option<Origin> =
+                (cx.view.table.level >= Level::KEPT_READS).then(|| Origin::new(cx.view.me, request_id.sink));
+            encoded.add_trailer(epoch, origin, chain, &needs.requests);
         }
         let reply_to = ReplyTo::Local(request_id);
         if op.spec.flags.has(Flags::SCRIPT) && cx.view.table.level >= Level::SCRIPT_READS {

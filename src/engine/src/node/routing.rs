@@ -380,6 +380,13 @@ impl Context {
         self.waits.note(parked.reason.name(), self.view.now.mono_us.saturating_sub(parked.since_us));
     }
 
+    /// Whether `reply_to` is another node, whose link has room for a tentative read's reply of this length.
+    #[inline]
+    pub(crate) fn has_room_for(&self, reply_to: ReplyTo, reply_bytes: usize) -> bool {
+        let ReplyTo::Node(node, _) = reply_to else { return false };
+        self.peers.get(node).is_none_or(|peer| peer.takes_tentative(reply_bytes))
+    }
+
     pub(crate) fn answer(&mut self, reply_to: ReplyTo, outcome: ForwardOutcome, reply: &[u8]) {
         match reply_to {
             ReplyTo::Local(request_id) => self.queues.complete(request_id, ReplyBytes::from_slice(reply)),

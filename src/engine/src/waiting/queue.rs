@@ -1,8 +1,12 @@
 //! A queue of waiting operations with its indexes. A failover can leave a million operations waiting, so timers,
 //! cancellations and statistics visit only the operations that they concern.
 
-use super::{ByReceiver, Gone, Parked, ReplyTo, WaitReason};
+use super::turns::{Turn, Turns};
+use super::{ByReceiver, Footprint, Gone, Parked, ReplyTo, WaitReason};
+use crate::context::NodeView;
+use crate::partition::primary::Rank;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 /// The place of an operation in its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -13,7 +17,7 @@ impl Place {
     const MIDDLE: Place = Place(1 << 63);
 }
 
-/// Operations in their order. Only `insert` and `remove` change the fields.
+/// Operations in their order. Only `insert` and `take` change the operations and their counts.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     operations: BTreeMap<Place, Parked>,
@@ -25,6 +29,8 @@ pub(crate) struct Queue {
     by_reason: [u32; WaitReason::ALL.len()],
     of_other_nodes: usize,
     for_primary: usize,
+    /// Exists once operations have waited for locks. It covers all operations apart from the latest arrivals.
+    pub turns: Option<Box<Turns>>,
 }
 
 impl Queue {
@@ -79,6 +85,11 @@ impl Queue {
     }
 
     pub(super) fn remove(&mut self, place: Place) -> Option<Parked> {
+        self.turns.iter_mut().for_each(|turns| turns.remove(place));
+        self.take(place)
+    }
+
+    fn take(&mut self, place: Place) -> Option<Parked> {
         let parked: Parked = self.operations.remove(&place)?;
         self.deadlines.remove(&(parked.deadline_us, place));
         self.blocking.remove(parked.reply_to, place);
@@ -97,6 +108,7 @@ impl Queue {
 
     pub(super) fn push_front(&mut self, parked: Parked) {
         let place = self.operations.first_key_value().map_or(Place::MIDDLE, |(first, _)| Place(first.0 - 1));
+        self.turns = None;
         self.insert(place, parked);
     }
 
@@ -113,6 +125,42 @@ impl Queue {
         let expired = self.deadlines.first().filter(|&&(deadline_us, _)| deadline_us <= now_us);
         let place: Place = *expired.map(|(_, place)| place).or(self.releasing.first())?;
         self.remove(place)
+    }
+
+    /// Whether the operations take turns (`turns.rs`), because some of them have waited for locks.
+    pub fn is_contended(&self) -> bool {
+        self.turns.is_some() || self.count(WaitReason::Lock) > 0
+    }
+
+    /// Gives turns to the operations that have none. `holder` is the latest rank that holds a lock in the partition. Removes and
+    /// returns each `PREPARE` that a later attempt has replaced.
+    pub fn give_turns(&mut self, view: &NodeView, holder: Rank) -> Vec<Parked> {
+        let turns: &mut Turns = self.turns.get_or_insert_default();
+        let start: Bound<Place> = turns.last_place().map_or(Bound::Unbounded, Bound::Excluded);
+        let mut outdated: Vec<Place> = Vec::new();
+        for (&place, parked) in self.operations.range((start, Bound::Unbounded)) {
+            if let Some(earlier) = turns.insert(place, Footprint::of(parked, view), holder) {
+                turns.remove(earlier);
+                outdated.push(earlier);
+            }
+        }
+        outdated.into_iter().filter_map(|place| self.take(place)).collect()
+    }
+
+    /// Passes the operation with this turn to `run`. If `run` returns the operation, the operation keeps its turn, and this returns
+    /// the reason for which it waits.
+    pub fn take_turn(
+        &mut self,
+        turn: Turn,
+        run: impl FnOnce(Parked) -> Option<Parked>,
+    ) -> Option<WaitReason> {
+        let Some(parked) = self.take(turn.place).and_then(run) else {
+            self.remove(turn.place);
+            return None;
+        };
+        let reason: WaitReason = parked.reason;
+        self.insert(turn.place, parked);
+        Some(reason)
     }
 
     /// Removes the operations of blocking commands whose requesters are gone.

@@ -27,13 +27,14 @@ use std::collections::VecDeque;
 
 /// The token of these clients' timer, and the sink of their calls.
 pub(super) const TOKEN: u64 = 1 << 61;
-const CLIENTS: usize = 4;
+const CLIENTS: usize = 8;
+/// The usual load, and one of wide transactions that overlap.
+const SHAPES: [Shape; 2] =
+    [Shape { clients: 4, keys: 6, width_max: 4 }, Shape { clients: 8, keys: 24, width_max: 16 }];
 /// The id of the first of these clients in exactly-once tags.
 const FIRST_CLIENT: u64 = 1_000;
 /// One of this many runs has transactions, which make a run slower.
 const RUNS_PER_USE: u64 = 2;
-/// The number of keys that are in use at a time.
-const KEYS: u64 = 6;
 /// Clients switch to new keys after this time, which keeps the values short.
 const WINDOW_US: u64 = 10_000_000;
 /// The longest pause between two bursts of requests.
@@ -42,6 +43,16 @@ const TOKEN_LISTS: u64 = 3;
 const TOKENS: usize = 5;
 /// How often an exactly-once call is sent before it is left in doubt.
 const ATTEMPTS_MAX: u32 = 5;
+
+/// The load of one run.
+#[derive(Clone, Copy, Debug)]
+struct Shape {
+    clients: u64,
+    /// The number of keys that are in use at a time.
+    keys: u64,
+    /// The most keys of one transaction.
+    width_max: u64,
+}
 
 /// An exactly-once call.
 #[derive(Debug)]
@@ -71,6 +82,7 @@ struct Client {
 #[derive(Debug)]
 pub(crate) struct Transactions {
     random: Random,
+    shape: Shape,
     clients: [Client; CLIENTS],
     connections: Connections,
     calls: SmallMap<NodeId, Calls>,
@@ -91,7 +103,18 @@ impl Transactions {
         }
         let (clients, calls, operations, ledger) = Default::default();
         let connections = Connections::of_set(1);
-        Transactions { random, clients, connections, calls, operations, ledger, number: 0, audit: None }
+        let shape: Shape = SHAPES[usize::from(random.below(3) == 0)];
+        Transactions {
+            random,
+            shape,
+            clients,
+            connections,
+            calls,
+            operations,
+            ledger,
+            number: 0,
+            audit: None,
+        }
     }
 
     /// Whether a reply is for these clients.
@@ -130,7 +153,7 @@ impl Transactions {
         let is_burst: bool = self.random.below(3) > 0;
         let pause_us_max: u64 = if is_burst { 3 * cluster.network.config.delay_us_max } else { PAUSE_US_MAX };
         cluster.wake_after(self.random.below(pause_us_max), TOKEN);
-        let index = self.random.below(CLIENTS as u64) as usize;
+        let index = self.random.below(self.shape.clients) as usize;
         if let Some(node) =
             self.pick_node(cluster).filter(|_| !is_stopping && self.clients[index].sent.is_none())
         {
@@ -161,12 +184,13 @@ impl Transactions {
         if self.clients[index].call.is_some() {
             return self.call(cluster, index, node);
         }
-        let mut unused: Vec<u64> = (0..KEYS).collect();
+        let mut unused: Vec<u64> = (0..self.shape.keys).collect();
         let mut key = |random: &mut Random| {
             let number: u64 = unused.swap_remove(random.below(unused.len() as u64) as usize);
             cluster.evictions.unevicted(&format!("appended-{}-{number}", now_us / WINDOW_US))
         };
-        let keys: Vec<String> = (0..self.random.between(1, 4)).map(|_| key(&mut self.random)).collect();
+        let keys: Vec<String> =
+            (0..self.random.between(1, self.shape.width_max)).map(|_| key(&mut self.random)).collect();
         let commands: Vec<Command> = keys.iter().map(|key| self.command(key.clone())).collect();
         let mut lines: Vec<(String, Awaited)> = Vec::new();
         match self.random.below(12) {

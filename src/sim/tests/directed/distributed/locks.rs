@@ -3,9 +3,9 @@
 use super::{HOP_US, Stage};
 use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::{Mutant, Mutation};
-use ringdove_sim::testing::SECOND_US;
+use ringdove_sim::testing::{SECOND_US, mutated};
 use ringdove_store::EvictionPolicy;
 
 /// How long [`Stage::hold`] keeps keys locked at least.
@@ -49,14 +49,16 @@ impl Stage {
 
 #[test]
 fn transactions_neither_deadlock_nor_starve_single_commands() {
-    catches(Mutant::LockInAnyOrder, contend);
-    catches(Mutant::ParkCommit, contend);
+    catches(Mutant::NeverGiveWay, |seed, mutation| contend(seed, mutation, Level::NEWEST));
+    for mutant in [Mutant::LockInAnyOrder, Mutant::ParkCommit] {
+        catches(mutant, |seed, mutation| contend(seed, mutation, Level::FORWARD_TAGS));
+    }
 }
 
 /// Transactions name two keys in opposite orders, while single commands use the same keys. Every client repeats its
 /// request, and must never wait much longer than it takes to serve all other clients once.
-fn contend(seed: u64, mutation: Mutation) -> bool {
-    let mut stage = Stage::new(seed, mutation);
+fn contend(seed: u64, mutation: Mutation, level: Level) -> bool {
+    let mut stage = Stage::configured(seed, mutated(mutation), |cluster| cluster.level_max = level);
     let (forward, backward) = ("MULTI; INCR $a; INCR $b; EXEC", "MULTI; INCR $b; INCR $a; EXEC");
     let (a, b, entry): (NodeId, NodeId, NodeId) = (stage.a.primary, stage.b.primary, stage.entry);
     let requests: [(NodeId, &str); 8] = [
@@ -83,7 +85,7 @@ fn contend(seed: u64, mutation: Mutation) -> bool {
             }
         }
     }
-    assert!(stage.cluster.engine(a).stats().transaction_conflicts > 0);
+    assert!(stage.conflicts() > 0);
     stage.finish_transactions();
     true
 }

@@ -1,5 +1,6 @@
 //! Tests transactions and commands on keys of several partitions.
 
+mod contention;
 mod differential;
 mod edges;
 mod failures;

@@ -129,7 +129,7 @@ fn a_command_that_cannot_wait_does_not_overtake() {
     let mut stage = Stage::configured(1, EngineConfig { waiting_max: 8, ..EngineConfig::default() }, |_| {});
     stage.hold("MULTI; INCR $a; INCR $b; EXEC");
     for _ in 0..7 {
-        stage.cluster.send(stage.b.primary, "GET $b");
+        stage.cluster.send(stage.b.primary, "MGET $b {$b}log");
     }
     let client: ConnectionId = stage.cluster.send(stage.b.follower, "APPEND {$b}log 1; APPEND {$b}log 2");
     stage.cluster.pass(10 * SECOND_US);

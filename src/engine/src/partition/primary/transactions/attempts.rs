@@ -1,9 +1,11 @@
 //! The coordinator until its decision: it collects the votes of the participants, in one or more *attempts*.
 //!
-//! The first attempt asks all participants at once. Only the highest of them may wait for locks, and the others fail
-//! instead. After such a conflict, the next attempt asks one participant after the other in ascending order, and each may
-//! wait. An attempt that fails for any other reason releases its locks, and the next one begins once the partition that
-//! failed has answered a probe. An unavailable partition therefore does not keep keys of other partitions locked.
+//! An attempt asks all participants at once, and each of them may wait for locks (`ranks.rs`). An attempt that fails for any other
+//! reason releases its locks, and the next one begins once the partition that failed has answered a probe. An unavailable partition
+//! therefore does not keep keys of other partitions locked.
+//!
+//! In a transaction without a rank, only the highest participant of the first attempt may wait for locks, and the others fail instead.
+//! The next attempt asks one participant after the other in ascending order, and each may wait.
 //!
 //! An attempt also fails if its executor turns out to be a bad choice, or if a flush has reached only some of its partitions.
 
@@ -11,7 +13,7 @@ use super::delays::{Delay, Extension};
 use super::entries::{self, Kind, Participants};
 use super::rounds::{Round, Rounds};
 use super::step::{self, Pass, Sender, Step, Terms, TransactionId, Vote};
-use super::{AGAIN_US, Awaited, Coordinator, PATIENCE_US, error_reply};
+use super::{AGAIN_US, Awaited, Coordinator, PATIENCE_US, Rank, error_reply};
 use crate::context::{LaneState, Refusal};
 use crate::partition::primary::replies::deliver;
 use crate::partition::primary::{Asked, Context, Executed, Primary};
@@ -42,8 +44,10 @@ pub(super) struct Attempt {
     has_terms: bool,
     executor: Executor,
     plan: Plan,
-    /// Whether the participants are asked one after the other.
-    is_sequential: bool,
+    /// `None` below [`Level::RANKED_LOCKS`].
+    rank: Option<Rank>,
+    /// Whether an earlier attempt has failed.
+    has_failed: bool,
     rounds: Rounds,
     /// When the attempt begins, if it waits for a flush to reach all partitions.
     begins_us: Option<u64>,
@@ -64,7 +68,30 @@ impl Attempt {
 
     /// Releases the locks of the attempt, and forgets its votes.
     fn abort(&mut self, lane: &mut LaneState, id: TransactionId) {
-        (0..std::mem::take(&mut self.rounds).asked).for_each(|index| self.sender(id, index).abort(lane));
+        self.holders(id).for_each(|holder| holder.abort(lane));
+        self.rounds = Rounds::default();
+    }
+
+    /// The participants that may hold locks.
+    fn holders(&self, id: TransactionId) -> impl Iterator<Item = Sender> {
+        (0..self.rounds.asked).map(move |index| self.sender(id, index))
+    }
+
+    /// How long a `PREPARE` may wait.
+    fn patience_us(&self, lane: &LaneState, index: usize, pass: Pass) -> u64 {
+        let time_left_us: u64 = self.time_left_us(lane);
+        let is_highest: bool =
+            index + 1 == self.rounds.asked || lane.view.config.mutation.is(Mutant::LockInAnyOrder);
+        match self.rank {
+            // A repetition has its locks already, so it only waits for other causes, such as a busy lane.
+            _ if pass == Pass::Repeat => time_left_us.min(PATIENCE_US),
+            // The refusal arrives in time to tell the client the reason.
+            Some(_) => (time_left_us / 2).min(PATIENCE_US),
+            None if !is_highest => 0,
+            // The transaction holds no locks yet.
+            None if index == 0 => time_left_us,
+            None => time_left_us.min(PATIENCE_US),
+        }
     }
 
     /// Plans the transaction again, because the participant with this index has values of `bytes` that it does not lend.
@@ -219,7 +246,8 @@ impl Coordinator {
             has_terms,
             executor,
             plan,
-            is_sequential: false,
+            rank: None,
+            has_failed: false,
             rounds: Rounds::default(),
             begins_us: None,
             pause_us: AGAIN_US / 64,
@@ -240,7 +268,11 @@ impl Coordinator {
     /// Begins an attempt under a new id, so that the late steps of earlier attempts cannot affect it.
     fn start_attempt(&mut self, cx: &mut Context<'_>, mut attempt: Attempt) {
         let id: TransactionId = self.new_transaction(cx);
-        attempt.rounds = Rounds::new(&attempt.plan, attempt.is_sequential, cx.lane.view.now.wall_ms);
+        if attempt.rank.is_none() && attempt.has_terms && cx.lane.view.table.level >= Level::RANKED_LOCKS {
+            attempt.rank = Some(Rank::new(cx.lane));
+        }
+        let is_sequential: bool = attempt.has_failed && attempt.rank.is_none();
+        attempt.rounds = Rounds::new(&attempt.plan, is_sequential, cx.lane.view.now.wall_ms);
         let first: Round = attempt.rounds.next(&attempt.plan).unwrap_or_default();
         self.ask_participants(cx, id, attempt, first);
     }
@@ -249,22 +281,15 @@ impl Coordinator {
     fn ask_participants(&mut self, cx: &mut Context<'_>, id: TransactionId, attempt: Attempt, round: Round) {
         let Attempt { plan, rounds, .. } = &attempt;
         for (index, pass) in round {
-            // A repetition has its locks already, so it only waits for other causes, such as a busy lane.
-            let may_wait: bool =
-                index + 1 == rounds.asked || cx.lane.view.config.mutation.is(Mutant::LockInAnyOrder);
-            let patience_us: u64 = match may_wait || pass == Pass::Repeat {
-                // The transaction holds no locks yet.
-                true if index == 0 && pass != Pass::Repeat => attempt.time_left_us(cx.lane),
-                true => attempt.time_left_us(cx.lane).min(PATIENCE_US),
-                false => 0,
-            };
+            let patience_us: u64 = attempt.patience_us(cx.lane, index, pass);
             let borrowed: &[u8] =
                 if index == plan.executor && pass != Pass::LockOnly { &rounds.borrowed } else { &[] };
             let sender: Sender = attempt.sender(id, index);
             let terms: Option<Terms> = attempt.has_terms.then_some(Terms { pass, time_ms: rounds.time_ms });
-            let (request, prepare) = (&plan.fragments[index].request, (attempt.places, terms, borrowed));
+            let (request, prepare) =
+                (&plan.fragments[index].request, (attempt.places, terms, attempt.rank, borrowed));
             let call: StepId = sender.prepare(cx, request, prepare, attempt.proto, patience_us);
-            self.calls.insert(call, (id, Awaited::Vote(sender.to, index, sender.is_read)));
+            self.calls.insert(call, (id, Awaited::Vote(sender.to, (index, pass), sender.is_read)));
         }
         self.keep(id, attempt);
     }
@@ -278,7 +303,7 @@ impl Coordinator {
         &mut self,
         cx: &mut Context<'_>,
         from: Sender,
-        index: usize,
+        (index, pass): (usize, Pass),
         reply: &ReplyBytes,
     ) -> Option<Attempt> {
         let id: TransactionId = from.id;
@@ -290,7 +315,18 @@ impl Coordinator {
             return None;
         };
         let proto: Proto = attempt.proto;
+        let is_waiting: bool = attempt.rank.is_some()
+            && pass != Pass::Repeat
+            && matches!(reply.outcome(), OpOutcome::NotRun(kind) if WaitReason::decode(kind, reply) == WaitReason::Lock);
         match Vote::parse(reply) {
+            // The attempt ends before its locks count as stuck.
+            _ if is_waiting && attempt.time_left_us(cx.lane) < AGAIN_US => {
+                give_up(cx, id, attempt, WaitReason::Lock)
+            }
+            _ if is_waiting => {
+                attempt.client.reason = WaitReason::Lock;
+                self.ask_participants(cx, id, attempt, vec![(index, pass)]);
+            }
             _ if reply.outcome() != OpOutcome::Answered => self.retry(cx, (id, attempt), index, reply),
             Some((Vote::Lost, _)) => self.retry(cx, (id, attempt), index, reply),
             Some((Vote::Swapped, _)) => hand_over(cx.lane, id, attempt),
@@ -348,6 +384,19 @@ impl Coordinator {
         None
     }
 
+    /// Replaces an attempt by a new one, unless it has all its locks. Each `PREPARE` of the new attempt precedes the `ABORT` of the old
+    /// one, so that no younger transaction gets a lock in between.
+    pub(super) fn give_way(&mut self, cx: &mut Context<'_>, id: TransactionId) {
+        let Some((_, attempt)) = self.attempts.extract_if(id..=id, |_, it| !it.rounds.has_final_time).next()
+        else {
+            return;
+        };
+        cx.lane.stats.transaction_conflicts += 1;
+        let holders: Vec<Sender> = attempt.holders(id).collect();
+        self.start_attempt(cx, attempt);
+        holders.into_iter().for_each(|holder| holder.abort(cx.lane));
+    }
+
     /// Handles the answer to `RELEASE` of the participant with this index.
     pub(super) fn release_answered(
         &mut self,
@@ -379,12 +428,12 @@ impl Coordinator {
     ) {
         cx.lane.stats.transaction_conflicts += 1;
         attempt.abort(cx.lane, id);
-        let was_parallel: bool = !std::mem::replace(&mut attempt.is_sequential, true);
+        let was_impatient: bool = !std::mem::replace(&mut attempt.has_failed, true) && attempt.rank.is_none();
         if let OpOutcome::NotRun(kind) = reply.outcome() {
             attempt.client.reason = WaitReason::decode(kind, reply);
         }
         match reply.outcome() {
-            OpOutcome::NotRun(Unavailable::TryAgain) if was_parallel => {
+            OpOutcome::NotRun(Unavailable::TryAgain) if was_impatient => {
                 return self.start_attempt(cx, attempt);
             }
             // The partition has waited for replicas already, or a write that it cannot commit affects the keys.

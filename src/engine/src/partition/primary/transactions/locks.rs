@@ -7,11 +7,11 @@
 //! The locks of a transaction that only reads are not stored. They may be lost at any time, so the coordinator checks
 //! that they have lasted.
 
+use super::Rank;
 use super::step::TransactionId;
 use crate::partition::{Partition, Role};
 use crate::waiting::{StepId, WaitReason};
 use ringdove_commands::command::distributed::{LockSet, Writer};
-use ringdove_commands::command::{self, Flags};
 use ringdove_commands::op::Op;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::MapId;
@@ -36,6 +36,10 @@ pub(super) struct Held {
     pub notices: Vec<Notice>,
     /// The client, if it tracks keys.
     pub writer: Option<Writer>,
+    /// `None` if the transaction has no rank, or if this primary has rebuilt the locks.
+    pub rank: Option<Rank>,
+    /// Whether the transaction has been asked to give way.
+    pub is_contested: bool,
     /// When this primary took or rebuilt the locks.
     pub since_us: u64,
     /// When to ask the coordinator for the outcome.
@@ -46,7 +50,8 @@ pub(super) struct Held {
     pub is_stuck: bool,
 }
 
-fn name_hash(key: &[u8]) -> u64 {
+/// The hash by which the keys of one name are locked in all maps.
+pub(crate) fn name_hash(key: &[u8]) -> u64 {
     KeyRef::new(MapId(0), key).hash
 }
 
@@ -61,6 +66,11 @@ impl Held {
         let (maps, keys) = all.map(|(map, key)| (map, (name_hash(key), KeyRef::new(map, key).hash))).unzip();
         let (since_us, ask_at_us) = (now_us, now_us + super::AGAIN_US);
         Held { keys, is_whole: set.is_whole, maps, may_change, since_us, ask_at_us, ..Held::default() }
+    }
+
+    /// Whether one of the locks is on a key whose name `is_wanted`.
+    pub fn meets(&self, is_wanted: impl Fn(&u64) -> bool) -> bool {
+        self.is_whole || self.keys.iter().any(|(name, _)| is_wanted(name))
     }
 
     /// The [`KeyRef::hash`] of each locked key, or only `None` if all keys are locked.
@@ -102,31 +112,13 @@ impl LockedKeys {
 
     /// Whether a key is locked.
     pub fn covers(&self, key: &[u8]) -> bool {
-        self.whole > 0 || self.counts.contains_key(&name_hash(key))
+        self.meet(Some([name_hash(key)].into_iter()))
     }
 
-    /// Whether another transaction has to wait for these locks.
-    fn conflict_with(&self, set: &LockSet<'_>) -> bool {
-        (set.is_whole && !self.is_empty()) || set.keys.iter().any(|(_, key)| self.covers(key))
-    }
-
-    /// Whether an ordinary operation has to wait for these locks. An operation that may use keys without naming them,
-    /// such as SCAN or a script, waits for all locks.
-    #[cold]
-    fn hold_up(&self, op: &Op<'_>) -> bool {
-        if self.is_empty() {
-            return false;
-        }
-        let mut keys = op.spec.keys.of(op.args).peekable();
-        match op.spec.flags.has(Flags::TRANSACTION) {
-            true => {
-                command::has_unnamed_keys(op.args)
-                    || command::transaction_keys(op.args).any(|key| self.covers(key))
-            }
-            false => {
-                op.spec.flags.has(Flags::ANY_KEY) || keys.peek().is_none() || keys.any(|key| self.covers(key))
-            }
-        }
+    /// Whether one of these names is locked. `None` stands for all names.
+    fn meet(&self, names: Option<impl Iterator<Item = u64>>) -> bool {
+        let is_locked = |name: u64| self.whole > 0 || self.counts.contains_key(&name);
+        !self.is_empty() && names.is_none_or(|mut names| names.any(is_locked))
     }
 }
 
@@ -173,22 +165,28 @@ impl Locks {
             .then(|| if is_stuck() { WaitReason::StuckLock } else { WaitReason::Lock })
     }
 
-    /// Why an ordinary operation has to wait, if it has to. `is_read` is false if the operation may log a record.
+    /// Why an ordinary operation has to wait, if it has to. `is_read` is false if the operation may log a record. An operation that may
+    /// use keys without naming them, such as SCAN or a script, waits for all locks.
+    #[inline(never)]
     pub(super) fn hold_up(&self, op: &Op<'_>, is_read: bool) -> Option<WaitReason> {
-        self.reason(is_read, |keys| keys.hold_up(op))
+        self.reason(is_read, |keys| keys.meet(op.named_keys().map(|keys| keys.map(name_hash))))
+    }
+
+    /// Like [`Locks::hold_up`], for the names of an operation's keys.
+    pub(super) fn hold_up_names(&self, names: Option<&[u64]>, is_read: bool) -> Option<WaitReason> {
+        self.reason(is_read, |keys| keys.meet(names.map(|names| names.iter().copied())))
     }
 
     /// Why another transaction has to wait, if it has to.
     pub(super) fn conflict_with(&self, set: &LockSet<'_>, is_read: bool) -> Option<WaitReason> {
-        self.reason(is_read, |keys| keys.conflict_with(set))
+        let names = || (!set.is_whole).then(|| set.keys.iter().map(|(_, key)| name_hash(key)));
+        self.reason(is_read, |keys| keys.meet(names()))
     }
 
     /// The transactions that only read, and that have locked a key of `set`.
     pub(super) fn readers_of(&self, set: &LockSet<'_>) -> Vec<TransactionId> {
         let names: BTreeSet<u64> = set.keys.iter().map(|(_, key)| name_hash(key)).collect();
-        let meets = |held: &Held| {
-            set.is_whole || held.is_whole || held.keys.iter().any(|(name, _)| names.contains(name))
-        };
+        let meets = |held: &Held| set.is_whole || held.meets(|name| names.contains(name));
         self.held.iter().filter(|(_, held)| held.token.is_some() && meets(held)).map(|(&id, _)| id).collect()
     }
 

@@ -17,12 +17,13 @@
 //! A transaction that only reads stores nothing. Its participants keep its locks in memory, and `RELEASE` takes the place of
 //! `COMMIT`: the client is answered once every participant has confirmed, under its leases, that it has kept the locks.
 //!
-//! **Invariant:** a transaction only waits for locks in a partition if it holds none in a higher partition. Operations
-//! wait in the order of their arrival, so transactions neither deadlock nor starve other operations.
+//! **Invariant:** a transaction only keeps waiting for older transactions, so transactions neither deadlock nor starve. Below level 7,
+//! a transaction has no rank, and only waits for locks in a partition if it holds none in a higher partition.
 //!
 //! - `step.rs`: the steps and their answers.
 //! - `entries.rs`: the state that a partition stores in [`MapId::TRANSACTIONS`].
 //! - `locks.rs`: the locks of the prepared transactions.
+//! - `ranks.rs`: the order in which transactions get their locks.
 //! - `participant.rs`: `PREPARE`, `COMMIT` and `ABORT`, and asking for the outcome.
 //! - `trials.rs`: running a participant's commands without changing anything.
 //! - `rounds.rs`: the order in which one attempt asks the participants, and the evaluation of their votes.
@@ -36,6 +37,7 @@ mod delays;
 mod entries;
 mod locks;
 mod participant;
+mod ranks;
 mod rounds;
 mod step;
 mod trials;
@@ -45,7 +47,9 @@ pub(super) use entries::{APPLIED_KEY, PROGRESS_KEY, RESUME_KEY, SINGLE_KEYS};
 pub use entries::{PendingTransactions, is_transaction_entry};
 pub use locks::LockFigures;
 pub(super) use locks::Locks;
+pub(crate) use locks::name_hash;
 pub(super) use participant::Participant;
+pub(crate) use ranks::{Rank, leaves_outage, locks_of_step};
 pub use step::TransactionId;
 pub(super) use step::vote_to_start_again;
 pub(crate) use step::{NEVER_RUNS, settling_step};
@@ -68,9 +72,10 @@ use ringdove_core::mutants::Mutant;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::small_map::SmallMap;
 use std::collections::BTreeMap;
-use step::{Sender, Step};
+use step::{Pass, Sender, Step};
 
-/// How long a participant waits for locks while the transaction holds locks in other partitions.
+/// How long a `PREPARE` waits while the transaction holds locks in other partitions. If it has a rank and has only waited for locks, it
+/// is then sent again.
 const PATIENCE_US: u64 = 1_000_000;
 
 /// The pause before a failed step is sent again, and before a participant asks for the outcome of a transaction.
@@ -90,8 +95,8 @@ pub(super) struct Coordinator {
 /// What the answer to a step means to the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaited {
-    /// The vote of this participant, whose fragment has this index. The flag is true if the transaction only reads.
-    Vote(PartitionId, usize, bool),
+    /// The vote of this participant, whose fragment has this index, in this pass. The flag is true if the transaction only reads.
+    Vote(PartitionId, (usize, Pass), bool),
     /// A participant has kept the locks of a transaction that only reads. Its fragment has this index.
     Release(usize),
     /// The partition that made an attempt fail can run operations again.
@@ -133,9 +138,9 @@ impl Partition {
         }
         let coordinator: &mut Coordinator = &mut primary.coordinator;
         match coordinator.calls.remove(&call) {
-            Some((id, Awaited::Vote(to, index, is_read))) => {
+            Some((id, Awaited::Vote(to, asked, is_read))) => {
                 if let Some(attempt) =
-                    coordinator.count_vote(&mut cx, Sender { id, is_read, to }, index, reply)
+                    coordinator.count_vote(&mut cx, Sender { id, is_read, to }, asked, reply)
                 {
                     primary.decide(&mut cx, id, attempt);
                 }
@@ -232,7 +237,12 @@ impl Primary {
             }
             Some(Step::Commit { id, changes }) => self.commit_or_abort(cx, asked, id, Some(changes)),
             Some(Step::Abort { id }) => self.commit_or_abort(cx, asked, id, None),
-            Some(Step::Outcome { id }) => self.report_outcome(cx, asked, id),
+            Some(Step::Outcome { id, is_contested }) => {
+                if is_contested {
+                    self.coordinator.give_way(cx, id);
+                }
+                self.report_outcome(cx, asked, id)
+            }
             Some(Step::Probe) => self.conclude_read(cx, asked, &LockSet::default(), step::DONE),
             Some(Step::Settle) => self.answer_retry(cx, &mut asked).unwrap_or_else(|| {
                 asked.out.extend_from_slice(NEVER_RUNS);

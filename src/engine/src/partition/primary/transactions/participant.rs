@@ -4,16 +4,21 @@ use super::entries::{self, Kind};
 use super::locks::{Held, Locks};
 use super::step::{self, Facts, Pass, Prepare, Sender, TransactionId, Vote};
 use super::trials::{NoTrial, time_of_trial};
-use super::{AGAIN_US, blame_replicas, error_reply};
+use super::{AGAIN_US, Rank, blame_replicas, error_reply};
 use crate::partition::RecordWork;
 use crate::partition::primary::{Asked, Blocked, Context, Executed, Followers, Primary};
 use crate::waiting::{StepId, WaitReason};
 use ringdove_commands::command::distributed::{FlushMark, Form, LockSet, Request, Trial, WrittenKeys};
 use ringdove_commands::op::{Op, ReplyBytes};
+use ringdove_core::ids::Level;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::notifications::Notice;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_store::{Keyspace, record};
+
+/// The pause before a participant asks again for the outcome of a transaction that is pending. Such a transaction usually waits for
+/// other locks, and may hold locks in hundreds of partitions.
+const PENDING_US: u64 = 500_000;
 
 pub(super) fn apply(keys: &mut Keyspace<'_>, records: &[u8]) {
     record::effects(records).for_each(|effect| keys.apply_stored(effect));
@@ -96,7 +101,7 @@ impl Participant {
         let mut stuck: Vec<TransactionId> = Vec::new();
         for (&id, held) in &mut locks.held {
             if held.asking.is_none() && now_us >= held.ask_at_us {
-                held.asking = Some(Sender { id, is_read: held.token.is_some(), to: id.home }.outcome(cx));
+                ask_for_outcome(cx, id, held);
             }
             stuck.extend(
                 (!held.is_stuck && now_us >= held.since_us + cx.lane.view.config.op_timeout_us).then_some(id),
@@ -117,11 +122,27 @@ impl Participant {
         }
     }
 
+    /// Asks the transactions that are younger than `rank`, and have locked one of these names, to give way. A transaction whose rank is
+    /// unknown counts as younger.
+    pub(super) fn ask_to_give_way(&mut self, cx: &mut Context<'_>, names: Option<&[u64]>, rank: Rank) {
+        let locks = self.locks.iter_mut().filter(|_| cx.lane.view.table.level >= Level::RANKED_LOCKS);
+        let is_younger = |held: &Held| !held.is_contested && held.rank.is_none_or(|own| own > rank);
+        let younger: Vec<_> =
+            locks.flat_map(|locks| &mut locks.held).filter(|(_, held)| is_younger(held)).collect();
+        for (&id, held) in younger {
+            if names.is_none_or(|names| held.meets(|name| names.binary_search(name).is_ok())) {
+                held.is_contested = true;
+                ask_for_outcome(cx, id, held);
+            }
+        }
+    }
+
     /// Handles the answer to `OUTCOME`.
     pub(super) fn outcome_answered(&mut self, cx: &mut Context<'_>, call: StepId, reply: &ReplyBytes) {
         let mut all = self.locks.iter_mut().flat_map(|locks| &mut locks.held);
         let Some((&id, held)) = all.find(|(_, held)| held.asking == Some(call)) else { return };
-        (held.asking, held.ask_at_us) = (None, cx.lane.view.now.mono_us + AGAIN_US);
+        let pause_us: u64 = if **reply == *step::PENDING { PENDING_US } else { AGAIN_US };
+        (held.asking, held.ask_at_us) = (None, cx.lane.view.now.mono_us + pause_us);
         let is_read: bool = held.token.is_some();
         if **reply == *step::ABORTED || (is_read && **reply != *step::PENDING) {
             tracing::debug!(partition = %cx.id, coordinator = %id.home, "the coordinator does not know a transaction; aborting it");
@@ -180,7 +201,7 @@ impl Primary {
         asked: Asked<'_>,
         prepare: &Prepare<'_>,
     ) -> Executed {
-        let &Prepare { id, places, terms, borrowed, words } = prepare;
+        let &Prepare { id, places, terms, rank, borrowed, words } = prepare;
         let (op, no_keys) = (asked.op, LockSet::default());
         if places != cx.lane.view.table.places {
             return self.conclude_read(cx, asked, &no_keys, &Vote::Swapped.to_bytes());
@@ -227,7 +248,7 @@ impl Primary {
         // A first pass that runs twice may have lost its locks in between, so only a repetition keeps the token.
         held.token = is_read
             .then(|| earlier_token.filter(|_| pass == Pass::Repeat).unwrap_or_else(|| cx.lane.random()));
-        held.writer = request.writer;
+        (held.writer, held.rank) = (request.writer, rank);
         if is_read {
             held.notices = std::mem::take(&mut trial.own.notices);
         } else if pass == Pass::Repeat && held.may_change && !was_changing {
@@ -326,6 +347,11 @@ impl Primary {
         self.participant.unlock(cx, id, self.blocked.as_deref_mut().filter(|_| wakes));
         executed
     }
+}
+
+fn ask_for_outcome(cx: &mut Context<'_>, id: TransactionId, held: &mut Held) {
+    held.asking =
+        Some(Sender { id, is_read: held.token.is_some(), to: id.home }.outcome(cx, held.is_contested));
 }
 
 /// Queues notices until the records that have been logged so far are committed.

@@ -45,8 +45,8 @@ pub(super) struct Rounds {
     pub borrowed: Vec<u8>,
     votes: Vec<Option<Ballot>>,
     vote_bytes: usize,
-    /// Whether the participants have been told the time of the transaction.
-    has_final_time: bool,
+    /// Whether the time of the transaction is known, which implies that the attempt has all its locks.
+    pub has_final_time: bool,
 }
 
 fn has_lenders(plan: &Plan) -> bool {

@@ -1,7 +1,7 @@
 //! The steps of the commit protocol, which are encoded as the arguments of `RD.TX`, and their answers.
 
-use super::Coordinator;
 use super::entries::encode_changes;
+use super::{Coordinator, Rank};
 use crate::context::LaneState;
 use crate::partition::primary::Context;
 use crate::waiting::{Parked, StepId, WaitReason};
@@ -63,11 +63,11 @@ pub(super) enum Step<'a> {
     Commit { id: TransactionId, changes: &'a [u8] },
     /// Drops the prepared changes.
     Abort { id: TransactionId },
-    /// Asks the coordinator whether a transaction has aborted.
-    Outcome { id: TransactionId },
+    /// Asks the coordinator whether a transaction has aborted. If its locks are contested, the transaction gives way first.
+    Outcome { id: TransactionId, is_contested: bool },
     /// Releases the locks of a transaction that only reads, and confirms that they are still those of this token.
     Release { id: TransactionId, token: u64 },
-    /// Does nothing, once the partition can run the transaction and the earlier operations have run.
+    /// Does nothing, once the partition can run operations.
     Probe,
     /// Takes the place of the exactly-once write whose tag it has. Its answer is the stored reply of that write, or else
     /// [`NEVER_RUNS`], which is then stored instead. Nodes send it from level 6 on.
@@ -88,6 +88,8 @@ pub(super) struct Prepare<'a> {
     pub places: DatabaseMaps,
     /// `None` below [`Level::TRANSACTION_TERMS`](ringdove_core::ids::Level::TRANSACTION_TERMS).
     pub terms: Option<Terms>,
+    /// `None` below [`Level::RANKED_LOCKS`](ringdove_core::ids::Level::RANKED_LOCKS).
+    pub rank: Option<Rank>,
     /// The values that other participants have lent, as records.
     pub borrowed: &'a [u8],
     pub words: &'a [&'a [u8]],
@@ -147,12 +149,15 @@ impl<'a> Step<'a> {
             [b"RUN", form, ref words @ ..] => Step::Run { form: Form::parse(form)?, words },
             [b"PREPARE", head, borrowed, ref words @ ..] => {
                 let ((id, places), terms) = postcard::take_from_bytes(head).ok()?;
-                let terms: Option<Terms> = postcard::from_bytes(terms).ok();
-                Step::Prepare(Prepare { id, places, terms, borrowed, words })
+                let (terms, rank): (Option<Terms>, Option<&[u8]>) =
+                    postcard::take_from_bytes(terms).ok().unzip();
+                let rank: Option<Rank> = rank.and_then(|bytes| postcard::from_bytes(bytes).ok());
+                Step::Prepare(Prepare { id, places, terms, rank, borrowed, words })
             }
             [b"COMMIT", head, changes] => Step::Commit { id: id(head)?, changes },
             [b"ABORT", head] => Step::Abort { id: id(head)? },
-            [b"OUTCOME", head] => Step::Outcome { id: id(head)? },
+            [b"OUTCOME", head] => Step::Outcome { id: id(head)?, is_contested: false },
+            [b"GIVEWAY", head] => Step::Outcome { id: id(head)?, is_contested: true },
             [b"RELEASE", head] => {
                 postcard::from_bytes(head).map(|(id, token)| Step::Release { id, token }).ok()?
             }
@@ -178,14 +183,15 @@ impl Sender {
         self,
         cx: &mut Context<'_>,
         request: &RequestWriter,
-        prepare: (DatabaseMaps, Option<Terms>, &[u8]),
+        prepare: (DatabaseMaps, Option<Terms>, Option<Rank>, &[u8]),
         proto: Proto,
         patience_us: u64,
     ) -> StepId {
-        let (call, (places, terms, borrowed)) = (cx.new_step_id(), prepare);
-        let head: Vec<u8> = match terms {
-            Some(terms) => encode(&(self.id, places, terms)),
-            None => encode(&(self.id, places)),
+        let (call, (places, terms, rank, borrowed)) = (cx.new_step_id(), prepare);
+        let head: Vec<u8> = match (terms, rank) {
+            (Some(terms), Some(rank)) => encode(&(self.id, places, terms, rank)),
+            (Some(terms), None) => encode(&(self.id, places, terms)),
+            (None, _) => encode(&(self.id, places)),
         };
         let overtakes: bool = terms.is_some_and(|terms| terms.pass == Pass::Repeat);
         request.with_words(&[b"PREPARE", &head, borrowed], |words| {
@@ -211,9 +217,9 @@ impl Sender {
         self.send_ahead(cx, &[b"RELEASE", &encode(&(self.id, token))])
     }
 
-    /// Sends `OUTCOME`.
-    pub fn outcome(self, cx: &mut Context<'_>) -> StepId {
-        self.send_ahead(cx, &[b"OUTCOME", &encode(&self.id)])
+    /// Sends `OUTCOME`, or `GIVEWAY` if the transaction's locks are contested.
+    pub fn outcome(self, cx: &mut Context<'_>, is_contested: bool) -> StepId {
+        self.send_ahead(cx, &[if is_contested { b"GIVEWAY" } else { b"OUTCOME" }, &encode(&self.id)])
     }
 
     /// Sends `ABORT`, and ignores the answer. If the step is lost, the participant asks for the outcome.
