@@ -1,9 +1,9 @@
 //! The node's side of flow control: the sum of all clients' charges, and the clients that wait for room.
 //!
 //! The bytes of each client are in one [`Pool`]. Three quarters of the budget form the *main* pool, in which clients get their turns
-//! in the order of their arrival. Before each turn of the oldest client, much smaller commands may overtake it until they add up to its
-//! size. The last quarter is a *reserve* for the waiting client with the smallest demand, which has to leave as much free as it takes.
-//! Large commands therefore never use up the room for small ones.
+//! in the order of their arrival. Before each turn of the oldest client, commands of at most half the largest size go first, until they
+//! add up to that client's size. The last quarter is a *reserve* for the waiting client with the smallest demand, which has to leave as much
+//! free as it takes. Large commands therefore never use up the room for small ones.
 //!
 //! A client that has made no progress for [`SLOW_US`] moves out of both pools, as far as the pools for such clients have room. Once
 //! overdue commands hold half a budget, the commands for their partitions are *held*: they get no turn, and keep their places.
@@ -426,20 +426,17 @@ impl Ledger {
 
     /// The waiting client for which there is room.
     fn next_turn(&self) -> Option<(AccountId, Turn)> {
-        let (&(place, oldest), first) = (self.by_arrival.first()?, self.by_size.first()?);
+        let &(place, oldest) = self.by_arrival.first()?;
+        let (first, last): (&Rank, &Rank) = (self.by_size.first()?, self.by_size.last()?);
         let main: usize = self.bytes(Pool::Main);
         if self.room() > 0 || main - self.unbegun <= self.limit / 4 {
-            let ahead: &Demand = &self.accounts.get(&oldest.0)?.demand;
-            let large: usize = ahead.size().max(if ahead.is_open_ended { self.limit } else { 0 });
+            // An open-ended command may have any length.
+            let large: usize = if last.is_open_ended { last.size.max(self.limit) } else { last.size };
             let overtakes: bool = place != FRONT
                 && !first.is_open_ended
                 && 2 * first.size <= large
-                && self.overtaken < ahead.size();
-            return Some(if overtakes && first.id != oldest {
-                (first.id, Turn::Overtaking)
-            } else {
-                (oldest, Turn::Oldest)
-            });
+                && self.overtaken < self.accounts[&oldest.0].demand.size();
+            return Some(if overtakes { (first.id, Turn::Overtaking) } else { (oldest, Turn::Oldest) });
         }
         let open_ended: Option<&Rank> = self.by_size.range(Rank::FIRST_OPEN_ENDED..).next();
         let smallest: &Rank = open_ended.filter(|rank| rank.size < first.size).unwrap_or(first);

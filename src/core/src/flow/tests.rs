@@ -63,7 +63,7 @@ impl Node {
         at
     }
 
-    /// Answers the commands of these clients every 20 ms, until one of them has begun its last command. Returns the number of the
+    /// Answers the commands of the `others` every 20 ms, until the `awaited` client has begun its last command. Returns the number of
     /// others that have done so meanwhile.
     fn passing(&mut self, others: &[usize], awaited: usize) -> usize {
         let begun = |node: &Node| others.iter().filter(|&&at| node.has_begun(at)).count();
@@ -201,6 +201,21 @@ fn a_command_of_known_length_waits_for_one_command_of_a_burst() {
         }
         assert!(node.peak <= 3 * LIMIT + burst.len() * READ_BYTES, "{}", node.peak);
     }
+}
+
+#[test]
+fn a_small_command_at_the_front_waits_only_once() {
+    let mut node = Node::new();
+    node.ledger = Ledger::new(4 * LIMIT, Buffers::new(0, 0).into());
+    let small = node.upload(3 << 20);
+    node.clients[small].sendable = READ_BYTES;
+    let burst: Vec<usize> = (0..6).map(|_| node.upload(8 << 20)).collect();
+    burst.iter().for_each(|&at| node.clients[at].holdings.input = (8 << 20) - READ_BYTES);
+    node.pass_ms(2);
+    node.clients[small].sendable = usize::MAX;
+    burst.iter().for_each(|&at| node.reply(at));
+    node.pass_ms(200);
+    assert!(node.has_begun(small));
 }
 
 #[test]
