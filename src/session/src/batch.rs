@@ -186,8 +186,7 @@ impl<'a> Batch<'a> {
         };
         self.has_one_key = spec.is_some_and(CommandSpec::has_one_key);
         self.writes |= spec.is_some_and(CommandSpec::is_write);
-        self.only_reads &= spec
-            .is_some_and(|spec| spec.suits_replicas() && matches!(spec.route, Route::Key | Route::PerKey(_)));
+        self.only_reads &= spec.is_some_and(only_reads);
         self.has_collections |= spec.is_some_and(|spec| spec.group.element.is_some());
         spec
     }
@@ -241,6 +240,19 @@ impl Lookups<'_> {
             backend.use_hints(at(next), at(next + 1));
         }
     }
+}
+
+/// Whether a command only reads the keys that it names.
+#[inline(always)]
+pub(crate) fn only_reads(spec: &CommandSpec) -> bool {
+    spec.suits_replicas() && matches!(spec.route, Route::Key | Route::PerKey(_))
+}
+
+/// The name of the command at the front of `input`, without decoding the command. Returns `None` unless the input holds that name.
+pub(crate) fn peek_name(input: &[u8]) -> Option<&[u8]> {
+    // The name is on the third line, after the number of arguments and the length of the name.
+    let mut lines = input.strip_prefix(b"*")?.split_inclusive(|&byte| byte == b'\n');
+    lines.nth(2)?.strip_suffix(b"\r\n")
 }
 
 /// The partition and the hash of a key.

@@ -17,14 +17,15 @@ fn encode(text: &str) -> Vec<u8> {
 
 #[test]
 fn replies_are_the_same_whichever_are_withheld() {
-    const READS: [&str; 5] = ["GET a", "STRLEN a", "GET b", "MGET a b", "LLEN a"];
+    let wide: String = format!("MGET{}", " a b".repeat(40));
+    let reads: [&str; 6] = ["GET a", "STRLEN a", "GET b", "MGET a b", "LLEN a", &wide];
     const OTHERS: [&str; 6] =
         ["APPEND a x", "INCR b", "PING", "CLIENT REPLY SKIP", "MULTI; GET a; EXEC", "SELECT 0"];
     let mut withheld = 0;
     for mut seed in 0..100 {
         let mut below = |count: usize| next_random(&mut seed) as usize % count;
         let input: Vec<u8> = (0..40)
-            .flat_map(|_| encode(if below(5) == 0 { OTHERS[below(6)] } else { READS[below(5)] }))
+            .flat_map(|_| encode(if below(5) == 0 { OTHERS[below(6)] } else { reads[below(6)] }))
             .collect();
         let mut node = TestNode::new(4);
         let mut plain = node.connect();
@@ -49,6 +50,18 @@ fn replies_are_the_same_whichever_are_withheld() {
         assert_eq!(connection.info().received_bytes, input.len() as u64);
     }
     assert!(withheld > 100, "{withheld}");
+}
+
+#[test]
+fn a_read_of_many_keys_is_repeated_unless_a_write_has_arrived_with_it() {
+    let wide: String = format!("MGET{}", " k".repeat(100));
+    for (rest, is_repeated) in [("", true), ("; GET k", true), ("; SET k v", false)] {
+        let mut node = TestNode::new(1);
+        let mut connection = connect(&node);
+        node.deferring = true;
+        connection.receive(&encode(&format!("{wide}{rest}")), &mut node);
+        assert_eq!(connection.may_withhold(node.waiting[0].0, 1 << 30), is_repeated, "{rest}");
+    }
 }
 
 #[test]

@@ -3,8 +3,12 @@
 //! Each client has an [`Estimate`] for each of its commands, which begins as a copy of the node's estimate for that command. A command
 //! that is new to the node is expected to return values like those that the node's clients have written.
 //!
-//! An inherited estimate may be wrong for the client's keys, in either direction. It is therefore charged only up to a limit, and a client
-//! whose replies cannot be withheld begins with few commands at a time.
+//! An inherited estimate may be wrong for the client's keys, in either direction. Until the client has replies of its own, a [`guess`]
+//! therefore bounds the harm:
+//!
+//! - A command whose reply cannot be withheld counts as at least the guess for its client's pace. Each reply halves that length.
+//! - A narrow command is charged at most the guess for [`FEW_VALUES_MAX`] values.
+//! - A wide command is charged the guess if the node has no estimate.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -14,17 +18,15 @@ use std::sync::atomic::Ordering::Relaxed;
 pub const FEW_VALUES_MAX: usize = 8;
 /// The limit on a prediction for a wide command.
 const WIDE_BYTES_MAX: usize = 16 << 20;
-/// The length that is assumed for each value of a wide command while the node has seen no value at all, and the limit on their sum.
-const UNSEEN_VALUE_BYTES: usize = 16 << 10;
-const UNSEEN_BYTES_MAX: usize = 512 << 10;
-/// The limit on the charge for a narrow command to which the client has had no reply yet.
-const INHERITED_BYTES_MAX: usize = 256 << 10;
-/// Such a command counts as at least this long for its client's pace, unless its reply can be withheld. Each reply halves that length.
-const FIRST_PACE_BYTES: u32 = 32 << 10;
 /// The number of the node's estimates. Commands whose names have the same hash share an estimate.
 const SLOTS: usize = 1 << 10;
 /// The node learns from this many of every 256 replies to a client's command, because all threads share its estimates.
-const SAMPLES: u8 = 8;
+const SAMPLES: u64 = 8;
+
+/// The assumed length of this many unknown values. Most guesses are far too high, so several must fit into the budget.
+const fn guess(values: usize) -> usize {
+    (32 << 10) * if values < 64 { values } else { 64 }
+}
 
 /// The length of a reply, or of each value in the reply to a wide command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -94,16 +96,12 @@ impl RecentReplies {
     }
 
     /// The estimate for a command that the node has not seen.
-    fn assumed(&self, returns_data: bool) -> Estimate {
-        self.written.get().filter(|_| returns_data).unwrap_or_default()
+    fn assumed(&self, returns_data: bool) -> Option<Estimate> {
+        self.written.get().filter(|_| returns_data)
     }
 
-    fn estimate(&self, kind: Kind, returns_data: bool) -> Estimate {
-        self.slot(kind).get().unwrap_or_else(|| self.assumed(returns_data))
-    }
-
-    fn has_seen(&self, kind: Kind) -> bool {
-        self.slot(kind).get().or(self.written.get()).is_some()
+    fn estimate(&self, kind: Kind, returns_data: bool) -> Option<Estimate> {
+        self.slot(kind).get().or_else(|| self.assumed(returns_data))
     }
 }
 
@@ -115,19 +113,30 @@ struct Kind {
     is_wide: bool,
 }
 
+impl Kind {
+    /// The estimate that the first reply replaces. The average of many values is no single large value, so it is believed at once.
+    fn first_estimate(self, assumed: Option<Estimate>) -> Estimate {
+        let assumed: Estimate = assumed.unwrap_or_default();
+        if self.is_wide { Estimate { longest: u32::MAX, ..assumed } } else { assumed }
+    }
+}
+
 /// What one client knows of a command.
 #[derive(Clone, Copy, Debug)]
 struct Entry {
     kind: Kind,
     estimate: Estimate,
     returns_data: bool,
-    has_replied: bool,
     /// Whether the latest wide command has replied at once, because the node has its keys.
     is_local: bool,
-    /// See [`FIRST_PACE_BYTES`].
-    pace_bytes: u32,
-    /// The number of replies, which wraps around.
-    replies: u8,
+    replies: u64,
+}
+
+impl Entry {
+    /// Whether the node learns from the next reply.
+    fn is_sampled(&self) -> bool {
+        self.replies % 256 < SAMPLES
+    }
 }
 
 /// The predicted length of a reply.
@@ -174,14 +183,11 @@ impl ReplySizes {
 
     #[inline]
     fn charged(&self, entry: &Entry, values: usize) -> usize {
-        match &self.node {
-            Some(_) if !entry.has_replied && values == 0 => entry.estimate.of(0).min(INHERITED_BYTES_MAX),
+        match self.node.as_ref().filter(|_| entry.replies == 0) {
+            None => entry.estimate.of(values),
+            Some(_) if values == 0 => entry.estimate.of(0).min(guess(FEW_VALUES_MAX)),
             // The node may have learned more while the client has waited.
-            Some(node) if !entry.has_replied && node.has_seen(entry.kind) => {
-                node.estimate(entry.kind, true).of(values)
-            }
-            Some(_) if !entry.has_replied => values.saturating_mul(UNSEEN_VALUE_BYTES).min(UNSEEN_BYTES_MAX),
-            _ => entry.estimate.of(values),
+            Some(node) => node.estimate(entry.kind, true).map_or(guess(values), |it| it.of(values)),
         }
     }
 
@@ -192,13 +198,15 @@ impl ReplySizes {
         let at: usize = self.position(kind).unwrap_or_else(|| self.add(kind, work.returns_data));
         self.entries[at].is_local = false;
         let entry: &Entry = &self.entries[at];
-        if entry.replies < SAMPLES
+        if entry.is_sampled()
             && !entry.returns_data
             && let Some(node) = &self.node
         {
             node.written.note(request_bytes, Estimate::default());
         }
-        let first_pace: usize = if work.is_tentative { 0 } else { entry.pace_bytes as usize };
+        let is_guessed: bool =
+            entry.replies < u64::from(u32::BITS) && entry.returns_data && !work.is_tentative;
+        let first_pace: usize = if is_guessed { guess(work.values.max(1)) >> entry.replies } else { 0 };
         let paced: usize = entry.estimate.of(work.values).max(first_pace);
         (CommandIndex(at as u16), Prediction { charged: self.charged(entry, work.values), paced })
     }
@@ -208,14 +216,13 @@ impl ReplySizes {
     pub fn note(&mut self, index: CommandIndex, reply_bytes: usize, values: usize) {
         let entry: &mut Entry = &mut self.entries[usize::from(index.0)];
         let bytes: usize = reply_bytes.checked_div(values).unwrap_or(reply_bytes);
-        if entry.replies < SAMPLES
+        if entry.is_sampled()
             && let Some(node) = &self.node
         {
-            node.slot(entry.kind).note(bytes, node.assumed(entry.returns_data));
+            node.slot(entry.kind).note(bytes, entry.kind.first_estimate(node.assumed(entry.returns_data)));
         }
-        entry.estimate = entry.estimate.after(bytes, entry.has_replied);
-        (entry.has_replied, entry.replies) = (true, entry.replies.wrapping_add(1));
-        entry.pace_bytes /= 2;
+        entry.estimate = entry.estimate.after(bytes, entry.replies > 0);
+        entry.replies += 1;
     }
 
     #[inline]
@@ -225,18 +232,9 @@ impl ReplySizes {
 
     #[cold]
     fn add(&mut self, kind: Kind, returns_data: bool) -> usize {
-        let known = self.node.as_ref().map(|node| node.estimate(kind, returns_data));
-        let (estimate, pace_bytes) =
-            (known.unwrap_or_default(), if returns_data { FIRST_PACE_BYTES } else { 0 });
-        self.entries.push(Entry {
-            kind,
-            estimate,
-            returns_data,
-            has_replied: false,
-            is_local: false,
-            pace_bytes,
-            replies: 0,
-        });
+        let estimate =
+            kind.first_estimate(self.node.as_ref().and_then(|node| node.estimate(kind, returns_data)));
+        self.entries.push(Entry { kind, estimate, returns_data, is_local: false, replies: 0 });
         self.entries.len() - 1
     }
 }

@@ -386,6 +386,18 @@ fn a_wide_command_is_predicted_from_its_values() {
 }
 
 #[test]
+fn a_first_wide_command_is_paced_for_each_value_and_its_reply_is_believed() {
+    let ledger = Ledger::new(LIMIT, Default::default());
+    let work = Work { name: "mget", values: 64, returns_data: true, ..Work::default() };
+    let (mut first, mut second) = (ledger.meter(), ledger.meter());
+    let charge = first.charge_work(100, work);
+    assert_eq!(first.expected_bytes(), 2 << 20);
+    first.release(charge, 6_400_000);
+    second.charge_work(100, work);
+    assert_eq!(second.expected_bytes(), 6_400_000);
+}
+
+#[test]
 fn slow_uploads_hold_little_more_than_is_set_aside() {
     let (mut node, mut peak) = (Node::new(), 0);
     node.ledger = Ledger::new(4 * LIMIT, Buffers::new(0, 0).into());
@@ -438,7 +450,7 @@ fn a_wide_command_is_charged_on_a_new_node_unless_the_node_has_had_its_keys() {
     let mut meter = Ledger::new(LIMIT, Default::default()).meter();
     let admitted = [0, LIMIT, 0].map(|free_bytes| {
         meter.offer(free_bytes);
-        meter.admits_wide(100, 0, ("mget", 20))
+        meter.admits_wide(100, 0, ("mget", 10))
     });
     assert_eq!(admitted, [false, true, true]);
 }

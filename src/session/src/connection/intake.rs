@@ -5,10 +5,10 @@ use super::scopes::{ARGS_MAX, describe_next};
 use super::timing::Lap;
 use super::watches::Watches;
 use super::{Connection, is_measured_alone};
-use crate::batch::{Batch, COMMANDS_MAX, Lookups, Stop};
+use crate::batch::{Batch, COMMANDS_MAX, Lookups, Stop, only_reads, peek_name};
 use crate::host::Host;
 use crate::olric::is_olric_command;
-use ringdove_commands::command::{CommandSpec, resolve};
+use ringdove_commands::command::{CommandSpec, lookup, resolve};
 use ringdove_commands::op::LargeArgs;
 use ringdove_core::flow::trim_input;
 use ringdove_core::ids::MapId;
@@ -19,7 +19,7 @@ use ringdove_core::time::TURN_US;
 use smallvec::SmallVec;
 use std::ops::{ControlFlow, Range};
 
-/// A command of up to this length is decoded again when its rest has arrived, so that it joins a batch and can be tentative.
+/// A command of up to this length is decoded again when its rest has arrived, so that it joins a batch with the next commands.
 const REDECODED_BYTES_MAX: usize = 2 << 10;
 
 /// The bytes of the input that a step has consumed, and whether a further step may follow.
@@ -117,7 +117,12 @@ impl Connection {
         let has_no_other: bool = match stop {
             Stop::Full => true,
             Stop::Incomplete(_) => decoder.awaits_large().is_none(),
-            Stop::Unbatched(_) | Stop::Invalid(_) => false,
+            // A read with large arguments cannot return to the input.
+            Stop::Unbatched(length) => {
+                decoder.large_bytes() == 0
+                    && leads_reads(&input[batch.start_of(batch.commands.len())..], length)
+            }
+            Stop::Invalid(_) => false,
         };
         if !pipeline.admits_batch(batch.only_reads && has_no_other) {
             decoder.rewind();
@@ -146,6 +151,9 @@ impl Connection {
         match stop {
             Stop::Full => Step::Continue(consumed),
             Stop::Unbatched(length) => match self.begin_unbatched(at + consumed, length, host) {
+                true if reply_start.is_some_and(|start| self.pipeline.withholds_at_once(start)) => {
+                    Step::Continue(consumed)
+                }
                 true => Step::Continue(consumed + length),
                 false => Step::Break(consumed),
             },
@@ -169,6 +177,7 @@ impl Connection {
             return false;
         }
         if !args.is_empty() {
+            let number: u64 = pipeline.next;
             pipeline.large = LargeArgs::of(decoder.large().to_vec());
             if let Some(has_reply) = pipeline.begin(&args, spec, None, host) {
                 if !has_reply {
@@ -178,6 +187,9 @@ impl Connection {
                 pipeline.end_call(&args, has_reply, host);
             }
             pipeline.large = LargeArgs::default();
+            if pipeline.next > number && pipeline.tentative.is_beginning() {
+                pipeline.keep_tentative(&input[at..at + input_bytes], std::iter::once(input_bytes));
+            }
         }
         drop(args);
         decoder.release();
@@ -238,6 +250,13 @@ impl Connection {
     }
 }
 
+/// Whether `input` begins with a read of this length, and no other kind of command is known to follow. Such a command would have to wait
+/// for a tentative read.
+fn leads_reads(input: &[u8], length: usize) -> bool {
+    let is_read = |name: &[u8]| lookup(name).is_some_and(only_reads);
+    peek_name(input).is_some_and(is_read) && peek_name(&input[length..]).is_none_or(is_read)
+}
+
 /// Begins the commands of a batch until one has to wait, and returns their number. The batch has been decoded from `input` for `map`.
 #[inline(always)]
 fn begin_batch(
@@ -288,7 +307,8 @@ fn begin_batch(
     pipeline.end_lap(&mut lap, begun, start < input.len(), batch, host);
     if pipeline.next > first_number && pipeline.tentative.is_beginning() {
         let queued: Range<usize> = begun - (pipeline.next - first_number) as usize..begun;
-        pipeline.keep_tentative(&input[..start], batch, queued);
+        let commands: &[u8] = &input[batch.start_of(queued.start)..start];
+        pipeline.keep_tentative(commands, queued.map(|at| batch.commands[at].end - batch.start_of(at)));
     }
     begun
 }

@@ -8,7 +8,6 @@ use super::transactions::Split;
 use super::watches::Watches;
 use super::{ConnectionLimits, HELD_BYTES_MAX, RETAINED_BYTES_MAX};
 use crate::awaited::Awaited;
-use crate::batch::Batch;
 use crate::calls::{ScriptSender, if_wide, wide_values_of, work_of};
 use crate::cluster;
 use crate::host::Host;
@@ -23,7 +22,6 @@ use ringdove_core::resp::ReplyWriter;
 use ringdove_core::time::TURN_US;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
-use std::ops::Range;
 use std::rc::Rc;
 
 /// No further command begins while replies of this total length are expected from other nodes.
@@ -212,11 +210,9 @@ impl Pipeline {
         self.tentative.admit(is_repeatable, self.session.info.active_at_us, self.first_pending())
     }
 
-    /// Keeps the commands of a tentative batch that have been `queued`. `input` ends with the last of those commands.
+    /// Keeps the tentative `commands` that have just been queued, which have these `lengths`.
     #[inline(never)]
-    pub fn keep_tentative(&mut self, input: &[u8], batch: &Batch<'_>, queued: Range<usize>) {
-        let commands: &[u8] = &input[batch.start_of(queued.start)..];
-        let lengths = queued.map(|at| batch.commands[at].end - batch.start_of(at));
+    pub fn keep_tentative(&mut self, commands: &[u8], lengths: impl Iterator<Item = usize>) {
         self.tentative.keep(self.first_pending()..self.next, commands, lengths);
     }
 

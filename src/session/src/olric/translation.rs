@@ -58,9 +58,7 @@ enum Stage {
 
 /// Whether a partly received command is one of Olric's commands on maps.
 pub(crate) fn is_olric_command(command: &[u8]) -> bool {
-    // The name is on the third line, after the number of arguments and the length of the name.
-    let name = command.split(|&byte| byte == b'\n').nth(2);
-    name.is_some_and(has_dmap_prefix)
+    crate::batch::peek_name(command).is_some_and(has_dmap_prefix)
 }
 
 fn invalid(text: String) -> CommandError {
