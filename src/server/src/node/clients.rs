@@ -196,15 +196,7 @@ impl Client<'_> {
             let Client { core, number, sink, ref caller, ref leave_waiter, .. } = *self;
             let facts = Facts { core, number, sink, caller, leave_waiter };
             event = match self.life.next(event, &mut self.session, &self.calls, &facts) {
-                Action::Process => {
-                    let awaited: usize = self.maps.0.len();
-                    let received: Result<Event, WireError> = self.process();
-                    if self.maps.0.len() < awaited && !self.sync_maps().await {
-                        Event::Lost
-                    } else {
-                        received?
-                    }
-                }
+                Action::Process => self.process()?,
                 Action::Write => self.write().await,
                 Action::Wait { reads, has_work } => self.wait(reads, has_work).await,
                 Action::WindDown => {
@@ -213,14 +205,9 @@ impl Client<'_> {
                     Event::Woken
                 }
                 Action::Announce => {
-                    let awaited: usize = self.maps.0.len();
                     self.session.push_view(view_of(self.life.table(), self.zone.as_deref()));
                     self.maps.open(self.life.table(), &mut self.session);
-                    if self.maps.0.len() < awaited && !self.sync_maps().await {
-                        Event::Lost
-                    } else {
-                        Event::Announced
-                    }
+                    Event::Announced
                 }
                 Action::Finish(receipt_us) => {
                     if self.send.finish().is_ok() {
@@ -235,12 +222,6 @@ impl Client<'_> {
         }
     }
 
-    /// Waits until new maps are on disk, so that their ids can't be given to other maps after a power failure. Returns false if
-    /// the disk has failed.
-    async fn sync_maps(&self) -> bool {
-        self.core.wait_all_synced().await.is_ok()
-    }
-
     /// Carries out [`Action::Write`].
     #[inline(always)]
     async fn write(&mut self) -> Event {
@@ -251,6 +232,10 @@ impl Client<'_> {
         if self.out.is_empty() {
             self.caller.report(0, 0);
             return Event::Written;
+        }
+        // New maps must be on disk, so that their ids can't be given to other maps after a power failure.
+        if std::mem::take(&mut self.maps.has_new) && self.core.wait_all_synced().await.is_err() {
+            return Event::Lost;
         }
         let Ok(waited_us) = self.core.commit(std::mem::take(&mut self.has_changed)).await else {
             return Event::Lost;
@@ -369,18 +354,30 @@ impl Client<'_> {
 
 const ZONE_BYTES_MAX: usize = 1_024;
 
-/// The names of the maps that a client is waiting for, with the ids of its requests.
+/// The maps that a client is waiting for.
 #[derive(Default)]
-struct AwaitedMaps(BTreeMap<String, Vec<CallId>>);
+struct AwaitedMaps {
+    /// For each name, whether the map was missing at one of the requests, and the ids of those requests.
+    requests: BTreeMap<String, (bool, Vec<CallId>)>,
+    /// Whether the output names a map that was missing.
+    has_new: bool,
+}
 
 impl AwaitedMaps {
+    fn add(&mut self, request_id: CallId, name: &str, is_missing: bool) {
+        let (was_missing, requests) = self.requests.entry(name.to_owned()).or_default();
+        *was_missing |= is_missing;
+        requests.push(request_id);
+    }
+
     /// Answers the pending requests for each map that now exists in `table`, or that can no longer be created.
     fn open(&mut self, table: &Table, session: &mut ClientSession) {
-        self.0.retain(|name, requests| {
+        self.requests.retain(|name, (was_missing, requests)| {
             let map = table.permanent_map_id(name);
             if map.is_none() && table.accepts_map(name) {
                 return true;
             }
+            self.has_new |= *was_missing && map.is_some();
             for request_id in requests.drain(..) {
                 match map {
                     Some(map) => session.map_opened(request_id, map),
@@ -524,14 +521,13 @@ impl ClientHost for Host<'_> {
     fn open_map(&mut self, request_id: CallId, name: &str, defaults: MapDefaults) {
         let (table, creation): (&Table, [&[u8]; 7]) =
             (self.access.table(), [b"RD.OPENMAP", name.as_bytes(), b"", b"", b"", b"", b""]);
-        if table.permanent_map_id(name).is_none()
-            && let Err(denial) = self.calls.check(&creation, table)
-        {
+        let is_missing: bool = table.permanent_map_id(name).is_none();
+        if is_missing && let Err(denial) = self.calls.check(&creation, table) {
             return self.denied.push((request_id, format!("-{denial}\r\n")));
         }
         // The request is answered once the partition table contains the map. The connection's task checks every new
         // table.
-        self.maps.0.entry(name.to_owned()).or_default().push(request_id);
+        self.maps.add(request_id, name, is_missing);
         self.access.with(|engine, now| engine.admin(now).open_map(name, defaults));
     }
 
@@ -568,7 +564,7 @@ mod tests {
             None
         }
         fn open_map(&mut self, request_id: CallId, name: &str, _defaults: MapDefaults) {
-            self.0.entry(name.to_owned()).or_default().push(request_id);
+            self.add(request_id, name, true);
         }
         fn subscribe(&mut self, _: CallId, _: bool, _: &[u8]) -> Poll<Result<(), String>> {
             Poll::Ready(Ok(()))
@@ -594,11 +590,11 @@ mod tests {
         ToNode::OpenMap { id: 7, name: "one more", defaults }.encode(&mut request);
         session.receive(&request, &mut maps).expect("a request");
         maps.open(&table, &mut session);
-        assert_eq!((session.in_flight(), maps.0.len()), (1, 1), "there is room for it");
+        assert_eq!((session.in_flight(), maps.requests.len()), (1, 1), "there is room for it");
 
         table.apply(&[define(MAP_COUNT_MAX)]);
         maps.open(&table, &mut session);
-        assert_eq!((session.in_flight(), maps.0.len()), (0, 0));
+        assert_eq!((session.in_flight(), maps.requests.len()), (0, 0));
         let mut output = Vec::new();
         session.take_output(&mut output);
         let (answer, _) = frame::split(&output, 1 << 20).expect("a frame").expect("whole");
