@@ -354,7 +354,7 @@ impl Connection {
 
     /// Ends the wait for the budget of a connection that is ending. The remaining commands run at once, unless the first is a
     /// read whose reply has found no room. The connection then closes.
-    pub fn end_slowdown(&mut self) {
+    pub(crate) fn end_slowdown(&mut self) {
         self.pipeline.closing |= self.pipeline.tentative.is_repeating();
         self.pipeline.meter.exempt();
     }

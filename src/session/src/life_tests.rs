@@ -114,7 +114,19 @@ fn a_last_wide_read_is_dropped_two_seconds_after_its_client_has_left() {
     assert_eq!(client.after(Event::Left), Action::Wait(Socket::Ignore, Some(2_000_000)));
     client.facts.now_us = 2_000_000;
     assert_eq!(client.after(Event::TimedOut), Action::Close(Ending::Finished));
-    assert!(client.node.waiting.is_empty());
+    assert!(!Life::after_close(&mut client.connection, false) && client.node.waiting.is_empty());
+}
+
+#[test]
+fn a_write_that_waits_for_the_budget_runs_at_once_when_its_socket_fails() {
+    let mut client = Client::new();
+    client.connection.meter().offer(0);
+    client.send(&format!("SET k {}", "v".repeat(5_000)));
+    assert!(!Life::after_close(&mut client.connection, true));
+    while Life::after_close(&mut client.connection, false) {
+        client.connection.receive(&[], &mut client.node);
+    }
+    assert_eq!(client.node.waiting.len(), 1);
 }
 
 #[test]

@@ -114,6 +114,9 @@ impl Life {
     pub fn next(&mut self, event: Event, connection: &mut Connection, driver: &impl Driver) -> Action {
         match event {
             Event::Done => {}
+            Event::Written | Event::Left if connection.meter().is_overdrawn() => {
+                return Action::Close(Ending::Overdrawn);
+            }
             Event::Written => {
                 self.held_since_us = None;
                 // Usually no command was waiting for room in the output, and nothing has arrived.
@@ -156,19 +159,27 @@ impl Life {
         }
     }
 
+    /// Why a long write has to be broken off, once the replies that have arrived meanwhile are reported to the budget.
+    pub fn during_write(connection: &mut Connection) -> Option<Ending> {
+        connection.meter().is_overdrawn().then_some(Ending::Overdrawn)
+    }
+
+    /// Whether a connection that has been closed or has failed still has commands to run. The driver then continues as for
+    /// [`Action::Yield`], and asks again.
+    pub fn after_close(connection: &mut Connection, is_killed: bool) -> bool {
+        !is_killed
+            && (connection.turn_is_over() || (!has_patient_read(connection, true) && hurry(connection)))
+    }
+
     /// The action for a connection that has nothing to run or to write.
     #[inline(always)]
     fn close_or_wait(&mut self, connection: &mut Connection, driver: &impl Driver) -> Action {
         let has_departed: bool = connection.has_departed();
-        // A read may run late or never, so clients that time out and retry cannot exceed the budget with reads.
-        let keeps_waiting: bool = has_departed
-            && (connection.is_slowed_at_repetition()
-                || (driver.is_input_exhausted() && connection.is_slowed_at_last_read()));
+        let keeps_waiting: bool = has_departed && has_patient_read(connection, driver.is_input_exhausted());
         self.waits_until_us =
             keeps_waiting.then(|| self.waits_until_us.unwrap_or_else(|| driver.now_us() + CLOSE_US));
         let ends_us: Option<u64> = self.ends_at_us.or(driver.ends_by_us()).or(self.waits_until_us);
-        if (ends_us.is_some() || has_departed) && !keeps_waiting && connection.is_slowed() {
-            connection.end_slowdown();
+        if (ends_us.is_some() || has_departed) && !keeps_waiting && hurry(connection) {
             return Action::Process;
         }
         if connection.meter().is_overdrawn() {
@@ -220,4 +231,20 @@ impl Life {
         let now_us: u64 = driver.now_us();
         now_us - *self.held_since_us.get_or_insert(now_us)
     }
+}
+
+/// Whether a read keeps waiting for the budget although its connection is ending. A read may run late or never, so clients that time
+/// out and retry cannot exceed the budget with reads.
+fn has_patient_read(connection: &Connection, is_input_exhausted: bool) -> bool {
+    connection.is_slowed_at_repetition() || (is_input_exhausted && connection.is_slowed_at_last_read())
+}
+
+/// Ends the wait for the budget of a connection that is ending, because its client may retry on a new connection. Returns whether
+/// there was such a wait.
+fn hurry(connection: &mut Connection) -> bool {
+    let is_slowed: bool = connection.is_slowed();
+    if is_slowed {
+        connection.end_slowdown();
+    }
+    is_slowed
 }

@@ -10,42 +10,44 @@ use ringdove_core::flow::{AccountId, Demand, Ledger, Usage, Withheld};
 use ringdove_core::ids::NodeId;
 use ringdove_core::resp::reply_len;
 use ringdove_core::table::Table;
-use ringdove_session::life::{Action, CLOSE_US, Driver, Event, Life, Socket};
+use ringdove_session::life::{Action, CLOSE_US, Driver, Ending, Event, Life, Socket};
 use ringdove_session::{Connection, ConnectionId, ConnectionLimits, Host, OpId};
 use std::collections::{BTreeMap, VecDeque};
+use std::io::Read;
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 /// The number of IDs of a set of connections. The first set's IDs begin at this number, and no other client uses them as
 /// its reply sink.
 const IDS: u64 = 1 << 40;
-/// The most bytes that a node reads from a socket at a time.
+/// The most bytes that a node with a budget reads from a socket at a time.
 const READ_BYTES: usize = 32 << 10;
 
 #[derive(Debug)]
 struct Client {
     node: NodeId,
     connection: Connection,
-    /// The bytes that the client has sent, and that a node with a budget has not read yet.
+    /// The bytes that the client has sent, and that the node has not read yet.
     socket: VecDeque<u8>,
     received: Vec<u8>,
     /// The node's table in the connection's last turn.
     table: Option<Arc<Table>>,
     /// Whether the node has dropped the connection. The client can still take what it has received.
     has_ended: bool,
-}
-
-/// The last phase of a connection, which begins when its client leaves or its node winds it down. [`Life`] decides in that phase.
-/// Before that, the simulator writes all output at once, and needs no timers.
-#[derive(Debug, Default)]
-struct LastPhase {
     life: Life,
     /// Whether the client has closed its side.
     has_left: bool,
     /// See [`Driver::ends_by_us`].
     ends_by_us: Option<u64>,
-    /// When the current wait times out, on the node's clock.
-    until_us: Option<u64>,
+}
+
+/// A connection's account in the budget of its node.
+struct Account<'a> {
+    id: AccountId,
+    ledger: &'a mut Ledger,
+    /// Receives the clients whose turn has come.
+    called: &'a mut VecDeque<AccountId>,
 }
 
 /// The facts that a connection's [`Life`] asks for.
@@ -73,71 +75,74 @@ impl Driver for Facts {
     }
 }
 
-impl LastPhase {
-    /// Carries out actions until the connection waits. `flush` reads and writes what is possible. Returns false if the connection
-    /// has to be closed.
-    fn drive(
-        &mut self,
-        client: &mut Client,
-        host: &mut Node<'_>,
-        mut flush: impl FnMut(&mut Client, &mut Node<'_>),
-    ) -> bool {
-        let (now_us, mut event): (u64, Event) = (host.0.sink.now.mono_us, Event::Done);
-        loop {
-            let is_input_exhausted: bool = self.has_left && client.socket.is_empty();
-            let facts = Facts { now_us, ends_by_us: self.ends_by_us, is_input_exhausted };
-            let connection: &mut Connection = &mut client.connection;
-            match self.life.next(std::mem::replace(&mut event, Event::Done), connection, &facts) {
-                Action::Process | Action::Yield => connection.receive(&[], host),
-                Action::Depart => {
-                    connection.end_input(host);
-                    connection.process(host);
-                }
-                Action::GiveUp => connection.give_up(host),
-                Action::Write => event = Event::Written,
-                Action::Wait(Socket::Read, _) if is_input_exhausted => event = Event::InputEnded,
-                Action::Wait(Socket::Read, _) if !client.socket.is_empty() => event = Event::Woken,
-                Action::Wait(Socket::ReadAhead | Socket::Watch, _) if self.has_left => event = Event::Left,
-                Action::Wait(_, until_us) => {
-                    self.until_us = until_us;
-                    return true;
-                }
-                Action::Close(_) => return false,
-            }
-            flush(client, host);
-        }
-    }
-}
-
 impl Client {
     fn is_closed(&self) -> bool {
         self.has_ended || self.connection.is_closed()
     }
 
-    /// Reads and runs commands as far as the budget allows. Adds the other clients whose turn has come to `called`.
-    fn pump(
+    /// Carries out the actions that [`Life`] chooses. Continues with the end of the connection's next wait, or breaks if the
+    /// connection is closed.
+    fn drive(
         &mut self,
-        id: AccountId,
-        ledger: &mut Ledger,
-        called: &mut VecDeque<AccountId>,
+        mut account: Option<Account<'_>>,
         host: &mut Node<'_>,
-    ) {
-        let now_us: u64 = host.0.sink.now.mono_us;
-        loop {
+    ) -> ControlFlow<(), Option<u64>> {
+        let (now_us, mut event, mut is_woken): (u64, Event, bool) =
+            (host.0.sink.now.mono_us, Event::Woken, false);
+        let read_bytes_max: usize = if account.is_some() { READ_BYTES } else { usize::MAX };
+        let ending: Ending = loop {
+            let is_input_exhausted: bool = self.has_left && self.socket.is_empty();
+            let facts = Facts { now_us, ends_by_us: self.ends_by_us, is_input_exhausted };
             let connection: &mut Connection = &mut self.connection;
-            connection.receive(&[], host);
-            let count: usize = if connection.wants_input() { self.socket.len().min(READ_BYTES) } else { 0 };
-            connection.receive(&self.socket.drain(..count).collect::<Vec<u8>>(), host);
-            let has_moved: bool = count > 0 || connection.output_len() > 0;
-            write_output(connection, &mut self.received);
-            let (holdings, meter) = (self.connection.holdings(), self.connection.meter());
-            let mut update =
-                |demand: Demand| ledger.update(now_us, id, demand, &mut |other| called.push_back(other));
-            if !meter.settle(holdings, &mut update) && !has_moved {
-                return;
+            match self.life.next(std::mem::replace(&mut event, Event::Done), connection, &facts) {
+                Action::Process | Action::Yield => is_woken |= process(connection, &mut account, host),
+                Action::Depart => {
+                    connection.end_input(host);
+                    is_woken |= process(connection, &mut account, host);
+                }
+                Action::GiveUp => connection.give_up(host),
+                Action::Write => {
+                    write_output(connection, &mut self.received);
+                    is_woken |= account.as_mut().is_some_and(|account| account.settle(connection, now_us));
+                    event = Event::Written;
+                }
+                Action::Wait(Socket::Read, _) if is_input_exhausted => event = Event::InputEnded,
+                Action::Wait(Socket::Read, _) if !self.socket.is_empty() => {
+                    let count: u64 = connection.input_bytes_max().min(read_bytes_max) as u64;
+                    (&mut self.socket).take(count).read_to_end(connection.input()).expect("bytes in memory");
+                    event = Event::Woken;
+                }
+                Action::Wait(Socket::ReadAhead | Socket::Watch, _) if self.has_left => event = Event::Left,
+                Action::Wait(..) if std::mem::take(&mut is_woken) => event = Event::Woken,
+                // Held output times out at once, so that the checkers see each reply as early as a client could.
+                Action::Wait(..) if connection.output_len() > 0 => event = Event::TimedOut,
+                Action::Wait(_, until_us) => return ControlFlow::Continue(until_us),
+                Action::Close(ending) => break ending,
             }
-            meter.offer(ledger.free_bytes());
+        };
+        let is_killed: bool = matches!(ending, Ending::Abandoned | Ending::Overdrawn);
+        while Life::after_close(&mut self.connection, is_killed) {
+            process(&mut self.connection, &mut account, host);
         }
+        ControlFlow::Break(())
+    }
+}
+
+/// Carries out [`Action::Process`]. Returns true if the connection was slowed and may now continue.
+fn process(connection: &mut Connection, account: &mut Option<Account<'_>>, host: &mut Node<'_>) -> bool {
+    account.iter().for_each(|account| connection.meter().offer(account.ledger.free_bytes()));
+    connection.receive(&[], host);
+    connection.put_pushes(host);
+    account.as_mut().is_some_and(|account| account.settle(connection, host.0.sink.now.mono_us))
+}
+
+impl Account<'_> {
+    /// Reports the connection's memory. Returns true if the connection was slowed and may now continue.
+    fn settle(&mut self, connection: &mut Connection, now_us: u64) -> bool {
+        let holdings = connection.holdings();
+        connection.meter().settle(holdings, &mut |demand: Demand| {
+            self.ledger.update(now_us, self.id, demand, &mut |other| self.called.push_back(other))
+        })
     }
 }
 
@@ -149,7 +154,8 @@ fn encode_all(commands: &[&str]) -> Vec<u8> {
 #[derive(Debug, Default)]
 pub struct Connections {
     clients: BTreeMap<ConnectionId, Client>,
-    last_phases: BTreeMap<ConnectionId, LastPhase>,
+    /// When the waits of connections time out, on the clocks of their nodes.
+    timeouts_us: BTreeMap<ConnectionId, u64>,
     /// The number of the set, which determines its IDs.
     set: u64,
     opened: u64,
@@ -246,6 +252,9 @@ impl Connections {
                 received: Vec::new(),
                 table: None,
                 has_ended: false,
+                life: Life::default(),
+                has_left: false,
+                ends_by_us: None,
             },
         );
         id
@@ -262,7 +271,7 @@ impl Connections {
 
     /// Frees what a node holds for a connection.
     fn end(&mut self, cluster: &mut Cluster, id: ConnectionId) {
-        self.last_phases.remove(&id);
+        self.timeouts_us.remove(&id);
         let Some(client) = self.clients.get_mut(&id).filter(|client| !client.has_ended) else { return };
         client.has_ended = true;
         if client.connection.is_waiting() {
@@ -282,7 +291,7 @@ impl Connections {
         let Some(client) = self.clients.get_mut(&id).filter(|client| !client.has_ended) else { return };
         client.socket.clear();
         let ends_by_us: u64 = cluster.now_at(client.node).mono_us + CLOSE_US;
-        self.last_phases.entry(id).or_default().ends_by_us.get_or_insert(ends_by_us);
+        client.ends_by_us.get_or_insert(ends_by_us);
         self.operations.cancel_client(id.0);
         self.run(cluster, id, |connection, host| {
             connection.wind_down(host.backend());
@@ -292,8 +301,8 @@ impl Connections {
 
     /// Closes the client's side of a connection. The client still receives its replies, for as long as [`Life`] allows.
     pub fn end_input(&mut self, cluster: &mut Cluster, id: ConnectionId) {
-        if self.clients.get(&id).is_some_and(|client| !client.has_ended) {
-            self.last_phases.entry(id).or_default().has_left = true;
+        if let Some(client) = self.clients.get_mut(&id) {
+            client.has_left = true;
             self.run(cluster, id, |_, _| ());
         }
     }
@@ -305,13 +314,9 @@ impl Connections {
 
     /// As [`Connections::send`], for commands that reach the node at the same moment.
     pub fn send_together(&mut self, cluster: &mut Cluster, id: ConnectionId, commands: &[&str]) {
-        let bytes: Vec<u8> = encode_all(commands);
-        match self.clients.get_mut(&id).filter(|_| self.budget_bytes.is_some()) {
-            Some(client) => {
-                client.socket.extend(bytes);
-                self.run(cluster, id, |_, _| ());
-            }
-            None => self.run(cluster, id, |connection, host| connection.receive(&bytes, host)),
+        if let Some(client) = self.clients.get_mut(&id) {
+            client.socket.extend(encode_all(commands));
+            self.run(cluster, id, |_, _| ());
         }
     }
 
@@ -338,10 +343,9 @@ impl Connections {
                 ledger.tick(cluster.now_at(node).mono_us, &mut |called| self.called.push_back(called));
             }
         }
-        for (&id, phase) in &self.last_phases {
+        for (&id, &at_us) in &self.timeouts_us {
             let node: NodeId = self.clients[&id].node;
-            if cluster.runs(node) && phase.until_us.is_some_and(|at_us| at_us <= cluster.now_at(node).mono_us)
-            {
+            if cluster.runs(node) && at_us <= cluster.now_at(node).mono_us {
                 self.called.push_back(AccountId(id.0));
             }
         }
@@ -437,29 +441,23 @@ impl Connections {
             return R::default();
         };
         let (operations, has_old_tables) = (&mut self.operations, self.has_old_tables);
-        let mut ledger: Option<&mut Ledger> = self.ledgers.get_mut(&client.node);
+        let ledger: Option<&mut Ledger> = self.ledgers.get_mut(&client.node);
         ledger.iter().for_each(|ledger| client.connection.meter().offer(ledger.free_bytes()));
-        let mut goes_on: bool = true;
-        let result: R = TrackedEngine::input(cluster, (client.node, id.0), operations, |backend| {
+        let (result, next) = TrackedEngine::input(cluster, (client.node, id.0), operations, |backend| {
             let engine = &*backend.sink.engine;
             let is_comparable =
                 |old: &Arc<Table>| has_old_tables && old.incarnation == engine.table().incarnation;
             let old: Option<Arc<Table>> = client.table.replace(engine.table().clone()).filter(is_comparable);
             let mut host = Node(backend, old);
             let result = step(&mut client.connection, &mut host);
-            let mut flush = |client: &mut Client, host: &mut Node<'_>| {
-                client.connection.put_pushes(host);
-                match &mut ledger {
-                    Some(ledger) => client.pump(AccountId(id.0), ledger, &mut self.called, host),
-                    None => write_output(&mut client.connection, &mut client.received),
-                }
-            };
-            flush(client, &mut host);
-            goes_on = self.last_phases.get_mut(&id).is_none_or(|phase| phase.drive(client, &mut host, flush));
-            result
+            let account =
+                ledger.map(|ledger| Account { id: AccountId(id.0), ledger, called: &mut self.called });
+            (result, Some(client.drive(account, &mut host)))
         });
-        if !goes_on {
-            self.end(cluster, id);
+        match next {
+            Some(ControlFlow::Continue(Some(until_us))) => _ = self.timeouts_us.insert(id, until_us),
+            Some(ControlFlow::Continue(None)) | None => _ = self.timeouts_us.remove(&id),
+            Some(ControlFlow::Break(())) => self.end(cluster, id),
         }
         result
     }

@@ -40,14 +40,6 @@ const DRAIN_TOTAL_MAX: Duration = Duration::from_secs(30);
 /// command before it has read them.
 const LINGER_IDLE_MAX: Duration = Duration::from_millis(50);
 
-/// What has become of a connection's output.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Written {
-    Sent,
-    /// The socket has failed, so the client is gone.
-    Discarded,
-}
-
 /// The facts that a connection's [`Life`] asks for. Its times count from the start of the connection.
 struct Facts<'a> {
     client: &'a Client,
@@ -119,10 +111,7 @@ impl RespThread {
         let registration = self.register(&client);
         let mut read = Requests::new(read, &self.server.core.budget().read_ahead);
         let served = self.run_connection(&mut read, write, &client).await;
-        // The client may have disconnected while it still had commands waiting for the connection's next time slice.
-        // Run them anyway.
-        self.finish_input(&client);
-        while client.connection.borrow().turn_is_over() && !client.sink.is_killed() {
+        while Life::after_close(&mut client.connection.borrow_mut(), client.sink.is_killed()) {
             self.yield_and_resume(&client).await;
         }
         self.cancel_waiting(&client);
@@ -179,10 +168,7 @@ impl RespThread {
                 }
                 Action::GiveUp => self.cancel_waiting(client),
                 // The commands of a client that has gone still run, up to the end of its input.
-                Action::Write => match self.deliver(read, &mut write, client).await? {
-                    Written::Sent => event = Event::Written,
-                    Written::Discarded => event = Event::Left,
-                },
+                Action::Write => event = self.deliver(read, &mut write, client).await?,
                 Action::Wait(socket, until_us) => event = self.wait(read, client, socket, until_us).await?,
                 Action::Close(ending) => break ending,
             }
@@ -190,7 +176,7 @@ impl RespThread {
         match ending {
             Ending::Finished => {}
             Ending::Abandoned => _ = client.sink.kill(),
-            Ending::Overdrawn => self.check_overdraft(client, &mut client.connection.borrow_mut())?,
+            Ending::Overdrawn => return Err(self.close_overdrawn(client)),
             Ending::Obstructive => {
                 self.server.core.budget().note_obstruction(client.connection.borrow().info().remote);
                 return Err(ErrorKind::TimedOut.into());
@@ -278,25 +264,26 @@ impl RespThread {
         client.sink.wake.notify();
     }
 
-    /// Ends the wait for the budget of a connection that has ended. The client may retry on a new connection, so its last commands
-    /// must not run much later.
-    fn finish_input(&self, client: &Client) {
-        if client.connection.borrow().is_slowed() && !client.sink.is_killed() {
-            client.connection.borrow_mut().end_slowdown();
-            self.advance(client);
-        }
-    }
-
-    /// Fails, and kills the client, if the node cannot hold the replies that other nodes have sent for the client.
-    #[inline(always)]
-    fn check_overdraft(&self, client: &Client, connection: &mut Connection) -> std::io::Result<()> {
-        if !connection.meter().is_overdrawn() {
-            return Ok(());
-        }
+    /// Carries out [`Ending::Overdrawn`].
+    #[cold]
+    fn close_overdrawn(&self, client: &Client) -> std::io::Error {
         client.sink.kill();
         self.server.counters.slow_closed.add(1);
-        self.server.core.budget().note_overdraft(connection.info().remote);
-        Err(ErrorKind::OutOfMemory.into())
+        self.server.core.budget().note_overdraft(client.connection.borrow().info().remote);
+        ErrorKind::OutOfMemory.into()
+    }
+
+    /// Ends a connection in the middle of a write, of which `left_bytes` are unsent.
+    #[cold]
+    fn break_off(&self, client: &Client, ending: Ending, left_bytes: usize) -> std::io::Error {
+        match ending {
+            Ending::Finished | Ending::Abandoned => ErrorKind::ConnectionAborted.into(),
+            Ending::Overdrawn => self.close_overdrawn(client),
+            Ending::Obstructive => {
+                self.note_slow(left_bytes);
+                ErrorKind::TimedOut.into()
+            }
+        }
     }
 
     /// Lets other clients run, then continues with the commands that have been read.
@@ -357,7 +344,7 @@ impl RespThread {
         read: &mut Requests<'_, impl AsyncRead + Unpin>,
         write: &mut (impl AsyncWrite + Unpin),
         client: &Client,
-    ) -> std::io::Result<Written> {
+    ) -> std::io::Result<Event> {
         if self.server.core.keeps_data() {
             let waited_us: u64 =
                 self.server.core.commit(client.has_changed.take()).await.map_err(std::io::Error::other)?;
@@ -365,7 +352,7 @@ impl RespThread {
         }
         let whole = client.connection.borrow().output_len();
         self.stats().output_bytes.add_alone(whole as u64);
-        let written: Written = self.write(read, write, client, whole).await?;
+        let written: Event = self.write(read, write, client, whole).await?;
         let mut connection = client.connection.borrow_mut();
         connection.output_written();
         if self.has_other_threads()
@@ -376,7 +363,6 @@ impl RespThread {
         }
         if connection.meter().is_reported() || connection.is_slowed() {
             client.settle(&mut connection);
-            self.check_overdraft(client, &mut connection)?;
         }
         if read.is_discarding() {
             connection.refuse_rest(&self.server.core.budget().read_ahead.refusal());
@@ -393,7 +379,7 @@ impl RespThread {
         write: &mut (impl AsyncWrite + Unpin),
         client: &Client,
         whole: usize,
-    ) -> std::io::Result<Written> {
+    ) -> std::io::Result<Event> {
         let mut written = 0;
         let turn_bytes = if whole < LARGE_BYTES_MIN { whole } else { SENT_BYTES_MAX };
         let mut turn_ends = turn_bytes;
@@ -419,17 +405,20 @@ impl RespThread {
                 },
             };
             match delivered {
-                Poll::Ready(Ok(None)) => return Ok(Written::Sent),
-                Poll::Ready(Ok(Some(0)) | Err(_)) => return Ok(Written::Discarded),
+                Poll::Ready(Ok(None)) => return Ok(Event::Written),
+                Poll::Ready(Ok(Some(0)) | Err(_)) => return Ok(Event::Left),
                 Poll::Ready(Ok(Some(count))) => {
                     written += count;
                     if written >= turn_ends && written < whole {
                         turn_ends = written + turn_bytes;
                         tokio::task::yield_now().await;
                         if stall.is_none() && !client.sink.replies.is_empty() {
-                            let connection: &mut Connection = &mut client.connection.borrow_mut();
-                            client.settle(connection);
-                            self.check_overdraft(client, connection)?;
+                            client.settle(&mut client.connection.borrow_mut());
+                            let ending: Option<Ending> =
+                                Life::during_write(&mut client.connection.borrow_mut());
+                            if let Some(ending) = ending {
+                                return Err(self.break_off(client, ending, whole - written));
+                            }
                         }
                     }
                     let Some(stall) = &mut stall else { continue };
@@ -445,16 +434,8 @@ impl RespThread {
                 stall.restart();
                 self.refuse_pipeline(client);
             }
-            match client.check_stall(stall) {
-                None => {}
-                Some(Ending::Finished | Ending::Abandoned) => return Err(ErrorKind::ConnectionAborted.into()),
-                Some(Ending::Overdrawn) => {
-                    self.check_overdraft(client, &mut client.connection.borrow_mut())?
-                }
-                Some(Ending::Obstructive) => {
-                    self.note_slow(whole - written);
-                    return Err(ErrorKind::TimedOut.into());
-                }
+            if let Some(ending) = client.check_stall(stall) {
+                return Err(self.break_off(client, ending, whole - written));
             }
         }
     }
