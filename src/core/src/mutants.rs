@@ -310,10 +310,11 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that the random simulations of the long run must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 58] = [
+    pub const ALL: [Mutant; 59] = [
         Mutant::SkipBusyKeys,
         Mutant::IgnoreDeadlines,
         Mutant::RepeatOvertaken,
+        Mutant::OvertakeReturned,
         Mutant::InvalidateBeforeReply,
         Mutant::AnnounceBeforeCommit,
         Mutant::OvertakeAbandoned,
