@@ -164,6 +164,21 @@ impl Waiting {
         if self.len == 0 { None } else { self.parked.get(&partition)?.front() }
     }
 
+    /// Why the operations that are parked at a partition wait, if there are any.
+    #[inline]
+    pub fn first_reason(&self, partition: PartitionId) -> Option<WaitReason> {
+        if self.len == 0 { None } else { self.parked.get(&partition)?.reason() }
+    }
+
+    /// Takes the last operation that is parked at a partition, if its reply goes to `reply_to`.
+    pub fn take_last(&mut self, partition: PartitionId, reply_to: ReplyTo) -> Option<Parked> {
+        let mut queue: Queue = self.unpark(partition);
+        let is_last: bool = queue.iter().next_back().is_some_and(|last| last.reply_to == reply_to);
+        let last: Option<Parked> = if is_last { queue.pop_back() } else { None };
+        self.park_rest(partition, queue);
+        last
+    }
+
     /// The operations that are parked at a partition.
     pub fn at(&self, partition: PartitionId) -> impl Iterator<Item = &Parked> {
         self.parked.get(&partition).into_iter().flat_map(Queue::iter)

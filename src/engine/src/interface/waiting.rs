@@ -10,10 +10,10 @@ use crate::lane::LaneId;
 use crate::message::ForwardOutcome;
 use crate::node::{NO_LINK, Node};
 use crate::partition::Partition;
-use crate::partition::primary::leaves_outage;
+use crate::partition::primary::{Holders, Rank, TransactionId, leaves_outage};
 use crate::waiting::{Parked, Queue, ReplyTo, Turn, WaitReason};
 use ringdove_commands::op::{EncodedOp, Op, OwnedOp, Submitted};
-use ringdove_core::ids::{PartitionId, TableVersion};
+use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::{RequestId, Unavailable};
 
@@ -27,9 +27,9 @@ impl Engine {
     #[inline]
     pub(super) fn reason_to_queue(&self, partition: PartitionId, is_local: bool) -> Option<WaitReason> {
         let (waiting, is_closed) = (&self.node.ops.waiting, self.node.ops.router.routes.is_closed(partition));
-        match waiting.first(partition) {
-            Some(first) if is_local || !is_closed || waiting.parks_for_others(partition) => {
-                Some(first.reason.passed_on())
+        match waiting.first_reason(partition) {
+            Some(reason) if is_local || !is_closed || waiting.parks_for_others(partition) => {
+                Some(reason.passed_on())
             }
             _ => (is_local && is_closed).then_some(WaitReason::Rerouting),
         }
@@ -167,41 +167,50 @@ impl Engine {
         } {
             self.resume_waiting(parked);
         }
+        if !is_contended {
+            queue.turns.iter_mut().for_each(|turns| turns.interrupt());
+        }
         self.node.ops.waiting.park_rest(id, queue);
         if takes_turns(self) {
             let mut queue: Queue = self.node.ops.waiting.unpark(id);
-            self.run_turns(id, &mut queue);
+            let reason: WaitReason = self.run_turns(id, &mut queue);
+            queue.turns().reason = Some(reason);
             self.node.ops.waiting.park_rest(id, queue);
         }
     }
 
     /// Retries the operations of a primary whose turns have come, until one of them has to wait for something else than a lock.
-    fn run_turns(&mut self, id: PartitionId, queue: &mut Queue) {
-        let holder = self.lanes.get(id.index()).map(Partition::latest_holder).unwrap_or_default();
-        for outdated in queue.give_turns(&self.node.cx.view, holder) {
-            self.node.ops.expire_parked(&mut self.node.cx, &outdated, WaitReason::Cancelled);
+    /// Returns the reason for which operations still wait.
+    fn run_turns(&mut self, id: PartitionId, queue: &mut Queue) -> WaitReason {
+        let Some(holders) = self.enter(id).and_then(Holders::of) else { return WaitReason::Job };
+        let (holder, aborted): (Rank, Vec<TransactionId>) = holders.report();
+        for prepare in queue.begin_pass(&self.node.cx.view, holder, &aborted) {
+            self.node.ops.expire_parked(&mut self.node.cx, &prepare, WaitReason::Cancelled);
         }
-        let (mut last, version): (Option<Turn>, TableVersion) = (None, self.table().version);
-        while let Some(waiter) = queue.turns.as_mut().and_then(|turns| turns.next(last)) {
-            let Some((partition, lane)) = self.enter(id) else { return };
+        let mut last: Option<Turn> = None;
+        while let Some((waiter, has_met_lock)) = queue.turns().next(last) {
+            let Some(holders) = self.enter(id).and_then(Holders::of) else { return WaitReason::Job };
             let turn: Turn = *last.insert(waiter.turn);
-            // A new table may have moved the operation's database, or may refuse the operation. An operation without known keys
-            // may need fewer than all locks.
-            if waiter.locked_under == Some(version)
-                && waiter.footprint.keys.is_some()
-                && partition.contest(lane, &waiter.footprint, turn.rank, !waiter.footprint.writes)
-            {
+            if has_met_lock && holders.hold_up(&waiter.footprint) {
                 continue;
             }
             let reason: Option<WaitReason> = queue.take_turn(turn, |parked| {
+                let reply_to: ReplyTo = parked.reply_to;
                 self.resume_waiting(parked);
-                self.node.ops.waiting.unpark(id).pop_front()
+                self.node.ops.waiting.take_last(id, reply_to)
             });
-            let Some(waiter) = queue.turns.as_mut().and_then(|turns| turns.get(turn)) else { continue };
-            waiter.locked_under = (reason == Some(WaitReason::Lock)).then_some(version);
-            let Some((partition, lane)) = waiter.locked_under.and_then(|_| self.enter(id)) else { return };
-            partition.contest(lane, &waiter.footprint, turn.rank, false);
+            // The beginning of a job parks the operations that its lane has given back.
+            let first: Option<WaitReason> = self.node.ops.waiting.first_reason(id);
+            if let Some(obstacle) = reason.filter(|&reason| reason != WaitReason::Lock).or(first) {
+                return obstacle;
+            }
+            if let (Some(footprint), Some(holders)) =
+                (queue.turns().note_lock(turn), self.enter(id).and_then(Holders::of))
+            {
+                holders.contest(footprint, turn.rank);
+            }
         }
+        WaitReason::Lock
     }
 
     /// Retries the operations that are parked for a lane, beginning with the partition that has waited longest.

@@ -2,9 +2,10 @@
 
 use super::{Parked, ReplyTo};
 use crate::context::NodeView;
-use crate::partition::primary::{Rank, locks_of_step, name_hash};
+use crate::partition::primary::{Rank, TransactionId, locks_of_step, name_hash};
 use arrayvec::ArrayVec;
 use ringdove_commands::command::Flags;
+use ringdove_commands::command::distributed::LockSet;
 use ringdove_commands::op::Op;
 use ringdove_commands::trailer::Origin;
 use ringdove_core::mutants::Mutant;
@@ -18,7 +19,8 @@ pub(crate) struct Footprint {
     pub keys: Option<SmallVec<[u64; 2]>>,
     /// Identifies each series whose operations keep their order: its connection, and the numbered writes of its node.
     pub series: ArrayVec<u64, 2>,
-    /// The rank of the transaction, if the operation is a `PREPARE` that has one.
+    /// The attempt and the rank of a `PREPARE`.
+    pub attempt: Option<TransactionId>,
     pub rank: Option<Rank>,
     pub writes: bool,
 }
@@ -34,8 +36,8 @@ impl Footprint {
         };
         if op.spec.flags.has(Flags::DISTRIBUTED) {
             // A distributed transaction is the only operation of its connection.
-            let (rank, locks) = locks_of_step(&op, &view.table);
-            footprint.rank = rank;
+            let locks: LockSet<'_>;
+            (footprint.attempt, footprint.rank, locks) = locks_of_step(&op, &view.table);
             footprint.keys =
                 (!locks.is_whole).then(|| locks.keys.iter().map(|(_, key)| name_hash(key)).collect());
         } else if let Some(origin) = origin {

@@ -4,7 +4,7 @@
 use super::turns::{Turn, Turns};
 use super::{ByReceiver, Footprint, Gone, Parked, ReplyTo, WaitReason};
 use crate::context::NodeView;
-use crate::partition::primary::Rank;
+use crate::partition::primary::{Rank, TransactionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
@@ -29,7 +29,7 @@ pub(crate) struct Queue {
     by_reason: [u32; WaitReason::ALL.len()],
     of_other_nodes: usize,
     for_primary: usize,
-    /// Exists once operations have waited for locks. It covers all operations apart from the latest arrivals.
+    /// Exists once operations have waited for locks. It covers all operations apart from those that were added since the last pass.
     pub turns: Option<Box<Turns>>,
 }
 
@@ -56,7 +56,7 @@ impl Queue {
         self.for_primary > 0
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Parked> {
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Parked> {
         self.operations.values()
     }
 
@@ -108,7 +108,6 @@ impl Queue {
 
     pub(super) fn push_front(&mut self, parked: Parked) {
         let place = self.operations.first_key_value().map_or(Place::MIDDLE, |(first, _)| Place(first.0 - 1));
-        self.turns = None;
         self.insert(place, parked);
     }
 
@@ -124,7 +123,10 @@ impl Queue {
     pub fn pop_out_of_turn(&mut self, now_us: u64) -> Option<Parked> {
         let expired = self.deadlines.first().filter(|&&(deadline_us, _)| deadline_us <= now_us);
         let place: Place = *expired.map(|(_, place)| place).or(self.releasing.first())?;
+        let is_locked: bool = self.turns.as_ref().is_some_and(|turns| turns.reason == Some(WaitReason::Lock));
+        // An operation keeps the reason from its arrival until its turn comes.
         self.remove(place)
+            .map(|parked| if is_locked { Parked { reason: WaitReason::Lock, ..parked } } else { parked })
     }
 
     /// Whether the operations take turns (`turns.rs`), because some of them have waited for locks.
@@ -132,19 +134,29 @@ impl Queue {
         self.turns.is_some() || self.count(WaitReason::Lock) > 0
     }
 
-    /// Gives turns to the operations that have none. `holder` is the latest rank that holds a lock in the partition. Removes and
-    /// returns each `PREPARE` that a later attempt has replaced.
-    pub fn give_turns(&mut self, view: &NodeView, holder: Rank) -> Vec<Parked> {
+    /// Why the operations wait. The first one may not have been retried for long if they take turns.
+    pub fn reason(&self) -> Option<WaitReason> {
+        let first: WaitReason = self.front()?.reason;
+        Some(self.turns.as_ref().and_then(|turns| turns.reason).unwrap_or(first))
+    }
+
+    pub fn turns(&mut self) -> &mut Turns {
+        self.turns.get_or_insert_default()
+    }
+
+    /// Begins a pass over the turns, and gives turns to the operations that have none. `holder` is the latest rank that has taken a lock in
+    /// the partition. Removes and returns each `PREPARE` of the `aborted` attempts.
+    pub fn begin_pass(&mut self, view: &NodeView, holder: Rank, aborted: &[TransactionId]) -> Vec<Parked> {
         let turns: &mut Turns = self.turns.get_or_insert_default();
-        let start: Bound<Place> = turns.last_place().map_or(Bound::Unbounded, Bound::Excluded);
-        let mut outdated: Vec<Place> = Vec::new();
-        for (&place, parked) in self.operations.range((start, Bound::Unbounded)) {
-            if let Some(earlier) = turns.insert(place, Footprint::of(parked, view), holder) {
-                turns.remove(earlier);
-                outdated.push(earlier);
-            }
+        turns.begin_pass(view.table.version, holder);
+        let (first, last): (Option<Place>, Option<Place>) = turns.places().unzip();
+        let earlier = self.operations.range(..first.unwrap_or(Place(0)));
+        let later = self.operations.range((last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        for (&place, parked) in earlier.chain(later) {
+            turns.insert(place, Footprint::of(parked, view), Some(place) < first);
         }
-        outdated.into_iter().filter_map(|place| self.take(place)).collect()
+        let places: Vec<Place> = aborted.iter().filter_map(|id| turns.place_of(id)).collect();
+        places.into_iter().filter_map(|place| self.remove(place)).collect()
     }
 
     /// Passes the operation with this turn to `run`. If `run` returns the operation, the operation keeps its turn, and this returns

@@ -8,9 +8,10 @@
 //! turn has come makes every later transaction give way. Every lasting wait is therefore a wait for an earlier turn, so nothing deadlocks
 //! or starves.
 
+use super::WaitReason;
 use super::footprint::Footprint;
 use super::queue::Place;
-use crate::partition::primary::Rank;
+use crate::partition::primary::{Rank, TransactionId};
 use ringdove_core::ids::TableVersion;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -25,10 +26,7 @@ pub(crate) struct Turn {
 }
 
 impl Turn {
-    /// The earliest turn with this rank.
-    fn first_of(rank: Rank) -> Turn {
-        Turn { rank, follows: false, place: Place(0) }
-    }
+    const FIRST: Turn = Turn { rank: Rank { began_ms: 0, lot: 0 }, follows: false, place: Place(0) };
 }
 
 /// A list of operations in the order of their turns.
@@ -47,8 +45,8 @@ enum List {
 pub(crate) struct Waiter {
     pub turn: Turn,
     pub footprint: Footprint,
-    /// The partition table under which the operation has last found a key locked.
-    pub locked_under: Option<TableVersion>,
+    /// The [period](Turns::period) in which the operation has last found a key locked.
+    met_lock_in: Option<u64>,
 }
 
 impl Waiter {
@@ -81,29 +79,50 @@ pub(crate) struct Turns {
     candidates: BTreeSet<Turn>,
     /// The latest rank of a turn or of a lock.
     latest: Rank,
+    attempts: BTreeMap<TransactionId, Place>,
+    /// Counts the interruptions. Within a period, no later transaction takes a lock for which an operation waits.
+    period: u64,
+    /// The partition table of the last pass.
+    version: TableVersion,
+    /// Why operations still waited at the end of the last pass.
+    pub reason: Option<WaitReason>,
 }
 
 impl Turns {
-    /// The place of the last operation that has a turn.
-    pub(super) fn last_place(&self) -> Option<Place> {
-        self.waiters.keys().next_back().copied()
+    /// Begins a pass. `holder` is the latest rank that has taken a lock.
+    pub(super) fn begin_pass(&mut self, version: TableVersion, holder: Rank) {
+        // A new table may have moved an operation's database, or may refuse the operation.
+        if std::mem::replace(&mut self.version, version) != version {
+            self.interrupt();
+        }
+        self.latest = self.latest.max(holder);
     }
 
-    /// Gives a turn to the operation behind the [last one](Turns::last_place). `holder` is the latest rank that holds a lock. Returns
-    /// the place of an earlier `PREPARE` of the same transaction, whose attempt has ended.
-    pub(super) fn insert(&mut self, place: Place, footprint: Footprint, holder: Rank) -> Option<Place> {
-        self.latest = self.latest.max(holder).max(footprint.rank.unwrap_or_default());
-        let turn =
-            Turn { rank: footprint.rank.unwrap_or(self.latest), follows: footprint.rank.is_none(), place };
-        let outdated: Option<Turn> = footprint
-            .rank
-            .and_then(|rank| self.from(List::Keys, Turn::first_of(rank)).next())
-            .filter(|other| other.rank == turn.rank && !other.follows);
-        let waiter = Waiter { turn, footprint, locked_under: None };
+    /// Notes that operations have run without regard to their turns, so each waiter has to look at the locks again.
+    pub fn interrupt(&mut self) {
+        (self.period, self.reason) = (self.period + 1, None);
+    }
+
+    /// The places of the first and of the last operation that has a turn.
+    pub(super) fn places(&self) -> Option<(Place, Place)> {
+        Some((*self.waiters.first_key_value()?.0, *self.waiters.last_key_value()?.0))
+    }
+
+    /// The place of the `PREPARE` of an attempt.
+    pub(super) fn place_of(&self, id: &TransactionId) -> Option<Place> {
+        self.attempts.get(id).copied()
+    }
+
+    /// Gives a turn to an operation whose place is behind all others, or else `is_ahead` of them.
+    pub(super) fn insert(&mut self, place: Place, footprint: Footprint, is_ahead: bool) {
+        self.latest = self.latest.max(footprint.rank.unwrap_or_default());
+        let rank: Rank = footprint.rank.unwrap_or(if is_ahead { Rank::default() } else { self.latest });
+        let turn = Turn { rank, follows: footprint.rank.is_none(), place };
+        self.attempts.extend(footprint.attempt.map(|id| (id, place)));
+        let waiter = Waiter { turn, footprint, met_lock_in: None };
         self.lists.extend(waiter.lists().map(|list| (list, turn)));
         self.candidates.insert(turn);
         self.waiters.insert(place, waiter);
-        outdated.map(|other| other.place)
     }
 
     /// Ends the turn of an operation, if it has one.
@@ -111,6 +130,7 @@ impl Turns {
         let Some(waiter) = self.waiters.remove(&place) else { return };
         waiter.lists().for_each(|list| _ = self.lists.remove(&(list, waiter.turn)));
         self.candidates.remove(&waiter.turn);
+        waiter.footprint.attempt.iter().for_each(|id| _ = self.attempts.remove(id));
         let mut freed: Vec<Turn> = waiter.lists().filter_map(|list| self.first(list)).collect();
         let next_barrier: Option<Turn> = self.first(List::AnyKey);
         if waiter.footprint.keys.is_none() {
@@ -126,26 +146,29 @@ impl Turns {
     }
 
     fn first(&self, list: List) -> Option<Turn> {
-        self.from(list, Turn::first_of(Rank::default())).next()
+        self.from(list, Turn::FIRST).next()
     }
 
-    /// The first operation behind `after` whose turn has come.
-    pub fn next(&mut self, after: Option<Turn>) -> Option<&mut Waiter> {
+    /// The first operation behind `after` whose turn has come, and whether it has found a key locked in this period.
+    pub fn next(&mut self, after: Option<Turn>) -> Option<(&Waiter, bool)> {
         let start: Bound<Turn> = after.map_or(Bound::Unbounded, Bound::Excluded);
         loop {
             let turn: Turn = *self.candidates.range((start, Bound::Unbounded)).next()?;
             let waiter: &Waiter = &self.waiters[&turn.place];
             let is_first = |list: List| self.first(list).is_none_or(|first| first >= turn);
             if waiter.own_lists().chain(waiter.general_lists().1).all(is_first) {
-                return self.waiters.get_mut(&turn.place);
+                let waiter: &Waiter = &self.waiters[&turn.place];
+                return Some((waiter, waiter.met_lock_in == Some(self.period)));
             }
             self.candidates.remove(&turn);
         }
     }
 
-    /// The operation with this turn.
-    pub fn get(&mut self, turn: Turn) -> Option<&mut Waiter> {
-        self.waiters.get_mut(&turn.place)
+    /// Notes that the operation with this turn has found a key locked, if the operation still waits. Returns its footprint then.
+    pub fn note_lock(&mut self, turn: Turn) -> Option<&Footprint> {
+        let waiter: &mut Waiter = self.waiters.get_mut(&turn.place)?;
+        waiter.met_lock_in = Some(self.period);
+        Some(&waiter.footprint)
     }
 }
 
@@ -170,7 +193,7 @@ mod tests {
                 keys: keys.map(Into::into),
                 series: series.into_iter().collect(),
                 rank: ms.map(|began_ms| Rank { began_ms, lot: 0 }),
-                writes: true,
+                ..Footprint::default()
             }
         })
     }
@@ -182,7 +205,7 @@ mod tests {
         ) {
             let mut turns = Turns::default();
             for (place, (footprint, removed)) in (1..).zip(steps) {
-                turns.insert(Place(place), footprint, Rank::default());
+                turns.insert(Place(place), footprint, false);
                 if let Some(&place) = removed.and_then(|at| turns.waiters.keys().nth(at)) {
                     turns.remove(place);
                 }
@@ -192,7 +215,7 @@ mod tests {
                 let ordinary: Vec<Turn> = all().map(|it| it.turn).filter(|turn| turn.follows).collect();
                 prop_assert!(ordinary.is_sorted());
                 let mut found = BTreeSet::new();
-                while let Some(waiter) = turns.next(found.last().copied()) {
+                while let Some((waiter, _)) = turns.next(found.last().copied()) {
                     found.insert(waiter.turn);
                 }
                 prop_assert_eq!(found, expected);

@@ -166,3 +166,39 @@ fn a_wait_for_a_busy_lane_is_no_conflict() {
         assert_eq!(stage.conflicts(), 0);
     }
 }
+
+/// Each of two transactions takes the lock at its own node first, and both have so many commands that they run in jobs.
+#[test]
+fn long_transactions_give_way_too() {
+    for seed in seeds(0..4) {
+        let mut stage =
+            Stage::configured(seed, EngineConfig { short_steps_max: 100, ..EngineConfig::default() }, |_| {});
+        stage.cluster.job_us = Some(HOP_US / 10);
+        let orders = [(stage.a.primary, "INCR $a; INCR $b; "), (stage.b.primary, "INCR $b; INCR $a; ")];
+        let clients =
+            orders.map(|(node, pair)| stage.cluster.send(node, &format!("MULTI; {}EXEC", pair.repeat(50))));
+        stage.cluster.pass(50 * HOP_US);
+        let replies = clients.map(|client| stage.cluster.last_reply(client).unwrap_or_default());
+        assert!(replies.iter().all(|reply| reply.starts_with("*100")), "seed {seed}: {replies:?}");
+    }
+}
+
+#[test]
+fn the_prepare_of_an_aborted_transaction_stops_waiting() {
+    let mut stage = Stage::new(1, Mutation::default());
+    let nodes: [NodeId; 2] = [stage.a.primary, stage.a.follower];
+    let watched = (0..200)
+        .map(|number| place_of(&stage.cluster, format!("c{number}")))
+        .find(|it| {
+            it.partition != stage.b.partition && !nodes.contains(&it.primary) && !nodes.contains(&it.follower)
+        })
+        .expect("a partition on other nodes");
+    let client: ConnectionId = stage.cluster.open(stage.b.primary);
+    assert_eq!(stage.cluster.ask_on(client, &format!("WATCH {}", watched.key)), ["+OK"]);
+    assert_eq!(stage.ask(&format!("SET {} x", watched.key)), "+OK");
+    stage.hold("MULTI; SET $a x; SET $b x; EXEC");
+    stage.cluster.send_on(client, "MULTI; SET $b y; SET {$b}free y; EXEC");
+    assert_eq!(stage.cluster.wait_last(client), "*-1");
+    let reader: ConnectionId = stage.cluster.send(stage.b.primary, "GET {$b}free");
+    assert_eq!(stage.cluster.take_after(reader, 10 * HOP_US), ["$-1"]);
+}

@@ -387,7 +387,7 @@ impl Coordinator {
     /// Replaces an attempt by a new one, unless it has all its locks. Each `PREPARE` of the new attempt precedes the `ABORT` of the old
     /// one, so that no younger transaction gets a lock in between.
     pub(super) fn give_way(&mut self, cx: &mut Context<'_>, id: TransactionId) {
-        let Some((_, attempt)) = self.attempts.extract_if(id..=id, |_, it| !it.rounds.has_final_time).next()
+        let Some((_, attempt)) = self.attempts.extract_if(id..=id, |_, it| !it.rounds.has_all_locks).next()
         else {
             return;
         };

@@ -133,6 +133,10 @@ pub(in crate::partition::primary) struct Locks {
     /// is offline. An operation that needs one of them is refused at once, because it would hold up the other operations
     /// of the partition.
     stuck: [LockedKeys; 2],
+    /// The latest rank that has taken a lock.
+    pub(super) latest: Rank,
+    /// The attempts that have aborted without locks since the last tick. Their `PREPARE` may be parked.
+    pub(super) aborted: Vec<TransactionId>,
 }
 
 impl Locks {
@@ -150,6 +154,7 @@ impl Locks {
     pub(super) fn insert(&mut self, id: TransactionId, held: Held) {
         self.remove(id);
         self.update(&held, LockedKeys::add);
+        self.latest = self.latest.max(held.rank.unwrap_or_default());
         self.held.insert(id, held);
     }
 
@@ -173,8 +178,8 @@ impl Locks {
     }
 
     /// Like [`Locks::hold_up`], for the names of an operation's keys.
-    pub(super) fn hold_up_names(&self, names: Option<&[u64]>, is_read: bool) -> Option<WaitReason> {
-        self.reason(is_read, |keys| keys.meet(names.map(|names| names.iter().copied())))
+    pub(super) fn hold_up_names(&self, names: &[u64], is_read: bool) -> Option<WaitReason> {
+        self.reason(is_read, |keys| keys.meet(Some(names.iter().copied())))
     }
 
     /// Why another transaction has to wait, if it has to.

@@ -49,7 +49,7 @@ pub use locks::LockFigures;
 pub(super) use locks::Locks;
 pub(crate) use locks::name_hash;
 pub(super) use participant::Participant;
-pub(crate) use ranks::{Rank, leaves_outage, locks_of_step};
+pub(crate) use ranks::{Holders, Rank, leaves_outage, locks_of_step};
 pub use step::TransactionId;
 pub(super) use step::vote_to_start_again;
 pub(crate) use step::{NEVER_RUNS, settling_step};
@@ -225,7 +225,18 @@ impl Primary {
         }
         if op.spec.may_be_long(op.args) && cx.replica.steps_of(cx.lane, op, false) > cx.lane.short_steps_max()
         {
-            return Executed::Long;
+            // A job that found a key locked would not make the holder give way.
+            let (_, _, keys) = locks_of_step(op, &cx.lane.view.table);
+            let reason =
+                self.participant.locks().and_then(|held| held.conflict_with(&keys, !op.spec.is_write()));
+            return if reason == Some(WaitReason::Lock) {
+                Executed::NotNow(WaitReason::Lock)
+            } else {
+                Executed::Long
+            };
+        }
+        if let Some(Step::Abort { id }) = step {
+            self.participant.note_abort(cx, id);
         }
         let executed: Executed = match step {
             None => asked.refuse(&CommandError::Syntax.to_string()),

@@ -10,7 +10,6 @@ use crate::partition::primary::{Asked, Blocked, Context, Executed, Followers, Pr
 use crate::waiting::{StepId, WaitReason};
 use ringdove_commands::command::distributed::{FlushMark, Form, LockSet, Request, Trial, WrittenKeys};
 use ringdove_commands::op::{Op, ReplyBytes};
-use ringdove_core::ids::Level;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::notifications::Notice;
 use ringdove_core::resp::ReplyWriter;
@@ -35,6 +34,10 @@ impl Participant {
     #[inline(always)]
     pub fn locks(&self) -> Option<&Locks> {
         self.locks.as_deref()
+    }
+
+    pub(super) fn locks_mut(&mut self) -> Option<&mut Locks> {
+        self.locks.as_deref_mut()
     }
 
     pub(super) fn lock(&mut self, cx: &mut Context<'_>, id: TransactionId, held: Held) {
@@ -98,6 +101,7 @@ impl Participant {
     pub(super) fn ask_for_outcomes(&mut self, cx: &mut Context<'_>) {
         let now_us: u64 = cx.lane.view.now.mono_us;
         let Some(locks) = self.locks.as_deref_mut() else { return };
+        locks.aborted.clear();
         let mut stuck: Vec<TransactionId> = Vec::new();
         for (&id, held) in &mut locks.held {
             if held.asking.is_none() && now_us >= held.ask_at_us {
@@ -125,15 +129,22 @@ impl Participant {
     /// Asks the transactions that are younger than `rank`, and have locked one of these names, to give way. A transaction whose rank is
     /// unknown counts as younger.
     pub(super) fn ask_to_give_way(&mut self, cx: &mut Context<'_>, names: Option<&[u64]>, rank: Rank) {
-        let locks = self.locks.iter_mut().filter(|_| cx.lane.view.table.level >= Level::RANKED_LOCKS);
-        let is_younger = |held: &Held| !held.is_contested && held.rank.is_none_or(|own| own > rank);
-        let younger: Vec<_> =
-            locks.flat_map(|locks| &mut locks.held).filter(|(_, held)| is_younger(held)).collect();
-        for (&id, held) in younger {
-            if names.is_none_or(|names| held.meets(|name| names.binary_search(name).is_ok())) {
+        for (&id, held) in self.locks.iter_mut().flat_map(|locks| &mut locks.held) {
+            if !held.is_contested
+                && held.rank.is_none_or(|own| own > rank)
+                && names.is_none_or(|names| held.meets(|name| names.binary_search(name).is_ok()))
+            {
                 held.is_contested = true;
                 ask_for_outcome(cx, id, held);
             }
+        }
+    }
+
+    /// Notes that an attempt has aborted, so that its `PREPARE` need not wait for locks any longer.
+    pub(super) fn note_abort(&mut self, cx: &mut Context<'_>, id: TransactionId) {
+        if let Some(locks) = self.locks_mut().filter(|locks| !locks.held.contains_key(&id)) {
+            locks.aborted.push(id);
+            cx.lane.outbox.wake(cx.id);
         }
     }
 
@@ -203,6 +214,7 @@ impl Primary {
     ) -> Executed {
         let &Prepare { id, places, terms, rank, borrowed, words } = prepare;
         let (op, no_keys) = (asked.op, LockSet::default());
+        rank.into_iter().for_each(|rank| rank.announce(cx.lane));
         if places != cx.lane.view.table.places {
             return self.conclude_read(cx, asked, &no_keys, &Vote::Swapped.to_bytes());
         }

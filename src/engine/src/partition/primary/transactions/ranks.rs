@@ -7,51 +7,73 @@
 //!
 //! Ranks only decide who waits. An attempt that gives way aborts like any other, so safety does not depend on ranks or clocks.
 
+use super::Participant;
 use super::locks::Locks;
-use super::step::{Pass, Prepare, Step};
+use super::step::{Pass, Prepare, Step, TransactionId};
 use crate::context::LaneState;
-use crate::partition::{Partition, Role};
+use crate::partition::Partition;
+use crate::partition::primary::Context;
 use crate::waiting::{Footprint, WaitReason};
 use ringdove_commands::command::Flags;
 use ringdove_commands::command::distributed::{LockSet, Request};
 use ringdove_commands::op::{EncodedOp, Op};
 use ringdove_core::database::DatabaseMaps;
+use ringdove_core::ids::Level;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Table;
 use serde::{Deserialize, Serialize};
+
+/// A rank that is further ahead of the cluster's time comes from a wrong clock, and other transactions do not follow it.
+const AHEAD_MS_MAX: u64 = 2_000;
 
 /// The age of a transaction. A lower rank has priority.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Rank {
     pub began_ms: u64,
-    /// Orders the transactions of one millisecond.
+    /// Orders the transactions of one millisecond. The higher half counts them, and the lower half is random.
     pub lot: u64,
 }
 
 impl Rank {
-    /// The rank of a transaction that begins now.
+    /// The rank of a transaction that begins now. It follows the ranks that the lane has seen, even if other clocks are ahead.
     pub(super) fn new(lane: &mut LaneState) -> Rank {
-        let lot: u64 = lane.view.now.mono_us << u32::BITS | lane.random() >> u32::BITS;
-        Rank { began_ms: lane.view.now.wall_ms, lot }
+        let (seen, lot): (Rank, u64) = (lane.latest_rank, lane.random() >> u32::BITS);
+        let own = Rank { began_ms: lane.view.now.wall_ms, lot };
+        let count: u64 = (seen.lot >> u32::BITS).wrapping_add(1);
+        lane.latest_rank = own.max(Rank { lot: count << u32::BITS | lot, ..seen });
+        lane.latest_rank
+    }
+
+    /// Lets the lane's later transactions follow this rank.
+    pub(super) fn announce(self, lane: &mut LaneState) {
+        if self.began_ms <= lane.view.now.wall_ms + AHEAD_MS_MAX {
+            lane.latest_rank = lane.latest_rank.max(self);
+        }
     }
 }
 
-/// The rank of a step, and the keys that the step needs in its partition.
-pub(crate) fn locks_of_step<'a>(op: &Op<'a>, table: &Table) -> (Option<Rank>, LockSet<'a>) {
+/// The keys that a step needs in its partition, after the attempt and the rank of a `PREPARE`. A repetition has its locks already.
+pub(crate) fn locks_of_step<'a>(
+    op: &Op<'a>,
+    table: &Table,
+) -> (Option<TransactionId>, Option<Rank>, LockSet<'a>) {
     let request = |words: &'a [&'a [u8]]| Request::parse(words, table).ok();
-    let (rank, request): (Option<Rank>, Option<Request<'a>>) = match Step::parse(op.args) {
-        Some(Step::Prepare(Prepare { rank, terms, words, .. }))
+    let locks =
+        |request: Option<Request<'a>>| request.map(|it| it.lock_set(op.partition)).unwrap_or_default();
+    match Step::parse(op.args) {
+        Some(Step::Prepare(Prepare { id, rank, terms, words, .. }))
             if terms.is_none_or(|it| it.pass != Pass::Repeat) =>
         {
-            (rank, request(words))
+            (Some(id), rank, locks(request(words)))
         }
-        Some(Step::Run { words, .. }) => {
-            (None, request(words).filter(|it| it.only_partition(op.partition) == Some(op.partition)))
-        }
-        Some(Step::Settle) => return (None, LockSet { keys: Vec::new(), is_whole: true }),
-        _ => (None, None),
-    };
-    (rank, request.map(|it| it.lock_set(op.partition)).unwrap_or_default())
+        Some(Step::Run { words, .. }) => (
+            None,
+            None,
+            locks(request(words).filter(|it| it.only_partition(op.partition) == Some(op.partition))),
+        ),
+        Some(Step::Settle) => (None, None, LockSet { keys: Vec::new(), is_whole: true }),
+        _ => (None, None, LockSet::default()),
+    }
 }
 
 /// Whether an operation is a `PREPARE` that does not wait for this reason, because the partition may stay unavailable for long. Its
@@ -69,30 +91,38 @@ pub(crate) fn leaves_outage(op: EncodedOp<'_>, reason: WaitReason) -> bool {
     is_outage && op.open(&DatabaseMaps::UNSWAPPED).is_some_and(|opened| is_ranked(opened.as_op()))
 }
 
-impl Partition {
-    /// The latest rank that holds a lock.
-    pub(crate) fn latest_holder(&self) -> Rank {
-        let Role::Primary(primary) = &self.role else { return Rank::default() };
-        let held = primary.participant.locks().into_iter().flat_map(|locks| locks.held.values());
-        held.filter_map(|held| held.rank).max().unwrap_or_default()
+/// The transactions that hold locks in one partition, as its parked operations see them.
+pub(crate) struct Holders<'a> {
+    participant: &'a mut Participant,
+    cx: Context<'a>,
+}
+
+impl<'a> Holders<'a> {
+    /// Returns `None` if this node is not the partition's primary.
+    pub(crate) fn of((partition, lane): (&'a mut Partition, &'a mut LaneState)) -> Option<Holders<'a>> {
+        partition.as_primary(lane).map(|(primary, cx)| Holders { participant: &mut primary.participant, cx })
     }
 
-    /// Whether an operation with this footprint has to keep waiting for locks. If so, the transactions that hold them and are younger
-    /// than `rank` are asked to give way. `is_read` is false if the operation may log a record.
-    pub(crate) fn contest(
-        &mut self,
-        lane: &mut LaneState,
-        footprint: &Footprint,
-        rank: Rank,
-        is_read: bool,
-    ) -> bool {
-        let Some((primary, mut cx)) = self.as_primary(lane) else { return false };
-        let names: Option<&[u64]> = footprint.keys.as_deref();
-        let reason = |locks: &Locks| locks.hold_up_names(names, is_read);
-        let is_locked: bool = primary.participant.locks().and_then(reason) == Some(WaitReason::Lock);
-        if is_locked && !cx.lane.view.config.mutation.is(Mutant::NeverGiveWay) {
-            primary.participant.ask_to_give_way(&mut cx, names, rank);
+    /// Returns the latest rank that has taken a lock, and takes the attempts whose `ABORT` has overtaken their `PREPARE`.
+    pub(crate) fn report(self) -> (Rank, Vec<TransactionId>) {
+        let locks: Option<&mut Locks> = self.participant.locks_mut();
+        locks.map(|locks| (locks.latest, std::mem::take(&mut locks.aborted))).unwrap_or_default()
+    }
+
+    /// Whether an operation with this footprint is certain to wait for locks. That spares the operation a retry.
+    pub(crate) fn hold_up(self, footprint: &Footprint) -> bool {
+        let locks = self.participant.locks().zip(footprint.keys.as_deref());
+        locks.and_then(|(locks, names)| locks.hold_up_names(names, !footprint.writes))
+            == Some(WaitReason::Lock)
+    }
+
+    /// Asks the transactions that are younger than `rank`, and have locked keys of this footprint, to give way.
+    pub(crate) fn contest(self, footprint: &Footprint, rank: Rank) {
+        let Holders { participant, mut cx } = self;
+        if cx.lane.view.table.level >= Level::RANKED_LOCKS
+            && !cx.lane.view.config.mutation.is(Mutant::NeverGiveWay)
+        {
+            participant.ask_to_give_way(&mut cx, footprint.keys.as_deref(), rank);
         }
-        is_locked
     }
 }

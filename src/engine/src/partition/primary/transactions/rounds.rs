@@ -45,8 +45,10 @@ pub(super) struct Rounds {
     pub borrowed: Vec<u8>,
     votes: Vec<Option<Ballot>>,
     vote_bytes: usize,
-    /// Whether the time of the transaction is known, which implies that the attempt has all its locks.
-    pub has_final_time: bool,
+    /// Whether every participant has voted at least once.
+    pub has_all_locks: bool,
+    /// Whether the participants have been told the time of the transaction.
+    has_final_time: bool,
 }
 
 fn has_lenders(plan: &Plan) -> bool {
@@ -70,6 +72,7 @@ impl Rounds {
 
     /// Begins the next round. Returns `None` if all votes are final.
     pub fn next(&mut self, plan: &Plan) -> Option<Round> {
+        self.has_all_locks = self.asked == self.votes.len();
         if self.remaining.is_empty() && !std::mem::replace(&mut self.has_final_time, true) {
             self.repeat_outdated(plan);
         }
