@@ -5,10 +5,20 @@ use crate::mutants::catches;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_core::script::CountingStopwatch;
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::testing::{SECOND_US, sample, seeds};
 
 impl Stage {
+    /// A stage in which commands take no virtual time.
+    fn instant(seed: u64) -> Stage {
+        let mut stage = Stage::new(seed, Mutation::default());
+        for node in stage.cluster.live() {
+            stage.cluster.input(node, |engine, _| engine.set_stopwatch(CountingStopwatch::shared(0)));
+        }
+        stage
+    }
+
     pub(super) fn conflicts(&self) -> u64 {
         let nodes = self.cluster.live().into_iter();
         nodes.map(|node| self.cluster.engine(node).stats().transaction_conflicts).sum()
@@ -45,7 +55,7 @@ impl Stage {
 #[test]
 fn more_clients_neither_lower_the_rate_nor_multiply_the_attempts() {
     for (width, keys) in sample(3, [(30, 900), (2, 4), (10, 100)]) {
-        let mut stage = Stage::new(1, Mutation::default());
+        let mut stage = Stage::instant(1);
         let best: f64 = stage.rate(1, 4, width, keys).max(stage.rate(4, 4, width, keys));
         let before: u64 = stage.conflicts();
         let crowded: f64 = stage.rate(48, 2, width, keys);
@@ -59,7 +69,7 @@ fn more_clients_neither_lower_the_rate_nor_multiply_the_attempts() {
 #[test]
 fn a_conflict_costs_a_few_round_trips_however_wide_the_transactions_are() {
     for seed in seeds(0..8) {
-        let mut stage = Stage::new(seed, Mutation::default());
+        let mut stage = Stage::instant(seed);
         let began_us: u64 = stage.cluster.now().mono_us;
         let clients = [("x", stage.a.primary), ("y", stage.b.primary)].map(|(name, node)| {
             let sets: String = (0..50).map(|number| format!("SET {name}{number} v EX 300; ")).collect();
