@@ -125,6 +125,13 @@ groups:
         annotations:
           summary: "Commands at {{ $labels.instance }} wait for the lock of a transaction that does not end"
           action: "Bring the offline partitions back. The lock ends once all partitions of its transaction are available."
+      - alert: RingdoveLocksContended
+        expr: max without (kind) (ringdove_finding{kind="LocksContended"}) > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Transactions spend much of their time at {{ $labels.instance }} waiting for each other's locks"
+          action: "`ringdove top` shows the keys. Give them a common hash tag, a key group or a database from 1 to 15, or send pipelines without MULTI."
       - alert: RingdoveMemoryFull
         expr: >-
           ringdove_memory_bytes / (ringdove_memory_writable_bytes > 0) > 0.85

@@ -30,6 +30,7 @@ pub fn activity(parts: Vec<Activity>) -> Activity {
     let mut all = Activity::default();
     for part in parts {
         all.keys.extend(part.keys);
+        all.awaited_keys.extend(part.awaited_keys);
         all.clients.extend(part.clients);
         all.commands.extend(part.commands);
         all.slow.extend(part.slow);
@@ -43,6 +44,12 @@ pub fn activity(parts: Vec<Activity>) -> Activity {
                 (sum.ops_per_s + it.ops_per_s, sum.writes_per_s + it.writes_per_s)
         },
         |it| (it.ops_per_s, 0),
+    );
+    combine(
+        &mut all.awaited_keys,
+        |it| vec![&it.place, &it.key],
+        |sum, it| sum.waiting_us_per_s += it.waiting_us_per_s,
+        |it| (it.waiting_us_per_s, 0),
     );
     combine(
         &mut all.clients,
@@ -96,6 +103,7 @@ pub fn largest(keys: &mut Vec<LargeKey>, more: Vec<LargeKey>) {
 
 pub fn truncate(activity: &mut Activity, rows: usize) {
     activity.keys.truncate(rows);
+    activity.awaited_keys.truncate(rows);
     activity.clients.truncate(rows);
     activity.commands.truncate(rows);
     activity.slow.truncate(rows);

@@ -15,8 +15,9 @@ const ARGUMENT_BYTES_MAX: usize = 64;
 
 /// The highest number of rows for each list with which the text fits on this many lines.
 pub fn rows_within(report: &Report, lines: usize) -> usize {
-    let Activity { keys, clients, commands, slow, maps } = &report.activity;
-    let lengths: [usize; 5] = [keys.len(), clients.len(), commands.len(), slow.len(), maps.len()];
+    let Activity { keys, awaited_keys, clients, commands, slow, maps } = &report.activity;
+    let mut lengths: Vec<usize> = vec![keys.len(), clients.len(), commands.len(), slow.len(), maps.len()];
+    lengths.extend(Some(awaited_keys.len()).filter(|&len| len > 0));
     let head: usize = 1 + usize::from(!report.missing.is_empty()) + report.findings.len().min(FINDINGS_MAX);
     let fits = |rows: &usize| head + lengths.iter().map(|len| 2 + len.min(rows)).sum::<usize>() < lines;
     (2..=ENTRIES_MAX).take_while(fits).last().unwrap_or(1)
@@ -82,7 +83,7 @@ fn list<const N: usize>(
 }
 
 fn lists(report: &Report, text: &mut String) -> Result {
-    let Activity { keys, clients, commands, slow, maps } = &report.activity;
+    let Activity { keys, awaited_keys, clients, commands, slow, maps } = &report.activity;
     let size = |bytes: u64| ByteSize(bytes).to_string();
     let mut rows = keys.iter().cloned().map(|it| {
         [
@@ -100,6 +101,13 @@ fn lists(report: &Report, text: &mut String) -> Result {
         &mut rows,
         text,
     )?;
+    if !awaited_keys.is_empty() {
+        let mut rows = awaited_keys
+            .iter()
+            .cloned()
+            .map(|it| [duration(it.waiting_us_per_s), it.primary, it.place, it.key]);
+        list(["WAITING/S", "PRIMARY", "IN", "LOCKED KEYS"], 0..=0, "", &mut rows, text)?;
+    }
     let mut rows = clients.iter().cloned().map(|it| {
         let share: u64 = 100 * it.busiest_ops_per_s / it.ops_per_s.max(1);
         let address: String =
@@ -164,17 +172,22 @@ fn lists(report: &Report, text: &mut String) -> Result {
 mod tests {
     use super::*;
     use crate::top::merge;
-    use ringdove_server::node::top::{HotKey, MapSize};
+    use ringdove_server::node::top::{AwaitedKey, HotKey, MapSize};
 
     #[test]
     fn the_text_fits_the_terminal_and_cannot_control_it() {
         let key = HotKey { key: format!("\x1b[2J\n{}", "k".repeat(200)), ..HotKey::default() };
-        let activity =
-            Activity { keys: vec![key; 50], maps: vec![MapSize::default(); 50], ..Activity::default() };
+        let awaited_keys = vec![AwaitedKey { key: key.key.clone(), ..AwaitedKey::default() }; 50];
+        let activity = Activity {
+            keys: vec![key; 50],
+            awaited_keys,
+            maps: vec![MapSize::default(); 50],
+            ..Activity::default()
+        };
         let mut report = Report { activity, ..Report::default() };
         let rows = rows_within(&report, 24);
         merge::truncate(&mut report.activity, rows);
-        assert_eq!(text(&report, None).lines().count(), 23);
+        assert_eq!(text(&report, None).lines().count(), 22);
         let text = text(&report, Some((80, 24)));
         assert!(text.lines().all(|line| line.chars().count() <= 80) && !text.contains('\x1b'), "{text}");
     }

@@ -13,7 +13,7 @@ use crate::node::{LevelObstacle, Node, UnreplicatedData, unreplicated};
 use crate::partition::Partition;
 use crate::peers::Peers;
 use crate::stats::Stats;
-use crate::waiting::WaitReason;
+use crate::waiting::{Parked, WaitReason};
 use ringdove_commands::command::CrossSlotScript;
 use ringdove_core::clients::TrackingCounts;
 use ringdove_core::database::DATABASES;
@@ -437,6 +437,12 @@ impl<'a> EngineView<'a> {
     /// The latest table that any lane uses.
     pub fn latest_table(&self) -> &'a Arc<Table> {
         self.installation.as_ref().map_or(self.table(), |installation| &installation.table)
+    }
+
+    /// The operations that are parked at any partition.
+    pub(crate) fn parked(self) -> impl Iterator<Item = &'a Parked> {
+        let waiting = &self.node.ops.waiting;
+        waiting.partitions().flat_map(move |partition| waiting.at(partition))
     }
 
     /// The number of operations that have not run yet, for each reason.

@@ -77,6 +77,7 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
         certificate_left_s: None,
         slow_commands: None,
         exceeded_limits: Vec::new(),
+        lock_wait_percent: None,
         node: id(0),
         level: 3,
         level_obstacle: None,

@@ -81,6 +81,7 @@ kinds! {
     DatabaseOutgrows Warning,
     ClientsSlowed Warning,
     LockStuck Warning,
+    LocksContended Warning,
     ReplaySlow Warning,
     CompactionBehind Warning,
     ZoneNeeded Warning,

@@ -85,6 +85,10 @@ pub struct ClusterStatus {
     /// The locks of distributed transactions in the partitions whose primary is the answering node, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locks: Option<LocksView>,
+    /// The percentage of their time that distributed transactions have spent waiting for locks at the answering node, as the median of
+    /// the last 15 seconds. Absent if it is below 25.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lock_wait_percent: Option<u64>,
     /// The operations at the answering node that cannot run yet, by reason.
     #[serde(default)]
     pub waiting: Vec<WaitingView>,

@@ -4,7 +4,7 @@
 mod activity;
 mod largest;
 
-pub use activity::{Activity, BusyClient, CommandTime, HotKey, MapSize, SlowEntry};
+pub use activity::{Activity, AwaitedKey, BusyClient, CommandTime, HotKey, MapSize, SlowEntry};
 pub use largest::{Cursor, LargeKey, Search};
 
 pub(super) use activity::Sampler;

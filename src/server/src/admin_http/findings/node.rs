@@ -95,6 +95,15 @@ fn load(status: &ClusterStatus, name: &str, findings: &mut Findings<'_>) {
             "Bring the offline partitions back. The lock ends once all partitions of its transaction are available.",
         );
     }
+    if let Some(percent) = status.lock_wait_percent {
+        findings.add(
+            Kind::LocksContended,
+            format!("transactions on several slots spend {percent} % of their time at {name} waiting for each other's locks"),
+            "`ringdove top` shows the keys. Put the keys of a transaction into one slot, with a common hash tag, a key group or a \
+             database from 1 to 15. If the commands need not be atomic, send a plain pipeline (`transaction=False` in redis-py), or \
+             start the nodes with --split-transactions.",
+        );
+    }
     if let Some(slow) = status.slow_commands.as_ref().filter(|slow| slow.total_ms >= SLOW_TOTAL_MS) {
         findings.add(
             Kind::SlowCommands,

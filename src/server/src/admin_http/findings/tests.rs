@@ -62,6 +62,7 @@ fn each_fault_has_its_finding_and_no_other() {
         ("DatabaseOutgrows", |it| it.databases[0].is_outgrowing = true),
         ("ClientsSlowed", |it| it.memory = Some(MemoryView { slowed_clients: 1, ..Default::default() })),
         ("LockStuck", |it| it.locks = Some(LocksView { count: 1, oldest_ms: 10_000, oldest_partition: 7 })),
+        ("LocksContended", |it| it.lock_wait_percent = Some(50)),
         ("ReplaySlow", |it| disk(it).replay = ReplayView { ms: 400_000, ..Default::default() }),
         ("CompactionBehind", |it| disk(it).bytes = 2 << 30),
         ("ZoneNeeded", |it| it.critical_zones.push(CriticalZoneView::default())),

@@ -57,6 +57,7 @@ impl Condition {
             }),
             certificate_left_s: certificates.seconds_left(),
             locks: load::locks(engine, now),
+            lock_wait_percent: load.contention.percent(),
             counters: counters(engine),
             data_folder,
             threads,

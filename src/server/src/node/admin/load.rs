@@ -9,6 +9,7 @@ use ringdove_core::sort;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
 use ringdove_engine::interface::EngineView;
+use ringdove_engine::partition::primary::Contention;
 use ringdove_engine::partition::{Partition, Role};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -30,6 +31,7 @@ pub(super) struct Load {
     slowed_us: u64,
     /// The percentage of the time between the samples during which clients were slowed down.
     pub(super) slowed_percent: f64,
+    pub(super) contention: Contention,
 }
 
 impl Load {
@@ -47,6 +49,7 @@ impl Load {
             self.slowed_percent =
                 (self.slowed_us.saturating_sub(before_us) as f64 / 1e4 / elapsed_s).ceil().min(100.0);
             self.sample_partitions(engine, elapsed_s);
+            self.contention.sample(engine);
         });
     }
 

@@ -5,16 +5,23 @@ use crate::node::NodeCore;
 use crate::node::resp::RespServer;
 use crate::node::surveys::Shared;
 use ringdove_commands::command::name_of_map;
+use ringdove_core::ids::MapId;
 use ringdove_core::sort;
 use ringdove_core::table::Table;
 use ringdove_core::text::visible_bytes;
+use ringdove_engine::partition::primary::awaited_keys;
 use ringdove_session::telemetry::{ClientUse, CommandTotals, KeyUse, Sample, SlowCommand};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 const PERIOD: Duration = Duration::from_secs(1);
+/// How often the operations that wait for locks are looked at during that period.
+const LOOKS: u32 = 20;
+/// The number of locked keys that are told apart.
+const AWAITED_MAX: usize = 16_384;
 /// Slow commands are listed for this long.
 const RECENT_S: u64 = 600;
 /// The entries of the slow log that are read.
@@ -26,6 +33,8 @@ const SLOW_MAX: usize = 1_024;
 pub struct Activity {
     /// The keys that commands have named most often.
     pub keys: Vec<HotKey>,
+    /// The keys for whose locks operations have waited longest.
+    pub awaited_keys: Vec<AwaitedKey>,
     /// The clients with the most commands.
     pub clients: Vec<BusyClient>,
     /// The commands, by the time for which they have run.
@@ -50,6 +59,20 @@ pub struct HotKey {
     pub ops_per_s: u64,
     /// Commands per second that may write.
     pub writes_per_s: u64,
+}
+
+/// A key that distributed transactions have locked while other operations needed it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AwaitedKey {
+    /// The key.
+    pub key: String,
+    /// The key's database or map.
+    pub place: String,
+    /// The name of the key's primary.
+    pub primary: String,
+    /// The estimated microseconds per second for which operations have waited for the key, added up.
+    pub waiting_us_per_s: u64,
 }
 
 /// The connections that have a host, a name, a user and a library in common, and their estimated rates.
@@ -141,7 +164,7 @@ async fn watch(core: &NodeCore, front: &RespServer) -> Activity {
     // The sample ends by itself if this future is dropped.
     front.restart_sample(core.mono_us() + 5 * PERIOD.as_micros() as u64).await;
     let (began_us, before) = (core.mono_us(), front.statistics().commands());
-    tokio::time::sleep(PERIOD).await;
+    let awaited_keys: Vec<AwaitedKey> = watch_locks(core).await;
     let sample: Sample = front.restart_sample(0).await;
     let (elapsed_us, after) = (core.mono_us() - began_us, front.statistics().commands());
     let rate = |count: u64| (count as f64 * 1e6 / elapsed_us.max(1) as f64).round() as u64;
@@ -157,6 +180,7 @@ async fn watch(core: &NodeCore, front: &RespServer) -> Activity {
             .into_iter()
             .map(|(count, it)| hot_key(&table, *count, it, &rate))
             .collect(),
+        awaited_keys,
         clients: sample
             .clients
             .top(ENTRIES_MAX)
@@ -167,6 +191,32 @@ async fn watch(core: &NodeCore, front: &RespServer) -> Activity {
         slow: slow_entries(slow, &node, now_s),
         maps: maps.into_iter().map(size).collect(),
     }
+}
+
+/// Finds the keys for which operations wait at this node. That takes one [`PERIOD`].
+async fn watch_locks(core: &NodeCore) -> Vec<AwaitedKey> {
+    let (mut waiters, began) = (BTreeMap::<(MapId, String), u64>::new(), tokio::time::Instant::now());
+    let mut note = |map: MapId, key: &[u8], count: u64| {
+        let name: (MapId, String) = (map, shown_key(key, key.len()));
+        if waiters.len() < AWAITED_MAX || waiters.contains_key(&name) {
+            *waiters.entry(name).or_default() += count;
+        }
+    };
+    for look in 1..=LOOKS {
+        tokio::time::sleep_until(began + PERIOD * look / LOOKS).await;
+        core.inspect(|engine, _| awaited_keys(engine, &mut note));
+    }
+    let mut waiters: Vec<((MapId, String), u64)> = waiters.into_iter().collect();
+    sort::by_key(&mut waiters, |&(_, count)| Reverse(count));
+    core.inspect(|engine, _| {
+        let describe = |((map, key), count): ((MapId, String), u64)| AwaitedKey {
+            key,
+            place: place_of_entries(engine.table(), map),
+            primary: engine.member().name.clone(),
+            waiting_us_per_s: count * 1_000_000 / u64::from(LOOKS),
+        };
+        waiters.into_iter().take(ENTRIES_MAX).map(describe).collect()
+    })
 }
 
 fn hot_key(table: &Table, count: u64, used: &KeyUse, rate: &dyn Fn(u64) -> u64) -> HotKey {

@@ -6,6 +6,7 @@ mod edges;
 mod failures;
 mod full;
 mod jobs;
+mod lock_waits;
 mod locks;
 mod order;
 mod pops;

@@ -30,8 +30,10 @@
 //! - `attempts.rs`: the coordinator until it decides.
 //! - `delays.rs`: the time that jobs add to the timeout.
 //! - `decisions.rs`: the coordinator from its decision on.
+//! - `contention.rs`: the figures about waits for locks.
 
 mod attempts;
+mod contention;
 mod decisions;
 mod delays;
 mod entries;
@@ -42,6 +44,7 @@ mod rounds;
 mod step;
 mod trials;
 
+pub use contention::{Contention, awaited_keys};
 pub(crate) use delays::Delay;
 pub(super) use entries::{APPLIED_KEY, PROGRESS_KEY, RESUME_KEY, SINGLE_KEYS};
 pub use entries::{PendingTransactions, is_transaction_entry};
