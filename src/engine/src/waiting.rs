@@ -27,7 +27,8 @@ mod returned;
 mod swapped;
 mod turns;
 
-pub(crate) use footprint::Footprint;
+pub use footprint::TransactionId;
+pub(crate) use footprint::{Footprint, Rank};
 pub(crate) use queue::Queue;
 pub use reason::WaitReason;
 pub(crate) use reply_to::{ByReceiver, Gone};

@@ -251,8 +251,9 @@ pub(crate) fn only_reads(spec: &CommandSpec) -> bool {
 /// The name of the command at the front of `input`, without decoding the command. Returns `None` unless the input holds that name.
 pub(crate) fn peek_name(input: &[u8]) -> Option<&[u8]> {
     // The name is on the third line, after the number of arguments and the length of the name.
-    let mut lines = input.strip_prefix(b"*")?.split_inclusive(|&byte| byte == b'\n');
-    lines.nth(2)?.strip_suffix(b"\r\n")
+    // As in the decoder, any byte may follow the carriage return.
+    let mut lines = input.strip_prefix(b"*")?.split_inclusive(|&byte| byte == b'\r');
+    lines.nth(2)?.strip_suffix(b"\r")?.get(1..)
 }
 
 /// The partition and the hash of a key.

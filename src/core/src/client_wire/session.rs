@@ -277,7 +277,7 @@ impl ClientSession {
         };
         if !self.meter.is_settled(&holdings) {
             // Requests keep no order. If none has had a reply for long, any of them names a stalled partition.
-            let running = self.in_flight.values().next().filter(|it| !self.blocked.contains_key(&it.id));
+            let running = self.in_flight.values().take(16).find(|it| !self.blocked.contains_key(&it.id));
             holdings.awaited_scope = running.map(|it| it.partition.into());
         }
         holdings

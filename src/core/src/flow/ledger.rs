@@ -1,7 +1,7 @@
 //! The node's side of flow control: the sum of all clients' charges, and the clients that wait for room.
 //!
 //! The bytes of each client are in one [`Pool`]. Three quarters of the budget form the *main* pool, in which clients get their turns
-//! in the order of their arrival. Before each turn of the oldest client, commands of at most half the largest size go first, until they
+//! in the order of their arrival. Before the oldest client's command, commands of at most half the largest size go first, until they
 //! add up to that client's size. The last quarter is a *reserve* for the waiting client with the smallest demand, which has to leave as much
 //! free as it takes. Large commands therefore never use up the room for small ones.
 //!
@@ -162,8 +162,11 @@ impl Account {
         let has_progressed: bool =
             demand.awaited != self.demand.awaited || (demand.awaited.is_none() && !is_same_command);
         let continues: bool = demand.next + demand.buffered > 0 && (is_same_command || self.is_waiting);
+        // A client that has left no longer knows the partitions of its commands.
+        let known: Option<Scope> =
+            self.demand.awaited_scope.filter(|_| demand.awaited == self.demand.awaited);
         Account {
-            demand,
+            demand: Demand { awaited_scope: demand.awaited_scope.or(known), ..demand },
             has_stalled_charges: self.has_stalled_charges && demand.running <= self.demand.running,
             grant: if continues { self.grant } else { 0 },
             place: self.place.filter(|_| continues),
@@ -246,7 +249,7 @@ pub struct Ledger {
     by_arrival: BTreeSet<(u64, AccountId)>,
     by_size: BTreeSet<Rank>,
     last_place: u64,
-    /// The grants of the clients that have overtaken the oldest one since its latest turn.
+    /// The grants of the clients that have overtaken the oldest one since its latest command.
     overtaken: usize,
     /// The partitions whose commands are held. The set is empty unless half a budget is stalled.
     held_scopes: BTreeSet<Scope>,
@@ -365,6 +368,9 @@ impl Ledger {
     fn assign(&mut self, id: AccountId, mut account: Account) {
         let demand: Demand = account.demand;
         let is_free: bool = self.room() > demand.running + demand.buffered && self.by_arrival.is_empty();
+        if account.is_slow() {
+            account.grant = account.grant.min(demand.grant());
+        }
         account.is_waiting = !demand.is_met_by(account.grant);
         // The input that has had to return to the budget leaves no room for other input to grow.
         let may_grow: bool = !demand.is_unread && (account.pool != Pool::Aside || account.silent_us == 0);
@@ -410,7 +416,8 @@ impl Ledger {
             let mut account: Account = account.aged(self.now_us);
             (account.pool, account.grant, account.is_waiting) = (Pool::Main, account.demand.grant(), false);
             match turn {
-                Turn::Oldest if account.place == Some(FRONT) => {}
+                // A long command takes many turns, and is overtaken by its own size in all.
+                Turn::Oldest if account.place == Some(FRONT) || !account.demand.is_complete => {}
                 Turn::Oldest => self.overtaken = 0,
                 Turn::Overtaking => {
                     // The grant covers the whole command, which would otherwise wait for a large one at each step.

@@ -18,6 +18,10 @@ use std::sync::atomic::Ordering::Relaxed;
 pub const FEW_VALUES_MAX: usize = 8;
 /// The limit on a prediction for a wide command.
 const WIDE_BYTES_MAX: usize = 16 << 20;
+/// The guess for one command leaves room for the commands behind it, because it covers at most this many values.
+const PACED_VALUES_MAX: usize = 32;
+/// A higher average in the first reply to a wide command may come from a single large value.
+const BELIEVED_BYTES_MAX: u32 = 256 << 10;
 /// The number of the node's estimates. Commands whose names have the same hash share an estimate.
 const SLOTS: usize = 1 << 10;
 /// The node learns from this many of every 256 replies to a client's command, because all threads share its estimates.
@@ -117,7 +121,7 @@ impl Kind {
     /// The estimate that the first reply replaces. The average of many values is no single large value, so it is believed at once.
     fn first_estimate(self, assumed: Option<Estimate>) -> Estimate {
         let assumed: Estimate = assumed.unwrap_or_default();
-        if self.is_wide { Estimate { longest: u32::MAX, ..assumed } } else { assumed }
+        if self.is_wide { Estimate { longest: BELIEVED_BYTES_MAX, ..assumed } } else { assumed }
     }
 }
 
@@ -206,7 +210,8 @@ impl ReplySizes {
         }
         let is_guessed: bool =
             entry.replies < u64::from(u32::BITS) && entry.returns_data && !work.is_tentative;
-        let first_pace: usize = if is_guessed { guess(work.values.max(1)) >> entry.replies } else { 0 };
+        let first_pace: usize =
+            if is_guessed { guess(work.values.clamp(1, PACED_VALUES_MAX)) >> entry.replies } else { 0 };
         let paced: usize = entry.estimate.of(work.values).max(first_pace);
         (CommandIndex(at as u16), Prediction { charged: self.charged(entry, work.values), paced })
     }

@@ -228,6 +228,17 @@ fn small_commands_do_not_starve_a_large_one() {
 }
 
 #[test]
+fn a_long_upload_is_overtaken_by_about_its_own_charge() {
+    let (mut node, length) = (Node::new(), 16 << 20);
+    let small: Vec<usize> = (0..100).map(|_| node.connect(&[100_000; 400])).collect();
+    node.pass_ms(10);
+    let large = node.upload(length);
+    node.passing(&small, large);
+    let begun: usize = small.iter().map(|&at| 400 - node.clients[at].commands.len()).sum();
+    assert!(begun * cost_of(100_000) < 6 * cost_of(length), "{begun}");
+}
+
+#[test]
 fn any_number_of_clients_of_a_stalled_partition_leave_the_budget_to_others() {
     for length in [50_000, 1 << 20, 5 << 20] {
         let mut node = Node::new();
@@ -391,7 +402,7 @@ fn a_first_wide_command_is_paced_for_each_value_and_its_reply_is_believed() {
     let work = Work { name: "mget", values: 64, returns_data: true, ..Work::default() };
     let (mut first, mut second) = (ledger.meter(), ledger.meter());
     let charge = first.charge_work(100, work);
-    assert_eq!(first.expected_bytes(), 2 << 20);
+    assert_eq!(first.expected_bytes(), 1 << 20);
     first.release(charge, 6_400_000);
     second.charge_work(100, work);
     assert_eq!(second.expected_bytes(), 6_400_000);

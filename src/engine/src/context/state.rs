@@ -61,7 +61,7 @@ pub struct LaneState {
     /// True while the lane is lent to a job, in which long work may run.
     pub(crate) is_in_job: bool,
     /// The latest rank of a distributed transaction that the lane has seen.
-    pub(crate) latest_rank: crate::partition::primary::Rank,
+    pub(crate) latest_rank: crate::waiting::Rank,
     pub(crate) rest: super::rest::Rest,
     /// How long this lane's replies have waited for jobs in total, here or at followers. This time does not count towards
     /// their timeouts.

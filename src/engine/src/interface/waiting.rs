@@ -9,9 +9,8 @@ use crate::context::Refusal;
 use crate::lane::LaneId;
 use crate::message::ForwardOutcome;
 use crate::node::{NO_LINK, Node};
-use crate::partition::Partition;
-use crate::partition::primary::{Holders, Rank, TransactionId, leaves_outage};
-use crate::waiting::{Parked, Queue, ReplyTo, Turn, WaitReason};
+use crate::partition::primary::{Holders, leaves_outage};
+use crate::waiting::{Footprint, Parked, Queue, ReplyTo, Turn, WaitReason};
 use ringdove_commands::op::{EncodedOp, Op, OwnedOp, Submitted};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
@@ -150,7 +149,7 @@ impl Engine {
             let Node { cx, ops, .. } = &engine.node;
             ops.waiting.is_contended(id)
                 && !ops.router.routes.is_closed(id)
-                && engine.lanes.get(id.index()).is_some_and(Partition::is_primary)
+                && engine.leads(id)
                 && !cx.view.config.mutation.is(Mutant::WaiterStopsPartition)
                 && !cx.view.config.mutation.is(Mutant::ParkCommit)
         };
@@ -183,8 +182,8 @@ impl Engine {
     /// Returns the reason for which operations still wait.
     fn run_turns(&mut self, id: PartitionId, queue: &mut Queue) -> WaitReason {
         let Some(holders) = self.enter(id).and_then(Holders::of) else { return WaitReason::Job };
-        let (holder, aborted): (Rank, Vec<TransactionId>) = holders.report();
-        for prepare in queue.begin_pass(&self.node.cx.view, holder, &aborted) {
+        let (report, view) = (holders.report(), &self.node.cx.view);
+        for prepare in queue.begin_pass(view.table.version, report, &|parked| Footprint::of(parked, view)) {
             self.node.ops.expire_parked(&mut self.node.cx, &prepare, WaitReason::Cancelled);
         }
         let mut last: Option<Turn> = None;

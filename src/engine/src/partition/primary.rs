@@ -45,12 +45,10 @@ pub use follower::{Follower, Stage};
 pub use followers::Followers;
 pub(crate) use observers::{CutOrder, CutReport, FREEZE_US_MAX, freeze_us, pulled_bytes_max, write_reply};
 pub(super) use old_leases::OldLease;
-pub use transactions::{
-    Contention, LockFigures, PendingTransactions, TransactionId, awaited_keys, is_transaction_entry,
-};
 pub(crate) use transactions::{
-    Delay, Holders, NEVER_RUNS, Rank, leaves_outage, locks_of_step, name_hash, settling_step,
+    Delay, Holders, Locks, NEVER_RUNS, leaves_outage, locks_of_step, settling_step,
 };
+pub use transactions::{LockFigures, PendingTransactions, TransactionId, is_transaction_entry};
 
 use super::handover::Handover;
 use super::persistence::shared_keys;

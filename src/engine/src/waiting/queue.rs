@@ -2,9 +2,8 @@
 //! cancellations and statistics visit only the operations that they concern.
 
 use super::turns::{Turn, Turns};
-use super::{ByReceiver, Footprint, Gone, Parked, ReplyTo, WaitReason};
-use crate::context::NodeView;
-use crate::partition::primary::{Rank, TransactionId};
+use super::{ByReceiver, Footprint, Gone, Parked, Rank, ReplyTo, TransactionId, WaitReason};
+use ringdove_core::ids::TableVersion;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
@@ -146,14 +145,19 @@ impl Queue {
 
     /// Begins a pass over the turns, and gives turns to the operations that have none. `holder` is the latest rank that has taken a lock in
     /// the partition. Removes and returns each `PREPARE` of the `aborted` attempts.
-    pub fn begin_pass(&mut self, view: &NodeView, holder: Rank, aborted: &[TransactionId]) -> Vec<Parked> {
+    pub fn begin_pass(
+        &mut self,
+        version: TableVersion,
+        (holder, aborted): (Rank, Vec<TransactionId>),
+        footprint_of: &dyn Fn(&Parked) -> Footprint,
+    ) -> Vec<Parked> {
         let turns: &mut Turns = self.turns.get_or_insert_default();
-        turns.begin_pass(view.table.version, holder);
+        turns.begin_pass(version, holder);
         let (first, last): (Option<Place>, Option<Place>) = turns.places().unzip();
         let earlier = self.operations.range(..first.unwrap_or(Place(0)));
         let later = self.operations.range((last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
         for (&place, parked) in earlier.chain(later) {
-            turns.insert(place, Footprint::of(parked, view), Some(place) < first);
+            turns.insert(place, footprint_of(parked), Some(place) < first);
         }
         let places: Vec<Place> = aborted.iter().filter_map(|id| turns.place_of(id)).collect();
         places.into_iter().filter_map(|place| self.remove(place)).collect()

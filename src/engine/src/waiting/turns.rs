@@ -9,9 +9,8 @@
 //! or starves.
 
 use super::WaitReason;
-use super::footprint::Footprint;
+use super::footprint::{Footprint, Rank, TransactionId};
 use super::queue::Place;
-use crate::partition::primary::{Rank, TransactionId};
 use ringdove_core::ids::TableVersion;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

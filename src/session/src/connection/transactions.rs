@@ -112,6 +112,17 @@ fn with_exec_args<T>(
     with(&args)
 }
 
+/// Whether a command on the whole keyspace counts as one on several slots, whatever its arguments are.
+fn needs_all_partitions(spread: Spread<'_>, is_watching: bool, host: &impl Host) -> bool {
+    let level: Level = host.table().level;
+    match spread.together() {
+        // A primary of the first release would refuse the command in a transaction, even with a single partition.
+        Some(_) => level < Level::DATABASES,
+        // In a split transaction, KEYS also finds the keys whose hash tags put them outside their group.
+        None => level < Level::SLOT_LISTINGS || (host.splits_transactions() && !is_watching),
+    }
+}
+
 impl Pipeline {
     /// Checks a command of a client that is unauthenticated, in a transaction or a RESP2 subscriber, or that has
     /// [hooks](crate::hooks::Hooks). Returns whether the command was queued until EXEC.
@@ -145,7 +156,9 @@ impl Pipeline {
             || matches!(spec.route, Route::Session(SessionOp::Publish(_) | SessionOp::Scripting(_)))
         {
             spread.together().filter(|_| as_script).map_or(Locality::Anywhere, Locality::Slot)
-        } else if matches!(spec.route, Route::PerPartition(_)) && self.needs_all_partitions(spread, host) {
+        } else if matches!(spec.route, Route::PerPartition(_))
+            && needs_all_partitions(spread, self.session.watched_count() > 0, host)
+        {
             Locality::CrossSlot
         } else if selected.is_some() || calls::leaves_database(spec, args, spread, level) {
             Locality::CrossSlot
@@ -169,20 +182,6 @@ impl Pipeline {
         ReplyWriter::new(&mut self.scratch, self.session.proto()).simple("QUEUED");
         self.push_scratch(wants_reply);
         Ok(true)
-    }
-
-    /// Whether a command on the whole keyspace counts as one on several slots, whatever its arguments are.
-    fn needs_all_partitions(&self, spread: Spread<'_>, host: &impl Host) -> bool {
-        let level: Level = host.table().level;
-        match spread.together() {
-            // A primary of the first release would refuse the command in a transaction, even with a single partition.
-            Some(_) => level < Level::DATABASES,
-            // In a split transaction, KEYS also finds the keys whose hash tags put them outside their group.
-            None => {
-                level < Level::SLOT_LISTINGS
-                    || (host.splits_transactions() && self.session.watched_count() == 0)
-            }
-        }
     }
 
     pub(super) fn spread<'h>(&self, host: &'h impl Host) -> Spread<'h> {

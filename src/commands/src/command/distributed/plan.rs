@@ -165,14 +165,18 @@ impl Fragment {
 /// The partition of a KEYS or SCAN whose partition has a key that another command combines with other partitions. The listing could not
 /// follow that key to another executor.
 fn listing_partition(request: &Request<'_>) -> Option<PartitionId> {
-    let listing: &Command<'_> = request.commands.iter().find(|it| it.spec.flags.has(Flags::LISTING))?;
-    let listed: PartitionId = listing.open_slot?.partition(request.partitions);
-    let combines = |command: &Command<'_>| {
+    let combines = |listed: PartitionId, command: &Command<'_>| {
         gathering_of(command).is_none()
             && request.partitions_of(command).any(|partition| partition == listed)
             && request.partitions_of(command).any(|partition| partition != listed)
     };
-    request.commands.iter().any(combines).then_some(listed)
+    let is_listing = |it: &&Command<'_>| {
+        it.spec.flags.has(Flags::LISTING) && request.spread_of(it.map).together().is_none()
+    };
+    let listed = request.commands.iter().filter(is_listing).filter_map(|it| it.open_slot);
+    listed
+        .map(|slot| slot.partition(request.partitions))
+        .find(|&listed| request.commands.iter().any(|it| combines(listed, it)))
 }
 
 fn gathering_of(command: &Command<'_>) -> Option<Gathering> {

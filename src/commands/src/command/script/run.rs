@@ -358,7 +358,9 @@ impl ScriptRun {
                 if error.starts_with("CROSSSLOT ") =>
             {
                 let spread = host.keys.context().spread_of(host.script.map);
-                let failed: CrossSlotScript = host.operation.reach.describe(script, error, spread);
+                let mut failed: CrossSlotScript = host.operation.reach.describe(script, error, spread);
+                // A script may have used other keys before it raised a caught error again.
+                failed.group = failed.group.or_else(|| host.operation.caught.as_ref()?.group.clone());
                 return Err(CommandError::CrossSlotInScript(Box::new(failed)));
             }
             (_, Some(error)) => return Err(error),

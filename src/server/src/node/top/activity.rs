@@ -9,7 +9,7 @@ use ringdove_core::ids::MapId;
 use ringdove_core::sort;
 use ringdove_core::table::Table;
 use ringdove_core::text::visible_bytes;
-use ringdove_engine::partition::primary::awaited_keys;
+use ringdove_engine::interface::awaited_keys;
 use ringdove_session::telemetry::{ClientUse, CommandTotals, KeyUse, Sample, SlowCommand};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;

@@ -51,7 +51,7 @@ pub(super) struct Held {
 }
 
 /// The hash by which the keys of one name are locked in all maps.
-pub(crate) fn name_hash(key: &[u8]) -> u64 {
+pub(super) fn name_hash(key: &[u8]) -> u64 {
     KeyRef::new(MapId(0), key).hash
 }
 
@@ -124,9 +124,9 @@ impl LockedKeys {
 
 /// The locks of a partition. A primary without locks has no `Locks`.
 #[derive(Debug, Default)]
-pub(in crate::partition::primary) struct Locks {
+pub(crate) struct Locks {
     pub(super) held: BTreeMap<TransactionId, Held>,
-    pub all: LockedKeys,
+    pub(in crate::partition::primary) all: LockedKeys,
     /// The locks that hold reads up too.
     changing: LockedKeys,
     /// The subsets of `all` and `changing` that are older than the timeout of operations, usually because another partition
@@ -140,6 +140,22 @@ pub(in crate::partition::primary) struct Locks {
 }
 
 impl Locks {
+    /// The locks of a partition; `None` if there are none, or if this node is not the primary.
+    pub fn of(partition: &Partition) -> Option<&Locks> {
+        let Role::Primary(primary) = &partition.role else { return None };
+        primary.participant.locks()
+    }
+
+    /// The transactions that hold locks.
+    pub fn holders(&self) -> impl Iterator<Item = TransactionId> {
+        self.held.keys().copied()
+    }
+
+    /// Whether a key is locked.
+    pub fn cover(&self, key: &[u8]) -> bool {
+        self.all.covers(key)
+    }
+
     fn update(&mut self, held: &Held, change: fn(&mut LockedKeys, &Held)) {
         let [stuck, stuck_changing] = &mut self.stuck;
         let sets = [
@@ -218,8 +234,7 @@ pub struct LockFigures {
 impl Partition {
     /// Describes the locks of prepared transactions; `None` if there are none, or if this node is not the primary.
     pub fn lock_figures(&self) -> Option<LockFigures> {
-        let Role::Primary(primary) = &self.role else { return None };
-        let held = &primary.participant.locks()?.held;
+        let held = &Locks::of(self)?.held;
         let oldest_since_us: u64 = held.values().map(|held| held.since_us).min()?;
         Some(LockFigures { transactions: held.len() as u64, oldest_since_us })
     }

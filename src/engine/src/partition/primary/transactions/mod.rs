@@ -30,10 +30,8 @@
 //! - `attempts.rs`: the coordinator until it decides.
 //! - `delays.rs`: the time that jobs add to the timeout.
 //! - `decisions.rs`: the coordinator from its decision on.
-//! - `contention.rs`: the figures about waits for locks.
 
 mod attempts;
-mod contention;
 mod decisions;
 mod delays;
 mod entries;
@@ -44,15 +42,13 @@ mod rounds;
 mod step;
 mod trials;
 
-pub use contention::{Contention, awaited_keys};
 pub(crate) use delays::Delay;
 pub(super) use entries::{APPLIED_KEY, PROGRESS_KEY, RESUME_KEY, SINGLE_KEYS};
 pub use entries::{PendingTransactions, is_transaction_entry};
 pub use locks::LockFigures;
-pub(super) use locks::Locks;
-pub(crate) use locks::name_hash;
+pub(crate) use locks::Locks;
 pub(super) use participant::Participant;
-pub(crate) use ranks::{Holders, Rank, leaves_outage, locks_of_step};
+pub(crate) use ranks::{Holders, leaves_outage, locks_of_step};
 pub use step::TransactionId;
 pub(super) use step::vote_to_start_again;
 pub(crate) use step::{NEVER_RUNS, settling_step};
@@ -62,7 +58,7 @@ use super::{Asked, Context, Executed, Primary};
 use crate::context::{LaneState, Release, ReleaseCondition};
 use crate::partition::Partition;
 use crate::waiting::ReplyTo;
-use crate::waiting::{StepId, WaitReason};
+use crate::waiting::{Rank, StepId, WaitReason};
 use attempts::Attempt;
 use decisions::Decision;
 use entries::Entry;
@@ -239,7 +235,7 @@ impl Primary {
             };
         }
         if let Some(Step::Abort { id }) = step {
-            self.participant.note_abort(cx, id);
+            self.participant.note_abort(id);
         }
         let executed: Executed = match step {
             None => asked.refuse(&CommandError::Syntax.to_string()),

@@ -141,10 +141,9 @@ impl Participant {
     }
 
     /// Notes that an attempt has aborted, so that its `PREPARE` need not wait for locks any longer.
-    pub(super) fn note_abort(&mut self, cx: &mut Context<'_>, id: TransactionId) {
+    pub(super) fn note_abort(&mut self, id: TransactionId) {
         if let Some(locks) = self.locks_mut().filter(|locks| !locks.held.contains_key(&id)) {
             locks.aborted.push(id);
-            cx.lane.outbox.wake(cx.id);
         }
     }
 

@@ -8,31 +8,24 @@
 //! Ranks only decide who waits. An attempt that gives way aborts like any other, so safety does not depend on ranks or clocks.
 
 use super::Participant;
-use super::locks::Locks;
+use super::locks::{Locks, name_hash};
 use super::step::{Pass, Prepare, Step, TransactionId};
-use crate::context::LaneState;
+use crate::context::{LaneState, NodeView};
 use crate::partition::Partition;
 use crate::partition::primary::Context;
-use crate::waiting::{Footprint, WaitReason};
+use crate::waiting::{Footprint, Parked, Rank, ReplyTo, WaitReason};
 use ringdove_commands::command::Flags;
 use ringdove_commands::command::distributed::{LockSet, Request};
 use ringdove_commands::op::{EncodedOp, Op};
+use ringdove_commands::trailer::Origin;
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::ids::Level;
 use ringdove_core::mutants::Mutant;
+use ringdove_core::sort;
 use ringdove_core::table::Table;
-use serde::{Deserialize, Serialize};
 
 /// A rank that is further ahead of the cluster's time comes from a wrong clock, and other transactions do not follow it.
 const AHEAD_MS_MAX: u64 = 2_000;
-
-/// The age of a transaction. A lower rank has priority.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Rank {
-    pub began_ms: u64,
-    /// Orders the transactions of one millisecond. The higher half counts them, and the lower half is random.
-    pub lot: u64,
-}
 
 impl Rank {
     /// The rank of a transaction that begins now. It follows the ranks that the lane has seen, even if other clocks are ahead.
@@ -49,6 +42,35 @@ impl Rank {
         if self.began_ms <= lane.view.now.wall_ms + AHEAD_MS_MAX {
             lane.latest_rank = lane.latest_rank.max(self);
         }
+    }
+}
+
+impl Footprint {
+    /// What a parked operation uses.
+    pub(crate) fn of(parked: &Parked, view: &NodeView) -> Footprint {
+        let Some(opened) = parked.op.encoded().open(&view.table.places) else { return Footprint::default() };
+        let op: Op<'_> = opened.as_op();
+        let mut footprint = Footprint { writes: op.spec.is_write(), ..Footprint::default() };
+        let origin: Option<Origin> = match parked.reply_to {
+            ReplyTo::Local(request_id) => Some(Origin::new(view.me, request_id.sink)),
+            _ => op.trailer.origin(),
+        };
+        if op.spec.flags.has(Flags::DISTRIBUTED) {
+            // A distributed transaction is the only operation of its connection.
+            let locks: LockSet<'_>;
+            (footprint.attempt, footprint.rank, locks) = locks_of_step(&op, &view.table);
+            footprint.keys =
+                (!locks.is_whole).then(|| locks.keys.iter().map(|(_, key)| name_hash(key)).collect());
+        } else if let Some(origin) = origin {
+            // Without an origin, any other operation may belong to the same connection.
+            footprint.keys = op.named_keys().map(|keys| keys.map(name_hash).collect());
+            footprint.series.push(origin.0);
+        }
+        footprint.keys.iter_mut().for_each(|names| sort::by_key(names, |&name| name));
+        let numbered = op.exactly_once.filter(|tag| tag.is_of_node() && !tag.is_of_read());
+        footprint.series.extend(numbered.map(|tag| tag.client.0));
+        footprint.series.retain(|_| !view.config.mutation.is(Mutant::PassOwnSeries));
+        footprint
     }
 }
 

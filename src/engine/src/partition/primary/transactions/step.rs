@@ -4,13 +4,14 @@ use super::entries::encode_changes;
 use super::{Coordinator, Rank};
 use crate::context::LaneState;
 use crate::partition::primary::Context;
+pub use crate::waiting::TransactionId;
 use crate::waiting::{Parked, StepId, WaitReason};
 use ringdove_commands::command::distributed::{Changes, Form, RequestWriter};
 pub(super) use ringdove_commands::command::distributed::{READ_SPEC, SPEC};
 use ringdove_commands::op::{Op, OwnedOp};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::dedup::RequestTag;
-use ringdove_core::ids::{MapId, NodeId, PartitionId};
+use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::resp::Proto;
 use serde::{Deserialize, Serialize};
 use smallvec::{SmallVec, smallvec};
@@ -25,16 +26,6 @@ pub(super) const PENDING: &[u8] = b"+PENDING\r\n";
 
 /// The answer to `SETTLE` for a write that has not run. It is not valid RESP, so no command has this reply.
 pub(crate) const NEVER_RUNS: &[u8] = b"?\r\n";
-
-/// Identifies one attempt to run a transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct TransactionId {
-    /// The partition that coordinates the transaction.
-    pub home: PartitionId,
-    /// The process that began the attempt.
-    node: NodeId,
-    number: u64,
-}
 
 impl Coordinator {
     /// Returns the id of a new attempt. The numbers of one term are consecutive, and begin at a random number.

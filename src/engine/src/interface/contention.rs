@@ -2,11 +2,9 @@
 //!
 //! The figures come from looking at the locks and the parked operations now and then, so they add nothing to the work of an operation.
 
-use super::step::{Prepare, Step, TransactionId};
-use super::{Locks, locks_of_step};
-use crate::interface::EngineView;
-use crate::partition::{Partition, Role};
-use crate::waiting::{Parked, WaitReason};
+use super::EngineView;
+use crate::partition::primary::{Locks, locks_of_step};
+use crate::waiting::{Parked, TransactionId, WaitReason};
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::Op;
 use ringdove_core::ids::MapId;
@@ -29,16 +27,13 @@ impl Contention {
         let prepared = |parked: &Parked| {
             let opened = parked.op.encoded().open(&engine.table().places)?;
             let op: Op<'_> = opened.as_op();
-            match Step::parse(op.args).filter(|_| op.spec.flags.has(Flags::DISTRIBUTED))? {
-                Step::Prepare(Prepare { id, .. }) => Some(id),
-                _ => None,
-            }
+            op.spec.flags.has(Flags::DISTRIBUTED).then(|| locks_of_step(&op, engine.table()).0)?
         };
         let mut transactions: BTreeSet<TransactionId> = waiters(engine).filter_map(prepared).collect();
         let waiting: usize = transactions.len();
         if waiting > 0 {
-            let locks = engine.partitions().iter().filter_map(locks_of);
-            transactions.extend(locks.flat_map(|locks| locks.held.keys().copied()));
+            let locks = engine.partitions().iter().filter_map(Locks::of);
+            transactions.extend(locks.flat_map(Locks::holders));
             transactions
                 .extend(engine.parked().filter(|it| it.reason != WaitReason::Lock).filter_map(prepared));
         }
@@ -59,7 +54,7 @@ impl Contention {
 pub fn awaited_keys(engine: EngineView<'_>, visit: &mut dyn FnMut(MapId, &[u8], u64)) {
     let stride: usize = waiters(engine).count().div_ceil(OPERATIONS_MAX).max(1);
     for parked in waiters(engine).step_by(stride) {
-        let Some(locks) = engine.partitions().get(parked.partition().index()).and_then(locks_of) else {
+        let Some(locks) = engine.partitions().get(parked.partition().index()).and_then(Locks::of) else {
             continue;
         };
         let Some(opened) = parked.op.encoded().open(&engine.table().places) else { continue };
@@ -70,15 +65,10 @@ pub fn awaited_keys(engine: EngineView<'_>, visit: &mut dyn FnMut(MapId, &[u8], 
         } else {
             op.named_keys().into_iter().flatten().map(|key| (op.map, key)).collect()
         };
-        for (map, key) in keys.into_iter().filter(|(_, key)| locks.all.covers(key)) {
+        for (map, key) in keys.into_iter().filter(|(_, key)| locks.cover(key)) {
             visit(map, key, stride as u64);
         }
     }
-}
-
-fn locks_of(partition: &Partition) -> Option<&Locks> {
-    let Role::Primary(primary) = &partition.role else { return None };
-    primary.participant.locks()
 }
 
 fn waiters(engine: EngineView<'_>) -> impl Iterator<Item = &Parked> {
