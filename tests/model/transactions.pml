@@ -24,6 +24,8 @@ byte broken;       /* BROKEN: the number of one of the following broken rules. *
 #define YIELD_DECIDED 11    /* A transaction gives way although it has been decided. */
 #define YIELD_TO_ANY 12     /* A waiter also asks older holders to give way. */
 #define QUEUE_IN_ARRIVAL 13 /* A PREPARE stays behind a write that waits for a younger transaction. */
+#define KEEP_LATE_VOTE 14   /* A vote counts although it was under way when its participant was allowed to release its locks. */
+#define RELEASE_RENEWED 15  /* A late permission releases the locks of a later PREPARE. */
 
 /* Each transaction has two attempts, with the ids 2t and 2t + 1. Without ranks, the second one is sequential. */
 #define IDS 4
@@ -51,6 +53,7 @@ byte broken;       /* BROKEN: the number of one of the following broken rules. *
 #define NO 5
 #define DONE 6
 #define YIELD 7
+#define WITHDRAWN 0
 #define HAS(id, p, message) (net[2 * (id) + (p)] & BIT(message))
 #define SEND(id, p, message) net[2 * (id) + (p)] = net[2 * (id) + (p)] | BIT(message)
 #define TAKE(id, p, message) net[2 * (id) + (p)] = net[2 * (id) + (p)] & ~BIT(message)
@@ -86,7 +89,7 @@ Partition part[2];
 /* The memory of the coordinator. */
 mtype = { unused, voting, restored, deciding, committing, ended, deposed };
 mtype phase[IDS] = unused;
-byte asked[IDS], answered[IDS], sent[IDS]; /* Sets of partitions. */
+byte asked[IDS], answered[IDS], sent[IDS], withdrawn[IDS]; /* Sets of partitions. */
 #define KNOWN(id) (phase[id] == voting || phase[id] == restored || phase[id] == deciding || phase[id] == committing)
 
 byte net[2 * IDS]; /* The messages under way between each attempt and each partition. */
@@ -139,7 +142,7 @@ inline abort(attempt) {
         if :: asked[attempt] & BIT(k) -> SEND(attempt, k, ABORT) :: else fi;
         TAKE(attempt, k, YES); TAKE(attempt, k, NO)
     }
-    phase[attempt] = ended; asked[attempt] = 0; answered[attempt] = 0
+    phase[attempt] = ended; asked[attempt] = 0; answered[attempt] = 0; withdrawn[attempt] = 0
 }
 
 inline reply(attempt, message) {
@@ -168,6 +171,7 @@ inline execute(what, attempt) {
     :: what == PREPARE ->
         P.latest[PREPARED(attempt)] = P.latest[DATA] + BIT(2 * HOME(attempt));
         P.locks = P.locks | BIT(attempt);
+        P.rebuilt = P.rebuilt & ~BIT(attempt); P.contested = P.contested & ~BIT(attempt);
         append(8 * attempt + PREPARE, P.latest[PREPARED(attempt)]);
         if :: broken == VOTE_EARLY -> reply(attempt, YES) :: else fi
     :: what == WRITE ->
@@ -203,7 +207,7 @@ end:
     :: d_step { /* A request arrives. */
         (HAS(id, p, PREPARE) && MAY_WRITE) -> TAKE(id, p, PREPARE);
         if
-        :: !P.locks && !P.parked -> execute(PREPARE, id)
+        :: !(P.locks & ~BIT(id)) && !P.parked -> execute(PREPARE, id)
         :: else ->
             if
             :: ranked || id % 2 || p == 1 || broken == WAIT_ANYWHERE -> park(8 * id + PREPARE)
@@ -217,7 +221,11 @@ end:
     }
     :: d_step { (HAS(id, p, ABORT) && MAY_SETTLE) -> TAKE(id, p, ABORT); execute(ABORT, id) }
     :: d_step { /* The coordinator counts a vote. */
-        HAS(id, p, YES) -> TAKE(id, p, YES); answered[id] = answered[id] | BIT(p);
+        HAS(id, p, YES) -> TAKE(id, p, YES);
+        if
+        :: withdrawn[id] & BIT(p) -> withdrawn[id] = withdrawn[id] & ~BIT(p); SEND(id, p, PREPARE)
+        :: else -> answered[id] = answered[id] | BIT(p)
+        fi;
         if :: asked[id] == 1 -> asked[id] = 3; SEND(id, 1, PREPARE) :: else fi
     }
     :: d_step { HAS(id, p, NO) -> abort(id) }
@@ -225,7 +233,22 @@ end:
         ranked && P.parked && (P.locks & ~P.contested & BIT(id)) && IS_YOUNGER && broken != NEVER_YIELD ->
         P.contested = P.contested | BIT(id); SEND(id, p, YIELD)
     }
+    :: d_step { /* The transaction gives way in this partition alone. */
+        HAS(id, p, YIELD) && phase[id] == voting -> TAKE(id, p, YIELD); SEND(id, p, WITHDRAWN);
+        if
+        :: answered[id] & BIT(p) -> answered[id] = answered[id] & ~BIT(p); SEND(id, p, PREPARE)
+        :: else -> withdrawn[id] = withdrawn[id] | (broken != KEEP_LATE_VOTE) << p
+        fi
+    }
     :: d_step {
+        HAS(id, p, WITHDRAWN) -> TAKE(id, p, WITHDRAWN);
+        if
+        :: P.contested & BIT(id) || broken == RELEASE_RENEWED ->
+            P.locks = P.locks & ~BIT(id); P.rebuilt = P.rebuilt & P.locks; P.contested = P.contested & P.locks
+        :: else
+        fi
+    }
+    :: d_step { /* The transaction starts again instead, as one with lent keys does. */
         HAS(id, p, YIELD) -> TAKE(id, p, YIELD);
         if
         :: phase[id] == voting -> abort(id)
@@ -332,7 +355,7 @@ end:
         fi
     }
     :: d_step { /* The first parked operation runs. */
-        P.parked && MAY_WRITE && (!P.locks || P.queue[0] % 8 == COMMIT) ->
+        P.parked && MAY_WRITE && (!(P.locks & ~((P.queue[0] % 8 == PREPARE) << P.queue[0] / 8)) || P.queue[0] % 8 == COMMIT) ->
         step = P.queue[0] % 8; who = P.queue[0] / 8;
         for (k : 1 .. QUEUE_MAX - 1) { P.queue[k - 1] = P.queue[k]; P.turn[k - 1] = P.turn[k] }
         P.queue[QUEUE_MAX - 1] = 0; P.turn[QUEUE_MAX - 1] = 0; P.parked--;

@@ -594,16 +594,24 @@ impl<'a> EncodedOp<'a> {
 
     /// The first argument after the command name, which is usually a key. The rest of the operation is not validated.
     pub fn first_key(self, places: &DatabaseMaps) -> Option<KeyRef<'a>> {
-        let mut rest = Reader(self.0.get(2..)?);
-        let map = places.named(MapId(rest.u16()?));
-        let tag = if rest.u8()? & FLAG_EXACTLY_ONCE != 0 { TAG } else { 0 };
-        rest.take(tag + size_of::<u32>())?;
+        Some(KeyRef::new(places.named(self.map_name()), self.first_words()?.1))
+    }
+
+    /// Whether the operation is a `PREPARE` of a distributed transaction.
+    pub fn is_prepare(self) -> bool {
+        self.first_words().is_some_and(|(name, step)| step == b"PREPARE" && name.starts_with(b"rd.tx"))
+    }
+
+    /// The command's name, and its first argument.
+    #[inline]
+    fn first_words(self) -> Option<(&'a [u8], &'a [u8])> {
+        let tag: usize = if self.has(FLAG_EXACTLY_ONCE) { TAG } else { 0 };
+        let mut rest = Reader(self.0.get(HEAD + tag + size_of::<u32>()..)?);
         let mut argument = || {
             let len = rest.u32()? as usize;
             rest.take(len)
         };
-        argument()?;
-        Some(KeyRef::new(map, argument()?))
+        Some((argument()?, argument()?))
     }
 
     /// Decodes the operation.

@@ -214,6 +214,8 @@ pub enum Mutant {
     LockInAnyOrder,
     /// A transaction keeps its locks although an older one waits for them, so transactions can deadlock.
     NeverGiveWay,
+    /// A coordinator counts the vote of a participant that has given way, and has released its locks.
+    CountWithdrawnVote,
     /// An operation that waits for a lock holds up all later operations of its partition.
     WaiterStopsPartition,
     /// An operation passes a waiter for locks, although both belong to one connection or are numbered writes of one node.

@@ -73,7 +73,7 @@ ringdove_core::counters! {
         transactions,
         /// Distributed transactions that this node has coordinated, and that failed or found a watched key changed.
         transactions_aborted,
-        /// Attempts of distributed transactions that started again, because keys were locked or a partition was unavailable.
+        /// Times that a distributed transaction gave way or started again, because keys were locked or a partition was unavailable.
         transaction_conflicts,
         /// Times that an operation found its keys locked by a distributed transaction.
         lock_waits,

@@ -168,7 +168,15 @@ impl Waiting {
     /// Why the operations that are parked at a partition wait, if there are any.
     #[inline]
     pub fn first_reason(&self, partition: PartitionId) -> Option<WaitReason> {
-        if self.len == 0 { None } else { self.parked.get(&partition)?.reason() }
+        if self.len == 0 { None } else { Some(self.parked.get(&partition)?.reason()?.0) }
+    }
+
+    /// See [`Queue::take_stopped_prepares`].
+    pub fn take_stopped_prepares(&mut self, partition: PartitionId, before_us: u64) -> Vec<Parked> {
+        let mut queue: Queue = self.unpark(partition);
+        let prepares: Vec<Parked> = queue.take_stopped_prepares(before_us);
+        self.park_rest(partition, queue);
+        prepares
     }
 
     /// Takes the last operation that is parked at a partition, if its reply goes to `reply_to`.

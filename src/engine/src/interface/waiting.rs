@@ -9,7 +9,7 @@ use crate::context::Refusal;
 use crate::lane::LaneId;
 use crate::message::ForwardOutcome;
 use crate::node::{NO_LINK, Node};
-use crate::partition::primary::{Holders, leaves_outage};
+use crate::partition::primary::{Holders, PATIENCE_US, leaves_outage};
 use crate::waiting::{Footprint, Parked, Queue, ReplyTo, Turn, WaitReason};
 use ringdove_commands::op::{EncodedOp, Op, OwnedOp, Submitted};
 use ringdove_core::ids::PartitionId;
@@ -173,8 +173,13 @@ impl Engine {
         if takes_turns(self) {
             let mut queue: Queue = self.node.ops.waiting.unpark(id);
             let reason: WaitReason = self.run_turns(id, &mut queue);
-            queue.turns().reason = Some(reason);
+            queue.turns().end_pass(reason, self.node.cx.view.now.mono_us);
             self.node.ops.waiting.park_rest(id, queue);
+        }
+        let Node { cx, ops, .. } = &mut self.node;
+        for prepare in ops.waiting.take_stopped_prepares(id, cx.view.now.mono_us.saturating_sub(PATIENCE_US))
+        {
+            ops.expire_parked(cx, &prepare, prepare.reason);
         }
     }
 

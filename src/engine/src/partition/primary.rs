@@ -46,7 +46,7 @@ pub use followers::Followers;
 pub(crate) use observers::{CutOrder, CutReport, FREEZE_US_MAX, freeze_us, pulled_bytes_max, write_reply};
 pub(super) use old_leases::OldLease;
 pub(crate) use transactions::{
-    Delay, Holders, Locks, NEVER_RUNS, leaves_outage, locks_of_step, settling_step,
+    Delay, Holders, Locks, NEVER_RUNS, PATIENCE_US, leaves_outage, locks_of_step, settling_step,
 };
 pub use transactions::{LockFigures, PendingTransactions, TransactionId, is_transaction_entry};
 

@@ -25,6 +25,8 @@ pub(crate) struct Queue {
     blocking: ByReceiver<Place>,
     /// The steps of transactions that release locks.
     releasing: BTreeSet<Place>,
+    /// The `PREPARE` steps, whose transactions may hold locks in other partitions.
+    prepares: BTreeSet<Place>,
     by_reason: [u32; WaitReason::ALL.len()],
     of_other_nodes: usize,
     for_primary: usize,
@@ -76,6 +78,9 @@ impl Queue {
         if parked.op.encoded().releases_locks() {
             self.releasing.insert(place);
         }
+        if parked.op.encoded().is_prepare() {
+            self.prepares.insert(place);
+        }
         self.by_reason[parked.reason as usize] += 1;
         self.of_other_nodes += usize::from(matches!(parked.reply_to, ReplyTo::Node(..)));
         self.for_primary += usize::from(parked.is_for_primary());
@@ -93,6 +98,7 @@ impl Queue {
         self.deadlines.remove(&(parked.deadline_us, place));
         self.blocking.remove(parked.reply_to, place);
         self.releasing.remove(&place);
+        self.prepares.remove(&place);
         self.by_reason[parked.reason as usize] -= 1;
         self.of_other_nodes -= usize::from(matches!(parked.reply_to, ReplyTo::Node(..)));
         self.for_primary -= usize::from(parked.is_for_primary());
@@ -122,7 +128,8 @@ impl Queue {
     pub fn pop_out_of_turn(&mut self, now_us: u64) -> Option<Parked> {
         let expired = self.deadlines.first().filter(|&&(deadline_us, _)| deadline_us <= now_us);
         let place: Place = *expired.map(|(_, place)| place).or(self.releasing.first())?;
-        let is_locked: bool = self.turns.as_ref().is_some_and(|turns| turns.reason == Some(WaitReason::Lock));
+        let is_locked: bool =
+            self.turns.as_ref().is_some_and(|turns| matches!(turns.reason, Some((WaitReason::Lock, _))));
         // An operation keeps the reason from its arrival until its turn comes.
         self.remove(place)
             .map(|parked| if is_locked { Parked { reason: WaitReason::Lock, ..parked } } else { parked })
@@ -133,10 +140,21 @@ impl Queue {
         self.turns.is_some() || self.count(WaitReason::Lock) > 0
     }
 
-    /// Why the operations wait. The first one may not have been retried for long if they take turns.
-    pub fn reason(&self) -> Option<WaitReason> {
-        let first: WaitReason = self.front()?.reason;
-        Some(self.turns.as_ref().and_then(|turns| turns.reason).unwrap_or(first))
+    /// Why the operations wait, and since when. The first one may not have been retried for long if they take turns.
+    pub fn reason(&self) -> Option<(WaitReason, u64)> {
+        let first: &Parked = self.front()?;
+        Some(self.turns.as_ref().and_then(|turns| turns.reason).unwrap_or((first.reason, first.since_us)))
+    }
+
+    /// Removes the `PREPARE` steps if something has stopped the partition since `before_us`. A transaction keeps its other locks
+    /// while it waits for its turn, but not while one partition is busy for long.
+    pub(super) fn take_stopped_prepares(&mut self, before_us: u64) -> Vec<Parked> {
+        let has_stopped = |&(reason, since_us): &(WaitReason, u64)| {
+            since_us <= before_us && !matches!(reason, WaitReason::Lock | WaitReason::Overload)
+        };
+        let Some((reason, _)) = self.reason().filter(has_stopped) else { return Vec::new() };
+        let prepares = std::mem::take(&mut self.prepares).into_iter().filter_map(|place| self.remove(place));
+        prepares.map(|parked| Parked { reason: reason.passed_on(), ..parked }).collect()
     }
 
     pub fn turns(&mut self) -> &mut Turns {

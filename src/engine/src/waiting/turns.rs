@@ -83,8 +83,8 @@ pub(crate) struct Turns {
     period: u64,
     /// The partition table of the last pass.
     version: TableVersion,
-    /// Why operations still waited at the end of the last pass.
-    pub reason: Option<WaitReason>,
+    /// Why operations still waited at the end of the last pass, and since when.
+    pub(super) reason: Option<(WaitReason, u64)>,
 }
 
 impl Turns {
@@ -95,6 +95,11 @@ impl Turns {
             self.interrupt();
         }
         self.latest = self.latest.max(holder);
+    }
+
+    /// Ends a pass, after which operations still wait for this reason.
+    pub fn end_pass(&mut self, reason: WaitReason, now_us: u64) {
+        self.reason = self.reason.filter(|&(earlier, _)| earlier == reason).or(Some((reason, now_us)));
     }
 
     /// Notes that operations have run without regard to their turns, so each waiter has to look at the locks again.

@@ -156,11 +156,11 @@ impl Pipeline {
             || matches!(spec.route, Route::Session(SessionOp::Publish(_) | SessionOp::Scripting(_)))
         {
             spread.together().filter(|_| as_script).map_or(Locality::Anywhere, Locality::Slot)
-        } else if matches!(spec.route, Route::PerPartition(_))
-            && needs_all_partitions(spread, self.session.watched_count() > 0, host)
+        } else if (matches!(spec.route, Route::PerPartition(_))
+            && needs_all_partitions(spread, self.session.watched_count() > 0, host))
+            || selected.is_some()
+            || calls::leaves_database(spec, args, spread, level)
         {
-            Locality::CrossSlot
-        } else if selected.is_some() || calls::leaves_database(spec, args, spread, level) {
             Locality::CrossSlot
         } else {
             match locality_of(spec, args, spread, &DatabaseMaps::UNSWAPPED) {

@@ -53,7 +53,7 @@ impl Stage {
 }
 
 #[test]
-fn more_clients_neither_lower_the_rate_nor_multiply_the_attempts() {
+fn more_clients_neither_lower_the_rate_nor_repeat_many_votes() {
     for (width, keys) in sample(3, [(30, 900), (2, 4), (10, 100)]) {
         let mut stage = Stage::instant(1);
         let best: f64 = stage.rate(1, 4, width, keys).max(stage.rate(4, 4, width, keys));
@@ -61,7 +61,7 @@ fn more_clients_neither_lower_the_rate_nor_multiply_the_attempts() {
         let crowded: f64 = stage.rate(48, 2, width, keys);
         let conflicts: u64 = stage.conflicts() - before;
         assert!(crowded > best / 2.0, "{width} of {keys} keys: {crowded} against {best}");
-        assert!(conflicts < 2 * 96, "{width} of {keys} keys: {conflicts} conflicts");
+        assert!(conflicts < 96 * width as u64 / 2, "{width} of {keys} keys: {conflicts} conflicts");
         stage.finish_transactions();
     }
 }
@@ -211,4 +211,34 @@ fn the_prepare_of_an_aborted_transaction_stops_waiting() {
     assert_eq!(stage.cluster.wait_last(client), "*-1");
     let reader: ConnectionId = stage.cluster.send(stage.b.primary, "GET {$b}free");
     assert_eq!(stage.cluster.take_after(reader, 10 * HOP_US), ["$-1"]);
+}
+
+/// Transactions that take their first locks in opposite orders must see each other's writes in both partitions.
+#[test]
+fn a_participant_that_gives_way_votes_again() {
+    catches(Mutant::CountWithdrawnVote, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        let orders = [(stage.a.primary, "INCR $a; INCR $b"), (stage.b.primary, "INCR $b; INCR $a")];
+        let clients = orders.map(|(node, pair)| stage.cluster.send(node, &format!("MULTI; {pair}; EXEC")));
+        let mut replies = clients.map(|client| stage.cluster.wait_last(client));
+        assert!(stage.conflicts() > 0);
+        replies.sort();
+        replies == ["*2 :1 :1", "*2 :2 :2"]
+    });
+}
+
+#[test]
+fn a_long_job_in_one_partition_keeps_no_key_of_another_locked() {
+    let config = EngineConfig { lanes: 1, short_steps_max: 200_000, ..EngineConfig::default() };
+    let mut stage = Stage::configured(1, config, |_| {});
+    assert_eq!(stage.ask(&format!("RPUSH {{$b}}list{}", " 1".repeat(3_000))), ":3000");
+    stage.cluster.job_us = Some(4 * SECOND_US);
+    for command in ["SORT_RO {$b}list LIMIT 0 1", "GET {$b}other"] {
+        stage.cluster.send(stage.b.primary, command);
+    }
+    let client: ConnectionId = stage.cluster.send(stage.entry, "MULTI; INCR $a; INCR $b; EXEC");
+    stage.cluster.pass(3 * SECOND_US / 2);
+    let reader: ConnectionId = stage.cluster.send(stage.a.primary, "GET $a");
+    assert_eq!(stage.cluster.take_after(reader, 10 * HOP_US), ["$-1"]);
+    assert_eq!(stage.cluster.wait_last(client), "*2 :1 :1");
 }

@@ -11,7 +11,7 @@
 
 use super::delays::{Delay, Extension};
 use super::entries::{self, Kind, Participants};
-use super::rounds::{Round, Rounds};
+use super::rounds::{Round, Rounds, has_lenders};
 use super::step::{self, Pass, Sender, Step, Terms, TransactionId, Vote};
 use super::{AGAIN_US, Awaited, Coordinator, PATIENCE_US, Rank, error_reply};
 use crate::context::{LaneState, Refusal};
@@ -85,8 +85,7 @@ impl Attempt {
         match self.rank {
             // A repetition has its locks already, so it only waits for other causes, such as a busy lane.
             _ if pass == Pass::Repeat => time_left_us.min(PATIENCE_US),
-            // The refusal arrives in time to tell the client the reason.
-            Some(_) => (time_left_us / 2).min(PATIENCE_US),
+            Some(_) => time_left_us - margin_us(lane).min(time_left_us / 2),
             None if !is_highest => 0,
             // The transaction holds no locks yet.
             None if index == 0 => time_left_us,
@@ -289,7 +288,7 @@ impl Coordinator {
             let (request, prepare) =
                 (&plan.fragments[index].request, (attempt.places, terms, attempt.rank, borrowed));
             let call: StepId = sender.prepare(cx, request, prepare, attempt.proto, patience_us);
-            self.calls.insert(call, (id, Awaited::Vote(sender.to, (index, pass), sender.is_read)));
+            self.calls.insert(call, (id, Awaited::Vote(sender.to, index, sender.is_read)));
         }
         self.keep(id, attempt);
     }
@@ -303,7 +302,7 @@ impl Coordinator {
         &mut self,
         cx: &mut Context<'_>,
         from: Sender,
-        (index, pass): (usize, Pass),
+        index: usize,
         reply: &ReplyBytes,
     ) -> Option<Attempt> {
         let id: TransactionId = from.id;
@@ -315,18 +314,10 @@ impl Coordinator {
             return None;
         };
         let proto: Proto = attempt.proto;
-        let is_waiting: bool = attempt.rank.is_some()
-            && pass != Pass::Repeat
+        let is_out_of_time: bool = attempt.time_left_us(cx.lane) <= margin_us(cx.lane)
             && matches!(reply.outcome(), OpOutcome::NotRun(kind) if WaitReason::decode(kind, reply) == WaitReason::Lock);
         match Vote::parse(reply) {
-            // The attempt ends before its locks count as stuck.
-            _ if is_waiting && attempt.time_left_us(cx.lane) < AGAIN_US => {
-                give_up(cx, id, attempt, WaitReason::Lock)
-            }
-            _ if is_waiting => {
-                attempt.client.reason = WaitReason::Lock;
-                self.ask_participants(cx, id, attempt, vec![(index, pass)]);
-            }
+            _ if is_out_of_time => give_up(cx, id, attempt, WaitReason::Lock),
             _ if reply.outcome() != OpOutcome::Answered => self.retry(cx, (id, attempt), index, reply),
             Some((Vote::Lost, _)) => self.retry(cx, (id, attempt), index, reply),
             Some((Vote::Swapped, _)) => hand_over(cx.lane, id, attempt),
@@ -337,6 +328,9 @@ impl Coordinator {
                 fail(cx.lane, id, attempt, out);
             }
             None => fail(cx.lane, id, attempt, reply.to_vec()),
+            Some(_) if attempt.rounds.withdrawn.remove(&index) => {
+                self.ask_participants(cx, id, attempt, vec![(index, Pass::First)])
+            }
             Some((yes, rest)) => match attempt.rounds.note_yes(&attempt.plan, index, yes, rest) {
                 Ok(0) => return self.continue_attempt(cx, id, attempt),
                 Ok(refused_bytes) => {
@@ -384,17 +378,28 @@ impl Coordinator {
         None
     }
 
-    /// Replaces an attempt by a new one, unless it has all its locks. Each `PREPARE` of the new attempt precedes the `ABORT` of the old
-    /// one, so that no younger transaction gets a lock in between.
-    pub(super) fn give_way(&mut self, cx: &mut Context<'_>, id: TransactionId) {
-        let Some((_, attempt)) = self.attempts.extract_if(id..=id, |_, it| !it.rounds.has_all_locks).next()
+    /// Lets an attempt give way in the partition `from`, unless the attempt has all its locks (`ranks.rs`). Returns whether that
+    /// participant's vote has been withdrawn.
+    pub(super) fn give_way(&mut self, cx: &mut Context<'_>, id: TransactionId, from: PartitionId) -> bool {
+        let Some((_, mut attempt)) =
+            self.attempts.extract_if(id..=id, |_, it| !it.rounds.has_all_locks).next()
         else {
-            return;
+            return false;
         };
         cx.lane.stats.transaction_conflicts += 1;
-        let holders: Vec<Sender> = attempt.holders(id).collect();
-        self.start_attempt(cx, attempt);
-        holders.into_iter().for_each(|holder| holder.abort(cx.lane));
+        let index: Option<usize> =
+            attempt.plan.fragments.iter().position(|fragment| fragment.partition == from);
+        let Some(index) = index.filter(|_| attempt.rank.is_some() && !has_lenders(&attempt.plan)) else {
+            // Each new PREPARE precedes the old attempt's ABORT, so that no younger transaction gets a lock in between.
+            let holders: Vec<Sender> = attempt.holders(id).collect();
+            self.start_attempt(cx, attempt);
+            holders.into_iter().for_each(|holder| holder.abort(cx.lane));
+            return false;
+        };
+        let keeps_vote: bool = cx.lane.view.config.mutation.is(Mutant::CountWithdrawnVote);
+        let again: Round = if keeps_vote { Round::new() } else { attempt.rounds.withdraw(index) };
+        self.ask_participants(cx, id, attempt, again);
+        true
     }
 
     /// Handles the answer to `RELEASE` of the participant with this index.
@@ -516,6 +521,12 @@ impl Coordinator {
     pub fn hand_over(&mut self, lane: &mut LaneState) {
         self.take().attempts.into_iter().for_each(|(id, attempt)| hand_over(lane, id, attempt));
     }
+}
+
+/// A `PREPARE` stops waiting for locks this long before the client's deadline. The client then learns the reason, and the attempt ends
+/// before its other locks count as stuck.
+fn margin_us(lane: &LaneState) -> u64 {
+    lane.view.config.op_timeout_us / 16
 }
 
 /// Aborts an attempt because of a vote. That vote has waited like the reply to a read, so `reply` holds by itself.

@@ -19,6 +19,7 @@ use ringdove_core::key::KeyRef;
 use ringdove_core::notifications::Notice;
 use ringdove_store::record;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// The locks of one transaction.
 #[derive(Debug, Default)]
@@ -66,6 +67,11 @@ impl Held {
         let (maps, keys) = all.map(|(map, key)| (map, (name_hash(key), KeyRef::new(map, key).hash))).unzip();
         let (since_us, ask_at_us) = (now_us, now_us + super::AGAIN_US);
         Held { keys, is_whole: set.is_whole, maps, may_change, since_us, ask_at_us, ..Held::default() }
+    }
+
+    /// What remains of the locks of a transaction that has given way. `times_us` reaches from their beginning to the next question.
+    pub fn without_keys(token: Option<u64>, rank: Option<Rank>, times_us: Range<u64>) -> Held {
+        Held { token, rank, since_us: times_us.start, ask_at_us: times_us.end, ..Held::default() }
     }
 
     /// Whether one of the locks is on a key whose name `is_wanted`.
@@ -135,7 +141,7 @@ pub(crate) struct Locks {
     stuck: [LockedKeys; 2],
     /// The latest rank that has taken a lock.
     pub(super) latest: Rank,
-    /// The attempts that have aborted without locks since the last tick. Their `PREPARE` may be parked.
+    /// The attempts that have aborted since the last tick. Their `PREPARE` may be parked.
     pub(super) aborted: Vec<TransactionId>,
 }
 
@@ -207,7 +213,7 @@ impl Locks {
     /// The transactions that only read, and that have locked a key of `set`.
     pub(super) fn readers_of(&self, set: &LockSet<'_>) -> Vec<TransactionId> {
         let names: BTreeSet<u64> = set.keys.iter().map(|(_, key)| name_hash(key)).collect();
-        let meets = |held: &Held| set.is_whole || held.meets(|name| names.contains(name));
+        let meets = |held: &Held| held.meets(|name| set.is_whole || names.contains(name));
         self.held.iter().filter(|(_, held)| held.token.is_some() && meets(held)).map(|(&id, _)| id).collect()
     }
 

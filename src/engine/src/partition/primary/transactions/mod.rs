@@ -71,11 +71,10 @@ use ringdove_core::mutants::Mutant;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::small_map::SmallMap;
 use std::collections::BTreeMap;
-use step::{Pass, Sender, Step};
+use step::{Sender, Step};
 
-/// How long a `PREPARE` waits while the transaction holds locks in other partitions. If it has a rank and has only waited for locks, it
-/// is then sent again.
-const PATIENCE_US: u64 = 1_000_000;
+/// How long a `PREPARE` waits while the transaction holds locks in other partitions. With a rank, it may wait longer for its turn.
+pub(crate) const PATIENCE_US: u64 = 1_000_000;
 
 /// The pause before a failed step is sent again, and before a participant asks for the outcome of a transaction.
 const AGAIN_US: u64 = 100_000;
@@ -94,8 +93,8 @@ pub(super) struct Coordinator {
 /// What the answer to a step means to the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaited {
-    /// The vote of this participant, whose fragment has this index, in this pass. The flag is true if the transaction only reads.
-    Vote(PartitionId, (usize, Pass), bool),
+    /// The vote of this participant, whose fragment has this index. The flag is true if the transaction only reads.
+    Vote(PartitionId, usize, bool),
     /// A participant has kept the locks of a transaction that only reads. Its fragment has this index.
     Release(usize),
     /// The partition that made an attempt fail can run operations again.
@@ -137,9 +136,9 @@ impl Partition {
         }
         let coordinator: &mut Coordinator = &mut primary.coordinator;
         match coordinator.calls.remove(&call) {
-            Some((id, Awaited::Vote(to, asked, is_read))) => {
+            Some((id, Awaited::Vote(to, index, is_read))) => {
                 if let Some(attempt) =
-                    coordinator.count_vote(&mut cx, Sender { id, is_read, to }, asked, reply)
+                    coordinator.count_vote(&mut cx, Sender { id, is_read, to }, index, reply)
                 {
                     primary.decide(&mut cx, id, attempt);
                 }
@@ -147,7 +146,9 @@ impl Partition {
             Some((id, Awaited::Release(index))) => coordinator.release_answered(&mut cx, id, index, reply),
             Some((id, Awaited::Probe)) => coordinator.probe_answered(&mut cx, id, reply),
             Some((id, awaited)) => coordinator.decision_step_answered(&mut cx, id, awaited, reply),
-            None => primary.participant.outcome_answered(&mut cx, call, reply),
+            None => {
+                primary.participant.outcome_answered(&mut cx, call, reply, primary.blocked.as_deref_mut())
+            }
         }
     }
 
@@ -247,12 +248,13 @@ impl Primary {
             }
             Some(Step::Commit { id, changes }) => self.commit_or_abort(cx, asked, id, Some(changes)),
             Some(Step::Abort { id }) => self.commit_or_abort(cx, asked, id, None),
-            Some(Step::Outcome { id, is_contested }) => {
-                if is_contested {
-                    self.coordinator.give_way(cx, id);
-                }
-                self.report_outcome(cx, asked, id)
+            Some(Step::Outcome { id, contested_in: Some(from) })
+                if self.coordinator.give_way(cx, id, from) =>
+            {
+                asked.out.extend_from_slice(step::WITHDRAWN);
+                Executed::Done
             }
+            Some(Step::Outcome { id, .. }) => self.report_outcome(cx, asked, id),
             Some(Step::Probe) => self.conclude_read(cx, asked, &LockSet::default(), step::DONE),
             Some(Step::Settle) => self.answer_retry(cx, &mut asked).unwrap_or_else(|| {
                 asked.out.extend_from_slice(NEVER_RUNS);

@@ -15,9 +15,9 @@ use ringdove_core::notifications::Notice;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_store::{Keyspace, record};
 
-/// The pause before a participant asks again for the outcome of a transaction that is pending. Such a transaction usually waits for
-/// other locks, and may hold locks in hundreds of partitions.
-const PENDING_US: u64 = 500_000;
+/// The shortest and the longest pause before a participant asks again for the outcome of a transaction that is pending. Such a transaction
+/// usually waits for other locks, and may hold locks in hundreds of partitions.
+const PENDING_US: (u64, u64) = (500_000, 2_000_000);
 
 pub(super) fn apply(keys: &mut Keyspace<'_>, records: &[u8]) {
     record::effects(records).for_each(|effect| keys.apply_stored(effect));
@@ -132,7 +132,7 @@ impl Participant {
         for (&id, held) in self.locks.iter_mut().flat_map(|locks| &mut locks.held) {
             if !held.is_contested
                 && held.rank.is_none_or(|own| own > rank)
-                && names.is_none_or(|names| held.meets(|name| names.binary_search(name).is_ok()))
+                && held.meets(|name| names.is_none_or(|names| names.binary_search(name).is_ok()))
             {
                 held.is_contested = true;
                 ask_for_outcome(cx, id, held);
@@ -142,19 +142,32 @@ impl Participant {
 
     /// Notes that an attempt has aborted, so that its `PREPARE` need not wait for locks any longer.
     pub(super) fn note_abort(&mut self, id: TransactionId) {
-        if let Some(locks) = self.locks_mut().filter(|locks| !locks.held.contains_key(&id)) {
+        if let Some(locks) = self.locks_mut() {
             locks.aborted.push(id);
         }
     }
 
     /// Handles the answer to `OUTCOME`.
-    pub(super) fn outcome_answered(&mut self, cx: &mut Context<'_>, call: StepId, reply: &ReplyBytes) {
+    pub(super) fn outcome_answered(
+        &mut self,
+        cx: &mut Context<'_>,
+        call: StepId,
+        reply: &ReplyBytes,
+        blocked: Option<&mut Blocked>,
+    ) {
         let mut all = self.locks.iter_mut().flat_map(|locks| &mut locks.held);
         let Some((&id, held)) = all.find(|(_, held)| held.asking == Some(call)) else { return };
-        let pause_us: u64 = if **reply == *step::PENDING { PENDING_US } else { AGAIN_US };
+        let age_us: u64 = cx.lane.view.now.mono_us.saturating_sub(held.since_us);
+        let pause_us: u64 =
+            if **reply == *step::PENDING { age_us.clamp(PENDING_US.0, PENDING_US.1) } else { AGAIN_US };
         (held.asking, held.ask_at_us) = (None, cx.lane.view.now.mono_us + pause_us);
         let is_read: bool = held.token.is_some();
-        if **reply == *step::ABORTED || (is_read && **reply != *step::PENDING) {
+        if **reply == *step::WITHDRAWN {
+            // The stored entry remains until the next PREPARE or ABORT, so the participant keeps asking for the outcome.
+            let Held { token, rank, since_us, ask_at_us, .. } = *held;
+            self.unlock(cx, id, blocked);
+            self.lock(cx, id, Held::without_keys(token, rank, since_us..ask_at_us));
+        } else if **reply == *step::ABORTED || (is_read && **reply != *step::PENDING) {
             tracing::debug!(partition = %cx.id, coordinator = %id.home, "the coordinator does not know a transaction; aborting it");
             Sender { id, is_read, to: cx.id }.abort(cx.lane);
         }

@@ -2,10 +2,15 @@
 //!
 //! A transaction asks all participants at once, and waits at each of them for its turn (`waiting/turns.rs`). Its *rank* is the time at which it
 //! began, so most partitions receive the transactions in that order anyway. Where a younger transaction has taken a lock first, the
-//! participant asks the coordinator of that transaction to *give way*: unless the transaction has all its locks, it starts a new attempt
-//! with the same rank. The oldest transaction never gives way. This scheme is known as *wound-wait*.
+//! participant asks the coordinator of that transaction to *give way*, unless the transaction has all its locks. The oldest transaction
+//! never gives way. This scheme is known as *wound-wait*.
 //!
-//! Ranks only decide who waits. An attempt that gives way aborts like any other, so safety does not depend on ranks or clocks.
+//! A transaction gives way in that partition alone: the coordinator withdraws the participant's vote, lets it release the locks, and sends
+//! it another `PREPARE`. A transaction with lent keys begins a new attempt instead, because its votes depend on each other.
+//!
+//! **Invariant:** a counted vote stands for locks that have not been released. The coordinator only counts the answer to a `PREPARE` that it
+//! has sent after its last permission to release, and sends a participant one `PREPARE` at a time. A permission only applies to the locks
+//! for which it was asked, and each `PREPARE` replaces the locks and the stored entry of the previous one.
 
 use super::Participant;
 use super::locks::{Locks, name_hash};
@@ -18,7 +23,6 @@ use ringdove_commands::command::Flags;
 use ringdove_commands::command::distributed::{LockSet, Request};
 use ringdove_commands::op::{EncodedOp, Op};
 use ringdove_commands::trailer::Origin;
-use ringdove_core::database::DatabaseMaps;
 use ringdove_core::ids::Level;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::sort;
@@ -106,11 +110,7 @@ pub(crate) fn leaves_outage(op: EncodedOp<'_>, reason: WaitReason) -> bool {
         WaitReason::NoReplicas => op.writes(),
         _ => false,
     };
-    let is_ranked = |op: Op<'_>| {
-        op.spec.flags.has(Flags::DISTRIBUTED)
-            && matches!(Step::parse(op.args), Some(Step::Prepare(Prepare { rank: Some(_), .. })))
-    };
-    is_outage && op.open(&DatabaseMaps::UNSWAPPED).is_some_and(|opened| is_ranked(opened.as_op()))
+    is_outage && op.is_prepare()
 }
 
 /// The transactions that hold locks in one partition, as its parked operations see them.

@@ -15,7 +15,7 @@ use ringdove_commands::command::distributed::{FlushMark, Form, Layout, Plan, Wri
 use ringdove_core::ids::PartitionId;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::resp::Proto;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 /// The participants that are asked together, by the indices of their fragments.
 pub(super) type Round = Vec<(usize, Pass)>;
@@ -45,13 +45,16 @@ pub(super) struct Rounds {
     pub borrowed: Vec<u8>,
     votes: Vec<Option<Ballot>>,
     vote_bytes: usize,
+    /// The participants whose next yes does not count, because they may have released their locks.
+    pub withdrawn: BTreeSet<usize>,
     /// Whether every participant has voted at least once.
     pub has_all_locks: bool,
     /// Whether the participants have been told the time of the transaction.
     has_final_time: bool,
 }
 
-fn has_lenders(plan: &Plan) -> bool {
+/// Whether the executor's vote depends on the values of other participants.
+pub(super) fn has_lenders(plan: &Plan) -> bool {
     plan.fragments.iter().any(|fragment| fragment.lent > 0)
 }
 
@@ -130,6 +133,18 @@ impl Rounds {
             Some(Ballot { has_changes, out_of_memory, foreign, replies: rest.to_vec(), facts });
         self.unanswered -= 1;
         Ok(refused_bytes)
+    }
+
+    /// Withdraws the vote of a participant, in a plan without lenders. Returns the `PREPARE` that has to be sent now. There is none
+    /// until the vote has arrived.
+    pub fn withdraw(&mut self, index: usize) -> Round {
+        let Some(ballot) = self.votes[index].take() else {
+            self.withdrawn.insert(index);
+            return Round::new();
+        };
+        self.vote_bytes -= ballot.replies.len() + ballot.facts.written.len();
+        self.unanswered += 1;
+        vec![(index, Pass::First)]
     }
 
     fn facts(&self) -> impl Iterator<Item = &Facts> {

@@ -23,6 +23,8 @@ pub(super) const DONE: &[u8] = b"+DONE\r\n";
 pub(super) const ABORTED: &[u8] = b"+ABORTED\r\n";
 /// The answer to `OUTCOME` for a transaction that has committed or may still commit. Only `COMMIT` commits.
 pub(super) const PENDING: &[u8] = b"+PENDING\r\n";
+/// The answer to `GIVEWAY` if the participant's vote no longer counts, so that it may release its locks.
+pub(super) const WITHDRAWN: &[u8] = b"+WITHDRAWN\r\n";
 
 /// The answer to `SETTLE` for a write that has not run. It is not valid RESP, so no command has this reply.
 pub(crate) const NEVER_RUNS: &[u8] = b"?\r\n";
@@ -54,8 +56,9 @@ pub(super) enum Step<'a> {
     Commit { id: TransactionId, changes: &'a [u8] },
     /// Drops the prepared changes.
     Abort { id: TransactionId },
-    /// Asks the coordinator whether a transaction has aborted. If its locks are contested, the transaction gives way first.
-    Outcome { id: TransactionId, is_contested: bool },
+    /// Asks the coordinator whether a transaction has aborted. If an older transaction waits for its locks, the step names
+    /// the participant, and asks the transaction to give way.
+    Outcome { id: TransactionId, contested_in: Option<PartitionId> },
     /// Releases the locks of a transaction that only reads, and confirms that they are still those of this token.
     Release { id: TransactionId, token: u64 },
     /// Does nothing, once the partition can run operations.
@@ -147,8 +150,10 @@ impl<'a> Step<'a> {
             }
             [b"COMMIT", head, changes] => Step::Commit { id: id(head)?, changes },
             [b"ABORT", head] => Step::Abort { id: id(head)? },
-            [b"OUTCOME", head] => Step::Outcome { id: id(head)?, is_contested: false },
-            [b"GIVEWAY", head] => Step::Outcome { id: id(head)?, is_contested: true },
+            [b"OUTCOME", head] => Step::Outcome { id: id(head)?, contested_in: None },
+            [b"GIVEWAY", head] => postcard::from_bytes(head)
+                .map(|(id, from)| Step::Outcome { id, contested_in: Some(from) })
+                .ok()?,
             [b"RELEASE", head] => {
                 postcard::from_bytes(head).map(|(id, token)| Step::Release { id, token }).ok()?
             }
@@ -210,7 +215,10 @@ impl Sender {
 
     /// Sends `OUTCOME`, or `GIVEWAY` if the transaction's locks are contested.
     pub fn outcome(self, cx: &mut Context<'_>, is_contested: bool) -> StepId {
-        self.send_ahead(cx, &[if is_contested { b"GIVEWAY" } else { b"OUTCOME" }, &encode(&self.id)])
+        match is_contested {
+            true => self.send_ahead(cx, &[b"GIVEWAY", &encode(&(self.id, cx.id))]),
+            false => self.send_ahead(cx, &[b"OUTCOME", &encode(&self.id)]),
+        }
     }
 
     /// Sends `ABORT`, and ignores the answer. If the step is lost, the participant asks for the outcome.
