@@ -240,9 +240,14 @@ impl DedupTable {
     pub fn release(&mut self, requests: &[u8]) -> bool {
         let (mut rest, before) = (Rest(requests), self.bytes());
         while let (Ok(client), Ok(request)) = (rest.u64(), rest.u64()) {
-            self.ledger_mut(request.max(NODE_REQUESTS_FROM)).release(ClientId(client), request);
+            self.ledger_mut(request.max(NODE_REQUESTS_FROM)).replace(ClientId(client), request, &[]);
         }
         self.bytes() < before
+    }
+
+    /// Replaces a reply that is kept. If `reply` is empty, the table remembers only that the request ran.
+    pub fn replace(&mut self, client: ClientId, request: u64, reply: &[u8]) {
+        self.ledger_mut(request).replace(client, request, reply);
     }
 
     /// Forgets up to `count_max` clients that have exceeded the idle time at `now_ms`, and returns how many. Each

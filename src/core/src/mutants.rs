@@ -236,6 +236,8 @@ pub enum Mutant {
     OvertakeHeldReply,
     /// The reply to a forwarded write without effects is not recorded with the next write of its node.
     ForgetIdleWrites,
+    /// After a takeover, a lock whose grant was not committed keeps its token of the former incarnation.
+    KeepOutdatedTokens,
     /// A node forwards more writes at a time than their primary remembers.
     ExceedWindow,
     /// A write is repeated after its connection has ended.

@@ -57,8 +57,6 @@ pub struct OpKind {
     pub wait_us: u64,
     /// Whether the operation belongs to a blocking command.
     pub is_cancellable: bool,
-    /// Whether the operation takes a lock, and so returns a fencing token.
-    pub takes_lock: bool,
     /// Whether the operation waits for a change of the catalog, and so for the Raft log instead of a partition.
     pub needs_log: bool,
 }

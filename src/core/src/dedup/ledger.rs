@@ -224,9 +224,11 @@ impl Ledger {
         }
     }
 
-    pub(super) fn release(&mut self, client: ClientId, request: u64) {
-        self.bytes -=
-            reply_of(&mut self.clients, client, request).map_or(0, |reply| std::mem::take(reply).len());
+    pub(super) fn replace(&mut self, client: ClientId, request: u64, reply: &[u8]) {
+        if let Some(kept) = reply_of(&mut self.clients, client, request).filter(|kept| !kept.is_empty()) {
+            self.bytes = self.bytes - kept.len() + reply.len();
+            *kept = Reply::from_slice(reply);
+        }
     }
 
     pub(super) fn acknowledge(&mut self, client: ClientId, below: u64) {

@@ -220,7 +220,7 @@ impl Engine {
                     match table.carried_by == Some(state.view.me)
                         && table.assignment(partition.id).is_some_and(continues)
                     {
-                        true => partition.outlast_incarnation(state, former),
+                        true => partition.outlast_incarnation(state),
                         false => partition.step_down(state),
                     }
                     let epoch = table.assignment(partition.id).map_or(Epoch(0), |held| held.epoch);

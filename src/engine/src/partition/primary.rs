@@ -8,6 +8,7 @@
 //! - `stall.rs`: serving reads while there are too few replicas to commit.
 //! - `announcements.rs`: when the clients that track keys hear of a write.
 //! - `fencing.rs`: fence rounds, and the leases that rule out a recovery from an eligible replica.
+//! - `takeover.rs`: staying the primary in a new incarnation, and granting uncommitted locks again.
 //! - `old_leases.rs`: the leases of earlier primaries and readers.
 //! - `blocked.rs`: operations that wait for a key.
 //! - `eviction.rs`: deleting expired entries, and those that eviction has chosen.
@@ -112,6 +113,8 @@ pub struct Primary {
     pub(super) progress: super::reads::Progress,
     observers: observers::Observers,
     unannounced: announcements::Unannounced,
+    /// Set from a takeover until the first epoch of the new incarnation begins.
+    outdated_grants: Option<Box<takeover::OutdatedGrants>>,
 }
 
 /// What `Primary` and its parts work on: the state shared with other partitions (`lane`), the replica, and the

@@ -34,9 +34,8 @@ pub struct Pauses {
     /// From when until when some partition was last not served. An interruption that is too short to resume the operations
     /// does not end an outage.
     outage_us: Option<Range<u64>>,
-    /// The latest incarnation, and when it began.
+    /// The latest incarnation.
     incarnation: Incarnation,
-    incarnation_us: u64,
     /// When the Raft log was last unavailable or too slow.
     slow_log_us: u64,
     unordered_frames: u64,
@@ -69,9 +68,7 @@ impl Pauses {
             (self.lost_us, self.unordered_frames) = (now_us, cluster.network.unordered_frames);
         }
         let is_new_incarnation: bool = self.incarnation != table.incarnation;
-        if is_new_incarnation {
-            (self.incarnation_us, self.incarnation) = (now_us, table.incarnation);
-        }
+        self.incarnation = table.incarnation;
         if has_lost_frame
             || self
                 .outage_us
@@ -112,8 +109,6 @@ impl Pauses {
         }
         let stopped_us: Option<&u64> = self.stopped_us.get(&node).filter(|_| cluster.lives(node));
         let since_us: u64 = stopped_us.map_or(cluster.now().mono_us, |&at_us| at_us.max(self.disturbed_us));
-        // A takeover gives out no fencing token of the former incarnation.
-        let since_us: u64 = since_us.max(if kind.takes_lock { self.incarnation_us } else { 0 });
         let since_us: u64 = since_us.max(if kind.needs_log { self.slow_log_us } else { 0 });
         // A command that waits at several keys cancels the remaining waits itself, and hides their errors.
         let is_cancelled: bool =

@@ -40,12 +40,7 @@ impl PendingRequests {
 
     /// Records that an operation is being submitted.
     pub(super) fn note_kind(&mut self, request_id: RequestId, op: &Op<'_>) {
-        let kind = OpKind {
-            wait_us: op.wait_us(),
-            is_cancellable: op.waits(),
-            takes_lock: matches!(op.spec.name, "rd.lock" | "rd.lockwait"),
-            needs_log: false,
-        };
+        let kind = OpKind { wait_us: op.wait_us(), is_cancellable: op.waits(), needs_log: false };
         self.kinds.extend((kind != OpKind::default()).then_some((request_id, kind)));
     }
 

@@ -195,18 +195,89 @@ fn a_takeover_delivers_popped_elements_but_no_token_of_the_former_incarnation() 
     assert_eq!(stage.cluster.wait(worker, 2)[1], "*2 $4 jobs $1 a");
 }
 
+/// The start of a token of the node's incarnation.
+fn current_token(stage: &Stage, node: NodeId) -> String {
+    format!("*3 :{} ", stage.cluster.engine(node).table().incarnation.0)
+}
+
 #[test]
-fn a_takeover_refuses_the_renewal_of_a_lock_that_it_refuses() {
+fn a_takeover_grants_an_uncommitted_lock_again() {
+    catches(Mutant::KeepOutdatedTokens, |seed, mutation| {
+        let mut stage = Stage::of(2, seed, mutated(mutation), node_spec);
+        let (voter, survivor) = stage.leader_and_other();
+        let select = format!("SELECT {}", stage.database_of(survivor));
+        let settled = stage.cluster.ask_all(survivor, &format!("{select}; RD.LOCK settled ann 60000"));
+        stage.cluster.crash(voter);
+        let pipeline = format!(
+            "{select}; RD.LOCK lock ann 60000; RD.LOCK lock ann 70000; RD.EXTEND lock ann 80000; RD.UNLOCK lock ann; \
+             RD.LOCKWAIT lock bob 60000 100; MULTI; RD.LOCK other ann 60000; EXEC; RD.LOCK settled ann 60000"
+        );
+        let replies = stage.cluster.ask_all(survivor, &pipeline);
+        assert!(replies[1] == replies[2] && replies[1] != replies[5], "{replies:?}");
+        assert_eq!([&replies[3], &replies[4], &replies[9]], [":1", ":1", &settled[1]]);
+        let retries = format!("{select}; RD.LOCK lock bob 60000; RD.LOCK other ann 60000");
+        let again = stage.cluster.ask_all(survivor, &retries);
+        assert!(again[1] == replies[5] && replies[8].ends_with(&again[2]), "{replies:?}, then {again:?}");
+        [&replies[1], &again[1], &again[2]].iter().all(|it| it.starts_with(&current_token(&stage, survivor)))
+    });
+}
+
+#[test]
+fn a_takeover_refuses_a_script_that_hides_an_outdated_token_and_a_retry_gets_the_new_token() {
     let mut stage = Stage::pair(0);
     let (voter, survivor) = stage.leader_and_other();
     let select = format!("SELECT {}", stage.database_of(survivor));
     stage.cluster.crash(voter);
-    let renewal = "EVAL return(redis.call('RD.LOCK','lock','ann',70000)[3]) 0";
-    let reuse = "RD.UNLOCK lock ann; SET lock v; EXPIRE lock 100";
-    let replies =
-        stage.cluster.ask_all(survivor, &format!("{select}; RD.LOCK lock ann 60000; {renewal}; {reuse}"));
-    assert_eq!(replies[3..], [":1", "+OK", ":1"]);
-    assert!(replies[1].starts_with("-INDOUBT") && replies[2].starts_with("-INDOUBT"), "{replies:?}");
+    let script = |lock: &str| format!("EVAL return(redis.call('RD.LOCK','{lock}','ann',70000)[3]) 0");
+    let (renewal, reuse) = (script("lock"), "RD.UNLOCK lock ann; SET lock v; EXPIRE lock 100");
+    let pipeline = format!("{select}; RD.LOCK lock ann 60000; {renewal}; {}; {reuse}", script("other"));
+    let replies = stage.cluster.ask_all(survivor, &pipeline);
+    assert_eq!(replies[4..], [":1", "+OK", ":1"]);
+    assert!(replies[2].starts_with("-INDOUBT") && replies[3].starts_with("-INDOUBT"), "{replies:?}");
+    let again = stage.cluster.ask_all(survivor, &format!("{select}; RD.LOCK other ann 60000; GET lock"));
+    assert!([&replies[1], &again[1]].iter().all(|it| it.starts_with(&current_token(&stage, survivor))));
+    assert_eq!(again[2], "$1 v");
+}
+
+#[test]
+fn a_takeover_replaces_the_token_in_a_stored_reply() {
+    let mut stage = Stage::pair(0);
+    let ((voter, survivor), cluster) = (stage.leader_and_other(), &mut stage.cluster);
+    let key: String = cluster.key_at(survivor, "k");
+    cluster.crash(voter);
+    let lock: [&[u8]; 4] = [b"RD.LOCK", key.as_bytes(), b"ann", b"60000"];
+    let replies = [1, 2].map(|number| call_tagged(cluster, survivor, number, &lock));
+    let start = format!("*3\r\n:{}\r\n", cluster.engine(survivor).table().incarnation.0);
+    assert!(replies[0] == replies[1] && replies[0].starts_with(start.as_bytes()), "{replies:?}");
+}
+
+#[test]
+fn a_restart_keeps_the_token_of_a_lock_that_was_granted_again() {
+    let (mut cluster, nodes) = crate::disks::cluster(1, 2);
+    let machine: usize = usize::from(cluster.engine(nodes[0]).is_leading());
+    let key: String = cluster.key_at(nodes[machine], "lock");
+    let lock: [&[u8]; 4] = [b"RD.LOCK", key.as_bytes(), b"ann", b"600000"];
+    cluster.crash(nodes[1 - machine]);
+    let reply: Vec<u8> = call_tagged(&mut cluster, nodes[machine], 1, &lock);
+    let start = format!("*3\r\n:{}\r\n", cluster.engine(nodes[machine]).table().incarnation.0);
+    assert!(reply.starts_with(start.as_bytes()), "{}", reply.escape_ascii());
+    cluster.run(2 * SECOND_US);
+    cluster.crash(nodes[machine]);
+    let node: NodeId = [0, 1].map(|machine| cluster.start_on(node_spec(machine)))[machine];
+    cluster.settle(40 * SECOND_US);
+    assert_eq!(call_tagged(&mut cluster, node, 2, &lock), reply);
+    assert_eq!(submit(&mut cluster, node, 3, &lock).or_else(|| arrived(&mut cluster, 3)), Some(reply));
+}
+
+/// Submits an attempt of the first write of a Rust client.
+fn submit_tagged(cluster: &mut Cluster, node: NodeId, number: u64, args: &[&[u8]]) -> Option<Vec<u8>> {
+    let tag = RequestTag { client: ClientId(7), request: 0, acknowledged_below: 0, age_ms: 0 };
+    let op = Op { exactly_once: Some(tag), ..op_of(&cluster.nodes[&node].engine, args, None) };
+    submit_op(cluster, node, number, &op)
+}
+
+fn call_tagged(cluster: &mut Cluster, node: NodeId, number: u64, args: &[&[u8]]) -> Vec<u8> {
+    submit_tagged(cluster, node, number, args).or_else(|| arrived(cluster, number)).unwrap()
 }
 
 #[test]
@@ -214,15 +285,9 @@ fn a_takeover_answers_a_retry_that_waits_behind_a_lock() {
     let mut stage = Stage::pair(0);
     let ((voter, survivor), cluster) = (stage.leader_and_other(), &mut stage.cluster);
     let key: String = cluster.key_at(survivor, "k");
-    let (lock, tag) = (
-        format!("{{{key}}}lock"),
-        RequestTag { client: ClientId(7), request: 0, acknowledged_below: 0, age_ms: 0 },
-    );
-    let increment = |cluster: &mut Cluster, number| {
-        let args = [&b"INCR"[..], key.as_bytes()];
-        let op = Op { exactly_once: Some(tag), ..op_of(&cluster.nodes[&survivor].engine, &args, None) };
-        submit_op(cluster, survivor, number, &op);
-    };
+    let lock = format!("{{{key}}}lock");
+    let increment =
+        |cluster: &mut Cluster, number| submit_tagged(cluster, survivor, number, &[b"INCR", key.as_bytes()]);
     cluster.crash(voter);
     increment(cluster, 1);
     submit(cluster, survivor, 2, &[b"RD.LOCK", lock.as_bytes(), b"ann", b"60000"]);

@@ -54,6 +54,7 @@ impl Partition {
         primary.freezer = Freezer::default();
         primary.observers.end_cuts(cx.lane);
         primary.sealed_us = None;
+        primary.grant_again(&mut cx);
         primary.followers.clear(cx.lane);
         // Move the unsent records to `replica.tail`, from which they are sent to the followers in the new epoch.
         primary.followers.send_log(&mut cx);

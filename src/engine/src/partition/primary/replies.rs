@@ -165,7 +165,8 @@ impl Replies {
             _ => {}
         }
         let (since_us, reply) = (lane.undelayed_us(), ReplyBytes::new());
-        let waiter = Waiter { release, since_us, reply_to, reply, again, is_tagged_by_peer };
+        let is_of_script: bool = op.is_some_and(|op| op.spec.flags.has(Flags::SCRIPT));
+        let waiter = Waiter { release, since_us, reply_to, reply, again, is_tagged_by_peer, is_of_script };
         // Write the reply directly into its slot. Moving it right after writing it byte by byte would stall the CPU
         // until those stores complete.
         let reply = &mut lane.waiters.push_back(&mut self.queue, waiter).reply;
@@ -227,6 +228,15 @@ impl Replies {
                 let Some(waiter) = next_waiter(lane, queue) else { break };
                 lane.refuse(waiter.reply_to, partition, waiter.refusal(lane, reason));
             }
+        }
+    }
+
+    /// Lets `change` alter each reply in the queue. The replies must be for local clients.
+    pub(super) fn amend(&mut self, lane: &mut LaneState, change: impl Fn(&mut Waiter)) {
+        let mut former: Queue = std::mem::take(&mut self.queue);
+        while let Some(mut waiter) = lane.waiters.pop_front(&mut former) {
+            change(&mut waiter);
+            lane.waiters.push_back(&mut self.queue, waiter);
         }
     }
 
