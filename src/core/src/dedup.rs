@@ -10,8 +10,8 @@
 //! Memory is bounded, so the table must forget entries. It never guesses whether a forgotten request ran:
 //!
 //! - Once a client has acknowledged a request, the reply is dropped, and a retry is [`Verdict::Forgotten`].
-//! - A reply is also dropped if it is too long to keep, or if it may belong to a write that was replaced
-//!   ([`forget_replies`](DedupTable::forget_replies)). The table still knows that the request ran.
+//! - A reply is also dropped if it is too long to keep, if it is large and its memory is needed, or if it may belong to a write
+//!   that was replaced ([`forget_replies`](DedupTable::forget_replies)). The table still knows that the request ran.
 //! - A whole client is forgotten when it is idle or the table is full. The table then keeps only the *forgetting time*:
 //!   the latest last use of any forgotten client. An unknown request is [`Verdict::Fresh`] if it was first sent after
 //!   the forgetting time, or after the table last began to track its client. A request that is older than both might
@@ -37,8 +37,10 @@ use ledger::Ledger;
 
 /// Maximum number of writes of one client to one partition whose replies are kept.
 pub const WINDOW_MAX: usize = 1_024;
-/// The maximum size of a kept reply, in bytes. If a reply is longer, a retry of its request is in doubt.
+/// A reply of more bytes than this is *large*. Large replies take only the memory that the other replies leave free.
 pub const REPLY_BYTES_MAX: usize = 64 << 10;
+/// The maximum size of a kept reply, in bytes. If a reply is longer, a retry of its request is in doubt.
+pub const LARGE_REPLY_BYTES_MAX: usize = 4 << 20;
 /// Nodes number the writes that they forward from here on, which tells their requests from those of clients.
 pub const NODE_REQUESTS_FROM: u64 = 1 << 63;
 /// Nodes number their reads from here on.
@@ -139,6 +141,19 @@ pub struct DedupUpdate<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot decode the deduplication state")]
 pub struct DedupDecodeError;
+
+/// Names a [large](REPLY_BYTES_MAX) reply that a table keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LargeReply {
+    /// The time of the write, in wall milliseconds.
+    pub at_ms: u64,
+    /// The client.
+    pub client: ClientId,
+    /// The number of the write.
+    pub request: u64,
+    /// The length of the reply.
+    pub bytes: usize,
+}
 
 /// The exactly-once state of one partition.
 #[derive(Clone, Debug)]
@@ -266,6 +281,11 @@ impl DedupTable {
         self.ledgers.iter().map(Ledger::bytes).sum()
     }
 
+    /// The large replies.
+    pub fn large_replies(&self) -> impl Iterator<Item = LargeReply> {
+        self.ledgers.iter().flat_map(Ledger::large_replies)
+    }
+
     /// The part of [`DedupTable::bytes`] that belongs to reads.
     pub fn read_bytes(&self) -> usize {
         self.ledger(NODE_READS_FROM).bytes()
@@ -305,13 +325,13 @@ impl DedupTable {
     }
 }
 
-/// The reply if it is short enough to keep, otherwise nothing.
-fn kept(reply: &[u8]) -> &[u8] {
-    if reply.len() > REPLY_BYTES_MAX { &[] } else { reply }
+/// The reply if it has at most `bytes_max` bytes, otherwise nothing.
+fn kept(reply: &[u8], bytes_max: usize) -> &[u8] {
+    if reply.len() > bytes_max { &[] } else { reply }
 }
 
 impl<'a> DedupUpdate<'a> {
-    /// The update of a write that just ran. A reply that is too long to keep is left out of the update.
+    /// The update of a write that just ran. A large reply is left out of the update.
     #[inline]
     pub fn of(tag: &RequestTag, at_ms: u64, reply: &'a [u8]) -> DedupUpdate<'a> {
         DedupUpdate {
@@ -319,8 +339,14 @@ impl<'a> DedupUpdate<'a> {
             request: tag.request,
             acknowledged_below: tag.acknowledged_below,
             at_ms,
-            reply: kept(reply),
+            reply: kept(reply, REPLY_BYTES_MAX),
         }
+    }
+
+    /// The update with a reply that may be large. A reply that is too long to keep is left out.
+    #[must_use]
+    pub fn with_large(self, reply: &'a [u8]) -> DedupUpdate<'a> {
+        DedupUpdate { reply: kept(reply, LARGE_REPLY_BYTES_MAX), ..self }
     }
 
     /// Appends the update: 36 bytes and the reply.
@@ -586,6 +612,26 @@ mod tests {
         let retry = |client, number| table.check_in_order(&of_node(client, number), 3, true);
         assert_eq!([retry(7, 0), retry(7, 1)], [Verdict::Duplicate(b":2"), Verdict::Fresh]);
         assert_eq!([retry(8, 0), retry(8, 900)], [Verdict::Forgotten, Verdict::Duplicate(&long)]);
+    }
+
+    #[test]
+    fn large_replies_take_only_the_memory_that_is_free() {
+        let (mut table, large) = (table(), vec![b'x'; 1 << 20]);
+        let long: &[u8] = &large[..REPLY_BYTES_MAX];
+        let kept = |table: &DedupTable| table.large_replies().map(|it| it.request).collect::<Vec<u64>>();
+        (0..16).for_each(|request| run(&mut table, BOB, request, 1, long));
+        for request in (0..20).chain([19]) {
+            table.record(&DedupUpdate::of(&tag(ALICE, request), 2, &[]).with_large(&large));
+        }
+        assert_eq!(kept(&table), [14, 15, 16, 17, 18, 19]);
+        (16..64).for_each(|request| run(&mut table, BOB, request, 3, long));
+
+        let mut table = DedupTable::decode(&encoded(&table), DedupLimits::default()).unwrap();
+        assert!((0..64).all(|request| table.check(&tag(BOB, request), 4) == Verdict::Duplicate(long)));
+        assert_eq!(table.check(&tag(ALICE, 16), 4), Verdict::Forgotten);
+        assert_eq!(table.check(&tag(ALICE, 17), 4), Verdict::Duplicate(&large));
+        table.acknowledge(ALICE, 19);
+        assert_eq!(kept(&table), [19]);
     }
 
     /// The partition of a key group sees each counter of a client as a client, whose last reply stays unacknowledged.

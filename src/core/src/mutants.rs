@@ -234,6 +234,8 @@ pub enum Mutant {
     OvertakeReturned,
     /// The reply to a forwarded read overtakes an earlier reply on the same key that is held back.
     OvertakeHeldReply,
+    /// A primary does not store the large reply to a write.
+    DropLargeReplies,
     /// The reply to a forwarded write without effects is not recorded with the next write of its node.
     ForgetIdleWrites,
     /// After a takeover, a lock whose grant was not committed keeps its token of the former incarnation.

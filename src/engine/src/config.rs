@@ -62,6 +62,8 @@ pub struct EngineConfig {
     pub waiting_max: usize,
     /// The longest reply to a forwarded read that a primary replicates, so that a later write need not wait for the read.
     pub kept_reply_bytes_max: usize,
+    /// The memory for the [large](ringdove_core::dedup::REPLY_BYTES_MAX) replies that the node's replicas keep.
+    pub large_replies_bytes_max: usize,
     /// Maximum number of expired entries that one sweep deletes, summed over all partitions that it visits.
     pub sweep_budget: usize,
     /// If set, the defragmenter moves all data this often, even if no memory is wasted. The simulator tests the moves that way.
@@ -136,6 +138,7 @@ impl Default for EngineConfig {
             digest_period_us: 30_000_000,
             waiting_max: 2_000_000,
             kept_reply_bytes_max: 8 << 10,
+            large_replies_bytes_max: 64 << 20,
             sweep_budget: 5_000,
             move_period_us: None,
             keeps_journal: false,

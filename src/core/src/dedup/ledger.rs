@@ -1,7 +1,7 @@
 //! The requests that have run and their replies, within one limit on memory.
 
-use super::{DedupDecodeError, DedupLimits, DedupUpdate, RequestTag, Rest, Verdict, kept};
-use super::{NODE_READS_FROM, RETURNED, WINDOW_MAX};
+use super::{DedupDecodeError, DedupLimits, DedupUpdate, LargeReply, RequestTag, Rest, Verdict, kept};
+use super::{LARGE_REPLY_BYTES_MAX, NODE_READS_FROM, REPLY_BYTES_MAX, RETURNED, WINDOW_MAX};
 use crate::ids::ClientId;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,7 +17,7 @@ const JUMP_MS: u64 = 60_000;
 pub(super) const CLIENT_BYTES: usize = 128;
 /// The approximate overhead of a kept reply, in bytes.
 pub(super) const ENTRY_BYTES: usize = 40;
-/// A reply of at least this many bytes is long.
+/// A reply of at least this many bytes is long, unless it is large.
 const LONG_BYTES_MIN: usize = 256;
 
 /// The requests of some clients. The methods of [`DedupTable`](super::DedupTable) describe those of the same names.
@@ -25,6 +25,8 @@ const LONG_BYTES_MIN: usize = 256;
 pub(super) struct Ledger {
     limits: DedupLimits,
     long_replies: LongReplies,
+    /// The large replies in the order of their arrival. Some may have been dropped since.
+    large_replies: VecDeque<LargeReply>,
     clients: BTreeMap<ClientId, Window>,
     /// The clients by [`Window::listed_ms`].
     by_use: BTreeSet<(u64, ClientId)>,
@@ -77,6 +79,7 @@ impl Ledger {
         Ledger {
             limits,
             long_replies,
+            large_replies: VecDeque::new(),
             clients,
             by_use,
             bytes: 0,
@@ -180,6 +183,9 @@ impl Ledger {
     /// Lists a long reply, and drops the oldest ones if they take too much memory.
     #[inline(never)]
     fn note_long(&mut self, update: &DedupUpdate<'_>) {
+        if update.reply.len() > REPLY_BYTES_MAX {
+            return self.note_large(update);
+        }
         let Ledger { long_replies: long, clients, bytes, .. } = self;
         long.requests.push_back((update.client, update.request));
         long.bytes += update.reply.len();
@@ -202,6 +208,19 @@ impl Ledger {
             *bytes -= length;
         }
         long.len_max = 2 * long.requests.len() + 16;
+    }
+
+    /// Lists a large reply, which may be listed already.
+    fn note_large(&mut self, &DedupUpdate { client, request, at_ms, reply, .. }: &DedupUpdate<'_>) {
+        let others = self.large_replies().filter(|other| (other.client, other.request) != (client, request));
+        self.large_replies =
+            others.chain([LargeReply { at_ms, client, request, bytes: reply.len() }]).collect();
+    }
+
+    pub(super) fn large_replies(&self) -> impl Iterator<Item = LargeReply> {
+        self.large_replies.iter().copied().filter(|large| {
+            matches!(self.find(large.client, large.request), Verdict::Duplicate(reply) if reply.len() > REPLY_BYTES_MAX)
+        })
     }
 
     /// Accounts for an update that has changed the memory of its window by `grown` bytes.
@@ -347,10 +366,15 @@ impl Ledger {
         self.clients.len() > self.limits.clients_max || self.bytes > self.limits.bytes_max
     }
 
-    /// Forgets the least recently used clients until the limits hold. `spared` is never forgotten:
-    /// once it is the only client left, it loses its oldest replies.
+    /// Drops the oldest large replies, and then forgets the least recently used clients, until the limits hold. `spared` is never
+    /// forgotten: once it is the only client left, it loses its oldest replies.
     #[cold]
     fn enforce_limits(&mut self, spared: ClientId) {
+        while self.bytes > self.limits.bytes_max
+            && let Some(LargeReply { client, request, .. }) = self.large_replies.pop_front()
+        {
+            self.replace(client, request, &[]);
+        }
         while self.is_over_limits() {
             let oldest = self.by_use.iter().map(|&(_, client)| client).find(|&client| client != spared);
             if let Some(client) = oldest {
@@ -389,7 +413,7 @@ impl Window {
         if update.request < self.floor {
             return -freed;
         }
-        let reply = kept(update.reply);
+        let reply = kept(update.reply, LARGE_REPLY_BYTES_MAX);
         let mut taken = reply.len() as isize;
         match self.find(update.request) {
             Ok(at) if matches!(&self.ran[at].1[..], [] | RETURNED) => {

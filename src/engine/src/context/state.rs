@@ -58,6 +58,8 @@ pub struct LaneState {
     restored: (u64, usize),
     /// True if no more memory can be freed for the current write, so it must run or fail now.
     pub(crate) has_freed_memory: bool,
+    /// Whether a replica here has been found to keep a large reply (`lane/large_replies.rs`).
+    pub(crate) has_large_replies: bool,
     /// True while the lane is lent to a job, in which long work may run.
     pub(crate) is_in_job: bool,
     /// The latest rank of a distributed transaction that the lane has seen.

@@ -12,6 +12,7 @@
 //! - `eviction.rs`: freeing memory for writes.
 //! - `victims.rs`: choosing the entries to evict.
 //! - `defragmentation.rs`: moving data, so that freed memory can return to the system.
+//! - `large_replies.rs`: the node's limit on the large replies that its replicas keep.
 //! - `timers.rs`: housekeeping, in bounded steps.
 
 mod absence;
@@ -22,6 +23,7 @@ mod eviction;
 mod inbox;
 mod job;
 mod lanes;
+mod large_replies;
 mod prefetch;
 mod set;
 mod timers;

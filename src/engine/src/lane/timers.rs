@@ -52,6 +52,7 @@ impl Lanes {
             let (Some(lane), budget) = (self.lane_mut(id), left / (count - turn)) else { continue };
             left -= budget - lane.tick_expiry(budget, timely_budget);
         }
+        self.limit_large_replies(view.config.large_replies_bytes_max);
     }
 }
 

@@ -4,7 +4,7 @@
 //! therefore names the received replies to the replicas. It never repeats those operations, so the replicas can drop the replies.
 
 use ringdove_commands::op::EncodedOp;
-use ringdove_core::dedup::{REPLY_BYTES_MAX, RequestTag};
+use ringdove_core::dedup::{LARGE_REPLY_BYTES_MAX, RequestTag};
 use ringdove_core::ids::PartitionId;
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ impl ReceivedReplies {
     #[inline(never)]
     pub(super) fn note(&mut self, op: EncodedOp<'_>, reply_bytes: usize) {
         if let Some(tag) = op.tag().filter(RequestTag::is_of_node)
-            && (SHORT_BYTES_MAX + 1..=REPLY_BYTES_MAX).contains(&reply_bytes)
+            && (SHORT_BYTES_MAX + 1..=LARGE_REPLY_BYTES_MAX).contains(&reply_bytes)
         {
             let (requests, bytes) = self.0.entry(op.partition()).or_default();
             requests.extend_from_slice(&tag.name());

@@ -11,13 +11,17 @@
 //! no more writes than a partition remembers of one client, and only as many long replies as the partition keeps.
 
 use crate::context::NodeView;
-use ringdove_core::dedup::{NODE_READS_FROM, NODE_REQUESTS_FROM, REPLY_BYTES_MAX, RequestTag, WINDOW_MAX};
+use ringdove_core::dedup::{
+    LARGE_REPLY_BYTES_MAX, NODE_READS_FROM, NODE_REQUESTS_FROM, REPLY_BYTES_MAX, RequestTag, WINDOW_MAX,
+};
 use ringdove_core::ids::{ClientId, Level, PartitionId};
 use ringdove_core::random::next_random;
 use std::collections::VecDeque;
 
 /// The expected bytes of the replies in one window. A partition keeps at least eight times as much for all nodes.
 const REPLY_BYTES_IN_WINDOW_MAX: u32 = 1 << 20;
+/// A large reply counts with this fraction of its length, so a window holds as many bytes as the longest reply that is kept.
+const LARGE_REPLY_PART: usize = LARGE_REPLY_BYTES_MAX / REPLY_BYTES_IN_WINDOW_MAX as usize;
 
 /// The number of a partition's first read.
 const FIRST_READ: u64 = NODE_READS_FROM - NODE_REQUESTS_FROM;
@@ -207,7 +211,7 @@ impl ExpectedReply {
 }
 
 /// The recent lengths of the replies to each command. A long reply raises the expected length at once, and short replies
-/// lower it gradually. The first reply to a command is expected to be as long as a partition can keep.
+/// lower it gradually. The first reply to a command is expected to be the longest that is not large.
 #[derive(Debug, Default)]
 pub(crate) struct ReplyLengths(Vec<(&'static str, u32)>);
 
@@ -226,7 +230,13 @@ impl ReplyLengths {
     #[inline]
     pub fn note(&mut self, expected: ExpectedReply, reply_bytes: usize) {
         if let Some((_, bytes)) = self.0.get_mut(expected.command as usize) {
-            *bytes = (*bytes - *bytes / 8).max(reply_bytes.min(REPLY_BYTES_MAX) as u32);
+            let counted: usize = match reply_bytes {
+                ..=REPLY_BYTES_MAX => reply_bytes,
+                // A smaller window would not save a reply that is too long to keep.
+                _ if reply_bytes > LARGE_REPLY_BYTES_MAX => REPLY_BYTES_MAX,
+                _ => REPLY_BYTES_MAX.max(reply_bytes / LARGE_REPLY_PART),
+            };
+            *bytes = (*bytes - *bytes / 8).max(counted as u32);
         }
     }
 }

@@ -4,7 +4,7 @@
 use crate::mutants::catches;
 use ringdove_commands::op::Op;
 use ringdove_core::clients::ConnectionId;
-use ringdove_core::dedup::{RequestTag, WINDOW_MAX};
+use ringdove_core::dedup::{LARGE_REPLY_BYTES_MAX, RequestTag, WINDOW_MAX};
 use ringdove_core::ids::{ClientId, Level, MapId, NodeId, PartitionId};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
@@ -482,6 +482,109 @@ fn a_node_sends_no_more_long_replies_than_the_primary_keeps() {
     }
 }
 
+/// A command that pushes `count` elements of `bytes` bytes to the list at `key`.
+fn push_large(key: &str, count: usize, bytes: usize) -> String {
+    format!(
+        "EVAL for--[[]]i=1,{count}--[[]]do--[[]]redis.call('RPUSH',KEYS[1],string.rep('x',{bytes}))end 1 {key}"
+    )
+}
+
+#[test]
+fn a_large_reply_survives_a_failover() {
+    catches(Mutant::DropLargeReplies, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        let value = "v".repeat(100_000);
+        let fill = format!("SET {{$}}text {value}; XADD {{$}}log 1 f {value}; XGROUP CREATE {{$}}log g 0");
+        stage.cluster.ask_all(stage.primary, &format!("{}; {fill}", push_large("$", 7, 100_000)));
+        stage.lose_replies();
+        let pipelines = [
+            "LPOP $ 2",
+            "BRPOP $ 0",
+            "GETDEL {$}text",
+            "EVAL return(redis.call('LPOP',KEYS[1])) 1 $",
+            "MULTI; LPOP $; EXEC",
+            "XREADGROUP GROUP g ann STREAMS {$}log >",
+        ];
+        let clients = pipelines.map(|it| (stage.cluster.send(stage.outsider, it), it.split("; ").count()));
+        stage.kill_primary();
+        let mut replies =
+            clients.into_iter().map(|(client, count)| stage.cluster.wait(client, count).concat());
+        // A blocking command that is in doubt gets no reply, so the first reply decides for the mutant.
+        replies.all(|reply| reply.len() > value.len())
+            && stage.cluster.ask_all(stage.outsider, "LLEN $") == [":2"]
+    });
+}
+
+#[test]
+fn a_large_reply_on_several_slots_survives_a_failover() {
+    for case in sample(7, 0..2 * 16) {
+        let mut stage = Stage::new(1, Mutation::default());
+        stage.cluster.ask_all(stage.primary, &push_large("$", 3, 100_000));
+        let pipeline: &str = ["BLMOVE $ other LEFT LEFT 0", "MULTI; LPOP $; INCR n; EXEC"][case as usize % 2];
+        let client = stage.cluster.send(stage.outsider, pipeline);
+        stage.cluster.pass(case / 2 * HOP_US + HOP_US / 2);
+        stage.lose_replies();
+        stage.kill_primary();
+        let reply: String = stage.cluster.wait(client, pipeline.split("; ").count()).concat();
+        assert!(reply.len() > 100_000, "case {case}: {reply}");
+        assert_eq!(stage.cluster.ask_all(stage.outsider, "LLEN $"), [":2"]);
+    }
+}
+
+#[test]
+fn a_large_reply_is_kept_from_level_7_on_and_up_to_its_limit() {
+    const LONGEST: usize = LARGE_REPLY_BYTES_MAX - "$1234567\r\n\r\n".len();
+    for (level, bytes, is_kept) in [(7, LONGEST, true), (7, LONGEST + 1, false), (6, 70_000, false)] {
+        let mut stage = Stage::configured(1, at_level(Level(level)), node_spec);
+        stage.cluster.ask_all(stage.primary, &push_large("$", 2, bytes));
+        stage.lose_replies();
+        let client = stage.cluster.send(stage.outsider, "LPOP $");
+        stage.cluster.pass(SECOND_US / 5);
+        stage.kill_primary();
+        let reply: String = stage.cluster.wait(client, 1).concat();
+        assert!(
+            if is_kept { reply.len() > bytes } else { reply.starts_with("-INDOUBT") },
+            "{level}, {bytes}"
+        );
+        assert_eq!(stage.cluster.ask_all(stage.outsider, "LLEN $"), [":1"]);
+    }
+}
+
+/// The lengths of the large replies that a node keeps, in units of 100,000 bytes.
+fn large_replies(cluster: &Cluster, node: NodeId) -> Vec<usize> {
+    let partitions = cluster.engine(node).partitions();
+    let replicas = partitions.iter().filter_map(|partition| partition.replica.as_ref());
+    replicas.flat_map(|replica| replica.dedup.large_replies()).map(|reply| reply.bytes / 100_000).collect()
+}
+
+#[test]
+fn a_node_keeps_the_latest_large_replies_within_its_limit() {
+    let config = EngineConfig { large_replies_bytes_max: 550_000, ..EngineConfig::default() };
+    let mut stage = Stage::of(2, 1, config, node_spec);
+    let (nodes, cluster) = ([stage.primary, stage.follower], &mut stage.cluster);
+    // A Rust client does not acknowledge its last reply from a partition.
+    for number in 1..=3 {
+        let key: String = cluster.key_in(PartitionId(number), "k");
+        cluster.ask_all(nodes[0], &push_large(&key, 1, usize::from(number) * 100_000));
+        call_tagged(cluster, nodes[0], (1 << 40) + u64::from(number), &[b"LPOP", key.as_bytes()]);
+    }
+    cluster.pass(11 * SECOND_US);
+    assert_eq!(nodes.map(|node| large_replies(cluster, node)), [[2, 3], [2, 3]]);
+}
+
+#[test]
+fn a_restart_keeps_a_large_reply_for_a_retry() {
+    let (mut cluster, nodes) = crate::disks::cluster(1, 2);
+    submit(&mut cluster, nodes[0], 1, &[b"RPUSH", b"jobs", &vec![b'x'; 100_000], b"next"]);
+    arrived(&mut cluster, 1).unwrap();
+    let reply: Vec<u8> = call_tagged(&mut cluster, nodes[0], 2, &[b"LPOP", b"jobs"]);
+    cluster.run(SECOND_US);
+    nodes.iter().for_each(|&node| cluster.crash(node));
+    let nodes = [0, 1].map(|machine| cluster.start_on(node_spec(machine)));
+    cluster.settle(40 * SECOND_US);
+    assert!(reply.len() > 100_000 && call_tagged(&mut cluster, nodes[0], 3, &[b"LPOP", b"jobs"]) == reply);
+}
+
 #[test]
 fn replicas_drop_the_replies_that_have_arrived() {
     let mut stage = Stage::new(1, Mutation::default());
@@ -498,6 +601,11 @@ fn replicas_drop_the_replies_that_have_arrived() {
         stage.cluster.pass(SECOND_US / 5);
         assert_eq!(kept(&stage), [0, 0]);
     }
+    stage
+        .cluster
+        .ask_all(stage.outsider, &format!("{}; LPOP {{$}}large", push_large("{$}large", 1, 100_000)));
+    stage.cluster.pass(SECOND_US / 5);
+    assert_eq!(kept(&stage), [0, 0]);
     // The report of one reply leaves the next one alone, which has not arrived.
     stage.cluster.ask_all(stage.outsider, "BLPOP $ 0");
     stage.lose_replies();

@@ -16,7 +16,7 @@ use crate::partition::{Partition, Role};
 use crate::waiting::{ReplyTo, WaitReason};
 use ringdove_commands::command::Flags;
 use ringdove_commands::op::{FORGOTTEN, Op, ReplyBytes};
-use ringdove_core::dedup::{DedupTable, DedupUpdate, RETURNED, RequestTag, Verdict};
+use ringdove_core::dedup::{DedupTable, DedupUpdate, REPLY_BYTES_MAX, RETURNED, RequestTag, Verdict};
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_store::record::{Effect, RecordLog};
@@ -48,9 +48,10 @@ impl Partition {
         }
     }
 
-    /// Forgets the replies of some clients that have been idle for long.
-    pub(crate) fn forget_idle_clients(&mut self, lane: &LaneState) {
+    /// Forgets the replies of some clients that have been idle for long, and tells the lane of large replies.
+    pub(crate) fn forget_idle_clients(&mut self, lane: &mut LaneState) {
         let Some(replica) = &mut self.replica else { return };
+        lane.has_large_replies |= replica.dedup.large_replies().next().is_some();
         let now_ms: u64 = replica.hlc.last().wall_ms().max(lane.view.now.wall_ms);
         replica.dedup.forget_idle(now_ms, FORGET_AT_A_TIME);
         if let Role::Primary(primary) = &mut self.role {
@@ -172,7 +173,7 @@ impl Unrecorded {
         if may_be_followed && !cx.lane.view.config.mutation.is(Mutant::ForgetIdleWrites) {
             let (kept, update) = (self.0.get_or_insert_default(), DedupUpdate::of(tag, now_ms(cx), reply));
             match tag.is_of_read() {
-                // The update leaves out a reply that is too long for any table.
+                // The update leaves out a large reply.
                 true => kept.chains.keep(cx, tag, DedupUpdate { reply, ..update }),
                 false => kept.replies.record(&update),
             }
@@ -189,7 +190,14 @@ impl Unrecorded {
         tag: &RequestTag,
         reply: &[u8],
     ) -> usize {
-        let update = DedupUpdate::of(tag, now_ms(cx), reply);
+        let mut update = DedupUpdate::of(tag, now_ms(cx), reply);
+        if reply.len() > REPLY_BYTES_MAX
+            && cx.lane.view.table.level >= Level::LARGE_REPLIES
+            && !cx.lane.view.config.mutation.is(Mutant::DropLargeReplies)
+        {
+            update = update.with_large(reply);
+            cx.lane.has_large_replies = true;
+        }
         let log: &mut RecordLog = log.unwrap_or(&mut cx.lane.lone_log);
         let (dedup, before): (&mut DedupTable, usize) = (&mut cx.replica.dedup, log.count());
         let mut record = |update: DedupUpdate<'_>| {
