@@ -251,6 +251,7 @@ fn distributed_transactions_survive_failovers_and_lost_messages() {
         (ranked, 11, "atomic_commit"),
         (ranked, 12, "oldest_commits"),
         (ranked, 13, "releases_locks"),
+        (ranked, 14, "atomic_commit"),
     ] {
         let report = search(&format!("{bounds} BROKEN={rule}")).report;
         let is_caught = report.contains(&format!("assertion violated {property} "));

@@ -25,7 +25,6 @@ byte broken;       /* BROKEN: the number of one of the following broken rules. *
 #define YIELD_TO_ANY 12     /* A waiter also asks older holders to give way. */
 #define QUEUE_IN_ARRIVAL 13 /* A PREPARE stays behind a write that waits for a younger transaction. */
 #define KEEP_LATE_VOTE 14   /* A vote counts although it was under way when its participant was allowed to release its locks. */
-#define RELEASE_RENEWED 15  /* A late permission releases the locks of a later PREPARE. */
 
 /* Each transaction has two attempts, with the ids 2t and 2t + 1. Without ranks, the second one is sequential. */
 #define IDS 4
@@ -243,7 +242,7 @@ end:
     :: d_step {
         HAS(id, p, WITHDRAWN) -> TAKE(id, p, WITHDRAWN);
         if
-        :: P.contested & BIT(id) || broken == RELEASE_RENEWED ->
+        :: P.contested & BIT(id) ->
             P.locks = P.locks & ~BIT(id); P.rebuilt = P.rebuilt & P.locks; P.contested = P.contested & P.locks
         :: else
         fi

@@ -346,7 +346,9 @@ impl Ledger {
         self.advance_clock(now_us);
         self.give_turns(wake);
         if !self.held_scopes.is_empty() && !self.is_crowded() {
+            // The held clients continue at once.
             self.held_scopes.clear();
+            self.next_tick_us = self.now_us;
         }
         if (self.is_contended() || !self.held_scopes.is_empty()) && self.now_us >= self.next_tick_us {
             self.next_tick_us = self.now_us + TICK_US;
