@@ -126,7 +126,7 @@ impl Waiting {
         !self.recalled.is_empty() || self.has_steps()
     }
 
-    /// Removes the operations of blocking commands whose requesters are gone.
+    /// Removes the operations that [end with their requesters](Queue::take_cancelled).
     pub fn take_cancelled(&mut self, gone: &Gone) -> Vec<Parked> {
         let returned = self.returned.values_mut().map(|returned| &mut returned.operations);
         let counted = returned.chain(self.parked.values_mut()).chain(self.held.values_mut());

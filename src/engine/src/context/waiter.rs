@@ -40,8 +40,8 @@ pub(crate) struct Waiter {
     /// True for a write that another node has tagged. Its reply may be stored even if it has no effects, so that node must
     /// repeat it as one that may have run.
     pub(crate) is_tagged_by_peer: bool,
-    /// Whether the operation has run a script.
-    pub(crate) is_of_script: bool,
+    /// Whether the operation has run a script, or may repeat the stored reply of a script.
+    pub(crate) may_be_of_script: bool,
 }
 
 impl Waiter {

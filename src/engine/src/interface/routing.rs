@@ -146,7 +146,7 @@ impl Engine {
         } else if let Some(reason) = self.run_encoded(op, reply_to, deadline_us) {
             self.park_or_refuse(parked(reason));
         }
-        self.node.note_arrival(op.partition());
+        self.node.ops.note_arrival(&mut self.node.cx, op.partition());
     }
 
     /// Tells the replicas which replies they need not keep any longer (`router/received.rs`).

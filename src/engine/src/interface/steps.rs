@@ -41,7 +41,7 @@ impl Engine {
                     Some(reason) => self.park_or_refuse(Parked { reason, ..step }),
                     None => self.run(step),
                 }
-                self.node.note_arrival(partition);
+                self.node.ops.note_arrival(&mut self.node.cx, partition);
             }
             self.collect();
             if !self.has_steps() {

@@ -97,7 +97,7 @@ impl Engine {
             reason,
             self.node.cx.view.now.mono_us,
         ));
-        self.node.note_arrival(partition);
+        self.node.ops.note_arrival(&mut self.node.cx, partition);
         Submitted::Pending(0)
     }
 
@@ -260,16 +260,6 @@ impl Engine {
         }
         if !node.ops.waiting.swapped.is_idle() {
             self.end_swap();
-        }
-    }
-}
-
-impl Node {
-    /// Notes that an operation has arrived at a partition. If the operation has been parked, its turn may have come already.
-    #[inline]
-    pub(super) fn note_arrival(&mut self, partition: PartitionId) {
-        if self.ops.waiting.is_contended(partition) {
-            self.cx.queues.mark_runnable(partition);
         }
     }
 }

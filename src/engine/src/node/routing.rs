@@ -140,6 +140,14 @@ impl Operations {
         self.waiting.give_back(ticket, parked);
     }
 
+    /// Notes that an operation has arrived at a partition. If the operation has been parked, its turn may have come already.
+    #[inline]
+    pub(crate) fn note_arrival(&self, cx: &mut Context, partition: PartitionId) {
+        if self.waiting.is_contended(partition) {
+            cx.queues.mark_runnable(partition);
+        }
+    }
+
     /// Cancels the blocking operations whose clients are gone, both here and on the primaries that they were forwarded
     /// to.
     pub(crate) fn unblock(&mut self, cx: &mut Context, gone: &Gone) {

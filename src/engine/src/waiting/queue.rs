@@ -197,9 +197,14 @@ impl Queue {
         Some(reason)
     }
 
-    /// Removes the operations of blocking commands whose requesters are gone.
+    /// Removes the operations of blocking commands whose requesters are gone, and the `PREPARE` steps of a node that is gone.
     pub(super) fn take_cancelled(&mut self, gone: &Gone) -> Vec<Parked> {
-        self.blocking.select(gone).into_iter().filter_map(|place| self.remove(place)).collect()
+        let mut places: Vec<Place> = self.blocking.select(gone);
+        if let Gone::Node(_) = gone {
+            places
+                .extend(self.prepares.iter().filter(|place| gone.includes(self.operations[place].reply_to)));
+        }
+        places.into_iter().filter_map(|place| self.remove(place)).collect()
     }
 
     pub(super) fn into_operations(self) -> BTreeMap<Place, Parked> {

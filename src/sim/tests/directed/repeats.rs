@@ -240,6 +240,19 @@ fn a_takeover_refuses_a_script_that_hides_an_outdated_token_and_a_retry_gets_the
 }
 
 #[test]
+fn a_takeover_refuses_the_waiting_retry_of_a_script_that_hides_an_outdated_token() {
+    let mut stage = Stage::pair(0);
+    let ((voter, survivor), cluster) = (stage.leader_and_other(), &mut stage.cluster);
+    let key: String = cluster.key_at(survivor, "k");
+    cluster.crash(voter);
+    let script: [&[u8]; 4] =
+        [b"EVAL", b"return redis.call('RD.LOCK',KEYS[1],'ann',60000)[3]", b"1", key.as_bytes()];
+    assert_eq!(submit_tagged(cluster, survivor, 1, &script), None);
+    let reply: Vec<u8> = call_tagged(cluster, survivor, 2, &script);
+    assert!(reply.starts_with(b"-INDOUBT"), "{}", reply.escape_ascii());
+}
+
+#[test]
 fn a_takeover_replaces_the_token_in_a_stored_reply() {
     let mut stage = Stage::pair(0);
     let ((voter, survivor), cluster) = (stage.leader_and_other(), &mut stage.cluster);

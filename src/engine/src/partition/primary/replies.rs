@@ -165,8 +165,9 @@ impl Replies {
             _ => {}
         }
         let (since_us, reply) = (lane.undelayed_us(), ReplyBytes::new());
-        let is_of_script: bool = op.is_some_and(|op| op.spec.flags.has(Flags::SCRIPT));
-        let waiter = Waiter { release, since_us, reply_to, reply, again, is_tagged_by_peer, is_of_script };
+        let may_be_of_script: bool = op.is_none_or(|op| op.spec.flags.has(Flags::SCRIPT));
+        let waiter =
+            Waiter { release, since_us, reply_to, reply, again, is_tagged_by_peer, may_be_of_script };
         // Write the reply directly into its slot. Moving it right after writing it byte by byte would stall the CPU
         // until those stores complete.
         let reply = &mut lane.waiters.push_back(&mut self.queue, waiter).reply;

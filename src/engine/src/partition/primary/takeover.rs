@@ -13,6 +13,7 @@ use crate::journal::Item;
 use crate::partition::log::{Group, Tail};
 use crate::partition::{Partition, Replica, Role};
 use crate::waiting::{ReplyTo, WaitReason};
+use ringdove_commands::op::ReplyBytes;
 use ringdove_core::ids::{Epoch, Incarnation, MapId, Sequence};
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
@@ -44,7 +45,7 @@ impl Partition {
         let (Role::Primary(primary), Some(replica)) = (&mut self.role, &mut self.replica) else { return };
         primary.hand_over_operations(lane);
         let grants = OutdatedGrants::of(replica, lane.view.token_incarnation);
-        let scripts: BTreeMap<Sequence, ReplyTo> = grants.hidden_by_scripts(lane, primary);
+        let scripts: BTreeMap<Sequence, ReplyBytes> = grants.hidden_by_scripts(lane, primary);
         for (sequence, effect) in uncommitted(&replica.tail, replica.commit) {
             if let Effect::Remember(update) = effect
                 && scripts.contains_key(&sequence)
@@ -53,8 +54,13 @@ impl Partition {
             }
         }
         let mut refused: Vec<RequestId> = Vec::new();
-        for reply_to in scripts.into_values() {
-            if let ReplyTo::Local(request_id) = reply_to {
+        for waiter in primary.replies.iter(lane) {
+            // A retry waits with a copy of the script's reply.
+            let mut earlier = scripts.range(..=waiter.release.sequence);
+            if let ReplyTo::Local(request_id) = waiter.reply_to
+                && waiter.may_be_of_script
+                && earlier.any(|(_, reply)| *reply == waiter.reply)
+            {
                 refused.push(request_id);
             }
         }
@@ -136,19 +142,19 @@ impl OutdatedGrants {
         grants
     }
 
-    /// The unanswered scripts that have taken or renewed one of the locks, and whose replies lack its token, by their last records.
+    /// The replies of the scripts that have taken or renewed one of the locks and do not return its token, by their last records.
     /// Such a script may have derived anything from the token, so its reply cannot be corrected.
     ///
     /// Writes wait in the order of the log, so a record belongs to the first write that waits for it. A later write that waits for
     /// the same position, such as a retry, has logged nothing.
-    fn hidden_by_scripts(&self, lane: &LaneState, primary: &Primary) -> BTreeMap<Sequence, ReplyTo> {
+    fn hidden_by_scripts(&self, lane: &LaneState, primary: &Primary) -> BTreeMap<Sequence, ReplyBytes> {
         let (mut records, mut scripts) = (self.records.iter().peekable(), BTreeMap::new());
         for write in primary.replies.iter(lane).filter(|it| it.release.condition == ReleaseCondition::Commit)
         {
             while let Some((_, token)) = records.next_if(|(sequence, _)| *sequence <= write.release.sequence)
             {
-                if write.is_of_script && !tokens_in(&write.reply).any(|(_, shown)| shown == *token) {
-                    scripts.insert(write.release.sequence, write.reply_to);
+                if write.may_be_of_script && !tokens_in(&write.reply).any(|(_, shown)| shown == *token) {
+                    scripts.insert(write.release.sequence, write.reply.clone());
                 }
             }
         }

@@ -193,6 +193,42 @@ fn long_transactions_give_way_too() {
     }
 }
 
+/// The link breaks at each step of the transaction, so the participant may get a `PREPARE` whose locks it has taken already.
+#[test]
+fn a_long_prepare_that_is_sent_again_does_not_wait_for_its_own_locks() {
+    for half_hops in 0..6 {
+        let mut stage =
+            Stage::configured(1, EngineConfig { short_steps_max: 100, ..EngineConfig::default() }, |_| {});
+        stage.cluster.job_us = Some(HOP_US / 10);
+        let commands = format!("MULTI; {}EXEC", "INCR $a; INCR $b; ".repeat(50));
+        let client: ConnectionId = stage.cluster.send(stage.a.primary, &commands);
+        stage.cluster.pass(half_hops * HOP_US / 2 + HOP_US / 4);
+        stage.cluster.break_link(stage.a.primary, stage.b.primary);
+        stage.cluster.pass(2 * SECOND_US);
+        let reply: String = stage.cluster.last_reply(client).unwrap_or_default();
+        assert!(reply.starts_with("*100") && reply.ends_with(":50 :50"), "{half_hops}: {reply}");
+    }
+}
+
+#[test]
+fn a_prepare_stops_waiting_when_the_link_to_its_coordinator_breaks() {
+    let mut stage = Stage::new(1, Mutation::default());
+    let nodes: [NodeId; 3] = [stage.a.primary, stage.a.follower, stage.b.primary];
+    let other = (0..200)
+        .map(|number| place_of(&stage.cluster, format!("c{number}")))
+        .find(|it| !nodes.contains(&it.primary) && !nodes.contains(&it.follower))
+        .expect("a partition on other nodes");
+    stage.hold("MULTI; SET $a x; SET $b x; EXEC");
+    stage
+        .cluster
+        .send(other.primary, &format!("MULTI; INCR {}; SET $b y; SET {{$b}}free y; EXEC", other.key));
+    stage.cluster.pass(4 * HOP_US);
+    let reader: ConnectionId = stage.cluster.send(stage.b.primary, "GET {$b}free");
+    assert!(stage.cluster.take_after(reader, 4 * HOP_US).is_empty());
+    stage.cluster.break_link(other.primary, stage.b.primary);
+    assert_eq!(stage.cluster.take_after(reader, 4 * HOP_US), ["$-1"]);
+}
+
 #[test]
 fn the_prepare_of_an_aborted_transaction_stops_waiting() {
     let mut stage = Stage::new(1, Mutation::default());

@@ -50,9 +50,8 @@ impl Stage {
 #[test]
 fn transactions_neither_deadlock_nor_starve_single_commands() {
     catches(Mutant::NeverGiveWay, |seed, mutation| contend(seed, mutation, Level::NEWEST));
-    for mutant in [Mutant::LockInAnyOrder, Mutant::ParkCommit] {
-        catches(mutant, |seed, mutation| contend(seed, mutation, Level::FORWARD_TAGS));
-    }
+    catches(Mutant::LockInAnyOrder, |seed, mutation| contend(seed, mutation, Level::FORWARD_TAGS));
+    catches(Mutant::ParkCommit, |seed, mutation| contend(seed, mutation, Level::FORWARD_TAGS));
 }
 
 /// Transactions name two keys in opposite orders, while single commands use the same keys. Every client repeats its

@@ -226,9 +226,11 @@ impl Primary {
         if op.spec.may_be_long(op.args) && cx.replica.steps_of(cx.lane, op, false) > cx.lane.short_steps_max()
         {
             // A job that found a key locked would not make the holder give way.
-            let (_, _, keys) = locks_of_step(op, &cx.lane.view.table);
+            let (id, _, keys) = locks_of_step(op, &cx.lane.view.table);
+            let own = id.and_then(|id| Some((id, self.participant.remove(id)?)));
             let reason =
                 self.participant.locks().and_then(|held| held.conflict_with(&keys, !op.spec.is_write()));
+            own.into_iter().for_each(|(id, held)| self.participant.lock(cx, id, held));
             return if reason == Some(WaitReason::Lock) {
                 Executed::NotNow(WaitReason::Lock)
             } else {

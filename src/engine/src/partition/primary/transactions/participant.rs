@@ -46,7 +46,7 @@ impl Participant {
     }
 
     /// Takes the locks of a transaction away, and wakes nothing.
-    fn remove(&mut self, id: TransactionId) -> Option<Held> {
+    pub(super) fn remove(&mut self, id: TransactionId) -> Option<Held> {
         self.locks.as_mut()?.remove(id)
     }
 
