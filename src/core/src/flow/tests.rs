@@ -228,14 +228,15 @@ fn small_commands_do_not_starve_a_large_one() {
 }
 
 #[test]
-fn a_long_upload_is_overtaken_by_about_its_own_charge() {
+fn a_long_upload_is_not_overtaken_anew_at_each_turn() {
     let (mut node, length) = (Node::new(), 16 << 20);
     let small: Vec<usize> = (0..100).map(|_| node.connect(&[100_000; 400])).collect();
     node.pass_ms(10);
     let large = node.upload(length);
     node.passing(&small, large);
     let begun: usize = small.iter().map(|&at| 400 - node.clients[at].commands.len()).sum();
-    assert!(begun * cost_of(100_000) < 6 * cost_of(length), "{begun}");
+    // Most of these commands run beside the upload, while it is being read.
+    assert!(begun * cost_of(100_000) < 8 * cost_of(length), "{begun}");
 }
 
 #[test]

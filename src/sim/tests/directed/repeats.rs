@@ -10,11 +10,12 @@ use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
+use ringdove_session::{Call, Calls};
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{
     Fixture, SECOND_US, arrived, at_level, follower_in, mutated, node_spec, op_of, sample, submit,
-    submit_call, submit_op, whole,
+    submit_call, submit_op, submit_through, whole,
 };
 use ringdove_sim::workload::Connections;
 
@@ -247,9 +248,15 @@ fn a_takeover_refuses_the_waiting_retry_of_a_script_that_hides_an_outdated_token
     cluster.crash(voter);
     let script: [&[u8]; 4] =
         [b"EVAL", b"return redis.call('RD.LOCK',KEYS[1],'ann',60000)[3]", b"1", key.as_bytes()];
-    assert_eq!(submit_tagged(cluster, survivor, 1, &script), None);
-    let reply: Vec<u8> = call_tagged(cluster, survivor, 2, &script);
-    assert!(reply.starts_with(b"-INDOUBT"), "{}", reply.escape_ascii());
+    let tag = RequestTag { client: ClientId(7), request: 0, acknowledged_below: 0, age_ms: 0 };
+    for sink in [1, 2] {
+        let call = Call { number: 1, map: MapId(0), exactly_once: Some(tag), args: &script };
+        assert_eq!(submit_through(cluster, survivor, &mut Calls::default(), sink, &call), None);
+    }
+    assert!(cluster.run_until(12 * SECOND_US, |cluster| cluster.replies.len() == 2));
+    for (_, _, reply) in &cluster.replies {
+        assert!(reply.starts_with(b"-INDOUBT"), "{}", reply.escape_ascii());
+    }
 }
 
 #[test]
