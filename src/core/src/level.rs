@@ -152,6 +152,8 @@ impl Level {
     pub const SLOT_LISTINGS: Level = Level(7);
     /// From this level on, a distributed transaction waits for all its locks at once, and gives way to older transactions.
     pub const RANKED_LOCKS: Level = Level(7);
+    /// From this level on, a node reports that the client of a forwarded operation has gone.
+    pub const DEPARTURES: Level = Level(7);
     /// From this level on, a primary replicates the [large](crate::dedup::REPLY_BYTES_MAX) replies to writes with effects.
     pub const LARGE_REPLIES: Level = Level(7);
 

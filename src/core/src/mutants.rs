@@ -244,6 +244,8 @@ pub enum Mutant {
     ExceedWindow,
     /// A write is repeated after its connection has ended.
     RepeatForDeparted,
+    /// A write that has waited for an unavailable partition starts after its connection has ended.
+    StartAfterOutage,
     /// A write that finds its key missing leaves the reservation of that key in place.
     KeepReservation,
     /// A read that soon follows another use of its key does not restart the key's idle time at the other replicas.

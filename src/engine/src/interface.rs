@@ -25,6 +25,7 @@ mod clients;
 mod contention;
 mod database_limits;
 mod databases;
+mod departures;
 mod directories;
 mod discarded_data;
 mod eviction;

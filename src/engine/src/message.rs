@@ -46,6 +46,8 @@ use std::net::SocketAddr;
 /// A frame of operations and replies ends once it has this many bytes. In a longer frame, large values would be copied
 /// whenever a buffer grows, and would leave the processor's cache before they are used.
 pub(crate) const FULL_FRAME_BYTES: usize = 64 << 10;
+/// The most ids in a [`Message::Departed`].
+pub const DEPARTED_IDS_MAX: usize = 4_096;
 /// The maximum length of the `requests` in a [`Message::RepliesReceived`].
 pub(crate) const RECEIVED_BYTES_MAX: usize = 1_024 * ringdove_core::dedup::NAME_BYTES;
 /// The maximum number of addresses in a [`Message::ClaimSeeds`].
@@ -275,7 +277,8 @@ pub enum Message<'a> {
         /// True if the sender prevents the cluster's protocol level from being raised.
         holds_level: bool,
     },
-    /// The client of a [`Message::Forward`] is gone. If the operation is blocked on a key, it is cancelled.
+    /// The client of a [`Message::Forward`] is gone. If the operation is blocked on a key, it is cancelled. From level 7 on, so is an
+    /// undecided transaction.
     Cancel {
         /// The `id` of the [`Message::Forward`].
         id: u64,
@@ -541,6 +544,8 @@ pub enum Message<'a> {
         /// The last committed record.
         commit: Sequence,
     },
+    /// The clients of the operations with these ids have gone, so the operations must not start after an outage of their partitions.
+    Departed(Vec<u64>),
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -582,6 +587,7 @@ impl Message<'_> {
             Message::Uses(_) | Message::Grants(_) | Message::SubscribeForBroadcast(_) => Level::REPLICA_READS,
             Message::Observed { .. } => Level::OBSERVERS,
             Message::RepliesReceived { .. } => Level::FORWARD_TAGS,
+            Message::Departed(_) => Level::DEPARTURES,
             Message::Ceiling(_) => Level::CEILINGS,
             Message::Misfit(_) => Level::KEY_GROUPS,
             Message::Executed { .. } => Level::EXECUTION_TIMES,

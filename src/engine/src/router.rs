@@ -6,12 +6,12 @@
 //! keeps later operations from overtaking an operation that has to be sent again.
 //!
 //! If a link is lost, the unanswered reads and exactly-once writes that were sent over it are repeated. `tags.rs` makes every
-//! forwarded write an exactly-once write, `lines.rs` and `chain.rs` keep repeated reads from seeing later writes, and `departures.rs` stops the
-//! repetition for clients that have gone. Below level 6, only scripts get tags, and other writes fail with an unknown outcome.
+//! forwarded write an exactly-once write, `lines.rs` and `chain.rs` keep repeated reads from seeing later writes, and `departures.rs` drops the
+//! operations of clients that have gone. Below level 6, only scripts get tags, and other writes fail with an unknown outcome.
 
 mod blocking;
 pub(crate) mod chain;
-mod departures;
+pub(crate) mod departures;
 pub(crate) mod lines;
 mod received;
 mod relays;
@@ -20,7 +20,7 @@ pub(crate) mod tags;
 
 use crate::router::blocking::Blocking;
 use crate::router::chain::Link;
-use crate::router::departures::Departures;
+use crate::router::departures::{Departures, Told};
 use crate::router::received::{ReceivedReplies, SHORT_BYTES_MAX};
 use crate::router::relays::Relays;
 use crate::router::routes::Routes;
@@ -56,6 +56,7 @@ pub struct Forwarded {
     pub extension_us: u64,
     /// True if this is a blocking operation whose client is gone. It is not sent again.
     pub is_cancelled: bool,
+    pub(crate) told: Told,
     /// The operation's position on its route; `None` if the operation need not keep its order.
     pub(crate) ticket: Option<Ticket>,
     /// The operation's part in the chain of its connection, if it has one.
@@ -75,6 +76,7 @@ impl Forwarded {
             deadline_us: time_us.end,
             extension_us: 0,
             is_cancelled: false,
+            told: Told::Nothing,
             ticket: None,
             link: None,
             tagging: Tagging::None,
@@ -126,17 +128,37 @@ impl Router {
         self.forwarded.values().map(|it| it.sent_us).min()
     }
 
-    /// Forgets the closed connections that have no operation here or among the `waiting` ones.
-    pub(crate) fn forget_departures(&mut self, waiting: &Waiting) {
+    /// Forgets the closed connections that have no operation here, among the `waiting` ones, or among the `coordinated` transactions.
+    pub(crate) fn forget_departures(
+        &mut self,
+        waiting: &Waiting,
+        coordinated: &mut dyn Iterator<Item = ReplyTo>,
+    ) {
         if !self.departures.is_search_due(self.pending() - self.blocking.len() + waiting.len()) {
             return;
         }
         let waiting = waiting.queues().flat_map(Queue::iter).map(|parked| parked.reply_to);
         let in_flight = self.forwarded.values().map(|forwarded| forwarded.reply_to);
         let deferred = self.routes.deferred().map(|parked| parked.reply_to);
-        for sink in self.departures.finished(&mut in_flight.chain(deferred).chain(waiting)) {
+        for sink in self.departures.finished(&mut in_flight.chain(deferred).chain(waiting).chain(coordinated))
+        {
             if !self.blocking.has_any_of(sink) {
                 self.departures.forget(sink);
+            }
+        }
+    }
+
+    /// Visits the operations that have been in flight since `sent_us` and whose `requester` has gone, apart from those that block. The
+    /// order is arbitrary.
+    pub(crate) fn visit_departed(
+        &mut self,
+        sent_us: u64,
+        requester: &dyn Fn(ReplyTo) -> ReplyTo,
+        visit: &mut dyn FnMut(u64, &mut Forwarded),
+    ) {
+        for (&id, forwarded) in &mut self.forwarded {
+            if forwarded.sent_us <= sent_us && self.departures.includes(requester(forwarded.reply_to)) {
+                visit(id, forwarded);
             }
         }
     }

@@ -191,6 +191,10 @@ pub trait Backend {
     fn cancel(&mut self, _first: OpId, _count: u64) {}
     /// The time on the node's boot-time clock.
     fn mono_us(&self) -> u64;
+    /// When the node has last found that a member does not answer, on that clock.
+    fn failure_us(&mut self) -> u64 {
+        0
+    }
     /// Returns 64 random bits.
     fn entropy(&mut self) -> u64;
     /// Accepts the loss of data or of members, so that the cluster can continue. Returns the number of lost

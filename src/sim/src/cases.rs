@@ -74,6 +74,7 @@ checkers! {
     Logins: "logins after a change of users",
     Code: "calls of loaded code",
     Loads: "loaded values after a write",
+    Timeouts: "writes that were given up during an outage",
     Sessions: "ended sessions",
     Monotonic: "replies about a counter at its replicas",
     Caches: "entries in clients' caches",

@@ -584,6 +584,7 @@ impl Run {
                     self.workload.pipelines.step(&mut self.cluster)?;
                     self.workload.swaps.step(&mut self.cluster)?;
                     self.workload.loads.step(&mut self.cluster)?;
+                    self.workload.timeouts.step(&mut self.cluster)?;
                     self.workload.sessions.step(&mut self.cluster)?;
                     self.workload.monotonic_reads.step(&mut self.cluster)?;
                     if let Some(run) = &mut self.import {

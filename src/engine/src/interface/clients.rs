@@ -20,7 +20,7 @@ impl Engine {
         self.node.surveys.forget(connection);
         self.node.clients.close_connection(&mut self.node.cx, connection);
         let has_pending: bool = self.node.ops.pending() > 0;
-        self.node.ops.router.departures.close(connection.0, has_pending);
+        self.node.ops.router.departures.close(connection.0, has_pending, self.node.cx.view.now.mono_us);
         self.set_no_touch(connection, false);
     }
 

@@ -63,7 +63,10 @@ impl Engine {
                     ),
                 }
             }
-            Message::Cancel { id } => self.unblock(Gone::Forwarded(from, id)),
+            Message::Cancel { id } => self.unblock(Gone::Operation(ReplyTo::Node(from, id))),
+            Message::Departed(ids) => {
+                ops.router.departures.note_report(from, &ids, now.mono_us, cx.view.config.waiting_max);
+            }
             Message::Delayed { partitions, by_ms } => {
                 ops.handle_delay(cx, from, partitions.clone(), by_ms);
                 self.delay_transactions(from, partitions, u64::from(by_ms) * 1_000);

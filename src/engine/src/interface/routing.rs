@@ -109,8 +109,8 @@ impl Engine {
 
     /// Retries a parked operation, which is then answered or parked again.
     pub(super) fn run(&mut self, mut parked: Parked) {
-        if self.node.ops.is_abandoned(&self.node.cx, &parked) {
-            return self.node.ops.expire_parked(&mut self.node.cx, &parked, WaitReason::Cancelled);
+        if super::departures::is_abandoned(&mut self.node, &self.lanes, &parked) {
+            return self.node.ops.expire_parked(&mut self.node.cx, &parked, WaitReason::Abandoned);
         }
         if matches!(parked.reply_to, ReplyTo::Local(_)) && parked.op.encoded().map_name().is_swappable() {
             let Some(instead) = self.follow_swap(parked) else { return };

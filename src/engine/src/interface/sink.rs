@@ -115,7 +115,7 @@ impl Backend for EngineSink<'_> {
         let node = &mut engine.node;
         match request {
             ClientRequest::Depart { has_writes } => {
-                node.ops.router.departures.note(connection.0);
+                node.ops.router.departures.note(connection.0, node.cx.view.now.mono_us);
                 if has_writes {
                     node.ops.router.routes.drain_unsent(connection.0);
                     node.ops.abandon_writes(&mut node.cx);
@@ -149,6 +149,10 @@ impl Backend for EngineSink<'_> {
 
     fn mono_us(&self) -> u64 {
         self.now.mono_us
+    }
+
+    fn failure_us(&mut self) -> u64 {
+        self.engine.node.ops.router.departures.failure_us
     }
 
     fn entropy(&mut self) -> u64 {

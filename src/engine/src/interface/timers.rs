@@ -13,7 +13,7 @@ use ringdove_core::time::Now;
 /// The usual time between two ticks.
 const TICK_US: u64 = 20_000;
 /// The minimum time between two slow ticks.
-const SLOW_TICK_US: u64 = 100_000;
+pub(super) const SLOW_TICK_US: u64 = 100_000;
 /// A node is not idle for this long after an input that was no routine.
 const STIRRED_US: u64 = 1_000_000;
 /// The offset between the cluster's time and the wall clock is journaled again once it has changed by this many
@@ -122,6 +122,7 @@ impl Engine {
             if is_slow {
                 engine.tick_slow(now);
             }
+            super::departures::tick(engine, is_slow);
             engine.update_lanes();
             engine.lanes.tick_expiry(&engine.node.cx.view);
             let has_moves: bool = engine.defragment();

@@ -25,9 +25,9 @@ impl Engine {
         match reply_to {
             ReplyTo::Local(request_id) => match StepId::of(request_id) {
                 None => cx.queues.emit(Output::Executed(request_id, us)),
-                Some(step) => {
-                    let coordinator = self.lanes.get(step.partition().index());
-                    if let Some(client) = coordinator.and_then(|partition| partition.client_of_step(step)) {
+                Some(_) => {
+                    let client: ReplyTo = super::departures::requester_of(&self.lanes, reply_to);
+                    if client != reply_to {
                         self.report_execution(client, us);
                     }
                 }

@@ -48,6 +48,7 @@ impl Message<'_> {
                 !matches!(&**step, CutStep::Shares(shares) if shares.len() > PARTITION_COUNT_MAX.into())
             }
             Message::RepliesReceived { requests, .. } => requests.len() <= RECEIVED_BYTES_MAX,
+            Message::Departed(ids) => ids.len() <= super::DEPARTED_IDS_MAX,
             Message::Misfit(misfit) => misfit.is_valid(),
             Message::ClaimSeeds(seeds) => seeds.len() <= CLAIMED_SEEDS_MAX,
             Message::TableStepWithPasts(step, pasts) => step.partitions.len() == pasts.len(),

@@ -287,16 +287,20 @@ impl Contact {
         cx.view.update_majority(&cx.peers);
     }
 
+    /// Whether a node has answered lately, either this node or the Raft leader.
+    pub(crate) fn is_reached(&self, cx: &Context, node: NodeId) -> bool {
+        match cx.peers.get(node) {
+            _ if node == cx.view.me => true,
+            Some(peer) if peer.linked && cx.view.now.mono_us < cx.peers.lease_until_us(node) => true,
+            _ => !self.lessors.contains(&node) && self.is_vouched_for(cx, node),
+        }
+    }
+
     /// Whether every live member answers, and no partition has a member that is down as its primary.
     pub(crate) fn reaches_all(&self, cx: &Context) -> bool {
-        let (me, now_us, table) = (cx.view.me, cx.view.now.mono_us, &cx.view.table);
-        let is_reached = |node: NodeId| match cx.peers.get(node) {
-            _ if node == me => true,
-            Some(peer) if peer.linked && now_us < cx.peers.lease_until_us(node) => true,
-            _ => !self.lessors.contains(&node) && self.is_vouched_for(cx, node),
-        };
+        let table = &cx.view.table;
         cx.view.sees_majority()
-            && table.live_members().all(|member| is_reached(member.node))
+            && table.live_members().all(|member| self.is_reached(cx, member.node))
             && (table.members.values().all(|member| member.status != MemberStatus::Down)
                 || table.partitions.iter().all(|held| table.is_live(held.primary)))
     }

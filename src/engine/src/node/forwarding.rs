@@ -253,10 +253,13 @@ impl Operations {
         }
     }
 
-    /// Whether an operation must not run, because its client has gone (`router/departures.rs`).
-    pub(crate) fn is_abandoned(&mut self, cx: &Context, parked: &Parked) -> bool {
-        !cx.view.config.mutation.is(Mutant::RepeatForDeparted)
-            && self.router.departures.drops(parked.reply_to, parked.op.encoded().may_have_run())
+    /// Whether an operation must not run, because its `requester` has gone (`router/departures.rs`).
+    pub(crate) fn is_abandoned(&mut self, cx: &Context, parked: &Parked, requester: ReplyTo) -> bool {
+        let (departures, mutation) = (&mut self.router.departures, cx.view.config.mutation);
+        let is_late: bool = parked.op.encoded().may_have_run()
+            || (departures.has_left_before_outage(requester, parked.partition())
+                && !mutation.is(Mutant::StartAfterOutage));
+        !mutation.is(Mutant::RepeatForDeparted) && departures.drops(requester, is_late)
     }
 }
 
@@ -403,8 +406,11 @@ impl Node {
         }
         let deadline_us: u64 = self.ops.router.routes.deadline_of(parked, self.cx.view.config.op_timeout_us);
         let opened = parked.op.encoded().open(&self.cx.view.table.places);
-        let has_ended: bool =
-            self.cx.view.now.mono_us >= deadline_us || self.ops.is_abandoned(&self.cx, parked);
+        if self.ops.is_abandoned(&self.cx, parked, parked.reply_to) {
+            self.ops.expire_parked(&mut self.cx, parked, WaitReason::Abandoned);
+            return Ok(());
+        }
+        let has_ended: bool = self.cx.view.now.mono_us >= deadline_us;
         let (Some(opened), ReplyTo::Local(request_id), false) = (opened, parked.reply_to, has_ended) else {
             self.ops.expire_parked(&mut self.cx, parked, parked.reason);
             return Ok(());

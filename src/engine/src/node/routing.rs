@@ -37,7 +37,6 @@ fn has_tag_of_node(forwarded: &Forwarded) -> bool {
 impl Operations {
     /// Gives up forwarded operations whose answer is overdue.
     pub(crate) fn tick_forwarded(&mut self, cx: &mut Context) {
-        self.router.forget_departures(&self.waiting);
         for forwarded in self.router.expired(cx.view.now.mono_us) {
             if let ReplyTo::Local(_) = forwarded.reply_to {
                 cx.stats.expired_patience += 1;
@@ -374,7 +373,10 @@ impl Operations {
                     reason @ WaitReason::Cancelled if has_tag_of_node(&forwarded) => {
                         self.refuse(cx, reply_to, forwarded.partition(), Refusal::NotRun(reason))
                     }
-                    reason => self.refuse_forwarded(cx, &forwarded, reason),
+                    reason => {
+                        self.router.departures.drops(reply_to, reason == WaitReason::Abandoned);
+                        self.refuse_forwarded(cx, &forwarded, reason);
+                    }
                 }
             }
             ForwardOutcome::InDoubt => self.abort_forwarded(cx, forwarded, Refusal::age_us_in(reply)),

@@ -153,7 +153,7 @@ mod tests {
         }
         assert_eq!(blocking.cancel(&Gone::Local { sink: 7, numbers: 0..5 }), [(b, 1)]);
         assert_eq!(blocking.cancel(&Gone::Local { sink: 7, numbers: 0..u64::MAX }), [(a, 0), (b, 1)]);
-        assert_eq!(blocking.cancel(&Gone::Forwarded(origin, 6)), []);
+        assert_eq!(blocking.cancel(&Gone::Operation(ReplyTo::Node(origin, 6))), []);
         assert_eq!(blocking.cancel(&Gone::Node(origin)), [(a, 3)]);
         assert!(blocking.has_any_of(8) && !blocking.has_any_of(6));
         assert_eq!((blocking.sent_to(a), blocking.overdue(ANSWER_US + 98)), (vec![0, 2, 3], vec![3, 2]));

@@ -1,10 +1,15 @@
-//! The connections whose clients have gone while operations were pending.
+//! The requesters that have gone while their operations were pending.
 //!
-//! **Invariant:** a write that may have run is not repeated once its client has gone. The client may have sent the write again
-//! through another connection, and may have continued with later writes. The waiting operations that follow such a write are
-//! dropped with it, because they may depend on it.
+//! Such a client may have sent its writes again through another connection, and may have continued with later writes.
+//!
+//! **Invariant:** once its client has gone, an operation is not repeated if it may have run, and does not start after an outage of its
+//! partition. The waiting operations that follow it on its connection are dropped with it, because they may depend on it.
+//!
+//! Departures and outages are only recorded here. An operation is dropped when it is next retried, so neither event searches a queue.
+//! `interface/departures.rs` finds the outages, and reports departures to the nodes at which the operations wait.
 
 use crate::waiting::ReplyTo;
+use ringdove_core::ids::{NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// On average, the search for finished connections visits at most this many operations in a slow tick.
@@ -12,46 +17,106 @@ const VISITS_PER_TICK: usize = 4_096;
 
 #[derive(Debug, Default)]
 struct Departure {
+    left_us: u64,
     /// Until the connection is closed, it may submit the commands that it has already received.
     is_closed: bool,
-    /// The number of its first operation that was not repeated.
+    /// The number of its first operation that was dropped.
     dropped_from: Option<u64>,
 }
 
-/// Such connections, by their sinks.
+/// What the receiver of a forwarded operation has been told about the departure of the operation's client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Told {
+    Nothing,
+    /// The receiver decides whether the operation still starts.
+    Departure,
+    /// The receiver has been silent, so the transaction is aborted unless it is decided.
+    Cancellation,
+}
+
+/// The requesters that have gone, and the outages that end their operations.
 #[derive(Debug, Default)]
 pub(crate) struct Departures {
+    /// The local connections, by their sinks.
     all: BTreeMap<u64, Departure>,
+    /// When other nodes have reported the departures for the operations that they have forwarded.
+    reported_us: BTreeMap<(NodeId, u64), u64>,
+    /// The end of each partition's latest outage.
+    outages_until_us: BTreeMap<PartitionId, u64>,
+    /// When this node has last found that a member does not answer.
+    pub failure_us: u64,
+    /// Whether a requester has gone since the receivers of forwarded operations were last told.
+    pub has_news: bool,
     /// The slow ticks since the last search.
     ticks: usize,
 }
 
 impl Departures {
-    pub fn note(&mut self, sink: u64) {
-        self.all.entry(sink).or_default();
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty() && self.reported_us.is_empty()
     }
 
-    /// Notes that a connection has been closed. `has_pending` is false if no operation waits at the node.
-    pub fn close(&mut self, sink: u64, has_pending: bool) {
-        match has_pending {
-            true => self.all.entry(sink).or_default().is_closed = true,
-            false => self.forget(sink),
+    pub fn note(&mut self, sink: u64, now_us: u64) {
+        self.all.entry(sink).or_insert(Departure { left_us: now_us, ..Departure::default() });
+        self.has_news = true;
+    }
+
+    /// Notes the report of `node` about the operations with these ids. At most `count_max` such operations are remembered.
+    pub fn note_report(&mut self, node: NodeId, ids: &[u64], now_us: u64, count_max: usize) {
+        for &id in ids.iter().take(count_max.saturating_sub(self.reported_us.len())) {
+            self.reported_us.entry((node, id)).or_insert(now_us);
+        }
+        self.has_news = true;
+    }
+
+    /// Notes that a partition counts as unavailable until this time.
+    pub fn note_outage(&mut self, partition: PartitionId, until_us: u64) {
+        self.outages_until_us.insert(partition, until_us);
+    }
+
+    /// Notes that a connection has been closed. `has_pending` is false if no operation waits at the node, apart from the transactions
+    /// that the node coordinates.
+    pub fn close(&mut self, sink: u64, has_pending: bool, now_us: u64) {
+        if has_pending {
+            self.all.entry(sink).or_insert(Departure { left_us: now_us, ..Departure::default() });
+        }
+        self.all.entry(sink).and_modify(|departure| departure.is_closed = true);
+    }
+
+    fn left_us(&self, reply_to: ReplyTo) -> Option<u64> {
+        match reply_to {
+            ReplyTo::Local(request_id) => self.all.get(&request_id.sink).map(|departure| departure.left_us),
+            ReplyTo::Node(node, id) => self.reported_us.get(&(node, id)).copied(),
+            ReplyTo::Nobody => None,
         }
     }
 
     /// Whether the receiver of a reply has gone.
     pub fn includes(&self, reply_to: ReplyTo) -> bool {
-        matches!(reply_to, ReplyTo::Local(request_id) if self.all.contains_key(&request_id.sink))
+        self.left_us(reply_to).is_some()
     }
 
-    /// Decides whether an operation that has waited is dropped.
-    pub fn drops(&mut self, reply_to: ReplyTo, may_have_run: bool) -> bool {
-        let ReplyTo::Local(request_id) = reply_to else { return false };
+    /// Whether a partition has been unavailable since this requester has gone.
+    pub fn has_left_before_outage(&self, requester: ReplyTo, partition: PartitionId) -> bool {
+        let times_us = self.left_us(requester).zip(self.outages_until_us.get(&partition));
+        times_us.is_some_and(|(left_us, &until_us)| left_us <= until_us)
+    }
+
+    /// Decides whether an operation that has waited is dropped. That is so if it `is_late` and its client has gone, or if an earlier
+    /// operation of its connection was dropped.
+    pub fn drops(&mut self, reply_to: ReplyTo, is_late: bool) -> bool {
+        let ReplyTo::Local(request_id) = reply_to else { return is_late && self.includes(reply_to) };
         let Some(Departure { dropped_from, .. }) = self.all.get_mut(&request_id.sink) else { return false };
-        if may_have_run && dropped_from.is_none_or(|first| request_id.number < first) {
+        if is_late && dropped_from.is_none_or(|first| request_id.number < first) {
             *dropped_from = Some(request_id.number);
         }
         dropped_from.is_some_and(|first| request_id.number >= first)
+    }
+
+    /// Forgets the reports that have arrived before this time.
+    pub fn forget_reports(&mut self, before_us: u64) {
+        self.reported_us.retain(|_, &mut at_us| at_us >= before_us);
     }
 
     /// Counts a slow tick, and returns whether a search among `operations` is due. A late search only costs memory.

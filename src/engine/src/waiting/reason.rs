@@ -74,6 +74,7 @@ reasons! {
     Overtaken "overtaken" "A failover has interrupted the command, and a later write of its connection may have run",
     Flush "flush" "A FLUSHALL or FLUSHDB has reached only some partitions of the transaction",
     Switch "switch" "A standby cluster is about to take this cluster's place",
+    Abandoned "abandoned" "The connection has ended while the command was waiting for an unavailable partition",
 }
 
 impl WaitReason {

@@ -69,8 +69,8 @@ pub(crate) enum Gone {
     Local { sink: u64, numbers: Range<u64> },
     /// All operations that a node has forwarded.
     Node(NodeId),
-    /// One operation that a node has forwarded.
-    Forwarded(NodeId, u64),
+    /// The one operation with this receiver.
+    Operation(ReplyTo),
 }
 
 impl Gone {
@@ -80,7 +80,7 @@ impl Gone {
                 id.sink == *sink && numbers.contains(&id.number)
             }
             (Gone::Node(gone), ReplyTo::Node(node, _)) => node == *gone,
-            (&Gone::Forwarded(node, id), _) => reply_to == ReplyTo::Node(node, id),
+            (&Gone::Operation(gone), _) => reply_to == gone,
             _ => false,
         }
     }
@@ -120,7 +120,7 @@ impl<K: Copy + Ord> ByReceiver<K> {
         let first: ReplyTo = match *gone {
             Gone::Local { sink, ref numbers } => ReplyTo::Local(RequestId { sink, number: numbers.start }),
             Gone::Node(node) => ReplyTo::Node(node, 0),
-            Gone::Forwarded(node, id) => ReplyTo::Node(node, id),
+            Gone::Operation(reply_to) => reply_to,
         };
         let selected = self.starting_at(first).take_while(|&(reply_to, _)| gone.includes(reply_to));
         let mut keys: Vec<K> = selected.map(|(_, key)| key).collect();

@@ -481,6 +481,10 @@ impl Backend for Access<'_> {
         self.now.mono_us
     }
 
+    fn failure_us(&mut self) -> u64 {
+        self.with_sink(|sink| sink.failure_us())
+    }
+
     fn entropy(&mut self) -> u64 {
         rand::random()
     }

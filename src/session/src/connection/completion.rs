@@ -1,6 +1,7 @@
 //! Handles the replies of pending commands. Each reply moves to the output once the replies to all earlier commands
 //! have done so.
 
+use super::life::STALL_US;
 use super::watches::Watches;
 use super::{OpId, OpOutcome, PART_BITS, Pending, Pipeline, State};
 use crate::calls::Followed;
@@ -20,6 +21,16 @@ fn full_length(reply: &[u8]) -> usize {
     Withheld::decode(reply).map_or(reply.len(), |Withheld(bytes)| bytes)
 }
 
+/// Whether a failure has held up the operation that has just ended with `outcome`.
+#[cold]
+fn is_held_up(pipeline: &Pipeline, outcome: OpOutcome, backend: &mut impl Backend) -> bool {
+    // A command that waits at several keys cancels some of its own operations.
+    let has_failed: bool = outcome != OpOutcome::Answered && pipeline.blocked().is_none();
+    let begun_us: Option<u64> = pipeline.pending.front().map(|oldest| oldest.timing.begun_us);
+    (has_failed || begun_us.is_some_and(|begun_us| begun_us + STALL_US <= backend.failure_us()))
+        && !backend.mutation().is(Mutant::StartAfterOutage)
+}
+
 impl Pipeline {
     pub(super) fn complete(&mut self, op_id: OpId, outcome: OpOutcome, reply: &[u8], host: &mut impl Host) {
         match self.scripts.follow(op_id, reply, host.backend()) {
@@ -30,6 +41,9 @@ impl Pipeline {
         self.note_script_reply(reply, host);
         if self.blocked().is_some() {
             self.follow_users(host);
+        }
+        if self.tentative.has_departed() && is_held_up(self, outcome, host.backend()) {
+            self.tentative.cancel();
         }
         let number = op_id.0 >> PART_BITS;
         let Some(at) = number.checked_sub(self.first_pending()).map(|at| at as usize) else { return };

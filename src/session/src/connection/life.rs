@@ -14,6 +14,8 @@ use super::Connection;
 
 /// How long a client that has ended its input still gets replies, and how long each of its reads may wait for the budget.
 pub const CLOSE_US: u64 = 2_000_000;
+/// A wait that has lasted this long while a member does not answer is attributed to that failure.
+pub const STALL_US: u64 = 250_000;
 /// Maximum time that output is held back to be batched with later replies.
 const OUTPUT_HELD_US_MAX: u64 = 1_000;
 /// The same while the connection has commands to run. That time includes the turns of the other connections.

@@ -19,8 +19,11 @@ use ringdove_commands::op::Submitted;
 use ringdove_core::clients::Question;
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::OpOutcome;
+use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::resp::ReplyWriter;
+
+const CANCELLED: &[u8] =
+    b"-TRYAGAIN The connection has ended while an earlier command was waiting for an unavailable partition\r\n";
 
 /// The work of a pending command.
 #[derive(Debug)]
@@ -204,6 +207,11 @@ impl Pipeline {
         out: &mut Vec<u8>,
     ) -> Submitted {
         let progress: Submitted = match task {
+            Task::Exec(exec) if self.tentative.is_cancelled() => exec.take(CANCELLED.to_vec(), out),
+            Task::FanOut(_) | Task::Stages(_) if self.tentative.is_cancelled() => {
+                out.extend_from_slice(CANCELLED);
+                Submitted::Failed(OpOutcome::NotRun(Unavailable::TryAgain))
+            }
             Task::FanOut(fan_out) => progress_of(fan_out.start(host.backend(), out)),
             Task::Stages(stages) => self.run_stages(stages, op_id, wants_reply, host, out),
             Task::Exec(exec) => exec.send(self, op_id, host, out),

@@ -8,7 +8,8 @@
 //! that mixes reads and writes would lose a round trip each time, so after such a wait, its reads are not tentative for a while.
 //!
 //! A client that has closed its side of the connection may still want its replies, so its reads are repeated too. It may also have
-//! given up, so its other commands must not run late: they wait for no read, and they do not run at all after a repetition.
+//! given up, so its other commands must not run late: they wait for no read, and they do not run at all after a repetition,
+//! or behind a command that a failure has held up.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -31,13 +32,15 @@ enum Stage {
 }
 
 /// Whether the client has closed its side of the connection.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Departure {
     #[default]
     None,
     Noticed,
     /// A read has had to be repeated since then.
     Delayed,
+    /// A command has failed, or a failure has held a command up since then.
+    Cancelled,
 }
 
 /// The first read that has been withdrawn.
@@ -155,7 +158,7 @@ impl TentativeReads {
     /// Notes that the client has closed its side of the connection.
     pub fn depart(&mut self, first_pending: u64) {
         if self.withdrawal.is_some() || self.is_repeating() || self.repeated >= Some(first_pending) {
-            self.departure = Departure::Delayed;
+            self.departure = self.departure.max(Departure::Delayed);
         } else if self.departure == Departure::None {
             (self.departure, self.stage) = (Departure::Noticed, Stage::Final);
         }
@@ -166,10 +169,20 @@ impl TentativeReads {
         self.departure != Departure::None
     }
 
+    /// Keeps the writes of a departed client from starting.
+    pub fn cancel(&mut self) {
+        self.departure = Departure::Cancelled;
+    }
+
+    /// Whether the commands that wait for earlier ones must not start.
+    pub fn is_cancelled(&self) -> bool {
+        self.departure == Departure::Cancelled
+    }
+
     /// Whether it is too late for any command but a read.
     #[inline(always)]
     pub fn is_too_late(&self) -> bool {
-        self.departure == Departure::Delayed && !self.is_repeating()
+        self.departure >= Departure::Delayed && !self.is_repeating()
     }
 
     /// Whether another command may join the `pending` ones. After a repetition, no more commands are pending than have replied

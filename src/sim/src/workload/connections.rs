@@ -221,6 +221,11 @@ impl Connections {
         sink / IDS == self.set + 1
     }
 
+    /// Whether a reply is for a connection of this set whose client has closed its side.
+    pub(super) fn has_left(&self, sink: u64) -> bool {
+        self.clients.get(&ConnectionId(sink)).is_some_and(|client| client.has_left)
+    }
+
     /// Whether the node has closed a connection.
     pub fn is_closed(&self, id: ConnectionId) -> bool {
         self.clients.get(&id).is_none_or(Client::is_closed)

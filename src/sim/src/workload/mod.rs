@@ -18,6 +18,7 @@
 //! - Pipelines, whose commands must keep their order (`pipelines.rs`).
 //! - Pipelines in a database that is swapped with another one (`swaps.rs`).
 //! - Loads of missing keys, which writes overtake (`loads.rs`).
+//! - Clients that time out, close and send again (`timeouts.rs`).
 //! - Sessions in maps with an idle time (`sessions.rs`).
 //! - A counter that is read at each of its replicas (`monotonic.rs`).
 //! - Hashes that are built under one name, and then renamed or copied.
@@ -54,6 +55,7 @@ mod streams;
 mod subscribers;
 mod swaps;
 mod texts;
+mod timeouts;
 mod tracked_engine;
 mod transactions;
 mod transfers;
@@ -256,6 +258,7 @@ pub struct Workload {
     pub(crate) pipelines: pipelines::Pipelines,
     pub(crate) swaps: swaps::Swaps,
     pub(crate) loads: loads::Loads,
+    pub(crate) timeouts: timeouts::Timeouts,
     pub(crate) sessions: sessions::Sessions,
     pub(crate) monotonic_reads: monotonic::MonotonicReads,
     transfers: transfers::Transfers,
@@ -313,6 +316,7 @@ impl Workload {
             pipelines: pipelines::Pipelines::new(cluster, seed, config.splits),
             swaps: swaps::Swaps::new(seed, config.swaps),
             loads: loads::Loads::new(seed, config.splits),
+            timeouts: timeouts::Timeouts::new(seed),
             sessions: sessions::Sessions::new(seed, &config),
             monotonic_reads: monotonic::MonotonicReads::new(cluster, seed, config.splits),
             transfers: transfers::Transfers::default(),
@@ -341,13 +345,14 @@ impl Workload {
 
     /// The groups of clients that check replies in `step`. Each pair has the flag that lets a group begin new work, and the
     /// group's connections.
-    fn groups(&mut self) -> [(&mut bool, &mut Connections); 6] {
+    fn groups(&mut self) -> [(&mut bool, &mut Connections); 7] {
         [
             (&mut self.users.is_active, &mut self.users.connections),
             (&mut self.visits.is_active, &mut self.visits.connections),
             (&mut self.pipelines.is_active, &mut self.pipelines.connections),
             (&mut self.swaps.is_active, &mut self.swaps.connections),
             (&mut self.loads.is_active, &mut self.loads.connections),
+            (&mut self.timeouts.is_active, &mut self.timeouts.connections),
             (&mut self.monotonic_reads.is_active, &mut self.monotonic_reads.connections),
         ]
     }
@@ -363,6 +368,7 @@ impl Workload {
     pub(crate) fn cancels(&self, node: NodeId, request_id: RequestId, blocks: bool) -> bool {
         let cancelling = [&self.streams.operations, &self.visits.connections.operations];
         self.users.connections.owns(request_id.sink)
+            || self.timeouts.connections.has_left(request_id.sink)
             || (blocks && cancelling.iter().any(|operations| operations.is_cancelled(node, request_id)))
     }
 

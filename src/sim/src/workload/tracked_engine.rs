@@ -124,6 +124,10 @@ impl Backend for TrackedEngine<'_> {
         self.sink.mono_us()
     }
 
+    fn failure_us(&mut self) -> u64 {
+        self.sink.failure_us()
+    }
+
     fn entropy(&mut self) -> u64 {
         self.sink.entropy()
     }

@@ -21,6 +21,7 @@ mod expiring_field;
 mod expiry;
 mod flow_control;
 mod forwarding;
+mod given_up;
 mod handshakes;
 mod idle_time;
 mod inboxes;

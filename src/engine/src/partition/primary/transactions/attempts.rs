@@ -204,6 +204,17 @@ impl Primary {
 }
 
 impl Coordinator {
+    /// The client of the undecided transaction for which a step was sent.
+    pub(crate) fn client_of(&self, call: StepId) -> Option<ReplyTo> {
+        let (id, _) = self.calls.get(&call)?;
+        Some(self.attempts.get(id)?.client.reply_to)
+    }
+
+    /// The clients of the undecided transactions.
+    pub(crate) fn clients(&self) -> impl Iterator<Item = ReplyTo> {
+        self.attempts.values().map(|attempt| attempt.client.reply_to)
+    }
+
     fn begin(
         &mut self,
         cx: &mut Context<'_>,
@@ -314,8 +325,8 @@ impl Coordinator {
             return None;
         };
         let proto: Proto = attempt.proto;
-        let is_out_of_time: bool = attempt.time_left_us(cx.lane) <= margin_us(cx.lane)
-            && matches!(reply.outcome(), OpOutcome::NotRun(kind) if WaitReason::decode(kind, reply) == WaitReason::Lock);
+        let is_out_of_time: bool =
+            attempt.time_left_us(cx.lane) <= margin_us(cx.lane) && is_refused_for(WaitReason::Lock, reply);
         match Vote::parse(reply) {
             _ if is_out_of_time => give_up(cx, id, attempt, WaitReason::Lock),
             _ if reply.outcome() != OpOutcome::Answered => self.retry(cx, (id, attempt), index, reply),
@@ -431,6 +442,9 @@ impl Coordinator {
         index: usize,
         reply: &ReplyBytes,
     ) {
+        if is_refused_for(WaitReason::Abandoned, reply) {
+            return give_up(cx, id, attempt, WaitReason::Abandoned);
+        }
         cx.lane.stats.transaction_conflicts += 1;
         attempt.abort(cx.lane, id);
         let was_impatient: bool = !std::mem::replace(&mut attempt.has_failed, true) && attempt.rank.is_none();
@@ -457,9 +471,10 @@ impl Coordinator {
     /// Begins the next attempt, unless the partition that made the last one fail is still unavailable.
     pub(super) fn probe_answered(&mut self, cx: &mut Context<'_>, id: TransactionId, reply: &ReplyBytes) {
         let Some(attempt) = self.attempts.remove(&id) else { return };
-        let has_gained_time: bool = attempt.client.deadline_us > attempt.probed_until_us;
+        let may_continue: bool = attempt.client.deadline_us > attempt.probed_until_us
+            && !is_refused_for(WaitReason::Abandoned, reply);
         match (reply.outcome(), attempt.client.reason) {
-            (OpOutcome::NotRun(kind), _) if kind != Unavailable::TryAgain || !has_gained_time => {
+            (OpOutcome::NotRun(kind), _) if kind != Unavailable::TryAgain || !may_continue => {
                 give_up(cx, id, attempt, WaitReason::decode(kind, reply))
             }
             (_, reason) if attempt.time_left_us(cx.lane) == 0 => give_up(cx, id, attempt, reason),
@@ -505,14 +520,16 @@ impl Coordinator {
         }
     }
 
-    /// Aborts the tries of blocking commands whose clients are gone. If a link is gone, its other transactions abort too:
-    /// their clients are told that the outcome is unknown, and their later commands must not be overtaken.
-    pub fn cancel(&mut self, cx: &mut Context<'_>, gone: &Gone) {
+    /// Aborts the tries of blocking commands whose clients are gone. Any other transaction aborts if it is named by itself, or if its link
+    /// is gone. Its client is then told that the outcome is unknown, and that client's later commands must not be overtaken.
+    pub(in crate::partition) fn cancel(&mut self, cx: &mut Context<'_>, gone: &Gone) {
         let is_cancelled = |Attempt { client, .. }: &Attempt| {
-            gone.includes(client.reply_to) && (client.op.encoded().waits() || matches!(gone, Gone::Node(_)))
+            gone.includes(client.reply_to)
+                && (client.op.encoded().waits() || !matches!(gone, Gone::Local { .. }))
         };
         for (id, attempt) in self.take_attempts(is_cancelled) {
-            give_up(cx, id, attempt, WaitReason::Cancelled);
+            let blocks: bool = attempt.client.op.encoded().waits();
+            give_up(cx, id, attempt, if blocks { WaitReason::Cancelled } else { WaitReason::Abandoned });
         }
     }
 
@@ -521,6 +538,10 @@ impl Coordinator {
     pub fn hand_over(&mut self, lane: &mut LaneState) {
         self.take().attempts.into_iter().for_each(|(id, attempt)| hand_over(lane, id, attempt));
     }
+}
+
+fn is_refused_for(reason: WaitReason, reply: &ReplyBytes) -> bool {
+    matches!(reply.outcome(), OpOutcome::NotRun(kind) if WaitReason::decode(kind, reply) == reason)
 }
 
 /// A `PREPARE` stops waiting for locks this long before the client's deadline. The client then learns the reason, and the attempt ends

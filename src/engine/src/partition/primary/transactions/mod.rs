@@ -57,7 +57,6 @@ use super::obstacles::read_would_write;
 use super::{Asked, Context, Executed, Primary};
 use crate::context::{LaneState, Release, ReleaseCondition};
 use crate::partition::Partition;
-use crate::waiting::ReplyTo;
 use crate::waiting::{Rank, StepId, WaitReason};
 use attempts::Attempt;
 use decisions::Decision;
@@ -81,7 +80,7 @@ const AGAIN_US: u64 = 100_000;
 
 /// The transactions that a primary coordinates.
 #[derive(Default)]
-pub(super) struct Coordinator {
+pub(crate) struct Coordinator {
     attempts: BTreeMap<TransactionId, Attempt>,
     decisions: BTreeMap<TransactionId, Decision>,
     /// The transaction of each step that awaits its answer.
@@ -152,11 +151,10 @@ impl Partition {
         }
     }
 
-    /// The client of the undecided transaction for which this partition has sent a step.
-    pub(crate) fn client_of_step(&self, call: StepId) -> Option<ReplyTo> {
+    /// The transactions that this partition coordinates; `None` unless this node is the primary.
+    pub(crate) fn coordinator(&self) -> Option<&Coordinator> {
         let crate::partition::Role::Primary(primary) = &self.role else { return None };
-        let (id, _) = primary.coordinator.calls.get(&call)?;
-        Some(primary.coordinator.attempts.get(id)?.client.reply_to)
+        Some(&primary.coordinator)
     }
 
     /// Extends the timeouts of the undecided transactions that a delay concerns. Returns how much longer the nodes of their clients

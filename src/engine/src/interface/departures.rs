@@ -1,0 +1,131 @@
+//! Cancels the operations that wait for an unavailable partition after their clients have gone (`router/departures.rs`).
+//!
+//! The node at which an operation waits knows why the operation waits, so that node decides. A departure therefore follows the operation:
+//! from the client's node to a primary or a coordinator, and from a coordinator to its participants. The steps of an undecided transaction
+//! stand for its client.
+//!
+//! Only a wait that a failure has caused counts as an outage. An operation that waits for a handover, a job or an ordinary lock still runs,
+//! because its client may have sent it and closed at once.
+
+use super::Engine;
+use super::timers::SLOW_TICK_US;
+use crate::lane::Lanes;
+use crate::message::{DEPARTED_IDS_MAX, Message};
+use crate::node::{Context, Node};
+use crate::partition::Partition;
+use crate::router::departures::{Departures, Told};
+use crate::waiting::{Gone, Parked, ReplyTo, StepId, WaitReason};
+use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::mutants::Mutant;
+use ringdove_session::life::STALL_US;
+use std::collections::BTreeSet;
+
+/// An operation that is answered within this time causes no report.
+const REPORT_AFTER_US: u64 = 100_000;
+
+/// The client of the undecided transaction whose step has this receiver, or else the receiver itself.
+pub(super) fn requester_of(lanes: &Lanes, reply_to: ReplyTo) -> ReplyTo {
+    let ReplyTo::Local(request_id) = reply_to else { return reply_to };
+    let client_of = |step: StepId| lanes.get(step.partition().index())?.coordinator()?.client_of(step);
+    StepId::of(request_id).and_then(client_of).unwrap_or(reply_to)
+}
+
+/// Whether an operation that has waited must not run.
+#[inline]
+pub(super) fn is_abandoned(node: &mut Node, lanes: &Lanes, parked: &Parked) -> bool {
+    !node.ops.router.departures.is_empty()
+        && node.ops.is_abandoned(&node.cx, parked, requester_of(lanes, parked.reply_to))
+}
+
+/// Whether a linked node has left two heartbeats unanswered.
+fn is_silent(cx: &Context, node: NodeId) -> bool {
+    cx.peers.linked(node)
+        && cx.peers.is_silent(node, cx.view.now.mono_us, 2 * cx.view.config.peers.heartbeat_us)
+}
+
+/// Records the partitions that a failure makes unavailable. `unserved` lists the partitions that this node cannot serve, each with the
+/// reason and the time for which it has not been served.
+pub(super) fn note_outages(node: &mut Node, lanes: &Lanes, unserved: &[(PartitionId, WaitReason, u64)]) {
+    let Node { cx, ops, contact, .. } = node;
+    let (table, now_us) = (&cx.view.table, cx.view.now.mono_us);
+    let departures: &mut Departures = &mut ops.router.departures;
+    // A client may leave between this check and the end of the outage.
+    let until_us: u64 = now_us + SLOW_TICK_US;
+    if !contact.reaches_all(cx) || table.live_members().any(|member| is_silent(cx, member.node)) {
+        departures.failure_us = now_us;
+        for (id, held) in table.partition_ids().zip(&table.partitions) {
+            if !contact.is_reached(cx, held.primary) || is_silent(cx, held.primary) {
+                departures.note_outage(id, until_us);
+            }
+        }
+    }
+    let failure_us: u64 = departures.failure_us;
+    let has_stalled = |since_us: u64| since_us + STALL_US <= failure_us;
+    for &(id, reason, lasted_us) in unserved {
+        let since_us: u64 = now_us.saturating_sub(lasted_us);
+        let is_outage: bool = match reason {
+            WaitReason::NoReplicas => true,
+            WaitReason::Handover => has_stalled(since_us),
+            // A new primary begins its work when the failure has just ended.
+            _ => since_us <= failure_us + 2 * SLOW_TICK_US,
+        };
+        if is_outage {
+            departures.note_outage(id, until_us);
+        }
+    }
+    for id in ops.waiting.partitions().filter(|&id| ops.waiting.is_contended(id)) {
+        let locks = lanes.get(id.index()).and_then(Partition::lock_figures);
+        if locks.is_some_and(|locks| has_stalled(locks.oldest_since_us)) {
+            departures.note_outage(id, until_us);
+        }
+    }
+}
+
+/// Reports departures to the nodes that have yet to answer, aborts the transactions of departed clients that wait for a silent node,
+/// and forgets the departures that no longer matter.
+pub(super) fn tick(engine: &mut Engine, is_slow: bool) {
+    let Engine { node: Node { cx, ops, .. }, lanes, .. } = engine;
+    let has_news: bool = std::mem::take(&mut ops.router.departures.has_news);
+    if ops.router.departures.is_empty() || !(has_news || is_slow) {
+        return;
+    }
+    let now_us: u64 = cx.view.now.mono_us;
+    // The transactions of a busy lane are unknown.
+    if is_slow && !lanes.has_busy() {
+        let coordinators = lanes.iter().filter_map(Partition::coordinator);
+        ops.router.forget_departures(&ops.waiting, &mut coordinators.flat_map(|it| it.clients()));
+    }
+    if is_slow {
+        ops.router.departures.forget_reports(now_us.saturating_sub(2 * cx.view.current_timeout_us()));
+    }
+    if cx.view.config.mutation.is(Mutant::StartAfterOutage) {
+        return;
+    }
+    let (mut reported, mut cancelled) = (BTreeSet::<(NodeId, u64)>::new(), BTreeSet::<(NodeId, u64)>::new());
+    let mut aborted: BTreeSet<ReplyTo> = BTreeSet::new();
+    let requester = |reply_to: ReplyTo| requester_of(lanes, reply_to);
+    ops.router.visit_departed(now_us.saturating_sub(REPORT_AFTER_US), &requester, &mut |id, forwarded| {
+        if forwarded.told == Told::Nothing && cx.view.table.level >= Level::DEPARTURES {
+            forwarded.told = Told::Departure;
+            reported.insert((forwarded.to, id));
+        }
+        if !forwarded.op.encoded().is_distributed() || !is_silent(cx, forwarded.to) {
+            return;
+        }
+        if forwarded.op.encoded().is_transaction_step() {
+            aborted.insert(requester(forwarded.reply_to));
+        } else if forwarded.told == Told::Departure {
+            // A coordinator that has been paused does not know that it was unavailable.
+            forwarded.told = Told::Cancellation;
+            cancelled.insert((forwarded.to, id));
+        }
+    });
+    // The latest operations come first, so that no operation runs after an earlier one of its connection was dropped.
+    let reported: Vec<(NodeId, u64)> = reported.into_iter().rev().collect();
+    for part in reported.chunk_by(|one, other| one.0 == other.0).flat_map(|all| all.chunks(DEPARTED_IDS_MAX))
+    {
+        cx.peers.send(part[0].0, &Message::Departed(part.iter().map(|&(_, id)| id).collect()));
+    }
+    cancelled.into_iter().for_each(|(to, id)| cx.peers.send(to, &Message::Cancel { id }));
+    aborted.into_iter().for_each(|client| engine.unblock(Gone::Operation(client)));
+}

@@ -1,0 +1,186 @@
+//! A write that waits for an unavailable partition does not start after its client has gone.
+
+use crate::mutants::catches;
+use crate::repeats::{HOP_US, Stage};
+use ringdove_core::clients::ConnectionId;
+use ringdove_core::ids::NodeId;
+use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_sim::testing::{SECOND_US, seeds};
+
+const TIMEOUT_US: u64 = 300_000;
+
+/// One key in each partition that has no replica at this node.
+fn keys_beside(stage: &Stage, node: NodeId) -> Vec<String> {
+    let table = stage.cluster.agreed().unwrap();
+    let others = table.partition_ids().filter(|id| !table.partitions[id.index()].holds(node));
+    others.map(|id| stage.cluster.key_in(id, "healthy")).collect()
+}
+
+/// One key in each partition that has this primary.
+fn keys_at(stage: &Stage, node: NodeId) -> Vec<String> {
+    let table = stage.cluster.agreed().unwrap();
+    let led = table.partition_ids().filter(|id| table.partitions[id.index()].primary == node);
+    led.map(|id| stage.cluster.key_in(id, "led")).collect()
+}
+
+/// Sends commands on a new connection, whose client times out. The client closes only its side, so the node keeps the connection.
+fn give_up(stage: &mut Stage, node: NodeId, commands: &[String]) -> Vec<ConnectionId> {
+    let clients: Vec<ConnectionId> = commands.iter().map(|it| stage.cluster.send(node, it)).collect();
+    stage.cluster.pass(TIMEOUT_US);
+    clients.iter().for_each(|&client| leave(stage, client));
+    clients
+}
+
+fn leave(stage: &mut Stage, client: ConnectionId) {
+    let fixture = &mut stage.cluster;
+    fixture.connections.end_input(&mut fixture.cluster, client);
+}
+
+/// How many of these keys exist once the cluster has recovered.
+fn written(stage: &mut Stage, node: NodeId, keys: &[String]) -> String {
+    stage.cluster.pass(9 * SECOND_US);
+    stage.cluster.ask(node, &format!("EXISTS {}", keys.join(" ")))
+}
+
+/// The clients leave at every stage of the failover, and the transactions have coordinators on all nodes.
+#[test]
+fn no_write_starts_after_the_failover_that_its_client_has_not_waited_for() {
+    catches(Mutant::StartAfterOutage, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        let (victim, survivors) = (stage.primary, [stage.follower, stage.outsider]);
+        let (healthy, lost, mut keys) = (keys_beside(&stage, victim), keys_at(&stage, victim), Vec::new());
+        let partition = stage.cluster.partition_of(&stage.key);
+        let is_lost = |stage: &Stage| {
+            survivors
+                .iter()
+                .all(|&it| stage.cluster.engine(it).table().partitions[partition.index()].primary == victim)
+        };
+        stage.kill_primary();
+        for round in 0.. {
+            let (mut commands, mut used) = (Vec::new(), Vec::new());
+            for (at, (healthy, lost)) in healthy.iter().zip(lost.iter().cycle()).enumerate() {
+                let [a, b, c] = [healthy, lost, lost].map(|tag| {
+                    used.push(format!("{{{tag}}}{round}.{at}.{}", used.len()));
+                    used[used.len() - 1].clone()
+                });
+                commands.push(format!("MULTI; SET {a} old; SET {b} old; EXEC"));
+                commands.push(format!("GET {c}; SET {c} old"));
+            }
+            give_up(&mut stage, survivors[round % 2], &commands);
+            if !is_lost(&stage) {
+                assert!(round > 4, "{round}");
+                break;
+            }
+            keys.append(&mut used);
+        }
+        written(&mut stage, survivors[0], &keys) == ":0"
+    });
+}
+
+#[test]
+fn a_write_does_not_start_after_the_lock_of_a_transaction_that_a_failure_has_held_up() {
+    catches(Mutant::StartAfterOutage, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        let (healthy, survivors) = (keys_beside(&stage, stage.primary), [stage.follower, stage.outsider]);
+        stage.kill_primary();
+        for key in &healthy {
+            stage
+                .cluster
+                .send(stage.outsider, &format!("MULTI; DEL {key} {{{key}}}0 {{{key}}}1; INCR $; EXEC"));
+        }
+        stage.cluster.pass(20 * HOP_US);
+        let mut keys: Vec<String> = Vec::new();
+        for (at, node) in survivors.into_iter().enumerate() {
+            // Each write that starts leaves a key that no transaction deletes.
+            let names: Vec<String> = healthy.iter().map(|key| format!("{{{key}}}mark{at}")).collect();
+            let writes =
+                healthy.iter().zip(&names).map(|(key, mark)| format!("MSET {{{key}}}{at} old {mark} old"));
+            let clients = give_up(&mut stage, node, &writes.collect::<Vec<_>>());
+            // A transaction whose coordinator has died has taken no locks.
+            keys.extend(
+                names
+                    .into_iter()
+                    .zip(clients)
+                    .filter(|(_, it)| stage.cluster.take(*it).is_empty())
+                    .map(|it| it.0),
+            );
+        }
+        assert!(keys.len() >= 2, "{keys:?}");
+        written(&mut stage, survivors[0], &keys) == ":0"
+    });
+}
+
+/// The first write has been executed, and is acknowledged once the follower has been replaced.
+#[test]
+fn the_commands_behind_a_write_that_a_failure_has_held_up_do_not_start() {
+    catches(Mutant::StartAfterOutage, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        let healthy: Vec<String> = keys_beside(&stage, stage.follower);
+        stage.cluster.pause(stage.follower, 1_200_000);
+        let commands = format!("INCR $; MULTI; SET {} old; SET {} old; EXEC", healthy[0], healthy[1]);
+        let node: NodeId = stage.primary;
+        let client: ConnectionId = give_up(&mut stage, node, &[commands])[0];
+        let count: String = written(&mut stage, node, &healthy);
+        let replies: Vec<String> = stage.cluster.take(client);
+        assert_eq!(replies[0], ":1");
+        count == ":0" && replies[4].starts_with("-TRYAGAIN The connection has ended")
+    });
+}
+
+/// The pause is too short for a failover, so the paused node receives the transactions and their steps afterwards.
+#[test]
+fn a_transaction_does_not_overwrite_a_later_write_after_a_short_pause() {
+    catches(Mutant::StartAfterOutage, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        let (healthy, node) = (keys_beside(&stage, stage.primary), stage.outsider);
+        let paused: Vec<String> = keys_at(&stage, stage.primary);
+        let pairs = healthy
+            .iter()
+            .flat_map(|a| paused.iter().map(move |b| (format!("{{{a}}}{b}"), format!("{{{b}}}{a}"))));
+        let (keys, commands): (Vec<String>, Vec<String>) =
+            pairs.map(|(a, b)| (a.clone(), format!("MULTI; SET {a} old; SET {b} old; EXEC"))).unzip();
+        stage.cluster.pause(stage.primary, 1_200_000);
+        give_up(&mut stage, node, &commands);
+        for key in &keys {
+            stage.cluster.send(node, &format!("SET {key} new"));
+        }
+        stage.cluster.pass(9 * SECOND_US);
+        keys.iter().all(|key| stage.cluster.ask(node, &format!("GET {key}")) == "$3 new")
+    });
+}
+
+/// Sends writes that wait for earlier commands and for each other's locks, and leaves at once.
+fn send_and_close(stage: &mut Stage, nodes: [NodeId; 2], keys: [&str; 2], rounds: u64) {
+    let [a, b] = keys;
+    for round in 0..rounds {
+        let commands = format!("GET {a}; INCR {a}; MULTI; INCR {a}; INCR {b}; EXEC; INCR {b}");
+        let client: ConnectionId = stage.cluster.send(nodes[round as usize % 2], &commands);
+        leave(stage, client);
+        stage.cluster.pass(if round % 10 == 0 { 200 * HOP_US } else { HOP_US });
+    }
+    stage.cluster.pass(3 * SECOND_US);
+    let expected: String = format!(":{}", 2 * rounds);
+    assert_eq!(stage.cluster.ask_all(nodes[0], &format!("INCRBY {a} 0; INCRBY {b} 0")), [&*expected; 2]);
+}
+
+#[test]
+fn sending_and_closing_works_during_a_handover() {
+    for seed in seeds(0..8) {
+        let mut stage = Stage::new(seed, Mutation::default());
+        let (nodes, key) = ([stage.follower, stage.outsider], stage.key.clone());
+        let other: String = keys_beside(&stage, stage.primary).remove(0);
+        stage.cluster.leave(stage.primary);
+        send_and_close(&mut stage, nodes, [&key, &other], 100);
+        assert_ne!(stage.cluster.primary_of(&key), stage.primary);
+    }
+}
+
+#[test]
+fn sending_and_closing_works_on_healthy_partitions_during_a_failover() {
+    for seed in seeds(0..8) {
+        let mut stage = Stage::new(seed, Mutation::default());
+        let (nodes, healthy) = ([stage.follower, stage.outsider], keys_beside(&stage, stage.primary));
+        stage.kill_primary();
+        send_and_close(&mut stage, nodes, [&healthy[0], &healthy[1]], 200);
+    }
+}
