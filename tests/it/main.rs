@@ -19,6 +19,7 @@ mod command_line;
 mod comparing;
 mod cross_slot_scripts;
 mod crowds;
+mod cut_off;
 mod data_directory;
 mod databases;
 mod deploy;

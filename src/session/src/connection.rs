@@ -15,6 +15,7 @@ mod oversight;
 mod overtaking;
 mod pipeline;
 mod publications;
+mod refusals;
 mod resizing;
 mod scopes;
 mod scripts;
@@ -30,6 +31,7 @@ mod watches;
 use crate::awaited::Awaited;
 use pipeline::{Pending, Pipeline, State};
 use publications::Publications;
+use refusals::Refusals;
 use tentative::TentativeReads;
 use timing::CommandPrefixes;
 pub(crate) use timing::is_measured_alone;
@@ -162,6 +164,7 @@ impl Connection {
                 messages_after: 0,
                 publications: Publications::default(),
                 watches: Watches::default(),
+                refusals: Refusals::default(),
                 pops_from_first_key: false,
                 translates_excess: false,
                 closing: false,

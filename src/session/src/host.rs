@@ -141,6 +141,10 @@ pub trait NodeInfo {
     fn announces_replicas(&self) -> bool {
         false
     }
+    /// Whether the node keeps its role while it cannot serve, and keeps the connections whose commands it refuses.
+    fn keeps_refused_clients(&self) -> bool {
+        false
+    }
     /// The zone of this node, once it is a member.
     fn zone(&self) -> Option<&str> {
         self.table().members.get(&self.me())?.zone.as_deref()

@@ -42,15 +42,17 @@ pub(crate) struct OwnMaster {
 }
 
 /// The master of which this node describes itself as a replica. In cluster mode there is none, because each node is the
-/// master of some slots. A node that is out of service has an unknown master, so that no health check takes it for a master.
+/// master of some slots. A node that cannot serve has an unknown master, so that no health check takes it for a master.
 pub(crate) fn own_master(node_info: &(impl NodeInfo + ?Sized)) -> Option<OwnMaster> {
-    if node_info.table().catalog.out_of_service().is_some() {
+    if node_info.table().catalog.out_of_service().is_some()
+        || !(node_info.keeps_refused_clients() || node_info.condition().serves())
+    {
         return Some(OwnMaster { host: "?".to_owned(), port: 0, is_connected: false });
     }
     if !node_info.announces_replicas() || node_info.mode() != ServerMode::Standalone {
         return None;
     }
-    // A node that cannot serve keeps its role, or clients would find two masters.
+    // A replica stays one in any condition, or clients would find two masters.
     let master: &Member = sentinel::master(node_info.table(), node_info.me(), sentinel::Condition::Serving)
         .filter(|master| master.node != node_info.me())?;
     let [host, _] = sentinel::address(master, node_info.table());
@@ -99,6 +101,24 @@ mod tests {
             ] {
                 let reply = reply(&mut node, command);
                 assert_eq!(reply.contains(part), is_replica, "{primary} {mode:?} {flag}: {reply}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_node_that_cannot_serve_is_no_master() {
+        use sentinel::Condition::{CutOff, Serving, Starting, Stopping};
+        for mode in [ServerMode::Cluster, ServerMode::Standalone] {
+            for (condition, is_master) in
+                [(Serving, true), (Stopping, true), (Starting, false), (CutOff, false)]
+            {
+                let mut node = node(1, mode, false);
+                node.condition = condition;
+                for (command, part) in
+                    [("ROLE", "$6 master"), ("INFO replication", "role:master"), ("HELLO", "role $6 master")]
+                {
+                    assert_eq!(reply(&mut node, command).contains(part), is_master, "{condition}: {command}");
+                }
             }
         }
     }

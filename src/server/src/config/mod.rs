@@ -157,6 +157,9 @@ pub struct NodeConfig {
     pub replica_reads: bool,
     /// Whether this node tells Redis clients of replicas, and may describe itself as one.
     pub announce_replicas: bool,
+    /// Whether this node keeps the role of a master while it cannot serve, and in cluster mode keeps the Redis connections whose
+    /// commands it refuses for lack of a majority.
+    pub keep_refused_clients: bool,
     /// Whether this node keeps the cluster at its current level (its set of protocol features), so that an upgrade can
     /// be rolled back.
     pub hold_level: bool,
@@ -289,6 +292,7 @@ impl Default for NodeConfig {
             split_transactions: false,
             replica_reads: true,
             announce_replicas: false,
+            keep_refused_clients: false,
             hold_level: false,
             enable_debug_command: false,
             memory_bytes_max: 0,
@@ -448,6 +452,7 @@ impl NodeConfig {
             split_transactions: given.split_transactions.is_some_and(|on| on.0),
             replica_reads: given.replica_reads.is_none_or(|on| on.0),
             announce_replicas: given.announce_replicas.is_some_and(|on| on.0),
+            keep_refused_clients: given.keep_refused_clients.is_some_and(|on| on.0),
             hold_level: given.hold_level.is_some_and(|on| on.0),
             enable_debug_command: given.enable_debug_command.is_some_and(|on| on.0),
             memory_bytes_max: given.max_memory.map_or(default.memory_bytes_max, |size| size.0),

@@ -372,6 +372,11 @@ settings! {
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]
         announce_replicas: Switch,
+        /// Keep reporting the role of a master while this node is starting or cut off. In cluster mode, also keep the Redis
+        /// connections whose commands it refuses for lack of a majority
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+              default_missing_value = "true", help_heading = "Clients")]
+        keep_refused_clients: Switch,
         /// Allow DEBUG SLEEP and DEBUG STALL-JOB, which delay commands on purpose
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]

@@ -156,6 +156,7 @@ fn every_setting_can_come_from_every_source() {
         ("split-transactions", "true"),
         ("replica-reads", "false"),
         ("announce-replicas", "true"),
+        ("keep-refused-clients", "true"),
         ("enable-debug-command", "true"),
         ("unbatched-replication", "1"),
         ("drain-timeout", "9s"),

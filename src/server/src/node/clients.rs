@@ -120,7 +120,7 @@ async fn serve(
         Ok(Ending::Finished) if sink.messages().has_overflowed() => {
             tracing::warn!(%addr, "closed a client whose unread messages exceed --max-subscriber-buffer");
         }
-        Ok(Ending::Finished | Ending::Abandoned) => {}
+        Ok(Ending::Finished | Ending::Abandoned | Ending::Refused) => {}
         Ok(Ending::Overdrawn) => core.budget().note_overdraft(addr),
         Ok(Ending::Obstructive) => core.budget().note_obstruction(addr),
         Err(error) => tracing::warn!(%addr, %error, "closed a client after a protocol error"),

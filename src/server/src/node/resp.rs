@@ -85,6 +85,7 @@ pub struct RespServer {
     redirect: AtomicBool,
     has_local_keyspace: AtomicBool,
     announces_replicas: bool,
+    keeps_refused_clients: bool,
     splits_transactions: AtomicBool,
     /// `None`: connections are plain TCP.
     tls: Mutex<Option<TlsAcceptor>>,
@@ -110,6 +111,7 @@ struct Counters {
     slow_closed: Counter,
     slow: LogThrottle,
     overflowing: LogThrottle,
+    refused: LogThrottle,
     http: LogThrottle,
     unaccepted: LogThrottle,
     at_reset: Mutex<EngineCounts>,
@@ -180,6 +182,7 @@ impl RespServer {
             redirect: AtomicBool::new(config.resp_redirect),
             has_local_keyspace: AtomicBool::new(config.local_keyspace),
             announces_replicas: config.announce_replicas,
+            keeps_refused_clients: config.keep_refused_clients,
             splits_transactions: AtomicBool::new(config.split_transactions),
             tls: Mutex::default(),
             handshakes: Handshakes::new(orders.len()),

@@ -167,6 +167,9 @@ impl Pipeline {
     fn sent_directly(&mut self, spec: &'static CommandSpec, before: usize, wants_reply: bool) {
         if self.output.get(before) == Some(&b'-') {
             self.telemetry.note_error(Some(spec.name), true, &self.output[before..]);
+            self.refusals.note_error(&self.output[before..]);
+        } else {
+            self.refusals.note_service();
         }
         if !wants_reply {
             self.output.truncate(before);

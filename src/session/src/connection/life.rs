@@ -33,6 +33,10 @@ pub trait Driver {
     fn has_pending(&self) -> bool;
     /// Whether the client has ended its input, and the connection has received all of that input.
     fn is_input_exhausted(&self) -> bool;
+    /// See [`NodeInfo::keeps_refused_clients`](crate::NodeInfo::keeps_refused_clients).
+    fn keeps_refused_clients(&self) -> bool {
+        false
+    }
 }
 
 /// What a driver has to do.
@@ -78,6 +82,8 @@ pub enum Ending {
     Overdrawn,
     /// The client has stopped [sending](ringdove_core::flow::Meter::is_obstructive) or [reading](Silence) for too long.
     Obstructive,
+    /// The node has kept refusing the client's commands for lack of a majority, and has answered all commands that have begun.
+    Refused,
 }
 
 /// The result of an [`Action`].
@@ -108,6 +114,8 @@ pub struct Life {
     waits_until_us: Option<u64>,
     /// Whether the driver has been told to give up since its latest wait.
     has_given_up: bool,
+    /// Whether the connection is closing with [`Ending::Refused`].
+    is_refused: bool,
 }
 
 impl Life {
@@ -187,9 +195,12 @@ impl Life {
         if connection.meter().is_overdrawn() {
             return Action::Close(Ending::Overdrawn);
         }
+        if connection.pipeline.refusals.is_new && !driver.keeps_refused_clients() {
+            self.is_refused |= connection.close_if_refused(driver.now_us());
+        }
         let has_work = || keeps_waiting || connection.is_waiting() || connection.awaits_start();
         if connection.is_closed() || ends_us.is_some_and(|at_us| !has_work() || driver.now_us() >= at_us) {
-            return Action::Close(Ending::Finished);
+            return Action::Close(if self.is_refused { Ending::Refused } else { Ending::Finished });
         }
         if connection.output_len() == 0 {
             self.held_since_us = None;

@@ -1,6 +1,7 @@
 //! The queue of a connection's commands, and the limits that decide whether another command may begin.
 
 use super::publications::Publications;
+use super::refusals::Refusals;
 use super::task::{Running, Task};
 use super::tentative::TentativeReads;
 use super::timing::{CommandPrefixes, PrefixRange};
@@ -75,6 +76,7 @@ pub(super) struct Pipeline {
     pub messages_after: u64,
     pub publications: Publications,
     pub watches: Watches,
+    pub refusals: Refusals,
     /// Whether the latest blocking pop on several slots was served by its first key.
     pub pops_from_first_key: bool,
     /// Whether the oversized command that is being skipped is an Olric command, which needs an error in Olric's form.
@@ -361,6 +363,7 @@ impl Pipeline {
     /// Replies with an error.
     pub fn refuse(&mut self, error: &CommandError, wants_reply: bool) {
         ReplyWriter::new(&mut self.scratch, self.session.proto()).error(&error.to_string());
+        self.refusals.note_error(&self.scratch);
         self.enqueue_scratch(wants_reply);
     }
 
@@ -368,6 +371,7 @@ impl Pipeline {
     pub fn push_scratch(&mut self, wants_reply: bool) {
         if self.scratch.first() == Some(&b'-') {
             self.telemetry.note_error(Some(self.session.info.command), true, &self.scratch);
+            self.refusals.note_error(&self.scratch);
         }
         self.enqueue_scratch(wants_reply);
     }

@@ -9,6 +9,7 @@ use crate::batch::Batch;
 use crate::host::OpId;
 use crate::telemetry::{PREFIX_BYTES_MAX, logged_args, prefix_of_args};
 use ringdove_commands::command::{CommandError, CommandSpec, Flags};
+use ringdove_core::flow::Scope;
 use ringdove_core::time::Now;
 
 /// The buffer of command prefixes is freed if it is larger than this once no command is pending.
@@ -184,7 +185,7 @@ impl Pipeline {
         }
     }
 
-    /// Adds the command `pending[at]`, whose reply has arrived, to the statistics.
+    /// Adds the command `pending[at]`, whose reply has arrived, to the statistics and to the record of refusals.
     #[inline]
     pub(super) fn end_wait(&mut self, at: usize, reply: &[u8], now: Now) {
         let pending = &self.pending[at];
@@ -195,6 +196,11 @@ impl Pipeline {
             reply,
             now,
         );
+        if reply.first() == Some(&b'-') {
+            self.refusals.note_error(reply);
+        } else if pending.scope != Scope::Several {
+            self.refusals.note_service();
+        }
     }
 
     /// Removes the bytes of commands that no longer wait.

@@ -2,7 +2,7 @@
 //! reads the available input, runs all complete commands, and sends the pending output in one write.
 
 use super::sink::{Client, RespSink};
-use super::{CLOSE_TIMEOUT, RespThread};
+use super::{CLOSE_TIMEOUT, RespServer, RespThread};
 use crate::node::outlet::Stall;
 use crate::node::reply_queue::TAKEN_BYTES_MAX;
 use crate::node::requests::Requests;
@@ -44,6 +44,7 @@ const LINGER_IDLE_MAX: Duration = Duration::from_millis(50);
 struct Facts<'a> {
     client: &'a Client,
     is_input_exhausted: bool,
+    server: &'a RespServer,
 }
 
 impl Driver for Facts<'_> {
@@ -65,6 +66,10 @@ impl Driver for Facts<'_> {
 
     fn is_input_exhausted(&self) -> bool {
         self.is_input_exhausted
+    }
+
+    fn keeps_refused_clients(&self) -> bool {
+        self.server.keeps_refused_clients
     }
 }
 
@@ -156,7 +161,7 @@ impl RespThread {
     ) -> std::io::Result<()> {
         let (mut life, mut event) = (Life::default(), Event::Done);
         let ending: Ending = loop {
-            let facts = Facts { client, is_input_exhausted: read.is_exhausted() };
+            let facts = Facts { client, is_input_exhausted: read.is_exhausted(), server: &self.server };
             let action: Action = life.next(event, &mut client.connection.borrow_mut(), &facts);
             event = Event::Done;
             match action {
@@ -175,6 +180,7 @@ impl RespThread {
         };
         match ending {
             Ending::Finished => {}
+            Ending::Refused => self.note_refused(),
             Ending::Abandoned => _ = client.sink.kill(),
             Ending::Overdrawn => return Err(self.close_overdrawn(client)),
             Ending::Obstructive => {
@@ -185,7 +191,7 @@ impl RespThread {
         let has_popped: bool =
             client.sink.is_killed() && self.deliver_popped(read, &mut write, client).await?;
         write.shutdown().await?;
-        if has_popped || client.ends_at.get().is_some() {
+        if has_popped || ending == Ending::Refused || client.ends_at.get().is_some() {
             read.drain(LINGER_IDLE_MAX, CLOSE_TIMEOUT).await;
         }
         Ok(())
@@ -277,7 +283,7 @@ impl RespThread {
     #[cold]
     fn break_off(&self, client: &Client, ending: Ending, left_bytes: usize) -> std::io::Error {
         match ending {
-            Ending::Finished | Ending::Abandoned => ErrorKind::ConnectionAborted.into(),
+            Ending::Finished | Ending::Abandoned | Ending::Refused => ErrorKind::ConnectionAborted.into(),
             Ending::Overdrawn => self.close_overdrawn(client),
             Ending::Obstructive => {
                 self.note_slow(left_bytes);
@@ -446,6 +452,17 @@ impl RespThread {
         if let Some(closed) = self.server.counters.overflowing.note(self.server.core.now().mono_us) {
             let last_from = client.connection.borrow().info().remote;
             tracing::warn!(closed, %last_from, "closed Redis connections: {}", self.server.core.budget().read_ahead.refusal());
+        }
+    }
+
+    /// Logs an [`Ending::Refused`], at most once a minute.
+    fn note_refused(&self) {
+        if let Some(closed) = self.server.counters.refused.note(self.server.core.now().mono_us) {
+            tracing::warn!(
+                closed,
+                "this node reaches no majority: it closes the Redis connections whose commands it refuses, so that their \
+                 clients use another node. See `ringdove status`"
+            );
         }
     }
 

@@ -284,6 +284,10 @@ impl NodeInfo for RespHost<'_> {
         self.front.announces_replicas
     }
 
+    fn keeps_refused_clients(&self) -> bool {
+        self.front.keeps_refused_clients
+    }
+
     fn condition(&self) -> Condition {
         self.front.condition(self.access.engine().view())
     }

@@ -167,9 +167,9 @@ impl RespThread {
         });
     }
 
-    /// Ends the connections of a node that cannot serve while another node might. Clients of Sentinel and of load
-    /// balancers look for another node only when they lose their connection. Cluster clients move by themselves,
-    /// but only within their cluster.
+    /// Ends all connections of a node that cannot serve while another node might. Clients of Sentinel and of a single
+    /// server look for another node only when they lose their connection. Cluster clients move by themselves, but only
+    /// within their cluster, so in cluster mode a node without a majority only closes the connections that it refuses.
     async fn dismiss_if_unable(&self, watch: &mut Watch) {
         let condition = self.server.core.inspect(|engine, _| {
             let has_alternative =
