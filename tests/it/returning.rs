@@ -47,6 +47,19 @@ fn one_of_two_nodes_continues_alone_once_an_operator_says_so() {
     assert_eq!(cluster.connect(1).words("GET dove").unwrap(), Reply::Bulk(b"white".to_vec()));
 }
 
+#[test]
+fn the_first_command_after_a_restart_succeeds() {
+    let mut cluster = Cluster::with_directories(3, &["--announce-mode", "standalone"], Fault::Kill);
+    cluster.steady_table_version();
+    assert!(cluster.connect(0).words("SET dove grey").unwrap().error().is_none());
+    cluster.nodes[0].kill();
+    cluster.restart(0);
+    let mut client = cluster.connect(0);
+    for _ in 0..2 {
+        assert_eq!(client.words("GET dove").unwrap(), Reply::Bulk(b"grey".to_vec()));
+    }
+}
+
 /// Writes a number to each of 300 keys, and waits until all partitions are fully replicated.
 pub fn write_numbers(cluster: &Cluster) {
     for key in 0..300 {

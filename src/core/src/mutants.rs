@@ -314,6 +314,8 @@ pub enum Mutant {
     GrantCoversOmitted,
     /// A read grant covers a partition although a write waits there.
     GrantIgnoresParked,
+    /// A restarting node refuses commands although its cluster is about to admit it.
+    RefuseEarlyCommands,
 }
 
 impl Mutant {

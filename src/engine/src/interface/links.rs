@@ -116,7 +116,7 @@ impl Engine {
     /// Records that this node has started. Call this before any client connects. Unless the system has chosen the node's
     /// port, the node may be the restarted seed of a cluster, and listens for that cluster before it forms one.
     pub fn start(&mut self, now: Now, has_fixed_port: bool) {
-        self.node.joining.start(now, has_fixed_port);
+        self.node.joining.start(&self.node.cx.view, now, has_fixed_port);
     }
 
     /// Records that this node was given seeds. Call this before the first seed has answered.

@@ -315,6 +315,12 @@ impl<'a> EngineView<'a> {
         }
     }
 
+    /// Whether the calls of QUIC clients and of an embedding program wait for the node's start. They only wait for a node that may
+    /// run alone, because such clients retry `LOADING` themselves, and operators use them to ask why a node waits.
+    pub fn holds_calls(&self) -> bool {
+        self.node.joining.may_run_alone(&self.node.cx.view) && self.users_state().holds_commands()
+    }
+
     /// The level of the cluster that this node is in or has found, if the node has an ACL file and that level cannot
     /// store users. The driver must then stop the node.
     pub fn level_without_users(&self) -> Option<Level> {

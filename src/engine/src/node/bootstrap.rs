@@ -111,6 +111,14 @@ pub enum Reason {
     },
 }
 
+impl Reason {
+    /// Whether the wait usually ends within seconds, without an operator and without the start of another node.
+    pub(crate) fn is_brief(self) -> bool {
+        use Reason::{Admission, Claimed, Election, Listening, Silence, Turn};
+        matches!(self, Admission | Claimed(_) | Election | Listening | Silence | Turn(_))
+    }
+}
+
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

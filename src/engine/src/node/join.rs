@@ -99,8 +99,12 @@ pub(crate) struct Joining {
     listens_until_us: Option<u64>,
     /// Whether an earlier process may have had this node's address, so that a cluster may have the node as its seed.
     has_fixed_port: bool,
-    /// Until this time, commands wait for this node's first cluster instead of failing.
-    holds_commands_until_us: u64,
+    /// Until this time, the node may be about to form a cluster of its own.
+    may_run_alone_until_us: u64,
+    /// Until this time, commands wait instead of failing if the node expects to be admitted soon.
+    is_early_until_us: u64,
+    /// Whether enough voters have returned with their data directories to elect a leader.
+    pub(crate) has_voters: bool,
     /// The cluster that this node has asked to join, and the time until which this node asks no other cluster.
     asked: Option<(Incarnation, u64)>,
     /// The latest tables of the clusters that linked nodes are in.
@@ -219,21 +223,33 @@ impl Joining {
     }
 
     /// Notes that the node has started, and has yet to learn whether it is meant to run alone.
-    pub(crate) fn start(&mut self, now: Now, has_fixed_port: bool) {
-        (self.has_fixed_port, self.holds_commands_until_us) = (has_fixed_port, now.mono_us + LISTEN_US);
+    pub(crate) fn start(&mut self, view: &NodeView, now: Now, has_fixed_port: bool) {
+        (self.has_fixed_port, self.may_run_alone_until_us) = (has_fixed_port, now.mono_us + LISTEN_US);
+        if !view.config.mutation.is(Mutant::RefuseEarlyCommands) {
+            self.is_early_until_us = now.mono_us + view.config.op_timeout_us;
+        }
     }
 
-    /// Whether this node has just started, and is likely to serve soon. A node whose seeds name other nodes, or that returns
-    /// with a data directory, may have to wait for long, so this holds only until it knows that, and for at most [`LISTEN_US`].
+    /// Whether this node has just started, and may be about to form a cluster of its own. If its seeds name other nodes, or it
+    /// returns with a data directory, this holds only until the node knows that, and for at most [`LISTEN_US`].
+    pub(crate) fn may_run_alone(&self, view: &NodeView) -> bool {
+        view.now.mono_us < self.may_run_alone_until_us
+    }
+
+    /// Whether this node has just started, and knows of nothing that would keep it from serving soon.
     pub(crate) fn is_about_to_serve(&self, view: &NodeView) -> bool {
-        view.now.mono_us < self.holds_commands_until_us
+        let is_wait_brief = || match view.table.incarnation.0 {
+            0 => self.has_voters || self.waits_for.is_none_or(Reason::is_brief),
+            _ => self.has_begun,
+        };
+        self.may_run_alone(view) || (view.now.mono_us < self.is_early_until_us && is_wait_brief())
     }
 
     /// Begins to listen for a cluster after the first round of dialling the seeds, and returns when that ends.
     fn listen(&mut self, view: &NodeView, is_alone: bool) -> u64 {
         let listen_us: u64 = if self.has_seeds() || self.has_fixed_port { LISTEN_US } else { 0 };
         let until_us: u64 = *self.listens_until_us.insert(view.now.mono_us + listen_us);
-        self.holds_commands_until_us =
+        self.may_run_alone_until_us =
             if is_alone { view.now.mono_us + LISTEN_US + SOUGHT_US + view.config.op_timeout_us } else { 0 };
         until_us
     }

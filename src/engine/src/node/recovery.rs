@@ -346,6 +346,7 @@ impl Node {
             let reason = restart.reason_to_wait(cx, &roll, decision);
             let has_waited = matches!(restart.phase, Phase::Waiting | Phase::Voting)
                 && restart.has_lasted(now, MISSING_AFTER_US);
+            self.joining.has_voters = restart.phase == Phase::Voting && restart.has_voters(cx);
             self.joining.wait_for(reason);
             self.takeover.record(&self.cx.view, if has_waited { decision } else { Decision::Wait });
         }

@@ -313,12 +313,12 @@ impl NodeCore {
         self.0.tables.subscribe()
     }
 
-    /// Waits while the node is [about to serve](ringdove_session::UsersState::holds_commands).
+    /// Waits while the node [holds calls back](ringdove_engine::interface::EngineView::holds_calls).
     pub(crate) async fn await_start(&self) {
         /// How often to check whether the node's patience has ended.
         const PERIOD: Duration = Duration::from_millis(100);
         let mut tables = self.tables();
-        while self.inspect(|engine, _| engine.users_state().holds_commands()) {
+        while self.inspect(|engine, _| engine.holds_calls()) {
             let _is_unchanged = tokio::time::timeout(PERIOD, tables.changed()).await;
         }
     }

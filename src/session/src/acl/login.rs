@@ -139,6 +139,11 @@ impl Session {
         self.login.users.holds_commands()
     }
 
+    /// Whether the node was returning with a data directory when the login was last compared with its users.
+    pub(crate) fn is_loading(&self) -> bool {
+        matches!(self.login.users, UsersState::Unknown { is_loading: true, .. })
+    }
+
     /// Whether the client receives messages that it has not asked for one by one.
     fn is_listening(&self) -> bool {
         !self.info.subscriptions.is_none() || self.hooks.has(Hooks::TRACKING) || self.info.is_monitor

@@ -409,6 +409,24 @@ fn the_early_write_of_a_client_that_has_gone_does_not_run_in_a_cluster_with_othe
 }
 
 #[test]
+fn a_single_node_that_restarts_slowly_drops_the_write_of_a_client_that_has_gone() {
+    for (loading_ms, value) in [(100, "$3 old"), (1_000, "$-1")] {
+        let mut node = TestNode::new(1);
+        let me = crate::NodeInfo::me(&node);
+        node.table.members.retain(|&member, _| member == me);
+        node.users_state = UsersState::Unknown { is_loading: true, are_expected: false, are_imminent: true };
+        let mut gone = node.connect();
+        script_on(&mut node, &mut gone, "SET a old =>");
+        gone.end_input(&mut node);
+        node.advance_ms(loading_ms);
+        node.users_state = UsersState::Known;
+        gone.process(&mut node);
+        let mut other = node.connect();
+        script_on(&mut node, &mut other, &format!("GET a => {value}"));
+    }
+}
+
+#[test]
 fn a_login_that_the_node_cannot_confirm_waits_for_the_users() {
     let mut node = TestNode::new(1);
     node.password = Some(b"own".to_vec());

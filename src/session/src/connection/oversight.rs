@@ -32,7 +32,8 @@ impl Connection {
     }
 
     /// Whether the next command [is held](Connection::is_held) only because its node is about to serve. If the client
-    /// [goes](Connection::end_input) meanwhile, the command runs only if the node turns out to be alone in its cluster.
+    /// [goes](Connection::end_input) meanwhile, the command runs only if the node turns out to be alone in its cluster, and
+    /// has not taken long to return with its data directory.
     pub fn awaits_start(&self) -> bool {
         self.pipeline.is_held && self.pipeline.session.is_early()
     }

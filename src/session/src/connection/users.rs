@@ -6,6 +6,9 @@ use crate::acl::Revoked;
 use crate::hooks::Hooks;
 use ringdove_commands::command::{CommandError, CommandSpec};
 
+/// A client that has gone, and whose connection to a restarting node is older than this, may have timed out.
+const GIVEN_UP_US: u64 = 500_000;
+
 impl Connection {
     /// Adopts the current permissions of the client's user. [`process`](Connection::process) does so itself. A driver
     /// must call this before it puts messages into the output, and must process every connection when the users change.
@@ -27,11 +30,13 @@ impl Pipeline {
     fn verify_login(&mut self, host: &mut impl Host) {
         let is_busy = self.session.is_authenticated() && (!self.pending.is_empty() || self.split.is_some());
         let is_abandoned: bool = self.tentative.has_departed() && self.is_held && self.session.is_early();
+        let is_late: bool =
+            self.session.is_loading() && host.now().mono_us > self.session.info.connected_at_us + GIVEN_UP_US;
         // The commands of a client that now has to authenticate must not continue.
         if self.session.follow_users(host) == Err(Revoked) || (is_busy && !self.session.is_authenticated()) {
             self.revoke(host);
-        } else if is_abandoned && host.table().members.len() > 1 {
-            // The client may have turned to another node, and a late write would overwrite what it has written there.
+        } else if is_abandoned && (is_late || host.table().members.len() > 1) {
+            // The client may have continued on another connection, and a late write would overwrite what it has written there.
             self.revoke(host);
         } else {
             self.check_blocked(host);

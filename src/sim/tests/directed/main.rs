@@ -16,6 +16,7 @@ mod database;
 mod destroyed_map;
 mod disks;
 mod distributed;
+mod early_commands;
 mod eviction;
 mod eviction_order;
 mod expiring_field;

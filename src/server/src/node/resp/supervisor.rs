@@ -176,7 +176,7 @@ impl RespThread {
                 !self.server.config.lock().seeds.is_empty() || engine.table().members.len() > 1;
             let must_move: bool =
                 engine.out_of_service().is_some() || (has_alternative && do_clients_stay(engine));
-            must_move.then(|| self.server.condition(engine))
+            (must_move && !engine.users_state().holds_commands()).then(|| self.server.condition(engine))
         });
         let Some(condition) = condition.filter(|condition| !condition.serves()) else {
             (watch.dismisses_at, watch.has_logged) = (None, false);
