@@ -239,6 +239,10 @@ impl Joining {
     /// Whether this node has just started, and knows of nothing that would keep it from serving soon.
     pub(crate) fn is_about_to_serve(&self, view: &NodeView) -> bool {
         let is_wait_brief = || match view.table.incarnation.0 {
+            // A seed counts as silent until the first round of dialling after it has stated its cluster.
+            0 if matches!(self.waits_for, Some(Reason::Nodes { .. })) => {
+                self.listens_until_us.is_some_and(|until_us| view.now.mono_us < until_us + LISTEN_US)
+            }
             0 => self.has_voters || self.waits_for.is_none_or(Reason::is_brief),
             _ => self.has_begun,
         };

@@ -51,6 +51,16 @@ fn an_early_command_fails_once_the_node_finds_that_it_needs_missing_members() {
     }
 }
 
+#[test]
+fn an_early_command_waits_for_a_node_without_stored_data() {
+    for seed in seeds(0..6) {
+        let (mut cluster, _) = cluster_with(seed, 3, 3, Mutation::default());
+        cluster.settle_with_voters(60 * SECOND_US, seed);
+        let node: NodeId = cluster.start_seeded(node_spec(3), seeds_at(0..3));
+        assert_eq!(read(&mut Fixture::new(cluster), node).0, "$2 v0", "seed {seed}");
+    }
+}
+
 /// The only running member cannot admit a new node, because that member has no majority.
 #[test]
 fn an_early_command_waits_for_at_most_the_timeout() {
