@@ -10,26 +10,35 @@ fn is_master(client: &mut Resp) -> bool {
     String::from_utf8_lossy(&client.reply_bytes().unwrap()).contains("role:master")
 }
 
-/// Two of four nodes are no majority. Only the second of those two has `--keep-refused-clients`.
-#[test]
-fn a_node_without_a_majority_sends_its_clients_away_unless_it_is_told_to_keep_them() {
-    let mut cluster = Cluster::start(1);
-    cluster.flags.push("--keep-refused-clients".to_owned());
-    (0..3).for_each(|_| _ = cluster.add());
-    cluster.steady_table_version();
-    let [mut sent_away, mut kept, mut operator] = [0, 1, 0].map(|node| cluster.connect(node));
-    assert!(is_master(&mut operator));
-    cluster.nodes[2..].iter_mut().for_each(|node| _ = node.kill());
+/// Starts three nodes, and kills all but the first. Returns the cluster, and connections that the first node had accepted before.
+fn survivor<const N: usize>(flags: &[&str]) -> (Cluster, [Resp; N]) {
+    let mut cluster = Cluster::with_flags(3, flags);
+    let mut clients: [Resp; N] = std::array::from_fn(|_| cluster.connect(0));
+    assert!(clients.iter_mut().all(is_master));
+    assert!(clients[0].words("DM.PUT map a 1").unwrap().error().is_none());
+    cluster.nodes[1..].iter_mut().for_each(|node| _ = node.kill());
+    (cluster, clients)
+}
 
-    eventually("the connection is closed", HEAL_DEADLINE, || match sent_away.words("SET a 1") {
-        Ok(reply) => Err(format!("{reply:?}")),
-        Err(_) => Ok(()),
-    });
+#[test]
+fn a_node_without_a_majority_sends_its_clients_away() {
+    let (cluster, [writer, reader, mut operator]) = survivor(&[]);
+    for (mut client, command) in [(writer, "SET a 1"), (reader, "DM.GET map a")] {
+        eventually("the connection is closed", HEAL_DEADLINE, || match client.words(command) {
+            Ok(reply) => Err(format!("{reply:?}")),
+            Err(_) => Ok(()),
+        });
+    }
     cluster.nodes[0].lines.wait_for("closes the Redis connections whose commands it refuses");
     assert!(!is_master(&mut operator));
+    assert!(!is_master(&mut cluster.connect(0)));
+}
 
+#[test]
+fn a_flag_keeps_the_clients_and_the_role() {
+    let (_cluster, [mut kept]) = survivor(&["--keep-refused-clients"]);
     let mut first_refusal: Option<Instant> = None;
-    eventually("the other node has refused commands for long", HEAL_DEADLINE, || {
+    eventually("the node has refused commands for long", HEAL_DEADLINE, || {
         let reply = kept.words("SET a 1").expect("the connection stays open");
         let is_refusal: bool = reply.error().is_some_and(|error| error.to_string().contains("No majority"));
         match is_refusal && first_refusal.get_or_insert_with(Instant::now).elapsed() > Duration::from_secs(2)

@@ -45,7 +45,6 @@ fn a_connection_is_closed_after_a_second_of_refusals() {
     for (seed, count) in seeds(0..4).flat_map(|seed| [(seed, 3), (seed, 5)]) {
         let (mut cluster, nodes) = stage(seed, count);
         let (minority, majority) = nodes.split_at(count / 2);
-        cluster.ask(nodes[0], "DM.PUT map a 1");
         let keys: Vec<String> = nodes.iter().map(|&node| cluster.key_at(node, "k")).collect();
         cut(&mut cluster, minority, majority);
         let on_keys = keys.iter().flat_map(|key| [format!("GET {key}"), format!("INCR {key}")]);
@@ -59,7 +58,6 @@ fn a_connection_is_closed_after_a_second_of_refusals() {
             "BLPOP a 0",
             "EVAL return(1) 1 a",
             "EVALSHA 0000000000000000000000000000000000000000 1 a",
-            "DM.GET map a",
         ];
         for commands in on_keys.chain(others.map(str::to_owned)) {
             let client = cluster.open(nodes[0]);
