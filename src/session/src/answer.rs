@@ -140,6 +140,7 @@ pub(crate) fn answer(
         | Op::ClientInfo
         | Op::ClientKill
         | Op::ClientList
+        | Op::ClientMaintNotifications
         | Op::ClientNoEvict
         | Op::ClientNoTouch
         | Op::ClientReply

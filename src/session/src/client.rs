@@ -69,6 +69,10 @@ pub(crate) fn client(
             cx.host.backend().request(ClientRequest::NoTouch(cx.session.info.no_touch));
             cx.reply.ok();
         }
+        SessionOp::ClientMaintNotifications => {
+            cx.session.info.wants_notices = wants_notices(&args[2..])?;
+            cx.reply.ok();
+        }
         SessionOp::ClientNoEvict => {
             cx.session.info.no_evict = on_or_off(args[2])?;
             cx.reply.ok();
@@ -92,6 +96,15 @@ fn reply_mode(cx: &mut Context<'_, impl Host>, mode: &[u8]) -> Result<Answer, Co
         cx.session.replies = ReplyMode::SkipNext;
     }
     Ok(Answer::Silent)
+}
+
+/// CLIENT MAINT_NOTIFICATIONS: `(ON | OFF) [MOVING-ENDPOINT-TYPE type]`. The type has no effect, because no node sends `MOVING`.
+fn wants_notices(args: &[&[u8]]) -> Result<bool, CommandError> {
+    match args {
+        [switch] => on_or_off(switch),
+        [switch, option, _] if option.eq_ignore_ascii_case(b"MOVING-ENDPOINT-TYPE") => on_or_off(switch),
+        _ => Err(CommandError::Syntax),
+    }
 }
 
 pub(crate) fn on_or_off(text: &[u8]) -> Result<bool, CommandError> {

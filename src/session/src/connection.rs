@@ -20,6 +20,7 @@ mod resizing;
 mod scopes;
 mod scripts;
 mod stages;
+mod stalls;
 mod supervision;
 mod task;
 mod tentative;
@@ -32,6 +33,7 @@ use crate::awaited::Awaited;
 use pipeline::{Pending, Pipeline, State};
 use publications::Publications;
 use refusals::Refusals;
+use stalls::Stalls;
 use tentative::TentativeReads;
 use timing::CommandPrefixes;
 pub(crate) use timing::is_measured_alone;
@@ -165,6 +167,7 @@ impl Connection {
                 publications: Publications::default(),
                 watches: Watches::default(),
                 refusals: Refusals::default(),
+                stalls: Stalls::default(),
                 pops_from_first_key: false,
                 translates_excess: false,
                 closing: false,

@@ -317,6 +317,8 @@ pub struct ClientInfo {
     pub no_evict: bool,
     /// Whether the client has sent CLIENT NO-TOUCH ON.
     pub no_touch: bool,
+    /// Whether the client has sent CLIENT MAINT_NOTIFICATIONS ON.
+    pub wants_notices: bool,
     /// Whether the client has sent READONLY, and no READWRITE since then.
     pub read_only: bool,
     /// The options of CLIENT TRACKING, if it is on.
@@ -367,6 +369,7 @@ impl ClientInfo {
             is_blocked: false,
             no_evict: false,
             no_touch: false,
+            wants_notices: false,
             read_only: false,
             tracking: None,
             is_redirect_broken: false,

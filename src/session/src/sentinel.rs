@@ -251,7 +251,7 @@ fn admits_after(commands: u64, session: &Session, op: SessionOp, node_info: &imp
         Op::Info | Op::Role => session.sentinel_use.covers(commands),
         Op::Subscribe(kind) => kind != Kind::Shard,
         Op::Sentinel(_) | Op::Unsubscribe(_) | Op::Ping => true,
-        Op::ClientSetName | Op::ClientSetInfo | Op::ClientId => true,
+        Op::ClientSetName | Op::ClientSetInfo | Op::ClientId | Op::ClientMaintNotifications => true,
         _ => false,
     };
     is_of_sentinel && !session.is_authenticated() && is_admitted(session, node_info)

@@ -159,6 +159,7 @@ impl Session {
         self.info.proto = Proto::Resp2;
         self.info.name.clear();
         self.info.no_evict = false;
+        self.info.wants_notices = false;
         self.info.read_only = false;
         (self.info.database, self.info.map) = (0, MapId(0));
         self.access = Access::initial(host.password());

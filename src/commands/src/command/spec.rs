@@ -280,6 +280,7 @@ pub enum SessionOp {
     ClientInfo,
     ClientKill,
     ClientList,
+    ClientMaintNotifications,
     ClientNoEvict,
     ClientNoTouch,
     ClientPause,

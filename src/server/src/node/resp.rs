@@ -14,6 +14,7 @@ mod listener;
 mod metrics;
 mod queries;
 mod sink;
+mod stalls;
 mod supervisor;
 mod tasks;
 mod telemetry;
@@ -138,6 +139,9 @@ struct RespThread {
     /// The QUIC clients of this thread.
     callers: RefCell<BTreeMap<u64, Arc<RespSink>>>,
     idle: idle::IdleQueue,
+    /// The connections whose notice of a stall may become due.
+    stall_list: RefCell<Vec<u64>>,
+    stall_listed: Wake,
     summary: RefCell<Cached<Summary>>,
     password: RefCell<Cached<Option<Password>>>,
     spare_input: SpareBuffer,
@@ -300,6 +304,8 @@ impl RespThread {
             clients: RefCell::default(),
             callers: RefCell::default(),
             idle: idle::IdleQueue::default(),
+            stall_list: RefCell::default(),
+            stall_listed: Wake::default(),
             summary: RefCell::new(server.core.summary()),
             password: RefCell::new(server.password.latest()),
             spare_input: SpareBuffer::new(SPARE_INPUT_BYTES_MAX),
@@ -314,8 +320,14 @@ impl RespThread {
     }
 
     async fn follow_orders(self: Rc<Self>, mut queue: mpsc::UnboundedReceiver<Order>) {
-        while let Some((priority, start)) = queue.recv().await {
-            scheduler::spawn_as(priority, start(self.clone()));
+        let follow = async {
+            while let Some((priority, start)) = queue.recv().await {
+                scheduler::spawn_as(priority, start(self.clone()));
+            }
+        };
+        tokio::select! {
+            () = follow => {}
+            () = scheduler::run(Priority::Established, Box::pin(self.clone().wake_stalled())) => {}
         }
     }
 

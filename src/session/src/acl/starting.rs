@@ -90,6 +90,7 @@ fn belongs_to_handshake(op: Op) -> bool {
             | Op::ClientSetName
             | Op::ClientSetInfo
             | Op::ClientCapa
+            | Op::ClientMaintNotifications
             | Op::ClientNoEvict
             | Op::ClientNoTouch
             | Op::ClientReply

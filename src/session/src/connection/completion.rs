@@ -100,6 +100,9 @@ impl Pipeline {
             pending.state = State::Ready(SmallVec::from_slice(kept));
             return;
         }
+        if self.stalls.end(&mut self.output) {
+            self.is_due = true;
+        }
         if self.pending[0].wants_reply {
             self.reply_of(self.pending[0].read);
             self.output.extend_from_slice(reply);

@@ -28,6 +28,9 @@ type Step = ControlFlow<usize, usize>;
 impl Connection {
     /// Begins all whole commands of the input, as far as the limits allow.
     pub fn process(&mut self, host: &mut impl Host) {
+        if self.pipeline.stalls.is_waiting() {
+            self.end_stall_of_input();
+        }
         self.pipeline.follow_users(host);
         if self.pipeline.watches.are_open() {
             Watches::release(&mut self.pipeline, host);

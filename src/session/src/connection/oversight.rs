@@ -50,9 +50,12 @@ impl Connection {
         }
     }
 
-    /// Moves invalidations and lines of MONITOR to the output. Call this after [`Connection::process`].
+    /// Moves invalidations, lines of MONITOR and notices of a stall to the output. Call this after [`Connection::process`].
     #[inline]
     pub fn put_pushes(&mut self, host: &mut impl Host) {
+        if self.pipeline.session.info.wants_notices || self.pipeline.stalls.is_waiting() {
+            self.follow_stall(host.now().mono_us);
+        }
         if self.pipeline.has_pushes || self.pipeline.session.hooks.has(Hooks::TRACKING) {
             self.pipeline.has_pushes = !self.takes_pushes();
             if !self.pipeline.has_pushes {
@@ -102,7 +105,12 @@ impl Pipeline {
         let Some(mode) = host.backend().oversight().pause else { return false };
         self.is_held = match (spec.route, mode) {
             // A pause survives restarts, so an operator must always be able to log in and end it.
-            (Route::Session(Op::ClientSetInfo | Op::ClientSetName | Op::ClientUnpause), _) => false,
+            (
+                Route::Session(
+                    Op::ClientSetInfo | Op::ClientSetName | Op::ClientMaintNotifications | Op::ClientUnpause,
+                ),
+                _,
+            ) => false,
             // In Redis, the sentinels are separate processes, which no pause affects.
             (Route::Session(Op::Sentinel(_)), _) => false,
             _ if spec.flags.has(Flags::NO_AUTH) || !self.session.is_authenticated() => false,

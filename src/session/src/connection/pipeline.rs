@@ -2,6 +2,7 @@
 
 use super::publications::Publications;
 use super::refusals::Refusals;
+use super::stalls::Stalls;
 use super::task::{Running, Task};
 use super::tentative::TentativeReads;
 use super::timing::{CommandPrefixes, PrefixRange};
@@ -77,6 +78,7 @@ pub(super) struct Pipeline {
     pub publications: Publications,
     pub watches: Watches,
     pub refusals: Refusals,
+    pub stalls: Stalls,
     /// Whether the latest blocking pop on several slots was served by its first key.
     pub pops_from_first_key: bool,
     /// Whether the oversized command that is being skipped is an Olric command, which needs an error in Olric's form.

@@ -8,12 +8,13 @@ use ringdove_core::mutants::Mutation;
 use ringdove_sim::testing::{Fixture, SECOND_US, node_spec};
 
 /// Each of these commands has one reply.
-const HANDSHAKE: [&str; 18] = [
+const HANDSHAKE: [&str; 19] = [
     "HELLO 3",
     "CLIENT SETNAME worker",
     "CLIENT SETINFO LIB-NAME test",
     "CLIENT NO-EVICT on",
     "CLIENT NO-TOUCH on",
+    "CLIENT MAINT_NOTIFICATIONS on moving-endpoint-type none",
     "CLIENT ID",
     "READONLY",
     "CONFIG GET maxmemory",

@@ -73,6 +73,7 @@ mod simulator;
 mod slow_links;
 mod split;
 mod stale_acks;
+mod stalls;
 mod stand_in;
 mod standby;
 mod stop;

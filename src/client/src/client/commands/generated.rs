@@ -58,6 +58,7 @@ pub(super) const COMMANDS: &[Command] = &[
         command("info", 2),
         command("kill", -3),
         command("list", -2),
+        command("maint_notifications", -3),
         command("no-evict", 3),
         command("no-touch", 3),
         command("pause", -3),

@@ -88,6 +88,8 @@ const CLIENT: &[CommandSpec] = &[
     CommandSpec::session(C, "client|info", 2, NO_SCRIPT, Op::ClientInfo, "6.2.0", "Describe this connection in one line, as CLIENT LIST does"),
     CommandSpec::session(C, "client|kill", -3, ADMIN, Op::ClientKill, "2.4.0", "Disconnect the clients that match an address or filters").logged(),
     CommandSpec::session(C, "client|list", -2, ADMIN, Op::ClientList, "2.4.0", "Describe this node's connections, one in each line"),
+    CommandSpec::session(C, "client|maint_notifications", -3, NO_SCRIPT, Op::ClientMaintNotifications, "8.4.0", "Choose whether this connection is told to keep waiting while its replies stall")
+        .with_usage("(ON|OFF) [MOVING-ENDPOINT-TYPE <type>]"),
     CommandSpec::session(C, "client|no-evict", 3, ADMIN, Op::ClientNoEvict, "7.0.0", "Switch the flag e that CLIENT LIST shows for this connection; it has no other effect"),
     CommandSpec::session(C, "client|no-touch", 3, NO_SCRIPT, Op::ClientNoTouch, "7.2.0", "Choose whether this connection's reads count as uses of their keys"),
     CommandSpec::session(C, "client|pause", -3, ADMIN, Op::ClientPause, "3.0.0", "Hold back the writes, or all commands, of the clients of all nodes").logged()

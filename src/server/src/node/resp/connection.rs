@@ -107,6 +107,7 @@ impl RespThread {
             busy_at_us: Cell::new(0),
             counted: Cell::default(),
             listed_us: Cell::new(None),
+            is_stall_listed: Cell::new(false),
             has_changed: Cell::new(false),
             held: RefCell::default(),
             account,
@@ -536,6 +537,9 @@ impl RespThread {
         match self.server.core.may_await_disk(client.has_changed.get()) && connection.output_is_due() {
             true => self.telemetry.hold(&mut client.held.borrow_mut()),
             false => self.telemetry.flush(),
+        }
+        if connection.notice_due_us().is_some() {
+            self.watch_for_stall(client);
         }
         self.recount(client, connection);
         self.report(client, connection);

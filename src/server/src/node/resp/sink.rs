@@ -101,6 +101,8 @@ pub(super) struct Client {
     pub(super) counted: Cell<ClientStates>,
     /// The time under which the connection is in the thread's queue for idle timeouts.
     pub(super) listed_us: Cell<Option<u64>>,
+    /// Whether the connection is in the thread's list of possible stalls.
+    pub(super) is_stall_listed: Cell<bool>,
     /// Whether commands have changed data since output was last sent. Only used if the node has a journal.
     pub(super) has_changed: Cell<bool>,
     /// The calls whose replies are in the output, if that may have to wait for the disk.
