@@ -13,6 +13,7 @@ mod blocked_output;
 mod browser;
 mod catalog;
 mod client_caches;
+mod client_timeouts;
 mod clients;
 mod clocks;
 mod command_line;
