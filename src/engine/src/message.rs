@@ -15,6 +15,7 @@ mod directories;
 mod feeds;
 mod grants;
 mod load;
+mod records;
 mod rivals;
 mod table_step;
 mod uses;
@@ -25,6 +26,7 @@ pub use directories::{DirectoryMessage, Entry, PROCESSES_MAX, Returned, Store};
 pub use feeds::{FeedHeader, Interest};
 pub use grants::GrantMessage;
 pub use load::{DatabaseLoad, Load};
+pub use records::Records;
 pub(crate) use rivals::Stance;
 pub use rivals::{Rival, RivalNotice};
 pub use table_step::TableStep;
@@ -39,7 +41,6 @@ use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::outcome::Unavailable;
 use ringdove_core::pubsub::TopicsVersion;
 use ringdove_core::table::{Member, Past, Table};
-use ringdove_store::record::{RecordError, take, take_slice};
 use serde::{Deserialize, Serialize, Serializer};
 use std::net::SocketAddr;
 
@@ -714,66 +715,6 @@ pub enum AppendError {
         /// True if that work is to apply earlier records of this partition.
         is_applying: bool,
     },
-}
-
-/// Consecutive records of one partition.
-///
-/// In a frame, all numbers little-endian: `0xff, partition u16, count u32, len u32, epoch u64, first u64, commit
-/// u64`, and the `len` bytes of the records. The first byte is `0xfe` if the operation continues in the next message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Records<'a> {
-    /// The partition.
-    pub partition: PartitionId,
-    /// The primary's epoch.
-    pub epoch: Epoch,
-    /// The sequence number of the first record. If `count` is 0, the message is a probe that checks whether the
-    /// follower expects this number next.
-    pub first: Sequence,
-    /// The number of records.
-    pub count: u32,
-    /// Whether the operation of the last record continues in the next message; from protocol level 3 on.
-    pub goes_on: bool,
-    /// All records up to this sequence number are committed.
-    pub commit: Sequence,
-    /// The records.
-    pub records: &'a [u8],
-}
-
-impl<'a> Records<'a> {
-    /// The first byte of the message. No other message starts with it, because postcard would write it only for a
-    /// variant number above 127.
-    const MARK: u8 = 0xff;
-    /// The first byte if the operation continues in the next message.
-    const MARK_GOES_ON: u8 = 0xfe;
-    const HEAD_BYTES: usize = 35;
-
-    fn encode(&self, frame: &mut Vec<u8>) {
-        let Records { partition, epoch, first, count, goes_on, commit, records } = self;
-        // The length fits, because groups are split far below 4 GiB and `record::Limits` bounds each record.
-        let len = u32::try_from(records.len()).expect("records are bounded");
-        let mut head = [if *goes_on { Records::MARK_GOES_ON } else { Records::MARK }; Records::HEAD_BYTES];
-        head[1..3].copy_from_slice(&partition.0.to_le_bytes());
-        head[3..7].copy_from_slice(&count.to_le_bytes());
-        head[7..11].copy_from_slice(&len.to_le_bytes());
-        head[11..19].copy_from_slice(&epoch.0.to_le_bytes());
-        head[19..27].copy_from_slice(&first.0.to_le_bytes());
-        head[27..35].copy_from_slice(&commit.0.to_le_bytes());
-        frame.reserve(head.len() + records.len());
-        frame.extend_from_slice(&head);
-        frame.extend_from_slice(records);
-    }
-
-    /// Decodes the message from the bytes that follow its first byte.
-    fn decode(goes_on: bool, rest: &mut &'a [u8]) -> Result<Records<'a>, RecordError> {
-        let partition = PartitionId(u16::from_le_bytes(take(rest)?));
-        let count = u32::from_le_bytes(take(rest)?);
-        let len = u32::from_le_bytes(take(rest)?);
-        let epoch = Epoch(u64::from_le_bytes(take(rest)?));
-        let first = Sequence(u64::from_le_bytes(take(rest)?));
-        let commit = Sequence(u64::from_le_bytes(take(rest)?));
-        let records = take_slice(rest, len)?;
-        Ok(Records { partition, epoch, first, count, goes_on, commit, records })
-    }
 }
 
 /// The outcome of a forwarded operation.

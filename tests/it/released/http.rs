@@ -218,7 +218,9 @@ fn parts_about_clients(found: &mut BTreeSet<String>, samples: &mut BTreeSet<Stri
             fields("/v1/history ", &history, &mut all);
             let is_filled =
                 |list: &String| all.iter().any(|field| field.starts_with(&list.replace(": array", "[]")));
-            if !all.iter().filter(|field| field.ends_with(": array")).all(is_filled)
+            // No key of a single node waits for a lock.
+            let is_needed = |field: &&String| field.ends_with(": array") && !field.contains(".awaited_keys");
+            if !all.iter().filter(is_needed).all(is_filled)
                 || !all.contains("/v1/history .samples[].p50_us: integer")
             {
                 return Err(format!("{top} {history}"));

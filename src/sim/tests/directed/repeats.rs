@@ -691,27 +691,29 @@ fn a_write_is_not_repeated_after_its_connection_has_ended() {
 /// The primary receives the write after a pause, and parks it behind a read of its own client.
 #[test]
 fn an_abandoned_write_does_not_run_when_its_primary_is_appointed_again() {
-    for level_max in [Level(5), Level::NEWEST] {
-        catches(Mutant::RunInLaterEpoch, |seed, mutation| {
-            let mut config =
-                EngineConfig { mutation, op_timeout_us: 60 * SECOND_US, ..EngineConfig::default() };
-            (config.peers.level_max, config.minority_timeout_us) = (level_max, 60 * SECOND_US);
-            let mut stage = Stage::of(5, seed, config, node_spec);
-            stage.cluster.ask_all(stage.outsider, "SETRANGE {$}large 4000000 x");
-            stage.cluster.set_snapshot_rate(1_000);
-            stage.cluster.pause(stage.primary, 8 * SECOND_US);
-            stage.cluster.send(stage.primary, "GET $");
-            let writer = stage.cluster.send(stage.outsider, "SET $ late");
-            stage.cluster.pass(100 * HOP_US);
-            stage.cluster.close(writer);
-            assert_eq!(stage.cluster.ask_all(stage.outsider, "GET $"), ["$-1"]);
-            stage.cluster.send(stage.primary, "GET $");
-            stage.cluster.crash(stage.follower);
-            stage.cluster.set_snapshot_rate(0);
-            stage.cluster.pass(20 * SECOND_US);
-            stage.cluster.ask_all(stage.outsider, "GET $") == ["$-1"]
-        });
+    let holds = |level_max, seed, mutation| {
+        let mut config = EngineConfig { mutation, op_timeout_us: 60 * SECOND_US, ..EngineConfig::default() };
+        (config.peers.level_max, config.minority_timeout_us) = (level_max, 60 * SECOND_US);
+        let mut stage = Stage::of(5, seed, config, node_spec);
+        stage.cluster.ask_all(stage.outsider, "SETRANGE {$}large 4000000 x");
+        stage.cluster.set_snapshot_rate(1_000);
+        stage.cluster.pause(stage.primary, 8 * SECOND_US);
+        stage.cluster.send(stage.primary, "GET $");
+        let writer = stage.cluster.send(stage.outsider, "SET $ late");
+        stage.cluster.pass(100 * HOP_US);
+        stage.cluster.close(writer);
+        assert_eq!(stage.cluster.ask_all(stage.outsider, "GET $"), ["$-1"]);
+        stage.cluster.send(stage.primary, "GET $");
+        stage.cluster.crash(stage.follower);
+        stage.cluster.set_snapshot_rate(0);
+        stage.cluster.pass(20 * SECOND_US);
+        stage.cluster.ask_all(stage.outsider, "GET $") == ["$-1"]
+    };
+    for level_max in [Level(5), Level(6)] {
+        catches(Mutant::RunInLaterEpoch, |seed, mutation| holds(level_max, seed, mutation));
     }
+    // At this level, the report of the client's departure also stops the write.
+    assert!(holds(Level::NEWEST, 0, Mutation::default()));
 }
 
 #[test]

@@ -180,7 +180,8 @@ fn uncommitted(tail: &Tail, commit: Sequence) -> impl Iterator<Item = (Sequence,
 
 /// Reads every three consecutive integers of a reply as a token. Each token comes with the place of its first integer.
 fn tokens_in(reply: &[u8]) -> impl Iterator<Item = (Range<usize>, FencingToken)> {
-    let (mut start, mut earlier): (usize, [Option<(Range<usize>, u64)>; 2]) = (0, [None, None]);
+    let mut earlier: [Option<(Range<usize>, u64)>; 2] = [None, None];
+    let mut start: usize = 0;
     let integers = std::iter::from_fn(move || {
         let line: &[u8] = reply.get(start..)?.split_inclusive(|&byte| byte == b'\n').next()?;
         let number = parse_integer(line[1..].trim_ascii_end()).and_then(|number| u64::try_from(number).ok());
