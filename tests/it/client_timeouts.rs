@@ -144,14 +144,14 @@ fn recommended(kinds: &[&str]) -> Vec<Client> {
     clients
 }
 
-/// A client of version 5 of a Node.js library, with the timeout that the manual recommends for older versions.
+/// A client of version 5 of a Node.js library, with the same settings.
 fn older([package, kind, settings]: Client) -> Option<Client> {
     let package: &str = match package.as_str() {
         "ioredis-6" => "ioredis",
         "node-redis-6" => "@redis/client",
         _ => return None,
     };
-    Some([package.to_owned(), kind, settings.replace("socketTimeout: 2000", "socketTimeout: 10000")])
+    Some([package.to_owned(), kind, settings])
 }
 
 #[test]

@@ -9,7 +9,7 @@ use ringdove_testkit::wait::eventually;
 use rustix::process::Signal;
 use socket2::SockRef;
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 /// Pipelines that add 1 to the key `#` in each round. Their writes wait for a read, a transaction or a message.
@@ -64,6 +64,30 @@ fn commands_run_after_a_close_or_a_reset() {
             stream
         });
     }
+}
+
+/// The transaction needs the silent node, and the end of the input follows more commands than a node usually reads ahead.
+#[test]
+fn a_long_pipeline_that_was_given_up_does_not_start_after_a_failover() {
+    let cluster = Cluster::start(3);
+    cluster.steady_table_version();
+    let pairs: String = (0..50).map(|key| format!(" {key} old")).collect();
+    let pushes: String = format!("RPUSH list {}\r\n", "x".repeat(1_000)).repeat(300);
+    let mut stream = TcpStream::connect(cluster.nodes[0].resp).unwrap();
+    greet(&mut stream);
+    cluster.nodes[2].signal(Signal::STOP);
+    stream.write_all(format!("MULTI\r\nMSET{pairs}\r\nEXEC\r\n{pushes}").as_bytes()).unwrap();
+    stream.shutdown(Shutdown::Write).unwrap();
+    // The node may reset the connection, because it leaves commands unread.
+    let _end = stream.read_to_end(&mut Vec::new());
+    let mut audit = cluster.connect(1);
+    let count = eventually("the failover ends", HEAL_DEADLINE, || {
+        match audit.words("EXISTS list 0 1 2 3").unwrap() {
+            Reply::Integer(count) => Ok(count),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    assert_eq!(count, 0);
 }
 
 /// The client never sends `close_notify`.

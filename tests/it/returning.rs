@@ -55,6 +55,8 @@ fn the_first_command_after_a_restart_succeeds() {
     cluster.nodes[0].kill();
     cluster.restart(0);
     let mut client = cluster.connect(0);
+    let role: String = format!("{:?}", client.words("ROLE").unwrap());
+    assert!(role.contains(&format!("{:?}", Reply::Bulk(b"master".to_vec()))), "{role}");
     for _ in 0..2 {
         assert_eq!(client.words("GET dove").unwrap(), Reply::Bulk(b"grey".to_vec()));
     }

@@ -220,9 +220,6 @@ pub struct Failure {
 /// The error of a node that has no partition table.
 pub const NO_CLUSTER: &str = "CLUSTERDOWN This node has not joined a cluster yet";
 
-/// The error of a node that lacks a majority.
-pub const NO_MAJORITY: &str = "CLUSTERDOWN No majority of the cluster's members answers this node";
-
 /// The error of a restarted node that has not returned to its cluster yet.
 pub const LOADING: Failure = Failure {
     outcome: OpOutcome::NotRun(Unavailable::TryAgain),

@@ -54,7 +54,7 @@ pub struct Parked {
     pub deadline_us: u64,
     /// Why the operation waits. Its client is told that reason if the operation times out.
     pub reason: WaitReason,
-    /// Since when it has waited for that reason.
+    /// Since when it has waited for that reason. An operation that another node has returned has waited since it was sent.
     pub since_us: u64,
 }
 

@@ -7,6 +7,7 @@ use ringdove_commands::command::LongWork;
 use ringdove_commands::op::Lookup;
 use ringdove_core::clients::{PauseMode, Pushes, Query, Question, TrackingOptions};
 use ringdove_core::database::Spread;
+use ringdove_core::flow::Scope;
 use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Level, MapId, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -191,8 +192,8 @@ pub trait Backend {
     fn cancel(&mut self, _first: OpId, _count: u64) {}
     /// The time on the node's boot-time clock.
     fn mono_us(&self) -> u64;
-    /// When the node has last found that a member does not answer, on that clock.
-    fn failure_us(&mut self) -> u64 {
+    /// Until when, on that clock, a failure may have held up the commands of this scope.
+    fn hindered_until_us(&mut self, _scope: Scope) -> u64 {
         0
     }
     /// Returns 64 random bits.

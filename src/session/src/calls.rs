@@ -23,7 +23,7 @@ pub use accounts::CallAccounts;
 pub use any_order::{Call, Calls};
 pub(crate) use distributed::{Distributed, take_written};
 pub(crate) use fan_out::FanOut;
-pub(crate) use scripts::{CATALOG_UNREACHABLE, Followed, ScriptRequest, ScriptSender};
+pub(crate) use scripts::{Followed, ScriptRequest, ScriptSender};
 pub use user::{CallUser, LoginChange, LoginError};
 
 use super::backend::Backend;

@@ -141,8 +141,8 @@ pub trait NodeInfo {
     fn announces_replicas(&self) -> bool {
         false
     }
-    /// Whether the node keeps its role while it cannot serve, and keeps the connections whose commands it refuses.
-    fn keeps_refused_clients(&self) -> bool {
+    /// Whether the node reports its usual role even if it cannot serve.
+    fn keeps_role(&self) -> bool {
         false
     }
     /// The zone of this node, once it is a member.

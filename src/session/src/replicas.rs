@@ -45,7 +45,7 @@ pub(crate) struct OwnMaster {
 /// master of some slots. A node that cannot serve has an unknown master, so that no health check takes it for a master.
 pub(crate) fn own_master(node_info: &(impl NodeInfo + ?Sized)) -> Option<OwnMaster> {
     if node_info.table().catalog.out_of_service().is_some()
-        || !(node_info.keeps_refused_clients() || node_info.condition().serves())
+        || !(node_info.keeps_role() || node_info.condition().serves())
     {
         return Some(OwnMaster { host: "?".to_owned(), port: 0, is_connected: false });
     }

@@ -6,7 +6,7 @@ use crate::controller::{MemoryBounds, Reserve, Share};
 use crate::message::Interest;
 use crate::waiting::WaitReason;
 use ringdove_commands::command::Flags;
-use ringdove_commands::op::{Failure, NO_MAJORITY, Op};
+use ringdove_commands::op::{Failure, Op};
 use ringdove_core::clients::Pause;
 use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId, TableVersion};
 use ringdove_core::outcome::OpOutcome;
@@ -203,7 +203,9 @@ impl NodeView {
     /// The error for a client whose operation on a partition did not run.
     pub fn refusal(&self, partition: PartitionId, reason: WaitReason) -> Failure {
         let error = match reason {
-            WaitReason::NoPrimary if !self.sees_majority() => NO_MAJORITY,
+            WaitReason::NoPrimary if !self.sees_majority() => {
+                "CLUSTERDOWN No majority of the cluster's members answers this node"
+            }
             WaitReason::NoPrimary if self.table.is_dead(partition) && self.is_refused => {
                 "CLUSTERDOWN This key's partition is offline, and a running node accepts no link: see `ringdove status`"
             }

@@ -15,6 +15,7 @@ use crate::node::{Context, Node};
 use crate::partition::Partition;
 use crate::router::departures::{Departures, Told};
 use crate::waiting::{Gone, Parked, ReplyTo, StepId, WaitReason};
+use ringdove_commands::command::distributed::Fragment;
 use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_session::life::STALL_US;
@@ -53,11 +54,21 @@ pub(super) fn note_outages(node: &mut Node, lanes: &Lanes, unserved: &[(Partitio
     let until_us: u64 = now_us + SLOW_TICK_US;
     if !contact.reaches_all(cx) || table.live_members().any(|member| is_silent(cx, member.node)) {
         departures.failure_us = now_us;
+        let has_failed = |node: NodeId| !contact.is_reached(cx, node) || is_silent(cx, node);
         for (id, held) in table.partition_ids().zip(&table.partitions) {
-            if !contact.is_reached(cx, held.primary) || is_silent(cx, held.primary) {
+            if has_failed(held.primary) {
                 departures.note_outage(id, until_us);
+            } else if held.isr.iter().any(|&replica| has_failed(replica)) {
+                departures.note_stall(id, until_us);
             }
         }
+    }
+    // Only the primary refuses writes for a lack of replicas, but later writes wait at their clients' nodes.
+    if !departures.is_empty() {
+        let needed: usize = table.replicas_needed();
+        let all = table.partition_ids().zip(&table.partitions);
+        all.filter(|(_, held)| held.isr.len() < needed)
+            .for_each(|(id, _)| departures.note_stall(id, until_us));
     }
     let failure_us: u64 = departures.failure_us;
     let has_stalled = |since_us: u64| since_us + STALL_US <= failure_us;
@@ -76,12 +87,12 @@ pub(super) fn note_outages(node: &mut Node, lanes: &Lanes, unserved: &[(Partitio
     for id in ops.waiting.partitions().filter(|&id| ops.waiting.is_contended(id)) {
         let locks = lanes.get(id.index()).and_then(Partition::lock_figures);
         if locks.is_some_and(|locks| has_stalled(locks.oldest_since_us)) {
-            departures.note_outage(id, until_us);
+            departures.note_stall(id, until_us);
         }
     }
 }
 
-/// Reports departures to the nodes that have yet to answer, aborts the transactions of departed clients that wait for a silent node,
+/// Reports departures to the nodes that have yet to answer, aborts the transactions of departed clients that need an unavailable partition,
 /// and forgets the departures that no longer matter.
 pub(super) fn tick(engine: &mut Engine, is_slow: bool) {
     let Engine { node: Node { cx, ops, .. }, lanes, .. } = engine;
@@ -92,8 +103,8 @@ pub(super) fn tick(engine: &mut Engine, is_slow: bool) {
     let now_us: u64 = cx.view.now.mono_us;
     // The transactions of a busy lane are unknown.
     if is_slow && !lanes.has_busy() {
-        let coordinators = lanes.iter().filter_map(Partition::coordinator);
-        ops.router.forget_departures(&ops.waiting, &mut coordinators.flat_map(|it| it.clients()));
+        let undecided = lanes.iter().filter_map(Partition::coordinator).flat_map(|it| it.undecided());
+        ops.router.forget_departures(&ops.waiting, &mut undecided.map(|(client, _)| client.reply_to));
     }
     if is_slow {
         ops.router.departures.forget_reports(now_us.saturating_sub(2 * cx.view.current_timeout_us()));
@@ -102,24 +113,32 @@ pub(super) fn tick(engine: &mut Engine, is_slow: bool) {
         return;
     }
     let (mut reported, mut cancelled) = (BTreeSet::<(NodeId, u64)>::new(), BTreeSet::<(NodeId, u64)>::new());
-    let mut aborted: BTreeSet<ReplyTo> = BTreeSet::new();
     let requester = |reply_to: ReplyTo| requester_of(lanes, reply_to);
     ops.router.visit_departed(now_us.saturating_sub(REPORT_AFTER_US), &requester, &mut |id, forwarded| {
         if forwarded.told == Told::Nothing && cx.view.table.level >= Level::DEPARTURES {
             forwarded.told = Told::Departure;
             reported.insert((forwarded.to, id));
         }
-        if !forwarded.op.encoded().is_distributed() || !is_silent(cx, forwarded.to) {
-            return;
-        }
-        if forwarded.op.encoded().is_transaction_step() {
-            aborted.insert(requester(forwarded.reply_to));
-        } else if forwarded.told == Told::Departure {
-            // A coordinator that has been paused does not know that it was unavailable.
+        let op = forwarded.op.encoded();
+        // A coordinator that has been paused does not know that it was unavailable.
+        if forwarded.told == Told::Departure
+            && op.is_distributed()
+            && !op.is_transaction_step()
+            && is_silent(cx, forwarded.to)
+        {
             forwarded.told = Told::Cancellation;
             cancelled.insert((forwarded.to, id));
         }
     });
+    let departures: &Departures = &ops.router.departures;
+    let mut aborted: Vec<ReplyTo> = Vec::new();
+    for (client, fragments) in lanes.iter().filter_map(Partition::coordinator).flat_map(|it| it.undecided()) {
+        let is_out =
+            |it: &Fragment| departures.has_left_before_outage(client.reply_to, it.partition, client.since_us);
+        if departures.includes(client.reply_to) && fragments.iter().any(is_out) {
+            aborted.push(client.reply_to);
+        }
+    }
     // The latest operations come first, so that no operation runs after an earlier one of its connection was dropped.
     let reported: Vec<(NodeId, u64)> = reported.into_iter().rev().collect();
     for part in reported.chunk_by(|one, other| one.0 == other.0).flat_map(|all| all.chunks(DEPARTED_IDS_MAX))

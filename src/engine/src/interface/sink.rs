@@ -4,6 +4,7 @@ use super::Engine;
 use crate::node::{Node, Purpose, Then, is_cut_off_from_voters, latest_version, refuse};
 use ringdove_commands::op::{LOADING, Lookup, Op, Submitted};
 use ringdove_core::clients::{ConnectionId, Pushes, Question, Tally};
+use ringdove_core::flow::Scope;
 use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -151,8 +152,12 @@ impl Backend for EngineSink<'_> {
         self.now.mono_us
     }
 
-    fn failure_us(&mut self) -> u64 {
-        self.engine.node.ops.router.departures.failure_us
+    fn hindered_until_us(&mut self, scope: Scope) -> u64 {
+        let departures = &self.engine.node.ops.router.departures;
+        match scope {
+            Scope::One(partition) => departures.hindered_until_us(partition),
+            Scope::Several => departures.failure_us,
+        }
     }
 
     fn entropy(&mut self) -> u64 {

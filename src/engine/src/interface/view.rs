@@ -297,10 +297,15 @@ impl<'a> EngineView<'a> {
         (self.table().incarnation, self.table().version) >= (incarnation, version)
     }
 
+    /// Whether this node has just started, and knows of nothing that would keep it from serving soon.
+    pub fn is_about_to_serve(&self) -> bool {
+        self.node.joining.is_about_to_serve(&self.node.cx.view)
+    }
+
     /// Whether this node knows the users of its cluster.
     pub fn users_state(&self) -> UsersState {
         let (table, catalog) = (self.table(), &self.node.catalog);
-        let are_imminent: bool = self.node.joining.is_about_to_serve(&self.node.cx.view);
+        let are_imminent: bool = self.is_about_to_serve();
         // The commands that have waited must not find a cluster whose partitions have no primaries yet.
         if table.incarnation.0 != 0 && !catalog.awaits_seeding(table) && (!are_imminent || table.has_begun())
         {

@@ -226,12 +226,12 @@ impl Operations {
     /// Takes the operations that the primary has returned to a connection, if they can be sent again. They lose their numbers, so
     /// that they need not precede the writes of other connections. But no new number may precede an operation that waits to be
     /// sent again, so they join such operations instead.
-    fn take_returned(&mut self, cx: &Context, partition: PartitionId, sink: u64) -> VecDeque<Deferred> {
-        let (view, mut taken): (&NodeView, VecDeque<Deferred>) = (&cx.view, VecDeque::new());
-        for Forwarded { reply_to, mut op, deadline_us, ticket, .. } in
+    fn take_returned(&mut self, partition: PartitionId, sink: u64) -> VecDeque<Deferred> {
+        let mut taken: VecDeque<Deferred> = VecDeque::new();
+        for Forwarded { reply_to, mut op, sent_us, deadline_us, ticket, .. } in
             self.router.take_returned(partition, sink)
         {
-            let parked = |op| Parked::new(reply_to, op, deadline_us, WaitReason::Order, view.now.mono_us);
+            let parked = |op| Parked::new(reply_to, op, deadline_us, WaitReason::Order, sent_us);
             if self.router.routes.is_closed(partition) || self.waiting.first(partition).is_some() {
                 self.give_back(ticket.unwrap_or(Ticket::LAST), parked(op), false);
                 continue;
@@ -257,7 +257,7 @@ impl Operations {
     pub(crate) fn is_abandoned(&mut self, cx: &Context, parked: &Parked, requester: ReplyTo) -> bool {
         let (departures, mutation) = (&mut self.router.departures, cx.view.config.mutation);
         let is_late: bool = parked.op.encoded().may_have_run()
-            || (departures.has_left_before_outage(requester, parked.partition())
+            || (departures.has_left_before_outage(requester, parked.partition(), parked.since_us)
                 && !mutation.is(Mutant::StartAfterOutage));
         !mutation.is(Mutant::RepeatForDeparted) && departures.drops(requester, is_late)
     }
@@ -380,11 +380,7 @@ impl Node {
     /// Sends returned and deferred operations of one connection. Returns false if the window has no room for the first of them.
     fn send_line(&mut self, partition: PartitionId, sink: u64) -> bool {
         let mut line: VecDeque<Deferred> = self.ops.router.routes.take_line(partition, sink);
-        self.ops
-            .take_returned(&self.cx, partition, sink)
-            .into_iter()
-            .rev()
-            .for_each(|it| line.push_front(it));
+        self.ops.take_returned(partition, sink).into_iter().rev().for_each(|it| line.push_front(it));
         let count: usize = line.len();
         while let Some(first) = line.front() {
             if let Err(awaited) = self.end_deferral(first) {

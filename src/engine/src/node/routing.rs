@@ -348,7 +348,7 @@ impl Operations {
                 self.refuse_forwarded(cx, &forwarded, WaitReason::Cancelled)
             }
             ForwardOutcome::Stale(_) => {
-                let Forwarded { op, deadline_us, primary, ticket, .. } = forwarded;
+                let Forwarded { op, sent_us, deadline_us, primary, ticket, .. } = forwarded;
                 let id = op.encoded().partition();
                 let moved = cx.view.table.assignment(id).is_some_and(|owned| owned.primary != primary);
                 let is_swapped = op.encoded().moved_to(&cx.view.table).is_some();
@@ -359,8 +359,7 @@ impl Operations {
                     cx.queues.mark_runnable(id);
                 }
                 cx.stats.parked += 1;
-                let parked =
-                    Parked::new(reply_to, op, deadline_us, WaitReason::Rerouting, cx.view.now.mono_us);
+                let parked = Parked::new(reply_to, op, deadline_us, WaitReason::Rerouting, sent_us);
                 match ticket {
                     Some(ticket) => self.give_back(ticket, parked, !has_other_node),
                     None => self.waiting.park(parked),

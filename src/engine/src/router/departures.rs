@@ -5,11 +5,15 @@
 //! **Invariant:** once its client has gone, an operation is not repeated if it may have run, and does not start after an outage of its
 //! partition. The waiting operations that follow it on its connection are dropped with it, because they may depend on it.
 //!
+//! In a *stall*, a failure holds up only some operations of a partition, such as those that need a lock or a follower's acknowledgement.
+//! A stall counts as an outage for the operations that have waited for [`STALL_US`] during that stall.
+//!
 //! Departures and outages are only recorded here. An operation is dropped when it is next retried, so neither event searches a queue.
 //! `interface/departures.rs` finds the outages, and reports departures to the nodes at which the operations wait.
 
 use crate::waiting::ReplyTo;
 use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_session::life::STALL_US;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// On average, the search for finished connections visits at most this many operations in a slow tick.
@@ -43,6 +47,8 @@ pub(crate) struct Departures {
     reported_us: BTreeMap<(NodeId, u64), u64>,
     /// The end of each partition's latest outage.
     outages_until_us: BTreeMap<PartitionId, u64>,
+    /// The end of each partition's latest stall.
+    stalls_until_us: BTreeMap<PartitionId, u64>,
     /// When this node has last found that a member does not answer.
     pub failure_us: u64,
     /// Whether a requester has gone since the receivers of forwarded operations were last told.
@@ -75,6 +81,16 @@ impl Departures {
         self.outages_until_us.insert(partition, until_us);
     }
 
+    /// Notes that a partition counts as stalled until this time.
+    pub fn note_stall(&mut self, partition: PartitionId, until_us: u64) {
+        self.stalls_until_us.insert(partition, until_us);
+    }
+
+    /// The end of the latest outage or stall of a partition, or 0.
+    pub fn hindered_until_us(&self, partition: PartitionId) -> u64 {
+        self.outages_until_us.get(&partition).max(self.stalls_until_us.get(&partition)).map_or(0, |&us| us)
+    }
+
     /// Notes that a connection has been closed. `has_pending` is false if no operation waits at the node, apart from the transactions
     /// that the node coordinates.
     pub fn close(&mut self, sink: u64, has_pending: bool, now_us: u64) {
@@ -97,10 +113,12 @@ impl Departures {
         self.left_us(reply_to).is_some()
     }
 
-    /// Whether a partition has been unavailable since this requester has gone.
-    pub fn has_left_before_outage(&self, requester: ReplyTo, partition: PartitionId) -> bool {
-        let times_us = self.left_us(requester).zip(self.outages_until_us.get(&partition));
-        times_us.is_some_and(|(left_us, &until_us)| left_us <= until_us)
+    /// Whether a partition has been unavailable since this requester has gone, for an operation that has waited `since_us`.
+    pub fn has_left_before_outage(&self, requester: ReplyTo, partition: PartitionId, since_us: u64) -> bool {
+        let Some(left_us) = self.left_us(requester) else { return false };
+        let stall_us =
+            self.stalls_until_us.get(&partition).filter(|&&until_us| since_us + STALL_US <= until_us);
+        self.outages_until_us.get(&partition).max(stall_us).is_some_and(|&until_us| left_us <= until_us)
     }
 
     /// Decides whether an operation that has waited is dropped. That is so if it `is_late` and its client has gone, or if an earlier

@@ -19,6 +19,7 @@ use crate::handoff::{Cached, Entered, Slots};
 use ringdove_commands::command::{Flags, LongWork};
 use ringdove_commands::op::{Lookup, Op, ReplyBytes, Submitted};
 use ringdove_core::clients::{ConnectionId, Pushes};
+use ringdove_core::flow::Scope;
 use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Incarnation, Level, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -481,8 +482,8 @@ impl Backend for Access<'_> {
         self.now.mono_us
     }
 
-    fn failure_us(&mut self) -> u64 {
-        self.with_sink(|sink| sink.failure_us())
+    fn hindered_until_us(&mut self, scope: Scope) -> u64 {
+        self.with_sink(|sink| sink.hindered_until_us(scope))
     }
 
     fn entropy(&mut self) -> u64 {

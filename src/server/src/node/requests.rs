@@ -28,6 +28,9 @@ use tokio::time::timeout;
 /// Minimum and maximum size of a read-ahead buffer. Within these bounds, each new buffer doubles the total size.
 const CHUNK_BYTES: (usize, usize) = (4 << 10, 64 << 10);
 
+/// How far a stalled connection is read ahead to find the end of its input.
+const STALLED_BYTES_MAX: usize = 8 << 20;
+
 /// The bounds of the default limit on read-ahead, which is an eighth of the available memory.
 const AHEAD_BYTES_DEFAULT: (u64, u64) = (64 << 20, 1 << 30);
 
@@ -133,6 +136,18 @@ impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
     pub fn watch_for_end(&mut self, context: &mut Context<'_>, is_slowed: bool) -> bool {
         let bytes_max: usize = if is_slowed { CHUNK_BYTES.0 } else { CHUNK_BYTES.1 };
         self.has_ended || (self.ahead_bytes.own < bytes_max && self.read_ahead(context))
+    }
+
+    /// Whether [`Requests::watch_for_end`] has stopped reading a client that is not slowed.
+    pub fn hides_end(&self) -> bool {
+        self.ahead_bytes.own >= CHUNK_BYTES.1
+    }
+
+    /// Like [`Requests::watch_for_end`], for a connection that has stalled. Such connections leave most of the limit to other clients.
+    pub fn search_for_end(&mut self, context: &mut Context<'_>) -> bool {
+        let has_room: bool = self.ahead_bytes.own < STALLED_BYTES_MAX
+            && self.ahead_bytes.all.load(Relaxed) < self.bytes_max / 4;
+        self.has_ended || (has_room && self.read_ahead(context))
     }
 
     /// Returns true, and begins to discard the client's requests, if the client is still sending although the limit has

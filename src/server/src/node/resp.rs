@@ -77,6 +77,8 @@ pub struct RespServer {
     /// Whether `CONFIG SET requirepass` has replaced the password with which the node would restart.
     has_temporary_password: AtomicBool,
     is_stopping: AtomicBool,
+    /// Whether the node has been found to serve since its start.
+    has_served: AtomicBool,
     /// Whether the progress that this node has read last is that of a standby in its first copy.
     lacks_first_copy: AtomicBool,
     saves: Mutex<SaveStats>,
@@ -178,6 +180,7 @@ impl RespServer {
             stored: Mutex::default(),
             has_temporary_password: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
+            has_served: AtomicBool::new(false),
             lacks_first_copy: AtomicBool::new(false),
             saves: Mutex::default(),
             process: process::Sampler::default(),

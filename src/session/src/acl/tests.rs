@@ -1,6 +1,7 @@
 use super::UsersState;
 use crate::testing::{TestNode, command, script, script_on, sent};
 use crate::{Backend, CatalogCommand, CatalogUpdate, Connection, OpId};
+use ringdove_commands::command::permissions::needs_no_permission;
 use ringdove_commands::command::{
     CommandSpec, Flags, Route, SessionOp, all, format_acl_file, parse_acl_file,
 };
@@ -86,7 +87,8 @@ fn every_command() -> impl Iterator<Item = (&'static CommandSpec, Vec<&'static s
 fn a_user_without_rights_runs_no_command_on_any_path() {
     let mut pair = Pair::new("~* &*");
     let mut carrier = Pair::new("~* &* +eval +multi +exec +rd.exec");
-    for (spec, words) in every_command().filter(|(spec, _)| !spec.flags.has(Flags::NO_AUTH)) {
+    pair.user("CLIENT MAINT_NOTIFICATIONS ON => +OK");
+    for (spec, words) in every_command().filter(|(spec, _)| !needs_no_permission(spec)) {
         let denial = format!("User u has no permissions to run the '{}' command", spec.name);
         assert_eq!(pair.ask(&words), format!("-NOPERM {denial}"));
         if ["eval", "multi", "exec", "rd.exec"].contains(&words[0]) {

@@ -19,7 +19,7 @@ use ringdove_core::script::ScriptHash;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(crate) const CATALOG_UNREACHABLE: &str = "CLUSTERDOWN This node does not have the script, and cannot reach the nodes that store the cluster's scripts";
+const CATALOG_UNREACHABLE: &str = "CLUSTERDOWN This node does not have the script, and cannot reach the nodes that store the cluster's scripts";
 
 /// Where a script runs, and how it is answered.
 #[derive(Clone, Debug)]

@@ -7,6 +7,7 @@ use super::{OpId, OpOutcome, PART_BITS, Pending, Pipeline, State};
 use crate::calls::Followed;
 use crate::{Backend, Host};
 use ringdove_commands::op::Splice;
+use ringdove_core::flow::Scope;
 use ringdove_core::flow::Withheld;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::time::Now;
@@ -21,13 +22,19 @@ fn full_length(reply: &[u8]) -> usize {
     Withheld::decode(reply).map_or(reply.len(), |Withheld(bytes)| bytes)
 }
 
-/// Whether a failure has held up the operation that has just ended with `outcome`.
+/// Whether a failure has held up the operation of `pending[at]` that has just ended with `outcome`.
 #[cold]
-fn is_held_up(pipeline: &Pipeline, outcome: OpOutcome, backend: &mut impl Backend) -> bool {
+fn is_held_up(pipeline: &mut Pipeline, at: usize, outcome: OpOutcome, backend: &mut impl Backend) -> bool {
     // A command that waits at several keys cancels some of its own operations.
     let has_failed: bool = outcome != OpOutcome::Answered && pipeline.blocked().is_none();
-    let begun_us: Option<u64> = pipeline.pending.front().map(|oldest| oldest.timing.begun_us);
-    (has_failed || begun_us.is_some_and(|begun_us| begun_us + STALL_US <= backend.failure_us()))
+    let Some(&Pending { scope, ref timing, .. }) = pipeline.pending.get(at) else { return false };
+    let mut since_us: u64 = timing.begun_us;
+    match scope {
+        Scope::One(_) => pipeline.tentative.replied_us = backend.mono_us(),
+        // Such a command may have waited for the earlier ones.
+        Scope::Several => since_us = since_us.max(pipeline.tentative.replied_us),
+    }
+    (has_failed || since_us + STALL_US <= backend.hindered_until_us(scope))
         && !backend.mutation().is(Mutant::StartAfterOutage)
 }
 
@@ -42,12 +49,12 @@ impl Pipeline {
         if self.blocked().is_some() {
             self.follow_users(host);
         }
-        if self.tentative.has_departed() && is_held_up(self, outcome, host.backend()) {
-            self.tentative.cancel();
-        }
         let number = op_id.0 >> PART_BITS;
         let Some(at) = number.checked_sub(self.first_pending()).map(|at| at as usize) else { return };
         let at = if host.backend().mutation().is(Mutant::AnswerFirst) { 0 } else { at };
+        if self.tentative.has_departed() && is_held_up(self, at, outcome, host.backend()) {
+            self.tentative.cancel();
+        }
         if reply.first() == Some(&b'-') || self.tentative.is_draining() {
             self.follow_withheld(number, reply);
         }

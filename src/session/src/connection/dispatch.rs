@@ -1,7 +1,7 @@
 //! Begins a decoded command: checks that the client may run it, and passes it to a partition or to the session.
 
 use super::task::Task;
-use super::{Pipeline, State, op_id};
+use super::{Pipeline, State, op_id, stalls};
 use crate::answer::{Answer, Context, answer};
 use crate::awaited::Earlier;
 use crate::batch::Key;
@@ -155,8 +155,11 @@ impl Pipeline {
                 self.follow_in(partitions, Some(Task::FanOut(fan_out)), gathered, wants_reply);
             }
         }
-        if spec.flags.has(Flags::BLOCKING) && self.is_barred() {
-            self.note_blocked(spec, args);
+        if spec.flags.has(Flags::BLOCKING) {
+            self.session.info.wants_notices &= !stalls::shows_patience(spec, args);
+            if self.is_barred() {
+                self.note_blocked(spec, args);
+            }
         }
         Ok(())
     }

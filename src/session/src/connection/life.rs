@@ -33,8 +33,8 @@ pub trait Driver {
     fn has_pending(&self) -> bool;
     /// Whether the client has ended its input, and the connection has received all of that input.
     fn is_input_exhausted(&self) -> bool;
-    /// See [`NodeInfo::keeps_refused_clients`](crate::NodeInfo::keeps_refused_clients).
-    fn keeps_refused_clients(&self) -> bool {
+    /// Whether the node lacks a majority, and closes the connections whose commands it keeps refusing.
+    fn sends_clients_away(&self) -> bool {
         false
     }
 }
@@ -154,6 +154,7 @@ impl Life {
         }
         let is_killed: bool = driver.is_killed();
         if is_killed {
+            connection.end_stall();
             connection.release_output();
         } else if connection.output_may_wait() && self.held_us(driver) < RUNNABLE_HELD_US_MAX {
             return Action::Yield;
@@ -195,11 +196,14 @@ impl Life {
         if connection.meter().is_overdrawn() {
             return Action::Close(Ending::Overdrawn);
         }
-        if connection.pipeline.refusals.is_new && !driver.keeps_refused_clients() {
-            self.is_refused |= connection.close_if_refused(driver.now_us());
+        if connection.pipeline.refusals.is_new {
+            self.is_refused |= connection.close_if_refused(driver);
         }
         let has_work = || keeps_waiting || connection.is_waiting() || connection.awaits_start();
         if connection.is_closed() || ends_us.is_some_and(|at_us| !has_work() || driver.now_us() >= at_us) {
+            if connection.end_stall() {
+                return Action::Write;
+            }
             return Action::Close(if self.is_refused { Ending::Refused } else { Ending::Finished });
         }
         if connection.output_len() == 0 {

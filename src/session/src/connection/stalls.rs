@@ -3,16 +3,27 @@
 //! Such a client relaxes its timeouts between the pushes `FAILING_OVER` and `FAILED_OVER`, and so does not send a write a second time.
 //!
 //! **Invariant:** `FAILED_OVER` precedes the next reply. A client may stop reading after a reply, and redis-py would then keep the relaxed
-//! timeout for its next command, even if that command blocks and the client had no timeout before.
+//! timeout for its next command, even if that command blocks and the client had no timeout before. `FAILED_OVER` also precedes an orderly
+//! close, because node-redis would ignore the notices of its later connections.
 
 use super::task::Running;
 use super::{Connection, Pipeline};
+use ringdove_commands::command::{CommandSpec, wait_ms};
 use ringdove_core::resp::{Proto, ReplyWriter};
 
 /// How long a client waits for its next reply before it is told to keep waiting.
 const STALL_US: u64 = 200_000;
 /// A notice is withdrawn after this time. The relaxed timeout of the libraries is 10 s, and replaces a longer one in some of them.
 const NOTICE_S: u64 = 9;
+/// A client whose blocking command may wait for this long has a timeout that outlasts a failover.
+const PATIENT_MS: u64 = 5_000;
+
+/// Whether a blocking command shows that its client needs no notices. A notice can even harm such a client: at `FAILED_OVER`, redis-py returns
+/// to the timeout with which its pool was created, and not to the longer timeout that a worker has set afterwards.
+#[cold]
+pub(super) fn shows_patience(spec: &CommandSpec, args: &[&[u8]]) -> bool {
+    wait_ms(spec, args) >= PATIENT_MS
+}
 
 /// The wait of a client for its next reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -117,14 +128,23 @@ impl Connection {
     #[inline(never)]
     pub(super) fn end_stall_of_input(&mut self) {
         if !self.is_waiting() && !self.is_slowed() {
-            self.pipeline.is_due |= self.pipeline.stalls.end(&mut self.pipeline.output);
+            self.end_stall();
         }
+    }
+
+    /// Ends the client's wait without a reply. Returns whether a push has been appended to the output.
+    #[cold]
+    pub(super) fn end_stall(&mut self) -> bool {
+        let has_pushed: bool = self.pipeline.stalls.end(&mut self.pipeline.output);
+        self.pipeline.is_due |= has_pushed;
+        has_pushed
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::life::{Action, Driver, Event, Life};
     use crate::testing::{TestNode, script_on, sent};
 
     const BEGIN: &str = ">4 $12 FAILING_OVER :1 :9 $2 []";
@@ -163,6 +183,52 @@ mod tests {
             node.release(0, &mut client);
             assert!(after_ms(0, &mut node, &mut client).starts_with(&format!("{END} :1")), "{later}");
             assert_eq!(client.notice_due_us(), None);
+        }
+    }
+
+    #[test]
+    fn a_client_that_has_blocked_for_long_gets_no_notices() {
+        for (timeout, expected) in [(1, BEGIN), (405, ""), (0, "")] {
+            let (mut node, mut client) = stalled(&format!("RPUSH list x;BLPOP list {timeout};"));
+            while client.is_waiting() {
+                node.release(0, &mut client);
+            }
+            client.release_output();
+            assert!(after_ms(0, &mut node, &mut client).ends_with("$1 x"));
+            client.receive(b"INCR a\r\n", &mut node);
+            client.put_pushes(&mut node);
+            assert_eq!(after_ms(200, &mut node, &mut client), expected, "{timeout}");
+        }
+    }
+
+    #[test]
+    fn a_notice_ends_before_the_node_closes_the_connection() {
+        struct Closing {
+            is_killed: bool,
+        }
+        impl Driver for Closing {
+            fn now_us(&self) -> u64 {
+                1
+            }
+            fn is_killed(&self) -> bool {
+                self.is_killed
+            }
+            fn ends_by_us(&self) -> Option<u64> {
+                Some(0)
+            }
+            fn has_pending(&self) -> bool {
+                false
+            }
+            fn is_input_exhausted(&self) -> bool {
+                false
+            }
+        }
+        for driver in [true, false].map(|is_killed| Closing { is_killed }) {
+            let (mut node, mut client) = stalled("INCR a;");
+            assert_eq!(after_ms(200, &mut node, &mut client), BEGIN);
+            let mut life = Life::default();
+            assert_eq!(life.next(Event::Done, &mut client, &driver), Action::Write);
+            assert_eq!(sent(&mut client), END);
         }
     }
 

@@ -40,6 +40,7 @@ struct Client {
     has_left: bool,
     /// See [`Driver::ends_by_us`].
     ends_by_us: Option<u64>,
+    closes_if_refused: bool,
 }
 
 /// A connection's account in the budget of its node.
@@ -55,6 +56,7 @@ struct Facts {
     now_us: u64,
     ends_by_us: Option<u64>,
     is_input_exhausted: bool,
+    is_cut_off: bool,
 }
 
 impl Driver for Facts {
@@ -72,6 +74,9 @@ impl Driver for Facts {
     }
     fn is_input_exhausted(&self) -> bool {
         self.is_input_exhausted
+    }
+    fn sends_clients_away(&self) -> bool {
+        self.is_cut_off
     }
 }
 
@@ -92,7 +97,8 @@ impl Client {
         let read_bytes_max: usize = if account.is_some() { READ_BYTES } else { usize::MAX };
         let ending: Ending = loop {
             let is_input_exhausted: bool = self.has_left && self.socket.is_empty();
-            let facts = Facts { now_us, ends_by_us: self.ends_by_us, is_input_exhausted };
+            let is_cut_off: bool = self.closes_if_refused && !host.0.sink.engine.view().sees_majority();
+            let facts = Facts { now_us, ends_by_us: self.ends_by_us, is_input_exhausted, is_cut_off };
             let connection: &mut Connection = &mut self.connection;
             match self.life.next(std::mem::replace(&mut event, Event::Done), connection, &facts) {
                 Action::Process | Action::Yield => is_woken |= process(connection, &mut account, host),
@@ -166,6 +172,8 @@ pub struct Connections {
     budget_bytes: Option<usize>,
     /// See [`Connections::with_withheld_replies`].
     withholds: bool,
+    /// See [`Connections::with_closing_of_refused`].
+    closes_refused: bool,
     ledgers: BTreeMap<NodeId, Ledger>,
     /// The clients whose turn in a budget has come, or whose wait has timed out.
     called: VecDeque<AccountId>,
@@ -181,6 +189,11 @@ impl Connections {
     /// threads if a table is installed between decoding a command and submitting it.
     pub fn with_old_tables(self) -> Connections {
         Connections { has_old_tables: true, ..self }
+    }
+
+    /// Lets a node without a majority close the connections that it keeps refusing. Their clients must then connect again.
+    pub fn with_closing_of_refused(self) -> Connections {
+        Connections { closes_refused: true, ..self }
     }
 
     /// Gives each node a budget of this size for the work in progress of these connections.
@@ -260,6 +273,7 @@ impl Connections {
                 life: Life::default(),
                 has_left: false,
                 ends_by_us: None,
+                closes_if_refused: self.closes_refused,
             },
         );
         id

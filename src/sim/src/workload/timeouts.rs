@@ -80,7 +80,8 @@ fn is_cut_off(cluster: &Cluster, key: &str) -> bool {
 
 impl Timeouts {
     pub(super) fn new(seed: u64) -> Timeouts {
-        let (random, connections) = (Random::new(seed ^ 0x0713_E007), Connections::of_set(7));
+        let (random, connections) =
+            (Random::new(seed ^ 0x0713_E007), Connections::of_set(7).with_closing_of_refused());
         Timeouts { random, is_active: true, connections, round: None, rounds: 0 }
     }
 

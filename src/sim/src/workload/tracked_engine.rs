@@ -5,6 +5,7 @@ use crate::cluster::Cluster;
 use crate::cluster::lanes::submit_in_lane;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::clients::Pushes;
+use ringdove_core::flow::Scope;
 use ringdove_core::forget::{ForgetError, Forgetting};
 use ringdove_core::ids::{Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -124,8 +125,8 @@ impl Backend for TrackedEngine<'_> {
         self.sink.mono_us()
     }
 
-    fn failure_us(&mut self) -> u64 {
-        self.sink.failure_us()
+    fn hindered_until_us(&mut self, scope: Scope) -> u64 {
+        self.sink.hindered_until_us(scope)
     }
 
     fn entropy(&mut self) -> u64 {

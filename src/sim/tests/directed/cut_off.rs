@@ -5,6 +5,7 @@ use ringdove_core::ids::NodeId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_sim::faults::sever;
 use ringdove_sim::testing::{Fixture, SECOND_US, formed, seeds};
+use ringdove_sim::workload::Connections;
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -12,7 +13,9 @@ const SETTINGS: ClusterSettings =
 fn stage(seed: u64, count: usize) -> (Fixture, Vec<NodeId>) {
     let (mut cluster, nodes) = formed(seed, SETTINGS, count);
     cluster.settle_with_voters(60 * SECOND_US, seed);
-    (Fixture::new(cluster).polling(10_000, 20 * SECOND_US), nodes)
+    let mut cluster = Fixture::new(cluster).polling(10_000, 20 * SECOND_US);
+    cluster.connections = Connections::default().with_closing_of_refused();
+    (cluster, nodes)
 }
 
 /// Cuts the `minority` off from the `majority`, and waits until its first node refuses commands at once.
@@ -55,6 +58,7 @@ fn a_connection_is_closed_after_a_second_of_refusals() {
             "MULTI; INCR a; EXEC",
             "MULTI; INCR a; INCR b; EXEC",
             "WATCH a",
+            "SCRIPT LOAD return(2)",
             "BLPOP a 0",
             "EVAL return(1) 1 a",
             "EVALSHA 0000000000000000000000000000000000000000 1 a",

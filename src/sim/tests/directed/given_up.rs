@@ -5,7 +5,7 @@ use crate::repeats::{HOP_US, Stage};
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
-use ringdove_sim::testing::{SECOND_US, seeds};
+use ringdove_sim::testing::{SECOND_US, follower_in, seeds};
 
 const TIMEOUT_US: u64 = 300_000;
 
@@ -147,6 +147,107 @@ fn a_transaction_does_not_overwrite_a_later_write_after_a_short_pause() {
         stage.cluster.pass(9 * SECOND_US);
         keys.iter().all(|key| stage.cluster.ask(node, &format!("GET {key}")) == "$3 new")
     });
+}
+
+/// The primary lives, so it runs the first attempt and holds its reply back. The later attempts wait at the client's node.
+#[test]
+fn retries_behind_a_read_do_not_start_after_the_death_of_a_follower() {
+    catches(Mutant::StartAfterOutage, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        let node: NodeId = stage.outsider;
+        stage.cluster.crash(stage.follower);
+        for _ in 0..5 {
+            give_up(&mut stage, node, &["GET $; INCR $".to_owned()]);
+        }
+        stage.cluster.pass(9 * SECOND_US);
+        [":0", ":1"].contains(&stage.cluster.ask(node, "INCRBY $ 0").as_str())
+    });
+}
+
+/// The primary cannot keep the reply to the read, so it returns the write together with that reply.
+#[test]
+fn a_returned_write_does_not_start_after_the_death_of_a_follower() {
+    catches(Mutant::StartAfterOutage, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        let node: NodeId = stage.outsider;
+        stage.cluster.ask(node, "SETRANGE $ 20000 x");
+        stage.cluster.crash(stage.follower);
+        stage.cluster.send(node, "APPEND $ x");
+        give_up(&mut stage, node, &["GET $; SET $ old".to_owned()]);
+        stage.cluster.pass(9 * SECOND_US);
+        stage.cluster.ask(node, "STRLEN $") == ":20002"
+    });
+}
+
+/// The primary of the source holds its vote back, and the destination may not be locked yet.
+#[test]
+fn a_copy_does_not_overwrite_a_later_write_after_the_death_of_a_follower() {
+    catches(Mutant::StartAfterOutage, |seed, mutation| {
+        let mut stage = Stage::new(seed, mutation);
+        let (healthy, node) = (keys_beside(&stage, stage.follower), stage.outsider);
+        let table = stage.cluster.agreed().unwrap();
+        let hindered =
+            table.partition_ids().filter(|id| follower_in(&table.partitions[id.index()]) == stage.follower);
+        let sources: Vec<String> = hindered.map(|id| stage.cluster.key_in(id, "source")).collect();
+        let pairs = sources
+            .iter()
+            .flat_map(|a| healthy.iter().map(move |b| (format!("{{{a}}}{b}"), format!("{{{b}}}{a}"))));
+        let pairs: Vec<(String, String)> = pairs.collect();
+        for (from, _) in &pairs {
+            stage.cluster.ask(node, &format!("SET {from} old"));
+        }
+        stage.cluster.crash(stage.follower);
+        let copies: Vec<String> =
+            pairs.iter().map(|(from, to)| format!("COPY {from} {to} REPLACE")).collect();
+        give_up(&mut stage, node, &copies);
+        stage.cluster.pass(TIMEOUT_US);
+        for (_, to) in &pairs {
+            stage.cluster.send(node, &format!("SET {to} new"));
+        }
+        stage.cluster.pass(9 * SECOND_US);
+        pairs.iter().all(|(_, to)| stage.cluster.ask(node, &format!("GET {to}")) == "$3 new")
+    });
+}
+
+#[test]
+fn sending_and_closing_works_beside_a_lock_that_a_failure_has_held_up() {
+    let mut stage = Stage::new(1, Mutation::default());
+    let healthy: Vec<String> = keys_beside(&stage, stage.primary);
+    stage.kill_primary();
+    for key in &healthy {
+        stage.cluster.send(stage.outsider, &format!("MULTI; DEL {key}; INCR $; EXEC"));
+    }
+    stage.cluster.pass(20 * HOP_US);
+    for key in &healthy {
+        let node: NodeId = stage.cluster.primary_of(key);
+        let other: NodeId = if node == stage.outsider { stage.follower } else { stage.outsider };
+        stage.cluster.send(other, &format!("SET {key} 1"));
+    }
+    stage.cluster.pass(SECOND_US);
+    let keys: Vec<String> = healthy.iter().map(|key| format!("{{{key}}}other")).collect();
+    for key in &keys {
+        let node: NodeId = stage.cluster.primary_of(key);
+        let client: ConnectionId = stage.cluster.send(node, &format!("INCR {key}"));
+        leave(&mut stage, client);
+    }
+    let node: NodeId = stage.outsider;
+    assert_eq!(written(&mut stage, node, &keys), format!(":{}", keys.len()));
+}
+
+#[test]
+fn sending_and_closing_works_behind_a_slow_command_during_the_failover_of_other_partitions() {
+    let mut stage = Stage::new(1, Mutation::default());
+    let (healthy, node) = (keys_beside(&stage, stage.primary), stage.outsider);
+    let keys: Vec<String> = (0..3).map(|at| format!("{{{}}}later{at}", healthy[at % 2])).collect();
+    stage.kill_primary();
+    stage.cluster.pass(SECOND_US);
+    stage.cluster.ask(node, &format!("INCR {}", healthy[0]));
+    stage.cluster.pause(stage.follower, 400_000);
+    let commands =
+        format!("INCR {}; MULTI; INCR {}; INCR {}; EXEC; INCR {}", healthy[0], keys[0], keys[1], keys[2]);
+    let client: ConnectionId = stage.cluster.send(node, &commands);
+    leave(&mut stage, client);
+    assert_eq!(written(&mut stage, node, &keys), ":3");
 }
 
 /// Sends writes that wait for earlier commands and for each other's locks, and leaves at once.

@@ -123,9 +123,15 @@ pub(super) fn check_watched_key(user: &User, key: &[u8]) -> Result<(), Denial> {
     if is_allowed { Ok(()) } else { Err(Denial::new(Lack::Key, key)) }
 }
 
+/// Whether every user may run a command. Libraries ask for the notices of a stall by themselves, and ignore a denial.
+pub fn needs_no_permission(spec: &CommandSpec) -> bool {
+    spec.flags.has(Flags::NO_AUTH)
+        || matches!(spec.route, Route::Session(SessionOp::ClientMaintNotifications))
+}
+
 /// Checks a command without the commands that it may contain.
 pub fn check_outer(user: &User, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), Denial> {
-    if spec.flags.has(Flags::NO_AUTH) {
+    if needs_no_permission(spec) {
         return Ok(());
     }
     let categories = categories_of(spec);

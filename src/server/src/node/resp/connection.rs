@@ -9,7 +9,8 @@ use crate::node::requests::Requests;
 use bytes::BufMut;
 use ringdove_core::pubsub::Registry;
 use ringdove_core::resp::{DecoderLimits, LARGE_BYTES_MIN, ProtocolError};
-use ringdove_session::life::{Action, Driver, Ending, Event, Life, Socket};
+use ringdove_session::life::{Action, Driver, Ending, Event, Life, STALL_US, Socket};
+use ringdove_session::sentinel::Condition;
 use ringdove_session::{Connection, ConnectionId, ConnectionLimits, Host, OpId};
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -21,7 +22,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, sleep};
 
 /// Minimum buffer space for one read.
 const READ_BYTES_MIN: usize = 16 << 10;
@@ -68,8 +69,9 @@ impl Driver for Facts<'_> {
         self.is_input_exhausted
     }
 
-    fn keeps_refused_clients(&self) -> bool {
-        self.server.keeps_refused_clients
+    fn sends_clients_away(&self) -> bool {
+        !self.server.keeps_refused_clients
+            && self.server.core.inspect(|engine, _| self.server.condition(engine) == Condition::CutOff)
     }
 }
 
@@ -208,6 +210,7 @@ impl RespThread {
         until_us: Option<u64>,
     ) -> std::io::Result<Event> {
         let mut woken = pin!(client.sink.wake.notified());
+        let mut stall: Option<Pin<Box<Sleep>>> = None;
         let event = poll_fn(|context| {
             // Check for input first. Replies can't starve, because they are also processed after every read.
             let has_left: bool = match socket {
@@ -220,7 +223,14 @@ impl RespThread {
                     Poll::Pending => false,
                 },
                 Socket::ReadAhead => read.read_ahead(context),
-                Socket::Watch => read.watch_for_end(context, client.connection.borrow().is_slowed()),
+                Socket::Watch if client.connection.borrow().is_slowed() => read.watch_for_end(context, true),
+                // The commands of a client that times out must be cancelled, also if a long pipeline follows them.
+                Socket::Watch if read.hides_end() => {
+                    let stall = stall.get_or_insert_with(|| Box::pin(sleep(Duration::from_micros(STALL_US))));
+                    read.watch_for_end(context, false)
+                        || (stall.as_mut().poll(context).is_ready() && read.search_for_end(context))
+                }
+                Socket::Watch => read.watch_for_end(context, false),
                 Socket::Ignore => false,
             };
             if has_left {

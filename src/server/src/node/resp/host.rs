@@ -284,8 +284,10 @@ impl NodeInfo for RespHost<'_> {
         self.front.announces_replicas
     }
 
-    fn keeps_refused_clients(&self) -> bool {
+    fn keeps_role(&self) -> bool {
+        // The commands that have waited for the node's start run shortly before the node serves.
         self.front.keeps_refused_clients
+            || (!self.front.has_served.load(Relaxed) && self.access.engine().view().is_about_to_serve())
     }
 
     fn condition(&self) -> Condition {

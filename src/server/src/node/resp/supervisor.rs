@@ -67,6 +67,7 @@ impl RespServer {
         } else if self.is_stopping.load(Relaxed) || engine.is_leaving() {
             Condition::Stopping
         } else {
+            self.has_served.store(true, Relaxed);
             Condition::Serving
         }
     }

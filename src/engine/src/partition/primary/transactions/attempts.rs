@@ -19,7 +19,7 @@ use crate::partition::primary::replies::deliver;
 use crate::partition::primary::{Asked, Context, Executed, Primary};
 use crate::waiting::{Gone, Parked, ReplyTo, StepId, WaitReason};
 use ringdove_commands::command::CommandError;
-use ringdove_commands::command::distributed::{Executor, Form, Plan, Request, too_large};
+use ringdove_commands::command::distributed::{Executor, Form, Fragment, Plan, Request, too_large};
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::dedup::RequestTag;
@@ -210,9 +210,9 @@ impl Coordinator {
         Some(self.attempts.get(id)?.client.reply_to)
     }
 
-    /// The clients of the undecided transactions.
-    pub(crate) fn clients(&self) -> impl Iterator<Item = ReplyTo> {
-        self.attempts.values().map(|attempt| attempt.client.reply_to)
+    /// The client's operation and the fragments of each undecided transaction.
+    pub(crate) fn undecided(&self) -> impl Iterator<Item = (&Parked, &[Fragment])> {
+        self.attempts.values().map(|attempt| (&attempt.client, &attempt.plan.fragments[..]))
     }
 
     fn begin(
