@@ -81,7 +81,7 @@ fn a_long_pipeline_that_was_given_up_does_not_start_after_a_failover() {
     // The node may reset the connection, because it leaves commands unread.
     let _end = stream.read_to_end(&mut Vec::new());
     let mut audit = cluster.connect(1);
-    let count = eventually("the failover ends", HEAL_DEADLINE, || {
+    let (count, _) = eventually("the failover ends", HEAL_DEADLINE, || {
         match audit.words("EXISTS list 0 1 2 3").unwrap() {
             Reply::Integer(count) => Ok(count),
             other => Err(format!("{other:?}")),

@@ -18,7 +18,8 @@ use crate::waiting::{Gone, Parked, ReplyTo, StepId, WaitReason};
 use ringdove_commands::command::distributed::Fragment;
 use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
-use ringdove_session::life::STALL_US;
+use ringdove_core::table::MemberStatus;
+use ringdove_session::life::{CLOSE_US, STALL_US};
 use std::collections::BTreeSet;
 
 /// An operation that is answered within this time causes no report.
@@ -50,44 +51,45 @@ pub(super) fn note_outages(node: &mut Node, lanes: &Lanes, unserved: &[(Partitio
     let Node { cx, ops, contact, .. } = node;
     let (table, now_us) = (&cx.view.table, cx.view.now.mono_us);
     let departures: &mut Departures = &mut ops.router.departures;
-    // A client may leave between this check and the end of the outage.
-    let until_us: u64 = now_us + SLOW_TICK_US;
     if !contact.reaches_all(cx) || table.live_members().any(|member| is_silent(cx, member.node)) {
         departures.failure_us = now_us;
         let has_failed = |node: NodeId| !contact.is_reached(cx, node) || is_silent(cx, node);
         for (id, held) in table.partition_ids().zip(&table.partitions) {
             if has_failed(held.primary) {
-                departures.note_outage(id, until_us);
+                departures.note_outage(id, now_us);
             } else if held.isr.iter().any(|&replica| has_failed(replica)) {
-                departures.note_stall(id, until_us);
+                departures.note_stall(id, now_us);
             }
         }
     }
+    // Replicas are also missing while a growing cluster builds them, which is like a handover.
+    let has_lost_replicas: bool = departures.was_hindered_since(now_us.saturating_sub(3 * SLOW_TICK_US))
+        || table.members.values().any(|member| member.status == MemberStatus::Down);
     // Only the primary refuses writes for a lack of replicas, but later writes wait at their clients' nodes.
-    if !departures.is_empty() {
+    if has_lost_replicas {
         let needed: usize = table.replicas_needed();
         let all = table.partition_ids().zip(&table.partitions);
-        all.filter(|(_, held)| held.isr.len() < needed)
-            .for_each(|(id, _)| departures.note_stall(id, until_us));
+        all.filter(|(_, held)| (1..needed).contains(&held.isr.len()))
+            .for_each(|(id, _)| departures.note_stall(id, now_us));
     }
     let failure_us: u64 = departures.failure_us;
     let has_stalled = |since_us: u64| since_us + STALL_US <= failure_us;
     for &(id, reason, lasted_us) in unserved {
         let since_us: u64 = now_us.saturating_sub(lasted_us);
         let is_outage: bool = match reason {
-            WaitReason::NoReplicas => true,
+            WaitReason::NoReplicas => has_lost_replicas || lasted_us >= CLOSE_US,
             WaitReason::Handover => has_stalled(since_us),
             // A new primary begins its work when the failure has just ended.
             _ => since_us <= failure_us + 2 * SLOW_TICK_US,
         };
         if is_outage {
-            departures.note_outage(id, until_us);
+            departures.note_outage(id, now_us);
         }
     }
     for id in ops.waiting.partitions().filter(|&id| ops.waiting.is_contended(id)) {
         let locks = lanes.get(id.index()).and_then(Partition::lock_figures);
         if locks.is_some_and(|locks| has_stalled(locks.oldest_since_us)) {
-            departures.note_stall(id, until_us);
+            departures.note_stall(id, now_us);
         }
     }
 }

@@ -18,6 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// On average, the search for finished connections visits at most this many operations in a slow tick.
 const VISITS_PER_TICK: usize = 4_096;
+/// An outage may continue for this long after the slow tick that has last found it.
+const UNSEEN_US: u64 = 100_000;
 
 #[derive(Debug, Default)]
 struct Departure {
@@ -45,10 +47,12 @@ pub(crate) struct Departures {
     all: BTreeMap<u64, Departure>,
     /// When other nodes have reported the departures for the operations that they have forwarded.
     reported_us: BTreeMap<(NodeId, u64), u64>,
-    /// The end of each partition's latest outage.
-    outages_until_us: BTreeMap<PartitionId, u64>,
-    /// The end of each partition's latest stall.
-    stalls_until_us: BTreeMap<PartitionId, u64>,
+    /// When an outage of each partition was last found.
+    outages_us: BTreeMap<PartitionId, u64>,
+    /// When a stall of each partition was last found.
+    stalls_us: BTreeMap<PartitionId, u64>,
+    /// The latest of those times.
+    hindered_us: Option<u64>,
     /// When this node has last found that a member does not answer.
     pub failure_us: u64,
     /// Whether a requester has gone since the receivers of forwarded operations were last told.
@@ -76,19 +80,26 @@ impl Departures {
         self.has_news = true;
     }
 
-    /// Notes that a partition counts as unavailable until this time.
-    pub fn note_outage(&mut self, partition: PartitionId, until_us: u64) {
-        self.outages_until_us.insert(partition, until_us);
+    /// Notes that a partition is unavailable.
+    pub fn note_outage(&mut self, partition: PartitionId, now_us: u64) {
+        self.outages_us.insert(partition, now_us);
+        self.hindered_us = Some(now_us);
     }
 
-    /// Notes that a partition counts as stalled until this time.
-    pub fn note_stall(&mut self, partition: PartitionId, until_us: u64) {
-        self.stalls_until_us.insert(partition, until_us);
+    /// Notes that a partition is stalled.
+    pub fn note_stall(&mut self, partition: PartitionId, now_us: u64) {
+        self.stalls_us.insert(partition, now_us);
+        self.hindered_us = Some(now_us);
     }
 
-    /// The end of the latest outage or stall of a partition, or 0.
+    /// When an outage or a stall of a partition was last found, or 0.
     pub fn hindered_until_us(&self, partition: PartitionId) -> u64 {
-        self.outages_until_us.get(&partition).max(self.stalls_until_us.get(&partition)).map_or(0, |&us| us)
+        self.outages_us.get(&partition).max(self.stalls_us.get(&partition)).map_or(0, |&us| us)
+    }
+
+    /// Whether any partition has had an outage or a stall since this time.
+    pub fn was_hindered_since(&self, since_us: u64) -> bool {
+        self.hindered_us >= Some(since_us)
     }
 
     /// Notes that a connection has been closed. `has_pending` is false if no operation waits at the node, apart from the transactions
@@ -116,9 +127,8 @@ impl Departures {
     /// Whether a partition has been unavailable since this requester has gone, for an operation that has waited `since_us`.
     pub fn has_left_before_outage(&self, requester: ReplyTo, partition: PartitionId, since_us: u64) -> bool {
         let Some(left_us) = self.left_us(requester) else { return false };
-        let stall_us =
-            self.stalls_until_us.get(&partition).filter(|&&until_us| since_us + STALL_US <= until_us);
-        self.outages_until_us.get(&partition).max(stall_us).is_some_and(|&until_us| left_us <= until_us)
+        let stall_us = self.stalls_us.get(&partition).filter(|&&found_us| since_us + STALL_US <= found_us);
+        self.outages_us.get(&partition).max(stall_us).is_some_and(|&found_us| left_us <= found_us + UNSEEN_US)
     }
 
     /// Decides whether an operation that has waited is dropped. That is so if it `is_late` and its client has gone, or if an earlier

@@ -47,6 +47,7 @@ impl Connection {
         let has_work: bool = self.is_waiting() || self.has_input();
         let has_waited: bool = self.pipeline.tentative.is_draining();
         self.pipeline.tentative.depart(self.pipeline.first_pending());
+        self.pipeline.tentative.left_us.get_or_insert(host.now().mono_us);
         if has_waited {
             self.process(host);
         }

@@ -24,17 +24,14 @@ fn full_length(reply: &[u8]) -> usize {
 
 /// Whether a failure has held up the operation of `pending[at]` that has just ended with `outcome`.
 #[cold]
-fn is_held_up(pipeline: &mut Pipeline, at: usize, outcome: OpOutcome, backend: &mut impl Backend) -> bool {
+fn is_held_up(pipeline: &Pipeline, at: usize, outcome: OpOutcome, backend: &mut impl Backend) -> bool {
     // A command that waits at several keys cancels some of its own operations.
     let has_failed: bool = outcome != OpOutcome::Answered && pipeline.blocked().is_none();
     let Some(&Pending { scope, ref timing, .. }) = pipeline.pending.get(at) else { return false };
-    let mut since_us: u64 = timing.begun_us;
-    match scope {
-        Scope::One(_) => pipeline.tentative.replied_us = backend.mono_us(),
-        // Such a command may have waited for the earlier ones.
-        Scope::Several => since_us = since_us.max(pipeline.tentative.replied_us),
-    }
-    (has_failed || since_us + STALL_US <= backend.hindered_until_us(scope))
+    // The failure may concern none of the partitions of such a command, so it only counts if the client seems to have timed out.
+    let may_count: bool =
+        scope != Scope::Several || pipeline.tentative.left_us >= Some(timing.begun_us + STALL_US);
+    (has_failed || (may_count && timing.begun_us + STALL_US <= backend.hindered_until_us(scope)))
         && !backend.mutation().is(Mutant::StartAfterOutage)
 }
 

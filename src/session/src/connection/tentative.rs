@@ -65,8 +65,8 @@ pub(super) struct TentativeReads {
     /// The number of the read that was repeated last.
     repeated: Option<u64>,
     departure: Departure,
-    /// When a command of one partition has last replied since the client's departure.
-    pub replied_us: u64,
+    /// When the node has noticed the departure.
+    pub left_us: Option<u64>,
 }
 
 impl TentativeReads {

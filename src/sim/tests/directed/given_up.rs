@@ -5,7 +5,8 @@ use crate::repeats::{HOP_US, Stage};
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
-use ringdove_sim::testing::{SECOND_US, follower_in, seeds};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_sim::testing::{Fixture, SECOND_US, follower_in, formed, node_spec, seeds};
 
 const TIMEOUT_US: u64 = 300_000;
 
@@ -132,14 +133,20 @@ fn the_commands_behind_a_write_that_a_failure_has_held_up_do_not_start() {
 fn a_transaction_does_not_overwrite_a_later_write_after_a_short_pause() {
     catches(Mutant::StartAfterOutage, |seed, mutation| {
         let mut stage = Stage::new(seed, mutation);
-        let (healthy, node) = (keys_beside(&stage, stage.primary), stage.outsider);
-        let paused: Vec<String> = keys_at(&stage, stage.primary);
+        let (victim, node) = (stage.primary, stage.outsider);
+        let (healthy, paused) = (keys_beside(&stage, victim), keys_at(&stage, victim));
         let pairs = healthy
             .iter()
             .flat_map(|a| paused.iter().map(move |b| (format!("{{{a}}}{b}"), format!("{{{b}}}{a}"))));
-        let (keys, commands): (Vec<String>, Vec<String>) =
-            pairs.map(|(a, b)| (a.clone(), format!("MULTI; SET {a} old; SET {b} old; EXEC"))).unzip();
-        stage.cluster.pause(stage.primary, 1_200_000);
+        // The order of the keys chooses the coordinator.
+        let in_both_orders = |(a, b): (String, String)| {
+            [
+                (format!("{a}1"), format!("MULTI; SET {a}1 old; SET {b}1 old; EXEC")),
+                (format!("{a}2"), format!("MULTI; SET {b}2 old; SET {a}2 old; EXEC")),
+            ]
+        };
+        let (keys, commands): (Vec<String>, Vec<String>) = pairs.flat_map(in_both_orders).unzip();
+        stage.cluster.pause(victim, 1_200_000);
         give_up(&mut stage, node, &commands);
         for key in &keys {
             stage.cluster.send(node, &format!("SET {key} new"));
@@ -283,5 +290,27 @@ fn sending_and_closing_works_on_healthy_partitions_during_a_failover() {
         let (nodes, healthy) = ([stage.follower, stage.outsider], keys_beside(&stage, stage.primary));
         stage.kill_primary();
         send_and_close(&mut stage, nodes, [&healthy[0], &healthy[1]], 200);
+    }
+}
+
+/// The partitions lack a replica from the admission of the second node until their first snapshots have arrived.
+#[test]
+fn sending_and_closing_works_while_a_second_node_joins() {
+    for seed in seeds(0..8) {
+        let settings =
+            ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
+        let (cluster, nodes) = formed(seed, settings, 1);
+        let mut cluster = Fixture::new(cluster).polling(5 * HOP_US, 12 * SECOND_US);
+        cluster.write_keys(nodes[0], 500);
+        cluster.set_snapshot_rate(50_000);
+        cluster.start_on(node_spec(1));
+        for round in 0..600 {
+            let client: ConnectionId = cluster.send(nodes[0], &format!("SET sent:{round} 1"));
+            cluster.connections.end_input(&mut cluster.cluster, client);
+            cluster.pass(5 * HOP_US);
+        }
+        cluster.settle(60 * SECOND_US);
+        let keys: String = (0..600).map(|round| format!(" sent:{round}")).collect();
+        assert_eq!(cluster.ask(nodes[0], &format!("EXISTS{keys}")), ":600", "seed {seed}");
     }
 }
