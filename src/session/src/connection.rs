@@ -116,6 +116,8 @@ pub struct Connection {
     large: Option<LargeInput>,
     /// The minimum number of bytes that are missing from the command at the front of `input`.
     needed: usize,
+    /// Whether a limit has kept the complete command at the front of `input` from beginning.
+    has_backlog: bool,
     /// Skips the rest of a command that exceeds a limit.
     excess: Option<Box<Excess>>,
     protocol_error: Option<ProtocolError>,
@@ -137,6 +139,7 @@ impl Connection {
             input: Vec::new(),
             large: None,
             needed: 0,
+            has_backlog: false,
             excess: None,
             protocol_error: None,
             pipeline: Pipeline {
@@ -247,9 +250,9 @@ impl Connection {
     }
 
     /// Whether to read more input. If not, the driver leaves the input in the socket, which applies backpressure to the
-    /// client.
+    /// client. The commands that have been read begin first, or the input would grow with each short turn that the budget grants.
     pub fn wants_input(&self) -> bool {
-        self.pipeline.may_begin() && self.pipeline.split.is_none()
+        self.pipeline.may_begin() && self.pipeline.split.is_none() && !self.has_backlog
     }
 
     /// The encoded replies in order, without their large values. While the buffer is empty, the driver may use its

@@ -97,3 +97,17 @@ fn split_transactions_take_turns() {
     let expected = format!("+OK {}*10 {}+PONG", "+QUEUED ".repeat(10), "+OK ".repeat(10));
     assert_eq!(finish(&mut node, &mut connection), (expected, 4));
 }
+
+#[test]
+fn a_grant_of_the_budget_serves_the_commands_that_have_been_read_before_more_are_read() {
+    let mut node = TestNode::new(1);
+    let mut connection = node.connect();
+    node.deferring = true;
+    connection.meter().offer(0);
+    connection.receive(&command(&[b"SET", b"k", b"v"]).repeat(40), &mut node);
+    assert!(connection.is_slowed());
+    connection.meter().offer(1 << 20);
+    assert!(!connection.is_slowed() && !connection.wants_input());
+    connection.process(&mut node);
+    assert!(!connection.has_input() && connection.wants_input());
+}

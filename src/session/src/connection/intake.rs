@@ -98,6 +98,7 @@ impl Connection {
     /// Decodes and begins the batch of commands at this offset of the input, and deals with whatever has ended the batch.
     #[inline(always)]
     fn begin_next(&mut self, at: usize, host: &mut impl Host) -> Step {
+        self.has_backlog = false;
         let Connection { decoder, input, pipeline, .. } = self;
         let input: &[u8] = &input[at..];
         let trust = if pipeline.session.is_authenticated() {
@@ -147,6 +148,7 @@ impl Connection {
         if is_cut_short {
             // The rest is decoded again when the limits allow it.
             decoder.rewind();
+            self.has_backlog = true;
             return Step::Break(consumed);
         }
         drop(batch);
@@ -158,7 +160,10 @@ impl Connection {
                     Step::Continue(consumed)
                 }
                 true => Step::Continue(consumed + length),
-                false => Step::Break(consumed),
+                false => {
+                    self.has_backlog = true;
+                    Step::Break(consumed)
+                }
             },
             Stop::Incomplete(missing) => {
                 self.await_rest(at + consumed, missing, trust, host.table());
