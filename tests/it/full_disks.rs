@@ -79,8 +79,13 @@ pub fn connect(node: &Process) -> Resp {
 
 /// Writes new keys with this value until one is refused. Returns how many were written.
 fn write_until_refused(client: &mut Resp, value: &str) -> usize {
+    continue_until_refused(client, value, 0)
+}
+
+/// Like [`write_until_refused`], after `count` keys have been written.
+fn continue_until_refused(client: &mut Resp, value: &str, count: usize) -> usize {
     let mut results =
-        (0..400 * MIB / value.len()).map(|key| (key, run(client, &["SET", &format!("new{key}"), value])));
+        (count..400 * MIB / value.len()).map(|key| (key, run(client, &["SET", &format!("new{key}"), value])));
     let (written, refusal) = results.find_map(|(key, result)| Some((key, result.err()?))).expect("a refusal");
     assert!(refusal.starts_with("MISCONF"), "after {written}: {refusal}");
     written
@@ -258,8 +263,12 @@ fn deleting_a_part_of_the_keys_frees_a_full_disk_also_after_a_restart() {
     let Some(disk) = Disk::new(200) else { return };
     let mut node = serve(&disk.data(), &[]);
     let value = "x".repeat(100_000);
-    let written = write_until_refused(&mut connect(&node), &value);
-    assert!(written * value.len() > 100 * MIB, "only {written} keys fit");
+    let (mut client, mut written) = (connect(&node), 0);
+    // A node also refuses writes while the space that compaction has freed is not yet available.
+    eventually("more than 100 MiB fit", DEADLINE, || {
+        written = continue_until_refused(&mut client, &value, written);
+        (written * value.len() > 100 * MIB).then_some(()).ok_or(format!("only {written} keys fit"))
+    });
     node.kill();
     let node = serve(&disk.data(), &[]);
     let mut client = connect(&node);
