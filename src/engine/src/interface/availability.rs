@@ -21,14 +21,11 @@ impl Engine {
         };
         // `obstacle` depends on the lanes' view of the node.
         self.update_lanes();
-        let unserved = checked.iter().filter_map(|&id| Some((id, self.obstacle(id)?, 0)));
-        let mut unserved: Vec<(PartitionId, WaitReason, u64)> = unserved.collect();
-        let kinds = unserved.iter().map(|&(id, reason, _)| (id, reason.unavailable()));
+        let unserved = checked.iter().filter_map(|&id| Some((id, self.obstacle(id)?)));
+        let unserved: Vec<(PartitionId, WaitReason)> = unserved.collect();
+        let kinds = unserved.iter().map(|&(id, reason)| (id, reason.unavailable()));
         self.outages.update(self.node.cx.view.now.mono_us, kinds);
-        for (id, reason, lasted_us) in &mut unserved {
-            *lasted_us = self.outages.lasted_us(*id, reason.unavailable());
-        }
-        super::departures::note_outages(&mut self.node, &self.lanes, &unserved);
+        super::departures::note_outages(self, &unserved);
         for id in checked {
             let gives_up = self.lasting_outage(id) == Some(WaitReason::NoPrimary);
             if let Some((partition, _)) = self.enter(id) {

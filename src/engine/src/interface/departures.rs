@@ -45,10 +45,9 @@ fn is_silent(cx: &Context, node: NodeId) -> bool {
         && cx.peers.is_silent(node, cx.view.now.mono_us, 2 * cx.view.config.peers.heartbeat_us)
 }
 
-/// Records the partitions that a failure makes unavailable. `unserved` lists the partitions that this node cannot serve, each with the
-/// reason and the time for which it has not been served.
-pub(super) fn note_outages(node: &mut Node, lanes: &Lanes, unserved: &[(PartitionId, WaitReason, u64)]) {
-    let Node { cx, ops, contact, .. } = node;
+/// Records the partitions that a failure makes unavailable. `unserved` lists the partitions that this node cannot serve, with the reasons.
+pub(super) fn note_outages(engine: &mut Engine, unserved: &[(PartitionId, WaitReason)]) {
+    let Engine { node: Node { cx, ops, contact, .. }, lanes, outages, .. } = engine;
     let (table, now_us) = (&cx.view.table, cx.view.now.mono_us);
     let departures: &mut Departures = &mut ops.router.departures;
     if !contact.reaches_all(cx) || table.live_members().any(|member| is_silent(cx, member.node)) {
@@ -74,7 +73,8 @@ pub(super) fn note_outages(node: &mut Node, lanes: &Lanes, unserved: &[(Partitio
     }
     let failure_us: u64 = departures.failure_us;
     let has_stalled = |since_us: u64| since_us + STALL_US <= failure_us;
-    for &(id, reason, lasted_us) in unserved {
+    for &(id, reason) in unserved {
+        let lasted_us: u64 = outages.lasted_us(id, reason.unavailable());
         let since_us: u64 = now_us.saturating_sub(lasted_us);
         let is_outage: bool = match reason {
             WaitReason::NoReplicas => has_lost_replicas || lasted_us >= CLOSE_US,

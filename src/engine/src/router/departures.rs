@@ -3,7 +3,7 @@
 //! Such a client may have sent its writes again through another connection, and may have continued with later writes.
 //!
 //! **Invariant:** once its client has gone, an operation is not repeated if it may have run, and does not start after an outage of its
-//! partition. The waiting operations that follow it on its connection are dropped with it, because they may depend on it.
+//! partition. The later waiting operations of the same connection are dropped too, because they may depend on the dropped operation.
 //!
 //! In a *stall*, a failure holds up only some operations of a partition, such as those that need a lock or a follower's acknowledgement.
 //! A stall counts as an outage for the operations that have waited for [`STALL_US`] during that stall.

@@ -12,7 +12,7 @@ use ringdove_commands::command::{CommandSpec, wait_ms};
 use ringdove_core::resp::{Proto, ReplyWriter};
 
 /// How long a client waits for its next reply before it is told to keep waiting.
-const STALL_US: u64 = 200_000;
+const NOTICE_AFTER_US: u64 = 200_000;
 /// A notice is withdrawn after this time. The relaxed timeout of the libraries is 10 s, and replaces a longer one in some of them.
 const NOTICE_S: u64 = 9;
 /// A client whose blocking command may wait for this long has a timeout that outlasts a failover.
@@ -70,7 +70,7 @@ impl Stalls {
         let before: usize = output.len();
         self.wait = match self.wait {
             Wait::None | Wait::Unannounced { .. } if !may_announce => Wait::None,
-            Wait::None => Wait::Unannounced { until_us: now_us + STALL_US },
+            Wait::None => Wait::Unannounced { until_us: now_us + NOTICE_AFTER_US },
             Wait::Unannounced { until_us } if now_us >= until_us => {
                 self.count += 1;
                 self.write(b"FAILING_OVER", Some(NOTICE_S), output);

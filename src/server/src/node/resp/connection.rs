@@ -471,7 +471,7 @@ impl RespThread {
         if let Some(closed) = self.server.counters.refused.note(self.server.core.now().mono_us) {
             tracing::warn!(
                 closed,
-                "this node reaches no majority: it closes the Redis connections whose commands it refuses, so that their \
+                "this node reaches no majority, and closes the Redis connections whose commands it refuses, so that the \
                  clients use another node. See `ringdove status`"
             );
         }
