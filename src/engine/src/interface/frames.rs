@@ -8,7 +8,7 @@ use crate::peers::Received;
 use arrayvec::ArrayVec;
 use bytes::Bytes;
 use ringdove_core::frame::Class;
-use ringdove_core::ids::{Incarnation, NodeId};
+use ringdove_core::ids::{Incarnation, NodeId, TableVersion};
 use ringdove_core::time::Now;
 
 /// The maximum number of messages that are decoded before the first of them is handled.
@@ -18,7 +18,15 @@ impl Engine {
     /// Handles a frame from a peer. Malformed frames, and most messages from another incarnation (cluster identity),
     /// are counted and dropped.
     pub fn frame(&mut self, now: Now, from: NodeId, frame: &Bytes) {
-        self.routine_input(now, |engine| engine.take_frame(now, from, frame));
+        self.routine_input(now, |engine| {
+            let known: TableVersion = engine.node.cx.peers.version_of(from);
+            engine.take_frame(now, from, frame);
+            if engine.node.cx.peers.version_of(from) > known {
+                // Primaries wait for new followers and former readers to show a table, and operations wait for new primaries.
+                engine.node.tick_parked();
+                engine.lanes().lanes_mut().for_each(|lane| lane.tick_partitions());
+            }
+        });
     }
 
     /// Handles the arrival of a part of a frame. Drivers call this at most every

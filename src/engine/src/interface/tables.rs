@@ -158,6 +158,7 @@ impl Engine {
         if self.node.activate_table(&before, table.clone()) {
             self.live_members_changed();
         }
+        self.node.cx.show_table(before.version);
         if renumbers_maps(&before, &table) {
             self.refuse_operations_of(&before);
         }

@@ -59,8 +59,8 @@ impl Lanes {
 impl Lane {
     /// Runs the timers of the partitions that need it, and frees some memory of discarded replicas.
     pub fn tick(&mut self) {
-        let Lane { partitions, state, .. } = self;
-        let (lanes, now_us) = (state.view.config.lanes, state.view.now.mono_us);
+        let state: &mut LaneState = &mut self.state;
+        let now_us: u64 = state.view.now.mono_us;
         if now_us > state.ticked_us + PAUSE_US {
             state.runs_since_us = now_us;
         }
@@ -69,8 +69,17 @@ impl Lane {
         state.is_flush_promised = false;
         state.uses.send(&mut state.outbox);
         state.tick_held_reads();
+        self.tick_partitions();
+        for _ in 0..FREED_STEPS {
+            self.free_some();
+        }
+    }
+
+    /// Lets each partition that waits for a time or for another node check whether it can continue.
+    pub(crate) fn tick_partitions(&mut self) {
+        let Lane { partitions, state, .. } = self;
         for id in state.needs_tick.take() {
-            let partition = &mut partitions[id.index() / lanes];
+            let partition = &mut partitions[id.index() / state.view.config.lanes];
             partition.tick_primary(state);
             partition.tick_delta_sender(state);
             if partition.wants_tick() {
@@ -78,9 +87,6 @@ impl Lane {
             }
         }
         state.schedule_notifications();
-        for _ in 0..FREED_STEPS {
-            self.free_some();
-        }
     }
 
     /// Frees a little memory of deleted collections, discarded replicas or range deletes. Returns false if there

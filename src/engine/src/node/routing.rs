@@ -296,10 +296,13 @@ impl Operations {
             cx.stats.refused.unasked += 1;
             return;
         };
-        if let ForwardOutcome::Stale(version) = outcome
-            && version > cx.view.table.version
-        {
-            cx.queues.pull_table(from);
+        match outcome {
+            ForwardOutcome::Stale(version) if version > cx.view.table.version => cx.queues.pull_table(from),
+            // The operation is sent again once an answer shows that the table has arrived.
+            ForwardOutcome::Stale(version) if version != NO_LINK && version < cx.view.table.version => {
+                cx.peers.send_heartbeat_now(from)
+            }
+            _ => {}
         }
         let reply_to: ReplyTo = forwarded.reply_to;
         let ReplyTo::Local(request_id) = reply_to else {
@@ -347,21 +350,22 @@ impl Operations {
             ForwardOutcome::Stale(_) if forwarded.is_cancelled => {
                 self.refuse_forwarded(cx, &forwarded, WaitReason::Cancelled)
             }
-            ForwardOutcome::Stale(_) => {
+            ForwardOutcome::Stale(version) => {
                 let Forwarded { op, sent_us, deadline_us, primary, ticket, .. } = forwarded;
                 let id = op.encoded().partition();
                 let moved = cx.view.table.assignment(id).is_some_and(|owned| owned.primary != primary);
                 let is_swapped = op.encoded().moved_to(&cx.view.table).is_some();
-                // Retry at once if there is another node to ask: the table names a different primary by now, or another
-                // relay may have a link.
-                let has_other_node: bool = moved || has_no_link || is_swapped;
-                if has_other_node {
+                // Retry at once if the answer may differ: the table names a different primary by now, another relay may have a
+                // link, or the primary has shown a later table since.
+                let has_caught_up: bool = from == primary && version < cx.peers.version_of(from);
+                let may_differ: bool = moved || has_no_link || is_swapped || has_caught_up;
+                if may_differ {
                     cx.queues.mark_runnable(id);
                 }
                 cx.stats.parked += 1;
                 let parked = Parked::new(reply_to, op, deadline_us, WaitReason::Rerouting, sent_us);
                 match ticket {
-                    Some(ticket) => self.give_back(ticket, parked, !has_other_node),
+                    Some(ticket) => self.give_back(ticket, parked, !may_differ),
                     None => self.waiting.park(parked),
                 }
             }

@@ -77,6 +77,15 @@ impl Context {
         }
     }
 
+    /// Sends a heartbeat to each peer that was ahead of this node's previous table, whose version is `before`. Such a peer may be
+    /// waiting until this node shows a later table, for example to attach it as a learner.
+    pub(crate) fn show_table(&mut self, before: TableVersion) {
+        let ahead = self.peers.links().map(|(node, _)| node).filter(|&it| self.peers.version_of(it) > before);
+        for node in ahead.collect::<Vec<NodeId>>() {
+            self.peers.send_heartbeat_now(node);
+        }
+    }
+
     /// Applies the changes in `step` to a clone of the current table. Requests the whole table instead if earlier
     /// changes are missing.
     pub(crate) fn apply_table_step(&mut self, from: NodeId, step: TableStep) -> Option<Table> {

@@ -21,7 +21,7 @@
 //! one attachment, the primary may attach the learner several times, for example after a reconnection, and each such
 //! *attempt* has a number. An acknowledgement from an earlier attempt must not count for the replica that is being
 //! built now. A learner accepts `Attach` only once it has the table version that made it a learner, because an earlier
-//! table could still make it drop its data.
+//! table could still make it drop its data. The primary repeats `Attach` as soon as the learner shows its table.
 //!
 //! **A learner attaches at or after the last committed record.** If the primary has committed further records by the
 //! time the learner answers, it begins a new attempt. It holds back commits during that attempt for up to 1 s, so that

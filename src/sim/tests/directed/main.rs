@@ -21,6 +21,7 @@ mod eviction;
 mod eviction_order;
 mod expiring_field;
 mod expiry;
+mod failovers;
 mod flow_control;
 mod forwarding;
 mod given_up;

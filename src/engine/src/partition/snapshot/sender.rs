@@ -12,6 +12,7 @@ use ringdove_core::ids::{Level, NodeId, Sequence, TableVersion};
 use ringdove_core::mutants::Mutant;
 use std::collections::BTreeMap;
 
+/// An unanswered `Attach` is repeated after this time, in case a message was lost.
 const ATTACH_REPEAT_US: u64 = 200_000;
 /// The longest time that commits wait for a learner to attach.
 const COMMITS_HELD_US: u64 = 1_000_000;
@@ -22,6 +23,8 @@ const COMPLETE_REPEAT_US: u64 = 300_000;
 #[derive(Debug, Default)]
 pub struct SnapshotSender {
     attached_us: u64,
+    /// The table that the learner had not shown when `Attach` was last sent. `Attach` is repeated once the learner shows it.
+    lacks_table: Option<TableVersion>,
     /// Commits are held until this time, or until the learner attaches.
     holds_commits_until_us: u64,
     source: Source,
@@ -120,11 +123,13 @@ impl Followers {
 
     /// Asks the learner to attach. Within an attempt the message is repeated unchanged.
     fn attach(&mut self, cx: &mut Context<'_>, index: usize) {
-        let Follower { node, since, attempt, sent: after, ref mut stage, .. } = self[index];
+        let Follower { node, attempt, sent: after, ref mut stage, .. } = self[index];
         let Stage::Attaching(sending) = stage else { return };
-        sending.attached_us = cx.lane.view.now.mono_us;
-        if !cx.lane.peers.has_table(node, since) {
-            // The heartbeat's ack arrives before `Attached`, and reports the learner's table version.
+        let (now_us, version) = (cx.lane.view.now.mono_us, cx.lane.view.table.version);
+        sending.attached_us = now_us;
+        sending.lacks_table = (!cx.lane.peers.has_table(node, version)).then_some(version);
+        if sending.lacks_table.is_some() || cx.lane.peers.lease_until_us(node) <= now_us {
+            // The heartbeat's ack reports the learner's table version, and grants the lease that reads need.
             cx.lane.outbox.send_heartbeat_now(node);
         }
         cx.lane.outbox.send(node, &Message::Attach { partition: cx.id, epoch: cx.epoch, attempt, after });
@@ -137,7 +142,9 @@ impl Followers {
         match stage {
             Stage::InSync => {}
             Stage::Attaching(sending) => {
-                if now_us >= sending.attached_us + ATTACH_REPEAT_US {
+                if sending.lacks_table.is_some_and(|version| cx.lane.peers.has_table(node, version)) {
+                    self.attach(cx, index);
+                } else if now_us >= sending.attached_us + ATTACH_REPEAT_US {
                     self.attach(cx, index);
                     // A learner that has promised a later epoch refuses the probe, and a new epoch follows.
                     self.probe(cx, index);
