@@ -31,6 +31,9 @@ standalone: false
 #   none      the replicas of a partition may share a machine
 zones: machine
 
+# How long a pod may be silent before the others continue without it, from 250ms to 30s. Empty means the default of 1.5s.
+failureTimeout: ""
+
 # The memory limit for entries.
 maxMemory: 1gb
 

@@ -156,6 +156,8 @@ impl Level {
     pub const DEPARTURES: Level = Level(7);
     /// From this level on, a primary replicates the [large](crate::dedup::REPLY_BYTES_MAX) replies to writes with effects.
     pub const LARGE_REPLIES: Level = Level(7);
+    /// Nodes that support this level state their failure timeouts. From this level on, the voters detect failures directly.
+    pub const FAILURE_TIMEOUTS: Level = Level(7);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -27,6 +27,7 @@ pub mod clients;
 mod counters;
 pub mod database;
 pub mod dedup;
+pub mod failure_timeout;
 pub mod flow;
 pub mod forget;
 pub mod frame;

@@ -9,6 +9,10 @@
 /// A bug that can be injected. Each variant describes the wrong behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
+    /// The giver of a lease or a grant takes its length from its own failure timeout, instead of the holder's.
+    GiveOwnLength,
+    /// A node that waits for the leases or grants of unknown nodes assumes that those nodes have its own failure timeout.
+    AssumeOwnTimeout,
     /// A partition that is frozen for a cut keeps committing.
     CommitWhileFrozen,
     /// An observer ignores the transactions that are decided at a cut, but not applied yet.

@@ -1,9 +1,10 @@
 //! Limits and timeouts of one engine.
 
 use crate::journal::buffer::FRAME_BYTES_MAX;
+use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::ids::Level;
 use ringdove_core::limits::BATCH_BYTES_MAX;
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_session::ServerMode;
 use ringdove_store::EvictionPolicy;
 use ringdove_store::record::{self, Limits};
@@ -36,7 +37,7 @@ pub struct EngineConfig {
     /// Records are sent again to a follower that answers but makes no progress for this long.
     pub resend_us: u64,
     /// A follower that lacks records is reported to the controller once it has neither acknowledged nor been receiving any
-    /// for this long.
+    /// for this long. A failure timeout above the default adds its excess.
     pub lag_us_max: u64,
     /// A primary reports a follower as lagging once the link between them has been down for this long. This only
     /// applies while the primary has a link to the controller.
@@ -105,6 +106,11 @@ impl EngineConfig {
     /// The value of `short_steps_max` for a driver that runs jobs: about 10 ms.
     pub const SHORT_STEPS_MAX: u64 = 10_000_000;
 
+    /// The timeout to assume for a node whose leases or grants this node has not recorded.
+    pub fn unknown_timeout(&self) -> FailureTimeout {
+        if self.mutation.is(Mutant::AssumeOwnTimeout) { self.peers.timeout } else { FailureTimeout::DEFAULT }
+    }
+
     /// Maximum bytes of records in one message. The last operation in a message may take it past `group_bytes_max`.
     pub fn records_bytes_max(&self) -> usize {
         self.group_bytes_max + record::OPERATION_RECORDS_BYTES_MAX
@@ -170,15 +176,8 @@ pub struct PeerConfig {
     pub batch_bytes_max: usize,
     /// A batch without an answer for this long counts as lost, if a later one was answered.
     pub batch_timeout_us: u64,
-    /// Length of a read lease.
-    pub lease_us: u64,
-    /// Subtracted from a lease, as clocks run at slightly different rates.
-    pub lease_margin_us: u64,
-    /// The length of a grant, under which a follower answers reads. It is shorter than the detection of a death, so that the
-    /// grants of a dead node delay no write.
-    pub grant_us: u64,
-    /// A peer on which this node depends gets a heartbeat this often.
-    pub heartbeat_us: u64,
+    /// This node's failure timeout, which sets the lengths of its leases and grants, and the time between its heartbeats.
+    pub timeout: FailureTimeout,
     /// In a cluster of up to this many live members, every member sends heartbeats to every other.
     pub small_cluster_max: usize,
     /// A node with this many links is in a *crowd*, and limits its background work.
@@ -186,14 +185,6 @@ pub struct PeerConfig {
     /// The newest level (protocol feature version) that this node supports. Only the simulator sets it, to run an
     /// earlier build.
     pub level_max: Level,
-}
-
-impl PeerConfig {
-    /// For how long its holder uses a grant from a node without lag.
-    #[inline]
-    pub fn held_grant_us(&self) -> u64 {
-        self.grant_us - self.lease_margin_us
-    }
 }
 
 impl Default for PeerConfig {
@@ -204,10 +195,7 @@ impl Default for PeerConfig {
             batches_in_flight_max: 1_024,
             batch_bytes_max: BATCH_BYTES_MAX,
             batch_timeout_us: 1_000_000,
-            lease_us: 1_500_000,
-            lease_margin_us: 50_000,
-            grant_us: 1_000_000,
-            heartbeat_us: 300_000,
+            timeout: FailureTimeout::DEFAULT,
             small_cluster_max: 5,
             crowd_links: 16,
             level_max: Level::NEWEST,

@@ -547,6 +547,8 @@ pub enum Message<'a> {
     },
     /// The clients of the operations with these ids have gone, so the operations must not start after an outage of their partitions.
     Departed(Vec<u64>),
+    /// The sender's failure timeout in microseconds, which is stated once on each link.
+    FailureTimeout(u64),
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -589,6 +591,7 @@ impl Message<'_> {
             Message::Observed { .. } => Level::OBSERVERS,
             Message::RepliesReceived { .. } => Level::FORWARD_TAGS,
             Message::Departed(_) => Level::DEPARTURES,
+            Message::FailureTimeout(_) => Level::FAILURE_TIMEOUTS,
             Message::Ceiling(_) => Level::CEILINGS,
             Message::Misfit(_) => Level::KEY_GROUPS,
             Message::Executed { .. } => Level::EXECUTION_TIMES,

@@ -182,6 +182,7 @@ impl Node {
         entropy: u64,
     ) -> Node {
         let me = member.node;
+        let membership = MembershipConfig { extra_suspect_us: config.peers.timeout.extra_us(), ..membership };
         Node {
             membership: Membership::new(me, member.quic, membership, entropy ^ 0x5117_AB1E),
             cx: Context {
@@ -208,6 +209,7 @@ impl Node {
             quorum: Quorum::default(),
             controller: Controller::new(ControllerConfig {
                 mutation: config.mutation,
+                timeout: config.peers.timeout,
                 rebuild_after_ms: config.rebuild_after_us / 1_000,
                 ..ControllerConfig::new(me)
             }),
@@ -341,7 +343,8 @@ impl Node {
             rivals: _,
             shortages: _,
         } = self;
-        let (table, heartbeat_us) = (&cx.view.table, cx.view.now.mono_us + cx.view.config.peers.heartbeat_us);
+        let (table, heartbeat_us) =
+            (&cx.view.table, cx.view.now.mono_us + cx.view.config.peers.timeout.heartbeat_us());
         let is_alone: bool = table.members.len() == 1 && addresses.maintains_none();
         let requests: Deadline = self.deadline_of_requests();
         let is_in_touch = || {

@@ -46,6 +46,7 @@ use crate::peers::builds::Builds;
 use crate::peers::heartbeats::{Heartbeats, News};
 use bytes::Bytes;
 use ringdove_core::database::DATABASES;
+use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::frame::{Class, empty};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::small_map::SmallMap;
@@ -118,6 +119,9 @@ pub struct Peer {
 
     /// When the peer may next be sent a partition table.
     tables: tables::TablePacing,
+    /// The peer's failure timeout, which sets the lengths of the leases and grants that the peer holds. It is the default until
+    /// the peer has stated another.
+    pub timeout: FailureTimeout,
     lease_until_us: u64,
     granted_until_us: u64,
     grants: grants::Grants,
@@ -606,7 +610,7 @@ impl Peers {
         }
         peer.answered_us = peer.answered_us.max(ack.echo_us);
         if ack.granted {
-            let until = ack.echo_us + self.config.lease_us - self.config.lease_margin_us;
+            let until = ack.echo_us + self.config.timeout.held_lease_us();
             peer.lease_until_us = peer.lease_until_us.max(until);
         }
         Ok(marks)

@@ -137,6 +137,13 @@ impl NodeBuilder {
         self
     }
 
+    /// Sets how long a member may be silent before the cluster continues without it. The default is 1.5 s, and
+    /// [`NodeBuilder::start`] refuses a time below 250 ms or above 30 s. Use the same value on all nodes.
+    pub fn failure_timeout(mut self, timeout: Duration) -> NodeBuilder {
+        self.config.failure_timeout = timeout;
+        self
+    }
+
     /// Starts the node on its own thread, and returns once the node is listening. If seeds are configured, the node
     /// joins the cluster in the background. [`Node::open`] waits until the node is in a cluster, while commands fail with
     /// [`Error::ClusterDown`] before that. Without seeds, a node on a fixed port briefly listens for a cluster that

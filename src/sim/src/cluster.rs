@@ -21,6 +21,7 @@ use events::Scheduled;
 pub use process::{NodeSpec, SimNode};
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::clients::{ConnectionId, Query, Question};
+use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::mutants::Mutant;
@@ -106,6 +107,8 @@ pub struct Cluster {
     pub key_groups: KeyGroups,
     /// The memory limit of each machine in percent of the configured one, repeated for further machines.
     pub memory_percents: &'static [u64],
+    /// Each process that starts from now on draws one of these failure timeouts. If there are none, it has the configured one.
+    pub timeouts: Vec<FailureTimeout>,
     /// The disks of machines.
     pub disks: BTreeMap<u16, Disk>,
     /// The sync interval of processes that start from now on, or `None` if they have no data directory.
@@ -199,6 +202,7 @@ impl Cluster {
             zones: "",
             key_groups: KeyGroups::default(),
             memory_percents: &[100],
+            timeouts: Vec::new(),
             disks: BTreeMap::new(),
             sync_us: None,
             always_syncs: false,
@@ -308,6 +312,10 @@ impl Cluster {
         };
         let mut config = self.config;
         config.peers.level_max = self.level_to_start();
+        // A node id is random. Earlier builds have no such setting.
+        if !self.timeouts.is_empty() && config.peers.level_max >= Level::FAILURE_TIMEOUTS {
+            config.peers.timeout = self.timeouts[(node.0 >> 1) as usize % self.timeouts.len()];
+        }
         config.holds_level = self.holds_level;
         config.bytes_max = config.bytes_max
             * self.memory_percents[usize::from(node_spec.machine) % self.memory_percents.len()]
@@ -351,6 +359,11 @@ impl Cluster {
         let is_first = self.level() == Level::FIRST;
         let is_earlier = self.earlier_builds.as_mut().is_some_and(|random| random.per_million(400_000));
         if is_first && is_earlier { Level::FIRST } else { self.level_max }
+    }
+
+    /// The failure timeout of a process.
+    pub fn timeout_of(&self, node: NodeId) -> FailureTimeout {
+        self.nodes[&node].engine.config().peers.timeout
     }
 
     /// The highest level that is known to a live node.
@@ -811,7 +824,8 @@ impl Cluster {
         let Cluster { network, nodes, now_us, .. } = self;
         let runs =
             |node| nodes.get(&node).is_some_and(|sim| sim.up && !sim.left && sim.paused_until_us <= *now_us);
-        let (noticing, resumed) = (network.drop_silent(*now_us, runs), network.retransmit(runs));
+        let extra_us = |node| nodes[&node].engine.config().peers.timeout.extra_us();
+        let (noticing, resumed) = (network.drop_silent(*now_us, runs, extra_us), network.retransmit(runs));
         noticing.into_iter().for_each(|(node, peer)| self.after(0, Event::LinkDown(node, peer)));
         resumed.into_iter().for_each(|id| self.after(0, Event::Stream(id)));
         for node in self.live() {

@@ -225,8 +225,13 @@ impl Network {
     }
 
     /// Drops the links on which something has been unanswered for too long. Returns each node that notices, with its
-    /// peer. A node that has sent nothing and is cut off notices later.
-    pub fn drop_silent(&mut self, now_us: u64, runs: impl Fn(NodeId) -> bool) -> Vec<(NodeId, NodeId)> {
+    /// peer. A node that has sent nothing and is cut off notices later. `extra_us` says how much longer than usual a node waits.
+    pub fn drop_silent(
+        &mut self,
+        now_us: u64,
+        runs: impl Fn(NodeId) -> bool,
+        extra_us: impl Fn(NodeId) -> u64,
+    ) -> Vec<(NodeId, NodeId)> {
         let Network { links, cuts, .. } = self;
         let lost = links.extract_if(.., |&(a, b), link| {
             if link.has_sent == [false; 2]
@@ -235,6 +240,7 @@ impl Network {
                 (link.heard_us, link.has_sent) = (now_us, [false; 2]);
             }
             now_us >= link.heard_us + SILENCE_US
+                && now_us >= link.heard_us + SILENCE_US + extra_us(a).min(extra_us(b))
         });
         let mut noticing: Vec<(NodeId, NodeId)> = Vec::new();
         for ((a, b), Link { has_sent, .. }) in lost.collect::<Vec<(Pair, Link)>>() {

@@ -497,8 +497,11 @@ impl Cluster {
         let next_us = if led {
             None
         } else if due_us.is_none() {
-            let election_us =
-                self.random.between(ELECTION_US_MIN, ELECTION_US_MAX) + 4 * self.log_config.sync_us;
+            // A voter refuses candidates until its own timer has run out.
+            let others = log.voters.iter().filter(|&&voter| Some(voter) != log.leader && self.lives(voter));
+            let timeout = others.map(|&voter| self.timeout_of(voter)).max().unwrap_or_default();
+            let election_us = timeout.scale(self.random.between(ELECTION_US_MIN, ELECTION_US_MAX))
+                + 4 * self.log_config.sync_us;
             Some(self.now().mono_us + election_us)
         } else {
             due_us

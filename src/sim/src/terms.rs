@@ -6,6 +6,7 @@ use crate::network::NetworkConfig;
 use crate::raft_log::LogConfig;
 use crate::random::Random;
 use crate::workload::WorkloadConfig;
+use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -25,6 +26,11 @@ pub(crate) const VOLATILE: [EvictionPolicy; 4] = [
 /// The share of runs whose network loses, duplicates or reorders frames inside live links.
 const HARSH_PER_MILLION: u32 = 100_000;
 
+/// The failure timeouts of random runs.
+const TIMEOUTS_US: [u64; 5] = [250_000, 400_000, 800_000, 1_500_000, 2_200_000];
+/// A failure timeout suits a network if a frame takes at most this fraction of it.
+const HOPS_PER_TIMEOUT: u64 = 10;
+
 /// How far the machines' clocks are off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Clocks {
@@ -38,7 +44,7 @@ pub enum Clocks {
 }
 
 /// The maximum rate error of a boot-time clock. The rates of two machines differ by at most twice this value, and
-/// `PeerConfig::lease_margin_us` compensates for that difference.
+/// `FailureTimeout::margin_us` compensates for that difference.
 const RATE_PPM_MAX: u64 = 15_000;
 /// The maximum error of a wall clock with `Clocks::Jumping`.
 pub(crate) const JUMP_MS_MAX: u64 = 3_600_000;
@@ -249,6 +255,21 @@ impl Terms {
         let keeps_keys: bool = self.fault_mode == FaultMode::Survivable;
         self.workload.swaps =
             keeps_keys && !self.network.reorder && !has_import && random.per_million(500_000);
+    }
+
+    /// Draws the failure timeouts from which each process draws its own. Some runs have only the default, and some have one
+    /// other timeout. No timeout is too short for the run's links.
+    pub fn draw_timeouts(&self, random: &mut Random) -> Vec<FailureTimeout> {
+        let suitable: Vec<FailureTimeout> = TIMEOUTS_US
+            .into_iter()
+            .filter(|&us| us >= FailureTimeout::DEFAULT.us().min(HOPS_PER_TIMEOUT * self.network.hop_us()))
+            .filter_map(FailureTimeout::from_us)
+            .collect();
+        match random.below(4) {
+            0 => Vec::new(),
+            1 => random.pick(&suitable).into_iter().collect(),
+            _ => suitable,
+        }
     }
 
     /// Draws the parameters of a process on `machine`.

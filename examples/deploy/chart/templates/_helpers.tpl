@@ -46,6 +46,7 @@ cluster: { secretName: {{ $given.cluster | default $default | quote }} }
 {{- end }}
 {{- $_ := set $own "drain-timeout" (printf "%ds" $drain) }}
 {{- if $values.standalone }}{{ $_ := set $own "standalone" true }}{{ end }}
+{{- with $values.failureTimeout }}{{ $_ := set $own "failure-timeout" . }}{{ end }}
 {{- /* The root of a volume may contain "lost+found", so the data directory is a subdirectory. */}}
 {{- if $values.persistence.enabled }}{{ $_ := set $own "data" "/var/lib/ringdove/node" }}{{ end }}
 {{- $secrets := include "ringdove.secrets" . | fromYaml }}

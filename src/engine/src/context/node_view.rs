@@ -282,7 +282,8 @@ impl NodeView {
     /// Whether this node has had no quorum for longer than `minority_timeout_us`. After the live members change, and after
     /// a pause of this node, the members first get the duration of one lease to answer.
     pub fn in_minority(&self) -> bool {
-        let until_us = self.majority_until_us.max(self.listening_since_us + self.config.peers.lease_us);
+        let until_us =
+            self.majority_until_us.max(self.listening_since_us + self.config.peers.timeout.lease_us());
         self.now.mono_us >= until_us.saturating_add(self.config.minority_timeout_us)
     }
 

@@ -208,7 +208,8 @@ impl LaneState {
         let Some(assignment) = self.view.table.assignment(partition) else { return false };
         let (now_us, config) = (self.view.now.mono_us, &self.view.config);
         // A dead node leaves the in-sync set some time before it is marked as down.
-        let is_dying = |peer: &PeerView| !peer.linked && now_us < since_us + DOWN_WITHIN_US;
+        let down_us: u64 = since_us + DOWN_WITHIN_US + self.view.config.peers.timeout.extra_us();
+        let is_dying = |peer: &PeerView| !peer.linked && now_us < down_us;
         let may_return = |node: NodeId| {
             let away = self.peers.get(node).filter(|peer| !self.view.table.is_live(node) || is_dying(peer));
             away.is_some_and(|peer| match peer.returns {

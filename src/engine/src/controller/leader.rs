@@ -403,7 +403,8 @@ impl LeaderState {
             let answers = |&node: &NodeId| node == config.me || observed.has_answered(node, recent_us);
             // After `DECLARED_DOWN_WITHIN_US`, every dead node has been declared down. Owners that are still silent
             // may just be unreachable from this node.
-            owners.iter().all(answers) || now.mono_us >= since_us + DECLARED_DOWN_WITHIN_US
+            owners.iter().all(answers)
+                || now.mono_us >= since_us + DECLARED_DOWN_WITHIN_US + observed.extra_us
         };
         trim(&self.goal, have_all_answered, &mut draft);
         let awaits_return = self

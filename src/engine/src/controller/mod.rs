@@ -68,6 +68,7 @@ use goal::Goal;
 use leader::{COALESCE_US, LeaderState};
 use observed::Observed;
 pub(crate) use reconcile::has_leaver;
+use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::ids::{Level, NodeId, PartitionId, VoterId};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{Member, Table, TableEntry};
@@ -96,6 +97,8 @@ pub struct ControllerConfig {
     /// How long to wait before rebuilding a replica of a `Down` member that has a data directory. Applies only while
     /// the partition has enough replicas for writes.
     pub rebuild_after_ms: u64,
+    /// This node's failure timeout.
+    pub timeout: FailureTimeout,
     /// A bug that is injected on purpose to check the tests. Requires the feature `mutants`.
     pub mutation: Mutation,
 }
@@ -108,6 +111,7 @@ impl ControllerConfig {
             migrations_per_node_max: 32,
             handovers_max: 32,
             rebuild_after_ms: EngineConfig::default().rebuild_after_us / 1_000,
+            timeout: FailureTimeout::DEFAULT,
             mutation: Mutation::default(),
         }
     }
@@ -162,7 +166,7 @@ fn keep_live(nodes: &mut BTreeSet<NodeId>, table: &Table) {
 impl Controller {
     /// Creates a controller, which stays passive until [`Controller::lead`] is called.
     pub fn new(config: ControllerConfig) -> Controller {
-        let observed = Observed::default();
+        let observed = Observed::new(config.timeout);
         Controller { config, observed, leading: None, outputs: VecDeque::new() }
     }
 

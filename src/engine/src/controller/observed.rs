@@ -2,6 +2,7 @@
 //! controller uses them to decide whether a member is dead, is back, or has lost its data.
 
 use super::memory::Memories;
+use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::ids::{Level, NodeId, VoterId};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::small_map::SmallMap;
@@ -27,6 +28,8 @@ const MOVES_WITHIN_US: u64 = 30_000_000;
 /// This node's observations. They are kept whether or not it is the leader.
 #[derive(Debug, Default)]
 pub(super) struct Observed {
+    /// The waits that cover the detection of a death last this much longer than their constants say.
+    pub(super) extra_us: u64,
     pub(super) gossip: SmallMap<NodeId, bool>,
     /// The time at which each live link came up.
     links_us: SmallMap<NodeId, u64>,
@@ -70,6 +73,10 @@ pub(super) struct Observed {
 }
 
 impl Observed {
+    pub(super) fn new(timeout: FailureTimeout) -> Observed {
+        Observed { extra_us: timeout.extra_us(), ..Observed::default() }
+    }
+
     pub(super) fn link(&mut self, now: Now, node: NodeId, live: bool) {
         if live {
             self.links_us.entry(node).or_insert(now.mono_us);
@@ -223,7 +230,7 @@ impl Observed {
                 && match self.gossip.get(&node) {
                     _ if self.returned.contains_key(&node) => true,
                     Some(alive) => !alive,
-                    None => now.mono_us >= since_us.saturating_add(UNHEARD_DOWN_US),
+                    None => now.mono_us >= since_us.saturating_add(UNHEARD_DOWN_US + self.extra_us),
                 }
     }
 
@@ -240,7 +247,7 @@ impl Observed {
             && self
                 .links_us
                 .get(&joining.node)
-                .is_some_and(|&since_us| now.mono_us < since_us + LINK_ENDS_WITHIN_US)
+                .is_some_and(|&since_us| now.mono_us < since_us + LINK_ENDS_WITHIN_US + self.extra_us)
     }
 
     /// Whether there is any sign of a member's failure, even if too little to declare it down.
@@ -265,7 +272,7 @@ impl Observed {
         }
         match (self.links_us.get(&node), self.gossip.get(&node)) {
             (Some(&link_us), Some(false)) => Some(link_us.saturating_add(LINK_OVERRIDES_GOSSIP_US)),
-            (None, None) => Some(since_us.saturating_add(UNHEARD_DOWN_US)),
+            (None, None) => Some(since_us.saturating_add(UNHEARD_DOWN_US + self.extra_us)),
             _ => None,
         }
     }

@@ -42,7 +42,7 @@ pub(super) fn is_abandoned(node: &mut Node, lanes: &Lanes, parked: &Parked) -> b
 /// Whether a linked node has left two heartbeats unanswered.
 fn is_silent(cx: &Context, node: NodeId) -> bool {
     cx.peers.linked(node)
-        && cx.peers.is_silent(node, cx.view.now.mono_us, 2 * cx.view.config.peers.heartbeat_us)
+        && cx.peers.is_silent(node, cx.view.now.mono_us, 2 * cx.view.config.peers.timeout.heartbeat_us())
 }
 
 /// Records the partitions that a failure makes unavailable. `unserved` lists the partitions that this node cannot serve, with the reasons.

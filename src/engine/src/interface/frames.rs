@@ -118,6 +118,7 @@ impl Engine {
                     | Message::Join { .. }
                     | Message::ClaimSeeds(_)
                     | Message::Build { .. }
+                    | Message::FailureTimeout(_)
                     | Message::Returned(_)
                     | Message::Store(_)
                     | Message::DiskLate(_)

@@ -3,6 +3,7 @@
 use super::Engine;
 use crate::lane::LaneInput;
 use crate::membership::GossipId;
+use crate::message::Message;
 use crate::node::bootstrap::BootstrapStep;
 use crate::node::{Seeds, send_build};
 use crate::waiting::Gone;
@@ -28,6 +29,9 @@ impl Engine {
             node.cx.peers.met(peer, quic);
             node.directories.announce(&mut node.cx.peers, peer);
             send_build(&mut node.cx, peer);
+            node.cx
+                .peers
+                .send_control(peer, &Message::FailureTimeout(node.cx.view.config.peers.timeout.us()));
             if incarnation.0 == 0 {
                 node.joining.send_claim(&mut node.cx, peer);
             }

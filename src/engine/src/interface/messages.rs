@@ -177,6 +177,7 @@ impl Engine {
             Message::Build { version, holds_level } => {
                 cx.peers.builds.record_version(from, version, holds_level);
             }
+            Message::FailureTimeout(us) => cx.note_timeout(from, us),
             // The joining node's build is too old for this cluster, and its link is about to be closed.
             Message::Join { ref member, .. } if cx.is_outdated(&self.node.controller, member.node) => {}
             Message::Join { member, relayed } => {

@@ -220,7 +220,9 @@ mod tests {
         };
         assert!(sealed(Vec::new()).seals.pending.is_empty(), "the first process reports at once");
         let mut engine = sealed(vec![NodeId(3)]);
-        for (after_us, pending) in [(config.peers.lease_us - 1, 1), (config.peers.lease_us, 0)] {
+        for (after_us, pending) in
+            [(config.peers.timeout.lease_us() - 1, 1), (config.peers.timeout.lease_us(), 0)]
+        {
             engine.node.cx.view.set_now(start.plus_us(after_us));
             engine.tick_seals();
             assert_eq!(engine.seals.pending.len(), pending, "after {after_us} µs");

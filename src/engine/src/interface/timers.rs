@@ -12,7 +12,7 @@ use ringdove_core::time::Now;
 
 /// The usual time between two ticks.
 const TICK_US: u64 = 20_000;
-/// The minimum time between two slow ticks.
+/// The minimum time between two slow ticks, unless heartbeats are more frequent.
 pub(super) const SLOW_TICK_US: u64 = 100_000;
 /// A node is not idle for this long after an input that was no routine.
 const STIRRED_US: u64 = 1_000_000;
@@ -55,7 +55,8 @@ impl Engine {
     #[inline]
     pub fn next_wake_us(&self) -> u64 {
         let TickSchedule { last_tick_us, is_idle, quiet_us, .. } = self.schedule;
-        last_tick_us + if is_idle { self.config().peers.heartbeat_us } else { quiet_us.unwrap_or(TICK_US) }
+        last_tick_us
+            + if is_idle { self.config().peers.timeout.heartbeat_us() } else { quiet_us.unwrap_or(TICK_US) }
     }
 
     /// Whether the node ticks rarely, although a request has started timers.
@@ -73,7 +74,8 @@ impl Engine {
         if let Some(planned_us) = self.schedule.planned_us.filter(|&planned_us| planned_us <= now.mono_us) {
             self.node.contact.strain.record_tick(planned_us, now.mono_us);
         }
-        let is_slow: bool = now.mono_us >= self.schedule.last_slow_us + SLOW_TICK_US;
+        let slow_us: u64 = SLOW_TICK_US.min(self.config().peers.timeout.heartbeat_us());
+        let is_slow: bool = now.mono_us >= self.schedule.last_slow_us + slow_us;
         if is_slow {
             self.schedule.last_slow_us = now.mono_us;
         }
@@ -210,7 +212,8 @@ impl Engine {
             earliest > Deadline::NextTick && node.contact.is_crowd() && !node.voting.is_leader();
         let quiet_us: u64 = SLOW_TICK_US * node.contact.slowdown();
         schedule.is_idle = earliest == Deadline::NextHeartbeat;
-        schedule.quiet_us = is_quiet.then_some(quiet_us.min(node.cx.view.config.peers.heartbeat_us));
+        schedule.quiet_us =
+            is_quiet.then_some(quiet_us.min(node.cx.view.config.peers.timeout.heartbeat_us()));
     }
 
     /// Collects the totals of all partitions, in one pass.

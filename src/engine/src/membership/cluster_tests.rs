@@ -452,7 +452,7 @@ fn a_joining_node_forgets_a_cluster_that_is_not_its_own() {
 
 #[test]
 fn the_dead_are_forgotten_in_time_and_at_the_bound() {
-    let config = MembershipConfig { remove_down_after_ms: 60_000, members_max: 4 };
+    let config = MembershipConfig { remove_down_after_ms: 60_000, members_max: 4, extra_suspect_us: 0 };
     let mut network = Network::new(5, 2, 0.0);
     for (i, node) in network.nodes.iter_mut().enumerate() {
         let id = gossip_id(i);

@@ -45,7 +45,7 @@ pub(super) const DEAF_POSTPONE_US_MAX: u64 = 10_000_000;
 /// down.
 pub(super) const LINK_LIVE_US: u64 = 1_000_000;
 
-/// The limits of the member list.
+/// The limits of the member list, and the patience with suspects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembershipConfig {
     /// The time after which a member that is down is forgotten.
@@ -53,11 +53,13 @@ pub struct MembershipConfig {
     /// Maximum members known at once, including those that are down. At the limit, those that have been down for
     /// longest are forgotten first; if no member is down, datagrams that name more members are refused.
     pub members_max: usize,
+    /// How much longer than usual a suspect has to refute a suspicion.
+    pub extra_suspect_us: u64,
 }
 
 impl Default for MembershipConfig {
     fn default() -> Self {
-        MembershipConfig { remove_down_after_ms: 3_600_000, members_max: 4_096 }
+        MembershipConfig { remove_down_after_ms: 3_600_000, members_max: 4_096, extra_suspect_us: 0 }
     }
 }
 

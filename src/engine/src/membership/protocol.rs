@@ -546,8 +546,8 @@ impl Membership {
         let mut after_us = u64::try_from(after.as_micros()).unwrap_or(u64::MAX);
         match &timer {
             Timer::ChangeSuspectToDown { member_id, incarnation, .. } => {
-                let members = self.foca.num_members() + 1;
-                after_us = self.health.stretch_us(config::suspect_us(members));
+                after_us = self.health.stretch_us(config::suspect_us(self.foca.num_members() + 1))
+                    + self.config.extra_suspect_us;
                 let suspicion = Suspicion {
                     generation: member_id.generation,
                     incarnation: *incarnation,

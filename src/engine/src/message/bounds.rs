@@ -9,6 +9,7 @@ use super::{
 use crate::controller::{CapacityQuestion, Held, Order, Report, Sealed, Taken};
 use crate::message::{CLAIMED_SEEDS_MAX, DirectoryMessage, PROCESSES_MAX, RECEIVED_BYTES_MAX};
 use ringdove_core::database::DATABASES;
+use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::ids::{PARTITION_COUNT_MAX, Sequence, Version};
 use ringdove_core::limits::NUMBER_MAX;
 use ringdove_core::table::{MEMBER_COUNT_MAX, REPLICAS_MAX};
@@ -50,6 +51,7 @@ impl Message<'_> {
             Message::RepliesReceived { requests, .. } => requests.len() <= RECEIVED_BYTES_MAX,
             Message::Departed(ids) => ids.len() <= super::DEPARTED_IDS_MAX,
             Message::Misfit(misfit) => misfit.is_valid(),
+            Message::FailureTimeout(us) => FailureTimeout::from_us(*us).is_some(),
             Message::ClaimSeeds(seeds) => seeds.len() <= CLAIMED_SEEDS_MAX,
             Message::TableStepWithPasts(step, pasts) => step.partitions.len() == pasts.len(),
             Message::Sealed(Sealed { partitions, .. }) => {

@@ -158,7 +158,7 @@ impl Contact {
 
     /// Whether this node may leave it to the Raft leader to stay in contact with a majority.
     pub(crate) fn is_attested(&self, cx: &Context) -> bool {
-        let (now_us, lease_us) = (cx.view.now.mono_us, cx.view.config.peers.lease_us);
+        let (now_us, lease_us) = (cx.view.now.mono_us, cx.view.config.peers.timeout.lease_us());
         // A leader that is merely slow would get no faster if all members began to ask each other.
         let is_heard: bool =
             cx.peers.leader.is_some_and(|leader| !cx.peers.is_silent(leader, now_us, lease_us / 2));
@@ -171,9 +171,9 @@ impl Contact {
         let (now_us, attested) = (cx.view.now.mono_us, &cx.peers.attested);
         self.is_large
             && now_us < attested.majority_until_us
-            && now_us < cx.peers.responded_us(node) + cx.view.config.peers.lease_us
+            && now_us < cx.peers.responded_us(node) + cx.view.config.peers.timeout.lease_us()
             && cx.peers.linked(node)
-            && !cx.peers.is_silent(node, now_us, cx.view.config.peers.lease_us / 2)
+            && !cx.peers.is_silent(node, now_us, cx.view.config.peers.timeout.lease_us() / 2)
     }
 
     /// Whether `node` has recently answered this node or the Raft leader.
@@ -202,10 +202,11 @@ impl Contact {
             .take(count / 2 + SPARE_MEMBERS)
             .collect();
         let is_silent =
-            |node: &&NodeId| cx.peers.is_silent(**node, now_us, cx.view.config.peers.lease_us / 3);
+            |node: &&NodeId| cx.peers.is_silent(**node, now_us, cx.view.config.peers.timeout.lease_us() / 3);
         // A strained node asks so rarely that its majority is always about to lapse.
         let lapses_soon: bool = self.slowdown() == 1
-            && (now_us..now_us + cx.view.config.peers.lease_us / 6).contains(&cx.view.majority_until_us);
+            && (now_us..now_us + cx.view.config.peers.timeout.lease_us() / 6)
+                .contains(&cx.view.majority_until_us);
         match lapses_soon || nearest.iter().filter(is_silent).count() > SPARE_MEMBERS {
             true => members.iter().copied().collect(),
             false => nearest,
@@ -224,7 +225,7 @@ impl Contact {
         }
         cx.view.update_majority(&cx.peers);
         let majority_us: u64 = match cx.view.config.mutation.is(Mutant::AttestWithoutMajority) {
-            true => cx.view.config.peers.lease_us,
+            true => cx.view.config.peers.timeout.lease_us(),
             false => cx.view.majority_until_us.saturating_sub(cx.view.now.mono_us),
         };
         if majority_us == 0 {
@@ -270,7 +271,7 @@ impl Contact {
         }
         let config = &cx.view.config.peers;
         let until_us: u64 =
-            asked_us + majority_us.min(config.lease_us).saturating_sub(config.lease_margin_us);
+            asked_us + majority_us.min(config.timeout.lease_us()).saturating_sub(config.timeout.margin_us());
         let attested: &mut Attested = &mut cx.peers.attested;
         attested.majority_until_us = attested.majority_until_us.max(until_us);
         (attested.latest, attested.agreed) = (attested.latest.max(latest), attested.agreed.max(agreed));
@@ -311,7 +312,7 @@ impl Node {
     pub(crate) fn update_paces(&mut self) {
         self.contact.refresh(&self.cx);
         self.membership.set_slowdown(self.contact.discovery_slowdown(&self.cx));
-        let (table, regular_us) = (&self.cx.view.table, self.cx.view.config.peers.heartbeat_us);
+        let (table, regular_us) = (&self.cx.view.table, self.cx.view.config.peers.timeout.heartbeat_us());
         let Contact { is_live, is_large, is_crowd, .. } = self.contact;
         if self.voting.is_leader() || !(is_large || is_crowd) {
             return self.cx.peers.set_paces(|_| Some(regular_us));
@@ -339,8 +340,11 @@ impl Node {
         let awaited =
             self.ops.router.receivers().chain(self.surveys.awaited()).chain(self.membership.suspects());
         let wanted = self.contact.wanted_us.keys().copied();
-        awaited.chain(wanted).chain(self.cx.peers.leader).for_each(|node| need(node, config.heartbeat_us));
-        let renewal_us: u64 = config.heartbeat_us * if is_crowd && is_large { 2 } else { 1 };
+        awaited
+            .chain(wanted)
+            .chain(self.cx.peers.leader)
+            .for_each(|node| need(node, config.timeout.heartbeat_us()));
+        let renewal_us: u64 = config.timeout.heartbeat_us() * if is_crowd && is_large { 2 } else { 1 };
         self.contact.lessors.iter().for_each(|&node| need(node, renewal_us));
 
         // Clients that wait need the majority at once. Otherwise, the other members should not be slowed down further.
@@ -351,7 +355,7 @@ impl Node {
             (is_large && !self.contact.is_attested(&self.cx), self.voting.voters(&self.cx.view).all());
         if voters.contains(&me) || lacks_attestation {
             let factor: u64 = if voters.contains(&me) { 1 } else { poll_factor };
-            voters.iter().for_each(|&node| need(node, config.heartbeat_us * factor));
+            voters.iter().for_each(|&node| need(node, config.timeout.heartbeat_us() * factor));
         }
         let polled: BTreeSet<NodeId> = if is_crowd && !table.has_begun() {
             return;
@@ -362,7 +366,9 @@ impl Node {
         } else {
             return;
         };
-        let poll_us: u64 = (polled.len() as u64 * POLL_US).min(config.lease_us / 2).max(config.heartbeat_us);
+        let poll_us: u64 = (polled.len() as u64 * POLL_US)
+            .min(config.timeout.lease_us() / 2)
+            .max(config.timeout.heartbeat_us());
         polled.into_iter().for_each(|node| need(node, poll_us * poll_factor));
     }
 

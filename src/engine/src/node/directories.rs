@@ -8,7 +8,6 @@
 
 use super::succession::Log;
 use super::{Addresses, Contact, Context, Marks, Node, Output, Recovery, send_build};
-use crate::config::PeerConfig;
 use crate::context::NodeView;
 use crate::controller::Controller;
 use crate::journal::ancestry::{Ancestry, Descent, PeerAncestry};
@@ -422,14 +421,14 @@ impl Directories {
         match self.processes() {
             [] => 0,
             _ if cx.view.config.mutation.is(Mutant::ForgetEarlierLeases) => 0,
-            _ => cx.process.started_us() + cx.view.config.peers.lease_us,
+            _ => cx.process.started_us() + cx.view.config.unknown_timeout().lease_us(),
         }
     }
 
     /// Like [`Directories::earlier_leases_end_us`], for the read grants of followers.
     pub(crate) fn earlier_grants_end_us(&self, cx: &Context) -> u64 {
-        let PeerConfig { lease_us, grant_us, .. } = cx.view.config.peers;
-        (self.earlier_leases_end_us(cx) + grant_us).saturating_sub(lease_us)
+        let timeout = cx.view.config.unknown_timeout();
+        (self.earlier_leases_end_us(cx) + timeout.grant_us()).saturating_sub(timeout.lease_us())
     }
 
     /// Sends a returning node the ancestries of the directories that are absent, and can't announce them. When all

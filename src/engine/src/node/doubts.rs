@@ -1,7 +1,8 @@
 //! Delays the replies that report a write as in doubt.
 //!
 //! **Invariant:** once a client has such a reply, no follower answers a read as if the write had not been executed. A follower
-//! may read without a write for the length of a grant (`peers/grants.rs`), so the reply waits until the write is that old.
+//! may read without a write for the length of its grant (`peers/grants.rs`), so the reply waits until the write is as old as the
+//! longest grant.
 
 use super::Context;
 use ringdove_commands::op::IN_DOUBT;
@@ -27,7 +28,7 @@ impl Doubts {
     pub(crate) fn report(&mut self, cx: &mut Context, request_id: RequestId, age_us: u64) {
         let (table, config) = (&cx.view.table, &cx.view.config);
         let has_readers: bool = table.level >= Level::REPLICA_READS && table.members.len() > 1;
-        let delay_us: u64 = config.peers.grant_us.saturating_sub(age_us);
+        let delay_us: u64 = config.unknown_timeout().grant_us().saturating_sub(age_us);
         if delay_us == 0 || !has_readers || config.mutation.is(Mutant::ReportDoubtAtOnce) {
             return cx.queues.complete(request_id, IN_DOUBT.into());
         }

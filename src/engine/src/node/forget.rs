@@ -45,7 +45,8 @@ impl Node {
         let processes: Vec<NodeId> = table.members.keys().copied().filter(is_same).collect();
         for &node in &processes {
             // In a large cluster, a member that is down is asked only occasionally.
-            let (now_us, lease_us) = (self.cx.view.now.mono_us, self.cx.view.config.peers.lease_us);
+            let (now_us, lease_us) =
+                (self.cx.view.now.mono_us, self.cx.view.config.unknown_timeout().lease_us());
             let is_linked: bool =
                 self.cx.peers.linked(node) && !self.cx.peers.is_silent(node, now_us, lease_us);
             if self.contact.is_responsive(&self.cx, node)

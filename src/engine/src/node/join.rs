@@ -637,7 +637,7 @@ impl Joining {
             return None;
         }
         if voting.is_leader() {
-            let lately_us = cx.view.now.mono_us.saturating_sub(cx.view.config.peers.lease_us);
+            let lately_us = cx.view.now.mono_us.saturating_sub(cx.view.config.peers.timeout.lease_us());
             let answers =
                 |node: NodeId| self.has_answered(cx, node) && cx.peers.answered_us(node) >= lately_us;
             let answering = 1 + table.members.keys().filter(|&&node| answers(node)).count();
@@ -687,10 +687,10 @@ impl Joining {
     }
 }
 
-/// Whether all frames from `node` have named another cluster, or none, for the duration of a lease.
+/// Whether all frames from `node` have named another cluster, or none, for the duration of the longest lease.
 fn has_left_cluster(cx: &Context, node: NodeId) -> bool {
     let now_us = cx.view.now.mono_us;
-    let long = |since_us: u64| now_us >= since_us + cx.view.config.peers.lease_us;
+    let long = |since_us: u64| now_us >= since_us + cx.view.config.unknown_timeout().lease_us();
     cx.peers.get(node).is_some_and(|peer| peer.linked && peer.foreign_since_us.is_some_and(long))
 }
 

@@ -4,7 +4,9 @@ use super::{Context, Voting};
 use crate::controller::Report;
 use crate::message::Batch;
 use crate::peers::Peers;
+use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::ids::NodeId;
+use ringdove_core::mutants::Mutant;
 
 impl Peers {
     /// Adopts the leader that a peer names, if its term is newer or this node knows no leader of the same term.
@@ -33,6 +35,14 @@ impl Peers {
 }
 
 impl Context {
+    /// Records the failure timeout that `from` has stated.
+    pub(crate) fn note_timeout(&mut self, from: NodeId, us: u64) {
+        let config = &self.view.config;
+        let stated = FailureTimeout::from_us(us).unwrap_or_default();
+        let is_mutant: bool = config.mutation.is(Mutant::GiveOwnLength);
+        self.peers.note_timeout(from, if is_mutant { config.peers.timeout } else { stated });
+    }
+
     /// Whether `from` may send a message on behalf of `node`. A relayed message must come from a live member, and any
     /// other message must come from `node` itself.
     pub(crate) fn may_send_for(&self, from: NodeId, node: NodeId, relayed: bool) -> bool {

@@ -92,7 +92,7 @@ impl Quorum {
                 tracing::info!("a majority of the members answers again; reads and writes are served");
             }
         } else if self.has_majority == Some(true) && cx.view.in_minority() {
-            let since_us = cx.view.now.mono_us.saturating_sub(cx.view.config.peers.lease_us);
+            let since_us = cx.view.now.mono_us.saturating_sub(cx.view.config.peers.timeout.lease_us());
             let others = cx.view.table.live_members().filter(|member| member.node != cx.view.me);
             // A member that has just joined has had no time to answer.
             let is_silent = |node| (1..since_us).contains(&cx.peers.answered_us(node));
@@ -153,7 +153,8 @@ pub(crate) fn may_be_left_behind(cx: &Context) -> bool {
 impl Context {
     /// Whether `node` has answered within the time of a lease.
     pub(crate) fn answers(&self, node: NodeId) -> bool {
-        let until_us: u64 = self.peers.answered_us(node).saturating_add(self.view.config.peers.lease_us);
+        let until_us: u64 =
+            self.peers.answered_us(node).saturating_add(self.view.config.peers.timeout.lease_us());
         node == self.view.me || (self.peers.linked(node) && self.view.now.mono_us < until_us)
     }
 }

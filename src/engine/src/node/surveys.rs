@@ -304,7 +304,9 @@ fn plan_survey(
 fn awaits(cx: &Context, node: NodeId, purpose: &Purpose) -> bool {
     // A slow disk can keep a node silent while it syncs.
     let is_patient: bool = matches!(purpose, Purpose::Driver(_, Inquiry::SyncJournals));
-    cx.peers.linked(node) && (is_patient || !cx.peers.is_silent(node, cx.view.now.mono_us, SILENCE_US))
+    cx.peers.linked(node)
+        && (is_patient
+            || !cx.peers.is_silent(node, cx.view.now.mono_us, cx.view.config.peers.timeout.scale(SILENCE_US)))
 }
 
 fn end_survey(cx: &mut Context, clients: &mut Clients, survey: Survey) {

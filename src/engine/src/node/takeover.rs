@@ -158,7 +158,7 @@ impl Node {
         let survivors = cx.survivors();
         match plan {
             // The lost voter may still serve reads on its lease from this node: wait until that has run out.
-            Plan::TakeOver if takeover.wait_for_lease(now, cx.view.config.peers.lease_us) => {
+            Plan::TakeOver if takeover.wait_for_lease(now, cx.view.config.unknown_timeout().lease_us()) => {
                 takeover.cancel_wait();
                 let incarnation = table.incarnation.successor(me);
                 tracing::warn!(%incarnation, "the other members are lost; this node continues as a new single-node cluster");

@@ -130,7 +130,7 @@ impl SharedView {
             None => u64::MAX,
             Some(index) => {
                 let (_, &mut weakest_us, _) = answered_us.select_nth_unstable_by(index, |a, b| b.cmp(a));
-                (weakest_us + config.peers.lease_us).max(peers.attested.majority_until_us)
+                (weakest_us + config.peers.timeout.lease_us()).max(peers.attested.majority_until_us)
             }
         };
     }

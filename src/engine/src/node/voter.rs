@@ -271,7 +271,7 @@ impl Node {
             return;
         }
         // Require a recent answer from each voter, because a node that died a moment ago is still linked.
-        let lately_us = now_us.saturating_sub(self.cx.view.config.peers.lease_us);
+        let lately_us = now_us.saturating_sub(self.cx.view.config.peers.timeout.lease_us());
         // A stopping leader hands its vote over if it is the only voter, because no other could lead in its place.
         // There are two voters while that change is in progress.
         let stays = !self.shutdown.is_requested() || current.len() > 2;

@@ -242,9 +242,9 @@ impl Partition {
         // A grant that lasts until this time covers the writes before the client connected.
         let until_us: u64 = match mutation.is(Mutant::ReplicaIgnoresConnection) {
             true => now_us,
-            false => {
-                now_us.max(op.connected_us.max(lane.view.renewed_us) + lane.view.config.peers.held_grant_us())
-            }
+            false => now_us.max(
+                op.connected_us.max(lane.view.renewed_us) + lane.view.config.peers.timeout.held_grant_us(),
+            ),
         };
         let (true, Some(reader), Some(replica)) =
             (self.may_read_replica(lane, until_us), &mut self.reader, &mut self.replica)

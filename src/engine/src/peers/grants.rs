@@ -2,13 +2,14 @@
 //! two promises:
 //!
 //! - Until the grant ends, its giver commits no write without a follower that may read under that table.
-//! - The giver has committed every write that is older than [`PeerConfig::grant_us`](super::PeerConfig::grant_us). For that,
+//! - The giver has committed every write that is older than the grant is long. For that,
 //!   the holder shortens the grant by the giver's lag.
 //!
 //! Each partition has a lag of its own, so a stalled partition shortens the grant for no other partition. An unlimited lag leaves out a
 //! partition for which the giver cannot make these promises. The holder keeps the time of a grant together with the lags of that grant.
 //!
-//! As with leases, the holder measures a grant from its request, and the giver from the request's arrival.
+//! As with leases, the holder measures a grant from its request, and the giver from the request's arrival. The length follows from
+//! the holder's failure timeout.
 
 use super::Peers;
 use crate::message::{GrantMessage, Message};
@@ -112,8 +113,8 @@ impl Peers {
         let (version, requested_us) = peer.grants.requested;
         let held: &Grant = &peer.grants.held;
         let suffices: bool = held.table_version == table_version
-            && held.first_end_us() > needed_us + self.config.held_grant_us();
-        let pause_us: u64 = if suffices { self.config.grant_us / RENEWALS } else { RETRY_US };
+            && held.first_end_us() > needed_us + self.config.timeout.held_grant_us();
+        let pause_us: u64 = if suffices { self.config.timeout.grant_us() / RENEWALS } else { RETRY_US };
         if version != table_version || now_us >= requested_us + pause_us {
             peer.grants.requested = (table_version, now_us);
             self.send(node, &Message::Grants(GrantMessage::Request { sent_us: now_us, table_version }));
@@ -123,7 +124,8 @@ impl Peers {
     /// Answers the request that `node` has sent at `echo_us`, with a grant for this node's table. `lags` omits the partitions
     /// without any lag.
     pub(crate) fn give_grant(&mut self, node: NodeId, now_us: u64, echo_us: u64, mut lags: Vec<Lag>) {
-        let (grant_us, table_version) = (self.config.grant_us, self.table_version);
+        let Some(grant_us) = self.peers.get(&node).map(|peer| peer.timeout.grant_us()) else { return };
+        let table_version: TableVersion = self.table_version;
         let grant: GrantMessage = match longest_us(&lags) {
             1.. if self.level(node) >= Level::PARTIAL_GRANTS => {
                 ringdove_core::sort::by_key(&mut lags, |&(id, _)| id);
@@ -152,8 +154,10 @@ impl Peers {
         if (grants.released_us + 1..=grants.requested.1).contains(&echo_us)
             && table_version == self.table_version
         {
-            let term =
-                Term { from_us: echo_us, length_us: self.config.held_grant_us().saturating_sub(lag_us) };
+            let term = Term {
+                from_us: echo_us,
+                length_us: self.config.timeout.held_grant_us().saturating_sub(lag_us),
+            };
             if grants.held.table_version != table_version {
                 grants.held = Grant { table_version, ..Grant::default() };
             }

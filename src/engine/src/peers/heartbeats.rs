@@ -15,8 +15,6 @@ use ringdove_core::ids::{NodeId, TableVersion};
 const REST_US: u64 = 1_000_000;
 /// All resting peers together get at most one heartbeat in this time, on average.
 const VISIT_US: u64 = 30_000;
-/// How much later than its own turn a node waits for the peer to begin the next exchange.
-const FOLLOW_US: u64 = 50_000;
 
 /// The heartbeats to one peer.
 #[derive(Debug, Default)]
@@ -89,7 +87,7 @@ impl Peers {
         let since_us: u64 = match peer.heartbeats.unanswered_since_us {
             _ if !peer.linked => peer.heard_us,
             // A peer with regular heartbeats was last heard about one period before the unanswered one.
-            Some(asked_us) => peer.heard_us.max(asked_us.saturating_sub(self.config.heartbeat_us)),
+            Some(asked_us) => peer.heard_us.max(asked_us.saturating_sub(self.config.timeout.heartbeat_us())),
             None => return false,
         };
         now_us >= since_us + for_us
@@ -156,11 +154,13 @@ impl Peers {
         let Peers { peers, news, due, .. } = self;
         let load = Load { uptime_s: 0, ..self.load };
         news.version += u64::from(std::mem::replace(&mut news.load, load) != load);
+        // How much later than its own turn this node waits for a peer to begin the next exchange.
+        let follow_us: u64 = self.config.timeout.heartbeat_us() / 6;
         let mut uninformed: Vec<(u64, NodeId)> = Vec::new();
         for (&node, peer) in peers.iter_mut().filter(|(_, peer)| peer.linked) {
             let Heartbeats { period_us, sent_us, follows, .. } = peer.heartbeats;
             match period_us {
-                Some(period_us) if follows && now_us < sent_us + period_us + FOLLOW_US => {}
+                Some(period_us) if follows && now_us < sent_us + period_us + follow_us => {}
                 Some(period_us) if horizon_us >= sent_us + period_us => peer.want_heartbeat(node, due),
                 None if now_us >= sent_us + REST_US && peer.has_news(news) => {
                     uninformed.push((sent_us, node))
@@ -170,8 +170,9 @@ impl Peers {
         }
         uninformed.sort_unstable();
         let visit_us: u64 = VISIT_US * slowdown;
-        news.visited_until_us =
-            news.visited_until_us.max(now_us.saturating_sub(self.config.heartbeat_us.max(visit_us)));
+        news.visited_until_us = news
+            .visited_until_us
+            .max(now_us.saturating_sub(self.config.timeout.heartbeat_us().max(visit_us)));
         uninformed.truncate((now_us.saturating_sub(news.visited_until_us) / visit_us) as usize);
         news.visited_until_us += uninformed.len() as u64 * visit_us;
         uninformed.into_iter().for_each(|(_, node)| self.send_heartbeat_now(node));
@@ -182,7 +183,7 @@ impl Peers {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let Heartbeats { period_us, sent_us, acked_us, .. } = peer.heartbeats;
         let period_us: Option<u64> =
-            period_us.or(peer.has_news(&self.news).then_some(self.config.heartbeat_us));
+            period_us.or(peer.has_news(&self.news).then_some(self.config.timeout.heartbeat_us()));
         // A heartbeat that arrives with an acknowledgement is itself such an answer.
         if period_us.is_some_and(|period_us| now_us >= sent_us.max(acked_us) + period_us / 2) {
             peer.want_heartbeat(node, &mut self.due);

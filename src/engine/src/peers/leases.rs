@@ -1,10 +1,11 @@
-//! Read leases between peers. An ack grants the sender of the batch a lease of
-//! [`PeerConfig::lease_us`](super::PeerConfig::lease_us). The holder measures the lease from the time at which it
+//! Read leases between peers. An ack grants the sender of the batch a lease, whose length follows from that sender's
+//! [`FailureTimeout`]. The holder measures the lease from the time at which it
 //! sent the batch. The granting node measures the lease from the later time at which the batch arrived. The holder
 //! therefore always stops using a lease before the granting node considers it expired.
 
 use super::{Peer, Peers, Ticket};
 use crate::message::{self, Ack, AppendError, Batch, Message};
+use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::ids::{Epoch, NodeId, PartitionId, TableVersion};
 
 /// A batch that has arrived, and is yet to be acknowledged.
@@ -68,7 +69,7 @@ impl Peers {
             peer.runs_for(now_us, load.uptime_s);
         }
         if granted {
-            peer.granted_until_us = peer.granted_until_us.max(now_us + self.config.lease_us);
+            peer.granted_until_us = peer.granted_until_us.max(now_us + peer.timeout.lease_us());
         }
         let ack = Ack { number: batch.number, echo_us: batch.sent_us, granted, table_version, refused };
         if peer.linked {
@@ -81,12 +82,19 @@ impl Peers {
         }
     }
 
+    /// Records the failure timeout that `node` has stated, which lasts as long as that process.
+    pub fn note_timeout(&mut self, node: NodeId, timeout: FailureTimeout) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.timeout = timeout;
+        }
+    }
+
     /// Invalidates all leases that this node holds. Call it when the boot-time clock may have stood still, which
     /// makes leases and acks look more recent than they are. Acks of earlier batches no longer renew leases, and
     /// all peers get a heartbeat with the next flush.
     pub fn distrust_leases(&mut self, now_us: u64) {
         self.trusted_from_us = now_us;
-        let answered_us = now_us.saturating_sub(self.config.lease_us);
+        let answered_us = now_us.saturating_sub(self.config.timeout.lease_us());
         for peer in self.peers.values_mut() {
             peer.grants.release(now_us);
             peer.lease_until_us = 0;

@@ -60,6 +60,7 @@ pub use self::{
 pub use crate::journal::SyncPolicy;
 use crate::process;
 use ringdove_client::pki::Secret;
+use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use ringdove_core::pubsub::SUBSCRIBER_BYTES_DEFAULT;
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -184,6 +185,9 @@ pub struct NodeConfig {
     /// How long to wait for a member that has a data directory and is down, before rebuilding its replicas on other
     /// nodes.
     pub rebuild_after: Duration,
+    /// For how long a member may be silent before the cluster continues without it, from 250 ms to 30 s. A failure pauses
+    /// clients for little more than this time. Use the same value on all nodes.
+    pub failure_timeout: Duration,
     /// The limits on key and value sizes, connections and waiting time.
     pub limits: Limits,
     /// Has no effect, because records are always replicated in batches. The field remains for compatibility with
@@ -303,6 +307,7 @@ impl Default for NodeConfig {
             data_damaged: false,
             sync: SyncPolicy::default(),
             rebuild_after: Duration::from_micros(engine.rebuild_after_us),
+            failure_timeout: Duration::from_micros(engine.peers.timeout.us()),
             limits: Limits::default(),
             unbatched_replication: None,
             threads: ThreadCount::Fixed(1),
@@ -371,6 +376,15 @@ pub struct Conflict {
 }
 
 impl NodeConfig {
+    fn checked_timeout(&self) -> Option<FailureTimeout> {
+        FailureTimeout::from_us(self.failure_timeout.as_micros().try_into().ok()?)
+    }
+
+    /// The failure timeout of a valid configuration.
+    pub(crate) fn timeout(&self) -> FailureTimeout {
+        self.checked_timeout().unwrap_or_default()
+    }
+
     /// Loads and validates the configuration. Flags override environment variables, which override the configuration
     /// file, which overrides the defaults. Reads only the configuration file and the secret files that the settings
     /// name.
@@ -463,6 +477,7 @@ impl NodeConfig {
             data_damaged: given.data_damaged.map_or(default.data_damaged, |switch| switch.0),
             sync: given.sync.unwrap_or(default.sync),
             rebuild_after: given.rebuild_after.map_or(default.rebuild_after, Duration::from),
+            failure_timeout: given.failure_timeout.map_or(default.failure_timeout, Duration::from),
             limits: Limits {
                 key_bytes_max: size_setting(
                     "max_key_size",
@@ -576,6 +591,10 @@ impl NodeConfig {
         self.sentinel.check()?;
         if !(1..=ThreadCount::MAX).contains(&self.threads.resolve()) {
             return conflict("threads", format!("must be from 1 to {}", ThreadCount::MAX));
+        }
+        if self.checked_timeout().is_none() {
+            let (min, max) = (FailureTimeout::MIN, FailureTimeout::MAX);
+            return conflict("failure_timeout", format!("must be from {min} to {max}"));
         }
         if self.lane_timeout < Duration::from_secs(1) {
             return conflict("lane_timeout", "must be at least 1s");

@@ -151,6 +151,7 @@ fn every_setting_can_come_from_every_source() {
         ("rebuild-after", "5s"),
         ("max-clients", "9"),
         ("op-timeout", "2s"),
+        ("failure-timeout", "500ms"),
         ("resp-redirect", "true"),
         ("local-keyspace", "true"),
         ("split-transactions", "true"),
@@ -284,6 +285,7 @@ fn flags_are_refused_by_name() {
     assert!(refused(&["--max-memory", "128GiB"]).contains("127 GiB at most"));
     assert!(refused(&["--max-memory", "512"]).contains("was a unit forgotten?"));
     assert!(refused(&["--resp-tls-cert", "c.pem", "--resp-tls"]).contains("needs --resp-tls-key"));
+    assert!(refused(&["--failure-timeout", "249ms"]).contains("from 250ms to 30s"));
     assert!(refused(&["--op-timeout", "1ms"]).contains("from 10ms to 10m"));
 }
 

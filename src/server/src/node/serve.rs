@@ -31,7 +31,7 @@ use ringdove_core::ids::NodeId;
 use ringdove_core::pubsub::MessageMemory;
 use ringdove_core::table::{Member, MemberStatus};
 use ringdove_core::time::Now;
-use ringdove_engine::config::EngineConfig;
+use ringdove_engine::config::{EngineConfig, PeerConfig};
 use ringdove_engine::interface::{Engine, Replay};
 use ringdove_engine::lane::LANES_MAX;
 use ringdove_engine::membership::MembershipConfig;
@@ -166,7 +166,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
     let (rpc, requests) = raft::channel();
     // With a data directory, the voter id is only known after the directory has been read.
     let voter = if directory.is_some() { RaftLog::NO_VOTER } else { me.as_voter() };
-    let log = RaftLog::start(voter, LogConfig::default(), rpc)
+    let log = RaftLog::start(voter, LogConfig::for_timeout(config.timeout()), rpc)
         .await
         .map_err(|error| StartError::Log(error.to_string()))?;
 
@@ -182,6 +182,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
     let mut mesh_config =
         MeshConfig::new(config.quic, config.credentials.trust(Role::Node)?, me, clock.clone());
     mesh_config.advertise = advertised;
+    mesh_config.extra_silence = Duration::from_micros(config.timeout().extra_us());
     mesh_config.clients_max = config.limits.clients_max as usize;
     mesh_config.name = config.name_for(config.quic);
     mesh_config.cluster = config.cluster_name.clone().unwrap_or_default();
@@ -362,6 +363,7 @@ fn bind_unix(UnixSocketConfig { path, mode }: &UnixSocketConfig) -> Result<UnixS
 
 fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
     EngineConfig {
+        peers: PeerConfig { timeout: config.timeout(), ..PeerConfig::default() },
         holds_level: config.hold_level,
         level_after_us: test_hooks::value(LEVEL_AFTER_MS)
             .and_then(|ms| ms.parse::<u64>().ok()?.checked_mul(1_000))

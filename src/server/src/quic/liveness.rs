@@ -36,7 +36,8 @@ impl Shared {
         if !link.is_awaited.replace(true) {
             let checks: u32 = if self.is_strained.get() { STRAINED_CHECKS } else { CHECKS };
             // The peer may already have been silent since the last check.
-            let silence: Duration = self.config.silence_max / CHECKS * (checks - 1);
+            let silence: Duration =
+                self.config.silence_max / CHECKS * (checks - 1) + self.config.extra_silence;
             let deadline_us: u64 = self.now_us() + silence.as_micros() as u64;
             let received_bytes: u64 = link.connection.stats().udp_rx.bytes;
             self.awaited.borrow_mut().push(Awaited { link: link.clone(), deadline_us, received_bytes });

@@ -67,6 +67,8 @@ pub struct MeshConfig {
     pub clock: Clock,
     /// A link is lost if nothing is received on it for this long, although something was sent.
     pub silence_max: Duration,
+    /// How much longer than `silence_max` this node waits. Its peers may not.
+    pub extra_silence: Duration,
     /// The timeout of dialling and of accepting a connection, hellos included.
     pub dial_timeout: Duration,
     /// The minimum and maximum delay before a lost peer is dialled again. The delay doubles with each failure.
@@ -98,6 +100,7 @@ impl MeshConfig {
             clock,
             // A pause of one second or a lossy network must not end a link.
             silence_max: Duration::from_millis(2_500),
+            extra_silence: Duration::ZERO,
             dial_timeout: Duration::from_secs(3),
             redial_delay: (Duration::from_millis(100), Duration::from_secs(3)),
             queue_bytes_max: [256 << 20, 256 << 20, 64 << 20, 256 << 20],

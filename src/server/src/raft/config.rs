@@ -1,6 +1,7 @@
 //! The settings of the Raft log and its limits.
 
 use ringdove_core::catalog::{CATALOG_BYTES_MAX, CatalogRequest};
+use ringdove_core::failure_timeout::FailureTimeout;
 
 /// The maximum size of an encoded log entry, in bytes. It allows one entry to change every partition of the largest
 /// cluster, or to restore all function libraries.
@@ -73,6 +74,17 @@ impl Default for LogConfig {
 }
 
 impl LogConfig {
+    /// The default settings, with the heartbeats and elections that suit `timeout`.
+    pub fn for_timeout(timeout: FailureTimeout) -> LogConfig {
+        let default = LogConfig::default();
+        LogConfig {
+            heartbeat_ms: timeout.scale(default.heartbeat_ms),
+            election_ms_min: timeout.scale(default.election_ms_min),
+            election_ms_max: timeout.scale(default.election_ms_max),
+            ..default
+        }
+    }
+
     /// Converts the settings to those of openraft.
     pub(super) fn to_openraft(&self) -> Result<openraft::Config, openraft::ConfigError> {
         openraft::Config {

@@ -40,9 +40,10 @@ struct Group {
     waiters: Vec<Waiter>,
 }
 
-/// How long a silent node is awaited: one lease, and a margin in case that node's clock runs slower than the local one.
+/// How long a silent node is awaited: the longest lease, and a margin in case that node's clock runs slower than the local one.
 fn wait_us(view: &NodeView) -> u64 {
-    view.config.peers.lease_us + view.config.peers.lease_margin_us
+    let timeout = view.config.unknown_timeout();
+    timeout.lease_us() + timeout.margin_us()
 }
 
 /// The live members that are not known to have `version`.

@@ -116,9 +116,8 @@ impl Followers {
         if !self.is_replaceable() || self.has_attached_learner() || table.level < Level::RETAINED_COPIES {
             return;
         }
-        let peers = &lane.view.config.peers;
         if let Some((round, asked_us)) = self.fence.asked
-            && is_leased_by_voters(lane, asked_us + peers.lease_us - peers.lease_margin_us)
+            && is_leased_by_voters(lane, asked_us + lane.view.config.peers.timeout.held_lease_us())
         {
             (self.fence.asked, self.fence.confirmed) = (None, round);
         }

@@ -146,8 +146,9 @@ impl Follower {
         let (now_us, config) = (lane.view.now.mono_us, &lane.view.config);
         let since_us: u64 = self.lagging_since(now_us, lane.runs_since_us);
         let peer = lane.peers.get(self.node).filter(|_| self.has_records_in_flight(lane));
-        let receiving_until_us: u64 = peer.map_or(0, |peer| peer.receiving_records_us + config.lag_us_max);
-        now_us >= (since_us + config.lag_us_max).max(receiving_until_us.min(since_us + config.op_timeout_us))
+        let lag_us_max: u64 = config.lag_us_max + config.peers.timeout.extra_us();
+        let receiving_until_us: u64 = peer.map_or(0, |peer| peer.receiving_records_us + lag_us_max);
+        now_us >= (since_us + lag_us_max).max(receiving_until_us.min(since_us + config.op_timeout_us))
     }
 
     /// Whether the follower now has the table that it lacked when it refused records. If it still lacks the table,
