@@ -9,6 +9,18 @@
 /// A bug that can be injected. Each variant describes the wrong behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
+    /// The Raft leader marks a member as down that only the leader misses.
+    JudgeAlone,
+    /// The voters disregard the reports that a silent member answers another node.
+    IgnoreWitnesses,
+    /// A member counts as silent while only its QUIC stack answers.
+    IgnorePings,
+    /// A node counts its own pause as the silence of other members.
+    CountOwnPause,
+    /// A member that is marked as down counts as back as long as its link has not ended.
+    BackWithoutAnswer,
+    /// A node assumes that the cluster needs the default failure timeout to continue without that node.
+    AssumeSlowVerdict,
     /// The giver of a lease or a grant takes its length from its own failure timeout, instead of the holder's.
     GiveOwnLength,
     /// A node that waits for the leases or grants of unknown nodes assumes that those nodes have its own failure timeout.

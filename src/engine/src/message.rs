@@ -17,6 +17,7 @@ mod grants;
 mod load;
 mod records;
 mod rivals;
+mod silence;
 mod table_step;
 mod uses;
 
@@ -29,6 +30,7 @@ pub use load::{DatabaseLoad, Load};
 pub use records::Records;
 pub(crate) use rivals::Stance;
 pub use rivals::{Rival, RivalNotice};
+pub use silence::Statement;
 pub use table_step::TableStep;
 pub(crate) use uses::{USE_BYTES, USES_MAX, Use};
 
@@ -549,6 +551,8 @@ pub enum Message<'a> {
     Departed(Vec<u64>),
     /// The sender's failure timeout in microseconds, which is stated once on each link.
     FailureTimeout(u64),
+    /// Concerns a member that may have failed.
+    Silence(NodeId, Statement),
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -591,7 +595,7 @@ impl Message<'_> {
             Message::Observed { .. } => Level::OBSERVERS,
             Message::RepliesReceived { .. } => Level::FORWARD_TAGS,
             Message::Departed(_) => Level::DEPARTURES,
-            Message::FailureTimeout(_) => Level::FAILURE_TIMEOUTS,
+            Message::FailureTimeout(_) | Message::Silence(..) => Level::FAILURE_TIMEOUTS,
             Message::Ceiling(_) => Level::CEILINGS,
             Message::Misfit(_) => Level::KEY_GROUPS,
             Message::Executed { .. } => Level::EXECUTION_TIMES,

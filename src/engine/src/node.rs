@@ -10,7 +10,7 @@
 //! | purpose | parts |
 //! |---|---|
 //! | used by most other parts | `Context`, with `SharedView`, [`Peers`], `Process`, `WorkQueues` and [`Stats`] |
-//! | contact with other nodes | `Contact`, [`Membership`], `Addresses`, `ClockSync` |
+//! | contact with other nodes | `Contact`, `Detector`, [`Membership`], `Addresses`, `ClockSync` |
 //! | requests of clients | `Operations`, `Reading`, `Clients`, `Surveys`, `PubSub`, `CatalogClient` |
 //! | Raft and the partition table | `Voting`, `Quorum`, [`Controller`], `ControllerRequests` |
 //! | entering a cluster | `Joining`, `Directories`, `Recovery`, `Takeover` |
@@ -29,6 +29,7 @@ mod context;
 mod cross_slot;
 mod cuts;
 mod departure;
+mod detector;
 pub mod directories;
 mod doubts;
 mod events;
@@ -68,6 +69,7 @@ pub(crate) use catalog::{latest_version, refuse};
 use contact::Contact;
 pub use departure::UnreplicatedData;
 pub(crate) use departure::unreplicated;
+pub use detector::LinkSample;
 pub use join::{DialResult, Seeds};
 pub use output::Output;
 pub(crate) use progress::Marks;
@@ -96,6 +98,7 @@ use clocks::ClockSync;
 pub(crate) use context::Context;
 use cross_slot::CrossSlotScripts;
 use departure::Departure;
+use detector::Detector;
 use directories::Directories;
 use join::Joining;
 use operations::Operations;
@@ -122,7 +125,9 @@ pub struct Node {
     pub(crate) ops: Operations,
     /// Which peers this node needs.
     pub(crate) contact: Contact,
-    /// Gossip, which detects failed nodes.
+    /// Finds the members that have stopped answering.
+    pub(crate) detector: Detector,
+    /// Gossip, which discovers nodes, and detects the failures that no traffic reveals.
     pub(crate) membership: Membership,
     /// The links that the driver keeps, and the members whose address another process has taken.
     pub(crate) addresses: Addresses,
@@ -196,6 +201,7 @@ impl Node {
             },
             ops: Operations::default(),
             contact: Contact::default(),
+            detector: Detector::default(),
             addresses: Addresses::default(),
             clock: ClockSync::new(me),
             surveys: Surveys::default(),
@@ -315,6 +321,7 @@ impl Node {
         let Node {
             cx,
             contact,
+            detector,
             membership,
             addresses,
             voting,
@@ -362,6 +369,7 @@ impl Node {
                 || !table.maps.is_empty()
                 || !(is_alone || is_in_touch()),
         );
+        let cluster: Deadline = cluster.min(detector.deadline(cx));
         [requests, departure.deadline(), capacity_checks.deadline(), shutdown.deadline(), cluster].into_iter()
     }
 

@@ -16,6 +16,7 @@
 //! Urgent messages are never resent, so the bytes in flight must not exceed what a link can buffer. See
 //! [`Peer::has_capacity`].
 
+mod answers;
 mod arrivals;
 mod backlog;
 mod batches;
@@ -28,6 +29,7 @@ mod receipts;
 mod tables;
 mod views;
 
+pub use answers::Answers;
 pub use batches::Mark;
 pub use grants::Grant;
 pub(crate) use grants::Lag;
@@ -91,6 +93,8 @@ pub struct Peer {
     pub foreign_since_us: Option<u64>,
     /// Smoothed time between a batch and its ack, in microseconds; 0 is unknown.
     pub rtt_us: u64,
+    /// Whether the peer answers.
+    pub answers: Answers,
     urgent: Vec<u8>,
     /// Bytes of urgent messages (answers and forwarded operations) that were sent and may not have arrived yet.
     backlog: Backlog,
@@ -262,14 +266,16 @@ impl Peers {
         (peer.stated, peer.foreign_since_us) = (None, None);
         peer.linked_us = now_us;
         peer.heard_us = now_us;
+        peer.answers.receive(now_us, true);
         self.send_heartbeat_now(node);
         self.note(node);
     }
 
     /// Handles the loss of the link to `node`. Leases in both directions stay valid until they expire.
-    pub fn link_down(&mut self, node: NodeId) {
+    pub fn link_down(&mut self, node: NodeId, now_us: u64) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.clear();
+            peer.answers.expect(now_us);
             peer.linked = false;
             self.note(node);
         }
@@ -556,6 +562,7 @@ impl Peers {
                 message::begin(self.incarnation, &mut frame);
                 message::append(&head(peer.next_number), &mut frame);
                 peer.batches.send(peer.next_number, bytes_max, now_us, &mut frame);
+                peer.answers.expect(now_us);
                 let class: Class = if peer.has_all_streams { Class::Records } else { Class::Hot };
                 self.outgoing.push_back((node, class, frame.into()));
             }
@@ -600,6 +607,7 @@ impl Peers {
         } else if !peer.backlog.answered(ack) {
             marks = peer.batches.answered(ack)?;
         }
+        peer.answers.receive(now_us, !peer.batches.is_unanswered());
         if !marks.is_empty() {
             let rtt_us: u64 = now_us.saturating_sub(ack.echo_us).max(1);
             peer.rtt_us = if peer.rtt_us == 0 { rtt_us } else { (peer.rtt_us * 7 + rtt_us) / 8 };

@@ -782,6 +782,7 @@ impl Cluster {
             Event::Tick(node, _) => {
                 self.nodes.entry(node).and_modify(|sim| sim.tick_at_us = u64::MAX);
                 self.input(node, |engine, now| engine.tick(now));
+                self.ping_silent_peers(node);
                 self.tick_disk(node);
             }
             Event::Commit(incarnation, term, entry) => self.commit(incarnation, term, &entry),

@@ -367,7 +367,7 @@ impl LeaderState {
     /// 10. Change the catalog.
     fn decide(&mut self, now: Now, config: &ControllerConfig, observed: &Observed) -> TableEntry {
         let mut draft = Draft::new(&self.table);
-        self.update_member_statuses(now, config.me, observed, &mut draft);
+        self.update_member_statuses(now, config, observed, &mut draft);
         let may_run = |node: NodeId| !observed.returned.contains_key(&node) || observed.has_link(node);
         self.requests.joins.retain(|&node, member| {
             may_run(node) && !observed.may_replace_one_of_two(now, &draft.table, member)
@@ -444,7 +444,14 @@ impl LeaderState {
     }
 
     /// Sets dead members to `Down`, and members that are back to `Up`.
-    fn update_member_statuses(&self, now: Now, me: NodeId, observed: &Observed, draft: &mut Draft) {
+    fn update_member_statuses(
+        &self,
+        now: Now,
+        config: &ControllerConfig,
+        observed: &Observed,
+        draft: &mut Draft,
+    ) {
+        let me: NodeId = config.me;
         for (&node, member) in &self.table.members {
             let since_us = self.since_us(now, node, member.status);
             if member.status != MemberStatus::Down {
@@ -453,7 +460,7 @@ impl LeaderState {
                 if node != me && dead {
                     draft.push(TableChange::SetStatus(node, MemberStatus::Down));
                 }
-            } else if node == me || observed.is_back(now, node) {
+            } else if node == me || observed.is_back(config.mutation, node, since_us) {
                 self.mark_up_again(node, draft);
             }
         }

@@ -1,7 +1,7 @@
 //! The controller, which runs on the Raft leader and makes the cluster-wide decisions.
 //!
 //! Any member may become the leader. A controller therefore depends only on the partition table and on its own
-//! observations: what gossip reports, which links are up, and how members answer its orders. It does no I/O. Each
+//! observations: what gossip and the voters report, which links are up, and how members answer its orders. It does no I/O. Each
 //! input is a method call, and the caller drains the outputs with [`Controller::poll`] after every call.
 //!
 //! [`Controller::link`], [`Controller::set_gossip_status`] and [`Controller::set_voters`] may be called at any time.
@@ -59,6 +59,7 @@ pub use memory::NodeMemory;
 pub use message::{
     CapacityQuestion, Forecast, Held, MemberForecast, Order, Report, Sealed, SealedPartition, Taken,
 };
+pub use observed::Silence;
 pub use removal::check_removal;
 pub(crate) use reserve::{MemoryBounds, Reserve, Share};
 pub use voters::{pending_voters, voters};
@@ -257,6 +258,26 @@ impl Controller {
     pub fn set_gossip_status(&mut self, now: Now, node: NodeId, alive: bool) {
         self.observed.gossip.insert(node, alive);
         self.observe(now, node);
+    }
+
+    /// Records what the voters have found out about a member that does not answer.
+    pub fn set_silence(&mut self, now: Now, node: NodeId, silence: Silence) {
+        match silence {
+            Silence::None => drop(self.observed.silences.remove(&node)),
+            _ => drop(self.observed.silences.insert(node, silence)),
+        }
+        if silence == Silence::Confirmed {
+            self.wake_now();
+        }
+        self.observe(now, node);
+    }
+
+    /// Records that `node` has answered the heartbeat of `sent_us`, which shows that a member that is down is back.
+    pub fn heartbeat_answered(&mut self, now: Now, node: NodeId, sent_us: u64) {
+        if self.observed.down_us.contains_key(&node) {
+            self.answered(node, sent_us);
+            self.observe(now, node);
+        }
     }
 
     /// Records that this node's link to a member came up or went down.

@@ -1,4 +1,4 @@
-//! This node's own observations of other members: gossip's opinion, links, restarts and data directories. The
+//! This node's own observations of other members: gossip's opinion, silence, links, restarts and data directories. The
 //! controller uses them to decide whether a member is dead, is back, or has lost its data.
 
 use super::memory::Memories;
@@ -9,10 +9,6 @@ use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Member, Table};
 use ringdove_core::time::Now;
 use std::collections::BTreeSet;
-
-/// A member whose link has been up for this long counts as alive even if gossip says that it is down, because
-/// gossip can be slow to notice that a member is back.
-const LINK_OVERRIDES_GOSSIP_US: u64 = 2_000_000;
 
 /// A member is declared down after this time if there is no link to it and gossip has reported nothing about it.
 const UNHEARD_DOWN_US: u64 = 15_000_000;
@@ -25,12 +21,25 @@ const DIRECTORY_ANNOUNCED_WITHIN_US: u64 = 2_000_000;
 /// In a cluster with data directories, a member that is not known to have one gets this long to return with one.
 const MOVES_WITHIN_US: u64 = 30_000_000;
 
+/// What the voters have found out about a member (`node/detector.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Silence {
+    /// The member answers this node or another one.
+    None,
+    /// The member does not answer this node.
+    Suspected,
+    /// The member has not answered a majority of the voters for the failure timeout.
+    Confirmed,
+}
+
 /// This node's observations. They are kept whether or not it is the leader.
 #[derive(Debug, Default)]
 pub(super) struct Observed {
     /// The waits that cover the detection of a death last this much longer than their constants say.
     pub(super) extra_us: u64,
     pub(super) gossip: SmallMap<NodeId, bool>,
+    /// The members that do not answer.
+    pub(super) silences: SmallMap<NodeId, Silence>,
     /// The time at which each live link came up.
     links_us: SmallMap<NodeId, u64>,
     /// For each member, the send time of the latest message that the member has answered.
@@ -219,13 +228,14 @@ impl Observed {
     }
 
     /// Whether a member that has had its status since `since_us` is dead. It is dead if it no longer belongs to
-    /// this cluster, or if there is no link to it and one of these holds:
+    /// this cluster, if the voters have confirmed its silence, or if there is no link to it and one of these holds:
     /// - Gossip says that it is down.
     /// - Gossip has had no opinion of it for `UNHEARD_DOWN_US`.
     /// - Another process answers at its address, or has its data directory.
     pub(super) fn is_dead(&self, now: Now, node: NodeId, since_us: u64) -> bool {
         self.foreign_members.contains(&node)
             || self.is_replaced(node)
+            || self.silences.get(&node) == Some(&Silence::Confirmed)
             || !self.links_us.contains_key(&node)
                 && match self.gossip.get(&node) {
                     _ if self.returned.contains_key(&node) => true,
@@ -252,26 +262,28 @@ impl Observed {
 
     /// Whether there is any sign of a member's failure, even if too little to declare it down.
     pub(super) fn is_suspect(&self, node: NodeId) -> bool {
-        !self.links_us.contains_key(&node) || self.gossip.get(&node) == Some(&false)
+        !self.links_us.contains_key(&node)
+            || self.gossip.get(&node) == Some(&false)
+            || self.silences.contains_key(&node)
     }
 
-    /// Whether a member that was declared down is back.
-    pub(super) fn is_back(&self, now: Now, node: NodeId) -> bool {
+    /// Whether a member that has been down since `since_us` is back. A link may outlast the member's failure, so the member must
+    /// have answered since then, with a handshake or an acknowledgement.
+    pub(super) fn is_back(&self, mutation: Mutation, node: NodeId, since_us: u64) -> bool {
         !self.foreign_members.contains(&node)
-            && self.links_us.get(&node).is_some_and(|&since_us| {
-                self.gossip.get(&node) != Some(&false)
-                    || now.mono_us >= since_us.saturating_add(LINK_OVERRIDES_GOSSIP_US)
+            && self.links_us.get(&node).is_some_and(|&linked_us| {
+                linked_us >= since_us
+                    || self.has_answered(node, since_us)
+                    || mutation.is(Mutant::BackWithoutAnswer)
             })
     }
 
-    /// The time at which the result of [`Observed::is_dead`] or [`Observed::is_back`] may change without a new
-    /// observation.
+    /// The time at which the result of [`Observed::is_dead`] may change without a new observation.
     pub(super) fn alarm_us(&self, node: NodeId, since_us: u64) -> Option<u64> {
         if let Some(&replaced_us) = self.replaced_us.get(&node) {
             return Some(replaced_us.saturating_add(DIRECTORY_ANNOUNCED_WITHIN_US));
         }
         match (self.links_us.get(&node), self.gossip.get(&node)) {
-            (Some(&link_us), Some(false)) => Some(link_us.saturating_add(LINK_OVERRIDES_GOSSIP_US)),
             (None, None) => Some(since_us.saturating_add(UNHEARD_DOWN_US + self.extra_us)),
             _ => None,
         }

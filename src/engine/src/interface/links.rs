@@ -5,7 +5,7 @@ use crate::lane::LaneInput;
 use crate::membership::GossipId;
 use crate::message::Message;
 use crate::node::bootstrap::BootstrapStep;
-use crate::node::{Seeds, send_build};
+use crate::node::{LinkSample, Seeds, send_build};
 use crate::waiting::Gone;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::key_groups::KeyGroups;
@@ -57,7 +57,7 @@ impl Engine {
     pub fn link_down(&mut self, now: Now, peer: NodeId) {
         self.input(now, |engine| {
             engine.collect_all();
-            engine.node.cx.peers.link_down(peer);
+            engine.node.cx.peers.link_down(peer, now.mono_us);
             engine.node.clock.time.forget(peer);
             engine.node.controller.link(now, peer, false);
             engine.tell_lanes(&LaneInput::LinkDown);
@@ -66,6 +66,11 @@ impl Engine {
             engine.node.ops.abort_forwarded_to(&mut engine.node.cx, peer);
             engine.node.surveys.tick(&mut engine.node.cx, &mut engine.node.clients);
         });
+    }
+
+    /// Handles what the driver has seen when it has pinged one of the [silent peers](super::EngineView::silent_peers).
+    pub fn pinged(&mut self, peer: NodeId, sample: LinkSample) {
+        self.node.detector.take_sample(&mut self.node.cx, peer, sample);
     }
 
     /// Handles a gossip datagram.

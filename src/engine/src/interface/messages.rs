@@ -177,6 +177,10 @@ impl Engine {
             Message::Build { version, holds_level } => {
                 cx.peers.builds.record_version(from, version, holds_level);
             }
+            Message::Silence(suspect, statement) => {
+                self.node.detector.hear(cx, &self.node.voting.voters(&cx.view), from, (suspect, statement));
+                self.node.tick_detector();
+            }
             Message::FailureTimeout(us) => cx.note_timeout(from, us),
             // The joining node's build is too old for this cluster, and its link is about to be closed.
             Message::Join { ref member, .. } if cx.is_outdated(&self.node.controller, member.node) => {}
@@ -246,6 +250,9 @@ impl Engine {
             Err(AckFault::UnexpectedAnswer) => return self.node.cx.stats.refused.unasked += 1,
             Ok(marks) => marks,
         };
+        if ack.number == 0 {
+            self.node.controller.heartbeat_answered(self.node.cx.view.now, from, ack.echo_us);
+        }
         if ack.table_version > self.node.cx.view.table.version && self.node.contact.is_large() {
             // A resting peer sends no heartbeat that would announce its table.
             self.node.cx.queues.pull_table(from);

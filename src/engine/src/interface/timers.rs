@@ -6,8 +6,9 @@
 
 use super::Engine;
 use crate::context::Deadline;
-use crate::lane::{Lane, Survey};
+use crate::lane::{Lane, Lanes, Survey};
 use crate::node::Node;
+use ringdove_core::mutants::Mutant;
 use ringdove_core::time::Now;
 
 /// The usual time between two ticks.
@@ -47,6 +48,19 @@ impl TickSchedule {
         self.stir(now);
         self.quiet_us = None;
     }
+
+    /// Sets the time between ticks from the earliest deadline of all parts.
+    fn plan(&mut self, node: &Node, lanes: &Lanes, surveys: &[Survey]) {
+        let is_stirred: bool = node.cx.view.now.mono_us < self.stirred_us + STIRRED_US;
+        let own: Deadline = Deadline::NextTick.when(lanes.has_busy()).min(Deadline::Soon.when(is_stirred));
+        let of_lanes = lanes.lanes().map(Lane::deadline).chain(surveys.iter().map(|survey| survey.deadline));
+        let earliest: Deadline = of_lanes.chain(node.deadlines()).fold(own, Deadline::min);
+        let is_quiet: bool =
+            earliest > Deadline::NextTick && node.contact.is_crowd() && !node.voting.is_leader();
+        let quiet_us: u64 = SLOW_TICK_US * node.contact.slowdown();
+        self.is_idle = earliest == Deadline::NextHeartbeat;
+        self.quiet_us = is_quiet.then_some(quiet_us.min(node.cx.view.config.peers.timeout.heartbeat_us()));
+    }
 }
 
 impl Engine {
@@ -73,6 +87,11 @@ impl Engine {
         // A tick that an input has brought forward says nothing about delays.
         if let Some(planned_us) = self.schedule.planned_us.filter(|&planned_us| planned_us <= now.mono_us) {
             self.node.contact.strain.record_tick(planned_us, now.mono_us);
+            if let Some(pause_us) = (now.mono_us - planned_us).checked_sub(TICK_US)
+                && !self.config().mutation.is(Mutant::CountOwnPause)
+            {
+                self.node.detector.excuse(&mut self.node.cx, now.mono_us, pause_us);
+            }
         }
         let slow_us: u64 = SLOW_TICK_US.min(self.config().peers.timeout.heartbeat_us());
         let is_slow: bool = now.mono_us >= self.schedule.last_slow_us + slow_us;
@@ -115,6 +134,7 @@ impl Engine {
             node.surveys.tick(&mut node.cx, &mut node.clients);
             node.cuts.tick(&mut node.cx);
             node.clients.tick(&mut node.cx, &node.surveys);
+            node.tick_detector();
             if node.voting.is_leader() {
                 if node.controller.awaits_answers() {
                     node.probe_peers(now);
@@ -201,21 +221,6 @@ impl Engine {
         node.tick_voters(now);
     }
 
-    /// Sets the time between ticks from the earliest deadline of all parts.
-    fn plan_ticks(&mut self, surveys: &[Survey]) {
-        let Engine { node, lanes, schedule, .. } = self;
-        let is_stirred: bool = node.cx.view.now.mono_us < schedule.stirred_us + STIRRED_US;
-        let own: Deadline = Deadline::NextTick.when(lanes.has_busy()).min(Deadline::Soon.when(is_stirred));
-        let of_lanes = lanes.lanes().map(Lane::deadline).chain(surveys.iter().map(|survey| survey.deadline));
-        let earliest: Deadline = of_lanes.chain(node.deadlines()).fold(own, Deadline::min);
-        let is_quiet: bool =
-            earliest > Deadline::NextTick && node.contact.is_crowd() && !node.voting.is_leader();
-        let quiet_us: u64 = SLOW_TICK_US * node.contact.slowdown();
-        schedule.is_idle = earliest == Deadline::NextHeartbeat;
-        schedule.quiet_us =
-            is_quiet.then_some(quiet_us.min(node.cx.view.config.peers.timeout.heartbeat_us()));
-    }
-
     /// Collects the totals of all partitions, in one pass.
     fn survey_partitions(&mut self) {
         debug_assert!(self.lanes.bytes_held() >= self.lanes.bytes_used());
@@ -229,7 +234,7 @@ impl Engine {
         }
         let sending_lanes = surveys.iter().filter(|survey| survey.is_sending).count();
         self.lanes.lanes_mut().for_each(|lane| lane.state.snapshots.sending_lanes = sending_lanes);
-        self.plan_ticks(&surveys);
+        self.schedule.plan(&self.node, &self.lanes, &surveys);
         let stats = self.view().stats();
         let (bytes, ceiling) = self.update_ceiling();
         self.node.cx.peers.set_ceiling(ceiling);

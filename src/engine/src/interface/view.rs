@@ -62,6 +62,11 @@ impl<'a> EngineView<'a> {
     pub fn is_strained(&self) -> bool {
         self.node.contact.is_strained()
     }
+    /// The peers that the driver has to ping after each tick. A ping is a packet that the peer's QUIC stack acknowledges. It
+    /// reveals nothing, and so waits for no sync.
+    pub fn silent_peers(&self) -> Vec<NodeId> {
+        self.node.detector.pinged().collect()
+    }
     /// The other nodes.
     pub fn peers(&self) -> &'a Peers {
         &self.node.cx.peers

@@ -106,6 +106,7 @@ impl Message<'_> {
             | Message::Forward { .. }
             | Message::Cancel { .. }
             | Message::VotersChanging
+            | Message::Silence(..)
             | Message::ReceivingRecords
             | Message::ReceivingBulk
             | Message::Rival(_)

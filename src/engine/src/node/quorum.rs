@@ -11,7 +11,7 @@
 //! logged the change. Every majority of a replaced set therefore includes a voter that either stops counting with its next
 //! heartbeat, or announces the table that names the new voters.
 
-use super::takeover::IN_SYNC_US;
+use super::detector::in_sync_us;
 use super::voter::recorded_voters;
 use super::{Context, Node};
 use crate::context::NodeView;
@@ -29,8 +29,8 @@ pub(crate) struct Quorum {
     leaderless_since_us: Option<u64>,
     /// Whether most members answered at the last check; `None` while this node is not a member.
     has_majority: Option<bool>,
-    /// The time of the last check, if this node heard a leader then.
-    heard_us: Option<u64>,
+    /// Until when the cluster cannot continue without this node, if this node heard a leader at the last check.
+    in_sync_until_us: Option<u64>,
     /// Whether this process was paused while it had a leader, and has not heard a leader since.
     was_paused: bool,
     /// When the cluster may last have been continuing without this node, because it was paused or had no leader.
@@ -44,19 +44,19 @@ impl Quorum {
     }
 
     /// Records whether this node hears a leader now, and detects a pause since the last check.
-    fn record_contact(&mut self, view: &NodeView, hears_leader: bool) {
-        let now_us = view.now.mono_us;
+    fn record_contact(&mut self, cx: &Context, hears_leader: bool) {
+        let (view, now_us) = (&cx.view, cx.view.now.mono_us);
         if self.was_paused || self.has_just_resumed(now_us) {
             self.was_paused = !hears_leader;
             self.out_of_touch_us = Some(now_us);
         } else if !self.can_decide(view) {
             self.out_of_touch_us = Some(now_us);
         }
-        self.heard_us = hears_leader.then_some(now_us);
+        self.in_sync_until_us = hears_leader.then(|| now_us + in_sync_us(cx));
     }
 
     fn has_just_resumed(&self, now_us: u64) -> bool {
-        self.heard_us.is_some_and(|heard_us| now_us > heard_us + IN_SYNC_US)
+        self.in_sync_until_us.is_some_and(|until_us| now_us > until_us)
     }
 
     /// Whether this process was paused for long enough to be left behind, and has not heard a leader since.
@@ -200,6 +200,6 @@ impl Node {
         let leads: bool = self.voting.is_leader() && self.cx.peers.is_quorate;
         self.cx.peers.set_raft_state(leads, self.voting.is_changing(&self.cx.view));
         self.quorum.record_leader(now, self.has_working_leader());
-        self.quorum.record_contact(&self.cx.view, self.hears_working_leader());
+        self.quorum.record_contact(&self.cx, self.hears_working_leader());
     }
 }

@@ -1,6 +1,7 @@
 //! Lets a running member continue its cluster as a new *incarnation*, with a new Raft log. This module gathers what the
 //! member knows, and carries out the result of [`decide`].
 
+use super::detector::in_sync_us;
 use super::loss::Survivors;
 use super::succession::{
     Age, Candidate, Decision, Other, Plan, Presence, Remedy, Role, Rules, Running, Situation, decide,
@@ -13,10 +14,6 @@ use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{Assignment, Table};
 use ringdove_core::time::Now;
 use std::collections::BTreeSet;
-
-/// The cluster cannot have continued without a node that was out of touch for less than this time. The other members
-/// would first have had to detect the dead link, and to have that node's replicas removed from the in-sync sets.
-pub(super) const IN_SYNC_US: u64 = 1_500_000;
 
 /// The waits of a node whose cluster needs a new incarnation: for an operator, for the lost voter's lease, and for the
 /// new Raft log.
@@ -282,7 +279,7 @@ impl Node {
             };
             // A member that died before this node joined can't have removed this node's replicas.
             let since_us = self.cx.peers.responded_us(node).max(self.joining.entered_us());
-            began_us.is_some_and(|began_us| began_us <= since_us + IN_SYNC_US)
+            began_us.is_some_and(|began_us| began_us <= since_us + in_sync_us(&self.cx))
         };
         // A write needs `replicas_needed` replicas. If fewer members than that are absent, they can't have acknowledged
         // any write on their own. The table also lists the former process of a restarted member for a while.

@@ -214,6 +214,7 @@ impl Peers {
         if self.is_changing_voters && level >= Message::VotersChanging.since() {
             message::append(&Message::VotersChanging, peer.prompt());
         }
+        peer.answers.expect(now_us);
         let heartbeats: &mut Heartbeats = &mut peer.heartbeats;
         (heartbeats.sent_us, heartbeats.told, heartbeats.is_written) = (now_us, self.news.version, true);
         heartbeats.unanswered_since_us.get_or_insert(now_us);

@@ -436,6 +436,9 @@ impl NodeCore {
             let has_hung_lane = self.with(|engine, now| {
                 self.sample_memory(engine.view().bytes_used());
                 engine.tick(now);
+                for peer in engine.view().silent_peers() {
+                    mesh.ping(peer).into_iter().for_each(|sample| engine.pinged(peer, sample));
+                }
                 mesh.set_strained(engine.view().is_strained());
                 engine.view().has_hung_lane()
             });

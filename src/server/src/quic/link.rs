@@ -276,7 +276,9 @@ async fn read_frames(shared: &Shared, link: &Link, mut stream: RecvStream) -> Re
 
 async fn read_datagrams(shared: Rc<Shared>, link: Rc<Link>) {
     while let Ok(bytes) = link.connection.read_datagram().await {
+        // An empty datagram is a ping.
         if link.is_up.get()
+            && !bytes.is_empty()
             && let Some(handler) = shared.handler()
         {
             handler.datagram(link.hello.node, bytes);

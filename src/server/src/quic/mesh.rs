@@ -24,6 +24,7 @@ use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::sort;
+use ringdove_engine::node::LinkSample;
 use ringdove_session::{CallUser, LoginError};
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -440,6 +441,16 @@ impl Mesh {
     pub fn send_datagram(&self, peer: NodeId, bytes: Bytes) -> bool {
         let link = self.0.current(peer).inspect(|link| self.0.await_answer(link));
         link.is_some_and(|link| link.connection.send_datagram(bytes).is_ok())
+    }
+
+    /// Sends an empty datagram, which the peer's QUIC stack acknowledges. Returns the state of the link, if there is one.
+    pub fn ping(&self, peer: NodeId) -> Option<LinkSample> {
+        self.send_datagram(peer, Bytes::new());
+        let stats = self.0.current(peer)?.connection.stats();
+        Some(LinkSample {
+            acknowledgements: stats.frame_rx.acks,
+            round_trip_us: stats.path.rtt.as_micros() as u64,
+        })
     }
 
     /// The current maximum size of a datagram to `peer`, in bytes. It is about 1,150 on a new link, and grows with path

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ringdove_core::frame::Class;
 use ringdove_core::ids::NodeId;
 use ringdove_engine::message::{self, Message};
+use ringdove_engine::node::LinkSample;
 
 /// How long a node that stops gracefully keeps its links open to send its last messages.
 const LINK_FLUSH_US: u64 = 500_000;
@@ -34,6 +35,24 @@ impl Cluster {
     pub(super) fn use_link(&mut self, from: NodeId, to: NodeId) {
         if self.network.note_use(from, to) {
             self.after(0, Event::LinkDown(from, to));
+        }
+    }
+
+    /// Pings the peers that do not answer a node. The acknowledgement of a ping takes no time, and waits for no disk.
+    pub(super) fn ping_silent_peers(&mut self, node: NodeId) {
+        for peer in self.engine(node).silent_peers() {
+            if !self.network.linked(node, peer) || !self.lives(node) {
+                continue;
+            }
+            self.use_link(node, peer);
+            let is_answered: bool = self.can_communicate(node, peer)
+                && !self.random.per_million(2 * self.network.config.loss_per_million);
+            let round_trip_us: u64 = 2 * self.network.delay_between_us(&mut self.random, node, peer);
+            self.nodes.entry(node).and_modify(|sim| {
+                let count: &mut u64 = sim.answered_pings.entry(peer).or_default();
+                sim.engine.pinged(peer, LinkSample { acknowledgements: *count, round_trip_us });
+                *count += u64::from(is_answered);
+            });
         }
     }
 

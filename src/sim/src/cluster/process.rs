@@ -4,6 +4,7 @@ use super::{SimSeeds, lanes};
 use crate::clock::Clock;
 use crate::raft_voter::VoterState;
 use ringdove_core::ids::{Incarnation, NodeId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_engine::interface::Engine;
 use ringdove_engine::lane::Job;
 use ringdove_engine::node::Output;
@@ -37,6 +38,8 @@ pub struct SimNode {
     /// The latest Raft term that has been reported to the engine.
     pub(super) reported_term: (Incarnation, u64),
     pub(super) maintained: BTreeSet<NodeId>,
+    /// The number of this node's pings that each peer has acknowledged.
+    pub(super) answered_pings: SmallMap<NodeId, u64>,
     pub(super) seeds: Option<SimSeeds>,
     /// When the next `Event::Tick` is due. Tick events at other times are void.
     pub(super) tick_at_us: u64,
@@ -63,6 +66,7 @@ impl SimNode {
             held: VecDeque::new(),
             reported_term: (Incarnation(0), 0),
             maintained: BTreeSet::new(),
+            answered_pings: SmallMap::new(),
             seeds: None,
             tick_at_us: 0,
             has_script_turn: false,

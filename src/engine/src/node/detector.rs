@@ -1,0 +1,261 @@
+//! Finds the members that have stopped answering, within the failure timeout.
+//!
+//! A node *watches* a member that has not answered for an eighth of the timeout, and its driver then pings that member. After a
+//! quarter, the node tells the voters, which watch the member too. A voter also tells the *witnesses*, a few members that have no vote.
+//! After the whole timeout, a node *misses* the member, and says so to the voters. Each voter collects these statements, so a new
+//! Raft leader has a verdict at once. A node that gets an answer reports that too, which ends the case at all voters.
+//!
+//! **Invariant:** a member is only marked as down here if it has not answered the Raft leader, nor any of a majority of the voters,
+//! for the timeout of each, and no witness has reported an answer. Nobody waits for a witness, which may be dead itself.
+//!
+//! A verdict only begins a failover, and seals and leases make a wrong verdict harmless. Gossip detects the failures that this
+//! module misses, for example because a statement was lost.
+
+use super::Context;
+use crate::context::Deadline;
+use crate::controller::{Controller, Silence};
+use crate::message::{Message, Statement};
+use crate::peers::Answers;
+use ringdove_core::failure_timeout::FailureTimeout;
+use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::quorum::Voters;
+use ringdove_core::small_map::SmallMap;
+use ringdove_core::table::Table;
+
+/// The number of witnesses, which is the number of indirect probes in gossip.
+const WITNESSES: usize = 3;
+
+/// What a driver knows of a link when it sends a ping.
+#[derive(Clone, Copy, Debug)]
+pub struct LinkSample {
+    /// A number that changes whenever the peer acknowledges packets.
+    pub acknowledgements: u64,
+    /// The link's round trip.
+    pub round_trip_us: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Pinging,
+    /// This node has told the voters at this time.
+    Suspected(u64),
+    Missed,
+    /// The member answers another node. This node waits for its own link to recover, or for a new suspicion.
+    Acquitted,
+}
+
+/// What this node knows of a member that does not answer.
+#[derive(Debug)]
+struct Watch {
+    stage: Stage,
+    /// When the watch began. Any later answer ends the watch.
+    began_us: u64,
+    /// Since when the member counts as silent.
+    since_us: u64,
+    /// See [`LinkSample::acknowledgements`].
+    acknowledgements: Option<u64>,
+    /// Whether the voters want to know if the member answers.
+    is_awaited: bool,
+    /// The other nodes that have no answer either, and whether each misses the member.
+    accusers: SmallMap<NodeId, bool>,
+    /// What the controller was last told.
+    reported: Silence,
+}
+
+impl Watch {
+    fn new(now_us: u64, since_us: u64) -> Watch {
+        Watch {
+            stage: Stage::Pinging,
+            began_us: now_us,
+            since_us,
+            acknowledgements: None,
+            is_awaited: false,
+            accusers: SmallMap::new(),
+            reported: Silence::None,
+        }
+    }
+
+    /// Moves to the next stage if that is due, and returns what the voters have to be told.
+    fn advance(&mut self, now_us: u64, timeout_us: u64, round_trip_us: u64) -> Option<Statement> {
+        let has_passed = |since_us: u64, us: u64| now_us >= since_us + us + round_trip_us;
+        let (stage, statement) = match self.stage {
+            Stage::Pinging if has_passed(self.since_us, timeout_us / 4) => {
+                (Stage::Suspected(now_us), Statement::Suspects)
+            }
+            // The witnesses get half of the timeout, however late they were told.
+            Stage::Suspected(told_us)
+                if has_passed(self.since_us, timeout_us) && has_passed(told_us, timeout_us / 2) =>
+            {
+                (Stage::Missed, Statement::Misses)
+            }
+            _ => return None,
+        };
+        (self.stage, self.is_awaited) = (stage, true);
+        Some(statement)
+    }
+
+    fn silence(&self, cx: &Context, voters: &Voters) -> Silence {
+        let misses = |voter: NodeId| voter == cx.view.me || self.accusers.get(&voter) == Some(&true);
+        match self.stage {
+            Stage::Missed
+                if voters.have_majority(misses) || cx.view.config.mutation.is(Mutant::JudgeAlone) =>
+            {
+                Silence::Confirmed
+            }
+            Stage::Missed | Stage::Suspected(_) => Silence::Suspected,
+            Stage::Pinging | Stage::Acquitted => Silence::None,
+        }
+    }
+}
+
+/// Whether the voters of this cluster detect failures directly. The survivor of a cluster that needs no majority may continue
+/// alone, which a wrong verdict would make costly.
+fn is_direct(table: &Table) -> bool {
+    table.level >= Level::FAILURE_TIMEOUTS && table.requires_majority()
+}
+
+/// The cluster cannot have continued without this node while the node was out of touch for less than this time.
+pub(super) fn in_sync_us(cx: &Context) -> u64 {
+    let timeouts = cx.peers.iter().map(|(_, peer)| peer.timeout).chain([cx.view.config.peers.timeout]);
+    let is_assumed: bool =
+        !is_direct(&cx.view.table) || cx.view.config.mutation.is(Mutant::AssumeSlowVerdict);
+    timeouts.filter(|_| !is_assumed).fold(FailureTimeout::DEFAULT, Ord::min).us()
+}
+
+/// Tells the voters about `suspect`. A voter's suspicion also goes to the witnesses, which follow the suspect in the order of ids.
+fn tell(cx: &mut Context, voters: &Voters, suspect: NodeId, statement: Statement) {
+    let (me, mut receivers) = (cx.view.me, voters.all());
+    if statement == Statement::Suspects && receivers.contains(&me) {
+        let live = || cx.view.table.live_members().map(|member| member.node);
+        let circle = live().filter(|&node| node > suspect).chain(live().filter(|&node| node < suspect));
+        let is_witness = |node: &NodeId| !receivers.contains(node) && cx.peers.linked(*node);
+        let witnesses: Vec<NodeId> = circle.filter(is_witness).take(WITNESSES).collect();
+        receivers.extend(witnesses);
+    }
+    for node in receivers.into_iter().filter(|&node| node != me && node != suspect) {
+        cx.peers.send_control(node, &Message::Silence(suspect, statement));
+    }
+}
+
+/// The members that this node watches.
+#[derive(Debug, Default)]
+pub(crate) struct Detector {
+    watches: SmallMap<NodeId, Watch>,
+    /// Whether this node takes part in the detection.
+    is_active: bool,
+}
+
+impl Detector {
+    /// The members that the driver has to ping.
+    pub(crate) fn pinged(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.watches.iter().filter(|(_, watch)| watch.stage != Stage::Acquitted).map(|(&node, _)| node)
+    }
+
+    /// A voter's next statement may complete a verdict, so it must not be late.
+    pub(crate) fn deadline(&self, cx: &Context) -> Deadline {
+        let is_voter = || cx.view.table.stores.voters.contains(&cx.view.table.voter_of(cx.view.me));
+        let is_watching: bool = self.pinged().next().is_some();
+        Deadline::Soon.when(is_watching).min(Deadline::NextTick.when(is_watching && is_voter()))
+    }
+
+    /// Handles what the driver has seen when it has pinged `node`.
+    pub(crate) fn take_sample(&mut self, cx: &mut Context, node: NodeId, sample: LinkSample) {
+        let (now_us, mutation) = (cx.view.now.mono_us, cx.view.config.mutation);
+        let (Some(watch), Some(answers)) = (self.watches.get_mut(&node), cx.peers.answers_mut(node)) else {
+            return;
+        };
+        match watch.acknowledgements.replace(sample.acknowledgements) {
+            // Later samples of the round trip would include the silence.
+            None => answers.round_trip_us = sample.round_trip_us.min(FailureTimeout::DEFAULT.us()),
+            Some(before) if before == sample.acknowledgements || mutation.is(Mutant::IgnorePings) => {}
+            Some(_) => answers.receive(now_us, true),
+        }
+    }
+
+    /// Takes a pause of this node out of the time for which the members have been silent.
+    pub(crate) fn excuse(&mut self, cx: &mut Context, now_us: u64, pause_us: u64) {
+        cx.peers.excuse_silence(now_us, pause_us);
+        for watch in self.watches.values_mut() {
+            watch.since_us = now_us.min(watch.since_us + pause_us);
+        }
+    }
+
+    /// Handles the statement of `from` about `suspect`.
+    pub(crate) fn hear(
+        &mut self,
+        cx: &Context,
+        voters: &Voters,
+        from: NodeId,
+        (suspect, statement): (NodeId, Statement),
+    ) {
+        let (now_us, table) = (cx.view.now.mono_us, &cx.view.table);
+        if !self.is_active || suspect == cx.view.me || !table.is_live(suspect) || !table.is_live(from) {
+            return;
+        }
+        if statement == Statement::Reaches {
+            let is_heeded: bool = !cx.view.config.mutation.is(Mutant::IgnoreWitnesses);
+            if let Some(watch) = self.watches.get_mut(&suspect).filter(|_| is_heeded) {
+                watch.accusers.remove(&from);
+                watch.stage = Stage::Acquitted;
+            }
+            return;
+        }
+        let own_us: Option<u64> = cx.peers.get(suspect).and_then(|peer| peer.answers.awaited_since_us);
+        let watch: &mut Watch =
+            self.watches.entry(suspect).or_insert_with(|| Watch::new(now_us, own_us.unwrap_or(now_us)));
+        watch.is_awaited |= voters.all().contains(&from);
+        // Two nodes that are both cut off from the suspect must not reopen each other's cases for ever.
+        let is_new: bool = watch.accusers.insert(from, statement == Statement::Misses).is_none();
+        if is_new && watch.stage == Stage::Acquitted {
+            (watch.stage, watch.since_us, watch.acknowledgements) = (Stage::Pinging, now_us, None);
+        }
+    }
+
+    /// Begins and ends watches, sends the statements that are due, and passes the results to the controller. A node that is short of
+    /// processor time cannot tell a silent member from a slow one, and leaves the detection to gossip.
+    pub(crate) fn tick(
+        &mut self,
+        cx: &mut Context,
+        is_strained: bool,
+        voters: impl FnOnce(&Context) -> Voters,
+        controller: &mut Controller,
+    ) {
+        let (now, timeout_us) = (cx.view.now, cx.view.config.peers.timeout.us());
+        self.is_active = is_direct(&cx.view.table) && cx.view.table.is_live(cx.view.me) && !is_strained;
+        for (node, peer) in cx.peers.iter().filter(|_| self.is_active) {
+            if let Some(since_us) = peer.answers.awaited_since_us
+                && now.mono_us >= since_us + timeout_us / 8 + peer.answers.round_trip_us
+                && cx.view.table.is_live(node)
+            {
+                self.watches.entry(node).or_insert_with(|| Watch::new(now.mono_us, since_us));
+            }
+        }
+        if self.watches.is_empty() {
+            return;
+        }
+        let voters: Voters = voters(cx);
+        self.watches.retain(|&node, watch| {
+            let answers: Answers = cx.peers.get(node).map(|peer| peer.answers).unwrap_or_default();
+            let has_answered: bool = answers.received_us > watch.began_us;
+            let lasts: bool = self.is_active && cx.view.table.is_live(node) && !has_answered;
+            let statement: Option<Statement> = match lasts {
+                true => watch.advance(now.mono_us, timeout_us, answers.round_trip_us),
+                false => (has_answered && watch.is_awaited).then_some(Statement::Reaches),
+            };
+            if let Some(statement) = statement {
+                tracing::debug!(%node, ?statement, "telling the voters about a silent member");
+                tell(cx, &voters, node, statement);
+            }
+            let silence: Silence = if lasts { watch.silence(cx, &voters) } else { Silence::None };
+            if std::mem::replace(&mut watch.reported, silence) != silence {
+                if silence == Silence::Confirmed {
+                    let name = cx.view.table.name_of(node);
+                    tracing::info!(%node, name, "a member has not answered most voters for --failure-timeout");
+                }
+                controller.set_silence(now, node, silence);
+            }
+            lasts
+        });
+    }
+}
