@@ -288,6 +288,10 @@ pub enum Mutant {
     ConsumeEligibleReplica,
     /// A learner reuses a part of a large value without comparing its digest.
     TrustOldRanges,
+    /// A learner reuses an entry of an old replica without comparing its digest.
+    TrustOldEntries,
+    /// A node keeps the replicas that were replaced in its absence, however old they are and however short its memory is.
+    KeepLeftovers,
     /// The engine uses a lane before the parcels in its inbox are opened.
     OvertakeInbox,
     /// Records that were queued before a seal are applied after it.

@@ -1,28 +1,36 @@
-//! The unfinished replicas of snapshots that were interrupted.
+//! The unfinished replicas of snapshots that were interrupted, and the replicas that were replaced while this node was away.
 //!
-//! A learner that loses its link is removed, and is usually added again soon. Its next snapshot takes the entries and
-//! elements whose digests match from these *leftovers* (`partition/snapshot/base.rs`). Leftovers never count as a copy of
-//! their partition, and are not in the journal.
+//! A node that is paused or loses its links is removed from its partitions, and is usually added again soon. Its next snapshot
+//! takes the entries and elements whose digests match from these *leftovers* (`partition/snapshot/base.rs`). Leftovers answer no
+//! reads, never count as a copy of their partition, and are not in the journal.
 
+use crate::controller::BASE_KEPT_US;
 use ringdove_core::ids::PartitionId;
 use ringdove_core::sort;
 use ringdove_store::Shard;
 use std::collections::BTreeMap;
 
-/// How long leftovers are kept for a partition that this node is not receiving.
-const KEPT_US: u64 = 60_000_000;
-/// The most interrupted snapshots whose data is kept for one partition.
+/// The most shards that are kept for one partition.
 const SHARDS_MAX: usize = 4;
 
 /// The leftovers of one lane. Every shard that leaves this type has to be freed.
 #[derive(Default)]
 pub struct Leftovers(BTreeMap<PartitionId, (u64, Vec<Shard>)>);
 
+/// Describes the leftovers of one partition.
+#[derive(Clone, Copy)]
+pub struct Leftover {
+    /// Until when they are kept.
+    pub until_us: u64,
+    /// Their size.
+    pub bytes: u64,
+}
+
 impl Leftovers {
-    /// Adds the entries of an interrupted snapshot. Returns the smallest shard of the partition if there are too many.
+    /// Adds the entries of a replica. Returns the smallest shard of the partition if there are too many.
     pub fn add(&mut self, partition: PartitionId, shard: Shard, now_us: u64) -> Option<Shard> {
         let (until_us, shards) = self.0.entry(partition).or_default();
-        *until_us = now_us + KEPT_US;
+        *until_us = now_us + BASE_KEPT_US;
         shards.push(shard);
         sort::by_key(shards, |shard| std::cmp::Reverse(shard.bytes()));
         (shards.len() > SHARDS_MAX).then(|| shards.pop()).flatten()
@@ -43,9 +51,11 @@ impl Leftovers {
         self.0.is_empty()
     }
 
-    /// Removes the leftovers that `which` selects, given their partition and the time until which they are kept.
-    pub(super) fn take(&mut self, mut which: impl FnMut(PartitionId, u64) -> bool) -> Vec<Shard> {
-        let taken = self.0.extract_if(.., |&partition, (until_us, _)| which(partition, *until_us));
+    /// Removes the leftovers that `which` selects.
+    pub(super) fn take(&mut self, mut which: impl FnMut(PartitionId, Leftover) -> bool) -> Vec<Shard> {
+        let taken = self.0.extract_if(.., |&partition, (until_us, shards)| {
+            which(partition, Leftover { until_us: *until_us, bytes: shards.iter().map(Shard::bytes).sum() })
+        });
         taken.flat_map(|(_, (_, shards))| shards).collect()
     }
 }

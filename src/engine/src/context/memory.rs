@@ -1,6 +1,6 @@
 //! The memory that holds the entries of one lane (a group of partitions).
 
-use super::leftovers::Leftovers;
+use super::leftovers::{Leftover, Leftovers};
 use ringdove_core::ids::PartitionId;
 use ringdove_store::{Arena, Shard};
 use std::collections::VecDeque;
@@ -20,7 +20,7 @@ pub struct Memory {
     /// How far writes may exceed the memory limit. This is 0 unless other primaries are about to free memory on this
     /// node by evicting entries that are colder than the node's own, or because the node has none left.
     pub overdraft_bytes: u64,
-    /// The data of interrupted snapshots.
+    /// The data that later snapshots may reuse.
     pub leftovers: Leftovers,
     /// Discarded shards, which are freed in bounded steps.
     to_free: VecDeque<Shard>,
@@ -46,8 +46,13 @@ impl Memory {
         }
     }
 
-    /// Discards the leftovers that `which` selects, given their partition and the time until which they are kept.
-    pub fn drop_leftovers(&mut self, which: impl FnMut(PartitionId, u64) -> bool) {
+    /// Keeps the entries of a replica that is given up as leftovers.
+    pub fn keep_as_leftovers(&mut self, partition: PartitionId, shard: Shard, now_us: u64) {
+        self.leftovers.add(partition, shard, now_us).into_iter().for_each(|shard| self.free_lazily(shard));
+    }
+
+    /// Discards the leftovers that `which` selects.
+    pub fn drop_leftovers(&mut self, which: impl FnMut(PartitionId, Leftover) -> bool) {
         self.leftovers.take(which).into_iter().for_each(|shard| self.free_lazily(shard));
     }
 

@@ -77,6 +77,8 @@ pub struct LaneState {
     /// True if this node has skipped some partition tables, and a replica may have been rebuilt meanwhile without the
     /// learners on this node noticing.
     pub(crate) may_have_missed_rebuilds: bool,
+    /// True if this node's table lists it as down, or if the node has skipped the previous table, which may have done so.
+    pub(crate) may_have_been_down: bool,
     /// The time of the last tick.
     pub(crate) ticked_us: u64,
     /// Since when this process has run without a pause. Delays of other nodes before this time are not counted as lag.

@@ -247,11 +247,16 @@ impl Goal {
                 in_sync.copy_within(..at, 1);
                 in_sync[0] = held.primary;
             }
-            let former: Vec<NodeId> = held.copies().map(|it| successor(it).unwrap_or(it)).collect();
+            let mut former: Vec<NodeId> = held.copies().map(|it| successor(it).unwrap_or(it)).collect();
+            let mut substitutes: Vec<NodeId> = Vec::new();
+            for (node, before) in observed.bases.of(table, id) {
+                former.push(node);
+                substitutes.extend(in_sync.iter().filter(|it| !before.contains(it)));
+            }
             let lagged: Vec<NodeId> = self.setbacks.of(Lagged, id).filter(|&it| !held.holds(it)).collect();
             let is_offline: bool = !in_sync.iter().any(|&node| table.is_live(node));
             let bytes: u64 = if usage.has_sizes { usage.sizes[id.index()] } else { 0 };
-            Holding { bytes, in_sync, learners, is_pinned, is_offline, former, lagged }
+            Holding { bytes, in_sync, substitutes, learners, is_pinned, is_offline, former, lagged }
         };
         table.partition_ids().map(holding).collect()
     }

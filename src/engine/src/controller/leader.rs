@@ -415,11 +415,11 @@ impl LeaderState {
             // The probation of a member that this entry marks as up has not begun yet.
             let has_returned: bool = self.table.members.contains_key(&to) && !self.table.is_live(to);
             admitted.contains(&id.index())
-                && !has_returned
+                && !(has_returned && self.probations.has_returned_before(now, to))
                 && !self.probations.delays(now, table, &table.partitions[id.index()], to)
         };
         let take_turn = |table: &Table| self.copying.take(now, table);
-        attach(config, &self.goal, &observed.returned, awaits_return, may_move, take_turn, &mut draft);
+        attach(config, &self.goal, observed, awaits_return, may_move, take_turn, &mut draft);
         self.retire(now, observed, &mut draft);
         self.requests.remove_members(|node| node == config.me || !observed.is_suspect(node), &mut draft);
         // A rolling restart also reduces the cluster to two members for a moment, so wait `FORGET_DOWN_US` before

@@ -28,6 +28,7 @@
 //! marked as down. The node answers no seal for the duration of a lease, because other nodes may still serve reads
 //! under leases from its earlier process.
 
+mod bases;
 mod capacity;
 mod catalog;
 mod draft;
@@ -55,6 +56,7 @@ mod tests;
 mod usage;
 mod voters;
 
+pub(crate) use bases::BASE_KEPT_US;
 pub use memory::NodeMemory;
 pub use message::{
     CapacityQuestion, Forecast, Held, MemberForecast, Order, Report, Sealed, SealedPartition, Taken,
@@ -246,6 +248,7 @@ impl Controller {
     /// leader knows how long a member has been down.
     pub fn table_installed(&mut self, now: Now, table: &Table) {
         self.observed.memories.retain(|&node, _| !table.is_retired(node));
+        self.observed.bases.follow(now, table, &self.observed.last_complete);
         self.observed.note_replicas(table);
         keep_live(&mut self.observed.stopping, table);
         let before = std::mem::take(&mut self.observed.down_us);

@@ -1,6 +1,7 @@
 //! This node's own observations of other members: gossip's opinion, silence, links, restarts and data directories. The
 //! controller uses them to decide whether a member is dead, is back, or has lost its data.
 
+use super::bases::Bases;
 use super::memory::Memories;
 use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::ids::{Level, NodeId, VoterId};
@@ -56,6 +57,8 @@ pub(super) struct Observed {
     pub(super) down_us: SmallMap<NodeId, u64>,
     /// The in-sync replicas of each partition when it last had enough of them. The table forgets most that it removes.
     pub(super) last_complete: Vec<Vec<NodeId>>,
+    /// The old replicas of the members that were marked as down.
+    pub(super) bases: Bases,
     /// See [`Controller::note_stop`](super::Controller::note_stop).
     pub(super) stopping: BTreeSet<NodeId>,
     /// Nodes that have been linked, and so have had the chance to announce a data directory.

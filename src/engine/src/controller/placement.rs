@@ -50,6 +50,8 @@ pub struct Holding {
     pub bytes: u64,
     /// The complete replicas, with the primary first.
     pub in_sync: Vec<NodeId>,
+    /// Those of `in_sync` that have replaced a member which is back with its old replica. They are the first to be given up.
+    pub substitutes: Vec<NodeId>,
     /// The replicas that are being built.
     pub learners: Vec<NodeId>,
     /// Whether the replicas must stay where they are, because a learner has returned with its data and is catching up.

@@ -47,6 +47,11 @@ impl Probations {
         self.0.insert(node, Returns { earlier, last_us: now.mono_us });
     }
 
+    /// Whether a return of `node` would begin a probation now.
+    pub(super) fn has_returned_before(&self, now: Now, node: NodeId) -> bool {
+        self.0.get(&node).is_some_and(|returns| now.mono_us < returns.last_us + REMEMBERED_US)
+    }
+
     /// Whether a move for balance to `node` has to wait. A partition that a member is leaving never waits.
     pub(super) fn delays(&self, now: Now, table: &Table, partition: &Assignment, node: NodeId) -> bool {
         self.0.get(&node).is_some_and(|returns| now.mono_us < returns.probation_until_us(node))

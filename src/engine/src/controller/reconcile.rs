@@ -95,7 +95,7 @@ pub(crate) fn has_leaver(table: &Table, assignment: &Assignment) -> bool {
 pub(super) fn attach(
     config: &ControllerConfig,
     goal: &Goal,
-    returned: &SmallMap<NodeId, NodeId>,
+    observed: &Observed,
     awaits_return: bool,
     may_move: impl Fn(&Table, PartitionId, NodeId) -> bool,
     mut take_turn: impl FnMut(&Table) -> bool,
@@ -131,7 +131,7 @@ pub(super) fn attach(
         // A former learner would drop its records if another learner has received later ones.
         let keeps_records = |node: NodeId| {
             let is_holder =
-                |&(former, _): &(NodeId, _)| former == node || returned.get(&former) == Some(&node);
+                |&(former, _): &(NodeId, _)| former == node || observed.returned.get(&former) == Some(&node);
             live >= wanted && assignment.past.learners.iter().any(is_holder)
         };
         let may_learn = |&it: &NodeId| !goal.setbacks.has(Barred, partition, it) && !keeps_records(it);
@@ -148,8 +148,10 @@ pub(super) fn attach(
         };
         // A learner that replaces another one at an incomplete partition saves that learner's copy, so it needs no turn.
         let is_missing: bool = counts.get(&primary).is_some_and(|&(_, wanted)| complete < wanted);
+        // Neither does a learner with a base, which fetches little.
+        let is_cheap: bool = is_missing || observed.bases.has(node, partition);
         let mut has_turn = || !busy(&receiving, node) && !busy(&sending, primary) && take_turn(&draft.table);
-        if for_balance && !(may_move(&draft.table, partition, node) && (is_missing || has_turn())) {
+        if for_balance && !(may_move(&draft.table, partition, node) && (is_cheap || has_turn())) {
             continue;
         }
         if draft.push(TableChange::AddLearner { partition, epoch, node }) {

@@ -182,8 +182,10 @@ impl Lane {
         let before = self.state.view.set_table(table.clone());
         // Skipped tables matter only below protocol level `STAND_INS`. From that level on, a primary lets no new
         // replica complete until it has reattached the learners of earlier epochs.
-        let is_known = table.version == before.version.next() || before.level >= Level::STAND_INS;
+        let is_next: bool = table.version == before.version.next();
+        let is_known: bool = is_next || before.level >= Level::STAND_INS;
         self.state.may_have_missed_rebuilds = !is_known || before.incarnation != table.incarnation;
+        self.state.may_have_been_down = !is_next || !table.is_live(self.state.view.me);
         self.state.outbox.incarnation = table.incarnation;
 
         let has_same_members: bool = before.level == table.level && before.members == table.members;

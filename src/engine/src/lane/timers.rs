@@ -37,6 +37,22 @@ pub struct Survey {
     pub(crate) deadline: Deadline,
 }
 
+/// Drops the leftovers that no snapshot is using, if they are old or useless, and as far as memory is short.
+fn drop_unused_leftovers(partitions: &[Partition], LaneState { view, memory, .. }: &mut LaneState) {
+    // Leftovers must not make this node look full, or other primaries would evict entries for it.
+    let (bytes_max, lanes) = (view.config.bytes_max, view.config.lanes);
+    let excess: u64 = (memory.bytes_used() + bytes_max / 16).saturating_sub(view.own_bytes_writable());
+    let mut owed_bytes: u64 = if bytes_max > 0 { excess.div_ceil(lanes as u64) } else { 0 };
+    memory.drop_leftovers(|id, leftover| {
+        let partition: &Partition = &partitions[id.index() / lanes];
+        let has_replica: bool = partition.replica.as_ref().is_some_and(|it| it.is_current(partition.epoch));
+        let is_dropped: bool = partition.staging.is_none()
+            && (owed_bytes > 0 || has_replica || view.now.mono_us >= leftover.until_us);
+        owed_bytes = owed_bytes.saturating_sub(if is_dropped { leftover.bytes } else { 0 });
+        is_dropped
+    });
+}
+
 impl Lanes {
     /// Runs a step of expiry in each lane. The lanes share one limit on the work, and later lanes may use what earlier
     /// ones leave.
@@ -246,17 +262,8 @@ impl Lane {
         let Lane { partitions, state, next_due_s, .. } = self;
         let mut survey = Survey { is_sending: state.snapshots.is_sending(), ..Survey::default() };
         *next_due_s = u32::MAX;
-        if !state.memory.leftovers.is_empty() {
-            // Unused leftovers must not make this node look full, or other primaries would evict entries for it.
-            let (view, used) = (&state.view, state.memory.bytes_used());
-            let is_tight: bool =
-                view.config.bytes_max > 0 && used + view.config.bytes_max / 16 > view.own_bytes_writable();
-            state.memory.drop_leftovers(|id, until_us| {
-                let partition: &Partition = &partitions[id.index() / view.config.lanes];
-                let has_replica: bool =
-                    partition.replica.as_ref().is_some_and(|it| it.is_current(partition.epoch));
-                partition.staging.is_none() && (is_tight || has_replica || view.now.mono_us >= until_us)
-            });
+        if !state.memory.leftovers.is_empty() && !state.view.config.mutation.is(Mutant::KeepLeftovers) {
+            drop_unused_leftovers(partitions, state);
         }
         for partition in partitions.iter_mut() {
             partition.journal_commit(state);

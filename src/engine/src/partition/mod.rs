@@ -44,7 +44,8 @@
 //!
 //! **A node keeps a replica until it has been replaced.** A node that is removed from a partition keeps the data until
 //! another replica is confirmed as complete, or until the table lists enough complete replicas. The data becomes
-//! invalid only if it predates `Assignment::origin`, the epoch at which the partition last began empty.
+//! invalid only if it predates `Assignment::origin`, the epoch at which the partition last began empty. A node that was
+//! marked as down keeps the entries a little longer, as leftovers (`context/leftovers.rs`).
 //!
 //! # Performance
 //!
@@ -218,6 +219,9 @@ pub struct Replica {
     pub eligible: bool,
     /// True if this replica was restored from disk and has not taken part in replication since.
     pub is_back: bool,
+    /// True if this replica has left the in-sync set while its node may have been marked as down. The node is then likely to get
+    /// the partition back, so the entries become leftovers when the replica has been replaced.
+    is_ousted: bool,
     /// True if a learner has moved entries out of this old replica, which is therefore incomplete.
     pub is_consumed: bool,
     /// True if some of the entries that were moved out can no longer be moved back.
@@ -418,6 +422,9 @@ impl Partition {
             self.partial_group.clear();
             self.replica.iter_mut().for_each(|replica| replica.eligible = true);
         }
+        if let Some(replica) = self.replica.as_mut().filter(|_| in_sync || was_in_sync) {
+            replica.is_ousted = !in_sync && lane.may_have_been_down;
+        }
         // A replica restored from disk is also out of sync if the first table that this node sees already lists it as a
         // learner.
         self.replica.iter_mut().for_each(|replica| replica.eligible |= replica.is_back && !in_sync);
@@ -492,9 +499,15 @@ impl Partition {
 
     /// Drops the replica of a partition that is assigned only to other nodes, once enough of their replicas are complete.
     fn drop_surplus(&mut self, lane: &mut LaneState, assignment: &Assignment) {
-        if self.replica.is_some() && lane.view.enough_replicas(assignment) {
-            self.discard_replica(lane);
+        let Some(replica) = self.replica.as_mut().filter(|_| lane.view.enough_replicas(assignment)) else {
+            return;
+        };
+        // Nothing would free the cleared entries of leftovers.
+        let is_useful: bool = !replica.shard.is_empty() && !replica.shard.has_trash();
+        if replica.is_ousted && replica.is_base(lane.view.table.level) && is_useful {
+            lane.memory.keep_as_leftovers(self.id, std::mem::take(&mut replica.shard), lane.view.now.mono_us);
         }
+        self.discard_replica(lane);
     }
 
     /// Remembers the primaries whose epochs are ending. Call it before the new table takes effect.
@@ -539,12 +552,10 @@ impl Partition {
         self.save_base(lane);
         if let Some(staging) = self.staging.take() {
             let shard: Shard = staging.replica.shard;
-            let dropped: Option<Shard> = match staging.has_chunks && lane.view.table.level >= Level::OUTLINES
-            {
-                true => lane.memory.leftovers.add(self.id, shard, lane.view.now.mono_us),
-                false => Some(shard),
-            };
-            dropped.into_iter().for_each(|shard| lane.free_lazily(shard));
+            match staging.has_chunks && lane.view.table.level >= Level::OUTLINES {
+                true => lane.memory.keep_as_leftovers(self.id, shard, lane.view.now.mono_us),
+                false => lane.free_lazily(shard),
+            }
             lane.journal_item(&Item::Unlearned { partition: self.id });
         }
     }

@@ -65,6 +65,7 @@ mod replica_count;
 mod replica_reads;
 mod reserve;
 mod resizing;
+mod returns;
 mod reuse;
 mod round_trips;
 mod script;

@@ -1,7 +1,7 @@
 //! Gives each partition the right number of owners.
 
 use super::Obstacle;
-use super::layout::{Layout, Node, Presence::Absent, Presence::Learner};
+use super::layout::{Layout, Node, Presence::Absent, Presence::Learner, Presence::Substitute};
 use ringdove_core::sort;
 
 /// Keeps the present replicas, drops the surplus ones, and places the missing ones.
@@ -18,7 +18,10 @@ pub(super) fn fill(layout: &mut Layout<'_>) {
     sort::by(&mut partitions, |&a, &b| layout.size(b).cmp(&layout.size(a)));
     for &partition in &partitions {
         while layout.owners[partition].len() > layout.replicas {
-            let rank = |&node: &Node| (layout.shares_zone(partition, node, node), layout.load(node, 0));
+            let rank = |&node: &Node| {
+                let is_substitute: bool = layout.presence(partition, node) == Substitute;
+                (layout.shares_zone(partition, node, node), is_substitute, layout.load(node, 0))
+            };
             let Some(node) = layout.owners[partition].iter().copied().max_by_key(rank) else { break };
             layout.remove(partition, node);
         }

@@ -27,6 +27,7 @@ pub(super) struct Move {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Presence {
     InSync,
+    Substitute,
     Learner,
     Former,
     Absent,
@@ -88,7 +89,11 @@ impl<'a> Layout<'a> {
         let present = |held: &Holding| {
             let lists = [&held.in_sync, &held.learners, &held.former].into_iter();
             let lists = lists.zip([Presence::InSync, Presence::Learner, Presence::Former]);
-            lists.flat_map(|(ids, kind)| ids.iter().filter_map(index).map(move |node| (node, kind))).collect()
+            let presence = |(id, kind): (&NodeId, Presence)| {
+                let is_substitute: bool = kind == Presence::InSync && held.substitutes.contains(id);
+                Some((index(id)?, if is_substitute { Presence::Substitute } else { kind }))
+            };
+            lists.flat_map(|(ids, kind)| ids.iter().map(move |id| (id, kind))).filter_map(presence).collect()
         };
         let present: Vec<Vec<(Node, Presence)>> = partitions.iter().map(present).collect();
         Layout {

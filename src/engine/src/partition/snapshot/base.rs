@@ -1,11 +1,11 @@
-//! Incremental snapshots for a learner that has an old replica (the *base*), for example after a restart with its
-//! data directory.
+//! Incremental snapshots for a learner that has an old replica (the *base*), for example after a pause, or a restart
+//! with its data directory.
 //!
 //! Instead of the entries, the primary sends their *manifest*: the key hash and [`Fingerprint`] of each entry. The
 //! learner moves matching entries from its old replica to the staging replica, and asks for the others. At the end,
 //! the entry count and digest are compared as for any snapshot. If they differ, the old replica is not used again.
 //!
-//! The leftovers of interrupted snapshots (`context/leftovers.rs`) are used in the same way.
+//! Leftovers (`context/leftovers.rs`) are used in the same way.
 //!
 //! **Invariant:** data is reused only if its digest matches.
 //!
@@ -118,7 +118,7 @@ impl ManifestSender {
 
 impl Replica {
     /// Whether a learner may reuse the entries of this old replica.
-    pub(super) fn is_base(&self, level: Level) -> bool {
+    pub(in crate::partition) fn is_base(&self, level: Level) -> bool {
         ((self.is_back && self.is_saved) || level >= Level::OUTLINES) && !self.is_inconsistent
     }
 
@@ -278,6 +278,7 @@ impl Staging {
         manifest: &[u8],
     ) {
         let moves: bool = base.as_ref().is_some_and(|base| base.lends_entries(lane, partition));
+        let trusts: bool = lane.view.config.mutation.is(Mutant::TrustOldEntries);
         let Memory { arena, leftovers, .. } = &mut lane.memory;
         let (leftovers, mut lacking): (&mut [Shard], Vec<u8>) = (leftovers.of_mut(partition), Vec::new());
         let (entries, _) = manifest.as_chunks();
@@ -286,7 +287,7 @@ impl Staging {
             let (hash, listed) = decode_listed(listed);
             let find = |shard: &Shard| {
                 shard.key_of(arena, hash, |held| {
-                    fingerprint.of(shard, arena, hash, held) == listed
+                    (fingerprint.of(shard, arena, hash, held) == listed || trusts)
                         && !self.is_changed(arena, held.map, held.key, held.version)
                 })
             };

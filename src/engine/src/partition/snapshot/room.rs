@@ -48,6 +48,11 @@ pub struct Room {
 }
 
 impl Room {
+    /// Whether the learner has answered that it has no room.
+    pub(super) fn is_refused(&self) -> bool {
+        self.answer == Some(false)
+    }
+
     /// Whether the snapshot of `replica` may be sent to `learner`. If not, asks the learner when that is due.
     pub(super) fn obtain(
         &mut self,

@@ -10,12 +10,15 @@ use crate::partition::primary::{Context, Follower, Followers, Primary, Stage};
 use crate::partition::{Partition, Replica};
 use ringdove_core::ids::{Level, NodeId, Sequence, TableVersion};
 use ringdove_core::mutants::Mutant;
+use ringdove_core::table::Table;
 use std::collections::BTreeMap;
 
 /// An unanswered `Attach` is repeated after this time, in case a message was lost.
 const ATTACH_REPEAT_US: u64 = 200_000;
 /// The longest time that commits wait for a learner to attach.
 const COMMITS_HELD_US: u64 = 1_000_000;
+/// The longest time that a whole snapshot gives way to a learner with a base.
+const GIVES_WAY_US: u64 = 5_000_000;
 const END_REPEAT_US: u64 = 200_000;
 const COMPLETE_REPEAT_US: u64 = 300_000;
 
@@ -44,6 +47,8 @@ pub struct SnapshotSender {
     is_urgent: bool,
     /// Whether the snapshot is postponed, because an absent replica may return and make it unnecessary.
     pub is_deferred: bool,
+    /// When the snapshot first gave way to a learner with a base.
+    gave_way_us: Option<u64>,
     /// Bytes sent, for progress reports.
     pub bytes_sent: u64,
     /// When this attempt began.
@@ -175,6 +180,23 @@ impl Followers {
         false
     }
 
+    /// Whether the learners that have a base will complete the partition, so that a whole snapshot is probably wasted.
+    fn expects_bases_to_suffice(&self, cx: &Context<'_>) -> bool {
+        let table: &Table = &cx.lane.view.table;
+        let is_eligible = |node: NodeId| {
+            table.assignment(cx.id).is_some_and(|held| held.eligible.iter().any(|it| it.node == node))
+        };
+        let has_base = |follower: &&Follower| match &follower.stage {
+            Stage::Attaching(_) => is_eligible(follower.node),
+            Stage::Copying(sending) => sending.source.has_manifests() && !sending.room.is_refused(),
+            Stage::Complete(sending) => sending.source.has_manifests(),
+            Stage::InSync => false,
+        };
+        let based: usize = self.iter().filter(has_base).filter(|it| cx.lane.peers.linked(it.node)).count();
+        let in_sync: usize = 1 + self.iter().filter(|follower| follower.is_in_sync()).count();
+        based > 0 && in_sync + based >= usize::from(table.settings.replicas)
+    }
+
     /// Sends a chunk if `SnapshotPace` allows it now, and otherwise queues the snapshot there. After the last chunk,
     /// sends `SnapshotEnd`.
     fn pump(&mut self, cx: &mut Context<'_>, index: usize, absent_since_us: Option<u64>) {
@@ -182,12 +204,18 @@ impl Followers {
         // No replica may complete while a learner is reattaching. A learner that has missed partition tables can
         // therefore assume that no replica was rebuilt meanwhile.
         let awaits_learner = self.iter().any(Follower::is_reattaching);
+        let do_bases_suffice: bool = self.expects_bases_to_suffice(cx);
         let Follower { node, attempt, .. } = self[index];
         let Some(sending) = self[index].copying() else { return };
         let &mut Context { ref mut lane, ref mut replica, id: partition, .. } = cx;
         sending.is_deferred = !sending.is_urgent
             && absent_since_us.is_some_and(|since_us| lane.expects_return(partition, node, since_us));
-        if sending.is_deferred || !sending.room.obtain(lane, node, partition, attempt, replica) {
+        let now_us: u64 = lane.view.now.mono_us;
+        let gives_way: bool = do_bases_suffice
+            && !sending.source.has_manifests()
+            && !sending.source.is_at_end()
+            && now_us < *sending.gave_way_us.get_or_insert(now_us) + GIVES_WAY_US;
+        if sending.is_deferred || gives_way || !sending.room.obtain(lane, node, partition, attempt, replica) {
             return;
         }
         while !sending.source.is_at_end() && lane.snapshots.may_send(node, partition) {

@@ -250,6 +250,11 @@ impl Source {
         }
     }
 
+    /// Whether the learner is sent manifests.
+    pub fn has_manifests(&self) -> bool {
+        self.manifest_sender.is_some()
+    }
+
     /// Handles the learner's answer to the chunk `number`, and queues what the learner lacks. `hashes` are those of the keys.
     pub fn handle_answer(&mut self, number: u32, hashes: &[u8]) {
         match (self.outlined.remove(&number), &mut self.manifest_sender) {
