@@ -5,12 +5,18 @@
 //!
 //! A delta waits only for the window, never for the rate limit, because its partition is offline until the delta is
 //! complete. Its bytes still count towards the limit, so they delay the snapshots.
+//!
+//! Clients wait for a failover, and not for the snapshots that begin with it. Snapshots therefore rest while a failover is
+//! likely to need the processors and the links.
 
 use crate::config::EngineConfig;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_store::EvictionPolicy;
 use std::collections::{BTreeSet, VecDeque};
+
+/// How long snapshots rest after a member has been marked as down.
+const FAILOVER_US: u64 = 100_000;
 
 /// The send windows, the state of the rate limit, and the queues of snapshots that wait for a turn.
 #[derive(Debug, Default)]
@@ -20,6 +26,8 @@ pub struct SnapshotPace {
     paid_us: u64,
     /// The rate limit to which `paid_us` belongs. Under another limit, nothing is owed.
     rate: u64,
+    /// No snapshot sends a chunk before this time.
+    rests_until_us: u64,
     /// The entries of `waiting` that are deltas.
     deltas: BTreeSet<(NodeId, PartitionId)>,
     /// For each node, the partitions that have chunks to send to it. The first partition stays at the front until it is
@@ -51,9 +59,10 @@ impl SnapshotPace {
         const AHEAD_US: u64 = 20_000;
         let next: Option<&PartitionId> = self.waiting.get(&node).and_then(VecDeque::front);
         let is_delta: bool = next.is_some_and(|&partition| self.deltas.contains(&(node, partition)));
-        let is_affordable = is_delta || self.paid_us <= now_us + AHEAD_US || self.rate != rate_limit(config);
+        let is_affordable: bool = self.paid_us <= now_us + AHEAD_US || self.rate != rate_limit(config);
         let in_flight = self.in_flight.get(&node).copied().unwrap_or(0);
-        is_affordable && in_flight < config.snapshot_window_bytes / self.sending_lanes.max(1)
+        (is_delta || (is_affordable && now_us >= self.rests_until_us))
+            && in_flight < config.snapshot_window_bytes / self.sending_lanes.max(1)
     }
 
     /// The next node, in round-robin order, that has waiting chunks and may be sent one.
@@ -99,6 +108,11 @@ impl SnapshotPace {
             self.deltas.insert((node, partition));
         }
         self.is_turn
+    }
+
+    /// Lets the snapshots rest, because a member has just been marked as down.
+    pub(crate) fn rest_for_failover(&mut self, now_us: u64) {
+        self.rests_until_us = now_us + FAILOVER_US;
     }
 
     /// Clears the queues. Call it before the partitions are replaced.

@@ -187,6 +187,9 @@ impl Lane {
         self.state.may_have_missed_rebuilds = !is_known || before.incarnation != table.incarnation;
         self.state.may_have_been_down = !is_next || !table.is_live(self.state.view.me);
         self.state.outbox.incarnation = table.incarnation;
+        if table.members.keys().any(|&node| !table.is_live(node) && before.is_live(node)) {
+            self.state.snapshots.rest_for_failover(self.state.view.now.mono_us);
+        }
 
         let has_same_members: bool = before.level == table.level && before.members == table.members;
         for partition in &mut self.partitions {

@@ -23,13 +23,14 @@ fn steps_us(seed: u64, (nodes, replicas, has_disks): (u16, u8, bool)) -> [u64; 2
     let client: NodeId = cluster.others(victim)[seed as usize / 2 % (nodes.len() - 1)];
     cluster.write_keys(client, 200);
     let keys: Vec<String> = (0..PARTITIONS).map(|id| cluster.key_in(PartitionId(id), "new")).collect();
-    // The snapshots take longer than the failover.
-    cluster.set_snapshot_rate(1_000);
     cluster.crash(victim);
     let is_marked = |it: &Cluster| it.live().iter().any(|&node| !it.engine(node).table().is_live(victim));
     assert!(cluster.step_until(10 * SECOND_US, &is_marked), "seed {seed}");
 
-    let marked_us: u64 = cluster.now().mono_us;
+    let sent_bytes = |it: &Cluster| -> u64 {
+        it.live().iter().map(|&node| it.engine(node).stats().snapshot_bytes_sent).sum()
+    };
+    let (marked_us, sent_before) = (cluster.now().mono_us, sent_bytes(&cluster));
     let mut fixture = Fixture::new(cluster).polling(200, SECOND_US);
     let commands = keys.iter().flat_map(|key| [format!("GET {key}"), format!("SET {key} v")]);
     let connections: Vec<_> = commands.map(|command| fixture.send(client, &command)).collect();
@@ -42,6 +43,7 @@ fn steps_us(seed: u64, (nodes, replicas, has_disks): (u16, u8, bool)) -> [u64; 2
         let reply: String = fixture.wait_last(connection);
         assert!(!reply.starts_with('-'), "seed {seed}: {reply}");
     }
+    assert_eq!(sent_bytes(&fixture), sent_before, "seed {seed}: snapshots have competed with the failover");
     [replaced_us - marked_us, fixture.now().mono_us - replaced_us]
 }
 
