@@ -1,5 +1,5 @@
 //! Appends frames to the journal's files (segments), writing only to disk space that was reserved beforehand. The
-//! syncer, a background thread, syncs these files, prepares new ones and removes old ones.
+//! syncer syncs these files, prepares new ones and removes old ones in the background.
 //!
 //! Space for the current segment and the next one is reserved in advance, so that the node can continue for a while if
 //! another program fills the disk. A write that exceeds the reservation first extends it. If that fails, nothing is

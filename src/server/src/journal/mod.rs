@@ -8,7 +8,7 @@
 //! - [`writer`] writes the engine's changes before their replies are sent. `appender` reserves disk space for those
 //!   writes, which wait in a [`WriteQueue`] until the node lock is released.
 //! - `compactor` decides when to compact, based on the disk's `budget`. [`compaction`] keeps statistics.
-//! - [`syncer`] runs blocking disk operations on a thread. [`synced_mark`] records how far the journal is synced.
+//! - [`syncer`] runs blocking disk operations on two threads. [`synced_mark`] records how far the journal is synced.
 //! - [`aside`] preserves data that the node would otherwise discard. `retention` decides when to keep and delete that
 //!   data.
 //! - [`inspection`] opens a directory read-only for a backup.

@@ -1,5 +1,8 @@
-//! The syncer: a thread that syncs, creates and removes segments, so that the node's thread doesn't block on the disk.
-//! It runs tasks in the order of their submission.
+//! The syncer: two threads that keep the node's threads from blocking on the disk. One syncs the segments, and the other
+//! creates and removes them.
+//!
+//! Each thread runs its tasks in the order of their submission. A space task also follows all earlier syncs, which may have
+//! to make the removal of a segment safe. A sync never waits for a space task, because deleting segments can take seconds.
 
 use super::segment_file::SegmentFile;
 use super::synced_mark::SyncedMark;
@@ -16,11 +19,11 @@ use tokio::sync::watch;
 /// The longest time for which a caller blocks on the syncer, because the disk may hang.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// A task for the thread.
+/// A task for the thread that syncs.
 enum Task {
     /// Sync `file`. Together with the earlier segments, it holds the journal up to `end`.
     Sync { file: Arc<SegmentFile>, end: Position, asked: Instant },
-    /// Allocate or free disk space.
+    /// Pass a task on to the thread that allocates and frees disk space.
     SpaceTask(SpaceTask),
 }
 
@@ -41,7 +44,7 @@ pub enum SpaceTask {
     Discard(PathBuf),
 }
 
-/// The progress of the thread.
+/// The progress of the threads.
 #[derive(Clone, Debug)]
 pub struct Progress {
     /// Everything before this position is on the disk.
@@ -60,19 +63,19 @@ pub struct Progress {
     pub space_tasks_done: u64,
 }
 
-/// A handle to the syncer thread.
+/// A handle to the syncer's threads.
 #[derive(Debug)]
 pub struct Syncer {
     tasks: Option<mpsc::Sender<Task>>,
     progress: watch::Receiver<Progress>,
-    thread: Option<JoinHandle<()>>,
+    threads: [JoinHandle<()>; 2],
 }
 
 impl Syncer {
-    /// Starts the thread. Everything before `synced` is on the disk.
+    /// Starts the threads. Everything before `synced` is on the disk.
     ///
     /// # Errors
-    /// If the thread can't be spawned.
+    /// If a thread can't be spawned.
     pub fn start(synced: Position, mark: Option<SyncedMark>) -> io::Result<Syncer> {
         let (tasks, receiver) = mpsc::channel();
         let as_of = Instant::now();
@@ -85,10 +88,14 @@ impl Syncer {
             is_out_of_space: false,
             space_tasks_done: 0,
         });
-        let thread = thread::Builder::new()
+        let ((space_tasks, space_receiver), space_progress) = (mpsc::channel(), sender.clone());
+        let space_thread = thread::Builder::new()
+            .name("journal space".to_owned())
+            .spawn(move || run_space_tasks(&space_receiver, &space_progress))?;
+        let sync_thread = thread::Builder::new()
             .name("journal".to_owned())
-            .spawn(move || run(&receiver, &sender, mark.as_ref()))?;
-        Ok(Syncer { tasks: Some(tasks), progress, thread: Some(thread) })
+            .spawn(move || run_syncs(&receiver, &space_tasks, &sender, mark.as_ref()))?;
+        Ok(Syncer { tasks: Some(tasks), progress, threads: [sync_thread, space_thread] })
     }
 
     fn send(&self, task: Task) {
@@ -121,7 +128,7 @@ impl Syncer {
         self.send(Task::SpaceTask(space_task));
     }
 
-    /// The progress of the thread.
+    /// The progress of the threads.
     pub fn progress(&self) -> &watch::Receiver<Progress> {
         &self.progress
     }
@@ -132,7 +139,7 @@ impl Drop for Syncer {
     /// timeout, because the disk may hang.
     fn drop(&mut self) {
         self.tasks = None;
-        wait_until(|| self.thread.as_ref().is_none_or(JoinHandle::is_finished));
+        wait_until(|| self.threads.iter().all(JoinHandle::is_finished));
     }
 }
 
@@ -144,40 +151,50 @@ fn wait_until(is_done: impl Fn() -> bool) {
     }
 }
 
-fn run(tasks: &mpsc::Receiver<Task>, progress: &watch::Sender<Progress>, mark: Option<&SyncedMark>) {
-    let mut space_tasks = SpaceTasks::default();
-    let mut next = tasks.recv().ok();
-    while let Some(task) = next.take() {
-        match task {
-            Task::Sync { file, mut end, mut asked } => {
-                // One sync also covers the following requests for the same file.
-                while let Ok(later) = tasks.try_recv() {
-                    match later {
-                        Task::Sync { file: same, end: later_end, asked: later }
-                            if Arc::ptr_eq(&same, &file) =>
-                        {
-                            (end, asked) = (later_end, later);
-                        }
-                        other => {
-                            next = Some(other);
-                            break;
-                        }
-                    }
-                }
-                sync(&file, end, asked, progress, mark);
-            }
+fn run_syncs(
+    tasks: &mpsc::Receiver<Task>,
+    space_tasks: &mpsc::Sender<SpaceTask>,
+    progress: &watch::Sender<Progress>,
+    mark: Option<&SyncedMark>,
+) {
+    // The other thread runs until this one has ended, so sending doesn't fail.
+    let pass_on = |space_task: SpaceTask| drop(space_tasks.send(space_task));
+    let mut next: Option<Task> = None;
+    while let Some(task) = next.take().or_else(|| tasks.recv().ok()) {
+        let (file, mut end, mut asked) = match task {
+            Task::Sync { file, end, asked } => (file, end, asked),
             Task::SpaceTask(space_task) => {
-                space_tasks.run(space_task, progress);
-                progress.send_modify(|progress| progress.space_tasks_done += 1);
+                pass_on(space_task);
+                continue;
+            }
+        };
+        // One sync also covers the following requests for the same file.
+        let mut overtaken: Vec<SpaceTask> = Vec::new();
+        while next.is_none()
+            && let Ok(later) = tasks.try_recv()
+        {
+            match later {
+                Task::Sync { file: same, end: later_end, asked: later } if Arc::ptr_eq(&same, &file) => {
+                    (end, asked) = (later_end, later);
+                }
+                Task::SpaceTask(space_task) => overtaken.push(space_task),
+                other_file => next = Some(other_file),
             }
         }
-        if next.is_none() {
-            next = tasks.recv().ok();
-        }
+        sync(&file, end, asked, progress, mark);
+        overtaken.into_iter().for_each(pass_on);
     }
 }
 
-/// The state that the thread keeps between space tasks.
+fn run_space_tasks(tasks: &mpsc::Receiver<SpaceTask>, progress: &watch::Sender<Progress>) {
+    let mut space_tasks = SpaceTasks::default();
+    for space_task in tasks {
+        space_tasks.run(space_task, progress);
+        progress.send_modify(|progress| progress.space_tasks_done += 1);
+    }
+}
+
+/// The state that is kept between space tasks.
 #[derive(Default)]
 struct SpaceTasks {
     /// Segments to be removed, the oldest first.
