@@ -173,6 +173,8 @@ pub enum Mutant {
     /// With `--sync always`, replies and messages are sent before the changes that they report are synced. This bug is
     /// in the simulated driver.
     ReplyUnsynced,
+    /// With `--sync everysec`, a primary keeps committing unsynced records while all disks of its partition are late.
+    CommitUnsynced,
     /// A copy of a data directory is trusted as if it were the original.
     TrustReplicas,
     /// Replay at startup continues past a hole that a power cut left in the journal. This bug is in the simulated

@@ -781,6 +781,7 @@ impl Cluster {
             Event::Tick(node, at_us) if at_us != self.nodes[&node].tick_at_us => return Step::Other,
             Event::Tick(node, _) => {
                 self.nodes.entry(node).and_modify(|sim| sim.tick_at_us = u64::MAX);
+                self.report_syncs(node);
                 self.input(node, |engine, now| engine.tick(now));
                 self.ping_silent_peers(node);
                 self.tick_disk(node);

@@ -5,7 +5,7 @@ use crate::random::Random;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::time::Now;
-use ringdove_engine::interface::{Engine, Findings};
+use ringdove_engine::interface::{Engine, Findings, SyncLag};
 use ringdove_engine::journal::{Frame, Position, StoreId};
 use serde::{Deserialize, Serialize};
 
@@ -70,6 +70,22 @@ pub struct Disk {
     /// A journal of up to this size is not compacted. By default, compaction begins after a few segments.
     #[serde(skip)]
     pub uncompacted_bytes: usize,
+    /// How long each periodic sync takes.
+    #[serde(skip)]
+    pub sync_takes_us: u64,
+    #[serde(skip)]
+    running_sync: Option<RunningSync>,
+    /// Everything that the current process wrote before this time is on the disk.
+    #[serde(skip)]
+    as_of_us: u64,
+}
+
+/// A periodic sync, with the state at its beginning.
+#[derive(Clone, Copy, Debug)]
+struct RunningSync {
+    began_us: u64,
+    end: usize,
+    needed_from: usize,
 }
 
 impl Disk {
@@ -112,20 +128,34 @@ impl Disk {
         if self.segments.last().is_none_or(|&begin| self.end() > begin + SEGMENT_BYTES) {
             self.begin_segment(engine, now);
         }
-        if now.mono_us < self.synced_us + sync_us {
-            return;
+        if self.running_sync.is_none() && now.mono_us >= self.synced_us + sync_us {
+            self.synced_us = now.mono_us;
+            let needed_from = engine.view().needed_from().0 as usize;
+            self.running_sync = Some(RunningSync { began_us: now.mono_us, end: self.end(), needed_from });
         }
-        self.synced_us = now.mono_us;
-        self.sync(engine, self.end());
+        let is_over = |sync: &mut RunningSync| now.mono_us >= sync.began_us + self.sync_takes_us;
+        let Some(RunningSync { began_us, end, needed_from }) = self.running_sync.take_if(is_over) else {
+            return;
+        };
+        self.sync(engine, end);
+        self.as_of_us = self.as_of_us.max(began_us);
         if self.has_failed || self.keeps_segments {
             return;
         }
-        let needed_from = engine.view().needed_from().0 as usize;
         if let Some(first @ 1..) = self.segments.iter().rposition(|&begin| begin <= needed_from) {
             self.segments.drain(..first);
             self.bytes.drain(..self.segments[0] - self.base);
             self.base = self.segments[0];
         }
+    }
+
+    /// Tells the engine how far the disk is behind. `policy` wraps the age of the oldest unsynced write.
+    pub fn report_syncs(&mut self, engine: &mut Engine, now: Now, policy: fn(u64) -> SyncLag) {
+        if self.is_synced() {
+            self.as_of_us = now.mono_us;
+        }
+        let lag: SyncLag = policy(now.mono_us.saturating_sub(self.as_of_us));
+        engine.journal().report_syncs(now, Position(self.synced as u64), lag);
     }
 
     /// Syncs the journal up to position `end` and notifies the engine, unless the sync fails.
@@ -191,6 +221,7 @@ impl Disk {
     /// If the journal contradicts itself.
     pub fn read(&mut self, engine: &mut Engine, now: Now, mutation: Mutation) -> bool {
         (self.has_failed, self.is_behind) = (false, false);
+        (self.running_sync, self.as_of_us) = (None, now.mono_us);
         let replay = engine.begin_replay();
         let (mut at, mut frames, mut complete) = (0, Vec::new(), (0, 0));
         let frame_at = |at| Frame::read(&self.bytes[at..], STORE, Position((self.base + at) as u64)).ok();

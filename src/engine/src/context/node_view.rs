@@ -55,6 +55,8 @@ pub struct NodeView {
     pub processes: Arc<[NodeId]>,
     /// Whether the disk that holds the data directory is full.
     pub is_disk_full: bool,
+    /// From this time on, that disk counts as late (`interface/late_disks.rs`).
+    pub syncs_due_us: u64,
     /// Whether that disk has no room for the Raft log to grow.
     pub is_raft_log_full: bool,
     /// The size of the largest write that still fits on the data directory's disk, or `None` if any write fits.
@@ -119,6 +121,7 @@ impl NodeView {
             outgrown: SmallVec::new(),
             processes: Arc::new([]),
             is_disk_full: false,
+            syncs_due_us: u64::MAX,
             is_raft_log_full: false,
             disk_free_bytes: None,
             full_disks: SmallVec::new(),
@@ -242,6 +245,12 @@ impl NodeView {
     #[inline]
     pub fn sees_majority(&self) -> bool {
         self.now.mono_us < self.majority_until_us
+    }
+
+    /// Whether the primaries of this node commit only the records that are synced.
+    #[inline(always)]
+    pub fn is_disk_late(&self) -> bool {
+        self.now.mono_us >= self.syncs_due_us
     }
 
     /// Whether this node has regained its majority, but still lacks a table that was made in the meantime.

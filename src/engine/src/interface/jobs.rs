@@ -67,7 +67,7 @@ pub(super) struct Jobs {
     input: (u64, u64),
 }
 
-fn delayed(partitions: Vec<PartitionId>, by_us: u64) -> Message<'static> {
+pub(super) fn delayed(partitions: Vec<PartitionId>, by_us: u64) -> Message<'static> {
     Message::Delayed { partitions, by_ms: (by_us / 1_000).try_into().unwrap_or(u32::MAX) }
 }
 

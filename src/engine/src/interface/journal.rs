@@ -111,13 +111,6 @@ impl<'a> JournalHandle<'a> {
         self.write_time(now, 0);
     }
 
-    /// Tells the other nodes whether this node's disk is falling behind with the journal. Returns true if the disk is
-    /// behind but replies need not wait for it, because each write soon reaches the disk of another node.
-    pub fn set_disk_late(&mut self, is_late: bool) -> bool {
-        self.node.directories.set_disk_late(&mut self.node.cx.peers, is_late);
-        is_late && self.node.directories.others_keep_up(&self.node.cx)
-    }
-
     /// Journals that the node is stopping cleanly. No operation may be executed after this call.
     pub fn write_stop(&mut self) {
         self.lanes.lanes_mut().for_each(|lane| lane.each(Partition::journal_commit));

@@ -1,5 +1,6 @@
 //! The engine's state for the journal: the replay at startup, compaction, and the replicas that wait for a sync.
 
+use super::late_disks::LateDisk;
 use super::{DiscardedData, EngineView, JournalHandle};
 use crate::journal::{Item, Position};
 use crate::lane::Lanes;
@@ -24,7 +25,8 @@ pub(super) struct JournalState {
     /// the journal position before the last write, the partition, and the snapshot attempt that built the replica.
     written: Vec<(Position, PartitionId, u64)>,
     /// The position up to which the journal is known to be synced.
-    synced: Position,
+    pub(super) synced: Position,
+    pub(super) late_disk: LateDisk,
     /// The offset of the cluster's time from the machine's wall clock, as last written to the journal.
     journaled_ahead_ms: i64,
     /// The level of the last partition table that the replay has found, if the node returns to that cluster. It
@@ -153,7 +155,7 @@ impl JournalHandle<'_> {
 
     /// Tells the engine that the journal is synced up to this position.
     pub fn synced(&mut self, synced: Position) {
-        self.journal_state.synced = synced;
+        self.journal_state.synced = self.journal_state.synced.max(synced);
         self.journal_state.apply_sync(self.lanes);
     }
 

@@ -123,6 +123,7 @@ impl Engine {
             engine.tick_installing();
             engine.tick_seals();
             engine.journal().write_notes();
+            super::late_disks::tick(engine);
             engine.lanes().lanes_mut().for_each(|lane| lane.tick());
             engine.tick_observers();
             engine.report_received_replies(is_slow);

@@ -82,11 +82,16 @@ impl Buffer {
         item.encode(&mut self.bytes);
     }
 
+    /// The position that the journal must reach to contain all items so far, including buffered ones.
+    pub fn end(&self) -> Position {
+        self.sealed.after(self.bytes.len())
+    }
+
     /// The position that the journal must reach to contain all complete changes so far, including buffered ones. It
     /// grows with each change.
     pub fn changed_until(&self) -> Position {
         match self.ends_with_change() {
-            true => self.sealed.after(self.bytes.len()),
+            true => self.end(),
             false => self.changed,
         }
     }

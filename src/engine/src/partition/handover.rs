@@ -60,6 +60,10 @@ impl Partition {
         if primary.would_strand_observers(to, lane.view.now.mono_us) {
             return;
         }
+        // Reads would be parked behind the writes until the disk has synced the uncommitted records.
+        if lane.view.is_disk_late() && self.replica.as_ref().is_some_and(|it| it.commit < it.last) {
+            return;
+        }
         // If nothing has been written, the target has acknowledged nothing, and may not know yet that it is a replica.
         let is_empty = self.replica.as_ref().is_some_and(|replica| replica.last == Sequence(0));
         if is_empty && !lane.peers.knows_epochs(to) {

@@ -6,6 +6,7 @@
 //! - `followers.rs`, `follower.rs`, `sender.rs`, `acks.rs`: the other replicas, messages to them, and their answers.
 //! - `sharing.rs`: records that refer to another key's collection instead of repeating its elements.
 //! - `stall.rs`: serving reads while there are too few replicas to commit.
+//! - `syncs.rs`: holding back commits while the disk is late.
 //! - `announcements.rs`: when the clients that track keys hear of a write.
 //! - `fencing.rs`: fence rounds, and the leases that rule out a recovery from an eligible replica.
 //! - `takeover.rs`: staying the primary in a new incarnation, and granting uncommitted locks again.
@@ -39,6 +40,7 @@ mod script;
 mod sender;
 mod sharing;
 mod stall;
+mod syncs;
 mod takeover;
 mod transactions;
 
@@ -46,6 +48,7 @@ pub use follower::{Follower, Stage};
 pub use followers::Followers;
 pub(crate) use observers::{CutOrder, CutReport, FREEZE_US_MAX, freeze_us, pulled_bytes_max, write_reply};
 pub(super) use old_leases::OldLease;
+pub(crate) use syncs::{SyncProgress, SyncWait, note_syncs};
 pub(crate) use transactions::{
     Delay, Holders, Locks, NEVER_RUNS, PATIENCE_US, leaves_outage, locks_of_step, settling_step,
 };
@@ -115,6 +118,7 @@ pub struct Primary {
     unannounced: announcements::Unannounced,
     /// Set from a takeover until the first epoch of the new incarnation begins.
     outdated_grants: Option<Box<takeover::OutdatedGrants>>,
+    syncs: syncs::Syncs,
 }
 
 /// What `Primary` and its parts work on: the state shared with other partitions (`lane`), the replica, and the
@@ -535,11 +539,12 @@ impl Primary {
         !self.followers.is_empty() || self.stall.is_some()
     }
 
-    /// The last record that may be committed once the whole ack set has it. A cut freezes that position for a moment.
+    /// The last record that may be committed once the whole ack set has it. A cut freezes that position for a moment, and
+    /// a late disk holds it back.
     #[inline]
     fn commit_limit(&mut self, lane: &LaneState) -> Sequence {
         let limit: Option<Sequence> = self.followers.commit_limit(lane, self.stall.is_some());
-        limit.map_or(Sequence(0), |limit| self.freezer.limit(lane, limit))
+        limit.map_or(Sequence(0), |limit| self.freezer.limit(lane, self.syncs.limit(lane, limit)))
     }
 
     /// Calls `run` with the partition's keyspace. Returns the number of effects that it logged, including the deadlines of the

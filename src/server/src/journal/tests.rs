@@ -7,7 +7,7 @@ use super::segments::path_of;
 use super::synced_mark::SyncedMark;
 use super::{Journal, SyncPolicy};
 use ringdove_core::ids::{Incarnation, Level};
-use ringdove_engine::interface::DiscardedData;
+use ringdove_engine::interface::{DiscardedData, SyncLag};
 use ringdove_engine::journal::frame::SEGMENT_HEAD_BYTES;
 use ringdove_engine::journal::{Buffer, Item, Position, SegmentHead};
 use std::path::{Path, PathBuf};
@@ -327,26 +327,25 @@ async fn data_that_is_set_aside_is_on_the_disk_even_without_periodic_syncs() {
 }
 
 #[tokio::test]
-async fn with_everysec_writes_wait_for_a_disk_that_is_2_s_behind() {
+async fn with_everysec_a_late_disk_is_reported_and_holds_back_no_output() {
     let mut written = Written::new();
     written.frame(1, Position(0));
     let (_, found) = written.read().expect("a sound journal");
-    let (directory, since) = (written.directory.take().expect("open"), Instant::now());
+    let directory = written.directory.take().expect("open");
     // The head of the new segment stays unsynced, as nothing asks for a sync.
     let mut journal =
         Journal::start(directory, found, SyncPolicy::EverySecond, Level::FIRST, Default::default())
             .expect("a journal");
     let (end, bound) = (journal.end(), Duration::from_secs(2));
-    assert!(journal.required_sync(true).is_none() || since.elapsed() > bound, "writes wait too early");
     // Sleep in real time, because the journal reads the real clock.
     tokio::time::sleep(bound + Duration::from_millis(1)).await;
-    assert_eq!(journal.required_sync(true), Some(end));
-    assert_eq!(journal.required_sync(false), None, "reads don't wait");
+    assert!(matches!(journal.sync_lag(), (synced, SyncLag::EverySecond(2_000_000..)) if synced < end));
+    assert_eq!(journal.required_sync(true), None);
 
     journal.sync();
     let mut progress = journal.progress();
     assert!(progress.wait_for(|done| done.synced >= end || done.failure.is_some()).await.is_ok());
-    assert_eq!(journal.required_sync(true), None);
+    assert_eq!(journal.sync_lag(), (end, SyncLag::EverySecond(0)));
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Appends the engine's changes to the journal before their replies are sent, and decides whether those replies must
-//! wait for a sync.
+//! wait for a sync. With `--sync everysec`, the engine makes that decision, from the reports of this module.
 
 use super::SyncPolicy;
 use super::appender::Appender;
@@ -14,7 +14,7 @@ use super::syncer::Progress;
 use super::write_queue::WriteQueue;
 use ringdove_core::ids::{Incarnation, Level};
 use ringdove_core::time::Now;
-use ringdove_engine::interface::{Engine, Resumed};
+use ringdove_engine::interface::{Engine, Resumed, SyncLag};
 use ringdove_engine::journal::Position;
 use ringdove_session::JournalStats;
 use std::path::PathBuf;
@@ -22,13 +22,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// With [`SyncPolicy::EverySecond`], no write is acknowledged while an earlier one has waited longer than this for the
-/// disk.
-const UNSYNCED_MAX: Duration = Duration::from_secs(2);
-/// Once a write has been unsynced for longer than this, the node tells its peers that its disk is lagging.
-const LATE_FROM: Duration = Duration::from_millis(1_500);
-/// How often the node checks whether its disk is lagging.
-const LAG_CHECK_PERIOD_US: u64 = 100_000;
 /// How often a write that has found no space is tried again.
 const RETRY_EVERY_US: u64 = 2_000;
 /// With this much free space in addition to the size of the live data, an interrupted rewrite can start over.
@@ -58,12 +51,8 @@ pub struct Journal {
     marker_end: Position,
     /// When the oldest unsynced data was written, or an earlier time.
     unsynced_since: Instant,
-    /// True if the disk is lagging: see `LATE_FROM`.
+    /// Whether the disk was [behind](SyncLag::is_behind) at the last report to the engine.
     is_late: bool,
-    /// True if the local disk is lagging but other nodes sync each write promptly, so that replies needn't wait.
-    others_keep_up: bool,
-    /// When `is_late` and `others_keep_up` were last updated.
-    lag_checked_us: u64,
     pub(super) compaction: Compaction,
     /// Segments before this position are damaged. Compaction rewrites their data and then removes them.
     pub(super) damaged_before: Option<Position>,
@@ -131,8 +120,6 @@ impl Journal {
             marker_end: end,
             unsynced_since: Instant::now(),
             is_late: false,
-            others_keep_up: false,
-            lag_checked_us: 0,
             compaction: Compaction::default(),
             damaged_before: is_damaged.then_some(end),
             failure: None,
@@ -163,15 +150,10 @@ impl Journal {
     /// for the reply to a write.
     pub fn required_sync(&self, is_write: bool) -> Option<Position> {
         let progress = self.appender.progress().borrow();
-        let is_behind = || progress.synced < self.end();
         let is_halted = self.is_stalled() || self.failure.is_some() || progress.failure.is_some();
         let waits = match self.policy {
-            SyncPolicy::Always => is_halted || is_behind(),
-            _ if is_halted => is_write,
-            SyncPolicy::EverySecond => {
-                is_write && !self.others_keep_up && is_behind() && self.unsynced_for(&progress) > UNSYNCED_MAX
-            }
-            SyncPolicy::Never => false,
+            SyncPolicy::Always => is_halted || progress.synced < self.end(),
+            SyncPolicy::EverySecond | SyncPolicy::Never => is_halted && is_write,
         };
         waits.then_some(self.end())
     }
@@ -188,32 +170,41 @@ impl Journal {
         if !self.write_buffers(engine) {
             return self.update_budget(engine);
         }
-        if now.mono_us >= self.lag_checked_us + LAG_CHECK_PERIOD_US {
-            self.check_disk_lag(engine, now);
-        }
         self.compact_after_write(engine, now, self.appender.end().0 - before.0);
         if self.policy == SyncPolicy::Always {
             self.sync();
         }
     }
 
-    /// Checks whether the disk is lagging, and reports the result to the engine, which informs the other nodes.
-    fn check_disk_lag(&mut self, engine: &mut Engine, now: Now) {
-        self.lag_checked_us = now.mono_us;
-        let is_late = {
-            let progress = self.appender.progress().borrow();
-            self.unsynced_for(&progress) > LATE_FROM
+    /// How far the journal is synced, and how far the disk is behind.
+    pub(super) fn sync_lag(&self) -> (Position, SyncLag) {
+        let progress = self.appender.progress().borrow();
+        let us: u64 = self.unsynced_for(&progress).as_micros() as u64;
+        let lag: SyncLag = match self.policy {
+            SyncPolicy::Always => SyncLag::Always(us),
+            SyncPolicy::EverySecond => SyncLag::EverySecond(us),
+            SyncPolicy::Never => SyncLag::Never,
         };
-        if std::mem::replace(&mut self.is_late, is_late) != is_late && self.syncs() {
-            match is_late {
-                true => tracing::warn!(
-                    "the disk with the data directory falls behind: with --sync everysec, writes don't \
-                     wait for this disk as long as other nodes sync them in time"
-                ),
-                false => tracing::info!("the disk with the data directory has caught up"),
-            }
+        (progress.synced, lag)
+    }
+
+    /// Tells the engine how far the disk is behind. Must be called before each tick of the engine.
+    pub fn report_syncs(&mut self, engine: &mut Engine, now: Now) {
+        let (synced, lag) = self.sync_lag();
+        engine.journal().report_syncs(now, synced, lag);
+        let is_late: bool = lag.is_behind() && self.syncs();
+        match (std::mem::replace(&mut self.is_late, is_late), is_late) {
+            (false, true) => tracing::warn!(
+                "the disk with the data directory falls behind: with --sync everysec, writes don't \
+                 wait for this disk as long as other nodes sync them in time"
+            ),
+            (true, false) => tracing::info!("the disk with the data directory has caught up"),
+            _ => {}
         }
-        self.others_keep_up = engine.journal().set_disk_late(is_late || !self.syncs());
+        if is_late {
+            // Writes may be waiting, so the next sync should cover as many of them as possible.
+            self.sync();
+        }
     }
 
     /// How long the oldest unsynced data has been waiting.
@@ -378,7 +369,6 @@ impl Journal {
             self.write_buffers(engine);
             self.marker_end = self.end();
         }
-        self.check_disk_lag(engine, now);
         self.enforce_aside_limits();
         self.pacing.age();
         self.update_budget(engine);

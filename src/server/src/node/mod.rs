@@ -433,7 +433,7 @@ impl NodeCore {
                 () = wait => {}
                 () = self.0.tick.notified() => continue,
             }
-            let has_hung_lane = self.with(|engine, now| {
+            let has_hung_lane = self.with_sync_report(|engine, now| {
                 self.sample_memory(engine.view().bytes_used());
                 engine.tick(now);
                 for peer in engine.view().silent_peers() {

@@ -287,6 +287,14 @@ impl NodeCore {
         }
     }
 
+    /// Like [`NodeCore::with`], but first tells the engine how far the journal is synced.
+    pub(super) fn with_sync_report<R>(&self, input: impl FnOnce(&mut Engine, Now) -> R) -> R {
+        let mut guard = self.lock(Purpose::Input);
+        let Locked { engine, journal, .. } = &mut *guard.locked;
+        journal.iter_mut().for_each(|journal| journal.report_syncs(engine, guard.now));
+        input(engine, guard.now)
+    }
+
     fn with_journal_and_engine<R: Default>(
         &self,
         act: impl FnOnce(&mut Journal, &mut Engine, Now) -> R,
@@ -418,8 +426,8 @@ impl NodeCore {
         }
     }
 
-    /// Waits until the journal is synced up to `required_sync`. Returns early if replies no longer have to wait for the
-    /// local disk, which happens when other nodes sync the writes promptly. Returns the duration in microseconds.
+    /// Waits until the journal is synced up to `required_sync`. Returns early if replies no longer have to wait for a
+    /// sync, which happens when a full disk has had room for their writes. Returns the duration in microseconds.
     ///
     /// # Errors
     /// Fails if the journal can no longer be written.

@@ -1,9 +1,9 @@
 //! The failure of another node is only a pause: a client gets no error, as long as its own node keeps serving and every
 //! partition is served again within the timeout of operations.
 //!
-//! The conditions are judged by the processes, the network and the Raft log, and never by an engine's own opinion, which would let
-//! a wrong obstacle excuse its own errors. The conditions must have held for longer than any operation can have waited. The check
-//! does not cover a harsh network.
+//! The conditions are judged by the processes, the network, the disks and the Raft log, and never by an engine's own opinion, which
+//! would let a wrong obstacle excuse its own errors. The conditions must have held for longer than any operation can have
+//! waited. The check does not cover a harsh network.
 
 use crate::cases::Checker;
 use crate::cluster::{Cluster, OpKind};
@@ -151,7 +151,7 @@ fn has_long_links(cluster: &Cluster) -> bool {
 }
 
 /// Whether nothing outside the engines keeps a partition from committing a write. Enough replicas run as members, all of them have
-/// received the partition's assignment, and the Raft log is not working on a new epoch.
+/// received the partition's assignment, the primary's disk is not slow, and the Raft log is not working on a new epoch.
 fn can_be_served(cluster: &Cluster, table: &Table, id: PartitionId) -> bool {
     let held: &Assignment = &table.partitions[id.index()];
     let is_ready = |node: NodeId| {
@@ -169,7 +169,10 @@ fn can_be_served(cluster: &Cluster, table: &Table, id: PartitionId) -> bool {
         TableChange::Swap { .. } => has_slow_log(cluster),
         _ => false,
     };
+    // A write does not time out while it waits for a disk, but the commands that wait for its locks do.
+    let disk = cluster.nodes.get(&held.primary).and_then(|sim| cluster.disks.get(&sim.disk?));
     held.isr.contains(&held.primary)
+        && disk.is_none_or(|disk| disk.sync_takes_us == 0)
         && held.ack_set().all(is_ready)
         && held.ack_set().count() >= table.replicas_needed_by(held.primary)
         && !cluster.proposals().any(ends_epoch)

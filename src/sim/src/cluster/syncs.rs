@@ -2,13 +2,31 @@
 
 use super::{Cluster, Event};
 use ringdove_core::ids::NodeId;
+use ringdove_engine::interface::SyncLag;
 use ringdove_engine::node::Output;
 
 /// The maximum durations of a normal sync and of a slow sync.
 const SYNC_US: u64 = 10_000;
 const SLOW_SYNC_US: u64 = 500_000;
+/// A node that syncs less often than this stands for one with `--sync no`.
+const EVERY_SECOND_US: u64 = 1_000_000;
 
 impl Cluster {
+    /// Tells the engine of a node how far its disk is behind, as the driver does before each tick.
+    pub(super) fn report_syncs(&mut self, node: NodeId) {
+        let Cluster { nodes, disks, now_us, sync_us: Some(sync_us), always_syncs, .. } = self else { return };
+        let Some(sim) = nodes.get_mut(&node).filter(|sim| sim.up && !sim.left) else { return };
+        let policy: fn(u64) -> SyncLag = match *sync_us {
+            _ if *always_syncs => SyncLag::Always,
+            ..=EVERY_SECOND_US => SyncLag::EverySecond,
+            _ => |_| SyncLag::Never,
+        };
+        if let Some(disk) = sim.disk.and_then(|machine| disks.get_mut(&machine)) {
+            let now = sim.engine.clocks(sim.clock.read(*now_us));
+            disk.report_syncs(&mut sim.engine, now, policy);
+        }
+    }
+
     pub(super) fn tick_disk(&mut self, node: NodeId) {
         let Cluster { nodes, disks, now_us, sync_us: Some(sync_us), .. } = self else { return };
         let Some(sim) = nodes.get_mut(&node) else { return };

@@ -66,6 +66,8 @@ overloads,
         late_returns,
         /// Periods in which each sync of the Raft log took up to 2 s.
         slow_disks,
+        /// Periods in which the syncs of journals took up to 5 s.
+        late_disks,
         /// Periods in which each round trip took up to 300 ms.
         long_links,
         /// Raft logs that were deleted from a data directory.

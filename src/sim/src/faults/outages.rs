@@ -35,6 +35,8 @@ const BACKUP_AGE_US_MIN: u64 = 4 * SECOND_US;
 /// The longest sync of the Raft log, and the longest round trip, with which a cluster must work.
 const SYNC_US_MAX: u64 = 2 * SECOND_US;
 const ROUND_TRIP_US_MAX: u64 = 300_000;
+/// The longest sync of a journal.
+const JOURNAL_SYNC_US_MAX: u64 = 5 * SECOND_US;
 
 /// The faults that the operator has in progress.
 #[derive(Debug, Default)]
@@ -49,6 +51,8 @@ pub(super) struct Operator {
     joint_until_us: u64,
     /// Until when the Raft log's syncs or the links are slow.
     slow_until_us: u64,
+    /// Until when the syncs of journals are slow.
+    late_until_us: u64,
     /// A backup of the directory of each machine, and when it was taken.
     backups: BTreeMap<u16, (Disk, u64)>,
     /// While a node is away, a second one is about to lose its directory. No other fault happens meanwhile.
@@ -159,6 +163,22 @@ impl Faults {
         if now_us >= self.operator.slow_until_us {
             (cluster.log_config.sync_us, cluster.network.config) = (0, self.terms.network);
         }
+        if now_us >= self.operator.late_until_us {
+            cluster.disks.values_mut().for_each(|disk| disk.sync_takes_us = 0);
+        }
+    }
+
+    /// Makes the syncs of most journals so slow that writes have to wait for them. Other faults continue meanwhile.
+    fn delay_syncs(&mut self, cluster: &mut Cluster) {
+        let now_us: u64 = cluster.now().mono_us;
+        self.operator.late_until_us = now_us + cluster.random.between(5 * SECOND_US, 20 * SECOND_US);
+        for (machine, disk) in &mut cluster.disks {
+            if cluster.random.per_million(800_000) {
+                disk.sync_takes_us = cluster.random.between(SECOND_US, JOURNAL_SYNC_US_MAX);
+                tracing::info!(at_us = now_us, machine, us = disk.sync_takes_us, "fault: late disk");
+            }
+        }
+        self.counts.late_disks += 1;
     }
 
     /// Makes the syncs of the Raft log or the links as slow as a cluster supports. Other faults continue meanwhile.
@@ -203,6 +223,9 @@ impl Faults {
         let may_split = cluster.settings().survival == Survival::Takeover;
         if by_majority && !may_split && cluster.random.per_million(50_000) {
             self.slow_down(cluster);
+        }
+        if !cluster.always_syncs && cluster.random.per_million(50_000) {
+            self.delay_syncs(cluster);
         }
         if is_calm && by_majority && !may_split && left_us > LATE_US && cluster.random.per_million(80_000) {
             let (episode, wait_us) = self.make_late(cluster, live);

@@ -35,6 +35,7 @@ mod key_groups;
 mod lanes;
 mod large_clusters;
 mod large_values;
+mod late_disks;
 mod latency;
 mod learners;
 mod lease;

@@ -233,7 +233,11 @@ impl Followers {
     }
 
     /// The last record up to `limit` that all in-sync replicas and attached learners have acknowledged.
-    fn acknowledged(&self, Context { lane, replica, .. }: &Context<'_>, limit: Sequence) -> Sequence {
+    pub(super) fn acknowledged(
+        &self,
+        Context { lane, replica, .. }: &Context<'_>,
+        limit: Sequence,
+    ) -> Sequence {
         let reach = if self.attached().next().is_some() { self.sent_last(replica) } else { replica.last };
         let counted = self.attached().filter(|_| !lane.view.config.mutation.is(Mutant::AcknowledgeEarly));
         let acked = counted.map(|follower| follower.acked).fold(reach.min(limit), Sequence::min);

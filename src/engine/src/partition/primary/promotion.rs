@@ -3,6 +3,7 @@
 
 use super::observers::Freezer;
 use super::sharing::Shared;
+use super::syncs::Syncs;
 use super::{Context, Follower, Followers, Primary};
 use crate::context::LaneState;
 use crate::partition::{Partition, Role};
@@ -52,6 +53,7 @@ impl Partition {
         tracing::debug!(partition = %cx.id, epoch = %cx.epoch, "still primary, in a new epoch");
         primary.handover = None;
         primary.freezer = Freezer::default();
+        primary.syncs = Syncs::default();
         primary.observers.end_cuts(cx.lane);
         primary.sealed_us = None;
         primary.grant_again(&mut cx);

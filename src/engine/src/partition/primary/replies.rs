@@ -67,7 +67,9 @@ impl Partition {
             true => u64::MAX,
             false => lane.undelayed_us().saturating_sub(lane.view.current_timeout_us()),
         };
-        primary.replies.expire(lane, id, before_us, reason);
+        if primary.syncs.lets_expire(before_us) {
+            primary.replies.expire(lane, id, before_us, reason);
+        }
     }
 }
 

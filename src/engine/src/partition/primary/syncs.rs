@@ -1,0 +1,117 @@
+//! Holds back the commits of a primary whose disk is late (`interface/late_disks.rs`).
+//!
+//! **Invariant:** from [`NodeView::syncs_due_us`](crate::context::NodeView::syncs_due_us) on, a primary commits only the records that
+//! are on its disk. The reply to a write, and every read that the write affects, waits for that commit as it waits for a follower.
+
+use super::Context;
+use crate::context::LaneState;
+use crate::journal::Position;
+use crate::partition::Partition;
+use ringdove_core::ids::Sequence;
+use ringdove_core::mutants::Mutant;
+use std::collections::VecDeque;
+
+/// The records of this much time share a checkpoint.
+const CHECKPOINT_US: u64 = 100_000;
+/// Beyond this number, further records share the last checkpoint.
+const CHECKPOINTS_MAX: usize = 256;
+
+/// The records up to `last` are on the disk once the journal is synced up to `end`.
+struct Checkpoint {
+    end: Position,
+    last: Sequence,
+    since_us: u64,
+}
+
+/// How much of a primary's log is on its disk. This is only tracked while the disk is late.
+#[derive(Default)]
+pub(super) struct Syncs {
+    synced: Sequence,
+    checkpoints: VecDeque<Checkpoint>,
+    /// When a commit last waited for nothing but the disk, on the clock of [`LaneState::undelayed_us`].
+    held_us: u64,
+}
+
+/// The state of the journal at a tick.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SyncProgress {
+    /// The position after all records that have been executed.
+    pub end: Position,
+    pub synced: Position,
+    /// Whether the time that operations wait for the disk is added to their timeouts.
+    pub extends_timeouts: bool,
+}
+
+/// What a primary has found at a tick.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SyncWait {
+    /// Whether the timeouts of the partition's operations are being extended.
+    pub is_delayed: bool,
+    /// For how long the oldest of the records that are synced now have waited.
+    pub waited_us: Option<u64>,
+}
+
+impl Syncs {
+    /// Lowers `limit` to the last record that the disk allows to be committed.
+    #[inline(always)]
+    pub(super) fn limit(&self, lane: &LaneState, limit: Sequence) -> Sequence {
+        match lane.view.is_disk_late() && !lane.view.config.mutation.is(Mutant::CommitUnsynced) {
+            true => limit.min(self.synced),
+            false => limit,
+        }
+    }
+
+    /// Whether replies that began to wait before `before_us` may time out. Their timeout counts from the last wait for the disk.
+    pub(super) fn lets_expire(&self, before_us: u64) -> bool {
+        self.held_us < before_us
+    }
+
+    /// Notes the records that have been executed, and those that have been synced. Returns [`SyncWait::waited_us`].
+    fn advance(&mut self, cx: &Context<'_>, progress: SyncProgress) -> Option<u64> {
+        let (now_us, last, end) = (cx.lane.view.now.mono_us, cx.replica.last, progress.end);
+        let noted: Sequence = self.checkpoints.back().map_or(self.synced, |latest| latest.last);
+        if last > noted.max(cx.replica.commit) {
+            let is_full: bool = self.checkpoints.len() >= CHECKPOINTS_MAX;
+            match self.checkpoints.back_mut() {
+                Some(latest) if is_full || now_us < latest.since_us + CHECKPOINT_US => {
+                    (latest.end, latest.last) = (end, last);
+                }
+                _ => self.checkpoints.push_back(Checkpoint { end, last, since_us: now_us }),
+            }
+        }
+        // Once the disk has caught up, no record waits any longer.
+        let is_late: bool = cx.lane.view.is_disk_late();
+        let is_over = |first: &&Checkpoint| first.end <= progress.synced || !is_late;
+        let waited_us = self.checkpoints.front().filter(is_over).map(|first| now_us - first.since_us);
+        while let Some(first) = self.checkpoints.pop_front_if(|first| first.end <= progress.synced) {
+            self.synced = first.last;
+        }
+        if !is_late {
+            self.checkpoints = VecDeque::new();
+        }
+        waited_us
+    }
+}
+
+/// Tells a primary how far the journal is synced. Its next tick commits the records that have waited for that.
+pub(crate) fn note_syncs(
+    partition: &mut Partition,
+    lane: &mut LaneState,
+    progress: SyncProgress,
+) -> SyncWait {
+    let Some((primary, cx)) = partition.as_primary(lane) else { return SyncWait::default() };
+    let waited_us: Option<u64> = primary.syncs.advance(&cx, progress);
+    if cx.replica.commit == cx.replica.last {
+        return SyncWait { is_delayed: false, waited_us };
+    }
+    cx.lane.mark_for_tick(cx.id);
+    let limit: Option<Sequence> = primary.followers.commit_limit(cx.lane, primary.stall.is_some());
+    let replicated: Sequence = primary.followers.acknowledged(&cx, limit.unwrap_or_default());
+    let is_delayed: bool = progress.extends_timeouts
+        && !cx.is_sealed
+        && replicated > primary.syncs.limit(cx.lane, replicated).max(cx.replica.commit);
+    if is_delayed {
+        primary.syncs.held_us = cx.lane.undelayed_us();
+    }
+    SyncWait { is_delayed, waited_us }
+}
