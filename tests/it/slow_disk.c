@@ -1,10 +1,12 @@
 /* A preload library that simulates a slow or failing disk. The variable SLOW_DISK names a file that contains a number.
- * Each sync is delayed by that many milliseconds, or fails if the number is negative. With -2, only directory syncs fail. */
+ * Each sync is delayed by that many milliseconds, or fails if the number is negative. With -2, only directory syncs fail.
+ * While the file that SLOW_DELETION names exists, the deletion of a segment hangs, and writes a word into that file. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -29,3 +31,14 @@ static int sync_late(const char *name, int fd) {
 
 int fsync(int fd) { return sync_late("fsync", fd); }
 int fdatasync(int fd) { return sync_late("fdatasync", fd); }
+
+int unlink(const char *name) {
+    const char *path = getenv("SLOW_DELETION");
+    FILE *file = path && strstr(name, ".log") ? fopen(path, "r+") : NULL;
+    if (file) {
+        fputs("hangs", file);
+        fclose(file);
+        while (access(path, F_OK) == 0) usleep(10000);
+    }
+    return ((int (*)(const char *))dlsym(RTLD_NEXT, "unlink"))(name);
+}

@@ -2,6 +2,7 @@
 
 use ringdove_core::resp::Reply;
 use ringdove_server::journal::Directory;
+use ringdove_testkit::cluster::{Cluster, Fault};
 use ringdove_testkit::permits::permit;
 use ringdove_testkit::process::{Process, start_with};
 use ringdove_testkit::resp::Resp;
@@ -10,7 +11,8 @@ use ringdove_testkit::wait::eventually;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -123,5 +125,87 @@ fn others_do_not_wait_for_a_slow_disk_and_replace_a_broken_one() {
     for key in 1..=key {
         let value = client.words(&format!("GET key{key}")).unwrap();
         assert_eq!(value, Reply::Bulk(key.to_string().into_bytes()));
+    }
+}
+
+#[test]
+fn a_sync_does_not_wait_for_the_deletion_of_a_segment() {
+    let _permit = permit();
+    let root = tempfile::tempdir().expect("a directory");
+    let Some((library, _)) = slow_disk(root.path()) else { return };
+    let (data, deletion) = (root.path().join("data"), root.path().join("deletion"));
+    let node = start_with(&["--data", data.to_str().expect("UTF-8"), "--sync", "always"], |command| {
+        command.env("LD_PRELOAD", &library).env("SLOW_DELETION", &deletion);
+    });
+    node.serve();
+    let mut client = node.connect();
+    write(&mut client, 1).expect("it is written");
+    fs::write(&deletion, "").expect("it is written");
+    assert!(client.words("BGREWRITEAOF").unwrap().error().is_none());
+    eventually("a deletion hangs", DEADLINE, || match fs::read(&deletion).expect("it exists").is_empty() {
+        true => Err("none has begun".to_owned()),
+        false => Ok(()),
+    });
+    write(&mut client, 2).expect("it is synced");
+
+    let first: PathBuf = data.join("journal/000000000001.log");
+    assert!(first.exists());
+    fs::remove_file(&deletion).expect("it is removed");
+    eventually("the deletion ends", DEADLINE, || {
+        if first.exists() { Err("it exists".to_owned()) } else { Ok(()) }
+    });
+}
+
+#[test]
+fn syncs_of_5_s_at_all_nodes_delay_only_writes() {
+    const KEYS: u32 = 30;
+    /// A request that waits for one of the syncs takes longer.
+    const QUICK: Duration = Duration::from_millis(2_500);
+    let mut cluster = Cluster::with_directories(0, &[], Fault::Kill);
+    let Some((library, disk)) = slow_disk(cluster.root()) else { return };
+    cluster.environment = vec![("LD_PRELOAD", library), ("SLOW_DISK", disk.clone())];
+    (0..3).for_each(|_| _ = cluster.add());
+    let (version, nodes) = (cluster.steady_table_version(), &cluster.nodes);
+    let mut readers: Vec<Resp> = nodes.iter().map(Process::connect).collect();
+    (0..KEYS).for_each(|key| write(&mut readers[0], key).expect("it is written"));
+    let earlier_lines: Vec<usize> = nodes.iter().map(|node| node.lines.all().len()).collect();
+
+    fs::write(&disk, "5000").expect("it is written");
+    let writers = nodes.iter().zip(1..).map(|(node, number): (&Process, u32)| {
+        let mut client = node.connect();
+        // Each client writes until two of its writes have waited for a sync.
+        thread::spawn(move || {
+            let (began, mut delayed) = (Instant::now(), 0);
+            for key in number * 1_000_000.. {
+                let sent = Instant::now();
+                write(&mut client, key).expect("a write is only delayed");
+                delayed += u32::from(sent.elapsed() > QUICK);
+                if delayed == 2 {
+                    break;
+                }
+                assert!(began.elapsed() < DEADLINE, "writes do not wait for the disks");
+                thread::sleep(Duration::from_millis(10));
+            }
+        })
+    });
+    let writers: Vec<JoinHandle<()>> = writers.collect();
+    for key in (0..KEYS).cycle().take_while(|_| !writers.iter().all(JoinHandle::is_finished)) {
+        for reader in &mut readers {
+            let sent = Instant::now();
+            assert!(reader.words("PING").unwrap().error().is_none());
+            assert_eq!(
+                reader.words(&format!("GET key{key}")).unwrap(),
+                Reply::Bulk(key.to_string().into_bytes())
+            );
+            assert!(sent.elapsed() < QUICK, "a read has waited for {:?}", sent.elapsed());
+        }
+        thread::sleep(Duration::from_millis(10));
+    }
+    writers.into_iter().for_each(|writer| writer.join().expect("all writes succeed"));
+    fs::write(&disk, "0").expect("it is written");
+    assert_eq!(cluster.steady_table_version(), version, "a member or a replica has changed");
+    for (node, earlier) in nodes.iter().zip(earlier_lines) {
+        let lines: Vec<String> = node.lines.all().split_off(earlier);
+        assert!(!lines.iter().any(|line| line.contains("most members don't answer")), "{lines:#?}");
     }
 }

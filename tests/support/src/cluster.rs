@@ -30,6 +30,8 @@ pub struct Cluster {
     pub nodes: Vec<Process>,
     /// The flags of each node that starts from now on.
     pub flags: Vec<String>,
+    /// The environment variables of each node that starts from now on.
+    pub environment: Vec<(&'static str, PathBuf)>,
     /// The parent of the nodes' data directories, if the nodes have any.
     disks: Option<(tempfile::TempDir, Fault)>,
     // Declared last, so that the permits return after the nodes have been killed.
@@ -70,7 +72,8 @@ impl Cluster {
 
     fn launch(count: usize, flags: &[&str], disks: Option<(tempfile::TempDir, Fault)>) -> Cluster {
         let flags: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        let mut cluster = Cluster { nodes: Vec::new(), flags, disks, _permits: permit() };
+        let mut cluster =
+            Cluster { nodes: Vec::new(), flags, environment: Vec::new(), disks, _permits: permit() };
         for _ in 0..count {
             cluster.add();
         }
@@ -110,6 +113,7 @@ impl Cluster {
         }
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
         process::start_with(&flags, |command| {
+            command.envs(self.environment.iter().cloned());
             if matches!(self.disks, Some((_, Fault::PowerCut))) {
                 if !test_hooks::ENABLED {
                     panic!("a release build needs the feature `chaos` to simulate power cuts");
