@@ -431,7 +431,7 @@ impl Client {
         }
     }
 
-    pub(super) fn nodes(&self) -> &Nodes {
+    pub(super) fn nodes(&self) -> &Arc<Nodes> {
         &self.inner.nodes
     }
 

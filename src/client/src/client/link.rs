@@ -4,11 +4,15 @@
 //! answers, and passes each answer to its caller. The same task checks that the node is alive: while an answer is
 //! outstanding, packets must keep arriving from the node. QUIC acknowledgements count, so uploading a large request
 //! doesn't look like silence.
+//!
+//! The cluster usually gives a dead node up much earlier, and the link then ends with the next partition table. That table has to
+//! come from another node, so a link with an overdue request asks for a second link.
 
 use super::dial::Channel;
-use super::nodes::Views;
+use super::nodes::{REMOVED, Views};
 use super::write_numbers::{Outstanding, WriteNumber};
 use bytes::{Buf, BytesMut};
+use futures_util::future::BoxFuture;
 use ringdove_core::client_wire::frame::{self, RequestHead, encode_request};
 use ringdove_core::client_wire::session::CANCEL_REQUEST;
 use ringdove_core::client_wire::view::ZONE_REQUEST;
@@ -28,6 +32,10 @@ use tokio::sync::{Notify, oneshot};
 const FRAME_BYTES_MAX: usize = 1 << 30;
 /// How long a link stays open after its node has left the partition table, so that the last answers can arrive.
 const DRAIN_TIME: Duration = Duration::from_millis(300);
+/// A request that is still waiting after this time is overdue. It may block, or its node may be dead.
+const OVERDUE: Duration = Duration::from_millis(100);
+/// A node that has left the partition table, and has an overdue request, must answer a ping within this time.
+const LAST_PING_TIME: Duration = Duration::from_millis(40);
 /// Buffer space reserved for each read, in bytes.
 const READ_BYTES: usize = 64 << 10;
 /// Maximum capacity that an empty buffer keeps, in bytes. A larger buffer is freed.
@@ -65,6 +73,8 @@ struct Shared {
     state: Mutex<State>,
     /// Wakes the writer when a frame has been appended to `outgoing`.
     appended: Notify,
+    /// Signals that the writer has taken frames.
+    taken: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -74,6 +84,8 @@ struct State {
     /// Requests with lower ids have been handed to the writer, and may have been sent.
     taken_below: u64,
     waiting: HashMap<u64, (oneshot::Sender<Answer>, Option<Outstanding>)>,
+    /// Requests with lower ids are overdue if they are still waiting.
+    overdue_below: u64,
     closed: bool,
 }
 
@@ -88,16 +100,23 @@ pub(super) struct Pending {
 }
 
 impl Link {
-    /// A link over a fresh channel, and the task that drives it until the channel breaks.
+    /// A link over a fresh channel, and the task that drives it until the channel breaks. `link_second` opens a link to
+    /// another node.
     pub(super) fn new(
         address: SocketAddr,
         channel: Channel,
         views: Arc<Views>,
         silence_max: Duration,
+        link_second: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
     ) -> (Link, impl Future<Output = ()> + Send + 'static) {
         let incarnation = AtomicU64::new(channel.incarnation.0);
-        let shared =
-            Arc::new(Shared { address, incarnation, state: Mutex::default(), appended: Notify::new() });
+        let shared = Arc::new(Shared {
+            address,
+            incarnation,
+            state: Mutex::default(),
+            appended: Notify::new(),
+            taken: Notify::new(),
+        });
         let closing = CloseGuard(shared.clone());
         let task = async move {
             let shared = &*closing.0;
@@ -106,7 +125,8 @@ impl Link {
                 reason = write_requests(shared, write) => reason,
                 reason = read_answers(shared, read, &views) => reason,
                 reason = watch(shared, &*packets_received, silence_max) => reason,
-                reason = removed(address, &views) => reason,
+                reason = notice_overdue_requests(shared, &*link_second) => reason,
+                reason = end_with_member(shared, &*packets_received, &views) => reason,
             };
             tracing::debug!(%address, %reason, "link to a node closed");
         };
@@ -206,6 +226,16 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn has_overdue_request(&self) -> bool {
+        let state = self.state();
+        state.waiting.keys().any(|&id| id < state.overdue_below)
+    }
+
+    fn ping(&self, id: u64) {
+        ToNode::Ping { id }.encode(&mut self.state().outgoing);
+        self.appended.notify_one();
+    }
+
     fn answer(&self, id: u64, answer: Answer) {
         let waiting = self.state().waiting.remove(&id);
         if let Some((waiting, number)) = waiting {
@@ -245,6 +275,7 @@ async fn write_requests(shared: &Shared, mut stream: Box<dyn AsyncWrite + Send +
             std::mem::swap(&mut batch, &mut state.outgoing);
             state.taken_below = state.next_id;
         }
+        shared.taken.notify_one();
         if let Err(error) = stream.write_all(&batch).await {
             return format!("write: {error}");
         }
@@ -326,25 +357,38 @@ fn handle_frame(shared: &Shared, frame: FromNode<'_>, views: &Views) -> Result<(
     Ok(())
 }
 
-/// Returns when the partition table no longer lists the node. The cluster detects a dead process long before
-/// `silence_max` expires. Waits `DRAIN_TIME` first, so that a node that left gracefully can send its last answers.
-async fn removed(address: SocketAddr, views: &Views) -> String {
-    let mut listed = None;
-    let mut view = views.subscribe();
+/// Opens a second link whenever a request is overdue. Never returns, and has no timer while no request waits.
+async fn notice_overdue_requests(
+    shared: &Shared,
+    link_second: &(dyn Fn() -> BoxFuture<'static, ()> + Send + Sync),
+) -> String {
     loop {
-        let now = view.borrow_and_update().as_ref().and_then(|view| {
-            view.members().iter().find(|member| member.quic == address).map(|member| member.node)
-        });
-        if listed.is_some() && now != listed {
-            tokio::time::sleep(DRAIN_TIME).await;
-            return "the node is no longer a live member".to_owned();
+        if shared.state().waiting.is_empty() {
+            shared.taken.notified().await;
         }
-        listed = now;
-        if view.changed().await.is_err() {
-            // The sender is dropped only when the client itself is gone.
-            return "the client has ended".to_owned();
+        let sent_below: u64 = shared.state().next_id;
+        tokio::time::sleep(OVERDUE).await;
+        shared.state().overdue_below = sent_below;
+        if shared.has_overdue_request() {
+            link_second().await;
         }
     }
+}
+
+/// Returns when the partition table no longer lists the node. A node that has left gracefully may still send its last answers.
+async fn end_with_member(
+    shared: &Shared,
+    packets_received: &(dyn Fn() -> u64 + Send + Sync),
+    views: &Views,
+) -> String {
+    views.removed(shared.address).await;
+    let last_packets: u64 = packets_received();
+    shared.ping(last_packets);
+    tokio::time::sleep(LAST_PING_TIME).await;
+    if packets_received() != last_packets || !shared.has_overdue_request() {
+        tokio::time::sleep(DRAIN_TIME - LAST_PING_TIME).await;
+    }
+    REMOVED.to_owned()
 }
 
 /// Returns when the node has been silent for `silence_max` while an answer is outstanding.
@@ -365,8 +409,7 @@ async fn watch(
             return "the node is silent".to_owned();
         }
         if silent == 1 {
-            ToNode::Ping { id: packets_received }.encode(&mut shared.state().outgoing);
-            shared.appended.notify_one();
+            shared.ping(packets_received);
         }
     }
 }

@@ -4,12 +4,13 @@ use super::config::ClientConfig;
 use super::dial::{Channel, Dial, DialFailure};
 use super::link::Link;
 use crate::task::{RUNTIME_ENDED, Task};
+use futures_util::future::BoxFuture;
 use ringdove_core::client_wire::{ClusterView, ViewMember};
-use ringdove_core::ids::{PartitionId, TableVersion};
+use ringdove_core::ids::{NodeId, PartitionId, TableVersion};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -17,6 +18,9 @@ use tokio::time::Instant;
 /// Minimum time before an unreachable address is dialled again. Without it, every waiting command would dial the
 /// address in turn.
 const DIAL_PAUSE: Duration = Duration::from_millis(200);
+
+/// Why a connection ends after [`Views::removed`].
+pub(super) const REMOVED: &str = "the node is no longer a live member";
 
 /// The newest view of the partition table.
 #[derive(Debug)]
@@ -54,9 +58,16 @@ impl Views {
         self.current.borrow().clone()
     }
 
-    /// Receives every newer view.
-    pub(super) fn subscribe(&self) -> watch::Receiver<Option<Arc<ClusterView>>> {
-        self.current.subscribe()
+    /// Waits until a view no longer lists the member that an earlier view has listed at `address`.
+    pub(super) async fn removed(&self, address: SocketAddr) {
+        let mut listed: Option<NodeId> = None;
+        let is_removed = |view: &Option<Arc<ClusterView>>| {
+            let members = view.as_ref().map_or(&[][..], |view| view.members());
+            let now: Option<NodeId> = members.iter().find(|it| it.quic == address).map(|it| it.node);
+            std::mem::replace(&mut listed, now).is_some_and(|before| Some(before) != now)
+        };
+        // The sender lives as long as `self`.
+        let _never_closed = self.current.subscribe().wait_for(is_removed).await.map(drop);
     }
 
     /// Waits for the first view.
@@ -215,6 +226,19 @@ impl Nodes {
         Err(failures)
     }
 
+    /// Makes sure that there is a link to another member than the one at `address`, so that the client learns of that member's failure.
+    pub(super) fn link_second(self: Arc<Self>, address: SocketAddr) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            // A seed may be another address of the same node, so only the addresses of members count.
+            let Some(view) = self.views.current() else { return };
+            let others: Vec<SocketAddr> =
+                view.members().iter().map(|it| it.quic).filter(|&it| it != address).collect();
+            if !others.is_empty() && others.iter().all(|&other| self.open_link(other).is_none()) {
+                let _unreachable = self.link(others[rand::random_range(0..others.len())]).await;
+            }
+        })
+    }
+
     /// Opens a separate channel to any node that isn't in `avoided`. Addresses that fail are added to `avoided`.
     /// `None` if no address is left.
     pub(super) async fn channel(&self, avoided: &mut Vec<SocketAddr>) -> Option<(SocketAddr, Channel)> {
@@ -230,7 +254,7 @@ impl Nodes {
             if avoided.contains(&address) {
                 continue;
             }
-            match tokio::time::timeout(self.connect_timeout, self.dialer.dial(address)).await {
+            match tokio::time::timeout(self.connect_timeout, self.dial_while_listed(address)).await {
                 Ok(Ok(channel)) => return Some((address, channel)),
                 _ => avoided.push(address),
             }
@@ -290,7 +314,7 @@ impl Nodes {
     }
 
     /// Dials `address`, or shares the result of a dial that is in progress or has just failed.
-    async fn dial(&self, address: SocketAddr) -> Result<Link, DialFailure> {
+    async fn dial(self: Arc<Self>, address: SocketAddr) -> Result<Link, DialFailure> {
         let dial_lock = lock(&self.dialing).entry(address).or_default().clone();
         let _turn = dial_lock.lock().await;
         if let Some(known) = self.last_result(address) {
@@ -300,9 +324,15 @@ impl Nodes {
             self.views.any_version.store(true, Ordering::Relaxed);
         }
         let timeout: Duration = self.connect_timeout;
-        let failure = match tokio::time::timeout(timeout, self.dialer.dial(address)).await {
+        let failure = match tokio::time::timeout(timeout, self.dial_while_listed(address)).await {
             Ok(Ok(channel)) => {
-                let (link, task) = Link::new(address, channel, self.views.clone(), self.silence_max);
+                let nodes: Weak<Nodes> = Arc::downgrade(&self);
+                let link_second = move || match nodes.upgrade() {
+                    Some(nodes) => nodes.link_second(address),
+                    None => Box::pin(std::future::ready(())),
+                };
+                let (link, task) =
+                    Link::new(address, channel, self.views.clone(), self.silence_max, Box::new(link_second));
                 if let Some(zone) = &self.zone {
                     link.state_zone(zone);
                     link.request_table();
@@ -318,6 +348,14 @@ impl Nodes {
         };
         lock(&self.failed).insert(address, FailedDial { at: Instant::now(), failure: failure.clone() });
         Err(failure)
+    }
+
+    /// Opens a channel, unless the cluster gives the node up meanwhile.
+    async fn dial_while_listed(&self, address: SocketAddr) -> Result<Channel, DialFailure> {
+        tokio::select! {
+            dialled = self.dialer.dial(address) => dialled,
+            () = self.views.removed(address) => Err(DialFailure { reason: REMOVED.to_owned(), is_permanent: false }),
+        }
     }
 
     /// Stores a new link, and removes closed links.

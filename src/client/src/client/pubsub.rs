@@ -5,13 +5,14 @@
 
 use super::Client;
 use super::dial::Channel;
-use super::nodes::Nodes;
+use super::nodes::{Nodes, REMOVED};
 use crate::error::Error;
 use crate::subscription::{Feed, Message, Subscription, subscription};
 use bytes::{Buf, Bytes, BytesMut};
 use ringdove_core::client_wire::{ClusterView, FromNode, ToNode, frame};
 use ringdove_core::resp::{Reply, ReplyLimits};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::oneshot;
@@ -117,10 +118,19 @@ impl Client {
     }
 }
 
+/// Keeps a link to another node than the subscription's, on which the client learns of that node's failure. Never returns.
+async fn keep_second_link(nodes: &Arc<Nodes>, address: SocketAddr) {
+    nodes.views.first().await;
+    loop {
+        nodes.clone().link_second(address).await;
+        tokio::time::sleep(nodes.silence_max()).await;
+    }
+}
+
 /// Subscribes on one node, and moves to another node whenever the connection is lost. Returns only if a node rejects
 /// the channels or patterns.
 async fn run_subscription(
-    nodes: &Nodes,
+    nodes: &Arc<Nodes>,
     names: &Names,
     feed: &Feed,
     confirm: oneshot::Sender<Result<(), Error>>,
@@ -144,7 +154,18 @@ async fn run_subscription(
                 None => feed.miss(),
             },
         });
-        match lost.await {
+        let removed = async {
+            tokio::select! {
+                () = nodes.views.removed(address) => {}
+                () = keep_second_link(nodes, address) => {}
+            }
+        };
+        let lost: Disconnect = tokio::select! {
+            biased;
+            lost = lost => lost,
+            () = removed => Disconnect::Node(REMOVED.to_owned()),
+        };
+        match lost {
             Disconnect::Refused(error) => {
                 if let Some(confirm) = confirm.take() {
                     let _gave_up = confirm.send(Err(error));

@@ -264,6 +264,24 @@ async fn a_node_that_the_cluster_gives_up_is_waited_for_no_longer() {
     assert_eq!(cluster.executed(), 1);
 }
 
+/// The client has no other link on which the partition table could arrive.
+#[tokio::test]
+async fn a_client_learns_from_another_node_that_its_only_node_has_died() {
+    let cluster = FakeCluster::new(2);
+    let client = cluster.client_with(cluster.config().silence_max(Duration::from_secs(60))).await;
+    let command = format!("INCRBY {} 1", key_at(&cluster, 0));
+    assert_eq!((run(&client, &command).await, cluster.dials()), (Ok(Reply::Integer(1)), 1));
+    cluster.inject([Fault::Silence]);
+    let killed = async {
+        while cluster.commands()[0] == 1 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        cluster.kill(0, 1);
+    };
+    let both = async { tokio::join!(run(&client, &command), killed).0 };
+    assert_eq!(tokio::time::timeout(Duration::from_secs(8), both).await, Ok(Ok(Reply::Integer(2))));
+}
+
 #[tokio::test]
 async fn a_node_that_takes_a_long_request_is_not_silent() {
     let cluster = FakeCluster::new(1);
