@@ -8,6 +8,7 @@
 //! so also waits longer after each failed election. Neither rule delays the first election on fast disks.
 
 use super::command::{Raft, Vote};
+use super::config::LogConfig;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -20,7 +21,11 @@ const DELAY_MAX: Duration = Duration::from_secs(15);
 
 /// Keeps one openraft instance from starting elections. The instance still votes. Clones share the delay.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ElectionDelay(watch::Sender<State>);
+pub(super) struct ElectionDelay {
+    state: watch::Sender<State>,
+    /// The longest random wait before a campaign.
+    election: Duration,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct State {
@@ -31,45 +36,49 @@ struct State {
     term: u64,
 }
 
-/// The delay after this many failed attempts: none at first, then 3 s, then 15 s.
-pub(super) fn backoff(failures: u32) -> Duration {
-    Duration::from_secs(4_u64.saturating_pow(failures) - 1).min(DELAY_MAX)
-}
-
 impl ElectionDelay {
+    pub fn new(config: &LogConfig) -> ElectionDelay {
+        ElectionDelay { state: Default::default(), election: Duration::from_millis(config.election_ms_max) }
+    }
+
+    /// Delays the next election after this many failed attempts. By default, that is not at all at first, then for 3 s, then for 15 s.
+    pub fn back_off(&self, failures: u32) {
+        self.extend(self.election.saturating_mul(4_u32.saturating_pow(failures) - 1));
+    }
+
     /// Awaits a sync during which openraft handles no messages, and delays elections in proportion to its duration.
     pub async fn during<T>(&self, sync: impl Future<Output = T>) -> T {
         let began = Instant::now();
         // Elections must be disabled before the sync ends, because openraft checks its timer at once.
-        self.0.send_modify(|state| state.is_syncing = true);
+        self.state.send_modify(|state| state.is_syncing = true);
         let result = sync.await;
         self.extend(began.elapsed() * SYNCS_AWAITED);
-        self.0.send_modify(|state| state.is_syncing = false);
+        self.state.send_modify(|state| state.is_syncing = false);
         result
     }
 
     /// Notes a new vote of this voter. A committed vote names a leader, which ends all delays.
     pub fn note_vote(&self, vote: &Vote) {
-        let State { elections, term, .. } = *self.0.borrow();
+        let State { elections, term, .. } = *self.state.borrow();
         if vote.committed {
-            self.0.send_replace(State::default());
+            self.state.send_replace(State::default());
         } else if vote.leader_id.term > term {
-            self.0.send_modify(|state| {
+            self.state.send_modify(|state| {
                 (state.elections, state.term) = (elections.saturating_add(1), vote.leader_id.term);
             });
-            self.extend(backoff(elections));
+            self.back_off(elections);
         }
     }
 
     /// Starts no election within `delay` from now.
-    pub fn extend(&self, delay: Duration) {
+    fn extend(&self, delay: Duration) {
         let until = Some(Instant::now() + delay.min(DELAY_MAX));
-        self.0.send_modify(|state| state.until = state.until.max(until));
+        self.state.send_modify(|state| state.until = state.until.max(until));
     }
 
     /// Disables and enables the elections of `raft`. Never returns.
     pub async fn enforce(self, raft: Raft) {
-        let mut states = self.0.subscribe();
+        let mut states = self.state.subscribe();
         loop {
             let State { is_syncing, until, .. } = *states.borrow_and_update();
             let until = until.filter(|&until| until > Instant::now());

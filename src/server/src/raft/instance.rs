@@ -51,8 +51,8 @@ impl RaftInstance {
         let machine = TableMachine::new(resources.tables.clone(), snapshot, disk.clone());
         let timeouts = Timeouts::of(&resources.config);
         let network = Network { me, group: group.clone(), rpc: resources.rpc.clone(), timeouts };
-        let store = LogStore::new(log, disk.clone());
-        let election_delay = store.election_delay();
+        let election_delay = ElectionDelay::new(&resources.config);
+        let store = LogStore::new(log, disk.clone(), election_delay.clone());
         let raft = Raft::new(me, Arc::new(config), network, store, machine.clone())
             .await
             .map_err(|error| StartError::Stopped(error.to_string()))?;

@@ -30,13 +30,8 @@ pub(super) struct Contents {
 
 impl LogStore {
     /// Creates a store with `contents`, which must match what `disk` holds.
-    pub(super) fn new(contents: Contents, disk: Option<Disk>) -> LogStore {
-        LogStore { shared: Arc::new(Mutex::new(contents)), disk, election_delay: ElectionDelay::default() }
-    }
-
-    /// The delay that this store's syncs impose on elections.
-    pub(super) fn election_delay(&self) -> ElectionDelay {
-        self.election_delay.clone()
+    pub(super) fn new(contents: Contents, disk: Option<Disk>, election_delay: ElectionDelay) -> LogStore {
+        LogStore { shared: Arc::new(Mutex::new(contents)), disk, election_delay }
     }
 
     /// Persists a change and waits until it is synced. Does nothing without a data directory.

@@ -2,7 +2,6 @@
 //! cluster).
 
 use super::command::{Address, LogTypes, Membership, Raft};
-use super::election_delay::backoff;
 use super::instance::RaftInstance;
 use super::raft_log::RaftLog;
 use openraft::ChangeMembers;
@@ -95,7 +94,7 @@ async fn change(
     {
         // openraft lets the leader campaign again after one election timeout, so the leader would beat a successor with a
         // slow disk every time.
-        instance.election_delay.extend(backoff(*transfers));
+        instance.election_delay.back_off(*transfers);
         *transfers = transfers.saturating_add(1);
         raft.trigger().transfer_leader(successor).await?;
         raft.wait(Some(timeout))

@@ -24,7 +24,7 @@ impl StoreBuilder<LogTypes, LogStore, TableMachine, TempDir> for OnDisk {
         let directory = tempfile::tempdir().unwrap();
         let (disk, saved) = Disk::open(&directory.path().join(FILE_NAME)).unwrap();
         let machine = TableMachine::new(Default::default(), saved.snapshot, Some(disk.clone()));
-        Ok((directory, LogStore::new(saved.log, Some(disk)), machine))
+        Ok((directory, LogStore::new(saved.log, Some(disk), Default::default()), machine))
     }
 }
 
