@@ -172,6 +172,13 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is slow to write what clients have changed
           action: Writes wait for it with `--sync always`, or if no other node's disk keeps up. Look for other programs that use the disk, or give the node a faster one.
+      - alert: RingdoveTimeoutTooShort
+        expr: max without (kind) (ringdove_finding{kind="TimeoutTooShort"}) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: The failure timeout of {{ $labels.instance }} is too short for its round trips or its syncs
+          action: "`ringdove status` names the cause. Raise `--failure-timeout` on all nodes."
       - alert: RingdoveReplaySlow
         expr: ringdove_journal_replay_seconds > 300 and ringdove_journal_replay_left_bytes > 0
         labels: { severity: ticket }

@@ -45,6 +45,7 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
                 ops_per_s: if down(n) { 0.0 } else { 38_000.0 + 9_000.0 * wave },
                 clients: 12 + n as u32,
                 uptime_s: 4_000 + tick,
+                failure_timeout_ms: Some(1_500),
                 rtt_us: (n != 0 && !down(n)).then_some(180 + 40 * n as u64),
                 replication_lag_records: if n == 1 { 24 } else { 0 },
                 node,

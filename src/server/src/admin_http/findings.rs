@@ -76,6 +76,7 @@ kinds! {
     NoNodeToSpare Critical,
     CopiesMissing Warning,
     DiskSlow Warning,
+    TimeoutTooShort Warning,
     DiskFillsUp Warning,
     MemoryFull Warning,
     DatabaseOutgrows Warning,
@@ -95,6 +96,7 @@ kinds! {
     SlowCommands Notice,
     ThreadSaturated Notice,
     ScriptsCrossSlots Notice,
+    TimeoutsDiffer Notice,
     DataSetAside Notice,
     FewReplicas Notice,
 }

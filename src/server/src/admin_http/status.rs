@@ -474,6 +474,9 @@ pub struct MemberView {
     /// Whether the member has no room for a replica that a partition needs.
     #[serde(default)]
     pub refuses_replicas: bool,
+    /// The member's `--failure-timeout` in milliseconds. `None` if the answering node has never had a link to the member.
+    #[serde(default)]
+    pub failure_timeout_ms: Option<u64>,
 }
 
 /// One of the numbered Redis databases.

@@ -186,7 +186,7 @@ pub struct NodeConfig {
     /// nodes.
     pub rebuild_after: Duration,
     /// For how long a member may be silent before the cluster continues without it, from 250 ms to 30 s. A failure pauses
-    /// clients for little more than this time. Use the same value on all nodes.
+    /// clients for little more than this time, provided that the cluster needs a majority. Use the same value on all nodes.
     pub failure_timeout: Duration,
     /// The limits on key and value sizes, connections and waiting time.
     pub limits: Limits,

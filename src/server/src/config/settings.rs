@@ -211,8 +211,9 @@ settings! {
         #[arg(long, value_name = "RULE", help_heading = "Cluster")]
         survival: Survival,
         /// How long a member may be silent before the cluster continues without it, from 250ms to 30s. A failure pauses
-        /// clients for little more than this time, and a node that pauses for longer causes a needless failover. Use the
-        /// same value on all nodes [default: 1.5s]
+        /// clients for little more than this time, and a node that pauses for longer causes a needless failover. A pair
+        /// of nodes, or a cluster with --survival takeover, gains nothing from a value below the default. Use the same value on
+        /// all nodes [default: 1.5s]
         #[arg(long, value_name = "TIME", help_heading = "Cluster")]
         failure_timeout: Millis,
         /// This node's share of the partitions relative to other members, from 1 to 10000. While all members have the same

@@ -328,11 +328,17 @@ fn cluster(
                 ops_per_s: rates.operations.get(&member.node).map_or(0.0, |&(_, rate)| rate),
                 clients: load.clients,
                 uptime_s: engine.uptime_s_of(member.node),
-                rtt_us: peer.filter(|peer| peer.linked && peer.rtt_us > 0).map(|peer| peer.rtt_us),
+                rtt_us: peer.filter(|peer| peer.linked).and_then(|peer| {
+                    [peer.rtt_us, peer.answers.round_trip_us].into_iter().find(|&us| us > 0)
+                }),
                 replication_lag_records: lag(engine, member.node),
                 bytes_writable: engine.bytes_writable_on(member.node),
                 refuses_writes: engine.shortage_of(member.node).refuses_writes,
                 refuses_replicas: engine.shortage_of(member.node).refuses_replicas,
+                failure_timeout_ms: (member.node == me)
+                    .then_some(engine.config().peers.timeout)
+                    .or(peer.map(|peer| peer.timeout))
+                    .map(|timeout| timeout.us() / 1_000),
             }
         })
         .collect();

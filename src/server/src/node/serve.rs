@@ -161,6 +161,13 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
                 format!("cannot start {thread_count} threads (--threads): {error}"),
             ),
         })?;
+    if config.failure_timeout.as_millis() >= config.limits.op_timeout_ms.into()
+        && config.timeout().extra_us() > 0
+    {
+        tracing::warn!(
+            "--failure-timeout is not shorter than --op-timeout, so commands fail before a failover ends: raise --op-timeout"
+        );
+    }
     let clock = Clock::new();
     let me = NodeId(rand::random::<u64>() | 1);
     let (rpc, requests) = raft::channel();

@@ -143,6 +143,17 @@ fn redundancy(status: &ClusterStatus, findings: &mut Findings<'_>) {
             },
         );
     }
+    let running = || status.members.iter().filter(|it| it.status != Standing::Down);
+    let timeouts = || running().filter_map(|it| Some((it.failure_timeout_ms?, it.name.as_str())));
+    if let Some(((short_ms, short), (long_ms, long))) = timeouts().min().zip(timeouts().max())
+        && short_ms != long_ms
+    {
+        findings.add(
+            Kind::TimeoutsDiffer,
+            format!("the failure timeout is {short_ms} ms at {short}, but {long_ms} ms at {long}"),
+            "That is safe, but a failover may take as long as the longer timeout. Give all nodes the same --failure-timeout.",
+        );
+    }
     for critical in &status.critical_zones {
         let summary =
             format!("the cluster would not survive the loss of zone {}: {}", critical.zone, critical.reason);

@@ -3,6 +3,7 @@
 use super::{Findings, Kind, counted};
 use crate::admin_http::{ClusterStatus, DataDirectoryView};
 use crate::config::ByteSize;
+use ringdove_core::failure_timeout::FailureTimeout;
 
 const MEMORY_FULL_PERCENT: u64 = 85;
 const SATURATED_PERCENT: f64 = 90.0;
@@ -43,6 +44,7 @@ pub(super) fn find(status: &ClusterStatus, findings: &mut Findings<'_>) {
         );
     }
     load(status, name, findings);
+    timeout(status, name, findings);
     status.data_folder.iter().for_each(|it| directory(it, name, own.map_or(0, |own| own.bytes), findings));
     if let Some(left_s) = status.certificate_left_s.filter(|&left_s| left_s < CERTIFICATE_LEFT_S) {
         let when: String = match left_s {
@@ -71,6 +73,26 @@ pub(super) fn find(status: &ClusterStatus, findings: &mut Findings<'_>) {
                 counted(exceeded.count as usize, "time", "times")
             ),
             &exceeded.remedy,
+        );
+    }
+}
+
+/// A timeout below the default is too short if a round trip, or a sync that every message waits for, takes a quarter of it.
+fn timeout(status: &ClusterStatus, name: &str, findings: &mut Findings<'_>) {
+    let own_ms: Option<u64> = status.member(&status.node).and_then(|own| own.failure_timeout_ms);
+    let Some(timeout_ms) = own_ms.filter(|&ms| ms * 1_000 < FailureTimeout::DEFAULT.us()) else { return };
+    let trips =
+        status.members.iter().filter_map(|it| Some((it.rtt_us?, format!("a round trip to {}", it.name))));
+    let directory = status.data_folder.iter().filter(|it| it.sync.as_deref() == Some("always"));
+    let syncs = directory.map(|it| (it.recent_sync_us, "a sync".to_owned()));
+    if let Some((us, cause)) = trips.chain(syncs).max().filter(|(us, _)| 4 * us > timeout_ms * 1_000) {
+        findings.add(
+            Kind::TimeoutTooShort,
+            format!(
+                "the failure timeout of {name} is only {timeout_ms} ms, but {cause} takes {} ms",
+                us / 1_000
+            ),
+            "Leases lapse, and needless failovers become likely. Raise --failure-timeout on all nodes.",
         );
     }
 }

@@ -57,6 +57,10 @@ fn each_fault_has_its_finding_and_no_other() {
         ("NoNodeToSpare", |it| it.stop_obstacles = Some(vec!["no voter to spare".into()])),
         ("CopiesMissing", |it| it.under_replicated_partitions = 1),
         ("DiskSlow", |it| disk(it).recent_sync_us = 200_000),
+        ("TimeoutTooShort", |it| {
+            it.members.iter_mut().for_each(|member| member.failure_timeout_ms = Some(250));
+            it.members[1].rtt_us = Some(70_000);
+        }),
         ("DiskFillsUp", |it| (disk(it).disk_bytes, disk(it).disk_free_bytes) = (Some(1_000), Some(50))),
         ("MemoryFull", fill),
         ("DatabaseOutgrows", |it| it.databases[0].is_outgrowing = true),
@@ -78,6 +82,7 @@ fn each_fault_has_its_finding_and_no_other() {
         }),
         ("ThreadSaturated", |it| it.threads[0].cpu_percent = 99.0),
         ("ScriptsCrossSlots", |it| it.misfits.push(MisfitView::default())),
+        ("TimeoutsDiffer", |it| it.members[1].failure_timeout_ms = Some(500)),
         ("DataSetAside", |it| disk(it).set_aside.push(AsideView::default())),
         ("FewReplicas", |it| it.copies_wanted = 1),
     ];
