@@ -598,6 +598,11 @@ impl Table {
         }
     }
 
+    /// Whether `node` is a member that is marked as down.
+    pub fn is_down(&self, node: NodeId) -> bool {
+        self.members.get(&node).is_some_and(|member| member.status == MemberStatus::Down)
+    }
+
     /// Whether the cluster needs a majority of its members to continue after failures.
     pub fn requires_majority(&self) -> bool {
         match self.settings.survival {

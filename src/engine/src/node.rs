@@ -70,6 +70,7 @@ use contact::Contact;
 pub use departure::UnreplicatedData;
 pub(crate) use departure::unreplicated;
 pub use detector::LinkSample;
+pub(crate) use detector::shortest_timeout;
 pub use join::{DialResult, Seeds};
 pub use output::Output;
 pub(crate) use progress::Marks;
@@ -369,7 +370,7 @@ impl Node {
                 || !table.maps.is_empty()
                 || !(is_alone || is_in_touch()),
         );
-        let cluster: Deadline = cluster.min(detector.deadline(cx));
+        let cluster: Deadline = cluster.min(detector.deadline());
         [requests, departure.deadline(), capacity_checks.deadline(), shutdown.deadline(), cluster].into_iter()
     }
 

@@ -179,7 +179,11 @@ impl Engine {
             }
             Message::Silence(suspect, statement) => {
                 self.node.detector.hear(cx, &self.node.voting.voters(&cx.view), from, (suspect, statement));
-                self.node.tick_detector();
+                // An overdue tick first has to account for the pause of this node.
+                if now.mono_us < self.next_wake_us() {
+                    self.node.tick_detector();
+                }
+                self.schedule.hurry(now);
             }
             Message::FailureTimeout(us) => cx.note_timeout(from, us),
             // The joining node's build is too old for this cluster, and its link is about to be closed.

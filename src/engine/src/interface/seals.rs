@@ -185,14 +185,18 @@ impl Engine {
 #[cfg(test)]
 mod tests {
     use super::{Engine, NodeId, Order};
-    use crate::config::EngineConfig;
+    use crate::config::{EngineConfig, PeerConfig};
     use crate::membership::MembershipConfig;
+    use ringdove_core::failure_timeout::FailureTimeout;
     use ringdove_core::table::Member;
     use ringdove_core::time::Now;
 
     #[test]
     fn a_promise_waits_for_the_leases_of_an_earlier_process() {
         promises_wait(EngineConfig::default());
+        // The earlier process may have granted leases to nodes with a longer timeout.
+        let peers = PeerConfig { timeout: FailureTimeout::MIN, ..PeerConfig::default() };
+        promises_wait(EngineConfig { peers, ..EngineConfig::default() });
     }
 
     #[test]
@@ -221,7 +225,7 @@ mod tests {
         assert!(sealed(Vec::new()).seals.pending.is_empty(), "the first process reports at once");
         let mut engine = sealed(vec![NodeId(3)]);
         for (after_us, pending) in
-            [(config.peers.timeout.lease_us() - 1, 1), (config.peers.timeout.lease_us(), 0)]
+            [(FailureTimeout::DEFAULT.lease_us() - 1, 1), (FailureTimeout::DEFAULT.lease_us(), 0)]
         {
             engine.node.cx.view.set_now(start.plus_us(after_us));
             engine.tick_seals();

@@ -7,7 +7,7 @@
 use super::Engine;
 use crate::context::Deadline;
 use crate::lane::{Lane, Lanes, Survey};
-use crate::node::Node;
+use crate::node::{Node, shortest_timeout};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::time::Now;
 
@@ -28,6 +28,9 @@ pub(super) struct TickSchedule {
     last_slow_us: u64,
     /// Whether the node has no work that is due before its next heartbeats.
     pub(super) is_idle: bool,
+    /// The time between the ticks of an idle node. It suits the shortest failure timeout among the members, because the node has to
+    /// tell a pause of that length from its own idleness.
+    idle_us: u64,
     /// The time between ticks while the node has many links, but no work for clients or partitions.
     quiet_us: Option<u64>,
     /// When the last tick expected the next one.
@@ -59,7 +62,8 @@ impl TickSchedule {
             earliest > Deadline::NextTick && node.contact.is_crowd() && !node.voting.is_leader();
         let quiet_us: u64 = SLOW_TICK_US * node.contact.slowdown();
         self.is_idle = earliest == Deadline::NextHeartbeat;
-        self.quiet_us = is_quiet.then_some(quiet_us.min(node.cx.view.config.peers.timeout.heartbeat_us()));
+        self.idle_us = shortest_timeout(&node.cx).min(node.cx.view.config.peers.timeout).heartbeat_us();
+        self.quiet_us = is_quiet.then_some(quiet_us.min(self.idle_us));
     }
 }
 
@@ -68,9 +72,8 @@ impl Engine {
     /// time forward.
     #[inline]
     pub fn next_wake_us(&self) -> u64 {
-        let TickSchedule { last_tick_us, is_idle, quiet_us, .. } = self.schedule;
-        last_tick_us
-            + if is_idle { self.config().peers.timeout.heartbeat_us() } else { quiet_us.unwrap_or(TICK_US) }
+        let TickSchedule { last_tick_us, is_idle, idle_us, quiet_us, .. } = self.schedule;
+        last_tick_us + if is_idle { idle_us } else { quiet_us.unwrap_or(TICK_US) }
     }
 
     /// Whether the node ticks rarely, although a request has started timers.

@@ -169,9 +169,12 @@ impl Contact {
     /// Whether the Raft leader has recently heard `node`, and this node has no sign to the contrary.
     pub(crate) fn is_vouched_for(&self, cx: &Context, node: NodeId) -> bool {
         let (now_us, attested) = (cx.view.now.mono_us, &cx.peers.attested);
+        // The leader asks the members at its own pace.
+        let leader = cx.peers.leader.and_then(|leader| cx.peers.get(leader));
+        let timeout = leader.map(|it| it.timeout).into_iter().fold(cx.view.config.peers.timeout, Ord::max);
         self.is_large
             && now_us < attested.majority_until_us
-            && now_us < cx.peers.responded_us(node) + cx.view.config.peers.timeout.lease_us()
+            && now_us < cx.peers.responded_us(node) + timeout.lease_us()
             && cx.peers.linked(node)
             && !cx.peers.is_silent(node, now_us, cx.view.config.peers.timeout.lease_us() / 2)
     }

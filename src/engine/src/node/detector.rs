@@ -2,8 +2,9 @@
 //!
 //! A node *watches* a member that has not answered for an eighth of the timeout, and its driver then pings that member. After a
 //! quarter, the node tells the voters, which watch the member too. A voter also tells the *witnesses*, a few members that have no vote.
-//! After the whole timeout, a node *misses* the member, and says so to the voters. Each voter collects these statements, so a new
-//! Raft leader has a verdict at once. A node that gets an answer reports that too, which ends the case at all voters.
+//! After the whole timeout, a node *misses* the member, and says so to the voters. A voter that had nothing to send to the member then
+//! counts from the last packet that it has received. Each voter collects these statements, so a new Raft leader has a verdict at once.
+//! A node that gets an answer reports that too, which ends the case at all voters.
 //!
 //! **Invariant:** a member is only marked as down here if it has not answered the Raft leader, nor any of a majority of the voters,
 //! for the timeout of each, and no witness has reported an answer. Nobody waits for a witness, which may be dead itself.
@@ -15,7 +16,7 @@ use super::Context;
 use crate::context::Deadline;
 use crate::controller::{Controller, Silence};
 use crate::message::{Message, Statement};
-use crate::peers::Answers;
+use crate::peers::Peer;
 use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::Mutant;
@@ -57,6 +58,8 @@ struct Watch {
     acknowledgements: Option<u64>,
     /// Whether the voters want to know if the member answers.
     is_awaited: bool,
+    /// Whether the member has answered another node during this watch, so that an old packet says nothing about its silence.
+    was_acquitted: bool,
     /// The other nodes that have no answer either, and whether each misses the member.
     accusers: SmallMap<NodeId, bool>,
     /// What the controller was last told.
@@ -71,21 +74,25 @@ impl Watch {
             since_us,
             acknowledgements: None,
             is_awaited: false,
+            was_acquitted: false,
             accusers: SmallMap::new(),
             reported: Silence::None,
         }
     }
 
     /// Moves to the next stage if that is due, and returns what the voters have to be told.
-    fn advance(&mut self, now_us: u64, timeout_us: u64, round_trip_us: u64) -> Option<Statement> {
+    fn advance(&mut self, now_us: u64, timeout_us: u64, peer: Option<&Peer>) -> Option<Statement> {
+        let (round_trip_us, heard_us) = peer.map_or((0, 0), |it| (it.answers.round_trip_us, it.heard_us));
         let has_passed = |since_us: u64, us: u64| now_us >= since_us + us + round_trip_us;
+        let is_missed_elsewhere: bool = self.accusers.values().any(|&misses| misses) && !self.was_acquitted;
+        let silent_us: u64 = if is_missed_elsewhere { self.since_us.min(heard_us) } else { self.since_us };
         let (stage, statement) = match self.stage {
             Stage::Pinging if has_passed(self.since_us, timeout_us / 4) => {
                 (Stage::Suspected(now_us), Statement::Suspects)
             }
             // The witnesses get half of the timeout, however late they were told.
             Stage::Suspected(told_us)
-                if has_passed(self.since_us, timeout_us) && has_passed(told_us, timeout_us / 2) =>
+                if has_passed(silent_us, timeout_us) && has_passed(told_us, timeout_us / 2) =>
             {
                 (Stage::Missed, Statement::Misses)
             }
@@ -115,12 +122,17 @@ fn is_direct(table: &Table) -> bool {
     table.level >= Level::FAILURE_TIMEOUTS && table.requires_majority()
 }
 
+/// The shortest timeout after which the voters may give this node up, or the default if that is shorter.
+pub(crate) fn shortest_timeout(cx: &Context) -> FailureTimeout {
+    let table: &Table = &cx.view.table;
+    let others = table.live_members().filter_map(|it| cx.peers.get(it.node)).map(|peer| peer.timeout);
+    let counts: bool = is_direct(table) && !cx.view.config.mutation.is(Mutant::AssumeSlowVerdict);
+    others.chain([cx.view.config.peers.timeout]).filter(|_| counts).fold(FailureTimeout::DEFAULT, Ord::min)
+}
+
 /// The cluster cannot have continued without this node while the node was out of touch for less than this time.
 pub(super) fn in_sync_us(cx: &Context) -> u64 {
-    let timeouts = cx.peers.iter().map(|(_, peer)| peer.timeout).chain([cx.view.config.peers.timeout]);
-    let is_assumed: bool =
-        !is_direct(&cx.view.table) || cx.view.config.mutation.is(Mutant::AssumeSlowVerdict);
-    timeouts.filter(|_| !is_assumed).fold(FailureTimeout::DEFAULT, Ord::min).us()
+    shortest_timeout(cx).us()
 }
 
 /// Tells the voters about `suspect`. A voter's suspicion also goes to the witnesses, which follow the suspect in the order of ids.
@@ -152,11 +164,14 @@ impl Detector {
         self.watches.iter().filter(|(_, watch)| watch.stage != Stage::Acquitted).map(|(&node, _)| node)
     }
 
-    /// A voter's next statement may complete a verdict, so it must not be late.
-    pub(crate) fn deadline(&self, cx: &Context) -> Deadline {
-        let is_voter = || cx.view.table.stores.voters.contains(&cx.view.table.voter_of(cx.view.me));
-        let is_watching: bool = self.pinged().next().is_some();
-        Deadline::Soon.when(is_watching).min(Deadline::NextTick.when(is_watching && is_voter()))
+    /// A statement that the voters await must not be late.
+    pub(crate) fn deadline(&self) -> Deadline {
+        let deadline = |watch: &Watch| match watch.stage {
+            Stage::Acquitted => Deadline::NextHeartbeat,
+            Stage::Pinging | Stage::Suspected(_) if watch.is_awaited => Deadline::NextTick,
+            _ => Deadline::Soon,
+        };
+        self.watches.values().map(deadline).fold(Deadline::NextHeartbeat, Deadline::min)
     }
 
     /// Handles what the driver has seen when it has pinged `node`.
@@ -178,6 +193,9 @@ impl Detector {
         cx.peers.excuse_silence(now_us, pause_us);
         for watch in self.watches.values_mut() {
             watch.since_us = now_us.min(watch.since_us + pause_us);
+            if let Stage::Suspected(told_us) = &mut watch.stage {
+                *told_us = now_us.min(*told_us + pause_us);
+            }
         }
     }
 
@@ -197,7 +215,7 @@ impl Detector {
             let is_heeded: bool = !cx.view.config.mutation.is(Mutant::IgnoreWitnesses);
             if let Some(watch) = self.watches.get_mut(&suspect).filter(|_| is_heeded) {
                 watch.accusers.remove(&from);
-                watch.stage = Stage::Acquitted;
+                (watch.stage, watch.was_acquitted) = (Stage::Acquitted, true);
             }
             return;
         }
@@ -236,11 +254,11 @@ impl Detector {
         }
         let voters: Voters = voters(cx);
         self.watches.retain(|&node, watch| {
-            let answers: Answers = cx.peers.get(node).map(|peer| peer.answers).unwrap_or_default();
-            let has_answered: bool = answers.received_us > watch.began_us;
+            let peer: Option<&Peer> = cx.peers.get(node);
+            let has_answered: bool = peer.is_some_and(|peer| peer.answers.received_us > watch.began_us);
             let lasts: bool = self.is_active && cx.view.table.is_live(node) && !has_answered;
             let statement: Option<Statement> = match lasts {
-                true => watch.advance(now.mono_us, timeout_us, answers.round_trip_us),
+                true => watch.advance(now.mono_us, timeout_us, peer),
                 false => (has_answered && watch.is_awaited).then_some(Statement::Reaches),
             };
             if let Some(statement) = statement {

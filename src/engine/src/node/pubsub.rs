@@ -4,7 +4,7 @@
 mod backlog;
 mod sharing;
 
-use super::surveys::{Answer, Purpose, SILENCE_US};
+use super::surveys::{Answer, Purpose, is_silent};
 use super::{Context, Node, Output, WorkQueues};
 use crate::context::NodeView;
 use crate::message::{MembersDigest, Message, TopicsUpdate};
@@ -229,9 +229,8 @@ impl Node {
         }
         // Only a responsive peer with a full queue makes the publisher retry: that peer does receive messages, but too
         // slowly.
-        let is_slow = |(node, peer): (NodeId, &Peer)| {
-            !peer.has_capacity() && peer.linked && !self.cx.peers.is_silent(node, now.mono_us, SILENCE_US)
-        };
+        let is_slow =
+            |(node, peer): (NodeId, &Peer)| !peer.has_capacity() && peer.linked && !is_silent(&self.cx, node);
         if self.surveys.len() + self.ops.pending() >= self.cx.view.config.waiting_max
             || self.cx.peers.iter().any(is_slow)
         {

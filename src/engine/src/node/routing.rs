@@ -70,8 +70,9 @@ impl Operations {
         partition: PartitionId,
     ) -> Option<NodeId> {
         let is_usable = |node| cx.peers.takes_operations(node);
-        let hop: NodeId =
-            self.router.relayed_over(partition).filter(|&over| cx.peers.linked(over)).unwrap_or(primary);
+        // The link to a member may outlast the verdict on that member.
+        let may_relay = |&node: &NodeId| cx.peers.linked(node) && cx.view.table.is_live(node);
+        let hop: NodeId = self.router.relayed_over(partition).filter(may_relay).unwrap_or(primary);
         if is_usable(hop) {
             return Some(hop);
         }
@@ -84,7 +85,8 @@ impl Operations {
             return None;
         }
         let (me, now_us) = (cx.view.me, cx.view.now.mono_us);
-        let others = cx.view.table.members.keys().copied().filter(|&node| node != me && node != primary);
+        let others =
+            cx.view.table.live_members().map(|it| it.node).filter(|&node| node != me && node != primary);
         self.router.relays.choose(primary, now_us, others.filter(|&node| is_usable(node)))
     }
 

@@ -22,9 +22,9 @@ use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A member that has been silent for this long is still asked, but its answer is not awaited. The members that a
-/// survey awaits get regular heartbeats.
-pub(super) const SILENCE_US: u64 = 1_000_000;
+/// A member that has been silent for this long is still asked, but its answer is not awaited. A shorter failure timeout
+/// shortens this time. The members that a survey awaits get regular heartbeats.
+const SILENCE_US: u64 = 1_000_000;
 /// The usual timeout. An answer may have been lost, and clients shouldn't have to wait for the full operation timeout.
 const TIMEOUT_US: u64 = 2_000_000;
 /// The maximum size of an answer that is sent to another node.
@@ -304,9 +304,13 @@ fn plan_survey(
 fn awaits(cx: &Context, node: NodeId, purpose: &Purpose) -> bool {
     // A slow disk can keep a node silent while it syncs.
     let is_patient: bool = matches!(purpose, Purpose::Driver(_, Inquiry::SyncJournals));
-    cx.peers.linked(node)
-        && (is_patient
-            || !cx.peers.is_silent(node, cx.view.now.mono_us, cx.view.config.peers.timeout.scale(SILENCE_US)))
+    cx.peers.linked(node) && (is_patient || !is_silent(cx, node))
+}
+
+/// Whether a survey would wait for `node` in vain. A member that is down may still send packets without receiving any.
+pub(super) fn is_silent(cx: &Context, node: NodeId) -> bool {
+    cx.peers.is_silent(node, cx.view.now.mono_us, cx.view.config.peers.timeout.scale(SILENCE_US))
+        || (cx.view.table.is_down(node) && !cx.answers(node))
 }
 
 fn end_survey(cx: &mut Context, clients: &mut Clients, survey: Survey) {

@@ -39,6 +39,14 @@ impl Cluster {
         }
     }
 
+    /// Makes a node wait for a sync that takes `us` microseconds. It needs [`always_syncs`](Cluster::always_syncs).
+    pub fn stall_sync(&mut self, node: NodeId, us: u64) {
+        let Some(sim) = self.nodes.get_mut(&node) else { return };
+        let Some(end) = sim.disk.map(|machine| self.disks[&machine].end()) else { return };
+        sim.held.push_back((end, Vec::new()));
+        self.after(us, Event::Synced(node, end));
+    }
+
     /// Starts an asynchronous sync of a node's journal up to position `end`.
     pub(super) fn sync_later(&mut self, node: NodeId, end: usize) {
         let takes_us =

@@ -184,7 +184,8 @@ fn sent_to_one_that_returns(seed: u64, is_interrupted: bool) -> u64 {
         }
         cluster.run(1_000);
         sever(&mut cluster, &[returned], &nodes[..2]);
-        cluster.run(2 * SECOND_US);
+        // A cut that outlasts the failure timeout would make the other nodes rebuild partitions.
+        cluster.run(SECOND_US);
         cluster.network.heal();
     }
     cluster.settle(30 * SECOND_US);

@@ -22,6 +22,7 @@ mod eviction_order;
 mod expiring_field;
 mod expiry;
 mod failovers;
+mod failure_timeout;
 mod flow_control;
 mod forwarding;
 mod given_up;
