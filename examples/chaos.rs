@@ -70,6 +70,9 @@ struct Arguments {
     /// Number of the first run; a run's number selects the node that fails
     #[arg(long, default_value_t = 0)]
     first: u32,
+    /// Start the nodes with this failure timeout, such as 250ms
+    #[arg(long, value_name = "TIME")]
+    failure_timeout: Option<String>,
     /// Run the short variants, as CI does
     #[arg(long)]
     smoke: bool,
@@ -84,7 +87,9 @@ struct Arguments {
 impl Arguments {
     fn settings(&self, folder: PathBuf, program: Option<PathBuf>) -> Settings {
         let effort = if self.smoke { Effort::Smoke } else { Effort::Full };
-        Settings { effort, folder: Some(folder), program, random_for: Duration::from_secs(self.minutes * 60) }
+        let (random_for, failure_timeout) =
+            (Duration::from_secs(self.minutes * 60), self.failure_timeout.clone());
+        Settings { effort, folder: Some(folder), program, random_for, failure_timeout }
     }
 }
 
@@ -130,7 +135,7 @@ fn main() -> ExitCode {
         for number in arguments.first..arguments.first + arguments.runs {
             println!("{}: starting {} nodes, and clients that keep them busy", row.title, row.nodes);
             let report = run(row, number, &settings);
-            println!("{}{}\n", report.story(), report.line());
+            println!("{}{}\n", report.story(), report.conclusion());
             reports.push(report);
             // Update the summary after each run, because the whole series may take a long time.
             if let Err(error) = std::fs::write(arguments.folder.join("summary.md"), table(&reports)) {

@@ -50,6 +50,7 @@ fn run_once(row: &'static Row) {
         effort: Effort::Smoke,
         folder: std::env::var_os("RINGDOVE_CHAOS_DIR").map(Into::into),
         program: None,
+        failure_timeout: None,
         random_for: Duration::from_secs(6),
     };
     let report = run(row, 0, &settings);

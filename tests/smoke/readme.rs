@@ -22,7 +22,12 @@ fn the_commands_of_the_readme_show_what_it_says() {
     let commands: String = script("README.md", true);
     let (before, examples) = commands.split_at(commands.find("cargo run --example").expect("an example"));
     let printed = run("README.md", &[before, HAVE_TAKEN_OVER, examples, HAS_ITS_SHARE].concat());
-    for part in ["members, 256 partitions", "SIGKILL of node 1", "acknowledged writes, 0 lost"] {
+    for part in [
+        "members, 256 partitions",
+        "SIGKILL of node 1",
+        "acknowledged writes, 0 lost",
+        "were unavailable for",
+    ] {
         assert!(printed.contains(part), "no `{part}` in:\n{printed}");
     }
 }

@@ -96,6 +96,27 @@ impl Report {
         text
     }
 
+    /// States the pause and the verdict in sentences.
+    pub fn conclusion(&self) -> String {
+        let mut text: String = match self.unavailable_s.len() {
+            0 => String::new(),
+            _ => format!(
+                "The keys of the faulty nodes were unavailable for {:.2} s at the median, and for {:.2} s at most. ",
+                quantile(&self.unavailable_s, 0.5),
+                quantile(&self.unavailable_s, 1.0),
+            ),
+        };
+        text +=
+            if self.breaches.is_empty() { "All guarantees have held." } else { "Guarantees were broken." };
+        text + &self.shortfalls()
+    }
+
+    /// One line for each broken guarantee and each missed goal.
+    fn shortfalls(&self) -> String {
+        let breaches = self.breaches.iter().map(|text| format!("\n    BREACH: {text}"));
+        breaches.chain(self.misses.iter().map(|text| format!("\n    missed: {text}"))).collect()
+    }
+
     /// Formats the verdict and the measurements for the terminal.
     pub fn line(&self) -> String {
         let verdict = match (self.breaches.len(), self.misses.len()) {
@@ -125,12 +146,7 @@ impl Report {
         for (name, value) in &self.figures {
             line += &format!(" · {name} {value:.2}");
         }
-        for (kind, texts) in [("BREACH", &self.breaches), ("missed", &self.misses)] {
-            for text in texts {
-                line += &format!("\n    {kind}: {text}");
-            }
-        }
-        line
+        line + &self.shortfalls()
     }
 }
 

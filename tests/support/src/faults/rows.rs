@@ -186,7 +186,7 @@ pub static ROWS: &[Row] = &[
 
 fn failover_goals(report: &mut Report) {
     let unavailable = report.unavailable_s.clone();
-    report.at_most("unavailable p50 s", quantile(&unavailable, 0.5), 3.0);
+    report.at_most("unavailable p50 s", quantile(&unavailable, 0.5), 2.0);
     report.at_most("unavailable max s", quantile(&unavailable, 1.0), 6.0);
     others_goal(report);
 }

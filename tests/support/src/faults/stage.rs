@@ -41,6 +41,8 @@ pub struct Settings {
     pub program: Option<PathBuf>,
     /// Duration of the random faults.
     pub random_for: Duration,
+    /// The nodes' `--failure-timeout`, unless it is the default.
+    pub failure_timeout: Option<String>,
 }
 
 /// A cluster with clients, during one run.
@@ -104,7 +106,9 @@ impl Stage {
     fn set(row: &'static Row, number: u32, settings: &Settings) -> Stage {
         let full = settings.effort == Effort::Full;
         let turn = if full && !row.is_scenario() { take_turn() } else { None };
-        let mut hosts = Hosts::new(row.hosts, row.network, row.flags);
+        let timeout = settings.failure_timeout.iter().flat_map(|time| ["--failure-timeout", time]);
+        let flags: Vec<&str> = row.flags.iter().copied().chain(timeout).collect();
+        let mut hosts = Hosts::new(row.hosts, row.network, &flags);
         hosts.program.clone_from(&settings.program);
         let report = Report { network: hosts.network.kind(), ..Report::new(row, number) };
         let pace = Pace {
