@@ -19,10 +19,14 @@ impl Engine {
     /// are counted and dropped.
     pub fn frame(&mut self, now: Now, from: NodeId, frame: &Bytes) {
         self.routine_input(now, |engine| {
-            let known: TableVersion = engine.node.cx.peers.version_of(from);
+            let standing = |engine: &Engine| -> (TableVersion, bool) {
+                let peers = &engine.node.cx.peers;
+                (peers.version_of(from), now.mono_us < peers.lease_until_us(from))
+            };
+            let before: (TableVersion, bool) = standing(engine);
             engine.take_frame(now, from, frame);
-            if engine.node.cx.peers.version_of(from) > known {
-                // Primaries wait for new followers and former readers to show a table, and operations wait for new primaries.
+            if standing(engine) > before {
+                // Primaries wait for a new follower's table and first lease, and operations wait for a new primary's table.
                 engine.node.tick_parked();
                 engine.lanes().lanes_mut().for_each(|lane| lane.tick_partitions());
             }

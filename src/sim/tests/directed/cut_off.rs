@@ -3,6 +3,7 @@
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_sim::cluster::Cluster;
 use ringdove_sim::faults::sever;
 use ringdove_sim::testing::{Fixture, SECOND_US, formed, seeds};
 use ringdove_sim::workload::Connections;
@@ -13,6 +14,8 @@ const SETTINGS: ClusterSettings =
 fn stage(seed: u64, count: usize) -> (Fixture, Vec<NodeId>) {
     let (mut cluster, nodes) = formed(seed, SETTINGS, count);
     cluster.settle_with_voters(60 * SECOND_US, seed);
+    let leads = |it: &Cluster, node: NodeId| it.engine(node).partitions().iter().any(|it| it.is_primary());
+    assert!(cluster.run_until(10 * SECOND_US, |it| nodes.iter().all(|&node| leads(it, node))), "seed {seed}");
     let mut cluster = Fixture::new(cluster).polling(10_000, 20 * SECOND_US);
     cluster.connections = Connections::default().with_closing_of_refused();
     (cluster, nodes)

@@ -84,6 +84,11 @@ impl Partition {
                 follower.progress_us = cx.lane.view.now.mono_us;
                 let version = cx.lane.view.table.version;
                 follower.lacks_table = (version > follower.sent_again_for).then_some(version);
+                // The heartbeat that shows the table may have overtaken the refusal.
+                if cx.lane.peers.has_table(node, version) && follower.has_received_table(cx.lane) {
+                    let acked: Sequence = follower.acked;
+                    primary.followers.resend(&mut cx, index, acked);
+                }
             }
         }
     }
