@@ -13,7 +13,7 @@
 use super::Engine;
 use crate::context::NodeView;
 use crate::controller::{MemoryBounds, Report};
-use crate::lane::Lanes;
+use crate::lane::{Lanes, drop_unwanted_leftovers};
 use crate::node::Node;
 use crate::partition::Partition;
 use crate::partition::snapshot::Growth;
@@ -176,6 +176,11 @@ impl Engine {
             return self.node.shortages.note_refused_replica(now_us);
         }
         if !fits && is_needed {
+            let dropped = self.lanes().lanes_mut().map(|lane| drop_unwanted_leftovers(&mut lane.state));
+            if dropped.fold(false, |any, has_dropped| any | has_dropped) {
+                // The repeated request finds the memory that has become free.
+                return;
+            }
             self.node.shortages.note_refused_replica(now_us);
         }
         if self.enter(id).is_some_and(|(partition, lane)| partition.reserve(lane, from, attempt, bytes, fits))

@@ -77,7 +77,7 @@ pub(super) fn tick(engine: &mut Engine) {
     // A disk gets as much time as a long command. After that, writes time out.
     let extends_timeouts: bool =
         view.sees_majority() && now_us < view.syncs_due_us.saturating_add(view.config.job_us_max);
-    // The engine has all lanes from here on, so no record is executed beyond the end.
+    // No other thread enters a lane from here on, so the lanes that are not busy have no record beyond the end.
     let Some(end) = engine.lanes().journal().map(|journal| journal.end()) else { return };
     let progress = SyncProgress { end, synced: engine.journal_state.synced, extends_timeouts };
     let (mut delayed, mut longest_us) = (Vec::<PartitionId>::new(), None::<u64>);

@@ -42,8 +42,8 @@ pub use lanes::{LaneStore, Lanes};
 pub use prefetch::prefetch;
 pub(crate) use prefetch::{find_hints, prefetch_where, use_hints};
 pub use set::{LANES_MAX, LaneId, LaneSet};
-pub(crate) use timers::Committed;
 pub use timers::Survey;
+pub(crate) use timers::{Committed, drop_unwanted_leftovers};
 
 use crate::config::EngineConfig;
 use crate::context::LaneState;

@@ -37,6 +37,17 @@ pub struct Survey {
     pub(crate) deadline: Deadline,
 }
 
+/// Drops the leftovers of the partitions that this node is not going to receive. Returns whether there were any.
+pub(crate) fn drop_unwanted_leftovers(LaneState { view, memory, .. }: &mut LaneState) -> bool {
+    let mut has_dropped: bool = false;
+    memory.drop_leftovers(|id, _| {
+        let is_unwanted: bool = view.table.assignment(id).is_none_or(|held| !held.holds(view.me));
+        has_dropped |= is_unwanted;
+        is_unwanted
+    });
+    has_dropped
+}
+
 /// Drops the leftovers that no snapshot is using, if they are old or useless, and as far as memory is short.
 fn drop_unused_leftovers(partitions: &[Partition], LaneState { view, memory, .. }: &mut LaneState) {
     // Leftovers must not make this node look full, or other primaries would evict entries for it.
@@ -76,11 +87,6 @@ impl Lane {
     /// Runs the timers of the partitions that need it, and frees some memory of discarded replicas.
     pub fn tick(&mut self) {
         let state: &mut LaneState = &mut self.state;
-        let now_us: u64 = state.view.now.mono_us;
-        if now_us > state.ticked_us + PAUSE_US {
-            state.runs_since_us = now_us;
-        }
-        state.ticked_us = now_us;
         // A thread that is slow to keep its promise delays the records by one tick at most.
         state.is_flush_promised = false;
         state.uses.send(&mut state.outbox);
@@ -94,6 +100,11 @@ impl Lane {
     /// Lets each partition that waits for a time or for another node check whether it can continue.
     pub(crate) fn tick_partitions(&mut self) {
         let Lane { partitions, state, .. } = self;
+        let now_us: u64 = state.view.now.mono_us;
+        if now_us > state.ticked_us + PAUSE_US {
+            state.runs_since_us = now_us;
+        }
+        state.ticked_us = now_us;
         for id in state.needs_tick.take() {
             let partition = &mut partitions[id.index() / state.view.config.lanes];
             partition.tick_primary(state);

@@ -486,7 +486,7 @@ impl Primary {
         let sequence = if wrote && self.stall.is_none() {
             cx.replica.last
         } else {
-            self.pending.sequence_for(op, cx.replica, self.stall.as_deref())
+            self.pending.sequence_for(&cx.lane.view, op, cx.replica, self.stall.as_deref())
         };
         let condition = match op.spec.flags.has(Flags::FENCED) {
             true => self.followers.fence.request(cx),

@@ -195,8 +195,8 @@ impl Journal {
         let is_late: bool = lag.is_behind() && self.syncs();
         match (std::mem::replace(&mut self.is_late, is_late), is_late) {
             (false, true) => tracing::warn!(
-                "the disk with the data directory falls behind: with --sync everysec, writes don't \
-                 wait for this disk as long as other nodes sync them in time"
+                "the disk with the data directory falls behind: writes wait for this disk, unless --sync is \
+                 everysec and other nodes sync them in time"
             ),
             (true, false) => tracing::info!("the disk with the data directory has caught up"),
             _ => {}
@@ -281,6 +281,11 @@ impl Journal {
     /// Frees the disk space that is reserved for the next segment. The next tick reserves it again, as far as it is left.
     pub fn release_spare(&self) {
         self.appender.release_spare();
+    }
+
+    /// Whether segments are still being created or deleted.
+    pub fn changes_files(&self) -> bool {
+        !self.appender.is_idle()
     }
 
     /// Switches to the next segment if that is due and its file is ready. A segment must begin with the partition

@@ -492,6 +492,10 @@ impl NodeCore {
         self.with(|engine, _| engine.journal().write_stop());
         self.written_by(deadline).await?;
         self.wait_all_synced().await?;
+        // The next process must not find the directory in the middle of a deletion.
+        while Instant::now() < deadline && self.with_journal(|journal| journal.changes_files()) {
+            tokio::time::sleep(CATCH_UP_PERIOD).await;
+        }
         let is_removed = self.with_journal(|journal| journal.is_removed());
         if is_removed { Err(JournalFailed) } else { Ok(()) }
     }

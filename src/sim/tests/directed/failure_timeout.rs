@@ -160,16 +160,18 @@ fn nothing_waits_for_a_member_that_is_down_but_still_linked() {
     assert!(!cluster.agreed().unwrap().is_live(deaf) && cluster.network.linked(entry, deaf));
     let (publisher, pusher) = (cluster.send(entry, "PUBLISH news x"), cluster.send(entry, "RPUSH JOBS a"));
     assert_eq!(cluster.take_after(publisher, 50 * MS).len(), 1);
-    assert_eq!(cluster.ask_on(pusher, "LLEN JOBS"), [":1", ":0"]);
+    assert_eq!(cluster.take(pusher), [":1"]);
+    assert_eq!(cluster.ask(entry, "LLEN JOBS"), ":0");
 }
 
 #[test]
 fn a_relay_that_is_down_is_not_chosen_again() {
     let (mut cluster, nodes) = formed(1, &[250; 7], 3, Mutation::default());
-    let (entry, primary) = (nodes[1], nodes[2]);
-    let relay = *nodes.iter().filter(|&&node| node != entry && node != primary).min().unwrap();
-    let is_apart = |key: &str| ![entry, relay].iter().any(|&node| cluster.assignment_of(key).holds(node));
-    let key = key_where("k", &|key| cluster.primary_of(key) == primary && is_apart(key));
+    // The member with the lowest id is the first choice as a relay.
+    let (relay, entry) = (*nodes.iter().min().unwrap(), *nodes.iter().max().unwrap());
+    let key =
+        key_where("k", &|key| ![entry, relay].iter().any(|&node| cluster.assignment_of(key).holds(node)));
+    let primary = cluster.primary_of(&key);
     cluster.cut_between(entry, primary);
     cluster.break_link(entry, primary);
     cluster.pass(10 * MS);

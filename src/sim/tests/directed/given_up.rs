@@ -6,6 +6,9 @@ use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{Fixture, SECOND_US, follower_in, formed, node_spec, seeds};
 
 const TIMEOUT_US: u64 = 300_000;
@@ -269,6 +272,21 @@ fn send_and_close(stage: &mut Stage, nodes: [NodeId; 2], keys: [&str; 2], rounds
     stage.cluster.pass(3 * SECOND_US);
     let expected: String = format!(":{}", 2 * rounds);
     assert_eq!(stage.cluster.ask_all(nodes[0], &format!("INCRBY {a} 0; INCRBY {b} 0")), [&*expected; 2]);
+}
+
+#[test]
+fn a_write_does_not_start_after_the_first_assignment_that_its_client_has_not_waited_for() {
+    let settings = ClusterSettings { partitions: 8, replicas: 2, min_copies: 2, survival: Survival::Auto };
+    let mut cluster = Cluster::new(1, NetworkConfig::default(), EngineConfig::default(), settings);
+    cluster.log_config.unavailable_until_us = cluster.now().mono_us + SECOND_US;
+    let node = cluster.start();
+    let mut fixture = Fixture::new(cluster);
+    fixture.pass(TIMEOUT_US);
+    let client = fixture.send(node, "INCR counter");
+    assert_eq!(fixture.take_after(client, TIMEOUT_US), [""; 0]);
+    fixture.connections.end_input(&mut fixture.cluster, client);
+    fixture.pass(5 * SECOND_US);
+    assert_eq!(fixture.ask(node, "INCR counter"), ":1");
 }
 
 #[test]

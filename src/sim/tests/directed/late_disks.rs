@@ -67,6 +67,20 @@ fn syncs_of_5_s_at_all_nodes_delay_only_writes() {
 }
 
 #[test]
+fn a_read_of_all_keys_holds_back_no_read_of_another_connection() {
+    let (mut cluster, nodes) = slowed(1, (3, 1), 5 * SECOND_US, Mutation::default());
+    let written: String = cluster.key_in(cluster.partition_of("k0"), "written");
+    let node: NodeId = *nodes.iter().find(|&&node| node != cluster.primary_of("k0")).unwrap();
+    write_until_held(&mut cluster, node, &written);
+    let counter = cluster.send(node, "DBSIZE");
+    assert_eq!(cluster.take_after(counter, QUICK_US), [""; 0]);
+    for (commands, reply) in [("GET k0", "$2 v0"), ("MULTI; GET k0; EXEC", "*1 $2 v0")] {
+        let reader = cluster.send(node, commands);
+        assert_eq!(cluster.take_after(reader, QUICK_US).pop().as_deref(), Some(reply));
+    }
+}
+
+#[test]
 fn a_power_cut_loses_the_writes_of_2_s_however_late_the_disks_are() {
     for shape in sample(2, [(3, 2), (2, 2), (1, 1), (3, 1)]) {
         catches(Mutant::CommitUnsynced, |seed, mutation| {

@@ -50,7 +50,7 @@ impl Primary {
         if !op.spec.is_write() {
             if self.stall.is_some()
                 && !op.spec.flags.has(Flags::DISTRIBUTED)
-                && self.pending.sequence_for(op, replica, self.stall.as_deref())
+                && self.pending.sequence_for(&lane.view, op, replica, self.stall.as_deref())
                     > replica.commit.max(self.followers.stalled_limit(lane))
             {
                 // A write that cannot be committed affects the read.

@@ -25,6 +25,11 @@ fn is_pipelined(op: &Op<'_>) -> bool {
     !op.spec.flags.has_any(Flags::DISTRIBUTED | Flags::OBSERVER)
 }
 
+/// Stands for all keys in the operations of one connection, or of all connections if `op` does not name its own.
+fn all_keys_of(op: &Op<'_>) -> u64 {
+    op.trailer.origin().map_or(WHOLE_PARTITION, |origin| origin.0)
+}
+
 impl HeldKeys {
     #[inline(always)]
     pub(super) fn is_empty(&self) -> bool {
@@ -40,7 +45,7 @@ impl HeldKeys {
                 |hash: u64| self.keys.insert(hash, Sequence(self.latest_us + 1), Sequence(oldest_us));
             match op.key_hashes() {
                 Some(hashes) => hashes.for_each(insert),
-                None => insert(WHOLE_PARTITION),
+                None => insert(all_keys_of(op)),
             }
         }
     }
@@ -51,7 +56,9 @@ impl HeldKeys {
         let is_held = |hash: u64| self.keys.get(hash) > Some(Sequence(oldest_us));
         is_pipelined(op)
             && self.latest_us >= oldest_us
-            && op.key_hashes().is_none_or(|hashes| hashes.chain([WHOLE_PARTITION]).any(is_held))
+            && op
+                .key_hashes()
+                .is_none_or(|hashes| hashes.chain([WHOLE_PARTITION, all_keys_of(op)]).any(is_held))
     }
 
     /// Forgets all keys if their replies have left. `oldest_us` is `None` if the queue is empty.

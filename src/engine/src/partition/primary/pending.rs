@@ -1,6 +1,7 @@
 //! Keys with uncommitted writes.
 
 use super::{Stall, WHOLE_PARTITION};
+use crate::context::NodeView;
 use crate::partition::Replica;
 use arrayvec::ArrayVec;
 use ringdove_commands::command::Flags;
@@ -114,12 +115,19 @@ impl Pending {
     /// The sequence that must be committed before a read of the operation's keys may be answered. If none of the keys
     /// has uncommitted writes, this is the current commit position.
     #[inline]
-    pub(super) fn sequence_for(&self, op: &Op<'_>, replica: &Replica, stall: Option<&Stall>) -> Sequence {
+    pub(super) fn sequence_for(
+        &self,
+        view: &NodeView,
+        op: &Op<'_>,
+        replica: &Replica,
+        stall: Option<&Stall>,
+    ) -> Sequence {
         if self.is_empty() {
             return replica.commit;
         }
-        // Finding the keys of a transaction only pays if the other writes may never be committed.
-        let names_keys: bool = stall.is_some() || !op.spec.flags.has(Flags::TRANSACTION);
+        // Finding the keys of a transaction only pays if the other writes may not be committed soon.
+        let names_keys: bool =
+            !op.spec.flags.has(Flags::TRANSACTION) || stall.is_some() || view.is_disk_late();
         self.sequence_of(names_keys.then(|| op.key_hashes()).flatten(), replica, stall)
     }
 

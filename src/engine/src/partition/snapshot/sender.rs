@@ -214,6 +214,7 @@ impl Followers {
         let gives_way: bool = do_bases_suffice
             && !sending.source.has_manifests()
             && !sending.source.is_at_end()
+            && sending.left_bytes(replica) > sending.bytes_sent
             && now_us < *sending.gave_way_us.get_or_insert(now_us) + GIVES_WAY_US;
         if sending.is_deferred || gives_way || !sending.room.obtain(lane, node, partition, attempt, replica) {
             return;
