@@ -130,9 +130,11 @@ impl Ceiling {
         let is_hopeless: bool = match limit < std::mem::replace(&mut self.limit, limit) {
             // A lower limit takes effect at once, unless it would evict keys for which other members have room.
             true => eviction_margin == 0 || !cluster_fits(cx, |it| it.writable),
-            // The limits of the other members may have been lowered since. A replica that is moving counts twice.
+            // The limits of the other members may have been lowered since. A replica that is moving counts twice. A new member
+            // reserves memory for its snapshots before the table's reserve accounts for its limit, so it judges only after them.
             false => {
                 self.bytes > limit + eviction_margin
+                    && turnover.incoming == 0
                     && table.owners().all(|member| load_of(cx, member.node).is_some())
                     && !cluster_fits(cx, |it| it.writable + it.headroom())
             }
