@@ -4,7 +4,7 @@ use super::Engine;
 use crate::controller::Report;
 use crate::lane::{LaneInput, Lanes};
 use crate::message::{Ack, Message};
-use crate::node::{Answer, Node};
+use crate::node::{Answer, Node, detect_failures};
 use crate::peers::{AckFault, Arrival, Mark};
 use crate::waiting::{Gone, Parked, ReplyTo, WaitReason};
 use ringdove_commands::op::EncodedOp;
@@ -181,7 +181,7 @@ impl Engine {
                 self.node.detector.hear(cx, &self.node.voting.voters(&cx.view), from, (suspect, statement));
                 // An overdue tick first has to account for the pause of this node.
                 if now.mono_us < self.next_wake_us() {
-                    self.node.tick_detector();
+                    detect_failures(&mut self.node);
                 }
                 self.schedule.hurry(now);
             }

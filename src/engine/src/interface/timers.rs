@@ -7,7 +7,7 @@
 use super::Engine;
 use crate::context::Deadline;
 use crate::lane::{Lane, Lanes, Survey};
-use crate::node::{Node, shortest_timeout};
+use crate::node::{Node, detect_failures, shortest_timeout};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::time::Now;
 
@@ -138,7 +138,7 @@ impl Engine {
             node.surveys.tick(&mut node.cx, &mut node.clients);
             node.cuts.tick(&mut node.cx);
             node.clients.tick(&mut node.cx, &node.surveys);
-            node.tick_detector();
+            detect_failures(node);
             if node.voting.is_leader() {
                 if node.controller.awaits_answers() {
                     node.probe_peers(now);

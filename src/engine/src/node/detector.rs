@@ -12,9 +12,9 @@
 //! A verdict only begins a failover, and seals and leases make a wrong verdict harmless. Gossip detects the failures that this
 //! module misses, for example because a statement was lost.
 
-use super::Context;
+use super::{Context, Node};
 use crate::context::Deadline;
-use crate::controller::{Controller, Silence};
+use crate::controller::Silence;
 use crate::message::{Message, Statement};
 use crate::peers::Peer;
 use ringdove_core::failure_timeout::FailureTimeout;
@@ -229,51 +229,46 @@ impl Detector {
             (watch.stage, watch.since_us, watch.acknowledgements) = (Stage::Pinging, now_us, None);
         }
     }
+}
 
-    /// Begins and ends watches, sends the statements that are due, and passes the results to the controller. A node that is short of
-    /// processor time cannot tell a silent member from a slow one, and leaves the detection to gossip.
-    pub(crate) fn tick(
-        &mut self,
-        cx: &mut Context,
-        is_strained: bool,
-        voters: impl FnOnce(&Context) -> Voters,
-        controller: &mut Controller,
-    ) {
-        let (now, timeout_us) = (cx.view.now, cx.view.config.peers.timeout.us());
-        self.is_active = is_direct(&cx.view.table) && cx.view.table.is_live(cx.view.me) && !is_strained;
-        for (node, peer) in cx.peers.iter().filter(|_| self.is_active) {
-            if let Some(since_us) = peer.answers.awaited_since_us
-                && now.mono_us >= since_us + timeout_us / 8 + peer.answers.round_trip_us
-                && cx.view.table.is_live(node)
-            {
-                self.watches.entry(node).or_insert_with(|| Watch::new(now.mono_us, since_us));
-            }
+/// Begins and ends watches, sends the statements that are due, and passes the results to the controller. A node that is short of
+/// processor time cannot tell a silent member from a slow one, and leaves the detection to gossip.
+pub(crate) fn detect_failures(Node { cx, detector, contact, voting, controller, .. }: &mut Node) {
+    let (now, timeout_us) = (cx.view.now, cx.view.config.peers.timeout.us());
+    detector.is_active =
+        is_direct(&cx.view.table) && cx.view.table.is_live(cx.view.me) && !contact.is_strained();
+    for (node, peer) in cx.peers.iter().filter(|_| detector.is_active) {
+        if let Some(since_us) = peer.answers.awaited_since_us
+            && now.mono_us >= since_us + timeout_us / 8 + peer.answers.round_trip_us
+            && cx.view.table.is_live(node)
+        {
+            detector.watches.entry(node).or_insert_with(|| Watch::new(now.mono_us, since_us));
         }
-        if self.watches.is_empty() {
-            return;
-        }
-        let voters: Voters = voters(cx);
-        self.watches.retain(|&node, watch| {
-            let peer: Option<&Peer> = cx.peers.get(node);
-            let has_answered: bool = peer.is_some_and(|peer| peer.answers.received_us > watch.began_us);
-            let lasts: bool = self.is_active && cx.view.table.is_live(node) && !has_answered;
-            let statement: Option<Statement> = match lasts {
-                true => watch.advance(now.mono_us, timeout_us, peer),
-                false => (has_answered && watch.is_awaited).then_some(Statement::Reaches),
-            };
-            if let Some(statement) = statement {
-                tracing::debug!(%node, ?statement, "telling the voters about a silent member");
-                tell(cx, &voters, node, statement);
-            }
-            let silence: Silence = if lasts { watch.silence(cx, &voters) } else { Silence::None };
-            if std::mem::replace(&mut watch.reported, silence) != silence {
-                if silence == Silence::Confirmed {
-                    let name = cx.view.table.name_of(node);
-                    tracing::info!(%node, name, "a member has not answered most voters for --failure-timeout");
-                }
-                controller.set_silence(now, node, silence);
-            }
-            lasts
-        });
     }
+    if detector.watches.is_empty() {
+        return;
+    }
+    let voters: Voters = voting.voters(&cx.view);
+    detector.watches.retain(|&node, watch| {
+        let peer: Option<&Peer> = cx.peers.get(node);
+        let has_answered: bool = peer.is_some_and(|peer| peer.answers.received_us > watch.began_us);
+        let lasts: bool = detector.is_active && cx.view.table.is_live(node) && !has_answered;
+        let statement: Option<Statement> = match lasts {
+            true => watch.advance(now.mono_us, timeout_us, peer),
+            false => (has_answered && watch.is_awaited).then_some(Statement::Reaches),
+        };
+        if let Some(statement) = statement {
+            tracing::debug!(%node, ?statement, "telling the voters about a silent member");
+            tell(cx, &voters, node, statement);
+        }
+        let silence: Silence = if lasts { watch.silence(cx, &voters) } else { Silence::None };
+        if std::mem::replace(&mut watch.reported, silence) != silence {
+            if silence == Silence::Confirmed {
+                let name = cx.view.table.name_of(node);
+                tracing::info!(%node, name, "a member has not answered most voters for --failure-timeout");
+            }
+            controller.set_silence(now, node, silence);
+        }
+        lasts
+    });
 }

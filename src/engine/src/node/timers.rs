@@ -37,12 +37,6 @@ impl Node {
         self.requests.repeat(&mut self.cx, departure);
     }
 
-    /// Runs the timers of the failure detector, and draws the conclusions from the statements that have arrived.
-    pub(crate) fn tick_detector(&mut self) {
-        let Node { cx, detector, contact, voting, controller, .. } = self;
-        detector.tick(cx, contact.is_strained(), |cx| voting.voters(&cx.view), controller);
-    }
-
     /// Tells the controller when each linked node last answered, and sends a heartbeat to the nodes that have not
     /// answered recently.
     pub(crate) fn probe_peers(&mut self, now: Now) {

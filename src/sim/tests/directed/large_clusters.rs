@@ -87,6 +87,8 @@ fn the_minority_of_a_split_stops_within_a_lease() {
         let mut minority = cluster.latest_log().unwrap().voters.clone();
         minority.push(members[0]);
         sever(&mut cluster, &minority, &members[1..]);
+        // The voters would mark the other side as down at about the same time.
+        cluster.log_config.unavailable_until_us = cluster.now().mono_us + 2 * SECOND_US;
         cluster.run(3 * SECOND_US / 2);
         !minority.iter().any(|&node| cluster.engine(node).sees_majority())
     });
