@@ -147,7 +147,9 @@ fn the_rust_client_resubscribes_on_another_node() {
     let mut cluster = Cluster::start(3);
     runtime().block_on(async {
         let seeds = cluster.nodes.iter().map(|node| node.quic.to_string());
-        let client = Client::connect(ClientConfig::new(seeds)).await.expect("up");
+        // The subscription must follow the partition table, instead of waiting for this timeout.
+        let config = ClientConfig::new(seeds).silence_max(Duration::from_secs(600));
+        let client = Client::connect(config).await.expect("up");
         let mut news = client.subscribe(["news", "weather"]).await.expect("subscribed");
         let mut all = client.subscribe_patterns(["*s"]).await.expect("subscribed");
         assert_eq!(client.publish("weather", "fair").await, Ok(1));
