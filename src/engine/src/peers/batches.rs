@@ -2,7 +2,7 @@
 //!
 //! Records leave at once while fewer than [`PeerConfig::batches_in_flight`] batches are unacknowledged. Further records wait
 //! for an acknowledgement, so that batches grow with the load. They do not wait once they fill a batch, if the latest batch is
-//! a millisecond old, or on a long link.
+//! a millisecond old or a probe, or on a long link.
 
 use super::AckFault;
 use crate::config::PeerConfig;
@@ -72,7 +72,8 @@ impl Batches {
         let may_not_wait = || {
             self.records.len() >= config.batch_bytes
                 || rtt_us > SHORT_TRIP_US
-                || self.in_flight.back().is_none_or(|latest| now_us >= latest.sent_us + WAIT_US_MAX)
+                // A probe is no sign of a load with which the next batch would grow.
+                || self.in_flight.back().is_none_or(|it| it.marks.is_empty() || now_us >= it.sent_us + WAIT_US_MAX)
         };
         let has_room: bool = count < config.batches_in_flight_max && self.in_flight_bytes < RECORD_BYTES_MAX;
         !self.records.is_empty() && (count < config.batches_in_flight || (has_room && may_not_wait()))
