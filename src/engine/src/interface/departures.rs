@@ -50,9 +50,10 @@ pub(super) fn note_outages(engine: &mut Engine, unserved: &[(PartitionId, WaitRe
     let Engine { node: Node { cx, ops, contact, .. }, lanes, outages, .. } = engine;
     let (table, now_us) = (&cx.view.table, cx.view.now.mono_us);
     let departures: &mut Departures = &mut ops.router.departures;
-    // The partitions of a new cluster have no primaries yet.
-    if !table.has_begun() || !contact.reaches_all(cx) || table.live_members().any(|it| is_silent(cx, it.node))
-    {
+    if !table.has_begun() {
+        return table.partition_ids().for_each(|id| departures.note_unassigned(id, now_us));
+    }
+    if !contact.reaches_all(cx) || table.live_members().any(|member| is_silent(cx, member.node)) {
         departures.failure_us = now_us;
         let has_failed = |node: NodeId| !contact.is_reached(cx, node) || is_silent(cx, node);
         for (id, held) in table.partition_ids().zip(&table.partitions) {

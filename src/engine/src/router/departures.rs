@@ -86,6 +86,11 @@ impl Departures {
         self.hindered_us = Some(now_us);
     }
 
+    /// Notes that a partition of a new cluster has no primary yet. That is an outage, but no failure.
+    pub fn note_unassigned(&mut self, partition: PartitionId, now_us: u64) {
+        self.outages_us.insert(partition, now_us);
+    }
+
     /// Notes that a partition is stalled.
     pub fn note_stall(&mut self, partition: PartitionId, now_us: u64) {
         self.stalls_us.insert(partition, now_us);

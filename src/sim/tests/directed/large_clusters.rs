@@ -90,6 +90,8 @@ fn the_minority_of_a_split_stops_within_a_lease() {
         // The voters would mark the other side as down at about the same time.
         cluster.log_config.unavailable_until_us = cluster.now().mono_us + 2 * SECOND_US;
         cluster.run(3 * SECOND_US / 2);
+        // A node judges by the time of its last input.
+        minority.iter().for_each(|&node| cluster.input(node, |engine, now| engine.tick(now)));
         !minority.iter().any(|&node| cluster.engine(node).sees_majority())
     });
 }

@@ -101,6 +101,11 @@ fn nodes_that_are_all_replaced_at_once_hand_their_keys_over() {
         }
         let gone = |cluster: &Cluster| nodes.iter().all(|node| cluster.nodes[node].left);
         assert!(cluster.run_until(30 * SECOND_US, gone), "seed {seed}: a node never left");
+        // The old nodes need only one successor.
+        assert!(
+            cluster.run_until(5 * SECOND_US, |it| it.ready().len() == 3),
+            "seed {seed}: a node never joined"
+        );
         for i in 0..KEYS {
             let key = format!("k{i}");
             let reply = call(&mut cluster, successors[1], 1_000 + i, &[b"GET", key.as_bytes()]);

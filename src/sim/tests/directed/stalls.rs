@@ -2,6 +2,7 @@
 
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{Fixture, SECOND_US, formed, seeds};
 use ringdove_sim::workload::Connections;
 
@@ -39,6 +40,9 @@ fn clients_are_told_to_wait_for_a_failover() {
     for seed in seeds(0..6) {
         let (mut cluster, nodes) = formed(seed, SETTINGS, 3);
         cluster.settle_with_voters(60 * SECOND_US, seed);
+        let leads =
+            |it: &Cluster| it.engine(nodes[1]).table().partitions.iter().any(|held| held.primary == nodes[1]);
+        assert!(cluster.run_until(10 * SECOND_US, leads), "seed {seed}");
         let mut cluster = Fixture::new(cluster);
         cluster.connections = Connections::default().with_budget(1 << 20);
         let (far, near) = (cluster.key_at(nodes[1], "far"), cluster.key_at(nodes[0], "near"));
