@@ -85,7 +85,7 @@ class Ringdove(Cluster):
         connection, value = Connection(self.ports[0]), os.urandom(2_000)
         for batch in range(arguments.megabytes * arguments.nodes // arguments.replicas):
             assert connection.send(*(("SET", f"data:{batch}:{number}", value) for number in range(500))) == "+OK"
-        time.sleep(5)
+        time.sleep(2)
         wait_for(lambda: self.is_whole(0))
 
     def status(self, at):
@@ -167,7 +167,7 @@ def measure(system, arguments, timeout_ms, fault):
             process.send_signal(signal.SIGCONT)
             wait_for(lambda: cluster.is_whole(entry))
             repair_s = time.monotonic() - failed - 3
-        time.sleep(max(0, failed + 2 * timeout_ms / 1_000 + 2.5 - time.monotonic()))
+        time.sleep(max(0, failed + max(3.1, 1.5 * timeout_ms / 1_000 + 1) - time.monotonic()))
         is_done.set()
         [client.join() for client in clients]
         return max(end - max(began, failed) for began, end in requests), [end - failed for _, end in requests], repair_s

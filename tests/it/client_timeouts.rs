@@ -96,14 +96,14 @@ fn follower(cluster: &Cluster) -> usize {
     cluster.find(|member| member.backups > 0)
 }
 
-/// The cluster takes more than two seconds to replace a silent node.
+/// The cluster takes longer to replace a silent node than the clients would wait.
 #[test]
 fn notices_let_a_short_timeout_outlast_a_silent_node() {
     if !Counters::are_installed() {
         return;
     }
     let _permits = busy_permits();
-    let cluster = Cluster::with_flags(3, &["--standalone"]);
+    let cluster = Cluster::with_flags(3, &["--standalone", "--failure-timeout", "2500ms"]);
     cluster.steady_table_version();
     let clients = [
         ["redis-py", "Plain", "socket_timeout=1.5"],
