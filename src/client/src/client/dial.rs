@@ -14,6 +14,8 @@ pub(super) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 pub(super) struct Channel {
     /// The node's cluster when the connection was opened; 0 if the node had none.
     pub(super) incarnation: ringdove_core::ids::Incarnation,
+    /// The round trip to the node when the connection was opened.
+    pub(super) round_trip: std::time::Duration,
     pub(super) read: Box<dyn AsyncRead + Send + Unpin>,
     pub(super) write: Box<dyn AsyncWrite + Send + Unpin>,
     /// Returns the number of packets received from the node so far, including acknowledgements. The closure owns the
@@ -45,6 +47,7 @@ impl Dial for ClientDialer {
                 incarnation: connection.hello.incarnation,
                 read: Box::new(connection.recv),
                 write: Box::new(connection.send),
+                round_trip: connection.connection.rtt(),
                 packets_received: Box::new(move || connection.connection.stats().udp_rx.datagrams),
             })
         })

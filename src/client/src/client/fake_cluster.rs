@@ -306,6 +306,7 @@ impl Dial for FakeCluster {
                 incarnation: ringdove_core::ids::Incarnation(0),
                 read: Box::new(read),
                 write: Box::new(write),
+                round_trip: Duration::ZERO,
                 packets_received,
             })
         })

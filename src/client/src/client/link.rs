@@ -34,7 +34,7 @@ const FRAME_BYTES_MAX: usize = 1 << 30;
 const DRAIN_TIME: Duration = Duration::from_millis(300);
 /// A request that is still waiting after this time is overdue. It may block, or its node may be dead.
 const OVERDUE: Duration = Duration::from_millis(100);
-/// A node that has left the partition table, and has an overdue request, must answer a ping within this time.
+/// A node that has left the partition table, and has an overdue request, must answer a ping within this time plus a round trip.
 const LAST_PING_TIME: Duration = Duration::from_millis(40);
 /// Buffer space reserved for each read, in bytes.
 const READ_BYTES: usize = 64 << 10;
@@ -120,13 +120,13 @@ impl Link {
         let closing = CloseGuard(shared.clone());
         let task = async move {
             let shared = &*closing.0;
-            let Channel { read, write, packets_received, .. } = channel;
+            let Channel { read, write, packets_received, round_trip, .. } = channel;
             let reason = tokio::select! {
                 reason = write_requests(shared, write) => reason,
                 reason = read_answers(shared, read, &views) => reason,
                 reason = watch(shared, &*packets_received, silence_max) => reason,
                 reason = notice_overdue_requests(shared, &*link_second) => reason,
-                reason = end_with_member(shared, &*packets_received, &views) => reason,
+                reason = end_with_member(shared, &*packets_received, round_trip, &views) => reason,
             };
             tracing::debug!(%address, %reason, "link to a node closed");
         };
@@ -379,12 +379,13 @@ async fn notice_overdue_requests(
 async fn end_with_member(
     shared: &Shared,
     packets_received: &(dyn Fn() -> u64 + Send + Sync),
+    round_trip: Duration,
     views: &Views,
 ) -> String {
     views.removed(shared.address).await;
     let last_packets: u64 = packets_received();
     shared.ping(last_packets);
-    tokio::time::sleep(LAST_PING_TIME).await;
+    tokio::time::sleep(LAST_PING_TIME + round_trip).await;
     if packets_received() != last_packets || !shared.has_overdue_request() {
         tokio::time::sleep(DRAIN_TIME - LAST_PING_TIME).await;
     }

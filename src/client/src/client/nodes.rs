@@ -229,7 +229,7 @@ impl Nodes {
     /// Makes sure that there is a link to another member than the one at `address`, so that the client learns of that member's failure.
     pub(super) fn link_second(self: Arc<Self>, address: SocketAddr) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            // A seed may be another address of the same node, so only the addresses of members count.
+            // A link to a seed does not count as a second link, because the seed may be another address of the same node.
             let Some(view) = self.views.current() else { return };
             let others: Vec<SocketAddr> =
                 view.members().iter().map(|it| it.quic).filter(|&it| it != address).collect();

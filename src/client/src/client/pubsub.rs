@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 /// Maximum size of a frame from a node, in bytes. A frame holds one message.
 const FRAME_BYTES_MAX: usize = 128 << 20;
@@ -120,7 +120,6 @@ impl Client {
 
 /// Keeps a link to another node than the subscription's, on which the client learns of that node's failure. Never returns.
 async fn keep_second_link(nodes: &Arc<Nodes>, address: SocketAddr) {
-    nodes.views.first().await;
     loop {
         nodes.clone().link_second(address).await;
         tokio::time::sleep(nodes.silence_max()).await;
@@ -143,7 +142,9 @@ async fn run_subscription(
             tokio::time::sleep(PAUSE).await;
             continue;
         };
-        let mut listener = Listener { nodes, address, input: BytesMut::new(), confirmed: 0 };
+        let has_table = Notify::new();
+        let mut listener =
+            Listener { nodes, address, has_table: &has_table, input: BytesMut::new(), confirmed: 0 };
         let lost = listener.listen(channel, names, |event| match event {
             ListenerEvent::Message(message) => feed.put(message),
             ListenerEvent::MayHaveMissed => feed.miss(),
@@ -155,6 +156,8 @@ async fn run_subscription(
             },
         });
         let removed = async {
+            // An older view may still list an earlier process at this address.
+            has_table.notified().await;
             tokio::select! {
                 () = nodes.views.removed(address) => {}
                 () = keep_second_link(nodes, address) => {}
@@ -197,6 +200,8 @@ enum Disconnect {
 struct Listener<'a> {
     nodes: &'a Nodes,
     address: SocketAddr,
+    /// Notified when the node has sent a partition table.
+    has_table: &'a Notify,
     input: BytesMut,
     /// Number of channels or patterns that the node has confirmed.
     confirmed: usize,
@@ -301,6 +306,7 @@ impl Listener<'_> {
                 FromNode::Table(bytes) => {
                     let view = ClusterView::decode(bytes).map_err(|error| broken(&error))?;
                     self.nodes.views.adopt(self.address, view);
+                    self.has_table.notify_one();
                 }
                 FromNode::MayHaveMissed => on_event(ListenerEvent::MayHaveMissed),
                 FromNode::MapOpened { .. } | FromNode::Pong { .. } => {}

@@ -4,7 +4,7 @@
 //! from the client's node to a primary or a coordinator, and from a coordinator to its participants. The steps of an undecided transaction
 //! stand for its client.
 //!
-//! Only a wait that a failure has caused counts as an outage. An operation that waits for a handover, a job or an ordinary lock still runs,
+//! A wait counts as an outage if a failure has caused it, or if a new cluster has no primaries yet. An operation that waits for a handover, a job or an ordinary lock still runs,
 //! because its client may have sent it and closed at once.
 
 use super::Engine;
@@ -45,7 +45,7 @@ fn is_silent(cx: &Context, node: NodeId) -> bool {
         && cx.peers.is_silent(node, cx.view.now.mono_us, 2 * cx.view.config.peers.timeout.heartbeat_us())
 }
 
-/// Records the partitions that a failure makes unavailable. `unserved` lists the partitions that this node cannot serve, with the reasons.
+/// Records the partitions that are in an outage. `unserved` lists the partitions that this node cannot serve, with the reasons.
 pub(super) fn note_outages(engine: &mut Engine, unserved: &[(PartitionId, WaitReason)]) {
     let Engine { node: Node { cx, ops, contact, .. }, lanes, outages, .. } = engine;
     let (table, now_us) = (&cx.view.table, cx.view.now.mono_us);

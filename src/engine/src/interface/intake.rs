@@ -179,6 +179,7 @@ impl Engine {
             let dropped = self.lanes().lanes_mut().map(|lane| drop_unwanted_leftovers(&mut lane.state));
             if dropped.fold(false, |any, has_dropped| any | has_dropped) {
                 // The repeated request finds the memory that has become free.
+                self.intake.counts_at_us = 0;
                 return;
             }
             self.node.shortages.note_refused_replica(now_us);

@@ -82,7 +82,8 @@ impl Watch {
 
     /// Moves to the next stage if that is due, and returns what the voters have to be told.
     fn advance(&mut self, now_us: u64, timeout_us: u64, peer: Option<&Peer>) -> Option<Statement> {
-        let (round_trip_us, heard_us) = peer.map_or((0, 0), |it| (it.answers.round_trip_us, it.heard_us));
+        let round_trip_us: u64 = peer.map_or(0, |it| it.answers.round_trip_us);
+        let heard_us: u64 = peer.map_or(0, |it| it.heard_us.max(it.answers.received_us));
         let has_passed = |since_us: u64, us: u64| now_us >= since_us + us + round_trip_us;
         let is_missed_elsewhere: bool = self.accusers.values().any(|&misses| misses) && !self.was_acquitted;
         let silent_us: u64 = if is_missed_elsewhere { self.since_us.min(heard_us) } else { self.since_us };
@@ -122,7 +123,7 @@ fn is_direct(table: &Table) -> bool {
     table.level >= Level::FAILURE_TIMEOUTS && table.requires_majority()
 }
 
-/// The shortest timeout after which the voters may give this node up, or the default if that is shorter.
+/// The shortest timeout after which the voters may give this node up, but at most the default.
 pub(crate) fn shortest_timeout(cx: &Context) -> FailureTimeout {
     let table: &Table = &cx.view.table;
     let others = table.live_members().filter_map(|it| cx.peers.get(it.node)).map(|peer| peer.timeout);

@@ -73,7 +73,7 @@ impl Batches {
             self.records.len() >= config.batch_bytes
                 || rtt_us > SHORT_TRIP_US
                 // A probe is no sign of a load with which the next batch would grow.
-                || self.in_flight.back().is_none_or(|it| it.marks.is_empty() || now_us >= it.sent_us + WAIT_US_MAX)
+                || self.in_flight.back().is_none_or(|it| it.bytes == 0 || now_us >= it.sent_us + WAIT_US_MAX)
         };
         let has_room: bool = count < config.batches_in_flight_max && self.in_flight_bytes < RECORD_BYTES_MAX;
         !self.records.is_empty() && (count < config.batches_in_flight || (has_room && may_not_wait()))
