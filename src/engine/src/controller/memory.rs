@@ -4,6 +4,7 @@ use super::placement::{Candidate, Limits};
 use super::reserve::{MemoryBounds, Reserve, Share};
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::small_map::SmallMap;
+use ringdove_core::sort;
 use ringdove_core::table::{Member, Table};
 use ringdove_store::EvictionPolicy;
 
@@ -48,7 +49,7 @@ pub(super) type Memories = SmallMap<NodeId, NodeMemory>;
 pub(super) fn candidates(table: &Table, memories: &Memories) -> Vec<Candidate> {
     let owners: Vec<&Member> = table.owners().collect();
     let mut known: Vec<&NodeMemory> = owners.iter().filter_map(|it| memories.get(&it.node)).collect();
-    known.sort_by_key(|memory| memory.bytes_max);
+    sort::by_key(&mut known, |memory| memory.bytes_max);
     let [least, median, most] = [0, known.len() / 2, known.len().saturating_sub(1)]
         .map(|at| known.get(at).map_or_else(NodeMemory::default, |it| **it));
     let weighs_limits: bool = (1..most.bytes_max).contains(&least.bytes_max)

@@ -26,7 +26,7 @@ use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Table};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ pub(crate) struct Rivals {
     /// The seed addresses that refused this node in the last round, because they are in another cluster.
     refusing_seeds: BTreeSet<SocketAddr>,
     /// The nodes of other clusters that have dialled this node, and when.
-    refused_us: BTreeMap<SocketAddr, u64>,
+    refused_us: SmallMap<SocketAddr, u64>,
     /// The latest notice of each member, and when it arrived.
     notices: SmallMap<NodeId, (RivalNotice, u64)>,
     /// This node's latest notice, and when it was sent.

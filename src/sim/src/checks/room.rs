@@ -5,6 +5,7 @@
 
 use crate::cluster::Cluster;
 use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Table};
 use std::collections::BTreeMap;
 
@@ -42,7 +43,7 @@ pub struct Room {
     pub data_bytes: u64,
     largest_partition_bytes: u64,
     /// The zone and the memory limit of each node.
-    nodes: BTreeMap<NodeId, (Option<String>, u64)>,
+    nodes: SmallMap<NodeId, (Option<String>, u64)>,
     replicas: u8,
     is_cache: bool,
 }

@@ -5,6 +5,7 @@ use crate::cluster::{Cluster, Step};
 use crate::workload::Connections;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{MapId, NodeId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_engine::interface::EngineSink;
 use ringdove_session::{Call, Calls, ConnectionId};
 use std::collections::BTreeMap;
@@ -50,7 +51,7 @@ pub struct Fixture {
     /// The time after which a waiting test fails.
     patience_us: u64,
     requests: u64,
-    calls: BTreeMap<NodeId, Calls>,
+    calls: SmallMap<NodeId, Calls>,
     /// The replies that no test has taken yet, by the number of their request.
     answers: BTreeMap<u64, Vec<u8>>,
 }
@@ -87,7 +88,7 @@ impl Fixture {
             poll_us: 10_000,
             patience_us: 15 * SECOND_US,
             requests: 0,
-            calls: BTreeMap::new(),
+            calls: SmallMap::new(),
             answers: BTreeMap::new(),
         }
     }

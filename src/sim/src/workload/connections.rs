@@ -9,6 +9,7 @@ use ringdove_core::clients::{Query, Question};
 use ringdove_core::flow::{AccountId, Demand, Ledger, Usage, Withheld};
 use ringdove_core::ids::NodeId;
 use ringdove_core::resp::reply_len;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
 use ringdove_session::life::{Action, CLOSE_US, Driver, Ending, Event, Life, Socket};
 use ringdove_session::{Connection, ConnectionId, ConnectionLimits, Host, OpId};
@@ -174,7 +175,7 @@ pub struct Connections {
     withholds: bool,
     /// See [`Connections::with_closing_of_refused`].
     closes_refused: bool,
-    ledgers: BTreeMap<NodeId, Ledger>,
+    ledgers: SmallMap<NodeId, Ledger>,
     /// The clients whose turn in a budget has come, or whose wait has timed out.
     called: VecDeque<AccountId>,
 }
