@@ -131,7 +131,8 @@ impl Ceiling {
             // A lower limit takes effect at once, unless it would evict keys for which other members have room.
             true => eviction_margin == 0 || !cluster_fits(cx, |it| it.writable),
             // The limits of the other members may have been lowered since. A replica that is moving counts twice. A new member
-            // reserves memory for its snapshots before the table's reserve accounts for its limit, so it judges only after them.
+            // reserves memory for snapshots before the reserve in the table accounts for that member, so this check waits until
+            // the snapshots have arrived.
             false => {
                 self.bytes > limit + eviction_margin
                     && turnover.incoming == 0
