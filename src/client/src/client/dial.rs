@@ -1,14 +1,10 @@
 //! Opens the byte stream over which the client talks to a node. Tests replace QUIC with in-memory streams here.
 
 use crate::quic::{ClientDialer, DialError};
+use futures_util::future::BoxFuture;
 use std::fmt;
-use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use tokio::io::{AsyncRead, AsyncWrite};
-
-/// A boxed future that can be sent between threads.
-pub(super) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The read and write halves of a client connection's only stream.
 pub(super) struct Channel {

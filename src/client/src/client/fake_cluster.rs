@@ -1,8 +1,9 @@
 //! An in-process cluster for client tests. It uses the real sessions, commands, storage and deduplication tables.
 //! In-memory channels replace QUIC, one shared store replaces replication, and tests can inject faults.
 
-use super::dial::{BoxFuture, Channel, Dial, DialFailure};
+use super::dial::{Channel, Dial, DialFailure};
 use super::{Client, ClientConfig};
+use futures_util::future::BoxFuture;
 use ringdove_commands::command::{self, Plan, Step};
 use ringdove_core::client_wire::view::ZONE_REQUEST;
 use ringdove_core::client_wire::{
@@ -51,6 +52,8 @@ pub(crate) enum Fault {
     Silence,
     /// The node only acknowledges packets for this long, as if the command were still being uploaded.
     Upload(Duration),
+    /// The command runs, and the node sends nothing for this long.
+    Delay(Duration),
 }
 
 /// The cluster. Clones share it.
@@ -74,6 +77,8 @@ struct State {
     /// The number of packets that each node has sent, which the client's liveness check reads.
     packets_received: Vec<u64>,
     dials: u64,
+    subscriptions: u64,
+    round_trip: Duration,
     /// The number of times that a client has stated its zone.
     zone_requests: u64,
     /// The number of commands that ran on a partition.
@@ -120,6 +125,8 @@ impl FakeCluster {
             commands: vec![0; nodes],
             packets_received: vec![0; nodes],
             dials: 0,
+            subscriptions: 0,
+            round_trip: Duration::ZERO,
             zone_requests: 0,
             executed: 0,
             clock_ms: 1_000_000,
@@ -170,6 +177,15 @@ impl FakeCluster {
 
     pub(crate) fn dials(&self) -> u64 {
         self.state().dials
+    }
+
+    pub(crate) fn subscriptions(&self) -> u64 {
+        self.state().subscriptions
+    }
+
+    /// Sets the round trip that new connections report.
+    pub(crate) fn set_round_trip(&self, round_trip: Duration) {
+        self.state().round_trip = round_trip;
     }
 
     pub(crate) fn primary_of(&self, key: &[u8]) -> usize {
@@ -238,6 +254,7 @@ impl FakeCluster {
             node,
             done: Vec::new(),
             upload: None,
+            delay: None,
             connection_state: ConnectionState::Open,
         };
         let (mut input, mut output) = (vec![0; 4_096], Vec::new());
@@ -265,6 +282,9 @@ impl FakeCluster {
                     self.state().packets_received[node] += 1;
                     tokio::time::sleep(ACK_INTERVAL).await;
                 }
+            }
+            if let Some(delay) = host.delay.take() {
+                tokio::time::sleep(delay).await;
             }
             for (call_id, done) in host.done.drain(..) {
                 match done {
@@ -306,7 +326,7 @@ impl Dial for FakeCluster {
                 incarnation: ringdove_core::ids::Incarnation(0),
                 read: Box::new(read),
                 write: Box::new(write),
-                round_trip: Duration::ZERO,
+                round_trip: self.state().round_trip,
                 packets_received,
             })
         })
@@ -319,6 +339,7 @@ struct Host {
     node: usize,
     done: Vec<(CallId, Done)>,
     upload: Option<Duration>,
+    delay: Option<Duration>,
     connection_state: ConnectionState,
 }
 
@@ -364,6 +385,7 @@ impl ClientHost for Host {
                 return None;
             }
             Some(Fault::Upload(time)) => self.upload = Some(time),
+            Some(Fault::Delay(time)) => self.delay = Some(time),
             Some(Fault::LoseReply | Fault::AnswerAfter(_)) | None => {}
         }
         let (outcome, reply) = state.run(node_id(self.node), request);
@@ -391,7 +413,8 @@ impl ClientHost for Host {
     }
 
     fn subscribe(&mut self, _: CallId, _: bool, _: &[u8]) -> std::task::Poll<Result<(), String>> {
-        Err("ERR nobody publishes here".to_owned()).into()
+        self.cluster.state().subscriptions += 1;
+        Ok(()).into()
     }
 
     fn view(&mut self) -> Arc<[u8]> {
@@ -519,6 +542,6 @@ fn index_of(node: NodeId) -> usize {
     node.0 as usize - 1
 }
 
-fn address(index: usize) -> SocketAddr {
+pub(crate) fn address(index: usize) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], PORT_MIN + index as u16))
 }

@@ -1,6 +1,6 @@
 //! The client against a fake cluster, with faults.
 
-use super::fake_cluster::{FRAME_BYTES_MAX, FakeCluster, Fault};
+use super::fake_cluster::{FRAME_BYTES_MAX, FakeCluster, Fault, address};
 use super::{Client, ClientConfig};
 use crate::error::{Error, WriteOutcome};
 use crate::pki::{Role, Secret, Trust};
@@ -280,6 +280,33 @@ async fn a_client_learns_from_another_node_that_its_only_node_has_died() {
     };
     let both = async { tokio::join!(run(&client, &command), killed).0 };
     assert_eq!(tokio::time::timeout(Duration::from_secs(8), both).await, Ok(Ok(Reply::Integer(2))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_node_that_has_left_gets_a_round_trip_for_its_last_answer() {
+    let cluster = FakeCluster::new(2);
+    cluster.set_round_trip(Duration::from_millis(200));
+    let client = cluster.client().await;
+    let command = format!("INCRBY {} 1", key_at(&cluster, 1));
+    cluster.inject([Fault::Delay(Duration::from_millis(400))]);
+    let left = async {
+        tokio::time::sleep(Duration::from_millis(250)).await;
+        cluster.kill(1, 0);
+    };
+    assert_eq!(tokio::join!(run(&client, &command), left).0, Ok(Reply::Integer(1)));
+    assert_eq!(cluster.commands(), [0, 1]);
+}
+
+/// The client's table still lists other processes at both addresses.
+#[tokio::test(start_paused = true)]
+async fn a_subscription_stays_at_a_node_that_has_restarted_before() {
+    let cluster = FakeCluster::new(2);
+    let client = cluster.client().await;
+    (0..2).for_each(|node| cluster.locate(node, address(1 - node)));
+    cluster.move_key(b"k", 0, false);
+    let _news = client.subscribe(["news"]).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(cluster.subscriptions(), 1);
 }
 
 #[tokio::test]
