@@ -70,7 +70,7 @@ use contact::Contact;
 pub use departure::UnreplicatedData;
 pub(crate) use departure::unreplicated;
 pub use detector::LinkSample;
-pub(crate) use detector::{detect_failures, shortest_timeout};
+pub(crate) use detector::detect_failures;
 pub use join::{DialResult, Seeds};
 pub use output::Output;
 pub(crate) use progress::Marks;

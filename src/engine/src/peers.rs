@@ -184,6 +184,10 @@ pub struct Peers {
     pub is_quorate: bool,
     /// Whether this node's heartbeats include [`Message::VotersChanging`].
     pub is_changing_voters: bool,
+    /// Set when a peer shows a later partition table, or grants a lease after the last one has expired.
+    pub has_caught_up: bool,
+    /// The shortest timeout after which the voters may give this node up, but at most the default.
+    pub shortest_timeout: FailureTimeout,
     /// This node's load, which is sent in heartbeats.
     pub load: Load,
     /// The databases of which this node is a primary, which are sent with heartbeats.
@@ -349,13 +353,13 @@ impl Peers {
         }
     }
 
-    /// Whether `node` is linked, and not known to be in another incarnation, from which it would drop an operation without an
+    /// Whether `node` is [present](Peer::is_present), and not known to be in another incarnation, from which it would drop an operation without an
     /// answer. A new member is in another incarnation until it has its first table.
     #[inline]
     pub fn takes_operations(&self, node: NodeId) -> bool {
         self.peers
             .get(&node)
-            .is_some_and(|peer| peer.linked && peer.stated.is_none_or(|it| it == self.incarnation))
+            .is_some_and(|peer| peer.is_present() && peer.stated.is_none_or(|it| it == self.incarnation))
     }
 
     /// Notes what a batch from another incarnation says about its sender: its table's version and its uptime.
@@ -612,6 +616,7 @@ impl Peers {
             let rtt_us: u64 = now_us.saturating_sub(ack.echo_us).max(1);
             peer.rtt_us = if peer.rtt_us == 0 { rtt_us } else { (peer.rtt_us * 7 + rtt_us) / 8 };
         }
+        self.has_caught_up |= ack.table_version > peer.table_version;
         peer.table_version = peer.table_version.max(ack.table_version);
         if ack.echo_us < self.trusted_from_us {
             return Ok(marks);
@@ -619,6 +624,7 @@ impl Peers {
         peer.answered_us = peer.answered_us.max(ack.echo_us);
         if ack.granted {
             let until = ack.echo_us + self.config.timeout.held_lease_us();
+            self.has_caught_up |= peer.lease_until_us <= now_us && now_us < until;
             peer.lease_until_us = peer.lease_until_us.max(until);
         }
         Ok(marks)
@@ -731,6 +737,7 @@ impl Peer {
     fn peer_view(&self) -> PeerView {
         PeerView {
             linked: self.linked,
+            is_present: self.is_present(),
             returns: self.returns,
             has_no_memory_limit: self.has_reported && self.load.bytes_max == 0,
             table_version: self.table_version,

@@ -143,7 +143,12 @@ impl MemoryBounds {
     /// The most that a member with `used` bytes may hold with the second copy of a partition for which no node has had room. The
     /// free memory may be spread over the members in pieces that are all smaller than that partition.
     pub fn for_last_resort(self, used: u64) -> u64 {
-        self.for_needed() + if used <= self.limit + self.slack() { self.slack() } else { 0 }
+        if used <= self.limit + self.slack() { self.utmost() } else { self.for_needed() }
+    }
+
+    /// The most that a member which does not evict ever holds.
+    pub fn utmost(self) -> u64 {
+        self.for_needed() + self.slack()
     }
 
     /// The room that the next writes need, and by which reported sizes may be wrong.

@@ -75,7 +75,7 @@ impl Ceiling {
         let needed: u64 = usage + bounds.eviction_margin + bounds.slack();
         // Missing replicas cannot wait for the moves that make room for them, so they may take a node a little beyond its limit.
         let highest: u64 = match bounds.eviction_margin {
-            0 => needed.clamp(bounds.limit, bounds.for_needed() + bounds.slack()),
+            0 => needed.clamp(bounds.limit, bounds.utmost()),
             margin => bounds.limit + margin,
         };
         let sufficient: u64 = needed.min(highest);

@@ -8,7 +8,7 @@ use crate::peers::Received;
 use arrayvec::ArrayVec;
 use bytes::Bytes;
 use ringdove_core::frame::Class;
-use ringdove_core::ids::{Incarnation, NodeId, TableVersion};
+use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::time::Now;
 
 /// The maximum number of messages that are decoded before the first of them is handled.
@@ -19,13 +19,8 @@ impl Engine {
     /// are counted and dropped.
     pub fn frame(&mut self, now: Now, from: NodeId, frame: &Bytes) {
         self.routine_input(now, |engine| {
-            let standing = |engine: &Engine| -> (TableVersion, bool) {
-                let peers = &engine.node.cx.peers;
-                (peers.version_of(from), now.mono_us < peers.lease_until_us(from))
-            };
-            let before: (TableVersion, bool) = standing(engine);
             engine.take_frame(now, from, frame);
-            if standing(engine) > before {
+            if std::mem::take(&mut engine.node.cx.peers.has_caught_up) {
                 // Primaries wait for a new follower's table and first lease, and operations wait for a new primary's table.
                 engine.node.tick_parked();
                 engine.lanes().lanes_mut().for_each(|lane| lane.tick_partitions());

@@ -38,8 +38,6 @@ const WARN_US: u64 = 60_000_000;
 #[derive(Default)]
 pub(super) struct Intake {
     counts_at_us: u64,
-    /// The first and the latest time of the current series of refusals of needed replicas.
-    refusals_us: (u64, u64),
     /// The memory of the node's entries at the last count.
     used_bytes: u64,
     /// The part of that memory which eviction could free.
@@ -119,17 +117,6 @@ impl Intake {
         }
     }
 
-    fn note_refusal(&mut self, now_us: u64) {
-        let (first_us, latest_us) = self.refusals_us;
-        self.refusals_us = (if now_us < latest_us + LAST_RESORT_US { first_us } else { now_us }, now_us);
-    }
-
-    /// Whether needed replicas have been refused for so long that no other node seems to have room for them.
-    fn has_long_refused(&self, now_us: u64) -> bool {
-        let (first_us, latest_us) = self.refusals_us;
-        latest_us >= first_us + LAST_RESORT_US && now_us < latest_us + LAST_RESORT_US
-    }
-
     /// Whether a snapshot that has begun is incomplete.
     pub(super) fn is_receiving(&self) -> bool {
         self.growth.added > 0
@@ -164,7 +151,9 @@ impl Engine {
         let bounds: MemoryBounds = view.bounds(view.config.bytes_max);
         let is_needed: bool = view.table.needs_replica(held, view.me, view.config.eviction.evicts_any_key());
         let limit: u64 = match is_needed {
-            true if intake.has_long_refused(now_us) && view.table.has_single_copy(id) => {
+            true if self.node.shortages.refusing_for_us(now_us) >= LAST_RESORT_US
+                && view.table.has_single_copy(id) =>
+            {
                 bounds.for_last_resort(intake.used_bytes + intake.growth.added)
             }
             true => bounds.for_needed(),
@@ -203,7 +192,6 @@ impl Engine {
                 self.intake.counts_at_us = 0;
                 return;
             }
-            self.intake.note_refusal(now_us);
             self.node.shortages.note_refused_replica(now_us);
         }
         if self.enter(id).is_some_and(|(partition, lane)| partition.reserve(lane, from, attempt, bytes, fits))

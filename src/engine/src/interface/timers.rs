@@ -7,7 +7,7 @@
 use super::Engine;
 use crate::context::Deadline;
 use crate::lane::{Lane, Lanes, Survey};
-use crate::node::{Node, detect_failures, shortest_timeout};
+use crate::node::{Node, detect_failures};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::time::Now;
 
@@ -62,7 +62,7 @@ impl TickSchedule {
             earliest > Deadline::NextTick && node.contact.is_crowd() && !node.voting.is_leader();
         let quiet_us: u64 = SLOW_TICK_US * node.contact.slowdown();
         self.is_idle = earliest == Deadline::NextHeartbeat;
-        self.idle_us = shortest_timeout(&node.cx).min(node.cx.view.config.peers.timeout).heartbeat_us();
+        self.idle_us = node.cx.peers.shortest_timeout.min(node.cx.view.config.peers.timeout).heartbeat_us();
         self.quiet_us = is_quiet.then_some(quiet_us.min(self.idle_us));
     }
 }

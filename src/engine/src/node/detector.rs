@@ -123,17 +123,18 @@ fn is_direct(table: &Table) -> bool {
     table.level >= Level::FAILURE_TIMEOUTS && table.requires_majority()
 }
 
-/// The shortest timeout after which the voters may give this node up, but at most the default.
-pub(crate) fn shortest_timeout(cx: &Context) -> FailureTimeout {
+/// Derives [`Peers::shortest_timeout`](crate::peers::Peers::shortest_timeout) from a new table, or after a peer has stated its timeout.
+pub(super) fn update_shortest_timeout(cx: &mut Context) {
     let table: &Table = &cx.view.table;
     let others = table.live_members().filter_map(|it| cx.peers.get(it.node)).map(|peer| peer.timeout);
     let counts: bool = is_direct(table) && !cx.view.config.mutation.is(Mutant::AssumeSlowVerdict);
-    others.chain([cx.view.config.peers.timeout]).filter(|_| counts).fold(FailureTimeout::DEFAULT, Ord::min)
+    let all = others.chain([cx.view.config.peers.timeout]).filter(|_| counts);
+    cx.peers.shortest_timeout = all.fold(FailureTimeout::DEFAULT, Ord::min);
 }
 
 /// The cluster cannot have continued without this node while the node was out of touch for less than this time.
 pub(super) fn in_sync_us(cx: &Context) -> u64 {
-    shortest_timeout(cx).us()
+    cx.peers.shortest_timeout.us()
 }
 
 /// Tells the voters about `suspect`. A voter's suspicion also goes to the witnesses, which follow the suspect in the order of ids.

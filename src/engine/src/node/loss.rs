@@ -52,14 +52,10 @@ impl Node {
         }
         // Some linked nodes are about to be admitted, and may bring the data back: those that have returned with their
         // data directories, and members that still run although the table lists them as down.
-        let (now_us, timeout_us) = (self.cx.view.now.mono_us, self.cx.view.config.peers.timeout.us());
         let is_returning = |(node, peer): (NodeId, &Peer)| {
-            peer.linked
+            peer.is_present()
                 && match table.members.contains_key(&node) {
-                    true => {
-                        let is_silent: bool = self.cx.peers.is_silent(node, now_us, timeout_us);
-                        !table.is_live(node) && table.lists_copy_of(node) && !is_silent
-                    }
+                    true => !table.is_live(node) && table.lists_copy_of(node),
                     false => self.directories.has_cluster_data(node),
                 }
         };

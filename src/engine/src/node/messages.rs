@@ -1,5 +1,6 @@
 //! Checks the claims in other nodes' messages: which node is the Raft leader, and on whose behalf a message is sent.
 
+use super::detector::update_shortest_timeout;
 use super::{Context, Voting};
 use crate::controller::Report;
 use crate::message::Batch;
@@ -41,6 +42,7 @@ impl Context {
         let stated = FailureTimeout::from_us(us).unwrap_or_default();
         let is_mutant: bool = config.mutation.is(Mutant::GiveOwnLength);
         self.peers.note_timeout(from, if is_mutant { config.peers.timeout } else { stated });
+        update_shortest_timeout(self);
     }
 
     /// Whether `from` may send a message on behalf of `node`. A relayed message must come from a live member, and any

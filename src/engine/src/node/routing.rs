@@ -70,14 +70,13 @@ impl Operations {
         partition: PartitionId,
     ) -> Option<NodeId> {
         let is_usable = |node| cx.peers.takes_operations(node);
-        // The link to a member may outlast the verdict on that member.
-        let may_relay = |&node: &NodeId| cx.peers.linked(node) && cx.view.table.is_live(node);
-        let hop: NodeId = self.router.relayed_over(partition).filter(may_relay).unwrap_or(primary);
+        let hop: NodeId =
+            self.router.relayed_over(partition).filter(|&over| cx.peers.is_present(over)).unwrap_or(primary);
         if is_usable(hop) {
             return Some(hop);
         }
         if cx.peers.linked(hop) {
-            // The answer shows when that node has entered this incarnation.
+            // The answer shows when that node is back, or has entered this incarnation.
             cx.peers.send_heartbeat_now(hop);
             return None;
         }
@@ -85,8 +84,7 @@ impl Operations {
             return None;
         }
         let (me, now_us) = (cx.view.me, cx.view.now.mono_us);
-        let others =
-            cx.view.table.live_members().map(|it| it.node).filter(|&node| node != me && node != primary);
+        let others = cx.view.table.members.keys().copied().filter(|&node| node != me && node != primary);
         self.router.relays.choose(primary, now_us, others.filter(|&node| is_usable(node)))
     }
 

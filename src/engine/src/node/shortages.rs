@@ -21,6 +21,7 @@ pub(crate) struct Shortages {
     /// The members that refuse something, and when their reports expire. The report that ends a shortage may be lost.
     reports: SmallMap<NodeId, (Shortage, u64)>,
     repeats_at_us: u64,
+    refuses_replicas_since_us: u64,
     refuses_replicas_until_us: u64,
     refuses_writes_until_us: u64,
     /// The number of writes that this node had refused at the last update.
@@ -44,7 +45,13 @@ impl Shortages {
 
     /// Records that this node has no room for a replica that a partition needs.
     pub(crate) fn note_refused_replica(&mut self, now_us: u64) {
+        self.refuses_replicas_since_us = now_us - self.refusing_for_us(now_us);
         self.refuses_replicas_until_us = now_us + REFUSAL_US;
+    }
+
+    /// For how long this node has kept refusing needed replicas.
+    pub(crate) fn refusing_for_us(&self, now_us: u64) -> u64 {
+        if now_us < self.refuses_replicas_until_us { now_us - self.refuses_replicas_since_us } else { 0 }
     }
 
     /// Records a member's report.

@@ -307,10 +307,10 @@ fn awaits(cx: &Context, node: NodeId, purpose: &Purpose) -> bool {
     cx.peers.linked(node) && (is_patient || !is_silent(cx, node))
 }
 
-/// Whether a survey would wait for `node` in vain. A member that is down may still send packets without receiving any.
+/// Whether a survey would wait for `node` in vain.
 pub(super) fn is_silent(cx: &Context, node: NodeId) -> bool {
     cx.peers.is_silent(node, cx.view.now.mono_us, cx.view.config.peers.timeout.scale(SILENCE_US))
-        || (cx.view.table.is_down(node) && !cx.answers(node))
+        || !cx.peers.is_present(node)
 }
 
 fn end_survey(cx: &mut Context, clients: &mut Clients, survey: Survey) {

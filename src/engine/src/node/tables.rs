@@ -4,6 +4,7 @@
 //! An incarnation is the identity of a cluster. It changes in a takeover, when survivors continue the cluster without a
 //! majority.
 
+use super::detector::update_shortest_timeout;
 use super::{Context, Node, Output};
 use crate::membership::GossipId;
 use crate::message::{Message, TableStep};
@@ -282,10 +283,14 @@ impl Node {
         self.cx.peers.table_version = table.version;
         self.cx.peers.unseal(|id| table.assignment(id).map_or(Epoch(0), |assignment| assignment.epoch));
         self.cx.view.set_table(table.clone());
+        update_shortest_timeout(&mut self.cx);
         for (&node, member) in &table.members {
             // Keep dialing members that are down: another process answering at their address proves that they have
             // ended.
             self.addresses.maintain(self.cx.view.me, &mut self.cx.queues, node, member.quic);
+            if table.is_live(node) != before.is_live(node) {
+                self.cx.peers.note_verdict(node, member.status == MemberStatus::Down);
+            }
             if member.status == MemberStatus::Down && before.is_live(node) {
                 let served = before.partitions.iter().filter(|held| held.primary == node).count();
                 tracing::warn!(%node, name = member.name, served, "a member is down; others take over its partitions");

@@ -60,6 +60,7 @@ impl Peers {
         let table_version = self.table_version;
         self.note(node);
         let Some(peer) = self.peers.get_mut(&node) else { return };
+        self.has_caught_up |= batch.table_version > peer.table_version;
         peer.table_version = peer.table_version.max(batch.table_version);
         if batch.number == 0 {
             peer.leads = batch.leader == Some(node);

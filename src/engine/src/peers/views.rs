@@ -25,6 +25,8 @@ pub enum Returns {
 pub struct PeerView {
     /// Whether the link to the peer is up.
     pub linked: bool,
+    /// See [`Peer::is_present`](super::Peer::is_present).
+    pub is_present: bool,
     /// Whether the peer can come back with its replicas after its process ends.
     pub returns: Returns,
     /// Whether the peer has reported that it has no memory limit.
@@ -102,6 +104,11 @@ impl PeerViews {
     #[inline]
     pub fn linked(&self, node: NodeId) -> bool {
         self.get(node).is_some_and(|peer| peer.linked)
+    }
+
+    /// See [`Peer::is_present`](super::Peer::is_present).
+    pub fn is_present(&self, node: NodeId) -> bool {
+        self.get(node).is_some_and(|peer| peer.is_present)
     }
 
     /// When `node` last reported that it is in the middle of receiving a snapshot or a delta.

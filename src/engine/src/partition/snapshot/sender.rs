@@ -193,8 +193,8 @@ impl Followers {
             Stage::InSync => false,
         };
         let based: usize = self.iter().filter(has_base).filter(|it| cx.lane.peers.linked(it.node)).count();
-        let in_sync: usize = 1 + self.iter().filter(|follower| follower.is_in_sync()).count();
-        based > 0 && in_sync + based >= usize::from(table.settings.replicas)
+        let in_sync = || 1 + self.iter().filter(|follower| follower.is_in_sync()).count();
+        based > 0 && in_sync() + based >= usize::from(table.settings.replicas)
     }
 
     /// Sends a chunk if `SnapshotPace` allows it now, and otherwise queues the snapshot there. After the last chunk,
@@ -204,7 +204,10 @@ impl Followers {
         // No replica may complete while a learner is reattaching. A learner that has missed partition tables can
         // therefore assume that no replica was rebuilt meanwhile.
         let awaits_learner = self.iter().any(Follower::is_reattaching);
-        let do_bases_suffice: bool = self.expects_bases_to_suffice(cx);
+        let is_whole =
+            |sending: &mut SnapshotSender| !sending.source.has_manifests() && !sending.source.is_at_end();
+        let do_bases_suffice: bool =
+            self[index].copying().is_some_and(is_whole) && self.expects_bases_to_suffice(cx);
         let Follower { node, attempt, .. } = self[index];
         let Some(sending) = self[index].copying() else { return };
         let &mut Context { ref mut lane, ref mut replica, id: partition, .. } = cx;
@@ -212,8 +215,6 @@ impl Followers {
             && absent_since_us.is_some_and(|since_us| lane.expects_return(partition, node, since_us));
         let now_us: u64 = lane.view.now.mono_us;
         let gives_way: bool = do_bases_suffice
-            && !sending.source.has_manifests()
-            && !sending.source.is_at_end()
             && sending.left_bytes(replica) > sending.bytes_sent
             && now_us < *sending.gave_way_us.get_or_insert(now_us) + GIVES_WAY_US;
         if sending.is_deferred || gives_way || !sending.room.obtain(lane, node, partition, attempt, replica) {

@@ -99,7 +99,7 @@ impl Blocked {
         let now_us = cx.lane.view.now.mono_us;
         let (mut kept, mut asked) = (0, SmallVec::<[(Position, Presence); 4]>::new());
         let mut next = None;
-        let is_down = |to: ReplyTo| matches!(to, ReplyTo::Node(node, _) if cx.lane.view.table.is_down(node));
+        let is_absent = |to: ReplyTo| matches!(to, ReplyTo::Node(node, _) if !cx.lane.peers.is_present(node));
         for position in self.wait_queue(queue) {
             let Some(blocked) = self.ops.get(&position) else { continue };
             match blocked.presence {
@@ -110,9 +110,8 @@ impl Blocked {
                     continue;
                 }
                 _ if blocked.is_present(now_us) && kept == 0 => next = Some(position),
-                // The link to a member may outlast the verdict on that member.
                 Presence::Unknown | Presence::Claimed { .. }
-                    if !blocked.is_present(now_us) && is_down(blocked.reply_to) =>
+                    if !blocked.is_present(now_us) && is_absent(blocked.reply_to) =>
                 {
                     asked.push((position, Presence::Silent { until_us: now_us + ASK_AGAIN_US }));
                     continue;
