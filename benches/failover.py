@@ -4,7 +4,7 @@
 Sixteen clients increment random keys, one command at a time. Each knows one surviving node, follows redirections, and
 repeats a failed command after 10 ms. The pause is the longest time that one increment takes.
 """
-import argparse, contextlib, json, os, random, signal, socket, statistics, subprocess, tempfile, threading, time, urllib.request
+import argparse, contextlib, itertools, json, os, random, signal, socket, statistics, subprocess, tempfile, threading, time, urllib.request
 
 CLIENTS, KEYS, BUCKET_S = 16, 2_000, 0.05
 
@@ -24,24 +24,26 @@ def parse_arguments():
     return parser.parse_args()
 
 
+PORTS = itertools.cycle(random.sample(range(20_000, 32_000), 12_000))
+
+
 def free_port():
-    """A port that is free for TCP and UDP, and that the system does not hand out by itself."""
-    while True:
-        port = random.randrange(20_000, 32_000)
+    """A port that is free for TCP and UDP, that the system does not hand out by itself, and that no recent call has returned."""
+    for port in PORTS:
         with contextlib.suppress(OSError), socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
             tcp.bind(("127.0.0.1", port))
             udp.bind(("127.0.0.1", port))
             return port
 
 
-def wait_for(condition, seconds=120):
+def wait_for(condition, seconds=120, period=0.02):
     deadline = time.monotonic() + seconds
     while True:
         with contextlib.suppress(OSError):
             if condition():
                 return
         assert time.monotonic() < deadline, "the cluster has not settled"
-        time.sleep(0.02)
+        time.sleep(period)
 
 
 class Connection:
@@ -81,11 +83,13 @@ class Ringdove(Cluster):
             for port, admin, link in zip(self.ports, self.admins, links)
         ]
         self.processes = [self.launch(command) for command in self.commands]
-        wait_for(lambda: self.is_whole(0) and all(self.status(at)["table_version"] for at in range(arguments.nodes)))
+        is_formed = lambda: self.is_whole(0) and all(self.status(at)["table_version"] for at in range(arguments.nodes))
+        wait_for(is_formed, period=arguments.nodes / 100)
         connection, value = Connection(self.ports[0]), os.urandom(2_000)
         for batch in range(arguments.megabytes * arguments.nodes // arguments.replicas):
             assert connection.send(*(("SET", f"data:{batch}:{number}", value) for number in range(500))) == "+OK"
-        time.sleep(2)
+        # The nodes of a large cluster are short of processor time while it forms, and leave failures to gossip for a while.
+        time.sleep(20 if arguments.nodes > 16 else 2)
         wait_for(lambda: self.is_whole(0))
 
     def status(self, at):
