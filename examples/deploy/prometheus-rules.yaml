@@ -90,6 +90,34 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have had too few replicas for 15 minutes"
           action: There may be too few nodes, or too little memory on them.
+      - alert: RingdoveCertificateExpired
+        expr: max by (cluster, namespace, job, app) (ringdove_finding{kind="CertificateExpired"}) > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "A certificate has expired, so a link that ends cannot be opened again"
+          action: "Stop no node. `ringdove status` names the node. Replace its files, which the node reads within a minute."
+      - alert: RingdoveLinkBroken
+        expr: max by (cluster, namespace, job, app) (ringdove_finding{kind="LinkBroken"}) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Two members that are up have no link"
+          action: "`ringdove status` names the members. Check that UDP passes in both directions between their QUIC addresses."
+      - alert: RingdoveLinkLossy
+        expr: max by (cluster, namespace, job, app) (ringdove_finding{kind="LinkLossy"}) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A link between two members keeps losing packets"
+          action: "`ringdove status` names the members. Check the network between them."
+      - alert: RingdoveMemberQuarantined
+        expr: max by (cluster, namespace, job, app) (ringdove_finding{kind="MemberQuarantined"}) > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A member gets no partitions, because all its links have lost packets"
+          action: "`ringdove status` names the member. Repair its network, or replace the member."
       - alert: RingdoveZoneNeeded
         expr: max by (cluster, namespace, job, app) (ringdove_critical_zones) > 0
         for: 15m

@@ -314,8 +314,12 @@ const ADDED: [&str; 5] = [
 const NO_PAST: &str =
     ", past: Past { learners: [], forks: [], inherited: s0, has_gap: false, lost_before: e0 }";
 
-/// Removes the fields that levels 5 and 6 have added, if they have the value of the earlier levels.
+/// The field that level 7 has added to the table.
+const NO_QUARANTINE: &str = ", quarantine: Quarantine { member: None, counts: {} }";
+
+/// Removes the fields that levels 5 to 7 have added, if they have the value of the earlier levels.
 fn without_empty_fields(said: &str) -> String {
+    let said = said.replace(NO_QUARANTINE, "");
     let said = ADDED_AT_LEVEL_6.iter().fold(said.replace(NO_PAST, ""), |said, added| said.replace(added, ""));
     // Level 5 names a history by an epoch.
     said.replace("history: h", "lossless_since: e").replace("(h", "(e")

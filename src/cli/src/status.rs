@@ -9,7 +9,8 @@ use ringdove_core::key_groups;
 use ringdove_core::sort;
 use ringdove_core::text::visible;
 use ringdove_server::admin_http::{
-    ClusterStatus, DatabaseView, FindingView, Health, MemberView, MigrationStatus, findings,
+    ClusterStatus, DatabaseView, FindingView, Health, LinkState, MemberView, MigrationStatus, Standing,
+    findings,
 };
 use ringdove_server::config::{ByteSize, HostPort};
 use ringdove_server::node::status_requests::STATUS;
@@ -201,13 +202,22 @@ fn row(status: &ClusterStatus, member: &MemberView) -> [String; 12] {
         max => format!("{} of {}", ByteSize(member.bytes), ByteSize(max)),
     };
     let rtt = match member.rtt_us {
+        Some(us) if member.loss_percent > 0 => {
+            format!("{:.2} ms, {} % lost", us as f64 / 1_000.0, member.loss_percent)
+        }
         Some(us) => format!("{:.2} ms", us as f64 / 1_000.0),
         None if member.node == status.node => "here".to_owned(),
+        None if member.link == Some(LinkState::Broken) && member.status != Standing::Down => {
+            "no link".to_owned()
+        }
         None => "-".to_owned(),
     };
     let mut standing = member.status.as_str().to_owned();
     if member.weight == 0 {
         standing += ", witness";
+    }
+    if status.quarantine.as_ref().is_some_and(|it| it.node == member.node) {
+        standing += ", in quarantine";
     }
     [
         member.name.clone(),

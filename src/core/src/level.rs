@@ -158,6 +158,8 @@ impl Level {
     pub const LARGE_REPLIES: Level = Level(7);
     /// Nodes that support this level state their failure timeouts. From this level on, the voters detect failures directly.
     pub const FAILURE_TIMEOUTS: Level = Level(7);
+    /// Nodes that support this level report their faulty links. From this level on, a member can be put into quarantine.
+    pub const QUARANTINES: Level = Level(7);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -9,6 +9,12 @@
 /// A bug that can be injected. Each variant describes the wrong behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
+    /// A member is put into quarantine although other links lose packets too.
+    BlameOneForAllLinks,
+    /// A member is put into quarantine although the others have no room for its replicas.
+    QuarantineWithoutRoom,
+    /// A member that is put into quarantine is marked as down although it has the only in-sync replica of a partition.
+    FailOverOnlyCopy,
     /// The Raft leader marks a member as down that only the leader misses.
     JudgeAlone,
     /// The voters disregard the reports that a silent member answers another node.

@@ -13,6 +13,7 @@ mod copies;
 mod histories;
 mod incarnations;
 mod maps;
+mod quarantine;
 mod stores;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ pub use apply::Applied;
 pub use copies::{Basis, Fork, Past};
 pub use histories::Histories;
 pub use maps::{MapChange, MapSlot, Schema};
+pub use quarantine::Quarantine;
 pub use stores::Stores;
 
 use crate::catalog::{Catalog, CatalogRequest};
@@ -95,6 +97,8 @@ pub struct Table {
     pub reserve: ReserveBasis,
     /// The key groups, which are fixed when the cluster forms. Exists since level 6.
     pub key_groups: KeyGroups,
+    /// The member that gets no partitions, because all its links lose packets. Exists since level 7.
+    pub quarantine: Quarantine,
 }
 
 /// What the controller has recorded about the reserve for a lost node.
@@ -496,6 +500,8 @@ pub enum TableChange {
     },
     /// Records the basis of the reserve. Requires level 6.
     SetReserve(ReserveBasis),
+    /// Puts a member into quarantine, or ends the quarantine. Requires level 7.
+    Quarantine(Option<NodeId>),
 }
 
 /// A request to swap two databases.
@@ -532,6 +538,7 @@ impl Table {
             histories: Histories::default(),
             reserve: ReserveBasis::default(),
             key_groups: KeyGroups::default(),
+            quarantine: Quarantine::default(),
             catalog: Catalog::default(),
         }
     }
@@ -572,9 +579,17 @@ impl Table {
         self.retired.contains(&node)
     }
 
-    /// The members to which partitions may be assigned, ordered by id. They are `Up` and have a weight above zero.
+    /// The members to which partitions may be assigned, ordered by id. They are `Up`, have a weight above zero, and are
+    /// not in quarantine.
     pub fn owners(&self) -> impl Iterator<Item = &Member> {
-        self.members.values().filter(|member| member.is_owner())
+        let quarantined: Option<NodeId> = self.quarantined();
+        self.members.values().filter(move |member| member.is_owner() && Some(member.node) != quarantined)
+    }
+
+    /// Whether `node` is one of the [owners](Table::owners).
+    pub fn is_owner(&self, node: NodeId) -> bool {
+        self.members.get(&node).is_some_and(Member::is_owner)
+            && (self.quarantine.member != Some(node) || self.quarantined().is_none())
     }
 
     /// The members that could take over the replicas of leaving members. `Down` members count, because they or their
@@ -710,7 +725,7 @@ impl Member {
         Member { node, name, quic, resp, admin, zone: None, weight: 100, status: MemberStatus::Up }
     }
 
-    /// Whether partitions may be assigned to this member, which requires that it is `Up` and has a weight above zero.
+    /// Whether this member is `Up` and has a weight above zero. See also [`Table::is_owner`].
     pub fn is_owner(&self) -> bool {
         self.status == MemberStatus::Up && self.weight > 0
     }

@@ -14,6 +14,7 @@ mod cut;
 mod directories;
 mod feeds;
 mod grants;
+mod links;
 mod load;
 mod records;
 mod rivals;
@@ -26,6 +27,7 @@ pub use cut::{CutId, CutStep, Share};
 pub use directories::{DirectoryMessage, Entry, PROCESSES_MAX, Returned, Store};
 pub use feeds::{FeedHeader, Interest};
 pub use grants::GrantMessage;
+pub use links::LinkReport;
 pub use load::{DatabaseLoad, Load};
 pub use records::Records;
 pub(crate) use rivals::Stance;
@@ -553,6 +555,8 @@ pub enum Message<'a> {
     FailureTimeout(u64),
     /// Concerns a member that may have failed.
     Silence(NodeId, Statement),
+    /// The sender's links that are broken or have lost packets. The list replaces the sender's previous one.
+    Links(Vec<LinkReport>),
     /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
     /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
@@ -596,6 +600,7 @@ impl Message<'_> {
             Message::RepliesReceived { .. } => Level::FORWARD_TAGS,
             Message::Departed(_) => Level::DEPARTURES,
             Message::FailureTimeout(_) | Message::Silence(..) => Level::FAILURE_TIMEOUTS,
+            Message::Links(_) => Level::QUARANTINES,
             Message::Ceiling(_) => Level::CEILINGS,
             Message::Misfit(_) => Level::KEY_GROUPS,
             Message::Executed { .. } => Level::EXECUTION_TIMES,

@@ -36,6 +36,7 @@ mod events;
 mod forget;
 mod forwarding;
 mod join;
+mod link_health;
 mod loss;
 mod messages;
 mod notifications;
@@ -69,9 +70,10 @@ pub(crate) use catalog::{latest_version, refuse};
 use contact::Contact;
 pub use departure::UnreplicatedData;
 pub(crate) use departure::unreplicated;
-pub use detector::LinkSample;
 pub(crate) use detector::detect_failures;
 pub use join::{DialResult, Seeds};
+pub use link_health::FaultyLink;
+pub(crate) use link_health::update_link_health;
 pub use output::Output;
 pub(crate) use progress::Marks;
 pub(crate) use quorum::is_cut_off_from_voters;
@@ -128,6 +130,8 @@ pub struct Node {
     pub(crate) contact: Contact,
     /// Finds the members that have stopped answering.
     pub(crate) detector: Detector,
+    /// The links of the cluster that are broken or lose packets.
+    pub(crate) link_health: link_health::LinkHealth,
     /// Gossip, which discovers nodes, and detects the failures that no traffic reveals.
     pub(crate) membership: Membership,
     /// The links that the driver keeps, and the members whose address another process has taken.
@@ -203,6 +207,7 @@ impl Node {
             ops: Operations::default(),
             contact: Contact::default(),
             detector: Detector::default(),
+            link_health: link_health::LinkHealth::default(),
             addresses: Addresses::default(),
             clock: ClockSync::new(me),
             surveys: Surveys::default(),
@@ -323,6 +328,7 @@ impl Node {
             cx,
             contact,
             detector,
+            link_health: _,
             membership,
             addresses,
             voting,

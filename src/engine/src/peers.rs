@@ -24,6 +24,7 @@ pub mod builds;
 mod grants;
 mod heartbeats;
 mod leases;
+mod losses;
 mod outgoing;
 mod receipts;
 mod tables;
@@ -35,6 +36,7 @@ pub use grants::Grant;
 pub(crate) use grants::Lag;
 pub use heartbeats::Attested;
 pub use leases::Received;
+pub use losses::{LinkSample, Losses};
 pub use outgoing::ToPeer;
 pub use receipts::{Receipt, Ticket};
 pub use views::{PeerView, PeerViews, Returns};
@@ -95,6 +97,8 @@ pub struct Peer {
     pub rtt_us: u64,
     /// Whether the peer answers.
     pub answers: Answers,
+    /// How many packets the link loses.
+    pub losses: Losses,
     urgent: Vec<u8>,
     /// Bytes of urgent messages (answers and forwarded operations) that were sent and may not have arrived yet.
     backlog: Backlog,

@@ -668,7 +668,7 @@ impl Cluster {
             Output::Send(to, class, frame) => self.send(node, to, class, frame),
             Output::Datagram(to, _, bytes) => {
                 self.use_link(node, to);
-                let lost = self.random.per_million(self.network.config.loss_per_million);
+                let lost = self.network.loses(&mut self.random, node, to);
                 if self.network.linked(node, to) && self.network.reaches(node, to) && !lost {
                     let delay = self.network.delay_between_us(&mut self.random, node, to);
                     self.after(delay, Event::Datagram(node, to, bytes));
@@ -687,6 +687,7 @@ impl Cluster {
                 }
             }
             Output::Voters(voters) => self.set_voters(node, voters),
+            Output::Resign => self.resign(node),
             Output::Form(table) => self.form_log(node, *table),
             Output::JoinLog(voter, incarnation) => self.join_log(node, voter, incarnation),
             Output::Left => self.left(node),
@@ -783,7 +784,7 @@ impl Cluster {
                 self.nodes.entry(node).and_modify(|sim| sim.tick_at_us = u64::MAX);
                 self.report_syncs(node);
                 self.input(node, |engine, now| engine.tick(now));
-                self.ping_silent_peers(node);
+                self.sample_links(node);
                 self.tick_disk(node);
             }
             Event::Commit(incarnation, term, entry) => self.commit(incarnation, term, &entry),

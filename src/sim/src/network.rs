@@ -89,6 +89,8 @@ pub struct Network {
     cuts: BTreeSet<(NodeId, NodeId)>,
     /// The additional delay of everything to or from a node.
     slow_us: SmallMap<NodeId, u64>,
+    /// The packets to or from a node that are lost, per million, if that is more than the usual loss.
+    lossy: SmallMap<NodeId, u64>,
     links: BTreeMap<Pair, Link>,
     /// Both orders of each pair in `links`.
     ends: BTreeSet<(NodeId, NodeId)>,
@@ -116,6 +118,8 @@ struct Link {
     heard_us: u64,
     /// Whether each node of the pair has sent something since.
     has_sent: [bool; 2],
+    /// The packets that each node of the pair has sent, and those that it has lost, since its last sample.
+    packets: [(u64, u64); 2],
 }
 
 /// One stream of a link with limited bandwidth.
@@ -143,8 +147,36 @@ impl Network {
         self.slow_us.insert(node, us);
     }
 
-    /// Removes all cuts and additional delays.
+    /// Loses this share of the packets to and from `node`, until the network is healed.
+    pub fn make_lossy(&mut self, node: NodeId, percent: u64) {
+        self.lossy.insert(node, percent * 10_000);
+    }
+
+    /// The packets between two nodes that are lost, per million.
+    pub fn loss_between(&self, a: NodeId, b: NodeId) -> u32 {
+        let lossy = |node: NodeId| self.lossy.get(&node).map_or(0, |&loss| loss as u32);
+        self.config.loss_per_million.max(lossy(a)).max(lossy(b))
+    }
+
+    /// Decides whether the next packet of a link is lost, and counts the packet.
+    pub fn loses(&mut self, random: &mut Random, from: NodeId, to: NodeId) -> bool {
+        let is_lost: bool = random.per_million(self.loss_between(from, to));
+        if let Some(link) = self.links.get_mut(&pair(from, to)) {
+            let (sent, lost) = &mut link.packets[usize::from(from > to)];
+            (*sent, *lost) = (*sent + 1, *lost + u64::from(is_lost));
+        }
+        is_lost
+    }
+
+    /// The packets that `from` has sent to `to` since the last call, and how many of them were lost.
+    pub fn take_packets(&mut self, from: NodeId, to: NodeId) -> (u64, u64) {
+        let link: Option<&mut Link> = self.links.get_mut(&pair(from, to));
+        link.map_or((0, 0), |link| std::mem::take(&mut link.packets[usize::from(from > to)]))
+    }
+
+    /// Removes all cuts, and the additional delays and losses.
     pub fn heal(&mut self) {
+        self.lossy.clear();
         self.cuts.clear();
         self.slow_us.clear();
     }
@@ -154,6 +186,7 @@ impl Network {
         let NetworkConfig { is_reliable, reorder, loss_per_million, .. } = self.config;
         self.cuts.is_empty()
             && self.slow_us.is_empty()
+            && self.lossy.is_empty()
             && (is_reliable || (!reorder && loss_per_million == 0))
     }
 
@@ -262,8 +295,17 @@ impl Network {
 
     /// A random delay between two nodes.
     pub fn delay_between_us(&self, random: &mut Random, a: NodeId, b: NodeId) -> u64 {
+        self.delay_us(random) + self.additional_delay_us(a, b)
+    }
+
+    fn additional_delay_us(&self, a: NodeId, b: NodeId) -> u64 {
         let slow_us = |node| self.slow_us.get(&node).copied().unwrap_or(0);
-        self.delay_us(random) + if self.slow_us.is_empty() { 0 } else { slow_us(a) + slow_us(b) }
+        if self.slow_us.is_empty() { 0 } else { slow_us(a) + slow_us(b) }
+    }
+
+    /// The mean round trip between two nodes.
+    pub fn usual_round_trip_us(&self, a: NodeId, b: NodeId) -> u64 {
+        self.config.delay_us_min + self.config.delay_us_max + 2 * self.additional_delay_us(a, b)
     }
 
     /// Queues a frame of `bytes` on its stream. Returns when its last byte leaves, and the earlier times at which the
@@ -309,7 +351,7 @@ impl Network {
         let id = StreamId::new(from, to, class, self.links.get(&pair(from, to))?.number);
         let delay_us: u64 = self.delay_between_us(random, from, to);
         let (mut at_us, mut timeout_us) = (now_us + delay_us, retransmission_us(delay_us));
-        while random.per_million(self.config.loss_per_million) {
+        while self.loses(random, from, to) {
             if random.per_million(FATAL_LOSSES_PER_MILLION) || at_us + timeout_us > now_us + SILENCE_US {
                 return None;
             }
@@ -356,10 +398,7 @@ impl Network {
         class: Class,
     ) -> SmallVec<[u64; 2]> {
         let mut arrivals = SmallVec::new();
-        if !self.linked(from, to)
-            || !self.reaches(from, to)
-            || random.per_million(self.config.loss_per_million)
-        {
+        if !self.linked(from, to) || !self.reaches(from, to) || self.loses(random, from, to) {
             self.unordered_frames += u64::from(self.linked(from, to));
             return arrivals;
         }

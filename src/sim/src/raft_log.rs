@@ -365,6 +365,20 @@ impl Cluster {
         }
     }
 
+    /// Lets a leader transfer its leadership, if its request reaches another voter.
+    pub(crate) fn resign(&mut self, node: NodeId) {
+        let now_us: u64 = self.now().mono_us;
+        let is_heard = |log: &RaftLog| {
+            log.voters
+                .iter()
+                .any(|&voter| voter != node && self.runs(voter) && self.network.reaches(node, voter))
+        };
+        let led = self.logs.iter().find(|(_, log)| log.leader == Some(node) && is_heard(log));
+        if let Some(log) = led.map(|(&incarnation, _)| incarnation).and_then(|it| self.logs.get_mut(&it)) {
+            log.depose(now_us);
+        }
+    }
+
     pub(crate) fn set_voters(&mut self, node: NodeId, voters: Vec<VoterId>) {
         let Some(own) = self.voter_state(node) else { return };
         let (me, Some(incarnation)) = (own.voter, own.group()) else { return };

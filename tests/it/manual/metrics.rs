@@ -48,7 +48,7 @@ fn exposition() -> String {
     // An idle single node has no samples of some metrics, so add what those metrics describe to its status.
     let mut status = node.status().expect("a status");
     let mut peer = status.members[0].clone();
-    (peer.node, peer.rtt_us) = ("peer".to_owned(), Some(1));
+    (peer.node, peer.rtt_us, peer.link) = ("peer".to_owned(), Some(1), Some(Default::default()));
     status.members.push(peer);
     status.long_commands.push(Default::default());
     status.hot_partitions.push(Default::default());

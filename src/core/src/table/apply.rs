@@ -149,6 +149,7 @@ impl Table {
             TableChange::SetReserve(basis) => {
                 self.level >= Level::CEILINGS && std::mem::replace(&mut self.reserve, *basis) != *basis
             }
+            TableChange::Quarantine(member) => self.set_quarantine(*member),
             TableChange::NoteVoters(voters) => self.note_voters(voters),
             TableChange::Resume { partition, epoch, isr, last, absent } => {
                 self.resume(*partition, *epoch, isr, *last, absent)
@@ -269,6 +270,7 @@ impl Table {
     pub(super) fn retire(&mut self, node: NodeId) {
         self.members.remove(&node);
         self.stores.of.remove(&node);
+        self.quarantine.forget(node);
         if self.retired.len() >= RETIRED_COUNT_MAX {
             self.retired.remove(0);
         }

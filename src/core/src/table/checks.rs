@@ -47,6 +47,10 @@ impl Table {
         check(self.catalog.version() <= self.version, || "the catalog is newer than its table".into())?;
         let are_members = self.stores.of.keys().all(|node| self.members.contains_key(node));
         check(are_members, || "a data directory without a member".into())?;
+        let mut quarantined = self.quarantine.counts.keys().chain(&self.quarantine.member);
+        check(quarantined.all(|node| self.members.contains_key(node)), || {
+            "a quarantine without a member".into()
+        })?;
         for (node, member) in &self.members {
             check(*node == member.node, || format!("{node} is listed under another id"))?;
             check(!self.is_retired(*node), || format!("{node} is a removed member"))?;

@@ -25,6 +25,8 @@ const LEVEL_4_COUNT: usize = 3;
 const LEVEL_5_COUNT: usize = 1;
 /// The number of trailing fields added in level 6.
 const LEVEL_6_COUNT: usize = 3;
+/// The number of trailing fields added in level 7.
+const LEVEL_7_COUNT: usize = 1;
 
 impl Serialize for Table {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -48,6 +50,7 @@ impl Serialize for Table {
             histories,
             reserve,
             key_groups,
+            quarantine,
         } = self;
         let is_later = *level > Level::FIRST || incarnation.0 == 0;
         let head_count = if is_later { HEAD_COUNT } else { 0 };
@@ -55,8 +58,9 @@ impl Serialize for Table {
         let fourth_count = if *level >= Level::DURABLE { LEVEL_4_COUNT } else { 0 };
         let fifth_count = if *level >= Level::RETAINED_COPIES { LEVEL_5_COUNT } else { 0 };
         let sixth_count = if *level >= Level::HISTORIES { LEVEL_6_COUNT } else { 0 };
+        let seventh_count = if *level >= Level::QUARANTINES { LEVEL_7_COUNT } else { 0 };
         let mut fields = serializer.serialize_tuple(
-            head_count + FIELD_COUNT + third_count + fourth_count + fifth_count + sixth_count,
+            head_count + FIELD_COUNT + third_count + fourth_count + fifth_count + sixth_count + seventh_count,
         )?;
         if is_later {
             fields.serialize_element(&Incarnation(0))?;
@@ -92,6 +96,9 @@ impl Serialize for Table {
             fields.serialize_element(reserve)?;
             fields.serialize_element(key_groups)?;
         }
+        if *level >= Level::QUARANTINES {
+            fields.serialize_element(quarantine)?;
+        }
         fields.end()
     }
 }
@@ -99,7 +106,13 @@ impl Serialize for Table {
 impl<'de> Deserialize<'de> for Table {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Table, D::Error> {
         deserializer.deserialize_tuple(
-            HEAD_COUNT + FIELD_COUNT + LEVEL_3_COUNT + LEVEL_4_COUNT + LEVEL_5_COUNT + LEVEL_6_COUNT,
+            HEAD_COUNT
+                + FIELD_COUNT
+                + LEVEL_3_COUNT
+                + LEVEL_4_COUNT
+                + LEVEL_5_COUNT
+                + LEVEL_6_COUNT
+                + LEVEL_7_COUNT,
             TableVisitor,
         )
     }
@@ -159,6 +172,7 @@ impl<'de> Visitor<'de> for TableVisitor {
         } else {
             Default::default()
         };
+        let quarantine = if level >= Level::QUARANTINES { take(&mut fields)? } else { Default::default() };
         Ok(Table {
             incarnation,
             version,
@@ -179,6 +193,7 @@ impl<'de> Visitor<'de> for TableVisitor {
             histories,
             reserve,
             key_groups,
+            quarantine,
         })
     }
 }

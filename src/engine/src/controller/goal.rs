@@ -15,7 +15,7 @@ use super::setbacks::Setback::{self, Lagged, Paused, Refused};
 use super::setbacks::{Key, Setbacks};
 use super::usage::{Bookkeeping, Sizes, Usage};
 use ringdove_core::ids::{Level, NodeId, PartitionId};
-use ringdove_core::table::{Assignment, Member, ReserveBasis, Table};
+use ringdove_core::table::{Assignment, ReserveBasis, Table};
 use ringdove_core::time::Now;
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -161,7 +161,7 @@ impl Goal {
         let mut forecast =
             Forecast::new(table, &observed.memories, &usage, &self.owners_with(table, observed, &usage));
         for member in &mut forecast.members {
-            if table.members[&member.node].is_owner() {
+            if table.is_owner(member.node) {
                 member.bytes_after += usage.unaccounted(member.node, member.bytes);
             }
         }
@@ -221,7 +221,7 @@ impl Goal {
             let successor = |node: NodeId| observed.returned.get(&node).copied();
             let may_learn = |node: &NodeId| {
                 !held.isr.contains(node)
-                    && table.members.get(node).is_some_and(Member::is_owner)
+                    && table.is_owner(*node)
                     && [Refused, Paused].iter().all(|&it| !self.setbacks.has(it, id, *node))
                     && (!self.setbacks.has(Lagged, id, *node) || self.awaits_lagged(table, held))
             };

@@ -13,6 +13,7 @@ use super::message::{CapacityQuestion, Forecast, Order, Report, Sealed};
 use super::observed::Observed;
 use super::pace::Pace;
 use super::probation::Probations;
+use super::quarantine::{Quarantines, stays_down};
 use super::reconcile::{assign, attach, complete_replicas, prune, retire, trim};
 use super::recovery::OfflineRecovery;
 use super::requests::{Requests, Urgency};
@@ -63,6 +64,7 @@ pub(super) struct LeaderState {
     /// The stopping members that are waiting for [`Order::Stop`].
     unconfirmed: BTreeSet<NodeId>,
     probations: Probations,
+    quarantines: Quarantines,
     copying: Pace,
     /// Partitions with surplus in-sync replicas, and since when. A surplus replica is only removed once all remaining
     /// owners have answered a message sent after that time. A node that has just died still counts as live, so an
@@ -102,6 +104,7 @@ impl LeaderState {
             stopping,
             unconfirmed: BTreeSet::new(),
             probations: Probations::default(),
+            quarantines: Quarantines::default(),
             copying: Pace::default(),
             surplus_us: BTreeMap::new(),
             shrunk_us: None,
@@ -354,7 +357,7 @@ impl LeaderState {
     /// Returns all changes that the partition table needs now, as one entry.
     ///
     /// The order matters, because each step sees the changes of the earlier ones:
-    /// 1. Mark members as down or up and add new ones, since all other steps choose among live members.
+    /// 1. Mark members as down or up, add new ones, and decide on a quarantine, since all other steps choose among live members.
     /// 2. Conclude failovers, recoveries and accepted losses. Partitions without a primary are the most urgent.
     /// 3. Remove dead replicas from the in-sync sets, so that writes no longer wait for them.
     /// 4. Apply the primaries' reports: complete learners, handovers and lagging replicas. The goal is updated before step 2 and
@@ -373,6 +376,7 @@ impl LeaderState {
             may_run(node) && !observed.may_replace_one_of_two(now, &draft.table, member)
         });
         self.requests.change_members(&observed.stores, &mut draft);
+        self.quarantines.decide(now, config, &self.goal, observed, &mut draft);
         self.goal.update(now, &draft.table, observed);
         self.status.take();
         self.seals.conclude(now, config, &self.goal, &mut draft);
@@ -460,7 +464,9 @@ impl LeaderState {
                 if node != me && dead {
                     draft.push(TableChange::SetStatus(node, MemberStatus::Down));
                 }
-            } else if node == me || observed.is_back(config.mutation, node, since_us) {
+            } else if node == me
+                || (observed.is_back(config.mutation, node, since_us) && !stays_down(&self.table, node))
+            {
                 self.mark_up_again(node, draft);
             }
         }

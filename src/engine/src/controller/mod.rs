@@ -43,6 +43,7 @@ mod observed;
 mod pace;
 pub mod placement;
 mod probation;
+mod quarantine;
 mod reconcile;
 mod recovery;
 mod removal;
@@ -62,6 +63,7 @@ pub use message::{
     CapacityQuestion, Forecast, Held, MemberForecast, Order, Report, Sealed, SealedPartition, Taken,
 };
 pub use observed::Silence;
+pub use quarantine::LinkVerdict;
 pub use removal::check_removal;
 pub(crate) use reserve::{MemoryBounds, Reserve, Share};
 pub use voters::{pending_voters, voters};
@@ -273,6 +275,14 @@ impl Controller {
             self.wake_now();
         }
         self.observe(now, node);
+    }
+
+    /// Records what the members' links demand. The caller repeats the call, because a demand may have to wait.
+    pub fn set_link_verdict(&mut self, now: Now, verdict: LinkVerdict) {
+        self.observed.links = verdict;
+        if verdict != LinkVerdict::default() {
+            self.input(now, |leading| leading.wake(now, 0));
+        }
     }
 
     /// Records that `node` has answered the heartbeat of `sent_us`, which shows that a member that is down is back.

@@ -3,6 +3,7 @@
 
 use super::bases::Bases;
 use super::memory::Memories;
+use super::quarantine::LinkVerdict;
 use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::ids::{Level, NodeId, VoterId};
 use ringdove_core::mutants::{Mutant, Mutation};
@@ -41,6 +42,7 @@ pub(super) struct Observed {
     pub(super) gossip: SmallMap<NodeId, bool>,
     /// The members that do not answer.
     pub(super) silences: SmallMap<NodeId, Silence>,
+    pub(super) links: LinkVerdict,
     /// The time at which each live link came up.
     links_us: SmallMap<NodeId, u64>,
     /// For each member, the send time of the latest message that the member has answered.

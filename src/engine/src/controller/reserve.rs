@@ -57,11 +57,11 @@ pub(crate) struct Reserve {
     pub is_spent: bool,
 }
 
-/// The members that are down or leaving, and that no other process has replaced.
+/// The members that are down, leaving or in quarantine, and that no other process has replaced.
 fn away(table: &Table) -> impl Iterator<Item = &Member> {
     table.members.values().filter(|it| {
         it.weight > 0
-            && it.status != MemberStatus::Up
+            && !table.is_owner(it.node)
             && !table.has_successor(it.node)
             && table.owners().all(|owner| owner.quic != it.quic)
     })
@@ -212,7 +212,7 @@ fn next_share(
         return None;
     }
     let Forecast { mut members, .. } = forecast();
-    members.retain(|it| table.members.get(&it.node).is_some_and(Member::is_owner));
+    members.retain(|it| table.is_owner(it.node));
     let bounds_of = |member: &MemberForecast| MemoryBounds::new(member.bytes_max, eviction, Share::WHOLE);
     let fullest = |bytes: &dyn Fn(&MemberForecast, MemoryBounds) -> u64| -> u64 {
         let permille = |member: &MemberForecast| {

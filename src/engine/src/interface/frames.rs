@@ -235,6 +235,7 @@ fn is_routine(message: &Message<'_>) -> bool {
             | Message::Grants(_)
             | Message::Digest { .. }
             | Message::Shortage(_)
+            | Message::Links(_)
             | Message::Ceiling(_)
             | Message::Offers { .. }
             | Message::Store(DirectoryMessage::Reached(_))

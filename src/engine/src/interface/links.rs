@@ -5,7 +5,8 @@ use crate::lane::LaneInput;
 use crate::membership::GossipId;
 use crate::message::Message;
 use crate::node::bootstrap::BootstrapStep;
-use crate::node::{LinkSample, Seeds, send_build};
+use crate::node::{Seeds, send_build};
+use crate::peers::LinkSample;
 use crate::waiting::Gone;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::key_groups::KeyGroups;
@@ -68,8 +69,10 @@ impl Engine {
         });
     }
 
-    /// Handles what the driver has seen when it has pinged one of the [silent peers](super::EngineView::silent_peers).
-    pub fn pinged(&mut self, peer: NodeId, sample: LinkSample) {
+    /// Handles a sample of a link. After a tick, the driver samples the links to the [silent peers](super::EngineView::silent_peers),
+    /// and a few times a second the other links on which it has sent something.
+    pub fn sampled(&mut self, peer: NodeId, sample: LinkSample) {
+        self.node.cx.peers.count_packets(peer, self.node.cx.view.now.mono_us, sample);
         self.node.detector.take_sample(&mut self.node.cx, peer, sample);
     }
 

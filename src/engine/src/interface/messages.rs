@@ -170,6 +170,7 @@ impl Engine {
             Message::DiskFull(is_full) => self.journal().handle_disk_full(from, is_full),
             Message::Ceiling(bytes) => cx.peers.note_ceiling(from, bytes),
             Message::Shortage(shortage) => self.node.shortages.note(cx, from, shortage),
+            Message::Links(links) => self.node.link_health.note(cx, from, links),
             Message::Misfit(misfit) => {
                 self.node.cross_slot_scripts.keep(&misfit, from, cx.view.now.mono_us);
             }

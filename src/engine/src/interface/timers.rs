@@ -7,7 +7,7 @@
 use super::Engine;
 use crate::context::Deadline;
 use crate::lane::{Lane, Lanes, Survey};
-use crate::node::{Node, detect_failures};
+use crate::node::{Node, detect_failures, update_link_health};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::time::Now;
 
@@ -172,6 +172,7 @@ impl Engine {
         node.cx.view.update_majority(&node.cx.peers);
         node.quorum.log_majority_change(&node.cx);
         node.tick_quorum(now);
+        update_link_health(node);
         node.update_paces();
         node.tick_recovery(now);
         node.tick_joining();

@@ -50,6 +50,9 @@ impl Message<'_> {
             }
             Message::RepliesReceived { requests, .. } => requests.len() <= RECEIVED_BYTES_MAX,
             Message::Departed(ids) => ids.len() <= super::DEPARTED_IDS_MAX,
+            Message::Links(links) => {
+                links.len() <= MEMBER_COUNT_MAX && links.iter().all(|link| link.loss_percent <= 100)
+            }
             Message::Misfit(misfit) => misfit.is_valid(),
             Message::FailureTimeout(us) => FailureTimeout::from_us(*us).is_some(),
             Message::ClaimSeeds(seeds) => seeds.len() <= CLAIMED_SEEDS_MAX,

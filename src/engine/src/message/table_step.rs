@@ -59,6 +59,7 @@ impl TableStep {
             histories,
             reserve,
             key_groups,
+            quarantine,
         } = now;
         let same = before.incarnation == *incarnation
             && before.settings == *settings
@@ -71,6 +72,7 @@ impl TableStep {
             && before.histories == *histories
             && before.reserve == *reserve
             && before.key_groups == *key_groups
+            && before.quarantine == *quarantine
             && before.stores == *stores
             && before.catalog.version() == catalog.version()
             && before.retired == *retired

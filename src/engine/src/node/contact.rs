@@ -62,7 +62,7 @@ pub(crate) struct Contact {
     is_crowd: bool,
     /// Whether this node has ever had many links. An overloaded node may have lost them.
     was_crowd: bool,
-    /// Until when this node asks each primary for which it has refused to relay.
+    /// Until when this node asks each peer for which it has refused to relay, or whose link it has to measure.
     wanted_us: SmallMap<NodeId, u64>,
     /// Until when the commands that this node has refused count as waiting.
     refused_until_us: u64,
@@ -95,9 +95,9 @@ impl Contact {
         self.was_crowd && self.strain.factor() > STRAINED_FACTOR
     }
 
-    /// Records that this node has refused to relay an operation, because `primary` has not answered lately.
-    pub(super) fn note_wanted(&mut self, primary: NodeId, now_us: u64) {
-        self.wanted_us.insert(primary, now_us + WANTED_US);
+    /// Gives `node` regular heartbeats for a few seconds, even if its link would rest.
+    pub(super) fn note_wanted(&mut self, node: NodeId, now_us: u64) {
+        self.wanted_us.insert(node, now_us + WANTED_US);
     }
 
     /// Records that this node has refused a command instead of letting it wait.

@@ -29,4 +29,9 @@ impl Context {
     pub fn tell_members(&mut self, message: &Message<'_>) {
         self.view.table.live_members().for_each(|member| self.peers.send_control(member.node, message));
     }
+
+    /// The time after which a member repeats a report to all members. A larger cluster thus causes it no more messages.
+    pub fn repeat_us(&self) -> u64 {
+        (self.view.table.members.len() as u64 * 100_000).max(1_000_000)
+    }
 }

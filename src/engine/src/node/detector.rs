@@ -16,7 +16,7 @@ use super::{Context, Node};
 use crate::context::Deadline;
 use crate::controller::Silence;
 use crate::message::{Message, Statement};
-use crate::peers::Peer;
+use crate::peers::{LinkSample, Peer};
 use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::Mutant;
@@ -26,15 +26,6 @@ use ringdove_core::table::Table;
 
 /// The number of witnesses, which is the number of indirect probes in gossip.
 const WITNESSES: usize = 3;
-
-/// What a driver knows of a link when it sends a ping.
-#[derive(Clone, Copy, Debug)]
-pub struct LinkSample {
-    /// A number that changes whenever the peer acknowledges packets.
-    pub acknowledgements: u64,
-    /// The link's round trip.
-    pub round_trip_us: u64,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -166,6 +157,11 @@ impl Detector {
         self.watches.iter().filter(|(_, watch)| watch.stage != Stage::Acquitted).map(|(&node, _)| node)
     }
 
+    /// Whether `node` has not answered this node for the whole timeout, and is not known to answer another node.
+    pub(super) fn misses(&self, node: NodeId) -> bool {
+        self.watches.get(&node).is_some_and(|watch| watch.stage == Stage::Missed)
+    }
+
     /// A statement that the voters await must not be late.
     pub(crate) fn deadline(&self) -> Deadline {
         let deadline = |watch: &Watch| match watch.stage {
@@ -176,7 +172,7 @@ impl Detector {
         self.watches.values().map(deadline).fold(Deadline::NextHeartbeat, Deadline::min)
     }
 
-    /// Handles what the driver has seen when it has pinged `node`.
+    /// Handles a sample of the link to `node`, which shows whether a ping was answered.
     pub(crate) fn take_sample(&mut self, cx: &mut Context, node: NodeId, sample: LinkSample) {
         let (now_us, mutation) = (cx.view.now.mono_us, cx.view.config.mutation);
         let (Some(watch), Some(answers)) = (self.watches.get_mut(&node), cx.peers.answers_mut(node)) else {

@@ -46,6 +46,8 @@ pub enum Output {
     Forget(NodeId),
     /// The nodes that should vote in the Raft log (only while leading).
     Voters(Vec<VoterId>),
+    /// Transfer the Raft leadership to another voter, and do not campaign for a while.
+    Resign,
     /// Start a Raft log with this node as the only voter, from this partition table; drop any earlier log.
     Form(Box<Table>),
     /// Take part in Raft under this voter id, and only in the Raft group of this incarnation of the cluster (0 means no

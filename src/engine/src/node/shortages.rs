@@ -7,9 +7,6 @@ use ringdove_core::small_map::SmallMap;
 
 /// A refusal counts for this long. A primary offers a refused replica again every second.
 const REFUSAL_US: u64 = 3_000_000;
-/// A member repeats its report after this time for each member, so that a large cluster causes it no more messages.
-const REPEAT_US_PER_MEMBER: u64 = 100_000;
-const REPEAT_US_MIN: u64 = 1_000_000;
 /// A node has room for ordinary writes if this fraction of its limit is free.
 const ROOM_PART: u64 = 16;
 /// The memory of an idle node may vary by this much.
@@ -33,10 +30,6 @@ pub(crate) struct Shortages {
     room_bytes: u64,
 }
 
-fn repeat_us(cx: &Context) -> u64 {
-    (cx.view.table.members.len() as u64 * REPEAT_US_PER_MEMBER).max(REPEAT_US_MIN)
-}
-
 impl Shortages {
     /// What `node` refuses.
     pub(crate) fn of(&self, node: NodeId) -> Shortage {
@@ -56,7 +49,7 @@ impl Shortages {
 
     /// Records a member's report.
     pub(crate) fn note(&mut self, cx: &Context, from: NodeId, shortage: Shortage) {
-        self.reports.insert(from, (shortage, cx.view.now.mono_us + 3 * repeat_us(cx)));
+        self.reports.insert(from, (shortage, cx.view.now.mono_us + 3 * cx.repeat_us()));
     }
 
     /// Judges this node, which has refused `refused_writes` since its start, and tells the members when that is due.
@@ -93,7 +86,7 @@ impl Shortages {
         };
         let is_due: bool = own != self.of(me) || (own != Shortage::default() && now_us >= self.repeats_at_us);
         if is_due && cx.view.table.is_live(me) {
-            self.repeats_at_us = now_us + repeat_us(cx);
+            self.repeats_at_us = now_us + cx.repeat_us();
             self.note(cx, me, own);
             cx.tell_members(&Message::Shortage(own));
         }

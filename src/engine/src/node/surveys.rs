@@ -311,6 +311,8 @@ fn awaits(cx: &Context, node: NodeId, purpose: &Purpose) -> bool {
 pub(super) fn is_silent(cx: &Context, node: NodeId) -> bool {
     cx.peers.is_silent(node, cx.view.now.mono_us, cx.view.config.peers.timeout.scale(SILENCE_US))
         || !cx.peers.is_present(node)
+        || (cx.view.table.quarantine.member == Some(node)
+            && cx.peers.get(node).is_some_and(|peer| peer.losses.is_doubted(cx.view.now.mono_us)))
 }
 
 fn end_survey(cx: &mut Context, clients: &mut Clients, survey: Survey) {

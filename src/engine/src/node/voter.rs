@@ -36,6 +36,8 @@ pub(crate) struct Voting {
     voters: Voters,
     /// The voter set that this leader last requested, and when.
     ordered: (Vec<VoterId>, u64),
+    /// The earliest time of this node's next attempt to resign.
+    resigns_at_us: u64,
     /// The first table version in which this leader saw that the cluster has reached three members (`ever_three`).
     three_since: Option<TableVersion>,
     /// Since when each voter has not answered this leader.
@@ -99,6 +101,15 @@ impl Voting {
         if voters != *ordered || now_us >= ordered_us + ORDER_AGAIN_US {
             self.ordered = (voters.clone(), now_us);
             queues.emit(Output::Voters(voters));
+        }
+    }
+
+    /// Asks Raft to transfer the leadership, unless that was requested recently.
+    fn resign(&mut self, queues: &mut WorkQueues, now_us: u64) {
+        if now_us >= self.resigns_at_us {
+            tracing::info!("this node's links are faulty, so it hands the Raft leadership to another voter");
+            self.resigns_at_us = now_us + ORDER_AGAIN_US;
+            queues.emit(Output::Resign);
         }
     }
 
@@ -259,6 +270,12 @@ impl Node {
         {
             return;
         }
+        // The other voters would elect nobody for as long as some of this leader's heartbeats arrive.
+        let is_deaf: bool = !self.voting.raft_voters().have_majority(|voter| !self.detector.misses(voter));
+        let is_lossy: bool = [self.link_health.outlier(now_us), table.quarantined()].contains(&Some(me));
+        if (is_deaf || is_lossy) && self.voting.raft_voters().all().len() > 1 {
+            return self.voting.resign(&mut self.cx.queues, now_us);
+        }
         // Put the leader first, so that it is not the voter that gets dropped. The voters that a change in progress
         // adds precede those that it removes, or the next order would undo that change.
         let mut current = self.voting.raft_voters().reversed().all();
@@ -277,7 +294,9 @@ impl Node {
         let stays = !self.shutdown.is_requested() || current.len() > 2;
         let alive = |node: NodeId| {
             let peers = &self.cx.peers;
-            let answers = peers.linked(node) && peers.answered_us(node) >= lately_us;
+            let answers = peers.linked(node)
+                && peers.answered_us(node) >= lately_us
+                && table.quarantined() != Some(node);
             // A member with a data directory may only become a voter once the table records that directory's voter id.
             let announced = self.directories.of(node).and_then(|other| other.store);
             let is_recorded = table.level < Level::DURABLE

@@ -47,6 +47,8 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
                 uptime_s: 4_000 + tick,
                 failure_timeout_ms: Some(1_500),
                 rtt_us: (n != 0 && !down(n)).then_some(180 + 40 * n as u64),
+                link: (n != 0).then_some(if down(n) { LinkState::Broken } else { LinkState::Up }),
+                loss_percent: 0,
                 replication_lag_records: if n == 1 { 24 } else { 0 },
                 node,
             }
@@ -71,6 +73,8 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
     let wanted = nodes.min(2);
     let short = table.partitions.iter().filter(|held| held.backups.len() + 1 < wanted).count();
     ClusterStatus {
+        faulty_links: Vec::new(),
+        quarantine: None,
         health: Health::default(),
         findings: None,
         refusals: Vec::new(),

@@ -5,6 +5,7 @@
 //! members. No finding names a key, because the admin server asks for no password.
 
 mod cluster;
+mod links;
 mod node;
 #[cfg(test)]
 mod tests;
@@ -62,6 +63,10 @@ macro_rules! kinds {
 kinds! {
     PeersRefuse Warning,
     PeersStarting Notice,
+    CertificateExpired Critical,
+    LinkBroken Warning,
+    LinkLossy Warning,
+    MemberQuarantined Warning,
     OperatorNeeded Critical,
     NoMajority Critical,
     TwoClusters Critical,
@@ -132,11 +137,18 @@ pub fn of_node(status: &ClusterStatus) -> Vec<FindingView> {
 pub fn all(status: &ClusterStatus, others: Vec<FindingView>) -> Vec<FindingView> {
     let mut findings = Findings { node: None, list: of_node(status) };
     findings.list.extend(others);
+    links::find(status, &mut findings);
     cluster::find(status, &mut findings);
     let rank =
         |finding: &FindingView| KINDS.iter().position(|kind| kind.0 == finding.kind).unwrap_or(KINDS.len());
     sort::by(&mut findings.list, |a, b| (rank(a), &a.summary).cmp(&(rank(b), &b.summary)));
     findings.list
+}
+
+/// The findings that forbid the stop of any node. A restarted node could not link with a member whose certificate has expired.
+pub fn stop_obstacles(findings: &[FindingView]) -> impl Iterator<Item = String> {
+    let (kind, _) = KINDS[Kind::CertificateExpired as usize];
+    findings.iter().filter(move |it| it.kind == kind).map(|it| it.summary.clone())
 }
 
 /// A number with its noun and a verb, such as `1 partition has`.

@@ -1,6 +1,7 @@
 //! Metrics in the Prometheus text format, version 0.0.4
 //! (<https://prometheus.io/docs/instrumenting/exposition_formats/>).
 
+use super::LinkState;
 use super::status::{ClusterStatus, DataDirectoryView, MemberView, Standing};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -174,6 +175,15 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
     let mut rtt = metrics.gauge("ringdove_link_rtt_seconds", "Round-trip time of the link to a peer.");
     for (name, us) in by_name(|member| member.rtt_us) {
         rtt = rtt.sample(&[("peer", name)], us as f64 / 1e6);
+    }
+    let mut up = metrics.gauge("ringdove_link_up", "1 if this node has a link to a peer.");
+    for (name, is_up) in by_name(|member| member.link.map(|link| u64::from(link != LinkState::Broken))) {
+        up = up.sample(&[("peer", name)], is_up as f64);
+    }
+    let mut loss = metrics
+        .gauge("ringdove_link_loss_ratio", "Share of the packets that the link to a peer has lost lately.");
+    for (name, percent) in by_name(|member| Some(member.loss_percent.into())) {
+        loss = loss.sample(&[("peer", name)], percent as f64 / 100.0);
     }
     let mut lag =
         metrics.gauge("ringdove_replication_lag_records", "Records sent to a peer and not yet acknowledged.");

@@ -3,7 +3,7 @@
 //! Node ids are strings of 16 hexadecimal digits, because JavaScript numbers hold only 53 bits. These types define the
 //! HTTP API, so fields may be added but never renamed.
 
-use super::{FindingView, MemoryView};
+use super::{FaultyLinkView, FindingView, LinkState, MemoryView, QuarantineView};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -51,6 +51,12 @@ pub struct ClusterStatus {
     pub level_obstacle: Option<String>,
     /// All members, including those that are down until they are removed.
     pub members: Vec<MemberView>,
+    /// The links between the members that are lossy or broken.
+    #[serde(default)]
+    pub faulty_links: Vec<FaultyLinkView>,
+    /// The member that gets no partitions, because all its links have lost packets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quarantine: Option<QuarantineView>,
     /// The databases that have keys.
     #[serde(default)]
     pub databases: Vec<DatabaseView>,
@@ -462,6 +468,12 @@ pub struct MemberView {
     /// Round-trip time from the answering node to the member, in microseconds. `None` for the answering node itself, or
     /// if there is no link.
     pub rtt_us: Option<u64>,
+    /// The state of the answering node's link to the member. `None` for the answering node itself.
+    #[serde(default)]
+    pub link: Option<LinkState>,
+    /// The recent loss of packets on that link, in the worse direction.
+    #[serde(default)]
+    pub loss_percent: u8,
     /// Number of records that the answering node has sent to the member and that are not acknowledged yet.
     pub replication_lag_records: u64,
     /// The member accepts new writes up to this many bytes. The rest of `bytes_max` is reserved for rebuilding the
@@ -704,8 +716,11 @@ pub struct Readiness {
     pub reasons: Vec<String>,
     /// Why the set of Raft voters is incomplete; `None` if it is complete.
     pub voters: Option<String>,
-    /// Why the whole cluster sends its clients away, if it does.
+    /// Why clients should avoid this node although it may be restarted: the whole cluster sends its clients away, or this node is
+    /// in quarantine.
     pub out_of_service: Option<String>,
+    /// If this node is in quarantine, the reasons why the cluster cannot do without it.
+    pub own_stop_obstacles: Option<Vec<String>>,
 }
 
 /// Serializes a `u64` as 16 hexadecimal digits.

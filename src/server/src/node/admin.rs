@@ -4,6 +4,7 @@
 mod condition;
 mod history;
 mod limits;
+mod links;
 mod load;
 mod metrics;
 mod readiness;
@@ -89,7 +90,7 @@ pub async fn answer(
     let mut watching = std::pin::pin!(standby.run(core, front));
     let status_now = |rates: &Rates, load: &Load, condition: &mut Condition| {
         let (own, usage) = (condition.status(&sources, load), process::usage());
-        let status = core.inspect(|engine, now| ClusterStatus {
+        let mut status = core.inspect(|engine, now| ClusterStatus {
             memory: Some(MemoryView::new(&front.memory(engine, usage), load.slowed_percent)),
             long_commands: load::long_commands(engine, now),
             hot_partitions: load.hot_partitions(),
@@ -100,7 +101,9 @@ pub async fn answer(
                 .view(&ClusterRole::of(&engine.table().catalog), front.out_of_service(engine).is_some()),
             ..cluster(engine, started_with, rates, own)
         });
-        ClusterStatus { findings: Some(findings::all(&status, core.0.bulletins.findings())), ..status }
+        let found = findings::all(&status, core.0.bulletins.findings());
+        status.stop_obstacles.get_or_insert_default().extend(findings::stop_obstacles(&found));
+        ClusterStatus { findings: Some(found), ..status }
     };
     let mut timer = tokio::time::interval(RATE_PERIOD);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -266,9 +269,10 @@ fn cluster(
     let me = engine.me();
     let mut held: SmallMap<NodeId, (u32, u32, u32)> = SmallMap::new();
     let copies_wanted = table.replicas_wanted().max(1);
-    // A member that gossip can't reach, or that has no link to the local node, may be down. Don't count its replicas,
+    // A member that gossip can't reach, or that has just lost its link to the local node, may be down. Don't count its replicas,
     // even if the partition table still lists it as up.
-    let answers = |node: NodeId| node == me || (engine.is_alive(node) && engine.peers().linked(node));
+    let is_reachable = |node: NodeId| node == me || engine.peers().linked(node) || engine.is_relayed(node);
+    let answers = |node: NodeId| engine.is_alive(node) && is_reachable(node);
     let serves = |node: NodeId| table.is_live(node) && answers(node);
     let (mut dead, mut unavailable, mut under) = (Vec::new(), 0, 0);
     for (index, assignment) in table.partitions.iter().enumerate() {
@@ -290,7 +294,7 @@ fn cluster(
     }
     let quorum = engine.voters();
     let voters = quorum.all();
-    let is_reachable = |voter| voter == me || engine.peers().linked(voter);
+    let faulty_links = engine.faulty_links();
     let members = table
         .members
         .values()
@@ -328,9 +332,6 @@ fn cluster(
                 ops_per_s: rates.operations.get(&member.node).map_or(0.0, |&(_, rate)| rate),
                 clients: load.clients,
                 uptime_s: engine.uptime_s_of(member.node),
-                rtt_us: peer.filter(|peer| peer.linked).and_then(|peer| {
-                    [peer.rtt_us, peer.answers.round_trip_us].into_iter().find(|&us| us > 0)
-                }),
                 replication_lag_records: lag(engine, member.node),
                 bytes_writable: engine.bytes_writable_on(member.node),
                 refuses_writes: engine.shortage_of(member.node).refuses_writes,
@@ -339,6 +340,7 @@ fn cluster(
                     .then_some(engine.config().peers.timeout)
                     .or(peer.map(|peer| peer.timeout))
                     .map(|timeout| timeout.us() / 1_000),
+                ..links::own_link(engine, rates.at_us, &faulty_links, member.node)
             }
         })
         .collect();
@@ -362,6 +364,8 @@ fn cluster(
         level: if table.incarnation.0 == 0 { 0 } else { table.level.0 },
         level_obstacle: level_obstacle(engine),
         members,
+        faulty_links: faulty_links.iter().map(links::faulty_link).collect(),
+        quarantine: links::quarantine(engine),
         databases: databases(engine),
         key_groups: table.key_groups.as_slice().to_vec(),
         followed_by: standby::subscribers(engine),

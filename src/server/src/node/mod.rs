@@ -202,6 +202,8 @@ pub enum LogOrder {
     Propose(TableEntry),
     /// Set the voters.
     Voters(Vec<VoterId>),
+    /// Transfer the leadership to another voter.
+    Resign,
     /// Start a Raft group of one node with this partition table.
     Form(Box<Table>),
     /// Store the Raft log in the data directory from now on.
@@ -437,8 +439,9 @@ impl NodeCore {
                 self.sample_memory(engine.view().bytes_used());
                 engine.tick(now);
                 for peer in engine.view().silent_peers() {
-                    mesh.ping(peer).into_iter().for_each(|sample| engine.pinged(peer, sample));
+                    mesh.ping(peer).into_iter().for_each(|sample| engine.sampled(peer, sample));
                 }
+                mesh.sample_used_links().for_each(|(peer, sample)| engine.sampled(peer, sample));
                 mesh.set_strained(engine.view().is_strained());
                 engine.view().has_hung_lane()
             });
@@ -545,6 +548,7 @@ impl NodeCore {
             }
             Output::Propose(entry) => self.order(LogOrder::Propose(entry)),
             Output::Voters(voters) => self.order(LogOrder::Voters(voters)),
+            Output::Resign => self.order(LogOrder::Resign),
             Output::Form(table) => self.order(LogOrder::Form(table)),
             Output::JoinLog(voter, incarnation) => self.order(LogOrder::Join(voter, incarnation)),
             Output::TableChanged => {

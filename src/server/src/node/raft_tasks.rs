@@ -110,6 +110,10 @@ pub async fn run(core: NodeCore, log: RaftLog, mut orders: mpsc::UnboundedReceiv
                     tracing::debug!(%error, "Raft voters not changed");
                 }
             }
+            LogOrder::Resign => {
+                let log = log.clone();
+                spawn_local(async move { log.resign().await });
+            }
             LogOrder::Form(table) => match log.form(Vec::new(), *table).await {
                 Ok(proposed) => tracing::info!(version = %proposed.table_version, "cluster formed"),
                 Err(error) => tracing::error!(%error, "cannot start a Raft group, so no cluster is formed"),

@@ -10,6 +10,7 @@ use ringdove_client::quic::handshake::{self, CloseCode, DownReason};
 use ringdove_client::quic::hello::Hello;
 use ringdove_core::frame::{Class, FRAME_PREFIX_BYTES, FrameDecoder, RECEIVING_REPORT_US, encode_frames};
 use ringdove_core::ids::Level;
+use ringdove_engine::peers::LinkSample;
 use std::array;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -51,6 +52,8 @@ pub(super) struct Link {
     pub(super) is_up: Cell<bool>,
     /// UDP payload bytes (in, out) counted so far.
     counted: Cell<(u64, u64)>,
+    /// The sent and the lost packets at the last sample.
+    sampled: Cell<(u64, u64)>,
 }
 
 /// Frames that are waiting to be written to a stream.
@@ -84,6 +87,7 @@ impl Link {
             writer_finished: Notify::new(),
             is_up: Cell::new(true),
             counted: Cell::new((0, 0)),
+            sampled: Cell::new((0, 0)),
         }
     }
 
@@ -91,6 +95,18 @@ impl Link {
     pub(super) fn addr(&self) -> SocketAddr {
         let addr = self.connection.remote_address();
         SocketAddr::new(addr.ip().to_canonical(), addr.port())
+    }
+
+    /// The state of the link, with the packets since the last sample.
+    pub(super) fn sample(&self) -> LinkSample {
+        let quinn::ConnectionStats { path, frame_rx, .. } = self.connection.stats();
+        let (sent, lost) = self.sampled.replace((path.sent_packets, path.lost_packets));
+        LinkSample {
+            acknowledgements: frame_rx.acks,
+            round_trip_us: path.rtt.as_micros() as u64,
+            sent_packets: path.sent_packets.saturating_sub(sent),
+            lost_packets: path.lost_packets.saturating_sub(lost),
+        }
     }
 
     /// Queues a frame. Returns false if the queue is full or the frame is too long.

@@ -70,6 +70,7 @@ pub(super) async fn watch(shared: Rc<Shared>) {
             if is_late {
                 *deadline_us = (*deadline_us).max(now_us + period_us);
             }
+            shared.used.borrow_mut().insert(link.hello.node);
             let is_answered: bool = link.connection.stats().udp_rx.bytes > *received_bytes;
             link.is_awaited.set(!is_answered);
             silent.extend((!is_answered && now_us >= *deadline_us).then(|| link.clone()));

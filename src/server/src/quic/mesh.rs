@@ -24,7 +24,7 @@ use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::sort;
-use ringdove_engine::node::LinkSample;
+use ringdove_engine::peers::LinkSample;
 use ringdove_session::{CallUser, LoginError};
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -215,6 +215,8 @@ pub(super) struct Shared {
     /// See [`Mesh::set_strained`].
     pub(super) is_strained: Cell<bool>,
     pub(super) awaited: RefCell<Vec<Awaited>>,
+    /// The peers whose links were awaited at a check since the last samples.
+    pub(super) used: RefCell<std::collections::BTreeSet<NodeId>>,
     incarnation: Cell<Incarnation>,
     /// `None` once closed.
     handler: RefCell<Option<Rc<dyn Links>>>,
@@ -270,6 +272,7 @@ impl Mesh {
             member_accepts: Semaphore::new(DIALS_MAX),
             is_strained: Cell::default(),
             awaited: RefCell::default(),
+            used: RefCell::default(),
             incarnation: Cell::new(Incarnation(0)),
             handler: RefCell::new(Some(handler)),
             peers: RefCell::default(),
@@ -446,11 +449,12 @@ impl Mesh {
     /// Sends an empty datagram, which the peer's QUIC stack acknowledges. Returns the state of the link, if there is one.
     pub fn ping(&self, peer: NodeId) -> Option<LinkSample> {
         self.send_datagram(peer, Bytes::new());
-        let stats = self.0.current(peer)?.connection.stats();
-        Some(LinkSample {
-            acknowledgements: stats.frame_rx.acks,
-            round_trip_us: stats.path.rtt.as_micros() as u64,
-        })
+        Some(self.0.current(peer)?.sample())
+    }
+
+    /// Samples the links that have carried traffic lately. A link is sampled a few times a second at most, and an idle link never.
+    pub fn sample_used_links(&self) -> impl Iterator<Item = (NodeId, LinkSample)> {
+        self.0.used.take().into_iter().filter_map(|peer| Some((peer, self.0.current(peer)?.sample())))
     }
 
     /// The current maximum size of a datagram to `peer`, in bytes. It is about 1,150 on a new link, and grows with path

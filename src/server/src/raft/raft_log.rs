@@ -485,6 +485,8 @@ impl RaftLog {
         let metrics = instance.raft.metrics().borrow_watched().clone();
         let successor = voters::successor(&metrics, |voter| voter != instance.me);
         let Some(successor) = successor.filter(|_| metrics.state == ServerState::Leader) else { return };
+        // If the transfer is lost, this node must not win the election that follows.
+        instance.election_delay.back_off(1);
         let is_over =
             |metrics: &voters::Metrics| metrics.current_leader.is_some_and(|leader| leader != instance.me);
         let transfer = async {

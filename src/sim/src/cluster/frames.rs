@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringdove_core::frame::Class;
 use ringdove_core::ids::NodeId;
 use ringdove_engine::message::{self, Message};
-use ringdove_engine::node::LinkSample;
+use ringdove_engine::peers::LinkSample;
 
 /// How long a node that stops gracefully keeps its links open to send its last messages.
 const LINK_FLUSH_US: u64 = 500_000;
@@ -38,22 +38,44 @@ impl Cluster {
         }
     }
 
-    /// Pings the peers that do not answer a node. The acknowledgement of a ping takes no time, and waits for no disk.
-    pub(super) fn ping_silent_peers(&mut self, node: NodeId) {
-        for peer in self.engine(node).silent_peers() {
-            if !self.network.linked(node, peer) || !self.lives(node) {
-                continue;
-            }
-            self.use_link(node, peer);
-            let is_answered: bool = self.can_communicate(node, peer)
-                && !self.random.per_million(2 * self.network.config.loss_per_million);
-            let round_trip_us: u64 = 2 * self.network.delay_between_us(&mut self.random, node, peer);
-            self.nodes.entry(node).and_modify(|sim| {
-                let count: &mut u64 = sim.answered_pings.entry(peer).or_default();
-                sim.engine.pinged(peer, LinkSample { acknowledgements: *count, round_trip_us });
-                *count += u64::from(is_answered);
-            });
+    /// Pings the peers that do not answer a node, and samples its other links when that is due. The acknowledgement of a ping takes no
+    /// time, and waits for no disk.
+    pub(super) fn sample_links(&mut self, node: NodeId) {
+        const SAMPLE_US: u64 = 280_000;
+        if !self.lives(node) {
+            return;
         }
+        for peer in self.engine(node).silent_peers() {
+            if self.network.linked(node, peer) {
+                self.use_link(node, peer);
+                let is_answered: bool = self.can_communicate(node, peer)
+                    && !self.network.loses(&mut self.random, node, peer)
+                    && !self.random.per_million(self.network.loss_between(node, peer));
+                self.sample_link(node, peer, Some(is_answered));
+            }
+        }
+        let now_us: u64 = self.now_us;
+        if let Some(sim) = self.nodes.get_mut(&node).filter(|sim| now_us >= sim.sampled_us + SAMPLE_US) {
+            sim.sampled_us = now_us;
+            self.network.neighbours(node).into_iter().for_each(|peer| self.sample_link(node, peer, None));
+        }
+    }
+
+    /// Passes the state of a link to a node, if the link has been used. `is_answered` is the outcome of a ping that was just sent.
+    fn sample_link(&mut self, node: NodeId, peer: NodeId, is_answered: Option<bool>) {
+        let (sent_packets, lost_packets) = self.network.take_packets(node, peer);
+        if sent_packets == 0 && is_answered.is_none() {
+            return;
+        }
+        let round_trip_us: u64 = self.network.usual_round_trip_us(node, peer);
+        self.nodes.entry(node).and_modify(|sim| {
+            let count: &mut u64 = sim.answered_pings.entry(peer).or_default();
+            sim.engine.sampled(
+                peer,
+                LinkSample { acknowledgements: *count, round_trip_us, sent_packets, lost_packets },
+            );
+            *count += u64::from(is_answered == Some(true));
+        });
     }
 
     pub(super) fn send(&mut self, from: NodeId, to: NodeId, class: Class, frame: Bytes) {

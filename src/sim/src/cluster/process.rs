@@ -40,6 +40,8 @@ pub struct SimNode {
     pub(super) maintained: BTreeSet<NodeId>,
     /// The number of this node's pings that each peer has acknowledged.
     pub(super) answered_pings: SmallMap<NodeId, u64>,
+    /// When the links of the node were last sampled.
+    pub(super) sampled_us: u64,
     pub(super) seeds: Option<SimSeeds>,
     /// When the next `Event::Tick` is due. Tick events at other times are void.
     pub(super) tick_at_us: u64,
@@ -67,6 +69,7 @@ impl SimNode {
             reported_term: (Incarnation(0), 0),
             maintained: BTreeSet::new(),
             answered_pings: SmallMap::new(),
+            sampled_us: 0,
             seeds: None,
             tick_at_us: 0,
             has_script_turn: false,

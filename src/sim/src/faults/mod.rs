@@ -44,9 +44,11 @@ ringdove_core::counters! {
         bridges,
         /// Nodes with a long delay in both directions.
         slow_nodes,
+        /// Nodes that lost many of their packets in both directions.
+        lossy_nodes,
         /// Phases in which all nodes were slow.
-overloads,
-/// Wall clocks stepped.
+        overloads,
+        /// Wall clocks stepped.
         clock_steps,
         /// Outages of the Raft log.
         log_outages,
@@ -359,7 +361,7 @@ impl Faults {
     fn cut(&mut self, cluster: &mut Cluster, live: &[NodeId], left_us: u64) {
         let Some(node) = cluster.random.pick(live) else { return };
         let others: Vec<NodeId> = live.iter().copied().filter(|&other| other != node).collect();
-        let kind = cluster.random.below(8);
+        let kind = cluster.random.below(9);
         let network = &mut cluster.network;
         match kind {
             // Cut the link to one other node, in one direction or both.
@@ -387,6 +389,10 @@ impl Faults {
                 let us = cluster.random.between(20_000, 400_000);
                 cluster.network.slow_down(node, us);
             }
+            8 => {
+                let percent: u64 = cluster.random.between(25, 55);
+                cluster.network.make_lossy(node, percent);
+            }
             // A zone is cut off.
             _ if let zone = cluster.zone_around(node)
                 && (2..live.len().div_ceil(2)).contains(&zone.len()) =>
@@ -404,9 +410,11 @@ impl Faults {
             0 | 2 | 3 => self.counts.one_way_cuts += 1,
             5 => self.counts.bridges += 1,
             6 => self.counts.slow_nodes += 1,
+            8 => self.counts.lossy_nodes += 1,
             _ => self.counts.cuts += 1,
         }
-        let us = cluster.random.between(500_000, 15_000_000).min(left_us);
+        // Losses have to last for some seconds before they cause a quarantine.
+        let us = cluster.random.between(if kind == 8 { 8_000_000 } else { 500_000 }, 15_000_000).min(left_us);
         self.cuts_until_us = cluster.now().mono_us + us;
         self.calm_from_us = self.calm_from_us.max(self.cuts_until_us + NOTICED_US);
         tracing::info!(at_us = cluster.now().mono_us, %node, kind, us, "fault: cut");

@@ -60,6 +60,7 @@ mod pipelines;
 mod placement;
 mod pop;
 mod pubsub;
+mod quarantine;
 mod recovery;
 mod refusal;
 mod repeats;

@@ -41,7 +41,7 @@ pub(super) fn find(status: &ClusterStatus, findings: &mut Findings<'_>) {
     }
 }
 
-fn listed<T: ToString>(items: &[T]) -> String {
+pub(super) fn listed<T: ToString>(items: &[T]) -> String {
     let shown: Vec<String> = items.iter().take(LISTED_MAX).map(T::to_string).collect();
     match items.len() - shown.len() {
         0 => shown.join(", "),

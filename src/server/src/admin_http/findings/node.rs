@@ -47,12 +47,18 @@ pub(super) fn find(status: &ClusterStatus, findings: &mut Findings<'_>) {
     timeout(status, name, findings);
     status.data_folder.iter().for_each(|it| directory(it, name, own.map_or(0, |own| own.bytes), findings));
     if let Some(left_s) = status.certificate_left_s.filter(|&left_s| left_s < CERTIFICATE_LEFT_S) {
-        let when: String = match left_s {
-            ..=0 => "has expired".to_owned(),
-            _ => format!("expires within {}", counted(left_s as usize / 86_400 + 1, "day", "days")),
+        let (kind, when): (Kind, String) = match left_s {
+            ..=0 => (
+                Kind::CertificateExpired,
+                "has expired, so no link to that node can be opened again".to_owned(),
+            ),
+            _ => (
+                Kind::CertificateExpires,
+                format!("expires within {}", counted(left_s as usize / 86_400 + 1, "day", "days")),
+            ),
         };
         let action = "Replace its files. The node reads them within a minute.";
-        findings.add(Kind::CertificateExpires, format!("a certificate of {name} {when}"), action);
+        findings.add(kind, format!("a certificate of {name} {when}"), action);
     }
     if status.counters.get("invariant_alarms").is_some_and(|&count| count > 0) {
         let summary = format!("{name} has detected a bug in ringdove, and contained its effects");

@@ -1,7 +1,7 @@
 use super::*;
 use crate::admin_http::{
-    AsideView, CriticalZoneView, DataDirectoryView, LocksView, MemoryView, MigrationStatus, MisfitView,
-    RefusalView, ReplayView, SlowCommandsView, StandbyView, Standing, fake,
+    AsideView, CriticalZoneView, DataDirectoryView, FaultyLinkView, LinkState, LocksView, MemoryView,
+    MigrationStatus, MisfitView, RefusalView, ReplayView, SlowCommandsView, StandbyView, Standing, fake,
 };
 
 fn healthy() -> ClusterStatus {
@@ -41,6 +41,14 @@ fn each_fault_has_its_finding_and_no_other() {
     let faults: [(&str, Fault); KINDS.len()] = [
         ("PeersRefuse", refuse),
         ("PeersStarting", |it| it.refusals.push(RefusalView { is_starting: true, ..Default::default() })),
+        ("CertificateExpired", |it| it.certificate_left_s = Some(0)),
+        ("LinkBroken", |it| {
+            it.faulty_links.push(FaultyLinkView { state: LinkState::Broken, ..Default::default() })
+        }),
+        ("LinkLossy", |it| {
+            it.faulty_links.push(FaultyLinkView { state: LinkState::Lossy, ..Default::default() })
+        }),
+        ("MemberQuarantined", |it| it.quarantine = Some(Default::default())),
         ("OperatorNeeded", |it| it.remedy = Some("run this".into())),
         ("NoMajority", |it| it.has_majority = false),
         ("TwoClusters", |it| it.second_cluster = Some("another".into())),

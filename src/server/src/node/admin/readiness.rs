@@ -64,5 +64,14 @@ pub(super) fn readiness(
         *was_ready = table.incarnation;
     }
     let out_of_service = front.out_of_service(engine).map(|reason| format!("this node is {reason}"));
-    Readiness { ready: reasons.is_empty(), reasons, voters: pending_voters(table), out_of_service }
+    let quarantined = table.quarantined().filter(|&node| node == engine.me());
+    Readiness {
+        ready: reasons.is_empty(),
+        reasons,
+        voters: pending_voters(table),
+        out_of_service: out_of_service
+            .or(quarantined
+                .map(|_| "this node is in quarantine, because its links have lost packets".to_owned())),
+        own_stop_obstacles: quarantined.map(|node| engine.obstacles_to_stop(Some(node))),
+    }
 }
