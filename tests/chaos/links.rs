@@ -1,11 +1,13 @@
-//! Real processes on links with little bandwidth.
+//! Real processes on links that are slow, full or broken.
 
 use ringdove_core::resp::Reply;
+use ringdove_server::admin_http::ClusterStatus;
 use ringdove_testkit::hosts::Hosts;
 use ringdove_testkit::network::Need;
 use ringdove_testkit::permits::busy_permits;
 use ringdove_testkit::resp::Resp;
-use std::time::Duration;
+use ringdove_testkit::wait::wait;
+use std::time::{Duration, Instant};
 
 /// The value takes at least 6 s to replicate, which is longer than a silent replica may lag.
 #[test]
@@ -23,4 +25,45 @@ fn a_large_value_on_a_slow_link_removes_no_replica() {
     assert_eq!(reply.error(), None);
     assert_eq!(owners(&nodes).backups, before.backups);
     assert_eq!(nodes.counter("records_resent"), 0);
+}
+
+#[test]
+fn full_links_cause_no_quarantine() {
+    let _permits = busy_permits();
+    let mut nodes = Hosts::new(3, Need::Relays, &["--op-timeout", "60s"]);
+    (0..3).for_each(|host| nodes.start(host));
+    nodes.settle(Duration::from_secs(90)).unwrap();
+    nodes.network.relay(|rules| (rules.impaired, rules.bytes_per_s) = (Some(2), 500_000));
+    let (began, value) = (Instant::now(), "x".repeat(100_000));
+    std::thread::scope(|scope| {
+        for writer in 0..12 {
+            let (mut client, value) = (Resp::connect(nodes.resp(writer % 3)).unwrap(), &value);
+            scope.spawn(move || {
+                for key in (0..).take_while(|_| began.elapsed() < Duration::from_secs(10)) {
+                    client.words(&format!("SET {writer}:{key} {value}")).unwrap();
+                }
+            });
+        }
+    });
+    assert_eq!(nodes.status(0).unwrap().quarantine, None);
+}
+
+#[test]
+fn all_nodes_name_a_broken_link_and_none_is_safe_to_stop() {
+    let _permits = busy_permits();
+    let mut nodes = Hosts::new(3, Need::Relays, &[]);
+    (0..3).for_each(|host| nodes.start(host));
+    nodes.settle(Duration::from_secs(90)).unwrap();
+    let for_all = |what: &str, holds: &dyn Fn(&ClusterStatus) -> bool| {
+        let look =
+            |host: usize| nodes.status(host).and_then(|it| holds(&it).then_some(()).ok_or(format!("{it:?}")));
+        wait(what, Duration::from_secs(60), || (0..3).try_for_each(look)).unwrap();
+    };
+    for_all("six round trips", &|status| status.members.iter().filter(|it| it.rtt_us.is_some()).count() == 2);
+    nodes.network.cut(|from, to| from + to == 2).unwrap();
+    for_all("the broken link", &|status| {
+        status.findings.iter().flatten().any(|it| it.kind == "LinkBroken")
+            && status.stop_obstacles.iter().flatten().any(|it| it.contains("broken link"))
+            && status.unavailable_partitions == 0
+    });
 }

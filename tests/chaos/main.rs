@@ -110,6 +110,7 @@ tests! {
     mute: "mute",
     bridge: "bridge",
     loss: "loss",
+    lossy_node: "lossy",
     zone: "zone",
     slow: "slow",
     clock: "clock",

@@ -503,8 +503,19 @@ impl Cluster {
 
     fn elect(&mut self, incarnation: Incarnation) {
         let Some(log) = self.logs.get(&incarnation) else { return };
+        // A leader that receives nothing still prevents elections, for as long as its heartbeats arrive.
+        let is_heard = |leader: NodeId| {
+            let hears = |&&voter: &&NodeId| {
+                self.lives(voter) && self.network.linked(leader, voter) && self.network.reaches(leader, voter)
+            };
+            let is_deaf: bool =
+                log.voters.iter().all(|&voter| voter == leader || !self.network.reaches(voter, leader));
+            is_deaf && 2 * log.voters.iter().filter(hears).count() >= log.voters.len()
+        };
         let led = log.leader.is_some_and(|leader| {
-            log.deposed != Some(leader) && self.runs(leader) && self.has_majority(incarnation, leader)
+            log.deposed != Some(leader)
+                && self.runs(leader)
+                && (self.has_majority(incarnation, leader) || is_heard(leader))
         });
         let deposed = log.deposed;
         let due_us = log.election_us;

@@ -27,7 +27,8 @@ const REQUESTS: [(&str, &str); 10] = [
     (
         "/readyz?safe-to-stop=1",
         "200 if this node is ready, and the cluster would keep its data and its majority without any one more node. \
-         Wait for it before you [stop a node](operate.md#routine-work).",
+         That includes the remaining links, and no certificate may have expired. A node in [quarantine](faults.md#faulty-links) only \
+         considers its own stop. Wait for it before you [stop a node](operate.md#routine-work).",
     ),
     (
         "/readyz?cluster=1",

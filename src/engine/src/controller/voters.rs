@@ -25,7 +25,8 @@ pub fn voters(
     live: impl Fn(NodeId) -> bool,
     expected: impl Fn(NodeId) -> bool,
 ) -> Vec<NodeId> {
-    let with = |status| table.members.values().filter(move |member| member.status == status);
+    let status_of = statuses(table);
+    let with = |status| table.members.values().filter(move |member| status_of(member) == status);
     let up = with(MemberStatus::Up).count();
     // Members that left gracefully no longer count. Dead ones do, as long as the partition table lists them.
     let down = with(MemberStatus::Down).filter(|member| !table.has_successor(member.node));
@@ -34,12 +35,15 @@ pub fn voters(
     if table.ever_three {
         target = target.max(quorum_size(stayed).min(3));
     }
-    if current.iter().any(|&node| table.has_store(node) && !table.is_live(node)) {
+    if current
+        .iter()
+        .any(|&node| table.has_store(node) && (!table.is_live(node) || table.quarantined() == Some(node)))
+    {
         target = target.max(quorum_size(stayed).min(quorum_size(current.len())));
     }
 
     let able = |node: NodeId| {
-        live(node) && table.members.get(&node).is_some_and(|member| member.status == MemberStatus::Up)
+        live(node) && table.members.get(&node).is_some_and(|member| status_of(member) == MemberStatus::Up)
     };
     let mut chosen: Vec<NodeId> =
         current.iter().copied().filter(|&node| able(node) || expected(node)).collect();
@@ -101,7 +105,8 @@ pub fn pending_voters(table: &Table) -> Option<String> {
     if table.stores.of.is_empty() {
         return None;
     }
-    let is_up = |member: &Member| member.status == MemberStatus::Up;
+    let status_of = statuses(table);
+    let is_up = |member: &Member| status_of(member) == MemberStatus::Up;
     let voters = &table.stores.voters;
     let voting = voters.iter().filter(|&&voter| table.member_of(voter).is_some_and(is_up)).count();
     let up = table.members.values().filter(|member| is_up(member)).count();
@@ -109,6 +114,15 @@ pub fn pending_voters(table: &Table) -> Option<String> {
     let wanted = quorum_size(up).max(voters.len()).min(up);
     (voting < wanted)
         .then(|| format!("only {voting} of the {wanted} members that should vote are voters so far"))
+}
+
+/// The status of each member as a voter. A member in quarantine counts as down.
+fn statuses(table: &Table) -> impl Fn(&Member) -> MemberStatus + Copy {
+    let quarantined: Option<NodeId> = table.quarantined();
+    move |member| match member.status {
+        MemberStatus::Up if quarantined == Some(member.node) => MemberStatus::Down,
+        status => status,
+    }
 }
 
 fn quorum_size(members: usize) -> usize {

@@ -294,9 +294,7 @@ impl Node {
         let stays = !self.shutdown.is_requested() || current.len() > 2;
         let alive = |node: NodeId| {
             let peers = &self.cx.peers;
-            let answers = peers.linked(node)
-                && peers.answered_us(node) >= lately_us
-                && table.quarantined() != Some(node);
+            let answers = peers.linked(node) && peers.answered_us(node) >= lately_us;
             // A member with a data directory may only become a voter once the table records that directory's voter id.
             let announced = self.directories.of(node).and_then(|other| other.store);
             let is_recorded = table.level < Level::DURABLE

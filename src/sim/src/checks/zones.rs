@@ -19,7 +19,10 @@ fn count_by_zone(table: &Table, nodes: impl Iterator<Item = NodeId>) -> BTreeMap
 pub fn crowded_zone(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
     let log = cluster.latest_log()?;
     let (table, minority): (&Table, usize) = (&log.table, log.voters.len() / 2);
-    let up = table.members.values().filter(|member| member.status == MemberStatus::Up);
+    let up = table
+        .members
+        .values()
+        .filter(|it| it.status == MemberStatus::Up && table.quarantined() != Some(it.node));
     let members: BTreeMap<&str, usize> = count_by_zone(table, up.map(|member| member.node));
     let voters: BTreeMap<&str, usize> = count_by_zone(table, log.voters.iter().copied());
     let has_choice: bool =

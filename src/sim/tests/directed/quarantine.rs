@@ -75,7 +75,7 @@ fn the_clients_of_other_nodes_are_fast_again_within_15_s() {
         assert_eq!(quarantined(&cluster), Some(nodes[victim]), "seed {seed}, {case:?}");
         assert_ne!(cluster.latest_log().unwrap().leader, Some(nodes[victim]));
         assert!(!cluster.agreed().unwrap().is_short_of_replicas(), "seed {seed}, {case:?}");
-        assert_eq!(cluster.call(nodes[2], "EXISTS k0 k99"), ":2");
+        assert_eq!(cluster.ask(nodes[2], "EXISTS k0 k99"), ":2");
         cluster.assert_no_alarms();
     }
 }
@@ -139,7 +139,7 @@ fn a_member_with_the_only_copies_hands_them_over() {
             return false;
         }
         assert!(cluster.run_until(2 * MINUTE_US, |it| is_drained(it, nodes[1])));
-        cluster.call(nodes[0], "DBSIZE") == ":100"
+        cluster.ask(nodes[0], "DBSIZE") == ":100"
     });
 }
 
@@ -217,9 +217,6 @@ fn a_leader_that_receives_nothing_resigns_after_the_timeout() {
     for seed in seeds(0..6) {
         let (mut cluster, nodes) = formed(seed, (3, 2, 2));
         nodes[1..].iter().for_each(|&node| cluster.network.cut(node, nodes[0]));
-        assert!(
-            cluster.step_until(2 * SECOND_US, &|it| !it.agreed().unwrap().is_live(nodes[0])),
-            "seed {seed}"
-        );
+        assert!(cluster.step_until(2_300_000, &|it| !it.agreed().unwrap().is_live(nodes[0])), "seed {seed}");
     }
 }

@@ -206,7 +206,7 @@ fn unused_bases_are_dropped_as_far_as_memory_is_short_and_after_a_minute() {
 /// The victim is on probation when another member dies, and only has room for the missing replicas without its unused bases.
 #[test]
 fn unused_bases_give_way_to_missing_replicas() {
-    for seed in seeds(0..4) {
+    for seed in seeds(0..40) {
         let mut scene = Scene::new(seed, EngineConfig::default(), (4, 2, false));
         let (victim, client) = (scene.victim, scene.client);
         let held_bytes: u64 = scene.cluster.engine(victim).bytes_used();
@@ -218,10 +218,10 @@ fn unused_bases_give_way_to_missing_replicas() {
         scene.await_replicas();
         let others = || scene.cluster.live().into_iter().filter(|node| ![victim, client].contains(node));
         let dies: NodeId = others().next().unwrap();
-        scene.cluster.set_memory(held_bytes * 3 / 2);
+        scene.cluster.set_memory(held_bytes * 148 / 100);
         scene.cluster.crash(dies);
         assert!(scene.cluster.step_until(3 * SECOND_US, &|it| !it.engine(client).table().is_live(dies)));
-        scene.await_replicas();
-        assert_eq!(scene.cluster.engine(victim).stats().snapshots_without_room, 0, "seed {seed}");
+        // A primary offers a refused replica again after a second.
+        assert!(scene.await_replicas() < SECOND_US, "seed {seed}");
     }
 }

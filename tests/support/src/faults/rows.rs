@@ -79,6 +79,7 @@ pub static ROWS: &[Row] = &[
     Row { name: "mute", title: "one-way cut 10 s: mute", act: mute, goals: one_way_goals, ..PLAIN },
     Row { name: "bridge", title: "bridge cut 20 s", act: bridge, goals: one_way_goals, ..PLAIN },
     Row { name: "loss", title: "loss 5/10/20 %, delay, doubling", network: Need::Relays, act: loss, ..PLAIN },
+    Row { name: "lossy", title: "one node loses 30 or 50 %", network: Need::Relays, act: lossy, ..PLAIN },
     Row {
         name: "zone",
         title: "three zones, 10 ms apart with 1 % loss: one cut off",
@@ -448,13 +449,47 @@ fn one_way_goals(report: &mut Report) {
 }
 
 /// Throughput under loss is compared with that of the same network without loss.
+/// Waits, and returns the answers per second of all clients.
+fn rate_during(stage: &Stage, time: Duration) -> f64 {
+    let before = stage.recorder.answered();
+    stage.pause_for(time);
+    (stage.recorder.answered() - before) as f64 / time.as_secs_f64()
+}
+
+/// The lossy node is the Raft leader in every other run. The rates include the clients of that node, which stay slow.
+fn lossy(stage: &mut Stage) -> Done {
+    let (run, time) =
+        (stage.report.run as usize, stage.either(Duration::from_secs(2), Duration::from_secs(10)));
+    let (place, percent) = ((stage.hosts.leader()? + run % 2) % 5, [30, 50][run / 2 % 2]);
+    let whole = rate_during(stage, time);
+    stage.trouble_everywhere(&format!("node {} loses {percent} % of its packets", place + 1));
+    stage
+        .hosts
+        .network
+        .relay(|rules| (rules.impaired, rules.loss) = (Some(place), f64::from(percent) / 100.0));
+    let id = stage.hosts.id(place);
+    let ((), waited) = wait("the node is drained", Duration::from_secs(90), || {
+        let status = stage.hosts.status((place + 1) % 5)?;
+        let is_empty = status.member(&id).is_some_and(|it| it.primaries + it.backups + it.learners == 0);
+        let is_drained = is_empty && status.quarantine.as_ref().is_some_and(|it| it.node == id);
+        is_drained.then_some(()).ok_or_else(|| format!("{:?}", status.findings))
+    })?;
+    stage.report.at_most("drained after s", waited.as_secs_f64(), 15.0);
+    let share = rate_during(stage, time) / whole;
+    stage.report.at_least("throughput", share, 0.5);
+    wait("the node is only safe to stop", Duration::from_secs(90), || {
+        crate::http::succeeds(stage.hosts.admin(place), "/readyz?safe-to-stop=1")?;
+        let refusal = stage.hosts.is_ready(place).err().unwrap_or_default();
+        refusal.contains("quarantine").then_some(()).ok_or(refusal)
+    })?;
+    stage.hosts.network.relay(|rules| rules.loss = 0.0);
+    stage.calm("no loss");
+    stage.heal()
+}
+
 fn loss(stage: &mut Stage) -> Done {
     let time = stage.either(Duration::from_millis(1_500), Duration::from_secs(20));
-    let rate = |stage: &mut Stage| {
-        let before = stage.recorder.answered();
-        stage.pause_for(time);
-        (stage.recorder.answered() - before) as f64 / time.as_secs_f64()
-    };
+    let rate = |stage: &mut Stage| rate_during(stage, time);
     let whole = rate(stage);
     stage.trouble_everywhere("packets overtake each other, and come twice");
     stage.hosts.network.relay(|rules| {

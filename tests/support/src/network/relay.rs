@@ -34,6 +34,8 @@ pub struct Rules {
     pub delay_max: Duration,
     /// The bandwidth of each link in each direction; 0 is no limit.
     pub bytes_per_s: u32,
+    /// If set, only the links of this node have the loss and the limited bandwidth.
+    pub impaired: Option<usize>,
     /// When each link has sent the packets that wait for its bandwidth.
     busy_until: HashMap<(usize, usize), Instant>,
     /// The `(from, to)` pairs of nodes whose packets are all dropped.
@@ -47,7 +49,9 @@ impl Rules {
     fn copies(&mut self, pair: Option<(usize, usize)>, bytes: usize) -> Vec<Duration> {
         let Some(pair) = pair else { return vec![self.client_delay] };
         let mut rng = rand::rng();
-        if self.cuts.contains(&pair) || rng.random_bool(self.loss) {
+        let is_impaired: bool = self.impaired.is_none_or(|node| pair.0 == node || pair.1 == node);
+        let (loss, bytes_per_s) = if is_impaired { (self.loss, self.bytes_per_s) } else { (0.0, 0) };
+        if self.cuts.contains(&pair) || rng.random_bool(loss) {
             return Vec::new();
         }
         let now: Instant = Instant::now();
@@ -56,9 +60,8 @@ impl Rules {
         if queued > QUEUE_MAX {
             return Vec::new();
         }
-        *busy_until = now
-            + queued
-            + Duration::from_secs(bytes as u64).checked_div(self.bytes_per_s).unwrap_or_default();
+        *busy_until =
+            now + queued + Duration::from_secs(bytes as u64).checked_div(bytes_per_s).unwrap_or_default();
         let count = if rng.random_bool(self.doubled) { 2 } else { 1 };
         (0..count).map(|_| queued + self.delay + self.delay_max.mul_f64(rng.random())).collect()
     }

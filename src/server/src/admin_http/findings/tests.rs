@@ -103,6 +103,14 @@ fn each_fault_has_its_finding_and_no_other() {
 }
 
 #[test]
+fn only_an_expired_certificate_forbids_stops() {
+    for (left_s, count) in [(60, 0), (-60, 1)] {
+        let status = ClusterStatus { certificate_left_s: Some(left_s), ..healthy() };
+        assert_eq!(stop_obstacles(&all(&healthy(), of_node(&status))).count(), count);
+    }
+}
+
+#[test]
 fn a_full_cache_needs_no_attention() {
     let mut status = ClusterStatus { is_cache: true, ..healthy() };
     fill(&mut status);
