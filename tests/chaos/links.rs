@@ -67,3 +67,20 @@ fn all_nodes_name_a_broken_link_and_none_is_safe_to_stop() {
             && status.unavailable_partitions == 0
     });
 }
+
+/// Gossip would need more than twice as long.
+#[test]
+fn the_voters_notice_a_leader_that_receives_nothing() {
+    let _permits = busy_permits();
+    let mut nodes = Hosts::new(3, Need::Relays, &["--failure-timeout", "1s"]);
+    (0..3).for_each(|host| nodes.start(host));
+    nodes.settle(Duration::from_secs(90)).unwrap();
+    let has_voters =
+        || nodes.status(0).and_then(|it| (it.voters.len() == 3).then_some(()).ok_or(format!("{it:?}")));
+    wait("three voters", Duration::from_secs(60), has_voters).unwrap();
+    let deaf: usize = nodes.leader().unwrap();
+    nodes.network.cut(|_, to| to == deaf).unwrap();
+    let is_missed =
+        || nodes.log((deaf + 1) % 3).into_iter().find(|it| it.contains("has not answered most voters"));
+    wait("the verdict", Duration::from_secs(30), || is_missed().ok_or_else(String::new)).unwrap();
+}

@@ -24,7 +24,7 @@ const STALE_US: u64 = 30_000_000;
 /// What a driver knows of a link.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LinkSample {
-    /// A number that changes whenever the peer acknowledges packets.
+    /// A number that changes whenever the peer acknowledges further packets.
     pub acknowledgements: u64,
     /// The link's round trip.
     pub round_trip_us: u64,

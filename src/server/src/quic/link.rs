@@ -99,10 +99,11 @@ impl Link {
 
     /// The state of the link, with the packets since the last sample.
     pub(super) fn sample(&self) -> LinkSample {
-        let quinn::ConnectionStats { path, frame_rx, .. } = self.connection.stats();
+        let path: quinn::PathStats = self.connection.stats().path;
         let (sent, lost) = self.sampled.replace((path.sent_packets, path.lost_packets));
         LinkSample {
-            acknowledgements: frame_rx.acks,
+            // A peer that receives nothing repeats its old ACK frames, but only a newly acknowledged packet changes the round trip.
+            acknowledgements: path.rtt.as_nanos() as u64,
             round_trip_us: path.rtt.as_micros() as u64,
             sent_packets: path.sent_packets.saturating_sub(sent),
             lost_packets: path.lost_packets.saturating_sub(lost),
