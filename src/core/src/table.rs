@@ -673,7 +673,7 @@ impl Table {
             holders.filter(|it| it.status == MemberStatus::Up).map(|it| it.zone.as_deref()).collect();
         let own: Option<&str> = self.members.get(&node).and_then(|member| member.zone.as_deref());
         if counts_zones && !zones.contains(&own) {
-            zones.sort_unstable();
+            crate::sort::by(&mut zones, Ord::cmp);
             zones.dedup_by(|zone, other| zone.is_some() && zone == other);
         }
         zones.len() < usize::from(self.settings.replicas)

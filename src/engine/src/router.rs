@@ -327,7 +327,7 @@ impl Router {
     fn take(&mut self, which: impl Fn(&Forwarded) -> bool, blocking: Vec<u64>) -> Vec<Forwarded> {
         let mut taken: Vec<_> = self.forwarded.extract_if(|_, forwarded| which(forwarded)).collect();
         taken.extend(blocking.into_iter().filter_map(|id| Some((id, self.blocking.remove(id)?))));
-        taken.sort_unstable_by_key(|&(id, _)| id);
+        ringdove_core::sort::by_key(&mut taken, |&(id, _)| id);
         taken.iter().for_each(|(_, forwarded)| _ = self.ended(forwarded));
         taken.into_iter().map(|(_, forwarded)| forwarded).collect()
     }

@@ -11,7 +11,7 @@ use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
 use ringdove_engine::partition::Role;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Where and when an operation was acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct Mark {
 struct Takeover {
     from: Incarnation,
     /// When the survivor was last in sync, by partition.
-    shared: BTreeMap<PartitionId, u64>,
+    shared: SmallMap<PartitionId, u64>,
 }
 
 /// The incarnations of a run and where each began.
@@ -39,11 +39,11 @@ pub struct Branches {
     /// A logical clock that orders the events recorded here, because several events may have the same virtual time.
     clock: u64,
     /// When each node was last seen as primary of a partition, or as a replica that acknowledges its writes.
-    shared: BTreeMap<(PartitionId, NodeId), u64>,
+    shared: SmallMap<(PartitionId, NodeId), u64>,
     takeovers: SmallMap<Incarnation, Takeover>,
     known: SmallMap<NodeId, Incarnation>,
     /// The latest epoch of each partition that any node of an incarnation has ever known.
-    epochs: BTreeMap<(Incarnation, PartitionId), Epoch>,
+    epochs: SmallMap<(Incarnation, PartitionId), Epoch>,
 }
 
 impl Branches {

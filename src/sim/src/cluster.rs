@@ -92,7 +92,7 @@ pub struct Cluster {
     /// Queries about the connections of a node, which the node has not answered yet.
     pub queries: Vec<(NodeId, Arc<Query>)>,
     /// The results of inquiries.
-    pub findings: BTreeMap<InquiryId, Finding>,
+    pub findings: SmallMap<InquiryId, Finding>,
     /// Subscribers that were notified that they may have missed messages.
     pub warned: BTreeSet<(NodeId, u64)>,
     /// How the Raft log behaves.
@@ -194,7 +194,7 @@ impl Cluster {
             messages: Vec::new(),
             woken: Vec::new(),
             queries: Vec::new(),
-            findings: BTreeMap::new(),
+            findings: SmallMap::new(),
             warned: BTreeSet::new(),
             log_config: LogConfig::default(),
             proves_deaths: false,

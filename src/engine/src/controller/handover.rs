@@ -7,6 +7,7 @@ use super::pace::Pace;
 use super::probation::Probations;
 use super::{ControllerConfig, ControllerOutput, RESEND_US};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::sort;
 use ringdove_core::table::{Assignment, MemberStatus, Table};
 use ringdove_core::time::Now;
@@ -19,7 +20,7 @@ const PAUSE_US: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Handovers {
-    asked: BTreeMap<PartitionId, PendingHandover>,
+    asked: SmallMap<PartitionId, PendingHandover>,
     /// Partitions whose last handover failed, with the earliest time of the next attempt.
     paused_us: BTreeMap<PartitionId, u64>,
     pace: Pace,

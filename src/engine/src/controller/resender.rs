@@ -3,6 +3,7 @@
 use super::message::Order;
 use super::{ControllerOutput, RESEND_US};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,7 +13,7 @@ pub(super) type Unanswered = BTreeMap<(NodeId, NodeId), Vec<(PartitionId, Epoch)
 /// When each member was last sent an order for the partitions of each dead primary.
 #[derive(Debug, Default)]
 pub(super) struct Resender {
-    sent_us: BTreeMap<(NodeId, NodeId), u64>,
+    sent_us: SmallMap<(NodeId, NodeId), u64>,
 }
 
 impl Resender {

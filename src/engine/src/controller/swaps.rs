@@ -10,9 +10,10 @@ use super::draft::Draft;
 use super::message::{Order, Sealed};
 use super::resender::{Resender, Unanswered};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Swap, Table, TableChange};
 use ringdove_core::time::Now;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// A request that isn't repeated for this time is dropped.
 const REPEATED_WITHIN_US: u64 = 3_000_000;
@@ -25,7 +26,7 @@ pub(super) struct Swaps {
     /// Each member's request in the order of arrival, with the time at which it was last repeated.
     wanted: Vec<(NodeId, Swap, u64)>,
     /// The promises received for the next swap.
-    promised: BTreeMap<PartitionId, Epoch>,
+    promised: SmallMap<PartitionId, Epoch>,
     resender: Resender,
     /// The requester and the number of the next swap, and when that swap may begin.
     current: Option<(NodeId, u64)>,

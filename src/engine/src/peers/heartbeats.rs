@@ -168,7 +168,7 @@ impl Peers {
                 Some(_) | None => {}
             }
         }
-        uninformed.sort_unstable();
+        ringdove_core::sort::by(&mut uninformed, Ord::cmp);
         let visit_us: u64 = VISIT_US * slowdown;
         news.visited_until_us = news
             .visited_until_us

@@ -92,7 +92,7 @@ impl Compaction {
             ((is_saved, !is_begun, needed_from), Turn { bytes, left_bytes, needed_from })
         });
         let mut turns: Vec<_> = turns.collect();
-        turns.sort_unstable_by_key(|(order, _)| *order);
+        ringdove_core::sort::by_key(&mut turns, |(order, _)| *order);
         // A segment must be kept as long as any partition later in the round needs it.
         let mut earliest = Position(u64::MAX);
         for (_, turn) in turns.iter_mut().rev() {

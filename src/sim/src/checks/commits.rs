@@ -27,14 +27,14 @@ pub(super) struct Committed {
 /// How far each partition was committed in each epoch.
 #[derive(Debug, Default)]
 pub(super) struct Commits {
-    reached: BTreeMap<PartitionId, BTreeMap<(Incarnation, Epoch), Committed>>,
+    reached: SmallMap<PartitionId, BTreeMap<(Incarnation, Epoch), Committed>>,
     seen: BTreeMap<(NodeId, PartitionId), (Incarnation, Epoch, Sequence)>,
     /// How far each partition was committed while a node was in sync, and in which incarnation.
-    shared: BTreeMap<(PartitionId, NodeId), (Incarnation, Committed)>,
+    shared: SmallMap<(PartitionId, NodeId), (Incarnation, Committed)>,
     /// The incarnation that each node is in.
     known: SmallMap<NodeId, Incarnation>,
     /// The commits that the survivor of a small cluster must have taken into a later incarnation.
-    carried: SmallMap<Incarnation, BTreeMap<PartitionId, Committed>>,
+    carried: SmallMap<Incarnation, SmallMap<PartitionId, Committed>>,
 }
 
 impl Commits {

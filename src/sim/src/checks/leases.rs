@@ -6,13 +6,13 @@
 use super::{Finding, Observation};
 use crate::cases::Checker;
 use ringdove_core::ids::{Epoch, Incarnation, PartitionId, Sequence};
+use ringdove_core::small_map::SmallMap;
 use ringdove_engine::partition::Role;
-use std::collections::BTreeMap;
 
 /// The latest epoch of each partition, and the sequence at which it began.
 #[derive(Debug, Default)]
 pub(super) struct Leases {
-    began: BTreeMap<PartitionId, (Incarnation, Epoch, Sequence)>,
+    began: SmallMap<PartitionId, (Incarnation, Epoch, Sequence)>,
 }
 
 impl Leases {

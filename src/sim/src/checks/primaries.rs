@@ -3,12 +3,12 @@
 use super::{Finding, Observation};
 use crate::cases::Checker;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
-use std::collections::BTreeMap;
+use ringdove_core::small_map::SmallMap;
 
 /// The first node that was seen as primary in each epoch.
 #[derive(Debug, Default)]
 pub(super) struct Primaries {
-    seen: BTreeMap<(Incarnation, PartitionId, Epoch), NodeId>,
+    seen: SmallMap<(Incarnation, PartitionId, Epoch), NodeId>,
 }
 
 impl Primaries {

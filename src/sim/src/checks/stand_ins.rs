@@ -5,8 +5,8 @@
 use super::{Finding, Observation};
 use crate::cases::Checker;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId, Sequence, TableVersion};
+use ringdove_core::small_map::SmallMap;
 use ringdove_engine::partition::Role;
-use std::collections::BTreeMap;
 
 /// Identifies a stand-in. The last three fields are its node, the table version at which it was added, and the absent
 /// member.
@@ -16,7 +16,7 @@ type StandIn = (Incarnation, PartitionId, NodeId, TableVersion, NodeId);
 #[derive(Debug, Default)]
 pub(super) struct StandIns {
     /// For each stand-in, the sequence number after which its records began.
-    began_after: BTreeMap<StandIn, Sequence>,
+    began_after: SmallMap<StandIn, Sequence>,
 }
 
 impl StandIns {

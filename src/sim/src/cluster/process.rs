@@ -8,7 +8,7 @@ use ringdove_core::small_map::SmallMap;
 use ringdove_engine::interface::Engine;
 use ringdove_engine::lane::Job;
 use ringdove_engine::node::Output;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// One simulated node.
@@ -48,7 +48,7 @@ pub struct SimNode {
     /// Whether an `Event::ScriptTurn` is scheduled.
     pub(super) has_script_turn: bool,
     /// The jobs that are running, by number.
-    pub(super) jobs: BTreeMap<u64, Job>,
+    pub(super) jobs: SmallMap<u64, Job>,
     /// Where the lanes wait for threads, if they are shared.
     pub(super) store: Option<Arc<lanes::Store>>,
 }
@@ -73,7 +73,7 @@ impl SimNode {
             seeds: None,
             tick_at_us: 0,
             has_script_turn: false,
-            jobs: BTreeMap::new(),
+            jobs: SmallMap::new(),
             store: None,
         }
     }

@@ -4,9 +4,9 @@ use crate::random::Random;
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::observer::{Cut, Request};
+use ringdove_core::small_map::SmallMap;
 use ringdove_observer::{Error, Event, Host, Link};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
@@ -38,7 +38,7 @@ pub(super) struct Wire {
     /// The wishes that the driver has not seen yet, each with its id.
     pub wishes: Vec<(u64, Wish)>,
     /// The waker of each wish, and its answer once that has arrived.
-    pub waiting: BTreeMap<u64, (Waker, Option<Answer>)>,
+    pub waiting: SmallMap<u64, (Waker, Option<Answer>)>,
     /// The cut that the standby has just reached.
     pub reached: Option<Cut>,
     /// The rounds in which keys were copied or compared.

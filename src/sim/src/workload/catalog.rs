@@ -15,10 +15,10 @@ use crate::checks::Violation;
 use crate::cluster::{Cluster, OpKind};
 use crate::random::Random;
 use crate::testing::submit_call;
+use ringdove_core::small_map::SmallMap;
 
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::outcome::RequestId;
-use std::collections::BTreeMap;
 
 /// The reply sink of this client, which no other client uses.
 const SINK: u64 = 0xCA7;
@@ -51,7 +51,7 @@ pub(crate) struct CatalogWorkload {
     /// True if both sides of a split may continue, so that a new incarnation may lack acknowledged code.
     splits: bool,
     next_number: u64,
-    pending: BTreeMap<u64, (NodeId, Request)>,
+    pending: SmallMap<u64, (NodeId, Request)>,
     acknowledged: Vec<Code>,
     is_stopped: bool,
     users: users::UsersWorkload,

@@ -4,7 +4,7 @@
 
 use crate::branches::Mark;
 use ringdove_core::ids::Incarnation;
-use std::collections::BTreeMap;
+use ringdove_core::small_map::SmallMap;
 
 /// A counter's increments.
 #[derive(Debug, Default)]
@@ -13,7 +13,7 @@ pub(super) struct Counter {
     acknowledged: Vec<(Mark, u64)>,
     pub(super) in_doubt: u64,
     /// How often each value has been returned.
-    seen: BTreeMap<(Incarnation, i64), usize>,
+    seen: SmallMap<(Incarnation, i64), usize>,
 }
 
 impl Counter {

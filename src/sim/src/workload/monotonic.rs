@@ -11,7 +11,7 @@ use crate::cluster::Cluster;
 use crate::random::Random;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::NodeId;
-use std::collections::BTreeMap;
+use ringdove_core::small_map::SmallMap;
 
 const KEY: &str = "monotonic";
 
@@ -35,7 +35,7 @@ pub(crate) struct MonotonicReads {
     random: Random,
     pub(super) is_active: bool,
     pub(super) connections: Connections,
-    clients: BTreeMap<(NodeId, Role), Client>,
+    clients: SmallMap<(NodeId, Role), Client>,
     /// The counter's key, which changes when it has been evicted.
     key: String,
     /// The highest value in any reply.
@@ -50,7 +50,7 @@ impl MonotonicReads {
             // Followers can only differ if there are two.
             is_active: !loses_writes && cluster.settings().replicas > 2,
             connections: Connections::of_set(4),
-            clients: BTreeMap::new(),
+            clients: SmallMap::new(),
             key: KEY.to_owned(),
             highest: 0,
         }

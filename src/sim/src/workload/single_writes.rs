@@ -12,7 +12,7 @@ use crate::random::Random;
 use ringdove_core::clients::ConnectionId;
 use ringdove_core::ids::NodeId;
 use ringdove_core::small_map::SmallMap;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 /// A connection with this many reads in flight gets no further ones.
 const READS_MAX: usize = 16;
@@ -43,7 +43,7 @@ pub(super) struct SingleWrites {
     writer: Option<(NodeId, ConnectionId, (String, Occasion))>,
     written: u64,
     invalidated: BTreeSet<String>,
-    missed: BTreeMap<String, (NodeId, Occasion)>,
+    missed: SmallMap<String, (NodeId, Occasion)>,
 }
 
 impl SingleWrites {

@@ -13,9 +13,9 @@ use crate::workload::requests::PendingRequests;
 use crate::workload::tracked_engine::TrackedEngine;
 use crate::workload::violation;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_engine::interface::EngineSink;
 use ringdove_session::{Connection, ConnectionId, ConnectionLimits};
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Range;
 
@@ -44,7 +44,7 @@ pub(super) struct UsersWorkload {
     splits: bool,
     sent: u64,
     /// The changes in progress, by their reply sinks.
-    pending: BTreeMap<u64, (NodeId, Change)>,
+    pending: SmallMap<u64, (NodeId, Change)>,
     /// The changes that must be in effect, each with the incarnation that acknowledged it.
     acknowledged: Vec<(Change, Incarnation)>,
     pub(super) exclusions: Exclusions,
