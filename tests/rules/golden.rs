@@ -142,7 +142,7 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     const STORE: u8 = 37;
     let level = Level::NEWEST.0 as u8;
     let messages: [Vec<_>; 4] = [
-        variants(&[], 23..79),
+        variants(&[], 23..80),
         variants(&[STORE], 4..8),
         variants(&[REPORT, 1], 0..26),
         vec![vec![TABLE, 0, level]],
@@ -150,7 +150,7 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     [
         ("message", messages.concat()),
         ("records", vec![vec![0xFE, 1, 0, 2, 0, 0, 0, 3, 0, 0, 0]]),
-        ("change", variants(&[], 17..32)),
+        ("change", variants(&[], 17..33)),
         ("table", vec![vec![0, level]]),
         ("record", new_records()),
         ("hello", vec![vec![2, level]]),

@@ -1,79 +1,20 @@
 //! Tells supervisors whether a node may be stopped, and whether this node has received its replicas.
 
 use super::EngineView;
-use crate::node::{FaultyLink, Node};
+use super::stops::stop_obstacles;
+use crate::node::Node;
 use ringdove_core::ids::{NodeId, PartitionId};
-use ringdove_core::sort;
-use ringdove_core::table::{Assignment, MemberStatus};
+use ringdove_core::table::Assignment;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// After this node has entered a cluster, the leader's heartbeats include its replicas within this time.
 const PLANNED_WITHIN_US: u64 = 2_000_000;
-/// The stops of at most this many members are compared with the faulty links. The best linked members matter most.
-const STOPS_MAX: usize = 8;
 
 impl EngineView<'_> {
     /// The reasons why the cluster would lose data or its majority without one more node. If there are none, any one
     /// node may be stopped.
     pub fn stop_obstacles(&self) -> Vec<String> {
-        self.obstacles_to_stop(None)
-    }
-
-    /// The reasons why the cluster would lose data or its majority without the member `only`, or else without any one member.
-    pub fn obstacles_to_stop(&self, only: Option<NodeId>) -> Vec<String> {
-        let table = self.table();
-        if !table.is_live(self.me()) || !table.has_begun() {
-            return vec!["this node is not a member of a running cluster".to_owned()];
-        }
-        if !self.node.can_commit() {
-            return vec!["this node reaches no leader with a majority".to_owned()];
-        }
-        let is_spare = |held: &Assignment| {
-            only.is_some_and(|node| !held.isr.contains(&node))
-                || held.isr.iter().filter(|&&node| self.stays(node)).count() >= 2
-        };
-        let replicas = match table.partitions.iter().filter(|held| !is_spare(held)).count() {
-            0 => None,
-            1 => Some("1 partition has fewer than 2 replicas in sync".to_owned()),
-            partitions => Some(format!("{partitions} partitions have fewer than 2 replicas in sync")),
-        };
-        replicas.into_iter().chain(self.lack_of_voters(only)).chain(self.lack_of_links(only)).collect()
-    }
-
-    /// Explains why the remaining members would depend on a faulty link, if they would. They need a group with usable links between
-    /// all its members, which has a majority and the copies that writes need.
-    fn lack_of_links(&self, only: Option<NodeId>) -> Option<String> {
-        let (table, voters, health) = (self.table(), self.voters(), &self.node.link_health);
-        let mut links: Vec<FaultyLink> = self.faulty_links();
-        links.retain(|link| link.report.is_useless());
-        links.first()?;
-        let touches = |link: &FaultyLink, node: NodeId| link.node == node || link.report.peer == node;
-        let rank = |node: NodeId| {
-            2 * links.iter().filter(|it| touches(it, node)).count()
-                + usize::from(!voters.all().contains(&node))
-        };
-        let mut members: Vec<(usize, NodeId)> =
-            table.live_members().map(|it| (rank(it.node), it.node)).collect();
-        sort::by(&mut members, Ord::cmp);
-        let members = || members.iter().map(|&(_, node)| node);
-        members().filter(|&node| only.is_none_or(|it| it == node)).take(STOPS_MAX).find_map(|stopped| {
-            let FaultyLink { node, report } = links.iter().find(|link| !touches(link, stopped))?;
-            let mut group: Vec<NodeId> = Vec::new();
-            for node in members().filter(|&node| node != stopped) {
-                if !group.iter().any(|&other| health.is_useless(node, other)) {
-                    group.push(node);
-                }
-            }
-            let suffices: bool = voters.have_majority(|voter| group.contains(&voter))
-                && 2 * group.len() >= members().count()
-                && group.iter().filter(|node| table.members[node].weight > 0).count()
-                    >= table.replicas_needed();
-            let [stopped, a, b] = [stopped, *node, report.peer].map(|node| table.name_of(node));
-            let kind: &str = if report.is_broken { "broken" } else { "lossy" };
-            (!suffices).then(|| {
-                format!("without {stopped}, the cluster would depend on the {kind} link between {a} and {b}")
-            })
-        })
+        stop_obstacles(*self, None)
     }
 
     /// The zones whose loss would stop the cluster or some of its partitions, each with the reason.
@@ -113,39 +54,6 @@ impl EngineView<'_> {
         };
         let confined: usize = table.partitions.iter().filter(|held| is_confined(held)).count();
         (confined > 0).then(|| format!("it has the only in-sync replicas of {confined} of the partitions"))
-    }
-
-    /// Whether a member answers, and is not about to leave.
-    fn stays(&self, node: NodeId) -> bool {
-        let is_up = self.table().members.get(&node).is_some_and(|member| member.status == MemberStatus::Up);
-        is_up && self.node.contact.is_responsive(&self.node.cx, node)
-    }
-
-    /// Explains why the voters would have no majority without one more of them, if the cluster needs a majority.
-    fn lack_of_voters(&self, only: Option<NodeId>) -> Option<String> {
-        let (table, quorum) = (self.table(), self.voters());
-        let voters = quorum.all();
-        let is_spare = |&stopped: &NodeId| {
-            quorum.have_majority(|node| node != only.unwrap_or(stopped) && self.stays(node))
-        };
-        if !table.requires_majority() || (!voters.is_empty() && voters.iter().all(is_spare)) {
-            return None;
-        }
-        let staying = voters.iter().filter(|&&node| self.stays(node)).count();
-        let down = voters.iter().filter_map(|node| table.members.get(node));
-        let down: Vec<&str> =
-            down.filter(|member| member.status == MemberStatus::Down).map(|member| &*member.name).collect();
-        let lack =
-            format!("{staying} of {} voters are up, which leaves no majority without one more", voters.len());
-        Some(match (voters.len(), down.is_empty() || self.is_refused()) {
-            (0, _) => "this node does not know the voters: ask another node".to_owned(),
-            (1, _) => "the cluster has only one voter".to_owned(),
-            (_, true) => lack,
-            (_, false) => format!(
-                "{lack}. Start {}, or remove each member that is gone for good with `ringdove forget NAME`",
-                down.join(", ")
-            ),
-        })
     }
 
     /// The number of replicas that this node is receiving, or is going to receive. Replicas whose rebuild waits for an

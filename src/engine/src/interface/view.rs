@@ -282,21 +282,6 @@ impl<'a> EngineView<'a> {
         self.table().restoring().any(|held| !self.awaits_member(held) && held.learners.iter().any(has_room))
     }
 
-    /// The links between live members that are broken or lossy, as far as the members have reported them.
-    pub fn faulty_links(&self) -> Vec<crate::node::FaultyLink> {
-        self.node.link_health.faulty(&self.node.cx)
-    }
-
-    /// Whether this node's link to a member is broken, while other members relay between the two.
-    pub fn is_relayed(&self, node: NodeId) -> bool {
-        self.node.link_health.is_broken(self.me(), node) && self.node.reaches(node)
-    }
-
-    /// For how long the links of the member in quarantine have been clean.
-    pub fn quarantine_clean_for_us(&self) -> u64 {
-        self.node.link_health.clean_for_us(self.node.cx.view.now.mono_us)
-    }
-
     /// What a member refuses for lack of memory.
     pub fn shortage_of(&self, node: NodeId) -> Shortage {
         self.node.shortages.of(node)

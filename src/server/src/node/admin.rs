@@ -31,7 +31,7 @@ use ringdove_core::role::ClusterRole;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{ClusterSettings, Member, MemberStatus, Survival};
 use ringdove_core::time::Now;
-use ringdove_engine::interface::EngineView;
+use ringdove_engine::interface::{EngineView, Links};
 use ringdove_engine::message::Load as MemberLoad;
 use ringdove_engine::node::LevelObstacle;
 use ringdove_engine::partition::Role;
@@ -271,7 +271,8 @@ fn cluster(
     let copies_wanted = table.replicas_wanted().max(1);
     // A member that gossip can't reach, or that has just lost its link to the local node, may be down. Don't count its replicas,
     // even if the partition table still lists it as up.
-    let is_reachable = |node: NodeId| node == me || engine.peers().linked(node) || engine.is_relayed(node);
+    let is_reachable =
+        |node: NodeId| node == me || engine.peers().linked(node) || Links::of(engine).is_relayed(node);
     let answers = |node: NodeId| engine.is_alive(node) && is_reachable(node);
     let serves = |node: NodeId| table.is_live(node) && answers(node);
     let (mut dead, mut unavailable, mut under) = (Vec::new(), 0, 0);
@@ -294,7 +295,7 @@ fn cluster(
     }
     let quorum = engine.voters();
     let voters = quorum.all();
-    let faulty_links = engine.faulty_links();
+    let faulty_links = Links::of(engine).faulty();
     let members = table
         .members
         .values()

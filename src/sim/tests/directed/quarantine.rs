@@ -5,6 +5,7 @@ use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::interface::{Links, stop_obstacles};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{Fixture, SECOND_US, mutated, sample, seeds};
@@ -108,7 +109,7 @@ fn losses_on_all_links_are_no_reason() {
 fn a_distant_member_and_two_lossy_members_stay_owners() {
     let (mut cluster, nodes) = formed(1, (5, 2, 2));
     cluster.network.slow_down(nodes[1], 150_000);
-    assert!(!cluster.run_until(20 * SECOND_US, |it| !it.engine(nodes[0]).faulty_links().is_empty()));
+    assert!(!cluster.run_until(20 * SECOND_US, |it| !Links::of(it.engine(nodes[0])).faulty().is_empty()));
     nodes[2..4].iter().for_each(|&node| cluster.network.make_lossy(node, 30));
     assert!(!cluster.run_until(40 * SECOND_US, |it| quarantined(it).is_some()));
 }
@@ -118,7 +119,7 @@ fn a_quarantine_leaves_the_members_that_writes_need() {
     let (mut cluster, nodes) = formed(1, (3, 3, 3));
     cluster.network.make_lossy(nodes[1], 30);
     assert!(!cluster.run_until(30 * SECOND_US, |it| it.agreed().unwrap().quarantine.member.is_some()));
-    assert_eq!(cluster.engine(nodes[0]).faulty_links().len(), 2);
+    assert_eq!(Links::of(cluster.engine(nodes[0])).faulty().len(), 2);
 
     let (mut cluster, nodes) = formed(1, (3, 2, 2));
     quarantine(&mut cluster, nodes[1]);
@@ -189,8 +190,7 @@ fn only_the_lossy_member_is_safe_to_stop() {
     let obstacles = cluster.engine(nodes[0]).stop_obstacles();
     assert!(obstacles.iter().any(|it| it.contains("would depend on the lossy link")), "{obstacles:?}");
     assert!(
-        cluster
-            .run_until(5 * SECOND_US, |it| it.engine(nodes[1]).obstacles_to_stop(Some(nodes[1])).is_empty())
+        cluster.run_until(5 * SECOND_US, |it| stop_obstacles(it.engine(nodes[1]), Some(nodes[1])).is_empty())
     );
     cluster.network.heal();
     assert!(cluster.run_until(30 * SECOND_US, |it| it.engine(nodes[0]).stop_obstacles().is_empty()));
@@ -202,13 +202,13 @@ fn a_stop_must_not_leave_the_cluster_on_a_broken_link() {
         let (mut cluster, nodes) = formed(1, (count, 2, 2));
         cluster.cut_between(nodes[1], nodes[2]);
         cluster.run(20 * SECOND_US);
-        let links = cluster.engine(nodes[0]).faulty_links();
+        let links = Links::of(cluster.engine(nodes[0])).faulty();
         assert!(links.len() == 1 && links[0].report.is_broken, "{links:?}");
-        assert!(cluster.engine(nodes[1]).is_relayed(nodes[2]));
+        assert!(Links::of(cluster.engine(nodes[1])).is_relayed(nodes[2]));
         let obstacles = cluster.engine(nodes[0]).stop_obstacles();
         assert_eq!(obstacles.is_empty(), is_safe, "{obstacles:?}");
         cluster.network.heal();
-        assert!(cluster.run_until(15 * SECOND_US, |it| it.engine(nodes[0]).faulty_links().is_empty()));
+        assert!(cluster.run_until(15 * SECOND_US, |it| Links::of(it.engine(nodes[0])).faulty().is_empty()));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::admin_http::{FaultyLinkView, LinkState, MemberView, QuarantineView};
 use ringdove_core::ids::NodeId;
-use ringdove_engine::interface::EngineView;
+use ringdove_engine::interface::{EngineView, Links};
 use ringdove_engine::node::FaultyLink;
 
 /// Fills in the fields of a member that describe this node's link to it.
@@ -40,7 +40,7 @@ pub(super) fn faulty_link(&FaultyLink { node, report }: &FaultyLink) -> FaultyLi
 pub(super) fn quarantine(engine: EngineView<'_>) -> Option<QuarantineView> {
     Some(QuarantineView {
         node: engine.table().quarantined()?.to_string(),
-        clean_s: engine.quarantine_clean_for_us() / 1_000_000,
+        clean_s: Links::of(engine).clean_for_us() / 1_000_000,
         needed_s: engine.table().quarantine.clean_us() / 1_000_000,
     })
 }
