@@ -1,6 +1,7 @@
 //! `ringdove status`: fetches the cluster's status from a node, over HTTP or QUIC, and prints it as text or JSON.
 
 mod roles;
+mod verdict;
 
 use crate::client::Connection;
 use crate::one_node::OneNode;
@@ -86,7 +87,7 @@ fn render(status: &ClusterStatus) -> String {
     let mut text = String::new();
     if status.members.is_empty() {
         let _ = writeln!(text, "not in a cluster yet: see this node's log or /readyz for the reason")
-            .and_then(|()| attention(status, &mut text))
+            .and_then(|()| attention(&findings_of(status), &mut text))
             .and_then(|()| data_folder(status, &mut text));
         return text;
     }
@@ -108,10 +109,13 @@ fn render(status: &ClusterStatus) -> String {
     text
 }
 
-/// Writes the findings. Those of a node of an earlier release are derived from its status.
-fn attention(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
-    let all: Vec<FindingView> = status.findings.clone().unwrap_or_else(|| findings::all(status, Vec::new()));
-    for alike in all.chunk_by(|a, b| a.action == b.action) {
+/// The findings. Those of a node of an earlier release are derived from its status.
+fn findings_of(status: &ClusterStatus) -> Vec<FindingView> {
+    status.findings.clone().unwrap_or_else(|| findings::all(status, Vec::new()))
+}
+
+fn attention(findings: &[FindingView], text: &mut String) -> std::fmt::Result {
+    for alike in findings.chunk_by(|a, b| a.action == b.action) {
         alike
             .iter()
             .try_for_each(|it| writeln!(text, "{}: {}", it.severity.as_str(), visible(&it.summary)))?;
@@ -121,28 +125,10 @@ fn attention(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
 }
 
 fn headline(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
-    let is_out_of_service: bool = status.standby.as_ref().is_some_and(|standby| standby.is_out_of_service);
-    let verdict = match status.health {
-        Health::Healthy | Health::FewerCopies | Health::Balancing | Health::Healing if is_out_of_service => {
-            "out of service: all partitions are online, but the cluster sends its clients away"
-        }
-        Health::Healthy | Health::FewerCopies | Health::Balancing | Health::Healing
-            if status.members.iter().any(|member| member.refuses_writes) =>
-        {
-            "out of memory: all partitions serve reads and deletes, but other writes may fail"
-        }
-        Health::Healthy => "healthy",
-        Health::FewerCopies => "serving with fewer replicas than configured: too few members",
-        Health::Balancing => "healthy: all replicas are in sync, and some are moving to other members",
-        Health::Healing => "healing: all partitions are served, but some lack replicas",
-        Health::Degraded => "degraded: some partitions are not served",
-        Health::NoMajority => {
-            "no majority: this node refuses commands that need a majority, and the information below may be outdated"
-        }
-    };
     let leader = status.leader.as_deref().map_or("none", |leader| name(status, leader));
-    writeln!(text, "{verdict}")?;
-    attention(status, text)?;
+    let findings: Vec<FindingView> = findings_of(status);
+    writeln!(text, "{}", verdict::of(status, &findings))?;
+    attention(&findings, text)?;
     writeln!(
         text,
         "{} partitions × {}, level {}, incarnation {:016x}, table {}, leader {leader}\n",
