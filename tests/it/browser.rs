@@ -1,7 +1,9 @@
 //! The admin page in a real browser.
 
+use ringdove_server::admin_http::{Health, Standing};
 use ringdove_testkit::cluster::Cluster;
 use ringdove_testkit::tools;
+use ringdove_testkit::wait::eventually;
 use std::io::Read;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -50,7 +52,7 @@ pub fn dump(program: &Path, url: &str, more: &[&str]) -> String {
 #[test]
 fn the_admin_page_draws_three_members_and_the_ring() {
     let Some(program) = tools::find(&BROWSERS) else { return };
-    let cluster = Cluster::start(3);
+    let mut cluster = Cluster::start(3);
     ringdove_testkit::load::touch_everything("page", cluster.nodes[0].resp);
     let url = format!("http://{}/", cluster.nodes[0].admin);
     let document = dump(&program, &url, &[]);
@@ -74,4 +76,14 @@ fn the_admin_page_draws_three_members_and_the_ring() {
     if let Some(picture) = std::env::var_os("RINGDOVE_SCREENSHOT") {
         dump(&program, &url, &[&format!("--screenshot={}", Path::new(&picture).display())]);
     }
+
+    // The two other members soon hold all replicas, but have no voter to spare.
+    cluster.nodes[2].kill();
+    eventually("the replicas are rebuilt", BROWSER_DEADLINE, || {
+        let status = cluster.nodes[0].status()?;
+        let is_down: bool = status.members.iter().any(|member| member.status == Standing::Down);
+        (is_down && status.health == Health::Healthy).then_some(()).ok_or(format!("{:?}", status.health))
+    });
+    let document = dump(&program, &url, &[]);
+    assert!(document.contains("class=\"pill bad\">at risk<"), "{document}");
 }
