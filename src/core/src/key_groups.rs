@@ -175,6 +175,12 @@ impl KeyGroups {
         self.matching_part(hashed_text(key)).is_some()
     }
 
+    /// The group that determines the slot of a key of database 0, if there is one.
+    pub fn group_of(&self, key: &[u8]) -> Option<&str> {
+        let part: &[u8] = self.matching_part(hashed_text(key))?;
+        self.as_slice().iter().map(String::as_str).find(|group| match_len(group.as_bytes(), part).is_some())
+    }
+
     /// The slot of a key of database 0.
     #[inline(never)]
     pub fn slot(&self, key: &[u8]) -> Slot {

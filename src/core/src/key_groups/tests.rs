@@ -136,3 +136,10 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_group_of_a_key_is_the_one_with_the_shortest_match() {
+    let groups: KeyGroups = "a:*:,a:b:c,*queues:".parse().unwrap();
+    let found = ["a:b:c:d", "x{appqueues:1}", "a:b:{c}", "b"].map(|key| groups.group_of(key.as_bytes()));
+    assert_eq!(found, [Some("a:*:"), Some("*queues:"), None, None]);
+}

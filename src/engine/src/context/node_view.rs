@@ -389,8 +389,8 @@ impl NodeView {
         )
     }
 
-    /// The error for a write to this map when memory is full, without the leading `-`.
-    pub fn out_of_memory(&self, map: MapId) -> String {
+    /// The error for a write to this map and key group when memory is full, without the leading `-`.
+    pub fn out_of_memory(&self, map: MapId, group: Option<&str>) -> String {
         if self.outgrown.contains(&map) {
             return format!(
                 "OOM database {} has outgrown its node: it would not fit on another node if this node were lost. Delete keys, \
@@ -415,15 +415,12 @@ impl NodeView {
                 " Writes may fill {parts}/{of} of the limit; the rest is reserved for a lost node's replicas."
             ),
         };
-        let spread = self.table.spread_of(map);
-        if let Some(number) = self.table.places.number_of(map)
-            && spread.together().is_some()
-        {
-            let _ = write!(
-                error,
-                " All of database {number} is kept in one partition, which must fit on one node."
-            );
-        }
-        error
+        let database = self.table.spread_of(map).together().and(self.table.places.number_of(map));
+        let unit: String = match (database, group) {
+            (Some(number), _) => format!("database {number}"),
+            (None, Some(group)) => format!("the key group '{group}'"),
+            (None, None) => return error,
+        };
+        format!("{error} All of {unit} is kept in one partition, which must fit on one node.")
     }
 }

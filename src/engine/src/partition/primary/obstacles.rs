@@ -6,8 +6,10 @@ use crate::partition::{Partition, Replica, Role};
 use crate::waiting::WaitReason;
 use ringdove_commands::command::{self, Flags};
 use ringdove_commands::op::Op;
+use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
+use ringdove_core::table::Table;
 
 impl Partition {
     /// The reason why this node cannot serve all operations on the partition; `None` if it can.
@@ -112,6 +114,15 @@ pub(super) fn read_would_write(lane: &LaneState, replica: &Replica, op: &Op<'_>)
         || (op.spec.flags.has(Flags::TRANSACTION) && command::transaction_keys(op.args).any(expired))
 }
 
+/// The key group of the first key of `op` that has one.
+fn key_group<'a>(table: &'a Table, op: &Op<'_>) -> Option<&'a str> {
+    let group_of = |key: &[u8]| table.key_groups.group_of(key).filter(|_| op.map == MapId(0));
+    match op.spec.flags.has(Flags::TRANSACTION) {
+        true => command::transaction_keys(op.args).find_map(group_of),
+        false => op.spec.keys.of(op.args).find_map(group_of),
+    }
+}
+
 impl Followers {
     /// Whether a write fits in memory and on disk on all nodes that hold a replica.
     #[inline(always)]
@@ -134,7 +145,8 @@ impl Followers {
     #[cold]
     pub(super) fn capacity_error(&self, lane: &mut LaneState, op: &Op<'_>) -> String {
         lane.stats.writes_without_memory += u64::from(!lane.fits_in_memory(op.bytes()));
-        self.out_of_disk(lane, op.bytes()).map_or_else(|| lane.view.out_of_memory(op.map), str::to_owned)
+        self.out_of_disk(lane, op.bytes())
+            .map_or_else(|| lane.view.out_of_memory(op.map, key_group(&lane.view.table, op)), str::to_owned)
     }
 
     /// The error for a write if a disk with a replica of this partition has no space for it.
