@@ -36,6 +36,7 @@ mod intake;
 mod jobs;
 mod journal;
 mod journal_state;
+mod large_partition;
 mod late_disks;
 mod link_view;
 mod links;
@@ -50,6 +51,7 @@ mod restart;
 mod rests;
 mod rivals;
 mod roles;
+mod room_wait;
 mod routing;
 mod scripts;
 mod seals;
@@ -84,6 +86,7 @@ use intake::{Intake, ReportedSizes};
 use jobs::Jobs;
 pub use journal::JournalHandle;
 use journal_state::JournalState;
+pub use large_partition::LargePartition;
 pub use late_disks::{SyncLag, UNSYNCED_US_MAX};
 pub use link_view::Links;
 use outages::Outages;
@@ -229,8 +232,8 @@ impl Engine {
     /// Read-only access to the state of the node.
     #[inline(always)]
     pub fn view(&self) -> EngineView<'_> {
-        let Engine { node, lanes, ceiling, installation, journal_state, observers, .. } = self;
-        EngineView { node, lanes, ceiling, installation, journal_state, observers }
+        let Engine { node, lanes, ceiling, databases, installation, journal_state, observers, .. } = self;
+        EngineView { node, lanes, ceiling, databases, installation, journal_state, observers }
     }
 
     /// Access to the journal.

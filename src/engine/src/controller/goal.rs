@@ -8,7 +8,7 @@
 use super::memory::candidates;
 use super::message::Forecast;
 use super::observed::Observed;
-use super::placement::{Candidate, Holding, plan, startable};
+use super::placement::{Candidate, Holding, overbooked, plan, startable};
 use super::reconcile::{complete_replicas, served};
 use super::reserve::next_basis;
 use super::setbacks::Setback::{self, Lagged, Paused, Refused};
@@ -30,7 +30,7 @@ pub(super) struct Goal {
     owners: Vec<Vec<NodeId>>,
     candidates: Vec<Candidate>,
     replicas: u8,
-    sizes: Sizes,
+    pub(super) sizes: Sizes,
     bookkeeping: Bookkeeping,
     /// The members that have reported an outdated replica of each partition, while that partition lacks replicas.
     old_replicas: Vec<Vec<NodeId>>,
@@ -40,6 +40,8 @@ pub(super) struct Goal {
     needs_review: bool,
     /// Whether all remaining moves wait for memory.
     is_stalled: bool,
+    /// The members on which a missing replica waits for room.
+    overbooked: Vec<NodeId>,
     /// The earliest time of the next review.
     review_us: u64,
     sizes_due_us: Option<u64>,
@@ -175,10 +177,13 @@ impl Goal {
             && self.sizes.len() < table.partitions.len()
             && self.candidates.iter().any(|it| observed.bytes_of(it.node) > it.limits.negligible());
         let mut admitted: BTreeSet<usize> = BTreeSet::new();
+        self.overbooked.clear();
         if is_waiting && !awaits_sizes {
             let usage: Usage = self.usage(table, observed);
             let holdings: Vec<Holding> = self.holdings(table, observed, &usage);
-            admitted.extend(startable(&usage.room_of(&self.candidates), &holdings, &self.owners));
+            let members: Vec<Candidate> = usage.room_of(&self.candidates);
+            admitted.extend(startable(&members, &holdings, &self.owners));
+            self.overbooked = overbooked(&members, self.replicas.into(), &holdings);
         }
         // A replica that is needed waits only while moves are making room for it. Then its learner evicts, or refuses.
         let mut shedding: BTreeSet<NodeId> = BTreeSet::new();
@@ -194,6 +199,11 @@ impl Goal {
         self.is_stalled = is_waiting && !awaits_sizes && admitted.is_empty();
         self.needs_review |= self.is_stalled || (is_waiting && awaits_sizes);
         admitted
+    }
+
+    /// Whether the move of a partition frees memory for which a missing replica is waiting.
+    pub(super) fn makes_room(&self, id: PartitionId, held: &Assignment) -> bool {
+        self.overbooked.iter().any(|node| held.isr.contains(node) && !self.of(id).contains(node))
     }
 
     pub(super) fn alarms_us(&self) -> impl Iterator<Item = u64> {

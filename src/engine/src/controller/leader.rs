@@ -51,7 +51,7 @@ const DECLARED_DOWN_WITHIN_US: u64 = 20_000_000;
 #[derive(Debug)]
 pub(super) struct LeaderState {
     table: Arc<Table>,
-    goal: Goal,
+    pub(super) goal: Goal,
     seals: Seals,
     swaps: Swaps,
     catalog: CatalogRequests,

@@ -51,6 +51,7 @@ mod requests;
 mod resender;
 mod reserve;
 mod setbacks;
+mod shortfalls;
 mod swaps;
 #[cfg(test)]
 mod tests;
@@ -66,6 +67,7 @@ pub use observed::Silence;
 pub use quarantine::LinkVerdict;
 pub use removal::check_removal;
 pub(crate) use reserve::{MemoryBounds, Reserve, Share};
+pub use shortfalls::{Domain, Shortfall};
 pub use voters::{pending_voters, voters};
 
 use crate::config::EngineConfig;
@@ -460,6 +462,13 @@ impl Controller {
     pub fn planned_partitions(&self, table: &Table) -> Vec<PartitionId> {
         let owners: Vec<Vec<NodeId>> = Goal::default().owners_for(table, &self.observed);
         table.partition_ids().filter(|&id| owners[id.index()].contains(&self.config.me)).collect()
+    }
+
+    /// The zones and the members whose replicas the other members would have no memory for.
+    pub(crate) fn shortfalls<'a>(&self, table: &'a Table) -> Vec<Shortfall<'a>> {
+        let unknown = usage::Sizes::new();
+        let sizes: &usage::Sizes = self.leading.as_ref().map_or(&unknown, |leading| &leading.goal.sizes);
+        shortfalls::shortfalls(table, &self.observed.memories, sizes)
     }
 
     /// Progress of re-replication and balancing; empty while not leading.

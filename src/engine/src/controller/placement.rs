@@ -24,7 +24,7 @@ mod ring;
 mod tests;
 
 pub use bounds::Limits;
-pub use order::startable;
+pub use order::{overbooked, startable};
 
 use layout::Layout;
 use ringdove_core::ids::NodeId;

@@ -130,6 +130,11 @@ impl MemoryBounds {
         self.writable.saturating_sub(self.eviction_margin)
     }
 
+    /// The most that the member holds without evicting, once missing replicas have spent its reserve.
+    pub fn below_eviction(self) -> u64 {
+        self.limit - self.eviction_margin
+    }
+
     /// The most that the member may hold during a move for balance.
     pub fn for_balance(self) -> u64 {
         if self.eviction_margin == 0 { self.limit } else { self.kept() }

@@ -40,18 +40,24 @@ pub(super) struct Ceiling {
     restored_us: u64,
 }
 
-fn load_of(cx: &Context, node: NodeId) -> Option<Load> {
+/// The latest load of a member, which may be this node.
+pub(super) fn load_of(cx: &Context, node: NodeId) -> Option<Load> {
     match node == cx.view.me {
         true => Some(Load { bytes_max: cx.view.config.bytes_max, ..cx.peers.load }),
         false => cx.peers.get(node).and_then(Peer::reported_load),
     }
 }
 
-/// Whether moves could bring all members within `bound`.
-fn cluster_fits(cx: &Context, bound: fn(MemoryBounds) -> u64) -> bool {
+/// The memory that the owners together have left below `bound`. It is negative if they exceed that bound.
+pub(super) fn spare_bytes(cx: &Context, bound: fn(MemoryBounds) -> u64) -> i128 {
     let loads = cx.view.table.owners().filter_map(|member| load_of(cx, member.node));
     let room = |load: Load| i128::from(bound(cx.view.bounds(load.bytes_max))) - i128::from(load.bytes);
-    Share::usual(&cx.view.table) != Share::WHOLE && loads.map(room).sum::<i128>() >= 0
+    loads.map(room).sum()
+}
+
+/// Whether moves could bring all members within `bound`.
+fn cluster_fits(cx: &Context, bound: fn(MemoryBounds) -> u64) -> bool {
+    Share::usual(&cx.view.table) != Share::WHOLE && spare_bytes(cx, bound) >= 0
 }
 
 impl Ceiling {

@@ -4,6 +4,7 @@
 //! Such a database must fit on each node that has a replica, and on a spare node that would take over if one of them is
 //! lost.
 
+use super::large_partition::LargePartitionWatch;
 use crate::context::NodeView;
 use crate::message::{DatabaseLoad, Load};
 use crate::node::Context;
@@ -25,6 +26,8 @@ pub(crate) struct Databases {
     warned: SmallVec<[MapId; 2]>,
     /// When the databases are measured next.
     due_us: u64,
+    /// The partition that is about to outgrow this node, whatever it contains.
+    pub(super) large_partition: LargePartitionWatch,
 }
 
 impl Databases {

@@ -9,8 +9,10 @@
 //!
 //! A node does not evict keys for the replica of a member that may return with its data directory. It leaves the primary's requests
 //! unanswered until `rebuild_after_us` has passed, and acknowledges new writes meanwhile. Only a cache does so at the price of a single copy.
+//! Any node that would evict keys also leaves the requests unanswered while moves are making room (`room_wait.rs`).
 
 use super::Engine;
+use super::room_wait::RoomWait;
 use crate::context::NodeView;
 use crate::controller::{MemoryBounds, Report};
 use crate::lane::{Lanes, drop_unwanted_leftovers};
@@ -50,6 +52,7 @@ pub(super) struct Intake {
     turnover: Turnover,
     /// The memory of the node's entries at the last measurement.
     measured_bytes: u64,
+    room_wait: RoomWait,
     warns_at_us: u64,
 }
 
@@ -184,6 +187,18 @@ impl Engine {
                 );
             }
             return self.node.shortages.note_refused_replica(now_us);
+        }
+        let is_missing: bool = held.isr.len() < usize::from(view.table.settings.replicas);
+        let evicts: bool =
+            bounds.eviction_margin > 0 && peak.saturating_sub(all.freed) > bounds.below_eviction();
+        let begins: bool = own.added > own.freed && partition.reservation().is_none();
+        if is_missing
+            && evicts
+            && begins
+            && self.intake.room_wait.postpones(&self.node.cx, own.added - own.freed)
+        {
+            // The memory of the replicas that have moved away must count as free.
+            return self.lanes().lanes_mut().for_each(|lane| _ = drop_unwanted_leftovers(&mut lane.state));
         }
         if !fits && is_needed {
             let dropped = self.lanes().lanes_mut().map(|lane| drop_unwanted_leftovers(&mut lane.state));

@@ -4,7 +4,7 @@ use super::journal_state::JournalState;
 use super::tables::Installation;
 use crate::config::EngineConfig;
 use crate::context::ScriptInProgress;
-use crate::controller::ControllerStatus;
+use crate::controller::{ControllerStatus, Shortfall};
 use crate::lane::{BusyLane, Lane, Lanes};
 use crate::membership::MembershipCounters;
 use crate::message::{Load, Rival, Shortage};
@@ -34,6 +34,7 @@ pub struct EngineView<'a> {
     pub(super) node: &'a Node,
     pub(super) lanes: &'a Lanes,
     pub(super) ceiling: &'a super::ceiling::Ceiling,
+    pub(super) databases: &'a super::database_limits::Databases,
     pub(super) installation: &'a Option<Installation>,
     pub(super) journal_state: &'a JournalState,
     pub(super) observers: &'a super::observers::ObserverLimits,
@@ -285,6 +286,11 @@ impl<'a> EngineView<'a> {
     /// What a member refuses for lack of memory.
     pub fn shortage_of(&self, node: NodeId) -> Shortage {
         self.node.shortages.of(node)
+    }
+
+    /// The zones and the members whose replicas the other members would have no memory for.
+    pub fn shortfalls(&self) -> Vec<Shortfall<'a>> {
+        self.node.controller.shortfalls(self.table())
     }
 
     /// Whether the rebuild of a partition waits for a member that is expected back with its data directory.

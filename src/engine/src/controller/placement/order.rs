@@ -36,3 +36,19 @@ pub fn startable(members: &[Candidate], partitions: &[Holding], owners: &[Vec<No
     started.extend(last_resort.filter(|_| started.is_empty() && !is_moving));
     started
 }
+
+/// Returns the members that are learners of a missing replica, and that have too little room for all their replicas until some of
+/// those have moved away.
+pub fn overbooked(members: &[Candidate], replicas: usize, partitions: &[Holding]) -> Vec<NodeId> {
+    let (mut bytes, mut learners): (SmallMap<NodeId, u64>, Vec<NodeId>) = Default::default();
+    for held in partitions {
+        held.in_sync
+            .iter()
+            .chain(&held.learners)
+            .for_each(|&node| *bytes.entry(node).or_default() += held.bytes);
+        learners.extend(held.learners.iter().filter(|_| held.in_sync.len() < replicas));
+    }
+    let lacks_room =
+        |it: &&Candidate| bytes.get(&it.node).is_some_and(|&bytes| bytes > it.limits.for_balance);
+    members.iter().filter(lacks_room).map(|it| it.node).filter(|node| learners.contains(node)).collect()
+}

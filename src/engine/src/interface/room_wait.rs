@@ -1,0 +1,58 @@
+//! Postpones the snapshot of a missing replica that would evict keys, while moves may still make room for it.
+//!
+//! The controller cannot delay such a learner, because the partition's writes need a second copy. The learner does not know the
+//! plan, and so relies on what it sees: the members together have room, and the cluster keeps copying replicas. Every wait is
+//! bounded, because the partition lacks a complete replica meanwhile.
+
+use super::ceiling::{load_of, spare_bytes};
+use crate::controller::{MemoryBounds, Share};
+use crate::node::Context;
+use ringdove_core::ids::TableVersion;
+
+/// The moves have ended once nothing has happened for this long. A new leader begins its first moves within this time.
+const QUIET_US: u64 = 3_000_000;
+/// A wait ends after this time, even if the cluster keeps copying.
+const WAIT_US_MAX: u64 = 300_000_000;
+/// A request that follows the previous one by this time belongs to another rebuild.
+const SERIES_US: u64 = 10_000_000;
+
+/// One wait, which all postponed snapshots of this node share.
+#[derive(Default)]
+pub(super) struct RoomWait {
+    began_us: u64,
+    /// When the wait ends, unless the cluster makes progress before.
+    ends_us: u64,
+    /// A request before this time continues the wait, or finds that the wait has ended.
+    series_ends_us: u64,
+    /// The table's version, and the snapshot bytes that all members have sent.
+    progress: (TableVersion, u64),
+}
+
+impl RoomWait {
+    /// Whether to postpone a snapshot that adds `bytes`, and that would make this node evict keys.
+    pub(super) fn postpones(&mut self, cx: &Context, bytes: u64) -> bool {
+        let (table, now_us) = (&cx.view.table, cx.view.now.mono_us);
+        let loads = table.live_members().filter_map(|member| load_of(cx, member.node));
+        let progress = (table.version, loads.map(|load| load.snapshot_bytes).fold(0, u64::wrapping_add));
+        let has_progressed: bool = progress != std::mem::replace(&mut self.progress, progress);
+        let begins: bool = now_us >= std::mem::replace(&mut self.series_ends_us, now_us + SERIES_US);
+        if begins {
+            self.began_us = now_us;
+        }
+        if (begins || (has_progressed && now_us < self.ends_us)) && may_get_room(cx, bytes) {
+            self.ends_us = (now_us + QUIET_US).min(self.began_us + WAIT_US_MAX);
+        }
+        now_us < self.ends_us
+    }
+}
+
+/// Whether moves could make room for `bytes` more. A replica that is moving counts on two members, and so hides some of that room.
+fn may_get_room(cx: &Context, bytes: u64) -> bool {
+    let (table, replicas) = (&cx.view.table, usize::from(cx.view.table.settings.replicas));
+    let is_moving = || {
+        table.partitions.iter().any(|held| held.isr.len() >= replicas && held.ack_set().count() > replicas)
+    };
+    // No replica can move if every member has to hold every partition.
+    Share::usual(table) != Share::WHOLE
+        && (spare_bytes(cx, MemoryBounds::below_eviction) >= bytes.into() || is_moving())
+}
