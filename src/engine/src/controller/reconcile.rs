@@ -150,8 +150,11 @@ pub(super) fn attach(
         let is_missing: bool = counts.get(&primary).is_some_and(|&(_, wanted)| complete < wanted);
         // Neither does a learner with a base, which fetches little.
         let is_cheap: bool = is_missing || observed.bases.has(node, partition);
+        // A move that makes room for a missing replica must not queue behind the learners that are waiting for that room.
+        let is_urgent: bool = !awaits_return && goal.makes_room(partition, assignment);
         let mut has_turn = || !busy(&receiving, node) && !busy(&sending, primary) && take_turn(&draft.table);
-        if for_balance && !(may_move(&draft.table, partition, node) && (is_cheap || has_turn())) {
+        if for_balance && !(may_move(&draft.table, partition, node) && (is_cheap || is_urgent || has_turn()))
+        {
             continue;
         }
         if draft.push(TableChange::AddLearner { partition, epoch, node }) {
