@@ -38,6 +38,8 @@ ringdove_core::counters! {
         restarts,
         /// Nodes that were killed and forgotten.
         deaths,
+        /// Nodes that were killed with a partition for which the others had to make room.
+        large_rebuilds,
         /// Nodes that were added.
         joins,
         /// Memory limits that were lowered.
@@ -101,7 +103,7 @@ pub fn run(scenario: &Scenario) -> Result<Summary, Violation> {
     for _ in 0..scenario.fault_s.div_ceil(TASK_S) {
         operator.do_task()?;
     }
-    stage.fill(fill, None)?;
+    operator.end()?;
     let (tasks, promised) = (scenario.fault_s.div_ceil(TASK_S), stage.counts.tasks_without_eviction);
     stage.cluster.cases.add(Checker::Tasks, promised, tasks.saturating_sub(promised));
     let Stage { cluster, counts, .. } = &stage;

@@ -83,14 +83,14 @@ impl Client {
         (0..HOT_KEYS).for_each(|index| self.set(cluster, index));
     }
 
-    /// Writes new keys with about `bytes` of values.
-    pub fn add(&mut self, cluster: &mut Cluster, mut bytes: u64) {
+    /// Writes new keys with about `bytes` of values. Their names begin with `prefix`.
+    pub fn add(&mut self, cluster: &mut Cluster, prefix: &str, mut bytes: u64) {
         while bytes > 0 {
             let (index, value_bytes) =
                 (self.keys.len(), cluster.random.between(VALUE_BYTES.0, VALUE_BYTES.1));
             let name: String = match index % 50 {
-                tag @ 0..3 if self.is_skewed => format!("{{{tag}}}{index}"),
-                _ => format!("key{index}"),
+                tag @ 0..3 if self.is_skewed => format!("{prefix}{{{tag}}}{index}"),
+                _ => format!("{prefix}key{index}"),
             };
             self.keys.push(Key { name, value_bytes: value_bytes as usize, ..Key::default() });
             self.set(cluster, index);

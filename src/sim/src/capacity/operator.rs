@@ -225,6 +225,34 @@ impl<'s> Operator<'s> {
         })
     }
 
+    /// Fills and checks the cluster once more. Some runs then end with the loss of a large partition, which the other tasks do not expect.
+    pub fn end(&mut self) -> Result<(), Violation> {
+        self.stage.fill(self.fill, None)?;
+        let loses: bool = self.machines.len() > NODES_MIN && self.random.per_million(300_000);
+        if loses { self.lose_large_partition() } else { Ok(()) }
+    }
+
+    /// Lets one partition grow to about half a node, and kills a node that holds it. The partition then fits another node only after
+    /// smaller ones have moved away.
+    fn lose_large_partition(&mut self) -> Result<(), Violation> {
+        self.stage.fill(Fill::Fitting, None)?;
+        let limits = self.machines.values().map(|&node| self.stage.cluster.engine(node).config().bytes_max);
+        let bytes: u64 = limits.min().unwrap_or(0) * self.random.between(30, 55) / 100;
+        let key: &str = self.stage.add_group(bytes)?;
+        let holders: Vec<NodeId> = self.stage.cluster.assignment_of(key).isr.to_vec();
+        let node: NodeId = self.random.pick(&holders).expect("the partition has replicas");
+        let (before, after): (Room, Room) = (self.room(), self.room().after(Change::Without(node)));
+        if !before.fits_after_moves(Reserve::Kept) || !after.fits_after_moves(Reserve::Spent) {
+            return Ok(());
+        }
+        self.stage.counts.large_rebuilds += 1;
+        self.stage.note(&format!("{node} dies with a large partition"));
+        self.stage.promise(self.promise_if(true));
+        self.stage.cluster.crash(node);
+        self.stage.settle()?;
+        self.stage.audit()
+    }
+
     /// Whether the data fits now, and fits the whole limits of the other nodes. The loss of `node` must then go unnoticed.
     fn spends_reserve_on(&mut self, node: NodeId) -> bool {
         let fits: bool = self.room().fits(Reserve::Kept) && self.fits_without(node);

@@ -5,7 +5,7 @@ use super::client::{Client, Written};
 use crate::cases::Checker;
 use crate::checks::{
     Change, Checks, Reserve, Room, Violation, crowded_zone, describe_memory, missing_reserve, uneven_memory,
-    uneven_primaries, unsettled,
+    uneven_primaries, unsettled, wrong_shortfall,
 };
 use crate::cluster::{Cluster, Step};
 use crate::testing::SECOND_US;
@@ -239,7 +239,7 @@ impl Stage {
                 Some(lack) if lack < goal / 100 => break,
                 Some(lack) => {
                     self.promise(Promise::default());
-                    self.client.add(&mut self.cluster, (lack / 2).min(FILL_BATCHES.1));
+                    self.client.add(&mut self.cluster, "", (lack / 2).min(FILL_BATCHES.1));
                 }
             }
             has_changed = true;
@@ -252,9 +252,28 @@ impl Stage {
         if planned.is_some() { Ok(()) } else { self.check_evenness() }
     }
 
-    /// Checks the reserve, the memory and the primaries of each node, and the zones if the data fits.
+    /// Replaces some keys by a group of `bytes` in one partition, so that the data shrinks by a 16th. Returns a key of the group.
+    pub(super) fn add_group(&mut self, bytes: u64) -> Result<&'static str, Violation> {
+        const TAG: &str = "{group}";
+        const BATCHES: u64 = 8;
+        self.promise(Promise::default());
+        let deleted: u64 = bytes + Room::of(&self.cluster).data_bytes / 16;
+        self.client.delete(&mut self.cluster, deleted);
+        for _ in 0..BATCHES {
+            self.await_replies()?;
+            self.client.add(&mut self.cluster, TAG, bytes / BATCHES);
+            self.drive(2 * SECOND_US)?;
+        }
+        self.note(&format!("added a group of {bytes} bytes"));
+        self.settle().map(|()| TAG)
+    }
+
+    /// Checks the reserve, the memory and the primaries of each node, the losses that it names, and the zones if the data fits.
     pub fn check_evenness(&self) -> Result<(), Violation> {
         let cluster: &Cluster = &self.cluster;
+        if let Some(detail) = wrong_shortfall(cluster) {
+            return Err(self.broken("a loss is named if it cannot be borne, and only then", &detail));
+        }
         cluster.cases.judge(Checker::Balance);
         let crowded = || crowded_zone(cluster, &[]).filter(|_| Room::of(cluster).fits(Reserve::Kept));
         match uneven_memory(cluster).or_else(|| uneven_primaries(cluster)).or_else(crowded) {

@@ -31,7 +31,7 @@ mod zones;
 pub use monitor::Monitor;
 pub use pauses::Pauses;
 pub use room::{Change, Reserve, Room, uneven_memory, uneven_primaries};
-pub(crate) use room::{describe_memory, missing_reserve};
+pub(crate) use room::{describe_memory, missing_reserve, wrong_shortfall};
 pub use settled::{lost, unsettled};
 pub use transactions::{locked_partitions, unfinished_transaction};
 pub use zones::crowded_zone;

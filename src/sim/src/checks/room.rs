@@ -7,6 +7,7 @@ use crate::cluster::Cluster;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Table};
+use ringdove_engine::controller::Domain;
 use std::collections::BTreeMap;
 
 /// The part of its limit that a node may keep free for the next writes.
@@ -42,6 +43,7 @@ pub struct Room {
     /// The size of one replica of all partitions.
     pub data_bytes: u64,
     largest_partition_bytes: u64,
+    second_largest_partition_bytes: u64,
     /// The zone and the memory limit of each node.
     nodes: SmallMap<NodeId, (Option<String>, u64)>,
     replicas: u8,
@@ -57,7 +59,8 @@ impl Room {
             let replicas = live.iter().filter_map(|node| cluster.nodes[node].partition(id)?.replica.as_ref());
             replicas.map(|replica| replica.shard.bytes()).max().unwrap_or(0)
         };
-        let sizes: Vec<u64> = (0..settings.partitions).map(PartitionId).map(size).collect();
+        let mut sizes: Vec<u64> = (0..settings.partitions).map(PartitionId).map(size).collect();
+        sizes.sort_unstable();
         let engines = live.iter().map(|&node| cluster.engine(node));
         // The size of a partition leaves out some bookkeeping. A node that receives no snapshot shows how much that is.
         let overheads = engines.clone().filter_map(|engine| {
@@ -68,7 +71,8 @@ impl Room {
         let overhead_bytes: u64 = overheads.min().unwrap_or(0);
         Room {
             data_bytes: sizes.iter().map(|bytes| bytes + overhead_bytes).sum(),
-            largest_partition_bytes: sizes.into_iter().max().unwrap_or(0),
+            largest_partition_bytes: sizes.pop().unwrap_or(0),
+            second_largest_partition_bytes: sizes.pop().unwrap_or(0),
             nodes: engines
                 .filter(|engine| engine.member().weight > 0 && !engine.is_leaving())
                 .map(|engine| (engine.me(), (engine.member().zone.clone(), engine.config().bytes_max)))
@@ -97,6 +101,14 @@ impl Room {
     pub fn fitting_bytes(&self, reserve: Reserve) -> u64 {
         let spare = |limit: u64| limit / HEADROOM_PART + self.largest_partition_bytes;
         self.capacity(&|limit| self.usable(limit, reserve).saturating_sub(spare(limit)))
+    }
+
+    /// Whether the data clearly fits once the small partitions have made room for the largest one.
+    pub fn fits_after_moves(&self, reserve: Reserve) -> bool {
+        let spare = |limit: u64| 2 * limit / HEADROOM_PART + self.second_largest_partition_bytes;
+        let budget = |limit: u64| self.usable(limit, reserve).saturating_sub(spare(limit));
+        self.data_bytes <= self.capacity(&budget)
+            && self.nodes.values().all(|&(_, limit)| self.largest_partition_bytes <= budget(limit))
     }
 
     /// The data that fills the nodes up to their reserves.
@@ -156,6 +168,26 @@ pub(crate) fn missing_reserve(cluster: &Cluster) -> Option<String> {
         let writable: u64 = engine.bytes_writable_on(node);
         (writable > limit.min(needed + limit / UNEVEN_PART + limit / HEADROOM_PART))
             .then(|| format!("{node} accepts writes up to {writable} bytes"))
+    })
+}
+
+/// Describes a zone or a node that a member names although the others clearly have room for its replicas, or does not name although
+/// they clearly have none.
+pub(crate) fn wrong_shortfall(cluster: &Cluster) -> Option<String> {
+    let (room, table) = (Room::of(cluster), cluster.agreed()?);
+    let zones = table.owners().filter_map(|member| member.zone.as_deref()).map(Domain::Zone);
+    zones.chain(table.owners().map(|member| Domain::Member(member.node))).find_map(|domain| {
+        let mut rest: Room = room.clone();
+        rest.nodes.retain(|node, _| !table.members.get(node).is_some_and(|member| domain.contains(member)));
+        let limits: u64 = rest.nodes.values().map(|&(_, limit)| limit + limit / HEADROOM_PART).sum();
+        let is_due: bool = match room.is_cache || room.nodes.len() as u64 == room.copies() {
+            false if rest.data_bytes * rest.copies() > limits => true,
+            false if rest.data_bytes > rest.fitting_bytes(Reserve::Spent) / 8 * 7 => return None,
+            _ => false,
+        };
+        let names = |node: NodeId| cluster.engine(node).shortfalls().iter().any(|it| it.domain == domain);
+        let node: &NodeId = room.nodes.keys().find(|&&node| names(node) != is_due)?;
+        Some(format!("{node} {} {domain:?}", if is_due { "does not name" } else { "names" }))
     })
 }
 

@@ -14,7 +14,7 @@ use ringdove_store::EvictionPolicy;
 const LIMIT: u64 = 4 << 20;
 
 /// Starts `count` nodes, whose limits are these percentages of `LIMIT`.
-fn started(
+pub(super) fn started(
     seed: u64,
     config: EngineConfig,
     replicas: u8,
