@@ -214,12 +214,38 @@ fn every_member_reports_a_full_node_and_counts_nothing_of_a_dead_one() {
         }
     });
     expect(&cluster.nodes[0], "RebuildDeferred", true);
+    assert!(shows(&cluster.nodes[0], &["status"], "critical: one more failure").starts_with("at risk"));
     shows(&cluster.nodes[0], &["top"], "not included: dove-3 (it is down)");
     let logs: String = cluster.nodes.iter().flat_map(|node| node.lines.all()).collect();
     assert!(
         ["a member has joined", "rebalancing has begun", "failover: "].iter().all(|it| logs.contains(it)),
         "{logs}"
     );
+}
+
+#[test]
+fn every_member_names_a_full_key_group_and_a_loss_that_would_not_fit() {
+    let cluster = Cluster::with_flags(3, &["--max-memory", "8mb"]);
+    cluster.has_all_copies();
+    let (mut resp, value) = (cluster.connect(0), "x".repeat(10_000));
+    let mut replies =
+        (0..1_000).map(|number| resp.call(&["SET", &format!("bull:{number}"), &value]).unwrap());
+    let refusal: String = replies.find_map(|reply| Some(reply.error()?.to_string())).unwrap();
+    assert!(refusal.starts_with("OOM") && refusal.contains("key group 'bull:'"), "{refusal}");
+    for node in &cluster.nodes {
+        eventually("both replicas name the group", START_DEADLINE, || match run(node, &["status"])? {
+            text if text.matches("the key group `bull:`").count() == 2 && !text.contains("Add nodes") => {
+                Ok(())
+            }
+            text => Err(text),
+        });
+    }
+
+    let spare: usize = cluster.find(|member| member.bytes < 1 << 20);
+    cluster.connect(spare).words("CONFIG SET maxmemory 2mb").unwrap();
+    for node in &cluster.nodes {
+        shows(node, &["status"], "warning: the other members lack memory for the loss of any one of");
+    }
 }
 
 #[test]

@@ -156,6 +156,8 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
             (short > 0).then(|| format!("{short} partitions have fewer than 2 replicas in sync")),
         )),
         critical_zones: Vec::new(),
+        shortfalls: Vec::new(),
+        large_partition: None,
         second_cluster: None,
         standby: None,
         followed_by: Vec::new(),

@@ -3,6 +3,7 @@
 //! The server is read-only, requires no password and exposes no secrets. It sends [`AdminRequest`]s to the node over a
 //! bounded channel, and replies with status 503 if the node doesn't answer in time.
 
+mod capacity;
 mod connections;
 pub mod findings;
 mod links;
@@ -13,6 +14,7 @@ mod status;
 #[cfg(test)]
 mod fake;
 
+pub use capacity::{LargePartitionView, ShortfallView};
 pub use findings::{FindingView, Severity};
 pub use links::{FaultyLinkView, LinkState, QuarantineView};
 pub use memory::MemoryView;

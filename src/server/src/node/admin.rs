@@ -1,6 +1,7 @@
 //! Answers the requests of the admin HTTP server (`admin_http`) with status, readiness and metrics read from the
 //! engine.
 
+mod capacity;
 mod condition;
 mod history;
 mod limits;
@@ -15,9 +16,9 @@ use super::resp::RespServer;
 use super::standby::{self, StandbyWatch};
 use super::{NodeCore, data_directory};
 use crate::admin_http::{
-    AdminRequest, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DatabaseView,
-    MemberView, MemoryView, Metrics, MigrationStatus, MisfitView, PartitionView, PartitionsStatus, Readiness,
-    SettingsStatus, Standing, describe, findings,
+    AdminRequest, ClusterStatus, CopyingStatus, CrossSlotScriptView, DatabaseView, MemberView, MemoryView,
+    Metrics, MigrationStatus, MisfitView, PartitionView, PartitionsStatus, Readiness, SettingsStatus,
+    Standing, describe, findings,
 };
 use crate::process;
 use crate::quic::Mesh;
@@ -383,11 +384,8 @@ fn cluster(
             .collect(),
         copies_wanted: copies_wanted as u8,
         stop_obstacles: Some(engine.stop_obstacles()),
-        critical_zones: engine
-            .critical_zones()
-            .into_iter()
-            .map(|(zone, reason)| CriticalZoneView { zone, reason })
-            .collect(),
+        critical_zones: capacity::critical_zones(engine),
+        shortfalls: capacity::shortfalls(engine),
         second_cluster: engine.rival().map(|rival| rival.to_string()),
         ..own
     }

@@ -1,8 +1,7 @@
 //! The findings about the cluster as a whole.
 
-use super::{Findings, Kind, counted};
+use super::{Findings, Kind, capacity, counted};
 use crate::admin_http::{ClusterStatus, MemberView, StandbyView, Standing};
-use crate::config::ByteSize;
 use ringdove_core::sort;
 
 /// A summary names at most this many members or partitions.
@@ -35,7 +34,7 @@ pub(super) fn find(status: &ClusterStatus, findings: &mut Findings<'_>) {
     } else {
         availability(status, findings);
         redundancy(status, findings);
-        memory(status, findings);
+        capacity::of_cluster(status, findings);
         scripts(status, findings);
         status.standby.iter().filter(|it| it.source.is_some()).for_each(|it| standby(it, findings));
     }
@@ -49,14 +48,14 @@ pub(super) fn listed<T: ToString>(items: &[T]) -> String {
     }
 }
 
-fn names(status: &ClusterStatus, applies: fn(&MemberView) -> bool) -> Vec<&str> {
+pub(super) fn names<'a>(status: &'a ClusterStatus, applies: &dyn Fn(&MemberView) -> bool) -> Vec<&'a str> {
     let mut names: Vec<&str> = status.members.iter().filter(|it| applies(it)).map(|it| &*it.name).collect();
     sort::by(&mut names, Ord::cmp);
     names
 }
 
-fn down(status: &ClusterStatus) -> Vec<&str> {
-    names(status, |member| member.status == Standing::Down)
+pub(super) fn down(status: &ClusterStatus) -> Vec<&str> {
+    names(status, &|member| member.status == Standing::Down)
 }
 
 fn availability(status: &ClusterStatus, findings: &mut Findings<'_>) {
@@ -157,7 +156,13 @@ fn redundancy(status: &ClusterStatus, findings: &mut Findings<'_>) {
     for critical in &status.critical_zones {
         let summary =
             format!("the cluster would not survive the loss of zone {}: {}", critical.zone, critical.reason);
-        findings.add(Kind::ZoneNeeded, summary, "Add members in other zones.");
+        let action: &str = match status.shortfalls.iter().any(|it| it.is_zone && it.name == critical.zone) {
+            true => {
+                "Add members in other zones. Against the lack of memory, you can also raise maxmemory or delete keys."
+            }
+            false => "Add members in other zones.",
+        };
+        findings.add(Kind::ZoneNeeded, summary, action);
     }
     if status.copies_wanted < status.settings.replicas && down(status).is_empty() {
         let seed: &str = status.member(&status.node).map_or("ADDRESS", |own| &own.quic);
@@ -174,33 +179,6 @@ fn redundancy(status: &ClusterStatus, findings: &mut Findings<'_>) {
             Kind::FewReplicas,
             summary,
             &format!("To add a node, run `ringdove node --seed {seed}`."),
-        );
-    }
-}
-
-fn memory(status: &ClusterStatus, findings: &mut Findings<'_>) {
-    let start: &str = if down(status).is_empty() { "Add" } else { "Start the members that are down, add" };
-    let action = format!(
-        "{start} nodes, raise maxmemory or delete keys. `ringdove top --largest` shows what takes the memory."
-    );
-    for (kind, consequence, members) in [
-        (Kind::WritesRefused, "writes are refused", names(status, |member| member.refuses_writes)),
-        (
-            Kind::ReplicasRefused,
-            "missing replicas are not built",
-            names(status, |member| member.refuses_replicas),
-        ),
-    ] {
-        if !members.is_empty() {
-            findings.add(kind, format!("{consequence} for lack of memory on {}", listed(&members)), &action);
-        }
-    }
-    for database in status.databases.iter().filter(|it| it.is_outgrowing) {
-        let room = ByteSize(database.bytes_max.unwrap_or(0));
-        findings.add(
-            Kind::DatabaseOutgrows,
-            format!("database {} is about to outgrow its node, which can hold {room}", database.number),
-            "Delete keys, raise maxmemory on all nodes, or move some keys to database 0.",
         );
     }
 }

@@ -2,7 +2,7 @@
 
 use super::limits::RecentLimits;
 use super::load::{self, Load};
-use super::{Sources, counters};
+use super::{Sources, capacity, counters};
 use crate::admin_http::{
     ClusterStatus, DataDirectoryView, MemberView, MemoryView, RefusalView, SlowCommandsView,
 };
@@ -50,6 +50,8 @@ impl Condition {
             }],
             refusals,
             is_cache: engine.config().eviction.as_str().starts_with("allkeys"),
+            large_partition: capacity::large_partition(engine),
+            shortfalls: if engine.is_leading() { capacity::shortfalls(engine) } else { Vec::new() },
             memory: Some(MemoryView {
                 slowed_clients,
                 slowed_percent: load.slowed_percent,

@@ -1,0 +1,37 @@
+//! Describes the partition that outgrows this node, and the losses that the cluster could not bear.
+
+use crate::admin_http::{CriticalZoneView, LargePartitionView, ShortfallView};
+use ringdove_engine::controller::{Domain, Shortfall};
+use ringdove_engine::interface::{EngineView, LargePartition};
+use std::collections::BTreeMap;
+
+pub(super) fn large_partition(engine: EngineView<'_>) -> Option<LargePartitionView> {
+    let LargePartition { id, bytes, bytes_max, database, group } = engine.large_partition()?.clone();
+    Some(LargePartitionView { partition: id.0, bytes, bytes_max, database, key_group: group })
+}
+
+pub(super) fn shortfalls(engine: EngineView<'_>) -> Vec<ShortfallView> {
+    let view = |Shortfall { domain, percent, partition }: Shortfall<'_>| {
+        let (name, is_zone): (String, bool) = match domain {
+            Domain::Zone(zone) => (zone.to_owned(), true),
+            Domain::Member(node) => (engine.table().name_of(node).to_string(), false),
+        };
+        ShortfallView { name, is_zone, percent, partition: partition.map(|id| id.0) }
+    };
+    engine.shortfalls().into_iter().map(view).collect()
+}
+
+/// The zones that the cluster needs for its majority, its replicas or their memory. Every member gives the same list, so the list
+/// lacks the shortfalls that only the leader knows.
+pub(super) fn critical_zones(engine: EngineView<'_>) -> Vec<CriticalZoneView> {
+    let mut reasons: BTreeMap<String, String> = engine.critical_zones();
+    for shortfall in engine.shortfalls() {
+        let Shortfall { domain: Domain::Zone(zone), percent, partition: None } = shortfall else { continue };
+        let reason: &mut String = reasons.entry(zone.to_owned()).or_default();
+        let separator: &str = if reason.is_empty() { "" } else { "; " };
+        *reason += &format!(
+            "{separator}the other members lack memory for its replicas, which would fill them to {percent} % of their limits"
+        );
+    }
+    reasons.into_iter().map(|(zone, reason)| CriticalZoneView { zone, reason }).collect()
+}
