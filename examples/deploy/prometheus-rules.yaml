@@ -125,20 +125,34 @@ groups:
         annotations:
           summary: The cluster would not survive the loss of one of its zones
           action: "`ringdove status` names the zone and the reason. Add members in other zones."
+      - alert: RingdoveNoRoomToRebuild
+        expr: max by (cluster, namespace, job, app) (ringdove_finding{kind="NoRoomToRebuild"}) > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The other members would have no memory for the replicas of a lost member"
+          action: "`ringdove status` names the member. Add nodes, raise maxmemory or delete keys."
+      - alert: RingdovePartitionOutgrows
+        expr: max by (cluster, namespace, job, app) (ringdove_finding{kind="PartitionOutgrows"}) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A key group or another large partition is about to outgrow its node"
+          action: "`ringdove status` names the group or the partition. Delete keys, or raise maxmemory on all nodes. More nodes do not help."
       - alert: RingdoveWritesRefused
         expr: max by (cluster, namespace, job, app) (ringdove_finding{kind="WritesRefused"}) > 0
         for: 1m
         labels: { severity: page }
         annotations:
           summary: "Writes are refused for lack of memory"
-          action: "Start the members that are down, add nodes, raise maxmemory or delete keys. `ringdove top --largest` shows what takes the memory."
+          action: "Start the members that are down, raise maxmemory or delete keys. `ringdove status` says whether more nodes would help."
       - alert: RingdoveReplicasRefused
         expr: max by (cluster, namespace, job, app) (ringdove_finding{kind="ReplicasRefused"}) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "Missing replicas are not built for lack of memory"
-          action: "Start the members that are down, add nodes, raise maxmemory or delete keys. `ringdove top --largest` shows what takes the memory."
+          action: "Start the members that are down, raise maxmemory or delete keys. `ringdove status` says whether more nodes would help."
       - alert: RingdoveDatabaseOutgrows
         expr: max by (cluster, namespace, job, app) (ringdove_finding{kind="DatabaseOutgrows"}) > 0
         for: 5m
@@ -168,7 +182,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} has filled {{ $value | humanizePercentage }} of the memory for new writes"
-          action: Add nodes, or raise --max-memory, a part of which is kept for the replicas of a lost node. `ringdove top --largest` shows what takes the memory.
+          action: Raise --max-memory, a part of which is kept for the replicas of a lost node, or delete keys. `ringdove status` says whether more nodes would help.
       - alert: RingdoveClientsSlowed
         expr: rate(ringdove_slowed_seconds_total[5m]) > 0.25
         for: 10m

@@ -2,8 +2,9 @@
 //! list, and each kind above a notice has an alert of the same name in `examples/deploy/prometheus-rules.yaml`.
 //!
 //! `cluster` has the findings that any member can make. `node` has those that a node makes about itself, and sends to the other
-//! members. No finding names a key, because the admin server asks for no password.
+//! members. `capacity` has the findings of both sorts on memory. No finding names a key, because the admin server asks for no password.
 
+mod capacity;
 mod cluster;
 mod links;
 mod node;
@@ -71,6 +72,7 @@ kinds! {
     NoMajority Critical,
     TwoClusters Critical,
     DataFolderFaulty Critical,
+    PartitionOutgrows Warning,
     WritesRefused Critical,
     NodeDown Warning,
     PartitionsLost Critical,
@@ -91,6 +93,7 @@ kinds! {
     ReplaySlow Warning,
     CompactionBehind Warning,
     ZoneNeeded Warning,
+    NoRoomToRebuild Warning,
     ImportStalled Warning,
     StandbyIncomplete Warning,
     StandbyUnverified Warning,
@@ -130,6 +133,7 @@ impl Findings<'_> {
 pub fn of_node(status: &ClusterStatus) -> Vec<FindingView> {
     let mut findings = Findings { node: Some(&status.node), list: Vec::new() };
     node::find(status, &mut findings);
+    capacity::of_node(status, &mut findings);
     findings.list
 }
 

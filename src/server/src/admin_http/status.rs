@@ -3,7 +3,7 @@
 //! Node ids are strings of 16 hexadecimal digits, because JavaScript numbers hold only 53 bits. These types define the
 //! HTTP API, so fields may be added but never renamed.
 
-use super::{FaultyLinkView, FindingView, LinkState, MemoryView, QuarantineView};
+use super::{FaultyLinkView, FindingView, LargePartitionView, LinkState, MemoryView, QuarantineView, ShortfallView};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -136,6 +136,12 @@ pub struct ClusterStatus {
     /// The zones whose loss would stop the cluster or some of its partitions.
     #[serde(default)]
     pub critical_zones: Vec<CriticalZoneView>,
+    /// The zones and the members whose replicas the other members would have no memory for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shortfalls: Vec<ShortfallView>,
+    /// The partition that takes 80% or more of the memory that writes may fill on the answering node, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub large_partition: Option<LargePartitionView>,
     /// Describes a second cluster that the seeds of some node connect to this one, and what to do about it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_cluster: Option<String>,

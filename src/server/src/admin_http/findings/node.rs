@@ -5,7 +5,6 @@ use crate::admin_http::{ClusterStatus, DataDirectoryView};
 use crate::config::ByteSize;
 use ringdove_core::failure_timeout::FailureTimeout;
 
-const MEMORY_FULL_PERCENT: u64 = 85;
 const SATURATED_PERCENT: f64 = 90.0;
 const OLD_LOCK_MS: u64 = 10_000;
 const CERTIFICATE_LEFT_S: i64 = 14 * 86_400;
@@ -32,16 +31,6 @@ pub(super) fn find(status: &ClusterStatus, findings: &mut Findings<'_>) {
             };
             findings.add(kind, first.describe(name) + &more, action);
         }
-    }
-    if let Some(own) = own.filter(|own| own.bytes_max > 0 && !status.is_cache)
-        && let Some(percent) =
-            (100 * own.bytes).checked_div(own.bytes_writable).filter(|&it| it >= MEMORY_FULL_PERCENT)
-    {
-        findings.add(
-            Kind::MemoryFull,
-            format!("{name} has filled {percent} % of its {} for new writes", ByteSize(own.bytes_writable)),
-            "Add nodes, raise maxmemory or delete keys. `ringdove top --largest` shows what takes the memory.",
-        );
     }
     load(status, name, findings);
     timeout(status, name, findings);
