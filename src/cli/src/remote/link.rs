@@ -2,10 +2,10 @@
 
 use super::address::Address;
 use crate::Failure;
+use ringdove_client::pki::PemFile;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits, ReplyWriter};
-use ringdove_core::text::{visible, visible_path};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use ringdove_core::text::visible;
+use rustls::pki_types::ServerName;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -39,18 +39,9 @@ pub fn tls_connector(
     authority: Option<&Path>,
     identity: Option<(&Path, &Path)>,
 ) -> Result<TlsConnector, Failure> {
-    let failed = |path: &Path, why: String| Failure(format!("{}: {why}", visible_path(path)));
-    let certificates = |path: &Path| -> Result<Vec<CertificateDer<'static>>, Failure> {
-        match CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
-            Ok(found) if found.is_empty() => {
-                Err(failed(path, "it has no certificate in PEM format".to_owned()))
-            }
-            found => found.map_err(|error| failed(path, error.to_string())),
-        }
-    };
     let mut roots = rustls::RootCertStore::empty();
     roots.add_parsable_certificates(match authority {
-        Some(path) => certificates(path)?,
+        Some(path) => PemFile::read(path)?.certificates()?,
         None => rustls_native_certs::load_native_certs().certs,
     });
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -59,8 +50,8 @@ pub fn tls_connector(
         .with_root_certificates(roots);
     let config = match identity {
         Some((certificate, key)) => {
-            let key = PrivateKeyDer::from_pem_file(key).map_err(|error| failed(key, error.to_string()))?;
-            builder.with_client_auth_cert(certificates(certificate)?, key)?
+            let key = PemFile::read(key)?.private_key()?;
+            builder.with_client_auth_cert(PemFile::read(certificate)?.certificates()?, key)?
         }
         None => builder.with_no_client_auth(),
     };

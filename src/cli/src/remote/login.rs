@@ -4,7 +4,7 @@ use super::link::tls_connector;
 use super::{Address, Server};
 use crate::Failure;
 use clap::Args;
-use ringdove_core::text::visible_path;
+use ringdove_core::text::shown_path;
 use ringdove_server::config::path;
 use std::io;
 use std::os::unix::ffi::OsStringExt;
@@ -51,7 +51,8 @@ impl Server {
         let password = match &login.password_file {
             Some(file) => {
                 let text = std::fs::read_to_string(file);
-                let text = text.map_err(|error| Failure(format!("{}: {error}", visible_path(file))))?;
+                let text =
+                    text.map_err(|error| Failure(format!("{}: {error}", shown_path(file).display())))?;
                 Some(text.trim_end_matches(['\r', '\n']).into())
             }
             None => {

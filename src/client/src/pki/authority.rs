@@ -6,8 +6,7 @@ use rcgen::{
     KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ED25519,
 };
 use ring::rand::{SecureRandom, SystemRandom};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use std::time::{Duration, SystemTime};
 use zeroize::Zeroizing;
 
@@ -65,16 +64,16 @@ impl Authority {
         Ok(Issued { certificate: signed.der().clone(), certificate_pem: signed.pem(), key })
     }
 
-    /// An authority from the PEM text of its certificate and key, as [`Authority::generate`] made
-    /// them.
-    pub(super) fn from_pem(certificate: &str, key: &str) -> Result<Authority, rcgen::Error> {
-        let certificate = CertificateDer::from_pem_slice(certificate.as_bytes())
-            .map_err(|_| rcgen::Error::CouldNotParseCertificate)?;
+    /// An authority from its certificate and its key.
+    pub(super) fn from_der(
+        certificate: CertificateDer<'static>,
+        key: &PrivateKeyDer<'_>,
+    ) -> Result<Authority, rcgen::Error> {
         let mut params = authority_params();
         if let Some(id) = subject_key_id(&certificate) {
             params.key_identifier_method = KeyIdMethod::PreSpecified(id.to_vec());
         }
-        Ok(Authority { issuer: Issuer::new(params, KeyPair::from_pem(key)?), certificate, endorsement: None })
+        Ok(Authority { issuer: Issuer::new(params, KeyPair::try_from(key)?), certificate, endorsement: None })
     }
 
     /// Has `previous` sign this authority's key, so that peers which only trust `previous` accept this authority's certificates.

@@ -5,12 +5,11 @@
 
 use super::authority::{Authority, Issued};
 use super::expiry::accepted_until;
-use super::{Role, TlsError, Trust};
+use super::{PemFile, Role, TlsError, Trust};
 use ringdove_core::text::shown_path;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Read, Write};
+use std::fs::{DirBuilder, OpenOptions};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use zeroize::Zeroizing;
@@ -23,8 +22,6 @@ pub const CA_KEY: &str = "ca.key";
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const AUTHORITY_VALIDITY: Duration = Duration::from_secs(3_650 * DAY.as_secs());
 const ISSUED_VALIDITY: Duration = Duration::from_secs(397 * DAY.as_secs());
-/// Larger files are refused: no certificate or key is that long.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Why certificate files can't be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -84,24 +81,22 @@ pub fn issue(dir: &Path, name: &str, role: Role) -> Result<PathBuf, FilesError> 
     if !(1..=64).contains(&name.len()) || name.starts_with('.') || !name.bytes().all(allowed) {
         return Err(FilesError::Name);
     }
-    let ca_path = dir.join(CA_CERTIFICATE);
-    let trusted = certificates(&ca_path)?;
-    let certificate = read(&ca_path)?;
-    let key = read(&dir.join(CA_KEY))?;
-    let authority = Authority::from_pem(&certificate, &key)
-        .map_err(|error| FilesError::Content { path: ca_path.clone(), reason: error.to_string() })?;
+    let (ca_file, key_file) = (PemFile::read(&dir.join(CA_CERTIFICATE))?, PemFile::read(&dir.join(CA_KEY))?);
+    let trusted: Vec<CertificateDer<'static>> = ca_file.certificates()?;
+    let authority = Authority::from_der(trusted[0].clone(), &key_file.private_key()?).map_err(|_| {
+        key_file.invalid("the private key is not an Ed25519, ECDSA or RSA key in PKCS #8 format")
+    })?;
     let issued = authority.issue(role, name, SystemTime::now(), ISSUED_VALIDITY).map_err(sign_failed)?;
     // If the authority was created with other tools, its certificate and key may not match. Detect that before
     // deployment.
-    let key = PrivateKeyDer::from_pem_slice(issued.key.serialize_pem().as_bytes())
-        .map_err(|error| FilesError::Content { path: dir.join(CA_KEY), reason: error.to_string() })?;
+    let key = PrivateKeyDer::Pkcs8(issued.key.serialize_der().into());
     Trust::from_issued(trusted, vec![issued.certificate.clone()], key)?;
 
     let directory = dir.join(name);
     create_dir(&directory)?;
     let (certificate_name, key_name) = names(role);
     write(&directory, certificate_name, key_name, &issued)?;
-    write_file(&directory.join(CA_CERTIFICATE), certificate.as_bytes(), 0o644)?;
+    write_file(&directory.join(CA_CERTIFICATE), ca_file.text(), 0o644)?;
     Ok(directory)
 }
 
@@ -114,9 +109,9 @@ pub fn issue(dir: &Path, name: &str, role: Role) -> Result<PathBuf, FilesError> 
 pub fn load(dir: &Path, role: Role) -> Result<Trust, FilesError> {
     let role = if dir.join(names(role).0).exists() { role } else { Role::Node };
     let (certificate_name, key_name) = names(role);
-    let authorities = certificates(&dir.join(CA_CERTIFICATE))?;
-    let chain = certificates(&dir.join(certificate_name))?;
-    Ok(Trust::from_issued(authorities, chain, private_key(&dir.join(key_name))?)?)
+    let authorities = PemFile::read(&dir.join(CA_CERTIFICATE))?.certificates()?;
+    let chain = PemFile::read(&dir.join(certificate_name))?.certificates()?;
+    Ok(Trust::from_issued(authorities, chain, PemFile::read(&dir.join(key_name))?.private_key()?)?)
 }
 
 /// The files in `dir` that a node's [`load`] reads.
@@ -134,8 +129,8 @@ pub fn public_server_config(
     cert_path: &Path,
     key_path: &Path,
 ) -> Result<(rustls::ServerConfig, Option<SystemTime>), FilesError> {
-    let chain = certificates(cert_path)?;
-    let key = private_key(key_path)?;
+    let chain = PemFile::read(cert_path)?.certificates()?;
+    let key = PemFile::read(key_path)?.private_key()?;
     // Check only the leaf certificate. Which intermediates a client uses depends on the roots that the client trusts.
     let valid_until = accepted_until(&rustls::RootCertStore::empty(), &chain[..1]);
     let config = rustls::ServerConfig::builder_with_provider(super::trust::provider())
@@ -143,23 +138,6 @@ pub fn public_server_config(
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key));
     let config = config.map_err(|error| FilesError::Tls(TlsError::Rustls(error)))?;
     Ok((config, valid_until))
-}
-
-/// Reads the certificates in a PEM file. Fails if there are none.
-pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FilesError> {
-    let content = |reason: String| FilesError::Content { path: path.to_owned(), reason };
-    let found: Vec<_> = CertificateDer::pem_slice_iter(read(path)?.as_bytes())
-        .collect::<Result<_, _>>()
-        .map_err(|error| content(error.to_string()))?;
-    match found.is_empty() {
-        true => Err(content("the file contains no certificate".to_owned())),
-        false => Ok(found),
-    }
-}
-
-fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FilesError> {
-    PrivateKeyDer::from_pem_slice(read(path)?.as_bytes())
-        .map_err(|error| FilesError::Content { path: path.to_owned(), reason: error.to_string() })
 }
 
 fn names(role: Role) -> (&'static str, &'static str) {
@@ -171,18 +149,6 @@ fn names(role: Role) -> (&'static str, &'static str) {
 
 fn sign_failed(error: rcgen::Error) -> FilesError {
     FilesError::Tls(TlsError::Sign(error))
-}
-
-fn read(path: &Path) -> Result<Zeroizing<String>, FilesError> {
-    let failed = |error| FilesError::Io { path: path.to_owned(), error };
-    let mut text = Zeroizing::new(String::new());
-    // Limit the read instead of checking the file's size, because the path may be a pipe.
-    let mut file = fs::File::open(path).map_err(failed)?.take(FILE_BYTES_MAX + 1);
-    let length = file.read_to_string(&mut text).map_err(failed)?;
-    match length as u64 > FILE_BYTES_MAX {
-        true => Err(failed(io::Error::other("too large for a certificate or key"))),
-        false => Ok(text),
-    }
 }
 
 fn write(dir: &Path, certificate_name: &str, key_name: &str, issued: &Issued) -> Result<(), FilesError> {
@@ -214,6 +180,7 @@ fn create_dir(path: &Path) -> Result<(), FilesError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     #[test]
     fn issued_directories_load_in_their_role() {

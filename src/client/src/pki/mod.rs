@@ -13,6 +13,7 @@
 mod authority;
 mod expiry;
 pub mod files;
+mod pem;
 mod secret;
 mod trust;
 mod watch;
@@ -20,6 +21,7 @@ mod watch;
 pub use authority::Role;
 pub use expiry::{Daily, Expiry, Reminder};
 pub use files::public_server_config;
+pub use pem::PemFile;
 pub use secret::{Secret, SecretError};
 pub use trust::{TlsError, Trust, peer_role};
 pub use watch::Watch;

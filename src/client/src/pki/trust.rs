@@ -2,9 +2,9 @@
 
 use super::authority::{Authority, Role};
 use super::expiry::accepted_until;
-use super::files::{self, FilesError};
+use super::files::FilesError;
 use super::secret::{Secret, derive};
-use super::{CLIENT_NAME, NODE_NAME};
+use super::{CLIENT_NAME, NODE_NAME, PemFile};
 use rustls::client::{Resumption, verify_server_name};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
@@ -105,7 +105,7 @@ impl Trust {
     /// # Errors
     /// Returns [`FilesError`] if the file can't be read, or holds no certificate of an authority.
     pub fn from_authority_file(path: impl AsRef<Path>) -> Result<Trust, FilesError> {
-        let roots: Arc<RootCertStore> = roots_of(files::certificates(path.as_ref())?)?;
+        let roots: Arc<RootCertStore> = roots_of(PemFile::read(path.as_ref())?.certificates()?)?;
         Ok(Trust {
             roots,
             source: Source::Anonymous,
