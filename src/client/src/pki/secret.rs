@@ -101,6 +101,14 @@ impl Secret {
         self.bytes.as_slice() == DEVELOPMENT || self.previous().is_some_and(Secret::is_development)
     }
 
+    /// Whether a line of the secret looks like a comment, which a template may have added to its file.
+    #[doc(hidden)]
+    pub fn has_comment(&self) -> bool {
+        let text: &str = str::from_utf8(&self.bytes).unwrap_or_default().trim_start_matches('\u{feff}');
+        let mark: &str = if text.contains('\n') { "#" } else { "# " };
+        text.lines().any(|line| line.starts_with(mark))
+    }
+
     /// Derives a 32-byte key with HKDF-SHA256 (RFC 5869), using `purpose` as the `info` parameter.
     pub(super) fn derive(&self, purpose: &'static [u8]) -> Zeroizing<[u8; 32]> {
         derive(&self.bytes, purpose)

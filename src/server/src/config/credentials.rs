@@ -96,12 +96,14 @@ impl Credentials {
 pub struct Password {
     bytes: Zeroizing<Vec<u8>>,
     file: Option<PathBuf>,
+    /// Why the file may not mean what its author intended.
+    warning: Option<String>,
 }
 
 impl Password {
     /// Creates a password from its bytes.
     pub fn new(bytes: impl Into<Vec<u8>>) -> Password {
-        Password { bytes: Zeroizing::new(bytes.into()), file: None }
+        Password { bytes: Zeroizing::new(bytes.into()), file: None, warning: None }
     }
 
     /// Reads a password from the first line of a file, without the white space around it.
@@ -122,11 +124,24 @@ impl Password {
             ));
         }
         let text = Zeroizing::new(utf8(&content).into_owned());
-        let line = text.split(|&byte| byte == b'\n').next().unwrap_or_default().trim_ascii();
+        let mut lines = text.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii);
+        let line: &[u8] = lines.next().unwrap_or_default();
         if line.is_empty() {
             return Err(format!("the first line of {shown} is empty"));
         }
-        Ok(Password { bytes: Zeroizing::new(line.to_vec()), file: Some(path.to_owned()) })
+        // A warning must not tell the reader of the log how the password begins.
+        let warning: Option<String> = (lines.any(|line| !line.is_empty()) || line.starts_with(b"# ")).then(|| {
+            format!(
+                "the first line of {shown} is the password, even if that line is a comment, and any further lines are \
+                 ignored: leave only the password in the file"
+            )
+        });
+        Ok(Password { bytes: Zeroizing::new(line.to_vec()), file: Some(path.to_owned()), warning })
+    }
+
+    /// A warning if the password's file has a comment, or lines that are ignored.
+    pub(crate) fn warning(&self) -> Option<&str> {
+        self.warning.as_deref()
     }
 
     /// Reloads the password from `path` while the node is running.

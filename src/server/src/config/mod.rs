@@ -684,6 +684,15 @@ impl NodeConfig {
             warnings
                 .push(format!("passwords and values are sent to {} in the clear: set --resp-tls", self.resp));
         }
+        let passwords = [&self.require_pass, &self.sentinel.password].into_iter().flatten();
+        warnings.extend(passwords.filter_map(Password::warning).map(str::to_owned));
+        if matches!(&self.credentials, Credentials::Secret(secret) if secret.has_comment()) {
+            warnings.push(
+                "a line of the secret looks like a comment, but every line is part of the secret: nodes and clients without \
+                 that line are refused, and a comment alone is easy to guess"
+                    .to_owned(),
+            );
+        }
         if open(self.admin) {
             warnings.push(format!("the admin page at {} requires no password", self.admin));
         }

@@ -581,3 +581,25 @@ fn the_values_of_a_kubernetes_pod_are_accepted() {
     assert!(load(&["--zone", &"n".repeat(254)], &[]).unwrap_err().contains("1 to 253"));
     assert!(load(&["--cluster", &"n".repeat(65)], &[]).unwrap_err().contains("1 to 64"));
 }
+
+#[test]
+fn comments_and_ignored_lines_in_credentials_cause_warnings() {
+    let warnings = |flag: &str, text: &str| -> String {
+        let file = file(text);
+        load(&[flag, file.path().to_str().unwrap()], &[]).unwrap().warnings().join("\n")
+    };
+    for flag in ["--require-pass-file", "--sentinel-pass-file", "--secret-file"] {
+        for text in
+            ["# Managed by a tool\nhunter2\n", "\u{feff}#managed\r\nhunter2-hunter2", "# Managed by a tool\n"]
+        {
+            let warning: String = warnings(flag, text);
+            assert!(warning.contains("comment") && !warning.contains("hunter"), "{flag} {text:?}: {warning}");
+        }
+        for text in ["hunter2-hunter2-hunter2\r\n\r\n", "#hunter2-hunter2-hunter2\n"] {
+            assert_eq!(warnings(flag, text), "", "{flag} {text:?}");
+        }
+        // A secret in base64 may have several lines, and all of them count.
+        let warning: String = warnings(flag, "hunter2-hunter2\n\nhunter3\n");
+        assert_eq!(warning.contains("ignored"), flag != "--secret-file", "{flag}: {warning}");
+    }
+}
