@@ -1,9 +1,12 @@
 //! Limits and resource usage of this process, from the operating system.
 
+mod cgroups;
+
 use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 /// The backlog of every listener. The kernel reduces it to its own maximum, which is `net.core.somaxconn` on Linux.
 pub(crate) const LISTEN_BACKLOG: i32 = i32::MAX;
@@ -72,23 +75,21 @@ fn files_for_admin_connections(files_max: u64) -> u64 {
 /// The memory available to this process: the machine's memory, or the container's limit if that is lower. `None` if the
 /// operating system reports neither.
 pub fn memory_max() -> Option<u64> {
-    let read = |path: &str| std::fs::read_to_string(path).ok();
-    let limits =
-        ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"].map(str::to_owned);
-    let limits =
-        limits.into_iter().chain(control_group_limits(&read("/proc/self/cgroup").unwrap_or_default()));
-    let container = limits.filter_map(|path| read(&path)?.trim().parse().ok());
-    let machine = read("/proc/meminfo").as_deref().and_then(machine_memory);
-    container.chain(machine).min()
+    let machine: Option<u64> = read_file(Path::new("/proc/meminfo")).as_deref().and_then(machine_memory);
+    limiting_groups().iter().map(|group| group.limit_bytes).chain(machine).min()
 }
 
-/// The paths of the files that hold the memory limits of this process's cgroup and its ancestors. Service managers set
-/// their limits there. `groups` is the contents of `/proc/self/cgroup`.
-fn control_group_limits(groups: &str) -> Vec<String> {
-    let group = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
-    let ends =
-        group.match_indices('/').map(|(end, _)| end).chain(Some(group.len()).filter(|length| *length > 0));
-    ends.map(|end| format!("/sys/fs/cgroup/{}/memory.max", &group[..end])).collect()
+fn limiting_groups() -> Vec<cgroups::Group> {
+    /// A machine may have thousands of mounts, and those of cgroups do not change.
+    static MOUNTS: LazyLock<String> = LazyLock::new(|| {
+        let all: String = read_file(Path::new("/proc/self/mountinfo")).unwrap_or_default();
+        all.split_inclusive('\n').filter(|line| line.contains(" - cgroup")).collect()
+    });
+    cgroups::limiting(&read_file, &MOUNTS)
+}
+
+fn read_file(path: &Path) -> Option<String> {
+    std::fs::read_to_string(path).ok()
 }
 
 /// The memory of the machine in bytes, from `/proc/meminfo`.
@@ -103,11 +104,12 @@ fn meminfo_bytes(meminfo: &str, label: &str) -> Option<u64> {
     Some(kib << 10)
 }
 
-/// The memory that this process could still allocate without swapping, within the container's limit. `None` if the operating
-/// system reports neither.
+/// The memory that this process could still allocate without swapping, beside the other processes of its container. `None` if the
+/// operating system reports neither.
 pub fn memory_available() -> Option<u64> {
     let info: String = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    meminfo_bytes(&info, "MemAvailable:").into_iter().chain(memory_max()).min()
+    let machine: Option<u64> = meminfo_bytes(&info, "MemAvailable:").or_else(|| machine_memory(&info));
+    limiting_groups().iter().map(|group| group.available_bytes(&read_file)).chain(machine).min()
 }
 
 /// The name, the release and the architecture of the operating system.
@@ -245,16 +247,6 @@ mod tests {
     fn the_machine_has_memory() {
         assert_eq!(machine_memory("MemTotal:       16384 kB\nMemFree:  1 kB\n"), Some(16 << 20));
         assert_eq!(machine_memory("something else"), None);
-    }
-
-    #[test]
-    fn limits_include_all_ancestor_cgroups() {
-        let files = |groups: &str| control_group_limits(groups).join(" ");
-        let around =
-            "/sys/fs/cgroup/system.slice/memory.max /sys/fs/cgroup/system.slice/a.service/memory.max";
-        assert_eq!(files("1:name=systemd:/a\n0::/system.slice/a.service\n"), around);
-        assert_eq!(files("0::/\n"), "");
-        assert_eq!(files(""), "");
     }
 
     #[test]

@@ -131,7 +131,10 @@ impl<'a> Reader<'a> {
             totals.keys
         ));
         if let Some(available) = ringdove_server::process::memory_available().filter(|&it| it < needed.0) {
-            return refuse(format!("only {} of memory is available on this machine", ByteSize(available)));
+            return refuse(format!(
+                "only {} of memory is available on this machine or in this container",
+                ByteSize(available)
+            ));
         }
         while !self.is_at_cut {
             if self.observer.is_repeating() {

@@ -706,7 +706,9 @@ impl NodeConfig {
                 ));
             }
         }
-        if let Some(memory) = process::memory_max().filter(|memory| self.memory_bytes_max > *memory) {
+        if self.memory_bytes_max > 0
+            && let Some(memory) = process::memory_max().filter(|memory| self.memory_bytes_max > *memory)
+        {
             let (wanted, available) = (ByteSize(self.memory_bytes_max), ByteSize(memory));
             warnings.push(format!(
                 "--max-memory {wanted} is more than this machine or container has, {available}: the \
