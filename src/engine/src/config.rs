@@ -5,6 +5,7 @@ use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::ids::Level;
 use ringdove_core::limits::BATCH_BYTES_MAX;
 use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_core::notifications::Classes;
 use ringdove_session::ServerMode;
 use ringdove_store::EvictionPolicy;
 use ringdove_store::record::{self, Limits};
@@ -18,6 +19,8 @@ pub struct EngineConfig {
     pub limits: Limits,
     /// The most entries in a block of a stream, which approximate trimming removes as a whole; 0 means no limit.
     pub stream_block_len_max: u32,
+    /// The classes of keyspace notifications of a cluster that this node forms.
+    pub first_notifications: Classes,
     /// Maximum memory for entries in bytes, including the replicas that this node is not the primary of; 0 is no limit.
     pub bytes_max: u64,
     /// Which entries are evicted when the limit is reached.
@@ -123,6 +126,7 @@ impl Default for EngineConfig {
             peers: PeerConfig::default(),
             limits: Limits::default(),
             stream_block_len_max: ringdove_store::STREAM_BLOCK_LEN_DEFAULT,
+            first_notifications: Classes::NONE,
             bytes_max: 0,
             eviction: EvictionPolicy::NoEviction,
             mode: ServerMode::Cluster,

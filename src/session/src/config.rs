@@ -17,10 +17,12 @@ use ringdove_core::number::parse_integer;
 use ringdove_core::table::REPLICAS_MAX;
 use ringdove_core::text::cleaned;
 
-const SLOWER_THAN: &str = "slowlog-log-slower-than";
-const SLOW_LEN_MAX: &str = "slowlog-max-len";
+/// The parameter with the execution time, in microseconds, from which a command enters the slow log.
+pub const SLOWER_THAN: &str = "slowlog-log-slower-than";
+/// The parameter with the length of the slow log.
+pub const SLOW_LEN_MAX: &str = "slowlog-max-len";
 /// The maximum length of the slow log that can be set. An entry has a few KiB at most.
-const SLOW_LEN_BOUND: i64 = 100_000;
+pub const SLOW_LEN_BOUND: u32 = 100_000;
 
 /// The parameter that selects the keyspace notifications that all nodes publish.
 pub const EVENTS: &str = "notify-keyspace-events";
@@ -73,7 +75,7 @@ pub(crate) fn get(cx: &mut Context<'_, impl Host>, patterns: &[&[u8]]) {
 fn slow_setting(name: &str, value: &str) -> Result<Option<i64>, CommandError> {
     let (min, max) = match name {
         SLOWER_THAN => (-1, i64::MAX),
-        SLOW_LEN_MAX => (0, SLOW_LEN_BOUND),
+        SLOW_LEN_MAX => (0, SLOW_LEN_BOUND.into()),
         _ => return Ok(None),
     };
     let number = parse_integer(value.as_bytes())

@@ -79,7 +79,7 @@ pub use backend::{Backend, ClientRequest, ClusterRequest, NodeRequest, Oversight
 pub use calls::{Call, CallAccounts, CallUser, Calls, LoginChange, LoginError};
 pub use catalog::{CatalogCommand, CatalogQuery, CatalogUpdate};
 pub use client::{ClientCounts, ClientState, ClientStates};
-pub use config::{EVENTS, STREAM_BLOCK_LEN, StoredParameters};
+pub use config::{EVENTS, SLOW_LEN_BOUND, SLOW_LEN_MAX, SLOWER_THAN, STREAM_BLOCK_LEN, StoredParameters};
 pub use connection::{Connection, ConnectionLimits, life};
 pub use host::{
     ClientInfo, ConfigSetError, ConnectionId, Host, JournalStats, LinkInfo, LocalReplica, NodeInfo, NodeTask,

@@ -747,6 +747,9 @@ impl Node {
         if table.level >= Level::KEY_GROUPS && settings.partitions > 1 {
             table.key_groups = self.cx.process.key_groups.clone();
         }
+        if table.level >= Level::SETTINGS {
+            table.notifications = self.cx.view.config.first_notifications;
+        }
         self.join_log(incarnation, table.level);
         self.cx.queues.emit(Output::Form(Box::new(table)));
     }

@@ -1,5 +1,7 @@
 //! How each setting can be changed in a running cluster. The table in the documentation is checked against this module.
 
+use ringdove_session::{EVENTS, SLOW_LEN_MAX, SLOWER_THAN, STREAM_BLOCK_LEN};
+
 /// How a setting is changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(hidden)]
@@ -23,6 +25,10 @@ pub fn change_of(key: &str) -> Change {
         "partitions" | "key_groups" | "together" | "standalone" | "survival" => Change::Never,
         "replicas" => Change::AtCluster("replicas"),
         "min_copies" => Change::AtCluster("min-copies"),
+        "notify_keyspace_events" => Change::AtCluster(EVENTS),
+        "stream_node_max_entries" => Change::AtCluster(STREAM_BLOCK_LEN),
+        "slowlog_log_slower_than" => Change::AtNode(SLOWER_THAN),
+        "slowlog_max_len" => Change::AtNode(SLOW_LEN_MAX),
         "certs" | "resp_tls_cert" | "resp_tls_key" => Change::File,
         // `CONFIG SET requirepass` changes the password on one node only, until the file is read again.
         "require_pass_file" => Change::File,

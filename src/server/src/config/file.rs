@@ -42,6 +42,7 @@ pub(super) fn read(
         let at = error.span().map_or(0, |span| span.start).min(text.len());
         let start = text[..at].rfind('\n').map_or(0, |newline| newline + 1);
         let name = name_in(text[start..].lines().next().unwrap_or_default());
+        let name: Option<&str> = name.filter(|name| known(name).is_none());
         match name.filter(|name| place_of_secret(name).or(redis_conf::advice(name)).is_some()) {
             Some(name) => refused(at, Some(name), unknown("key", name)),
             None => {

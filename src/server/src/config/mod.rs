@@ -5,6 +5,7 @@
 //!
 //! - `credentials`: secrets and certificates;
 //! - `clients`: the Unix socket and Sentinel;
+//! - `redis_parameters`: keyspace events, streams and the slow log;
 //! - `tuning`: the parameters of Redis that are only remembered;
 //! - `acl_file`: the file of users;
 //! - `values`: the types of individual settings (sizes, durations, addresses);
@@ -25,6 +26,7 @@ mod file;
 pub(crate) mod log_filter;
 mod names;
 mod redis_conf;
+mod redis_parameters;
 mod settings;
 mod sources;
 mod threads;
@@ -36,6 +38,7 @@ pub use acl_file::AclFile;
 pub use clients::{FileMode, MasterNames, SentinelConfig, UnixSocketConfig};
 pub use credentials::{Credentials, CredentialsError, Password};
 pub use eviction::{Eviction, EvictionPolicy};
+pub use redis_parameters::{EventClasses, RedisParameters, SlowLogThreshold};
 pub use ringdove_core::key_groups::KeyGroups;
 pub use settings::Settings;
 pub use sources::Origin;
@@ -123,6 +126,8 @@ pub struct NodeConfig {
     pub unix_socket: Option<UnixSocketConfig>,
     /// How the node answers clients of Redis Sentinel.
     pub sentinel: SentinelConfig,
+    /// The initial values of the parameters for keyspace events, streams and the slow log.
+    pub redis_parameters: RedisParameters,
     /// A Redis connection that has been idle for this long is closed; zero means never.
     pub idle_timeout: Duration,
     /// The idle time before TCP probes a Redis connection; zero turns the probes off.
@@ -280,6 +285,7 @@ impl Default for NodeConfig {
             advertise_resp_name: None,
             unix_socket: None,
             sentinel: SentinelConfig::default(),
+            redis_parameters: RedisParameters::default(),
             idle_timeout: Duration::ZERO,
             tcp_keepalive: Duration::from_secs(300),
             pipeline_bytes_max: None,
@@ -425,6 +431,7 @@ impl NodeConfig {
             resp_tls: resp_tls(&given)?,
             unix_socket: UnixSocketConfig::of(&given)?,
             sentinel: SentinelConfig::of(&given)?,
+            redis_parameters: RedisParameters::of(&given),
             given_keys: given.keys_set(),
             advertise_resp: given.advertise_resp.map(|address| address.0),
             advertise_resp_name: given
@@ -723,6 +730,12 @@ impl NodeConfig {
         if self.eviction_policy() != EvictionPolicy::NoEviction && self.memory_bytes_max == 0 {
             warnings
                 .push(format!("--eviction {} has no effect without --max-memory", self.eviction_policy()));
+        }
+        let EventClasses(classes) = self.redis_parameters.notify_keyspace_events;
+        if classes != EventClasses::default().0 && !classes.is_on() {
+            warnings.push(format!(
+                "--notify-keyspace-events {classes} publishes nothing: it needs both K or E and a class of events"
+            ));
         }
         for word in log_filter::unknown_words(&self.log_filter) {
             warnings.push(format!(

@@ -25,7 +25,10 @@ const DIRECTIVES: [(&str, &str); 25] = [
     ("min-replicas-to-write min-slaves-to-write", "use `min-copies`, which also counts the primary"),
     ("cluster-enabled", "use `standalone` if clients expect a single server"),
     ("cluster-announce-ip replica-announce-ip", "use `advertise-resp`"),
-    ("notify-keyspace-events", "use CONFIG SET, which applies it to the whole cluster"),
+    (
+        "notify-keyspace-events stream-node-max-entries slowlog-log-slower-than slowlog-max-len",
+        "use the setting of the same name, with an equals sign before its value",
+    ),
     ("sentinel", "every node is a sentinel; use `sentinel-name` for the name of the master"),
 ];
 /// Further directives by which a file is recognised.

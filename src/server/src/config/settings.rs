@@ -3,6 +3,7 @@
 
 use super::clients::{FileMode, MasterNames};
 use super::eviction::{Eviction, EvictionPolicy};
+use super::redis_parameters::{EventClasses, SlowLogThreshold};
 use super::threads::ThreadCount;
 use super::values::{
     Bounded, ByteSize, HostPort, Label, LineFormat, ListenAddress, LogFilter, LogFormat, Millis,
@@ -12,6 +13,7 @@ use crate::journal::SyncPolicy;
 use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::table::Survival;
 use ringdove_core::text::cleaned;
+use ringdove_session::SLOW_LEN_BOUND;
 use std::path::PathBuf;
 
 /// Declares [`Settings`] from a list of fields, and generates the code that merges two layers and sets a field by key.
@@ -383,6 +385,20 @@ settings! {
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]
         keep_refused_clients: Switch,
+        /// Classes of keyspace events to publish, in the letters of Redis, such as `Ex`. The node turns them on for the whole
+        /// cluster, unless the cluster has classes already [default: none]
+        #[arg(long, value_name = "CLASSES", help_heading = "Clients")]
+        notify_keyspace_events: EventClasses,
+        /// Number of entries in the blocks that approximate trimming removes from a stream; 0 means no limit. Applies unless
+        /// the cluster has a value from `CONFIG SET`. Use the same value on all nodes [default: 100]
+        #[arg(long, value_name = "N", help_heading = "Clients")]
+        stream_node_max_entries: Bounded<0, { u32::MAX }>,
+        /// Execution time in microseconds from which a command enters the slow log; -1 turns that log off [default: 10000]
+        #[arg(long, value_name = "N", allow_negative_numbers = true, help_heading = "Clients")]
+        slowlog_log_slower_than: SlowLogThreshold,
+        /// Number of commands that the slow log keeps, up to 100000 [default: 128]
+        #[arg(long, value_name = "N", help_heading = "Clients")]
+        slowlog_max_len: Bounded<0, SLOW_LEN_BOUND>,
         /// Allow DEBUG SLEEP and DEBUG STALL-JOB, which delay commands on purpose
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]

@@ -158,6 +158,10 @@ fn every_setting_can_come_from_every_source() {
         ("replica-reads", "false"),
         ("announce-replicas", "true"),
         ("keep-refused-clients", "true"),
+        ("notify-keyspace-events", "Ex"),
+        ("stream-node-max-entries", "10"),
+        ("slowlog-log-slower-than", "-1"),
+        ("slowlog-max-len", "5"),
         ("enable-debug-command", "true"),
         ("unbatched-replication", "1"),
         ("drain-timeout", "9s"),
@@ -602,4 +606,15 @@ fn comments_and_ignored_lines_in_credentials_cause_warnings() {
         let warning: String = warnings(flag, "hunter2-hunter2\n\nhunter3\n");
         assert_eq!(warning.contains("ignored"), flag != "--secret-file", "{flag}: {warning}");
     }
+}
+
+#[test]
+fn mistakes_in_the_classes_of_events_are_named() {
+    assert!(load(&["--notify-keyspace-events", "KEo"], &[]).unwrap_err().contains("unknown class"));
+    let warnings =
+        |classes: &str| load(&["--notify-keyspace-events", classes], &[]).unwrap().warnings().concat();
+    assert!(warnings("x").contains("publishes nothing"));
+    assert_eq!(warnings("Ex") + &warnings(""), "");
+    assert!(refusal("notify-keyspace-events Ex\n").contains("equals sign"));
+    assert!(!refusal("notify-keyspace-events = Ex\n").contains("unknown"));
 }

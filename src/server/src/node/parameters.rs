@@ -30,6 +30,8 @@ pub fn pinned(config: &NodeConfig) -> BTreeSet<String> {
         ("idle_timeout", config.idle_timeout != default.idle_timeout),
         ("tcp_keepalive", config.tcp_keepalive != default.tcp_keepalive),
         ("sentinel_name", config.sentinel.names != default.sentinel.names),
+        ("slowlog_log_slower_than", config.redis_parameters.slowlog_log_slower_than.is_some()),
+        ("slowlog_max_len", config.redis_parameters.slowlog_max_len.is_some()),
     ];
     let changed = fields.into_iter().filter_map(|(key, differs)| differs.then_some(key));
     let parameter =
@@ -137,6 +139,7 @@ fn password(value: &str) -> Result<Option<Password>, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ringdove_session::{EVENTS, SLOW_LEN_MAX, SLOWER_THAN};
 
     fn change(config: &mut NodeConfig, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)> {
         super::change(config, &mut Tuning::default(), parameters)
@@ -159,6 +162,10 @@ mod tests {
         let values = ["1", "yes", "512mb", "noeviction", "standalone"];
         for key in crate::config::Settings::KEYS {
             let (Change::AtNode(name) | Change::AtCluster(name)) = change_of(key) else { continue };
+            // The session and its host handle these parameters themselves.
+            if [EVENTS, SLOWER_THAN, SLOW_LEN_MAX].contains(&name) {
+                continue;
+            }
             let takes = |value: &str| change(&mut NodeConfig::default(), &[(name, value)]).is_ok();
             assert!(values.into_iter().any(takes), "{name}");
         }

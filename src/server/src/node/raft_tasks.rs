@@ -5,6 +5,7 @@ use super::{LogOrder, NodeCore};
 use crate::quic::{Mesh, RequestError};
 use crate::raft::{FILE_NAME, OutgoingRpc, ProposeError, RaftLog, RpcFailure, Space, Synced};
 use crate::task::spawn_local;
+use ringdove_core::notifications::Classes;
 use ringdove_core::table::Table;
 use ringdove_engine::node::SwapError;
 use std::collections::BTreeMap;
@@ -49,6 +50,30 @@ pub async fn confirm_notifications(core: &NodeCore) -> &'static str {
     }
     wait_for_all_members(core).await;
     "+OK\r\n"
+}
+
+/// Turns on the keyspace notifications of the node's settings once the node is a member, unless its cluster has any. A cluster
+/// that this node has formed has them from its first table on.
+pub async fn request_first_notifications(core: NodeCore, wanted: Classes) {
+    let mut tables = core.tables();
+    while wanted != Classes::NONE {
+        let table: Arc<Table> = tables.borrow_and_update().clone();
+        if table.is_live(core.inspect(|engine, _| engine.me())) {
+            match table.notifications {
+                Classes::NONE => _ = core.with(|engine, now| engine.admin(now).set_notifications(wanted)),
+                current if current == wanted => return,
+                current => {
+                    return tracing::warn!(
+                        cluster = %current,
+                        this_node = %wanted,
+                        "this node's --notify-keyspace-events has no effect: the cluster keeps its own classes, which CONFIG SET changes"
+                    );
+                }
+            }
+        }
+        // A request needs a majority, which may return without a new table.
+        let _is_unchanged = tokio::time::timeout(TIMEOUT, tables.changed()).await;
+    }
 }
 
 /// Swaps two databases for `SWAPDB`, and returns the RESP reply. Waits for as long as earlier swaps keep being committed.

@@ -37,7 +37,7 @@ use ringdove_engine::lane::LANES_MAX;
 use ringdove_engine::membership::MembershipConfig;
 use ringdove_engine::node::UnreplicatedData;
 use ringdove_session::{CallUser, LoginError};
-use ringdove_store::record;
+use ringdove_store::{STREAM_BLOCK_LEN_DEFAULT, record};
 use std::cell::OnceCell;
 use std::io;
 use std::net::SocketAddr;
@@ -271,6 +271,10 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         spawn_local(raft_tasks::run(core.clone(), log.clone(), orders.log)),
         spawn_local(raft_tasks::watch(core.clone(), log.clone())),
         spawn_local(raft_tasks::send_rpcs(core.clone(), mesh.clone(), requests)),
+        spawn_local(raft_tasks::request_first_notifications(
+            core.clone(),
+            config.redis_parameters.notify_keyspace_events.0,
+        )),
     ];
     let front = RespServer::start(core.clone(), mesh.clone(), config.clone(), resp);
     let certificates = Rc::new(Certificates::start(config.clone(), mesh.clone(), front.clone())?);
@@ -376,6 +380,11 @@ fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
             .and_then(|ms| ms.parse::<u64>().ok()?.checked_mul(1_000))
             .unwrap_or(EngineConfig::default().level_after_us),
         mode: config.announce_mode,
+        first_notifications: config.redis_parameters.notify_keyspace_events.0,
+        stream_block_len_max: config
+            .redis_parameters
+            .stream_node_max_entries
+            .unwrap_or(STREAM_BLOCK_LEN_DEFAULT),
         keeps_journal: config.data.is_some(),
         reads_replicas: config.replica_reads,
         rebuild_after_us: config.rebuild_after.as_micros() as u64,

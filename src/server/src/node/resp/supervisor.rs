@@ -2,7 +2,7 @@
 //! Sentinel on a working node, and closes idle connections.
 
 use super::{RespServer, RespThread};
-use crate::config::ServerMode;
+use crate::config::{RedisParameters, ServerMode, SlowLogThreshold};
 use crate::node::parameters;
 use crate::scheduler;
 use ringdove_core::ids::Level;
@@ -10,8 +10,8 @@ use ringdove_core::pubsub::Publication;
 use ringdove_core::role::{ClusterRole, OutOfService};
 use ringdove_core::table::Member;
 use ringdove_engine::interface::EngineView;
-use ringdove_session::StoredParameters;
 use ringdove_session::sentinel::{self, Condition};
+use ringdove_session::{SLOW_LEN_BOUND, StoredParameters};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -101,6 +101,13 @@ fn do_clients_stay(engine: EngineView<'_>) -> bool {
 impl RespThread {
     /// Records the node's initial parameters, and returns the task. Call this before any client connects.
     pub(super) fn supervise(self: Rc<Self>) -> impl Future<Output = ()> {
+        let given: RedisParameters = self.server.config.lock().redis_parameters.clone();
+        if let Some(SlowLogThreshold(us)) = given.slowlog_log_slower_than {
+            self.telemetry.set_slower_than_us(us);
+        }
+        if let Some(len) = given.slowlog_max_len {
+            self.telemetry.set_slow_len_max(len.min(SLOW_LEN_BOUND) as usize);
+        }
         let pinned = parameters::pinned(&self.server.config.lock());
         let stored = self.with_host(0, |host| StoredParameters::begin(pinned, &self.telemetry, host));
         *self.server.stored.lock() = stored;
