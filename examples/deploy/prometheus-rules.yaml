@@ -271,6 +271,48 @@ groups:
         annotations:
           summary: The import of {{ $labels.instance }} has warnings
           action: "`ringdove status` lists them. Resolve them before you need to switch."
+      - alert: RingdoveAddressShared
+        expr: max without (kind) (ringdove_finding{kind="AddressShared"}) > 0
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Two nodes advertise the same address, as seen by {{ $labels.instance }}"
+          action: "`ringdove status` names the nodes. Correct --advertise at the node that is wrong."
+      - alert: RingdoveMtuTooSmall
+        expr: max without (kind) (ringdove_finding{kind="MtuTooSmall"}) > 0
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A path from {{ $labels.instance }} is too narrow for QUIC"
+          action: "`ringdove status` names the other end. Raise the MTU of that path to at least 1,280 bytes."
+      - alert: RingdoveMemoryLimitNear
+        expr: max without (kind) (ringdove_finding{kind="MemoryLimitNear"}) > 0
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} is close to the memory limit of its machine or container"
+          action: Give the node more memory, or set a lower --max-memory.
+      - alert: RingdoveQuicPortOpen
+        expr: max without (kind) (ringdove_finding{kind="QuicPortOpen"}) > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} requires a password, but has no secret"
+          action: Give all nodes --secret-file or --certs.
+      - alert: RingdovePasswordsDiffer
+        expr: max without (kind) (ringdove_finding{kind="PasswordsDiffer"}) > 0
+        for: 30m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Only some members of the cluster of {{ $labels.instance }} require a password"
+          action: "`ringdove status` names the members. Give all nodes the same --require-pass-file."
+      - alert: RingdovePreviousSecret
+        expr: max without (kind) (ringdove_finding{kind="PreviousSecret"}) > 0
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} still accepts the previous secret"
+          action: Finish the change of the secret. `ringdove status` names the next step.
       - alert: RingdoveCertificateExpires
         expr: ringdove_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: { severity: ticket }

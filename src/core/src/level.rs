@@ -150,6 +150,8 @@ impl Level {
     pub const KEPT_READS: Level = Level(7);
     /// From this level on, a transaction can call KEYS and SCAN with a pattern whose keys share a slot.
     pub const SLOT_LISTINGS: Level = Level(7);
+    /// Nodes that support this level tell each other whether their Redis clients need a password.
+    pub const SHARED_PASSWORD_STATES: Level = Level(7);
     /// From this level on, a distributed transaction waits for all its locks at once, and gives way to older transactions.
     pub const RANKED_LOCKS: Level = Level(7);
     /// From this level on, a node reports that the client of a forwarded operation has gone.

@@ -3,11 +3,13 @@
 //!
 //! `cluster` has the findings that any member can make. `node` has those that a node makes about itself, and sends to the other
 //! members. `capacity` has the findings of both sorts on memory. No finding names a key, because the admin server asks for no password.
+//! members. `setup` has both sorts for mistakes in the set-up. No finding names a key, because the admin server asks for no password.
 
 mod capacity;
 mod cluster;
 mod links;
 mod node;
+mod setup;
 #[cfg(test)]
 mod tests;
 
@@ -62,6 +64,8 @@ macro_rules! kinds {
 }
 
 kinds! {
+    AddressShared Warning,
+    MtuTooSmall Warning,
     PeersRefuse Warning,
     PeersStarting Notice,
     CertificateExpired Critical,
@@ -85,6 +89,7 @@ kinds! {
     DiskSlow Warning,
     TimeoutTooShort Warning,
     DiskFillsUp Warning,
+    MemoryLimitNear Warning,
     MemoryFull Warning,
     DatabaseOutgrows Warning,
     ClientsSlowed Warning,
@@ -98,6 +103,9 @@ kinds! {
     StandbyIncomplete Warning,
     StandbyUnverified Warning,
     StandbyWarns Warning,
+    QuicPortOpen Warning,
+    PasswordsDiffer Warning,
+    PreviousSecret Warning,
     CertificateExpires Warning,
     InvariantBroken Warning,
     LimitExceeded Warning,
@@ -134,6 +142,7 @@ pub fn of_node(status: &ClusterStatus) -> Vec<FindingView> {
     let mut findings = Findings { node: Some(&status.node), list: Vec::new() };
     node::find(status, &mut findings);
     capacity::of_node(status, &mut findings);
+    setup::of_node(status, &mut findings);
     findings.list
 }
 
@@ -143,6 +152,7 @@ pub fn all(status: &ClusterStatus, others: Vec<FindingView>) -> Vec<FindingView>
     findings.list.extend(others);
     links::find(status, &mut findings);
     cluster::find(status, &mut findings);
+    setup::of_cluster(status, &mut findings);
     let rank =
         |finding: &FindingView| KINDS.iter().position(|kind| kind.0 == finding.kind).unwrap_or(KINDS.len());
     sort::by(&mut findings.list, |a, b| (rank(a), &a.summary).cmp(&(rank(b), &b.summary)));

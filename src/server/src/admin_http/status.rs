@@ -3,7 +3,7 @@
 //! Node ids are strings of 16 hexadecimal digits, because JavaScript numbers hold only 53 bits. These types define the
 //! HTTP API, so fields may be added but never renamed.
 
-use super::{FaultyLinkView, FindingView, LargePartitionView, LinkState, MemoryView, QuarantineView, ShortfallView};
+use super::{FaultyLinkView, FindingView, LargePartitionView, LinkState, MemoryView, QuarantineView, SetupView, ShortfallView};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -36,6 +36,9 @@ pub struct ClusterStatus {
     /// The running nodes at the addresses of members or seeds with which the answering node cannot connect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusals: Vec<RefusalView>,
+    /// The set-up of the answering node. Absent from the answers of releases before 0.5.0.
+    #[serde(default)]
+    pub setup: SetupView,
     /// The settings of the cluster.
     pub settings: SettingsStatus,
     /// The settings that the answering node was started with. Present only if they differ from the cluster's settings,

@@ -39,6 +39,8 @@ fn refuse(status: &mut ClusterStatus) {
 fn each_fault_has_its_finding_and_no_other() {
     type Fault = fn(&mut ClusterStatus);
     let faults: [(&str, Fault); KINDS.len()] = [
+        ("AddressShared", |it| it.members[2].quic = it.members[1].quic.clone()),
+        ("MtuTooSmall", |it| it.setup.narrow_paths.push("b".into())),
         ("PeersRefuse", refuse),
         ("PeersStarting", |it| it.refusals.push(RefusalView { is_starting: true, ..Default::default() })),
         ("CertificateExpired", |it| it.certificate_left_s = Some(0)),
@@ -71,6 +73,10 @@ fn each_fault_has_its_finding_and_no_other() {
             it.members[1].rtt_us = Some(70_000);
         }),
         ("DiskFillsUp", |it| (disk(it).disk_bytes, disk(it).disk_free_bytes) = (Some(1_000), Some(50))),
+        ("MemoryLimitNear", |it| {
+            it.memory = Some(MemoryView { resident_bytes: 85, ..Default::default() });
+            it.setup.memory_limit_bytes = 100;
+        }),
         ("MemoryFull", fill),
         ("DatabaseOutgrows", |it| it.databases[0].is_outgrowing = true),
         ("ClientsSlowed", |it| it.memory = Some(MemoryView { slowed_clients: 1, ..Default::default() })),
@@ -84,6 +90,12 @@ fn each_fault_has_its_finding_and_no_other() {
         ("StandbyIncomplete", |it| standby(it).lag_ms = None),
         ("StandbyUnverified", |it| standby(it).equal_age_ms = Some(900_000)),
         ("StandbyWarns", |it| standby(it).warnings.push("a user is missing".into())),
+        ("QuicPortOpen", |it| it.setup.is_quic_open = true),
+        ("PasswordsDiffer", |it| {
+            it.setup.members_with_password.push("a".into());
+            it.setup.members_without_password.push("b".into());
+        }),
+        ("PreviousSecret", |it| it.setup.accepts_previous_secret = true),
         ("CertificateExpires", |it| it.certificate_left_s = Some(86_400)),
         ("InvariantBroken", |it| _ = it.counters.insert("invariant_alarms".into(), 1)),
         ("LimitExceeded", |it| it.exceeded_limits.push(Default::default())),
