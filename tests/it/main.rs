@@ -76,6 +76,7 @@ mod sentinel;
 mod service_manager;
 mod set_aside;
 mod settings_for_clients;
+mod setup;
 mod slow_disk;
 mod standalone;
 mod standby_upgrades;

@@ -5,7 +5,7 @@ use super::expiry::accepted_until;
 use super::files::FilesError;
 use super::secret::{Secret, derive};
 use super::{CLIENT_NAME, NODE_NAME, PemFile};
-use rustls::client::{Resumption, verify_server_name};
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -173,6 +173,25 @@ impl Trust {
     /// Whether these credentials come from the built-in development secret, which is only safe on loopback.
     pub fn is_development(&self) -> bool {
         self.development
+    }
+
+    /// Whether these credentials come from a secret that has a [previous](Secret::with_previous) one.
+    #[doc(hidden)]
+    pub fn has_previous_secret(&self) -> bool {
+        matches!(self.source, Source::Derived(_)) && self.roots.len() > 1
+    }
+
+    /// Whether a node has signed `certificate` with the previous secret, and not with the current one.
+    #[doc(hidden)]
+    pub fn is_of_previous_secret(&self, certificate: &CertificateDer<'_>) -> bool {
+        let Ok(certificate) = ParsedCertificate::try_from(certificate) else { return false };
+        let is_signed_by = |index: usize| {
+            let root = RootCertStore { roots: vec![self.roots.roots[index].clone()] };
+            let algorithms = provider().signature_verification_algorithms.all;
+            verify_server_cert_signed_by_trust_anchor(&certificate, &root, &[], UnixTime::now(), algorithms)
+                .is_ok()
+        };
+        self.has_previous_secret() && is_signed_by(1) && !is_signed_by(0)
     }
 
     /// Returns the time at which peers stop accepting the certificate of this process. Returns `None` for credentials

@@ -9,6 +9,7 @@ pub mod findings;
 mod links;
 mod memory;
 mod metrics;
+mod setup;
 mod status;
 
 #[cfg(test)]
@@ -19,6 +20,7 @@ pub use findings::{FindingView, Severity};
 pub use links::{FaultyLinkView, LinkState, QuarantineView};
 pub use memory::MemoryView;
 pub use metrics::{Family, Kind, Metrics, describe};
+pub use setup::{RefusedJoinerView, SetupView};
 pub use status::{
     AsideView, ClusterStatus, CopyingStatus, CriticalZoneView, CrossSlotScriptView, DataDirectoryView,
     DatabaseView, ExceededLimitView, Health, History, HistorySample, HotPartitionView, LocksView,

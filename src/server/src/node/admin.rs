@@ -9,6 +9,7 @@ mod links;
 mod load;
 mod metrics;
 mod readiness;
+mod setup;
 
 use super::bulletins::Publisher;
 use super::certificates::Certificates;

@@ -18,6 +18,8 @@ use std::time::Duration;
 /// A longer bulletin is ignored.
 const BYTES_MAX: usize = 32 << 10;
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// The findings that are logged when they appear. Nothing else tells the reader of the log about their causes.
+const LOGGED: [&str; 5] = ["MemoryFull", "MemoryLimitNear", "QuicPortOpen", "AddressShared", "MtuTooSmall"];
 
 /// The time after which a bulletin is repeated. A node receives about ten in a second at most, whatever the cluster's size.
 fn period_us(engine: EngineView<'_>) -> u64 {
@@ -60,7 +62,7 @@ pub(super) struct Publisher {
     /// The kinds of findings in the last bulletin.
     kinds: Vec<String>,
     sent_us: u64,
-    memory_warnings: LogThrottle,
+    warnings: [LogThrottle; LOGGED.len()],
 }
 
 impl Publisher {
@@ -77,12 +79,12 @@ impl Publisher {
             (now.mono_us >= self.sent_us + pause_us).then(|| linked.filter(understands).collect())
         });
         let Some(peers) = peers else { return };
-        // Nothing else tells the reader of the log why writes begin to fail.
-        if let Some(full) =
-            findings.iter().find(|it| it.kind == "MemoryFull" && !self.kinds.contains(&it.kind))
-            && self.memory_warnings.note(core.mono_us()).is_some()
-        {
-            tracing::warn!("{}. {}", full.summary, full.action);
+        for (kind, warnings) in LOGGED.iter().zip(&self.warnings) {
+            if let Some(new) = findings.iter().find(|it| it.kind == *kind && !self.kinds.contains(&it.kind))
+                && warnings.note(core.mono_us()).is_some()
+            {
+                tracing::warn!("{}. {}", new.summary, new.action);
+            }
         }
         (self.kinds, self.sent_us) = (kinds, core.mono_us());
         let request: Bytes = [BULLETIN, &serde_json::to_vec(findings).unwrap_or_default()].concat().into();

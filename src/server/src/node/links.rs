@@ -74,7 +74,9 @@ impl Links for NodeLinks {
     fn request(&self, peer: NodeId, body: Bytes) -> LocalFuture<Result<Bytes, Rejection>> {
         let (core, log) = (self.core.clone(), self.log.clone());
         Box::pin(async move {
-            if core.0.bulletins.receive(peer, &body, core.mono_us()) {
+            if core.0.bulletins.receive(peer, &body, core.mono_us())
+                || core.0.password_states.receive(peer, &body)
+            {
                 return Ok(Bytes::new());
             }
             if super::surveys::is_question(&body) {
@@ -110,6 +112,13 @@ impl Links for NodeLinks {
             return Err(Rejection(OTHER_CLUSTER.to_owned()));
         }
         Ok(())
+    }
+
+    fn is_joiner(&self, hello: &Hello) -> bool {
+        self.core.inspect(|engine, _| match engine.table().incarnation.0 {
+            0 => hello.incarnation.0 == 0,
+            _ => !engine.table().members.contains_key(&hello.node),
+        })
     }
 
     fn is_busy(&self) -> Option<&'static str> {

@@ -22,7 +22,7 @@
 //! - `direct`: runs the calls of an embedding program on the caller's thread.
 //! - [`maps`]: creates named maps.
 //! - [`admin`]: answers the admin server's requests. `data_directory` supplies the data directory's statistics.
-//!   `bulletins` exchanges findings with the other members.
+//!   `bulletins` exchanges findings with the other members, and `password_states` whether they require a password.
 //! - [`top`]: finds the busiest and the largest keys for `ringdove top`.
 //! - [`raft_tasks`]: connects the engine to the Raft log.
 //! - `persistence`: replays and writes the journal. `restart` classifies the data directory at startup.
@@ -57,6 +57,7 @@ mod offline;
 mod outlet;
 mod parameters;
 mod password;
+mod password_states;
 pub mod persistence;
 mod publications;
 pub mod raft_tasks;
@@ -164,6 +165,7 @@ struct Shared {
     queries: mpsc::UnboundedSender<Arc<Query>>,
     inquiries: surveys::Inquiries,
     bulletins: bulletins::Bulletins,
+    password_states: password_states::PasswordStates,
     /// How long output has waited for the journal.
     disk_waits: Mutex<Waits>,
     tables: watch::Sender<Arc<Table>>,
@@ -248,6 +250,7 @@ impl NodeCore {
             queries,
             inquiries: surveys::Inquiries::default(),
             bulletins: bulletins::Bulletins::default(),
+            password_states: password_states::PasswordStates::default(),
             disk_waits: Mutex::default(),
             tables: watch::Sender::new(engine.table().clone()),
             left: watch::Sender::default(),

@@ -233,6 +233,11 @@ impl RespServer {
         });
     }
 
+    /// Whether the node has a password of its own.
+    pub(super) fn has_password(&self) -> bool {
+        self.config.lock().require_pass.is_some()
+    }
+
     fn telemetry(&self, thread: ThreadId, listener: Listener) -> Telemetry {
         Telemetry::new(self.started, listener, Box::new(StatsOfThread(self.stats.clone(), thread)))
     }

@@ -587,6 +587,9 @@ impl Links for LateLinks {
             None => Err(Rejection("starting".to_owned())),
         }
     }
+    fn is_joiner(&self, hello: &Hello) -> bool {
+        self.0.get().is_some_and(|links| links.is_joiner(hello))
+    }
     fn is_busy(&self) -> Option<&'static str> {
         self.0.get().map_or(Some("this node is starting"), |links| links.is_busy())
     }

@@ -4,7 +4,7 @@
 //! messages of Raft travel too. A probe is such a request at every level, because the engine's messages may wait for a disk.
 
 use super::NodeCore;
-use crate::quic::Mesh;
+use crate::quic::{Mesh, PROBE};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use ringdove_core::clients::{Query, Question, Tally};
@@ -17,12 +17,13 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// The requests of level 4. No request of Raft begins with their first byte.
+/// The requests of level 4, besides [`PROBE`]. No request of Raft begins with their first byte.
 const COUNT_KEYS: &[u8] = &[0x85, 1];
 const SYNC_JOURNAL: &[u8] = &[0x85, 2];
-const PROBE: &[u8] = &[0x85, 3];
 /// The beginning of a request that carries a member's findings, since level 6.
 pub(super) const BULLETIN: &[u8] = &[0x85, 4];
+/// The beginning of a request that tells whether a member requires a password, since level 7.
+pub(super) const PASSWORD_STATE: &[u8] = &[0x85, 5];
 /// A probe has the timeout of a count. Clients ask for both when they connect, with short timeouts.
 const PROBE_TIMEOUT: Duration = Duration::from_micros(Inquiry::CountKeys.timeout_us());
 

@@ -166,7 +166,8 @@ async fn accept_node(shared: Rc<Shared>, opened: Opened, began_us: u64) {
         handshake::close(&connection, CloseCode::Version, &reason);
         return;
     }
-    if let Err(Rejection(reason)) = handler.accepts(&hello) {
+    let checked = shared.check_addresses(&hello, connection.remote_address()).await;
+    if let Err(Rejection(reason)) = checked.and_then(|()| handler.accepts(&hello)) {
         shared.note_refusal(RefusalKind::Hello, connection.remote_address(), &reason);
         handshake::close(&connection, CloseCode::Refused, &reason);
         return;

@@ -3,11 +3,13 @@
 //! which each side introduces itself.
 
 use super::accept;
+use super::addresses::{self, AddressConflicts};
 use super::admission::Admission;
 use super::counters::{Counters, MeshCounters};
 use super::link::{self, Link};
 use super::liveness::{self, Awaited};
 use super::maintain::{self, Maintained};
+use super::paths::{self, Paths};
 use super::probe::Prober;
 use super::refusals::{Mismatch, Mismatches, RefusalKind, Refusals};
 use crate::clock::Clock;
@@ -156,6 +158,11 @@ pub trait Links {
     /// The reason, which is sent to the peer.
     fn accepts(&self, hello: &Hello) -> Result<(), Rejection>;
 
+    /// Whether the node that sent this hello has yet to become a member.
+    fn is_joiner(&self, hello: &Hello) -> bool {
+        hello.incarnation.0 == 0
+    }
+
     /// The reason why this node temporarily refuses links from all other nodes; `None` if it accepts them.
     fn is_busy(&self) -> Option<&'static str> {
         None
@@ -204,7 +211,7 @@ pub(super) struct Shared {
     pub(super) config: MeshConfig,
     pub(super) advertise: SocketAddr,
     pub(super) endpoint: Endpoint,
-    dial_config: RefCell<quinn::ClientConfig>,
+    pub(super) dial_config: RefCell<quinn::ClientConfig>,
     dials: Semaphore,
     /// Limits the dials of addresses that have failed repeatedly to half of the turns.
     redials: Semaphore,
@@ -233,6 +240,8 @@ pub(super) struct Shared {
     pub(super) counters: Counters,
     refusals: Refusals,
     mismatches: Mismatches,
+    pub(super) conflicts: AddressConflicts,
+    pub(super) paths: Paths,
 }
 
 impl Mesh {
@@ -286,9 +295,13 @@ impl Mesh {
             counters: Counters::default(),
             refusals: Refusals::default(),
             mismatches: Mismatches::default(),
+            conflicts: AddressConflicts::default(),
+            paths: Paths::default(),
         });
         spawn_local(accept::run(shared.clone()));
         spawn_local(liveness::watch(shared.clone()));
+        spawn_local(addresses::watch_own(shared.clone()));
+        spawn_local(paths::watch(shared.clone()));
         Ok(Mesh(shared))
     }
 
@@ -561,7 +574,8 @@ impl Shared {
 
     /// Whether this node listens at `addr`.
     pub(super) fn is_own(&self, addr: SocketAddr) -> bool {
-        addr == self.advertise || self.endpoint.local_addr().is_ok_and(|bound| bound == addr)
+        (addr == self.advertise && !self.conflicts.is_own_taken.get())
+            || self.endpoint.local_addr().is_ok_and(|bound| bound == addr)
     }
 
     /// Whether a link is maintained to a peer at `addr`.
@@ -665,7 +679,11 @@ impl Shared {
         let mut config: quinn::ClientConfig = self.dial_config.borrow().clone();
         let opened = self.open(config.clone(), addr, expects).await;
         self.mismatches.note(addr, expects, opened.as_ref().err(), self.now_us());
+        if matches!(opened, Err(DialError::NoAnswer)) {
+            self.examine_path(addr);
+        }
         let (mut connection, mut hello, mut serial) = opened?;
+        self.paths.note_wide(addr);
         let (peer, has_resting_links) = (hello.node, Level(hello.protocol_max) >= Level::RESTING_LINKS);
         let was_linked: bool =
             self.maintained.borrow().get(&peer).is_some_and(|maintained| maintained.was_linked());
@@ -734,7 +752,8 @@ impl Shared {
             handshake::close(&connection, CloseCode::Version, &reason);
             return Err(DialError::Version(reason));
         }
-        if let Err(Rejection(reason)) = handler.accepts(&hello) {
+        let checked = self.check_addresses(&hello, connection.remote_address()).await;
+        if let Err(Rejection(reason)) = checked.and_then(|()| handler.accepts(&hello)) {
             handshake::close(&connection, CloseCode::Refused, &reason);
             return Err(DialError::Refused(reason));
         }

@@ -7,12 +7,14 @@
 //!
 //! The node calls [`mesh`] and receives events through [`Links`]. `link` runs one connection and its tasks. `accept`
 //! and `maintain` establish links, and `liveness` ends those that are silent. `probe` asks whether a node listens.
+//! `addresses`, `paths` and `secrets` find copied addresses, small MTUs and previous secrets.
 //! [`raw`] provides a bare endpoint with the same settings, for benchmarks. The
 //! handshake and the QUIC settings are in [`ringdove_client::quic`], because clients need them too.
 //!
 //! The mesh runs on one thread inside a `LocalRuntime`, where quinn batches packets well and nothing needs a lock.
 
 mod accept;
+mod addresses;
 mod admission;
 mod counters;
 mod drivers;
@@ -20,13 +22,16 @@ mod link;
 mod liveness;
 mod maintain;
 pub mod mesh;
+mod paths;
 mod probe;
 pub mod raw;
 mod refusals;
+mod secrets;
 
 #[cfg(test)]
 mod tests;
 
+pub use addresses::{PROBE, RefusedJoiner};
 pub use counters::MeshCounters;
 pub use mesh::{Links, LocalFuture, Mesh, MeshConfig, Rejection, RequestError};
 pub use probe::Prober;

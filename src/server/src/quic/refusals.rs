@@ -1,6 +1,7 @@
 //! Logs refused connections. Each kind of refusal is logged at most once a minute, with a count. Also remembers which
 //! nodes this node cannot connect to although they are running.
 
+use super::addresses::ADDRESS_TAKEN;
 use crate::log_throttle::LogThrottle;
 use ringdove_client::quic::DialError;
 use ringdove_core::ids::NodeId;
@@ -87,9 +88,11 @@ impl Mismatches {
         error: Option<&DialError>,
         at_us: u64,
     ) {
-        use DialError::{Busy, Expired, OtherCluster, Untrusted, Version};
-        let error =
-            error.filter(|it| matches!(it, Untrusted | Expired(_) | OtherCluster(_) | Version(_) | Busy(_)));
+        use DialError::{Busy, Expired, OtherCluster, Refused, Untrusted, Version};
+        let error = error.filter(|it| match it {
+            Refused(reason) => reason.starts_with(ADDRESS_TAKEN),
+            _ => matches!(it, Untrusted | Expired(_) | OtherCluster(_) | Version(_) | Busy(_)),
+        });
         let mut all = self.0.borrow_mut();
         all.retain(|it| it.addr != addr || (error.is_some() && it.expects != expects));
         if let Some(error) = error {

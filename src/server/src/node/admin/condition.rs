@@ -3,6 +3,8 @@
 use super::limits::RecentLimits;
 use super::load::{self, Load};
 use super::{Sources, capacity, counters};
+use super::setup::Setup;
+use super::{Sources, counters};
 use crate::admin_http::{
     ClusterStatus, DataDirectoryView, MemberView, MemoryView, RefusalView, SlowCommandsView,
 };
@@ -26,6 +28,7 @@ pub(super) struct Condition {
     syncs: VecDeque<(u64, u64)>,
     last_sync_us: u64,
     limits: RecentLimits,
+    setup: Setup,
 }
 
 impl Condition {
@@ -38,6 +41,7 @@ impl Condition {
             data_directory::view(core).map(|directory| self.note_sync(directory, core.mono_us()));
         let (threads, slow_commands) = (load.threads(core), slow_commands(sources));
         let exceeded_limits = self.limits.update(sources.front.statistics().take_exceeded(), core.mono_us());
+        let (setup, resident_bytes) = (self.setup.update(sources), self.setup.resident_bytes());
         core.inspect(|engine, now| ClusterStatus {
             node: engine.me().to_string(),
             members: vec![MemberView {
@@ -53,6 +57,7 @@ impl Condition {
             large_partition: capacity::large_partition(engine),
             shortfalls: if engine.is_leading() { capacity::shortfalls(engine) } else { Vec::new() },
             memory: Some(MemoryView {
+                resident_bytes,
                 slowed_clients,
                 slowed_percent: load.slowed_percent,
                 ..MemoryView::default()
@@ -65,6 +70,7 @@ impl Condition {
             threads,
             slow_commands,
             exceeded_limits,
+            setup,
             ..ClusterStatus::default()
         })
     }

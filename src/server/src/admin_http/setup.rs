@@ -1,0 +1,39 @@
+//! The set-up of a node in `/v1/cluster`.
+
+use serde::{Deserialize, Serialize};
+
+/// The credentials, the addresses and the surroundings of the answering node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SetupView {
+    /// The names of the live members at which a Redis client needs a password. Members of releases before 0.5.0 are in neither list.
+    pub members_with_password: Vec<String>,
+    /// The names of the live members at which a Redis client needs no password.
+    pub members_without_password: Vec<String>,
+    /// Whether the node restricts its Redis clients, while its QUIC port admits the built-in secret.
+    pub is_quic_open: bool,
+    /// Whether the node has `--previous-secret-file`.
+    pub accepts_previous_secret: bool,
+    /// The names of the members that use that previous secret as their own.
+    pub members_with_previous_secret: Vec<String>,
+    /// The address that the node advertises, if another node answers there.
+    pub taken_address: Option<String>,
+    /// The joining nodes that the node has refused in the last 15 seconds, because they advertise the address of another node.
+    pub refused_joiners: Vec<RefusedJoinerView>,
+    /// The nodes that answer small packets, but none of the size that QUIC needs.
+    pub narrow_paths: Vec<String>,
+    /// The memory of the machine in bytes, or the limit of the container if that is lower; 0 if the system reports neither.
+    pub memory_limit_bytes: u64,
+}
+
+/// A joining node that advertises the address of another node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RefusedJoinerView {
+    /// The joining node's name.
+    pub name: String,
+    /// The address from which its packets come.
+    pub source: String,
+    /// The address that it advertises.
+    pub advertised: String,
+}

@@ -1,0 +1,162 @@
+//! Mistakes in the set-up of nodes, and the findings that name them.
+
+use ringdove::types::Reply;
+use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
+use ringdove_testkit::http;
+use ringdove_testkit::permits::permit;
+use ringdove_testkit::process::{self, Process};
+use ringdove_testkit::program::ringdove;
+use ringdove_testkit::resp::Resp;
+use ringdove_testkit::wait::eventually;
+use rustix::process::Signal;
+use std::path::Path;
+
+/// Waits until `node` lists a finding of this kind whose summary has `part`.
+fn finds(node: &Process, kind: &str, part: &str) {
+    eventually(kind, HEAL_DEADLINE, || {
+        let findings = node.status()?.findings.unwrap_or_default();
+        let is_found: bool = findings.iter().any(|it| it.kind == kind && it.summary.contains(part));
+        is_found.then_some(()).ok_or(format!("{findings:?}"))
+    });
+}
+
+/// Waits until `node` lists no finding of this kind.
+fn finds_no(node: &Process, kind: &str) {
+    eventually(kind, HEAL_DEADLINE, || {
+        let findings = node.status()?.findings.unwrap_or_default();
+        findings.iter().all(|it| it.kind != kind).then_some(()).ok_or(format!("{findings:?}"))
+    });
+}
+
+/// Writes a file, and returns its path.
+fn file(directory: &Path, name: &str, text: &str) -> String {
+    std::fs::write(directory.join(name), text).unwrap();
+    directory.join(name).display().to_string()
+}
+
+fn parameter(client: &mut Resp, name: &str) -> String {
+    match client.call(&["CONFIG", "GET", name]).unwrap() {
+        Reply::Array(ref pair) if let [_, Reply::Bulk(value)] = &pair[..] => {
+            String::from_utf8_lossy(value).into_owned()
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_joiner_with_a_copied_address_is_refused_and_named() {
+    let cluster = Cluster::start(2);
+    let [first, second] = [0, 1].map(|index| cluster.nodes[index].quic.to_string());
+    // A joiner whose only seed is the copied address must not take that seed for itself.
+    for (name, advertised) in [("copy-of-second", &second), ("copy-of-seed", &first)] {
+        let joiner = process::start(&["--name", name, "--seed", &first, "--advertise", advertised]);
+        finds(&joiner, "AddressShared", "another node answers");
+        finds(&cluster.nodes[1], "AddressShared", name);
+        joiner.lines.wait_for("a seed refuses this node");
+        assert!(http::get(joiner.admin, "/readyz").unwrap().body.contains("--advertise"));
+        assert_eq!((joiner.status().unwrap().members.len(), cluster.status().members.len()), (0, 2));
+    }
+}
+
+#[test]
+fn members_that_differ_in_their_passwords_are_named() {
+    let cluster = Cluster::start(2);
+    let (mut first, mut second) = (cluster.connect(0), cluster.connect(1));
+    first.words("CONFIG SET requirepass word").unwrap();
+    for node in &cluster.nodes {
+        finds(node, "PasswordsDiffer", "a password at dove-1, but none at dove-2");
+    }
+    // The password of a user applies at every node.
+    second.words("ACL SETUSER default >word").unwrap();
+    cluster.nodes.iter().for_each(|node| finds_no(node, "PasswordsDiffer"));
+}
+
+#[test]
+fn a_password_without_a_secret_is_named() {
+    let (_permit, directory) = (permit(), tempfile::tempdir().unwrap());
+    let file = |name: &str, text: &str| file(directory.path(), name, text);
+    let (password, secret) = (file("password", "word\n"), file("secret", "a secret of enough bytes"));
+    let users: String = file("users", "user default on nopass ~public:* +get\n");
+    for flags in [["--require-pass-file", &password], ["--acl-file", &users]] {
+        let node = process::start(&flags);
+        finds(&node, "QuicPortOpen", "has no secret");
+        node.lines.wait_for("has no secret");
+    }
+    let node = process::start(&["--require-pass-file", &password, "--secret-file", &secret]);
+    node.serve();
+    assert!(!node.status().unwrap().setup.is_quic_open);
+    file("password", "# Managed by a tool\nword\n");
+    node.signal(Signal::HUP);
+    node.lines.wait_for("even if that line is a comment");
+}
+
+#[test]
+fn an_unfinished_change_of_the_secret_is_named() {
+    let directory = tempfile::tempdir().unwrap();
+    let [old, new] = ["old", "new"].map(|name| file(directory.path(), name, &name.repeat(8)));
+    let mut cluster = Cluster::with_flags(1, &["--secret-file", &old]);
+    cluster.flags = ["--secret-file", &new, "--previous-secret-file", &old].map(str::to_owned).into();
+    cluster.add();
+    finds(&cluster.nodes[0], "PreviousSecret", "still in use at dove-1");
+    cluster.nodes[0].stop(HEAL_DEADLINE);
+    finds(&cluster.nodes[1], "PreviousSecret", "dove-2 still accepts");
+}
+
+#[test]
+fn a_private_key_in_place_of_a_path_is_not_repeated_by_an_import() {
+    let (_permit, directory) = (permit(), tempfile::tempdir().unwrap());
+    let node = process::start(&[]);
+    let flattened: String =
+        file(directory.path(), "key", "-----BEGIN PRIVATE KEY----- hunter2 -----END PRIVATE KEY-----");
+    for (flags, reason) in [
+        (&["--cert", &flattened, "--key", &flattened][..], "line breaks"),
+        (&["--cacert", &flattened], "line breaks"),
+        (&["--cert", &flattened, "--key", "hunter2"], "not shown"),
+        (&["--password-file", "hunter2"], "not shown"),
+    ] {
+        let mut import = ringdove();
+        import.args(["import", "--quic", &node.quic.to_string(), &format!("rediss://{}", node.resp)]);
+        let said = String::from_utf8(import.args(flags).output().unwrap().stderr).unwrap();
+        assert!(said.contains(reason) && !said.contains("hunter2") && !said.contains("104, 117"), "{said}");
+    }
+}
+
+#[test]
+fn parameters_of_redis_are_set_at_the_start() {
+    let given = [
+        ("notify-keyspace-events", "$E"),
+        ("stream-node-max-entries", "7"),
+        ("slowlog-log-slower-than", "-1"),
+        ("slowlog-max-len", "5"),
+    ];
+    let flags: Vec<String> =
+        given.iter().flat_map(|(name, value)| [format!("--{name}"), (*value).to_owned()]).collect();
+    let (_permit, flags) = (permit(), flags.iter().map(String::as_str).collect::<Vec<_>>());
+    let node = process::start(&flags);
+    // The first write of the cluster has its event.
+    let (mut subscriber, mut client) = (node.connect(), node.connect());
+    subscriber.words("SUBSCRIBE __keyevent@0__:set").unwrap();
+    client.words("SET first 1").unwrap();
+    assert!(
+        matches!(subscriber.reply().unwrap(), Reply::Array(parts) if parts[2] == Reply::Bulk(b"first".to_vec()))
+    );
+    for (name, value) in given {
+        assert_eq!(parameter(&mut client, name), value);
+    }
+}
+
+#[test]
+fn a_joiner_turns_events_on_unless_the_cluster_has_any() {
+    let mut cluster = Cluster::start(1);
+    let mut client: Resp = cluster.connect(0);
+    cluster.flags = vec!["--notify-keyspace-events=xE".to_owned()];
+    cluster.add();
+    eventually("events are on", HEAL_DEADLINE, || match &*parameter(&mut client, "notify-keyspace-events") {
+        "xE" => Ok(()),
+        other => Err(other.to_owned()),
+    });
+    cluster.flags = vec!["--notify-keyspace-events=AK".to_owned()];
+    let last: usize = cluster.add();
+    cluster.nodes[last].lines.wait_for("--notify-keyspace-events has no effect");
+    assert_eq!(parameter(&mut client, "notify-keyspace-events"), "xE");
+}
