@@ -1,6 +1,7 @@
 //! Mistakes in the set-up of nodes, and the findings that name them.
 
 use ringdove::types::Reply;
+use ringdove_client::pki::{Role, files};
 use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
 use ringdove_testkit::http;
 use ringdove_testkit::permits::permit;
@@ -52,7 +53,7 @@ fn a_joiner_with_a_copied_address_is_refused_and_named() {
         let joiner = process::start(&["--name", name, "--seed", &first, "--advertise", advertised]);
         finds(&joiner, "AddressShared", "another node answers");
         finds(&cluster.nodes[1], "AddressShared", name);
-        joiner.lines.wait_for("a seed refuses this node");
+        joiner.lines.wait_for("refused: two nodes advertise");
         assert!(http::get(joiner.admin, "/readyz").unwrap().body.contains("--advertise"));
         assert_eq!((joiner.status().unwrap().members.len(), cluster.status().members.len()), (0, 2));
     }
@@ -103,7 +104,17 @@ fn an_unfinished_change_of_the_secret_is_named() {
 }
 
 #[test]
-fn a_private_key_in_place_of_a_path_is_not_repeated_by_an_import() {
+fn a_skipped_authority_is_logged() {
+    let (_permit, directory) = (permit(), tempfile::tempdir().unwrap());
+    files::init(directory.path()).unwrap();
+    let certificates = files::issue(directory.path(), "a", Role::Node).unwrap();
+    let authority: String = std::fs::read_to_string(certificates.join(files::CA_CERTIFICATE)).unwrap();
+    file(&certificates, files::CA_CERTIFICATE, &[authority.trim_end(), &authority].concat());
+    process::start(&["--certs", certificates.to_str().unwrap()]).lines.wait_for("a certificate is ignored");
+}
+
+#[test]
+fn an_import_repeats_no_key_or_password() {
     let (_permit, directory) = (permit(), tempfile::tempdir().unwrap());
     let node = process::start(&[]);
     let flattened: String =

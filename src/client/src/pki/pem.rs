@@ -1,7 +1,7 @@
 //! The one reader of PEM files. Its errors name the cause, and never quote the file, which may hold a private key.
 
 use super::files::FilesError;
-use ringdove_core::text::utf8;
+use ringdove_core::text::{utf8, visible_path};
 use rustls::pki_types::pem::{Error, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::fs::File;
@@ -13,6 +13,7 @@ use zeroize::Zeroizing;
 const FILE_BYTES_MAX: u64 = 16 << 20;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 const BEGIN: &[u8] = b"-----BEGIN ";
+const BEGIN_CERTIFICATE: &[u8] = b"-----BEGIN CERTIFICATE-----";
 /// The first bytes of [`BEGIN`] in base64.
 const BEGIN_IN_BASE64: &[u8] = b"LS0tLS1CRUdJ";
 /// The first byte of a certificate or a key in DER.
@@ -46,16 +47,28 @@ impl PemFile {
         Ok(PemFile { path: path.to_owned(), text })
     }
 
-    /// All certificates in the file.
+    /// All certificates in the file. Logs a warning if the parser has skipped any.
     ///
     /// # Errors
     /// Returns [`FilesError::Content`] if the file is malformed or has no certificate.
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, FilesError> {
-        let found: Result<Vec<CertificateDer<'static>>, Error> =
-            CertificateDer::pem_slice_iter(&self.text).collect();
-        found
-            .and_then(|found| if found.is_empty() { Err(Error::NoItemsFound) } else { Ok(found) })
-            .map_err(|error| self.refusal(&error, "certificate"))
+        let found: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(&self.text)
+            .collect::<Result<_, _>>()
+            .map_err(|error| self.refusal(&error, "certificate"))?;
+        if found.is_empty() {
+            return Err(self.refusal(&Error::NoItemsFound, "certificate"));
+        }
+        if found.len() < self.certificate_markers() {
+            tracing::warn!(
+                "{}: a certificate is ignored, because its BEGIN marker is not at the start of a line",
+                visible_path(&self.path)
+            );
+        }
+        Ok(found)
+    }
+
+    fn certificate_markers(&self) -> usize {
+        self.text.windows(BEGIN_CERTIFICATE.len()).filter(|window| *window == BEGIN_CERTIFICATE).count()
     }
 
     /// The first private key in the file.

@@ -78,6 +78,7 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
         health: Health::default(),
         findings: None,
         refusals: Vec::new(),
+        setup: Default::default(),
         is_cache: false,
         certificate_left_s: None,
         slow_commands: None,
