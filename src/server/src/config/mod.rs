@@ -421,7 +421,6 @@ impl NodeConfig {
         let default = NodeConfig::default();
         let partitions = partitions(&given)?.unwrap_or(default.cluster.partitions);
         let replicas = given.replicas.map_or(default.cluster.replicas, |n| n.0 as u8);
-        let limits = default.limits;
         let [quic, resp, admin] = listeners(&given, &default);
         Ok(NodeConfig {
             credentials: credentials(&given, sources.secret.clone())?,
@@ -432,6 +431,7 @@ impl NodeConfig {
             unix_socket: UnixSocketConfig::of(&given)?,
             sentinel: SentinelConfig::of(&given)?,
             redis_parameters: RedisParameters::of(&given),
+            limits: limits(&given)?,
             given_keys: given.keys_set(),
             advertise_resp: given.advertise_resp.map(|address| address.0),
             advertise_resp_name: given
@@ -485,26 +485,6 @@ impl NodeConfig {
             sync: given.sync.unwrap_or(default.sync),
             rebuild_after: given.rebuild_after.map_or(default.rebuild_after, Duration::from),
             failure_timeout: given.failure_timeout.map_or(default.failure_timeout, Duration::from),
-            limits: Limits {
-                key_bytes_max: size_setting(
-                    "max_key_size",
-                    given.max_key_size,
-                    limits.key_bytes_max,
-                    KEY_BYTES_MAX,
-                )?,
-                value_bytes_max: size_setting(
-                    "max_value_size",
-                    given.max_value_size,
-                    limits.value_bytes_max,
-                    VALUE_BYTES_MAX,
-                )?,
-                clients_max: given.max_clients.map_or(limits.clients_max, |count| count.0),
-                op_timeout_ms: match given.op_timeout {
-                    None => limits.op_timeout_ms,
-                    Some(Millis(ms @ 10..=600_000)) => ms as u32,
-                    Some(_) => return conflict("op_timeout", "must be from 10ms to 10m"),
-                },
-            },
             unbatched_replication: given.unbatched_replication.map(|count| count.0 as u16),
             copy_bytes_per_s: given.copy_rate.map_or(default.copy_bytes_per_s, |size| size.0),
             observer_bytes_per_s: given.observer_rate.map_or(default.observer_bytes_per_s, |size| size.0),
@@ -843,6 +823,30 @@ fn resp_tls(given: &Settings) -> Result<RespTls, Conflict> {
         (_, None, Some(_)) => conflict("resp_tls_key", "needs --resp-tls-cert with it"),
         (_, Some(_), Some(_)) => conflict("resp_tls_cert", "does nothing without --resp-tls"),
     }
+}
+
+fn limits(given: &Settings) -> Result<Limits, Conflict> {
+    let default = Limits::default();
+    Ok(Limits {
+        key_bytes_max: size_setting(
+            "max_key_size",
+            given.max_key_size,
+            default.key_bytes_max,
+            KEY_BYTES_MAX,
+        )?,
+        value_bytes_max: size_setting(
+            "max_value_size",
+            given.max_value_size,
+            default.value_bytes_max,
+            VALUE_BYTES_MAX,
+        )?,
+        clients_max: given.max_clients.map_or(default.clients_max, |count| count.0),
+        op_timeout_ms: match given.op_timeout {
+            None => default.op_timeout_ms,
+            Some(Millis(ms @ 10..=600_000)) => ms as u32,
+            Some(_) => return conflict("op_timeout", "must be from 10ms to 10m"),
+        },
+    })
 }
 
 fn size_setting(
