@@ -2,8 +2,8 @@
 //! list, and each kind above a notice has an alert of the same name in `examples/deploy/prometheus-rules.yaml`.
 //!
 //! `cluster` has the findings that any member can make. `node` has those that a node makes about itself, and sends to the other
-//! members. `capacity` has the findings of both sorts on memory. No finding names a key, because the admin server asks for no password.
-//! members. `setup` has both sorts for mistakes in the set-up. No finding names a key, because the admin server asks for no password.
+//! members. `capacity` and `setup` have both sorts, for memory and for mistakes in the set-up, and `links` has those on links.
+//! No finding names a key, because the admin server asks for no password.
 
 mod capacity;
 mod cluster;

@@ -3,7 +3,10 @@
 //! Node ids are strings of 16 hexadecimal digits, because JavaScript numbers hold only 53 bits. These types define the
 //! HTTP API, so fields may be added but never renamed.
 
-use super::{FaultyLinkView, FindingView, LargePartitionView, LinkState, MemoryView, QuarantineView, SetupView, ShortfallView};
+use super::{
+    FaultyLinkView, FindingView, LargePartitionView, LinkState, MemoryView, QuarantineView, SetupView,
+    ShortfallView,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

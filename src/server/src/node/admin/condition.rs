@@ -2,9 +2,8 @@
 
 use super::limits::RecentLimits;
 use super::load::{self, Load};
-use super::{Sources, capacity, counters};
 use super::setup::Setup;
-use super::{Sources, counters};
+use super::{Sources, capacity, counters};
 use crate::admin_http::{
     ClusterStatus, DataDirectoryView, MemberView, MemoryView, RefusalView, SlowCommandsView,
 };
