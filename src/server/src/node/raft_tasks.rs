@@ -55,8 +55,11 @@ pub async fn confirm_notifications(core: &NodeCore) -> &'static str {
 /// Turns on the keyspace notifications of the node's settings once the node is a member, unless its cluster has any. A cluster
 /// that this node has formed has them from its first table on.
 pub async fn request_first_notifications(core: NodeCore, wanted: Classes) {
+    if wanted == Classes::NONE {
+        return;
+    }
     let mut tables = core.tables();
-    while wanted != Classes::NONE {
+    loop {
         let table: Arc<Table> = tables.borrow_and_update().clone();
         if table.is_live(core.inspect(|engine, _| engine.me())) {
             match table.notifications {

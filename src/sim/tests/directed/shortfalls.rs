@@ -22,8 +22,8 @@ fn named(cluster: &Cluster, node: NodeId) -> String {
 /// The two replicas of 1,000 keys fill about one node. In each case, the loss of the first `lost` nodes is harmless until it is named.
 #[test]
 fn a_loss_is_named_shortly_before_the_others_would_refuse_writes() {
-    let cases: [(&str, &[u64], usize, usize, u64, &str); 3] = [
-        ("aabbcc", &[100], 6, 2, 3_600, "a b c"),
+    let cases = [
+        ("aabbcc", &[100][..], 6, 2, 3_600, "a b c"),
         ("aabcd", &[100], 5, 2, 2_700, "a"),
         ("", &[200, 100, 100, 100], 4, 1, 2_700, "n0"),
     ];
