@@ -54,6 +54,8 @@ pub(super) struct Link {
     counted: Cell<(u64, u64)>,
     /// The sent and the lost packets at the last sample.
     sampled: Cell<(u64, u64)>,
+    /// The lost packets at the last examination of the link's path, and the earliest time of the next one.
+    pub(super) examined: Cell<(u64, u64)>,
 }
 
 /// Frames that are waiting to be written to a stream.
@@ -88,6 +90,7 @@ impl Link {
             is_up: Cell::new(true),
             counted: Cell::new((0, 0)),
             sampled: Cell::new((0, 0)),
+            examined: Cell::new((0, 0)),
         }
     }
 

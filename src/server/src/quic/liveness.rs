@@ -71,7 +71,9 @@ pub(super) async fn watch(shared: Rc<Shared>) {
                 *deadline_us = (*deadline_us).max(now_us + period_us);
             }
             shared.used.borrow_mut().insert(link.hello.node);
-            let is_answered: bool = link.connection.stats().udp_rx.bytes > *received_bytes;
+            let stats: quinn::ConnectionStats = link.connection.stats();
+            shared.examine_after_loss(link, stats.path.lost_packets);
+            let is_answered: bool = stats.udp_rx.bytes > *received_bytes;
             link.is_awaited.set(!is_answered);
             silent.extend((!is_answered && now_us >= *deadline_us).then(|| link.clone()));
             !is_answered && now_us < *deadline_us

@@ -9,7 +9,7 @@ use super::counters::{Counters, MeshCounters};
 use super::link::{self, Link};
 use super::liveness::{self, Awaited};
 use super::maintain::{self, Maintained};
-use super::paths::{self, Paths};
+use super::paths::Paths;
 use super::probe::Prober;
 use super::refusals::{Mismatch, Mismatches, RefusalKind, Refusals};
 use crate::clock::Clock;
@@ -301,7 +301,6 @@ impl Mesh {
         spawn_local(accept::run(shared.clone()));
         spawn_local(liveness::watch(shared.clone()));
         spawn_local(addresses::watch_own(shared.clone()));
-        spawn_local(paths::watch(shared.clone()));
         Ok(Mesh(shared))
     }
 

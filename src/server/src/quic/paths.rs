@@ -4,18 +4,18 @@
 //! node were dead. A link that is up when its path narrows still carries small packets. The mesh therefore examines the path after
 //! a dial without an answer, and after a link has lost packets.
 
+use super::link::Link;
 use super::mesh::{Mesh, Shared};
 use super::probe::Prober;
 use crate::task::spawn_local;
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::time::Duration;
 
 /// The maximum number of concurrent examinations, each of which has a socket.
 const EXAMINATIONS_MAX: usize = 4;
-/// How often the links are checked for lost packets.
-const LOSS_PERIOD: Duration = Duration::from_secs(5);
+/// The path of a link that loses packets is examined at most this often.
+const LOSS_US: u64 = 5_000_000;
 /// A path that stays narrow and in use is examined again within this time.
 const KEPT_US: u64 = 30_000_000;
 
@@ -34,6 +34,15 @@ impl Paths {
 }
 
 impl Shared {
+    /// Examines the path of a link that has lost `lost_packets` in all, if it has lost any since its last examination.
+    pub(super) fn examine_after_loss(self: &Rc<Self>, link: &Link, lost_packets: u64) {
+        let (lost_before, due_us) = link.examined.get();
+        if lost_packets > lost_before && self.now_us() >= due_us {
+            link.examined.set((lost_packets, self.now_us() + LOSS_US));
+            self.examine_path(link.hello.quic);
+        }
+    }
+
     /// Examines the path to `addr` in the background, unless enough examinations are in progress.
     pub(super) fn examine_path(self: &Rc<Self>, addr: SocketAddr) {
         let mut examined = self.paths.examined.borrow_mut();
@@ -50,27 +59,6 @@ impl Shared {
             }
             shared.paths.examined.borrow_mut().retain(|&other| other != addr);
         });
-    }
-}
-
-/// Examines the paths of the links that lose packets, until the mesh closes.
-pub(super) async fn watch(shared: Rc<Shared>) {
-    // The connections that have lost packets, with the numbers of those packets.
-    let mut before: Vec<(usize, u64)> = Vec::new();
-    while !shared.is_closed() {
-        tokio::time::sleep(LOSS_PERIOD).await;
-        let mut losses: Vec<(usize, u64)> = Vec::new();
-        for link in shared.links() {
-            let loss @ (_, 1..) = (link.connection.stable_id(), link.connection.stats().path.lost_packets)
-            else {
-                continue;
-            };
-            if !before.contains(&loss) {
-                shared.examine_path(link.hello.quic);
-            }
-            losses.push(loss);
-        }
-        before = losses;
     }
 }
 
