@@ -88,6 +88,8 @@ fn vouch_for(named: NodeId, table: &Table, me: NodeId, condition: Condition) -> 
     match condition {
         Condition::Starting | Condition::CutOff | Condition::OutOfService(_) => None,
         Condition::Stopping if named == me => None,
+        // The probes of such a node fail, and it would draw clients away from a master that works.
+        _ if named == me && table.quarantined() == Some(me) && !table.names(me) => None,
         Condition::Serving | Condition::Stopping => table.members.get(&named),
     }
 }
@@ -339,6 +341,17 @@ mod tests {
             let [_, otherwise] = replies(&mut node, SentinelOp::MasterAddress, &[b"", b"", b"mymaster"]);
             assert!(otherwise.contains(expected), "{otherwise}");
         }
+    }
+
+    #[test]
+    fn a_node_in_quarantine_does_not_name_itself_instead_of_the_master() {
+        let mut node = TestNode::new(1);
+        node.mode = ServerMode::Standalone;
+        let held = Arc::make_mut(&mut node.table.partitions[0]);
+        (held.primary, held.isr) = (NodeId(2), vec![NodeId(2)]);
+        (node.table.settings.replicas, node.table.quarantine.member) = (1, Some(NodeId(1)));
+        let [_, otherwise] = replies(&mut node, SentinelOp::MasterAddress, &[b"", b"", b"mymaster"]);
+        assert!(otherwise.contains("IDONTKNOW"), "{otherwise}");
     }
 
     #[test]

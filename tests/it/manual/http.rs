@@ -16,7 +16,8 @@ const REQUESTS: [(&str, &str); 10] = [
         "/readyz",
         "200 if this node can take traffic. Use it as a readiness probe. A node that has just started becomes ready \
          only after the cluster has restored any lost replicas, except those of a member that is expected to return \
-         with its data directory, and those for which no member has room. A node that is ready stays ready while it rebuilds replicas.",
+         with its data directory, and those for which no member has room. A node that is ready stays ready while it rebuilds replicas. \
+         A node in [quarantine](faults.md#faulty-links) fails this check, but passes those with a parameter.",
     ),
     (
         "/readyz?caught-up=1",
@@ -27,8 +28,8 @@ const REQUESTS: [(&str, &str); 10] = [
     (
         "/readyz?safe-to-stop=1",
         "200 if this node is ready, and the cluster would keep its data and its majority without any one more node. \
-         That includes the remaining links, and no certificate may have expired. A node in [quarantine](faults.md#faulty-links) only \
-         considers its own stop. Wait for it before you [stop a node](operate.md#routine-work).",
+         The [links](faults.md#faulty-links) must suffice without this node, and no certificate may have \
+         expired. Wait for it before you [stop a node](operate.md#routine-work).",
     ),
     (
         "/readyz?cluster=1",

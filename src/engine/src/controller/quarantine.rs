@@ -50,9 +50,10 @@ impl Quarantines {
             if recovered == Some(node) || is_needed {
                 tracing::info!(%node, name = table.name_of(node), is_needed, "a member's quarantine ends");
                 draft.push(TableChange::Quarantine(None));
+                return;
             }
-            return;
         }
+        // An outlier takes the place of the member in quarantine, whose links to all other members must be clean by then.
         let Some(node) = outlier.filter(|&node| node != config.me && now.mono_us >= self.checks_at_us) else {
             return;
         };

@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 /// - Members with a data directory replace voters without one.
 /// - No zone has two voters more than another zone that has a member to spare. Live voters are replaced for that one at a
 ///   time, and only while all voters answer. So no zone has a majority of the voters if the members allow another choice.
+/// - A member in quarantine only votes if no other member can take its place.
 /// - Deaths never shrink the set below three, and deaths of voters with a directory never shrink it at all.
 ///   Graceful leaves may shrink it.
 /// - A set is never chosen unless a majority of it answers, because an absent voter may be the one that is needed.
@@ -25,8 +26,7 @@ pub fn voters(
     live: impl Fn(NodeId) -> bool,
     expected: impl Fn(NodeId) -> bool,
 ) -> Vec<NodeId> {
-    let status_of = statuses(table);
-    let with = |status| table.members.values().filter(move |member| status_of(member) == status);
+    let with = |status| table.members.values().filter(move |member| member.status == status);
     let up = with(MemberStatus::Up).count();
     // Members that left gracefully no longer count. Dead ones do, as long as the partition table lists them.
     let down = with(MemberStatus::Down).filter(|member| !table.has_successor(member.node));
@@ -35,31 +35,30 @@ pub fn voters(
     if table.ever_three {
         target = target.max(quorum_size(stayed).min(3));
     }
-    if current
-        .iter()
-        .any(|&node| table.has_store(node) && (!table.is_live(node) || table.quarantined() == Some(node)))
-    {
+    if current.iter().any(|&node| table.has_store(node) && !table.is_live(node)) {
         target = target.max(quorum_size(stayed).min(quorum_size(current.len())));
     }
 
     let able = |node: NodeId| {
-        live(node) && table.members.get(&node).is_some_and(|member| status_of(member) == MemberStatus::Up)
+        live(node) && table.members.get(&node).is_some_and(|member| member.status == MemberStatus::Up)
     };
-    let mut chosen: Vec<NodeId> =
-        current.iter().copied().filter(|&node| able(node) || expected(node)).collect();
+    let quarantined: Option<NodeId> = table.quarantined();
+    let is_kept = |&node: &NodeId| if able(node) { Some(node) != quarantined } else { expected(node) };
+    let mut chosen: Vec<NodeId> = current.iter().copied().filter(is_kept).collect();
     // Only voters with a directory can elect a leader after an outage.
     sort::by_key(&mut chosen, |&node| !table.has_store(node));
     let with_store = chosen.iter().filter(|&&node| table.has_store(node)).count();
     let spare = table.stores.of.keys().filter(|node| able(**node) && !chosen.contains(node)).count();
     chosen.truncate(target.saturating_sub(spare).max(with_store).min(target));
 
-    // Prefer members with a directory, then the zone with the fewest voters, then witnesses (members of weight 0), which
+    // Prefer members with a directory, then those that are not in quarantine, then the zone with the fewest voters, then witnesses (members of weight 0), which
     // exist only to vote.
     let best_other = |chosen: &[NodeId]| {
         let others =
             table.members.values().filter(|member| able(member.node) && !chosen.contains(&member.node));
         let rank = |it: &&Member| {
-            (!table.has_store(it.node), voters_beside(table, chosen, it.node), it.weight > 0, it.node)
+            let beside: usize = voters_beside(table, chosen, it.node);
+            (!table.has_store(it.node), Some(it.node) == quarantined, beside, it.weight > 0, it.node)
         };
         others.min_by_key(rank).map(|member| member.node)
     };
@@ -70,7 +69,7 @@ pub fn voters(
     }
     let is_unchanged: bool =
         chosen.len() == current.len() && current.iter().all(|&node| able(node) && chosen.contains(&node));
-    if is_unchanged && let Some(other) = best_other(&chosen) {
+    if is_unchanged && let Some(other) = best_other(&chosen).filter(|&it| Some(it) != quarantined) {
         // The leader, which comes first, keeps its vote.
         let may_yield = |at: &usize| {
             chosen[*at] != current[0]
@@ -105,8 +104,7 @@ pub fn pending_voters(table: &Table) -> Option<String> {
     if table.stores.of.is_empty() {
         return None;
     }
-    let status_of = statuses(table);
-    let is_up = |member: &Member| status_of(member) == MemberStatus::Up;
+    let is_up = |member: &Member| member.status == MemberStatus::Up;
     let voters = &table.stores.voters;
     let voting = voters.iter().filter(|&&voter| table.member_of(voter).is_some_and(is_up)).count();
     let up = table.members.values().filter(|member| is_up(member)).count();
@@ -114,15 +112,6 @@ pub fn pending_voters(table: &Table) -> Option<String> {
     let wanted = quorum_size(up).max(voters.len()).min(up);
     (voting < wanted)
         .then(|| format!("only {voting} of the {wanted} members that should vote are voters so far"))
-}
-
-/// The status of each member as a voter. A member in quarantine counts as down.
-fn statuses(table: &Table) -> impl Fn(&Member) -> MemberStatus + Copy {
-    let quarantined: Option<NodeId> = table.quarantined();
-    move |member| match member.status {
-        MemberStatus::Up if quarantined == Some(member.node) => MemberStatus::Down,
-        status => status,
-    }
 }
 
 fn quorum_size(members: usize) -> usize {

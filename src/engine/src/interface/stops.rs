@@ -9,7 +9,8 @@ use ringdove_core::table::{Assignment, MemberStatus};
 /// The stops of at most this many members are compared with the faulty links. The best linked members matter most.
 const STOPS_MAX: usize = 8;
 
-/// The reasons why the cluster would lose data or its majority without the member `only`, or else without any one member.
+/// The reasons why the cluster would lose data or its majority without any one member. If `only` names a member, the remaining
+/// links are judged for the stop of that member alone, which may be the remedy for a faulty link.
 pub fn stop_obstacles(engine: EngineView<'_>, only: Option<NodeId>) -> Vec<String> {
     let table = engine.table();
     if !table.is_live(engine.me()) || !table.has_begun() {
@@ -18,16 +19,13 @@ pub fn stop_obstacles(engine: EngineView<'_>, only: Option<NodeId>) -> Vec<Strin
     if !engine.node.can_commit() {
         return vec!["this node reaches no leader with a majority".to_owned()];
     }
-    let is_spare = |held: &Assignment| {
-        only.is_some_and(|node| !held.isr.contains(&node))
-            || held.isr.iter().filter(|&&node| stays(engine, node)).count() >= 2
-    };
+    let is_spare = |held: &Assignment| held.isr.iter().filter(|&&node| stays(engine, node)).count() >= 2;
     let replicas = match table.partitions.iter().filter(|held| !is_spare(held)).count() {
         0 => None,
         1 => Some("1 partition has fewer than 2 replicas in sync".to_owned()),
         partitions => Some(format!("{partitions} partitions have fewer than 2 replicas in sync")),
     };
-    replicas.into_iter().chain(lack_of_voters(engine, only)).chain(lack_of_links(engine, only)).collect()
+    replicas.into_iter().chain(lack_of_voters(engine)).chain(lack_of_links(engine, only)).collect()
 }
 
 /// Explains why the remaining members would depend on a faulty link, if they would. They need a group with usable links between
@@ -63,19 +61,17 @@ fn lack_of_links(engine: EngineView<'_>, only: Option<NodeId>) -> Option<String>
     })
 }
 
-/// Whether a member answers, and is not about to leave.
+/// Whether a member answers this node or a relay, and is not about to leave.
 fn stays(engine: EngineView<'_>, node: NodeId) -> bool {
     let is_up = engine.table().members.get(&node).is_some_and(|member| member.status == MemberStatus::Up);
-    is_up && engine.node.contact.is_responsive(&engine.node.cx, node)
+    is_up && (engine.node.contact.is_responsive(&engine.node.cx, node) || Links::of(engine).is_relayed(node))
 }
 
 /// Explains why the voters would have no majority without one more of them, if the cluster needs a majority.
-fn lack_of_voters(engine: EngineView<'_>, only: Option<NodeId>) -> Option<String> {
+fn lack_of_voters(engine: EngineView<'_>) -> Option<String> {
     let (table, quorum) = (engine.table(), engine.voters());
     let voters = quorum.all();
-    let is_spare = |&stopped: &NodeId| {
-        quorum.have_majority(|node| node != only.unwrap_or(stopped) && stays(engine, node))
-    };
+    let is_spare = |&stopped: &NodeId| quorum.have_majority(|node| node != stopped && stays(engine, node));
     if !table.requires_majority() || (!voters.is_empty() && voters.iter().all(is_spare)) {
         return None;
     }

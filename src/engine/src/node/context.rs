@@ -4,6 +4,7 @@ use super::{Process, SharedView, WorkQueues};
 use crate::message::Message;
 use crate::peers::Peers;
 use crate::stats::Stats;
+use ringdove_core::ids::NodeId;
 use ringdove_session::telemetry::Waits;
 
 /// What a part knows of its node, and the means by which it acts. It gives no access to any other part.
@@ -28,6 +29,12 @@ impl Context {
     /// Sends a control message to all live members.
     pub fn tell_members(&mut self, message: &Message<'_>) {
         self.view.table.live_members().for_each(|member| self.peers.send_control(member.node, message));
+    }
+
+    /// Whether `node` is in quarantine and still loses packets, so that this node's clients should not wait for it.
+    pub fn avoids(&self, node: NodeId) -> bool {
+        self.view.table.quarantined() == Some(node)
+            && self.peers.get(node).is_some_and(|peer| peer.losses.is_doubted(self.view.now.mono_us))
     }
 
     /// The time after which a member repeats a report to all members. A larger cluster thus causes it no more messages.

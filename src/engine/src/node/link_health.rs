@@ -149,6 +149,16 @@ impl LinkHealth {
         self.all().all(|(from, link)| from == node || link.peer == node)
     }
 
+    /// Whether `node` has no faulty link, except to members that have the same fault with a third member.
+    fn is_clean(&self, node: NodeId) -> bool {
+        let faulty = || self.all().filter(|(_, link)| link.is_lossy() || link.is_broken);
+        let touches = |(from, link): (NodeId, &LinkReport), node: NodeId| from == node || link.peer == node;
+        faulty().filter(|&it| touches(it, node)).all(|(from, link)| {
+            let other: NodeId = if from == node { link.peer } else { from };
+            faulty().any(|it| touches(it, other) && !touches(it, node) && it.1.is_lossy() == link.is_lossy())
+        })
+    }
+
     /// The member that is an end of several useless links, one of them lossy, and of all other reported links. The result includes
     /// the number of those useless links.
     fn suspect(&self, cx: &Context) -> Option<(NodeId, usize)> {
@@ -185,11 +195,7 @@ pub(crate) fn update_link_health(Node { cx, link_health: health, contact, contro
         known.filter(|it| it.0 == node).unwrap_or((node, now_us))
     };
     health.outlier = outlier.map(|(node, _)| continued(health.outlier, node));
-    // Faults that are not confined to the member say nothing about it.
-    let is_clean = |&node: &NodeId| {
-        let has_fault: bool = health.all().any(|(_, link)| link.is_lossy() || link.is_broken);
-        table.is_live(node) && !(has_fault && health.is_in_all(node))
-    };
+    let is_clean = |&node: &NodeId| table.is_live(node) && health.is_clean(node);
     health.clean = table.quarantine.member.filter(is_clean).map(|node| continued(health.clean, node));
     let has_recovered: bool = health.clean_for_us(now_us) >= table.quarantine.clean_us();
     let verdict = LinkVerdict {

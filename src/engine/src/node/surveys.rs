@@ -304,15 +304,16 @@ fn plan_survey(
 fn awaits(cx: &Context, node: NodeId, purpose: &Purpose) -> bool {
     // A slow disk can keep a node silent while it syncs.
     let is_patient: bool = matches!(purpose, Purpose::Driver(_, Inquiry::SyncJournals));
-    cx.peers.linked(node) && (is_patient || !is_silent(cx, node))
+    // Applications publish and connect all the time, whereas the other surveys are an operator's.
+    let is_frequent: bool =
+        matches!(purpose, Purpose::Publish(_) | Purpose::Client { then: Then::Track(_), .. });
+    cx.peers.linked(node) && (is_patient || !is_silent(cx, node)) && !(is_frequent && cx.avoids(node))
 }
 
 /// Whether a survey would wait for `node` in vain.
 pub(super) fn is_silent(cx: &Context, node: NodeId) -> bool {
     cx.peers.is_silent(node, cx.view.now.mono_us, cx.view.config.peers.timeout.scale(SILENCE_US))
         || !cx.peers.is_present(node)
-        || (cx.view.table.quarantine.member == Some(node)
-            && cx.peers.get(node).is_some_and(|peer| peer.losses.is_doubted(cx.view.now.mono_us)))
 }
 
 fn end_survey(cx: &mut Context, clients: &mut Clients, survey: Survey) {

@@ -13,7 +13,7 @@ const ROUND_US: u64 = 1_000_000;
 const ROUND_SENT: u64 = 20;
 const ROUND_LOST: u64 = 4;
 /// A link becomes bad at this share of lost packets, and recovers below half of it. Congestion control keeps the losses of a full
-/// link far lower.
+/// link lower, provided that the link queues packets.
 const BAD_PERCENT: u8 = 20;
 /// A link is in doubt for this long after two rounds have lost this many packets, and a share that counts as lossy.
 const DOUBT_US: u64 = 10_000_000;

@@ -169,8 +169,8 @@ async fn history(State(source): State<AdminSource>) -> Response {
 ///
 /// - `cluster=1`: all partitions have all their replicas, the set of Raft voters is complete, and there is no second
 ///   cluster.
-/// - `safe-to-stop=1`: the cluster would keep its data and its majority without any one more node. A node in quarantine
-///   only considers its own stop.
+/// - `safe-to-stop=1`: the cluster would keep its data and its majority without any one more node. The remaining links
+///   must suffice without this node.
 /// - `caught-up=1`: this node has all the replicas that it is going to receive.
 ///
 /// Restarts wait for these three checks, so they also pass in a cluster that sends its clients away, and in quarantine.
@@ -186,8 +186,7 @@ async fn readyz(State(source): State<AdminSource>, uri: Uri) -> Response {
 
 /// The reasons why `/readyz` fails with this query string. Returns `None` if the node doesn't answer.
 async fn unmet_conditions(source: &AdminSource, query: &str) -> Option<Vec<String>> {
-    let Readiness { mut reasons, voters, out_of_service, own_stop_obstacles, .. } =
-        ask(source, AdminRequest::Readiness).await?;
+    let Readiness { mut reasons, voters, out_of_service, .. } = ask(source, AdminRequest::Readiness).await?;
     let checks: [bool; 3] = ["cluster", "safe-to-stop", "caught-up"].map(|name| is_set(query, name));
     reasons.extend(out_of_service.filter(|_| !checks.contains(&true)));
     let [cluster, safe_to_stop, caught_up] = checks;
@@ -196,10 +195,7 @@ async fn unmet_conditions(source: &AdminSource, query: &str) -> Option<Vec<Strin
         reasons.extend(status.missing_copies().into_iter().chain(voters).chain(status.second_cluster));
     }
     if safe_to_stop {
-        reasons.extend(match own_stop_obstacles {
-            Some(obstacles) => obstacles,
-            None => ask(source, AdminRequest::Cluster).await?.stop_obstacles?,
-        });
+        reasons.extend(ask(source, AdminRequest::Cluster).await?.own_stop_obstacles?);
     }
     if caught_up {
         let pending = ask(source, AdminRequest::PendingReplicas).await?;

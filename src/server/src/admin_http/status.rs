@@ -139,6 +139,10 @@ pub struct ClusterStatus {
     /// node may be stopped. Absent from the answers of releases before 0.3.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_obstacles: Option<Vec<String>>,
+    /// Like `stop_obstacles`, without the faulty links that only prevent the stop of other nodes than the answering one. Absent from
+    /// the answers of releases before 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub own_stop_obstacles: Option<Vec<String>>,
     /// The zones whose loss would stop the cluster or some of its partitions.
     #[serde(default)]
     pub critical_zones: Vec<CriticalZoneView>,
@@ -731,8 +735,6 @@ pub struct Readiness {
     /// Why clients should avoid this node although it may be restarted: the whole cluster sends its clients away, or this node is
     /// in quarantine.
     pub out_of_service: Option<String>,
-    /// If this node is in quarantine, the reasons why the cluster cannot do without it.
-    pub own_stop_obstacles: Option<Vec<String>>,
 }
 
 /// Serializes a `u64` as 16 hexadecimal digits.

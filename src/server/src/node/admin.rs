@@ -33,7 +33,7 @@ use ringdove_core::role::ClusterRole;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{ClusterSettings, Member, MemberStatus, Survival};
 use ringdove_core::time::Now;
-use ringdove_engine::interface::{EngineView, Links};
+use ringdove_engine::interface::{EngineView, Links, stop_obstacles};
 use ringdove_engine::message::Load as MemberLoad;
 use ringdove_engine::node::LevelObstacle;
 use ringdove_engine::partition::Role;
@@ -104,7 +104,9 @@ pub async fn answer(
             ..cluster(engine, started_with, rates, own)
         });
         let found = findings::all(&status, core.0.bulletins.findings());
-        status.stop_obstacles.get_or_insert_default().extend(findings::stop_obstacles(&found));
+        for obstacles in [&mut status.stop_obstacles, &mut status.own_stop_obstacles] {
+            obstacles.get_or_insert_default().extend(findings::stop_obstacles(&found));
+        }
         ClusterStatus { findings: Some(found), ..status }
     };
     let mut timer = tokio::time::interval(RATE_PERIOD);
@@ -385,6 +387,7 @@ fn cluster(
             .collect(),
         copies_wanted: copies_wanted as u8,
         stop_obstacles: Some(engine.stop_obstacles()),
+        own_stop_obstacles: Some(stop_obstacles(engine, Some(me))),
         critical_zones: capacity::critical_zones(engine),
         shortfalls: capacity::shortfalls(engine),
         second_cluster: engine.rival().map(|rival| rival.to_string()),

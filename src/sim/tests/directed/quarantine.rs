@@ -220,3 +220,49 @@ fn a_leader_that_receives_nothing_resigns_after_the_timeout() {
         assert!(cluster.step_until(2_300_000, &|it| !it.agreed().unwrap().is_live(nodes[0])), "seed {seed}");
     }
 }
+
+#[test]
+fn a_member_in_quarantine_votes_if_no_other_member_can() {
+    let (mut cluster, nodes) = formed(1, (4, 2, 2));
+    quarantine(&mut cluster, nodes[1]);
+    let voters = |cluster: &Cluster| cluster.latest_log().unwrap().voters.clone();
+    assert!(cluster.run_until(20 * SECOND_US, |it| !voters(it).contains(&nodes[1])));
+    cluster.settle(MINUTE_US);
+    cluster.leave(nodes[2]);
+    cluster.run(20 * SECOND_US);
+    assert!(voters(&cluster).len() == 3 && voters(&cluster).contains(&nodes[1]), "{:?}", voters(&cluster));
+}
+
+#[test]
+fn another_faulty_link_does_not_make_a_lossy_member_clean() {
+    let (mut cluster, nodes) = formed(1, (5, 2, 2));
+    cluster.network.make_lossy(nodes[1], 30);
+    assert!(cluster.run_until(MINUTE_US, |it| is_drained(it, nodes[1])));
+    cluster.cut_between(nodes[2], nodes[3]);
+    cluster.run(30 * SECOND_US);
+    assert_eq!(Links::of(cluster.engine(nodes[0])).clean_for_us(), 0);
+}
+
+#[test]
+fn a_lossy_member_takes_the_place_of_one_that_has_recovered() {
+    let (mut cluster, nodes) = formed(1, (3, 2, 2));
+    quarantine(&mut cluster, nodes[1]);
+    cluster.run(20 * SECOND_US);
+    quarantine(&mut cluster, nodes[2]);
+    assert_eq!(cluster.ask(nodes[0], "DBSIZE"), ":100");
+}
+
+#[test]
+fn only_an_operators_questions_wait_for_a_lossy_member() {
+    let (mut cluster, nodes) = formed(1, (3, 2, 2));
+    cluster.network.make_lossy(nodes[1], 25);
+    assert!(cluster.run_until(MINUTE_US, |it| is_drained(it, nodes[1])));
+    cluster.ask(nodes[1], "SUBSCRIBE news");
+    cluster.network.slow_down(nodes[1], 30_000);
+    cluster.pass(3 * SECOND_US);
+    for command in ["PUBLISH news x", "SUBSCRIBE other", "HELLO 3; CLIENT TRACKING ON"] {
+        let id = cluster.send(nodes[0], command);
+        assert_eq!(cluster.take_after(id, 20_000).len(), command.split(';').count(), "{command}");
+    }
+    assert!((0..5).any(|_| cluster.ask(nodes[0], "PUBSUB NUMSUB news").ends_with(":1")));
+}

@@ -166,8 +166,8 @@ impl TopicSharing {
         }
     }
 
-    /// Grants a lease. A node with too many topics grants none, so the other nodes send it every message. If the
-    /// holder may have missed a change, `before_gap` is the version that it has. `sharers` are the members with which the
+    /// Grants a lease. A node with too many topics grants none, so the other nodes send it every message. A lossy member in
+    /// quarantine gets none either, because each subscription would wait for that member. If the holder may have missed a change, `before_gap` is the version that it has. `sharers` are the members with which the
     /// holder may share the lease.
     pub(super) fn grant(
         &mut self,
@@ -177,8 +177,9 @@ impl TopicSharing {
         before_gap: Option<TopicsVersion>,
         sharers: Option<impl Iterator<Item = NodeId>>,
     ) {
+        let is_avoided: bool = cx.avoids(to);
         let (topics, peers, now_us) = (registry.topics(), &mut cx.peers, cx.view.now.mono_us);
-        if topics.bytes() > TOPICS_BYTES_MAX {
+        if topics.bytes() > TOPICS_BYTES_MAX || is_avoided {
             return;
         }
         let holder = self.holders.entry(to).or_default();

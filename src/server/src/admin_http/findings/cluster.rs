@@ -127,7 +127,7 @@ fn redundancy(status: &ClusterStatus, findings: &mut Findings<'_>) {
         findings.add(
             Kind::NoNodeToSpare,
             summary,
-            "Stop no node until the missing members or replicas are back.",
+            "Until the members, replicas or links are back, stop a node only if its `/readyz?safe-to-stop=1` succeeds.",
         );
     }
     if status.under_replicated_partitions > 0 {

@@ -39,7 +39,7 @@ pub(super) fn faulty_link(&FaultyLink { node, report }: &FaultyLink) -> FaultyLi
 
 pub(super) fn quarantine(engine: EngineView<'_>) -> Option<QuarantineView> {
     Some(QuarantineView {
-        node: engine.table().quarantined()?.to_string(),
+        node: engine.table().quarantined().filter(|&node| engine.table().is_live(node))?.to_string(),
         clean_s: Links::of(engine).clean_for_us() / 1_000_000,
         needed_s: engine.table().quarantine.clean_us() / 1_000_000,
     })

@@ -5,7 +5,7 @@ use crate::node::resp::RespServer;
 use ringdove_core::ids::Incarnation;
 use ringdove_core::table::MemberStatus;
 use ringdove_engine::controller::pending_voters;
-use ringdove_engine::interface::{EngineView, stop_obstacles};
+use ringdove_engine::interface::EngineView;
 
 /// The number of replicas that this node has yet to receive since it entered its cluster. `was_caught_up` identifies the
 /// cluster in which there were last none; later moves of replicas don't count.
@@ -72,6 +72,5 @@ pub(super) fn readiness(
         out_of_service: out_of_service
             .or(quarantined
                 .map(|_| "this node is in quarantine, because its links have lost packets".to_owned())),
-        own_stop_obstacles: quarantined.map(|node| stop_obstacles(engine, Some(node))),
     }
 }
