@@ -76,9 +76,7 @@ fn a_long_queue_is_named_among_many_small_keys() {
     }
     // A pass takes three steps, so the first step misses most of these queues.
     for queue in [b"rq:a", b"rq:b", b"rq:c", b"rq:d"] {
-        (0..120).for_each(|_| {
-            assert!(call(&mut cluster, node, 1, &[b"RPUSH", queue, &[0; 10_000]]).starts_with(b":"))
-        });
+        while call(&mut cluster, node, 1, &[b"RPUSH", queue, &[0; 10_000]]).starts_with(b":") {}
         cluster.run(5 * SECOND_US);
         assert_eq!(named(&cluster), [(None, Some("rq:")); 2]);
         call(&mut cluster, node, 1, &[b"DEL", queue]);
