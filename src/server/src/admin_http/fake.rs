@@ -74,7 +74,6 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
     let short = table.partitions.iter().filter(|held| held.backups.len() + 1 < wanted).count();
     ClusterStatus {
         faulty_links: Vec::new(),
-        own_stop_obstacles: Some(Vec::new()),
         quarantine: None,
         health: Health::default(),
         findings: None,
@@ -154,6 +153,7 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
         under_replicated_partitions: short as u32,
         single_copy_partitions: Vec::new(),
         copies_wanted: wanted as u8,
+        own_stop_obstacles: Some(Vec::new()),
         stop_obstacles: Some(Vec::from_iter(
             (short > 0).then(|| format!("{short} partitions have fewer than 2 replicas in sync")),
         )),
