@@ -85,5 +85,8 @@ fn the_admin_page_draws_three_members_and_the_ring() {
         (is_down && status.health == Health::Healthy).then_some(()).ok_or(format!("{:?}", status.health))
     });
     let document = dump(&program, &url, &[]);
-    assert!(document.contains("class=\"pill bad\">at risk<"), "{document}");
+    assert!(
+        document.contains("class=\"pill bad\" id=\"health\"") && document.contains(">at risk<"),
+        "{document}"
+    );
 }
