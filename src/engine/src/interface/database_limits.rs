@@ -4,7 +4,7 @@
 //! Such a database must fit on each node that has a replica, and on a spare node that would take over if one of them is
 //! lost.
 
-use super::large_partition::LargePartitionWatch;
+use super::large_partitions::LargePartitionWatch;
 use crate::context::NodeView;
 use crate::message::{DatabaseLoad, Load};
 use crate::node::Context;

@@ -2,7 +2,7 @@
 //! is the primary of, and learns the other figures from its peers.
 
 use super::database_limits::PrimaryDatabase;
-use super::{Engine, EngineView, LargePartition};
+use super::{Engine, EngineView};
 use crate::message::DatabaseLoad;
 use crate::partition::Partition;
 use ringdove_core::database::DATABASES;
@@ -147,11 +147,6 @@ impl<'a> EngineView<'a> {
     /// is the primary of are counted.
     pub fn own_databases(&self) -> &'a [DatabaseLoad] {
         self.node.cx.peers.own_databases()
-    }
-
-    /// The replica that is about to outgrow this node, as of the last measurement.
-    pub fn large_partition(&self) -> Option<&'a LargePartition> {
-        self.databases.large_partition.found.as_ref()
     }
 
     /// The sizes of all databases that have keys, as last reported by their primaries. A database that is stored in a

@@ -4,7 +4,7 @@ use super::journal_state::JournalState;
 use super::tables::Installation;
 use crate::config::EngineConfig;
 use crate::context::ScriptInProgress;
-use crate::controller::{ControllerStatus, Shortfall};
+use crate::controller::ControllerStatus;
 use crate::lane::{BusyLane, Lane, Lanes};
 use crate::membership::MembershipCounters;
 use crate::message::{Load, Rival, Shortage};
@@ -286,11 +286,6 @@ impl<'a> EngineView<'a> {
     /// What a member refuses for lack of memory.
     pub fn shortage_of(&self, node: NodeId) -> Shortage {
         self.node.shortages.of(node)
-    }
-
-    /// The zones and the members whose replicas the other members would have no memory for.
-    pub fn shortfalls(&self) -> Vec<Shortfall<'a>> {
-        self.node.controller.shortfalls(self.table())
     }
 
     /// Whether the rebuild of a partition waits for a member that is expected back with its data directory.

@@ -8,6 +8,7 @@ use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Table};
 use ringdove_engine::controller::Domain;
+use ringdove_engine::interface::shortfalls;
 use std::collections::BTreeMap;
 
 /// The part of its limit that a node may keep free for the next writes.
@@ -185,7 +186,7 @@ pub(crate) fn wrong_shortfall(cluster: &Cluster) -> Option<String> {
             false if rest.data_bytes > rest.fitting_bytes(Reserve::Spent) / 8 * 7 => return None,
             _ => false,
         };
-        let names = |node: NodeId| cluster.engine(node).shortfalls().iter().any(|it| it.domain == domain);
+        let names = |node: NodeId| shortfalls(cluster.engine(node)).iter().any(|it| it.domain == domain);
         let node: &NodeId = room.nodes.keys().find(|&&node| names(node) != is_due)?;
         Some(format!("{node} {} {domain:?}", if is_due { "does not name" } else { "names" }))
     })

@@ -5,9 +5,10 @@ use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::interface::large_partition;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{Fixture, FrontEnd, SECOND_US, call, formed_in_groups, sample, seeds, whole};
+use ringdove_sim::testing::{Fixture, FrontEnd, SECOND_US, call, formed_in_groups, sample, whole};
 use ringdove_store::EvictionPolicy::{self, AllKeysLru, NoEviction, VolatileLru};
 
 const LIMIT: u64 = 2 << 20;
@@ -30,7 +31,7 @@ fn started(seed: u64, eviction: EvictionPolicy, partitions: u16, nodes: u16, rat
 
 /// The database and the key group that each node with a large partition names.
 fn named(cluster: &Cluster) -> Vec<(Option<u8>, Option<&str>)> {
-    let large = cluster.live().into_iter().filter_map(|node| cluster.engine(node).large_partition());
+    let large = cluster.live().into_iter().filter_map(|node| large_partition(cluster.engine(node)));
     large.map(|it| (it.database, it.group.as_deref())).collect()
 }
 
@@ -105,9 +106,10 @@ fn with_group(seed: u64, eviction: EvictionPolicy, rate: u64, sessions: u64) -> 
 /// Regression: the group's replica arrived before the moves that make room for it, and evicted a tenth of the sessions.
 #[test]
 fn a_rebuild_beside_a_key_group_first_makes_room() {
-    let cases = [VolatileLru, AllKeysLru, NoEviction].map(|it| [(it, 0), (it, 100_000)]).concat();
+    let cases = [AllKeysLru, VolatileLru, NoEviction].map(|it| [(it, 0), (it, 100_000)]).concat();
+    // The seed also selects the victim: a node without the group, the leader, or one of the group's nodes.
     for (seed, (eviction, rate)) in
-        seeds(0..4).flat_map(|seed| sample(3, cases.clone()).map(move |it| (seed, it)))
+        sample(14, [2, 3, 0, 1].into_iter().flat_map(|seed: u64| cases.iter().map(move |&it| (seed, it))))
     {
         let mut cluster: Cluster = with_group(seed, eviction, rate, 780);
         let holders: Vec<NodeId> = cluster.assignment_of("bull:").isr.to_vec();

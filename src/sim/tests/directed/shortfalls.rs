@@ -4,6 +4,7 @@ use crate::memory::{fill, settle, started};
 use ringdove_core::ids::NodeId;
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::controller::{Domain, Shortfall};
+use ringdove_engine::interface::shortfalls;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, key_where, sample};
 use ringdove_store::EvictionPolicy;
@@ -15,7 +16,7 @@ fn named(cluster: &Cluster, node: NodeId) -> String {
         Domain::Zone(zone) => zone.to_owned(),
         Domain::Member(member) => cluster.engine(node).table().name_of(member).to_string(),
     };
-    let names: BTreeSet<String> = cluster.engine(node).shortfalls().into_iter().map(name).collect();
+    let names: BTreeSet<String> = shortfalls(cluster.engine(node)).into_iter().map(name).collect();
     Vec::from_iter(names).join(" ")
 }
 
@@ -78,5 +79,5 @@ fn the_leader_names_a_loss_after_which_large_partitions_would_fit_nowhere() {
     assert_eq!(fill(&mut cluster, leader, &tag, 1_050), 1_050);
     settle(&mut cluster);
     assert_eq!(named(&cluster, leader), "n0 n1 n2 n3");
-    assert_eq!(cluster.engine(leader).shortfalls()[0].partition, Some(cluster.partition_of("a")));
+    assert_eq!(shortfalls(cluster.engine(leader))[0].partition, Some(cluster.partition_of("a")));
 }

@@ -2,11 +2,12 @@
 
 use crate::admin_http::{CriticalZoneView, LargePartitionView, ShortfallView};
 use ringdove_engine::controller::{Domain, Shortfall};
-use ringdove_engine::interface::{EngineView, LargePartition};
+use ringdove_engine::interface::{self, EngineView, LargePartition};
 use std::collections::BTreeMap;
 
 pub(super) fn large_partition(engine: EngineView<'_>) -> Option<LargePartitionView> {
-    let LargePartition { id, bytes, bytes_max, database, group } = engine.large_partition()?.clone();
+    let LargePartition { id, bytes, bytes_max, database, group } =
+        interface::large_partition(engine)?.clone();
     Some(LargePartitionView { partition: id.0, bytes, bytes_max, database, key_group: group })
 }
 
@@ -18,14 +19,14 @@ pub(super) fn shortfalls(engine: EngineView<'_>) -> Vec<ShortfallView> {
         };
         ShortfallView { name, is_zone, percent, partition: partition.map(|id| id.0) }
     };
-    engine.shortfalls().into_iter().map(view).collect()
+    interface::shortfalls(engine).into_iter().map(view).collect()
 }
 
 /// The zones that the cluster needs for its majority, its replicas or their memory. Every member gives the same list, so the list
 /// lacks the shortfalls that only the leader knows.
 pub(super) fn critical_zones(engine: EngineView<'_>) -> Vec<CriticalZoneView> {
     let mut reasons: BTreeMap<String, String> = engine.critical_zones();
-    for shortfall in engine.shortfalls() {
+    for shortfall in interface::shortfalls(engine) {
         let Shortfall { domain: Domain::Zone(zone), percent, partition: None } = shortfall else { continue };
         let reason: &mut String = reasons.entry(zone.to_owned()).or_default();
         let separator: &str = if reason.is_empty() { "" } else { "; " };
