@@ -127,6 +127,7 @@ mod tests {
         let member = |name: &str| MemberView {
             node: name.to_owned(),
             name: name.to_owned(),
+            quic: name.to_owned(),
             bytes: if name == "a" { 100 } else { 0 },
             bytes_writable: 100,
             bytes_max: 150,
