@@ -68,7 +68,11 @@ FAULTS = {
     "CertificateExpires": {"certificate_expiry_timestamp_seconds": 86400},
     "InvariantBroken": {'events_total{kind="invariant_alarms"}': "0+1x40"},
 }
-for kind in "CertificateExpired LinkBroken LinkLossy MemberQuarantined OperatorNeeded PeersRefuse WritesRefused ReplicasRefused DatabaseOutgrows LockStuck LocksContended TimeoutTooShort ImportStalled LimitExceeded PartitionOutgrows NoRoomToRebuild".split():
+for kind in """
+    AddressShared CertificateExpired DatabaseOutgrows ImportStalled LimitExceeded LinkBroken LinkLossy LockStuck LocksContended
+    MemberQuarantined MemoryLimitNear MtuTooSmall NoRoomToRebuild OperatorNeeded PartitionOutgrows PasswordsDiffer PeersRefuse
+    PreviousSecret QuicPortOpen ReplicasRefused TimeoutTooShort WritesRefused
+""".split():
     HEALTHY[f'finding{{kind="{kind}"}}'] = 0
     FAULTS[kind] = {f'finding{{kind="{kind}"}}': 1}
 FAULTS["AllNodesDown"] = {name: f"{value}x3 stale" for name, value in HEALTHY.items()}

@@ -19,7 +19,7 @@ pub enum LinkState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultyLinkView {
     /// The node ids of the two members.
-    pub nodes: [String; 2],
+    pub nodes: Vec<String>,
     /// The state of the link.
     pub state: LinkState,
     /// The recent loss of packets in the worse direction.

@@ -21,11 +21,11 @@ pub(super) fn find(status: &ClusterStatus, findings: &mut Findings<'_>) {
         ),
     ] {
         let describe = |link: &FaultyLinkView| {
-            let mut names: [String; 2] = link.nodes.each_ref().map(|node| name(node));
+            let mut names: Vec<String> = link.nodes.iter().map(|node| name(node)).collect();
             names.sort_unstable();
             let loss: String =
                 if state == LinkState::Lossy { format!(" ({} %)", link.loss_percent) } else { String::new() };
-            format!("between {} and {}{loss}", names[0], names[1])
+            format!("between {}{loss}", names.join(" and "))
         };
         let links: Vec<String> =
             status.faulty_links.iter().filter(|link| link.state == state).map(describe).collect();

@@ -31,7 +31,7 @@ pub(super) fn own_link(
 
 pub(super) fn faulty_link(&FaultyLink { node, report }: &FaultyLink) -> FaultyLinkView {
     FaultyLinkView {
-        nodes: [node, report.peer].map(|node| node.to_string()),
+        nodes: [node, report.peer].map(|node| node.to_string()).into(),
         state: if report.is_broken { LinkState::Broken } else { LinkState::Lossy },
         loss_percent: report.loss_percent,
     }
