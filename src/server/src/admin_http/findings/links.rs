@@ -41,7 +41,7 @@ pub(super) fn find(status: &ClusterStatus, findings: &mut Findings<'_>) {
         findings.add(
             Kind::MemberQuarantined,
             format!("{} is in quarantine, because all its links have lost packets. It gets partitions again {progress}", name(node)),
-            "Repair the member's network, or replace the member. Restarting the member ends its quarantine at once.",
+            "Repair the member's network, or replace the member. After the repair, a restart ends the quarantine early.",
         );
     }
 }

@@ -46,7 +46,7 @@ pub(super) fn find(status: &ClusterStatus, findings: &mut Findings<'_>) {
                 format!("expires within {}", counted(left_s as usize / 86_400 + 1, "day", "days")),
             ),
         };
-        let action = "Replace its files. The node reads them within a minute.";
+        let action = "Replace its files. The node reads them within a minute, and needs no restart.";
         findings.add(kind, format!("a certificate of {name} {when}"), action);
     }
     if status.counters.get("invariant_alarms").is_some_and(|&count| count > 0) {
