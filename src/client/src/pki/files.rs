@@ -83,7 +83,9 @@ pub fn issue(dir: &Path, name: &str, role: Role) -> Result<PathBuf, FilesError> 
     }
     let (ca_file, key_file) = (PemFile::read(&dir.join(CA_CERTIFICATE))?, PemFile::read(&dir.join(CA_KEY))?);
     let trusted: Vec<CertificateDer<'static>> = ca_file.certificates()?;
-    let authority = Authority::from_der(trusted[0].clone(), &key_file.private_key()?).map_err(|_| {
+    let authority_key: PrivateKeyDer<'static> =
+        key_file.private_key().or_else(|error| key_file.reflowed().private_key().map_err(|_| error))?;
+    let authority = Authority::from_der(trusted[0].clone(), &authority_key).map_err(|_| {
         key_file.invalid("the private key is not an Ed25519, ECDSA or RSA key in PKCS #8 format")
     })?;
     let issued = authority.issue(role, name, SystemTime::now(), ISSUED_VALIDITY).map_err(sign_failed)?;

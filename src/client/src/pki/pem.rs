@@ -86,6 +86,30 @@ impl PemFile {
         })
     }
 
+    /// The same file with each marker on a line of its own, which mends indentation and lost line breaks.
+    pub(super) fn reflowed(&self) -> PemFile {
+        const DASHES: &[u8] = b"-----";
+        let mut text: Zeroizing<Vec<u8>> = Zeroizing::new(Vec::with_capacity(2 * self.text.len()));
+        let mut rest: &[u8] = &self.text;
+        while let Some((&byte, tail)) = rest.split_first() {
+            let is_marker: bool = rest.starts_with(BEGIN) || rest.starts_with(b"-----END ");
+            let closing =
+                || rest.windows(DASHES.len()).skip(DASHES.len()).take(64).position(|it| it == DASHES);
+            rest = match is_marker.then(closing).flatten() {
+                Some(at) => {
+                    let (marker, tail) = rest.split_at(at + 2 * DASHES.len());
+                    [b"\n", marker, b"\n"].into_iter().for_each(|part| text.extend_from_slice(part));
+                    tail
+                }
+                None => {
+                    text.push(byte);
+                    tail
+                }
+            };
+        }
+        PemFile { path: self.path.clone(), text }
+    }
+
     pub(super) fn text(&self) -> &[u8] {
         &self.text
     }
@@ -142,6 +166,20 @@ mod tests {
     use std::fs;
 
     #[test]
+    fn the_key_of_an_authority_may_be_indented_or_on_one_line() {
+        let dir = tempfile::tempdir().unwrap();
+        files::init(dir.path()).unwrap();
+        let path: PathBuf = dir.path().join(files::CA_KEY);
+        let key: String = fs::read_to_string(&path).unwrap();
+        for (name, content) in
+            [("a", key.replace('\n', " ")), ("b", format!("  {}", key.replace('\n', "\n  ")))]
+        {
+            fs::write(&path, content).unwrap();
+            files::issue(dir.path(), name, Role::Node).unwrap();
+        }
+    }
+
+    #[test]
     fn errors_name_the_cause_and_quote_nothing() {
         let dir = tempfile::tempdir().unwrap();
         files::init(dir.path()).unwrap();
@@ -168,11 +206,13 @@ mod tests {
             for file in [node.join("node.key"), dir.path().join(files::CA_KEY)] {
                 fs::write(file, &content).unwrap();
             }
-            let errors: [FilesError; 3] = [
+            let mut errors: Vec<FilesError> = vec![
                 files::load(&node, Role::Node).unwrap_err(),
                 files::public_server_config(&node.join("node.pem"), &node.join("node.key")).unwrap_err(),
-                files::issue(dir.path(), "b", Role::Node).unwrap_err(),
             ];
+            if PemFile::read(&node.join("node.key")).unwrap().reflowed().private_key().is_err() {
+                errors.push(files::issue(dir.path(), "b", Role::Node).unwrap_err());
+            }
             for error in errors {
                 let FilesError::Content { path, reason } = error else { panic!("{error}") };
                 assert!(reason.contains(cause) && path.extension().unwrap() == "key", "{cause}: {reason}");

@@ -52,8 +52,13 @@ impl Quarantines {
                 draft.push(TableChange::Quarantine(None));
                 return;
             }
+            // An outlier takes the place of a member that has been in quarantine more often. Two members whose losses depend on
+            // their load could otherwise take turns for ever.
+            let count_of = |node: NodeId| table.quarantine.counts.get(&node);
+            if outlier.is_some_and(|other| count_of(other) >= count_of(node)) {
+                return;
+            }
         }
-        // An outlier takes the place of the member in quarantine, whose links to all other members must be clean by then.
         let Some(node) = outlier.filter(|&node| node != config.me && now.mono_us >= self.checks_at_us) else {
             return;
         };

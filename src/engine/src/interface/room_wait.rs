@@ -46,13 +46,17 @@ impl RoomWait {
     }
 }
 
-/// Whether moves could make room for `bytes` more. A replica that is moving counts on two members, and so hides some of that room.
+/// Whether moves could make room for all missing replicas, of which one takes `bytes`. The others count with the average size. A replica that is moving counts on two members, and so hides some of that room.
 fn may_get_room(cx: &Context, bytes: u64) -> bool {
     let (table, replicas) = (&cx.view.table, usize::from(cx.view.table.settings.replicas));
     let is_moving = || {
         table.partitions.iter().any(|held| held.isr.len() >= replicas && held.ack_set().count() > replicas)
     };
+    let present: usize = table.partitions.iter().map(|held| held.isr.len().min(replicas)).sum();
+    let others: u64 = (table.partitions.len() * replicas - present).saturating_sub(1) as u64;
+    let used: u64 = table.owners().filter_map(|it| load_of(cx, it.node)).map(|load| load.bytes).sum();
+    let needed: u64 = bytes.saturating_add((used / present.max(1) as u64).saturating_mul(others));
     // No replica can move if every member has to hold every partition.
     Share::usual(table) != Share::WHOLE
-        && (spare_bytes(cx, MemoryBounds::below_eviction) >= bytes.into() || is_moving())
+        && (spare_bytes(cx, MemoryBounds::below_eviction) >= needed.into() || is_moving())
 }

@@ -253,7 +253,7 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
     );
     single(
         "ringdove_critical_zones",
-        "Zones whose loss would stop the cluster or some of its partitions.",
+        "Zones whose loss would stop the cluster or some of its partitions, or leave too little memory for writes.",
         status.critical_zones.len() as f64,
     );
     single(

@@ -143,7 +143,7 @@ pub struct ClusterStatus {
     /// the answers of releases before 0.5.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub own_stop_obstacles: Option<Vec<String>>,
-    /// The zones whose loss would stop the cluster or some of its partitions.
+    /// The zones whose loss would stop the cluster or some of its partitions, or leave too little memory for writes.
     #[serde(default)]
     pub critical_zones: Vec<CriticalZoneView>,
     /// The zones and the members whose replicas the other members would have no memory for.

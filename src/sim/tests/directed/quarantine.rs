@@ -250,6 +250,11 @@ fn a_lossy_member_takes_the_place_of_one_that_has_recovered() {
     cluster.run(20 * SECOND_US);
     quarantine(&mut cluster, nodes[2]);
     assert_eq!(cluster.ask(nodes[0], "DBSIZE"), ":100");
+    cluster.run(20 * SECOND_US);
+    cluster.network.make_lossy(nodes[1], 25);
+    assert!(
+        !cluster.run_until(20 * SECOND_US, |it| it.agreed().unwrap().quarantine.member != Some(nodes[2]))
+    );
 }
 
 #[test]

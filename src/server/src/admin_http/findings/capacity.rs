@@ -85,7 +85,10 @@ pub(super) fn of_cluster(status: &ClusterStatus, findings: &mut Findings<'_>) {
         findings.add(
             Kind::DatabaseOutgrows,
             format!("database {} is about to outgrow its node, which can hold {room}", database.number),
-            "Delete keys, raise maxmemory on all nodes, or move some keys to database 0.",
+            match database.number {
+                0 => "Delete keys, or raise maxmemory on all nodes.",
+                _ => "Delete keys, raise maxmemory on all nodes, or move some keys to database 0.",
+            },
         );
     }
     // `ZoneNeeded` names a zone.
