@@ -4,7 +4,7 @@ use super::link::tls_connector;
 use super::{Address, Server};
 use crate::Failure;
 use clap::Args;
-use ringdove_core::text::shown_path;
+use ringdove_core::text::{shown_path, utf8};
 use ringdove_server::config::path;
 use std::io;
 use std::os::unix::ffi::OsStringExt;
@@ -50,9 +50,11 @@ impl Server {
         address.user = address.user.or(login.user.as_deref().map(Into::into));
         let password = match &login.password_file {
             Some(file) => {
-                let text = std::fs::read_to_string(file);
-                let text =
-                    text.map_err(|error| Failure(format!("{}: {error}", shown_path(file).display())))?;
+                let text = std::fs::read(file)
+                    .and_then(|bytes| {
+                        String::from_utf8(utf8(&bytes).into_owned()).map_err(std::io::Error::other)
+                    })
+                    .map_err(|error| Failure(format!("{}: {error}", shown_path(file).display())))?;
                 Some(text.trim_end_matches(['\r', '\n']).into())
             }
             None => {

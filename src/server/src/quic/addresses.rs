@@ -73,7 +73,7 @@ impl Shared {
             return Err(refusal(self.advertise, &self.config.name));
         }
         let source = SocketAddr::new(source.ip().to_canonical(), source.port());
-        if source == hello.quic || !self.is_held_by_other(hello, source).await {
+        if source == hello.quic || !self.is_held_by_other(hello).await {
             return Ok(());
         }
         let (mut refused, at_us) = (self.conflicts.refused.borrow_mut(), self.now_us());
@@ -82,13 +82,11 @@ impl Shared {
         Err(refusal(hello.quic, &hello.name))
     }
 
-    /// Whether the sender of `hello` is a joiner, and another node with the same advertised address is running.
-    async fn is_held_by_other(&self, hello: &Hello, source: SocketAddr) -> bool {
+    /// Whether the sender of `hello` is a joiner, and another node answers at its advertised address.
+    async fn is_held_by_other(&self, hello: &Hello) -> bool {
         let mut holders: Vec<Rc<link::Link>> = self.links();
-        // A process whose socket the sender has now is gone, and a restart must not wait for it.
-        holders.retain(|link| {
-            link.hello.quic == hello.quic && link.hello.node != hello.node && link.addr() != source
-        });
+        // A node that only claims the address may be the one that has copied it.
+        holders.retain(|link| link.addr() == hello.quic && link.hello.node != hello.node);
         let is_own: bool = hello.quic == self.advertise;
         if (holders.is_empty() && !is_own) || !self.handler().is_some_and(|handler| handler.is_joiner(hello))
         {

@@ -44,9 +44,12 @@ fn a_joiner_with_the_address_of_a_running_node_is_refused() {
         let (a, b) = linked().await;
         // The joiner cannot tell, because it does not get through to the address that it advertises.
         let relay = Relay::to(any_port()).await;
-        relay.bytes_max.set(0);
         let holder = TestNode::with(NodeId(4), |config| config.advertise = Some(relay.addr));
-        assert_eq!(holder.mesh.dial(a.addr).await, Ok(A));
+        relay.target.set(holder.addr);
+        for member in [&a, &b] {
+            assert_eq!(member.mesh.dial(relay.addr).await, Ok(NodeId(4)));
+        }
+        relay.bytes_max.set(1_100);
         let joiner = TestNode::with(C, |config| config.advertise = Some(relay.addr));
         let is_refused =
             |dialled| matches!(dialled, Err(DialError::Refused(why)) if why.contains("--advertise"));
@@ -61,11 +64,22 @@ fn a_joiner_with_the_address_of_a_running_node_is_refused() {
         let member = TestNode::with(NodeId(5), |config| config.advertise = Some(relay.addr));
         [&member, &holder].iter().for_each(|node| node.mesh.set_incarnation(Incarnation(1)));
         assert_eq!(member.mesh.dial(holder.addr).await, Ok(NodeId(4)));
-        let path = Relay::to(b.addr).await;
-        assert_eq!(holder.mesh.dial(path.addr).await, Ok(B));
-        until(|| b.mesh.connections(NodeId(4)) == 1).await;
-        path.bytes_max.set(0);
+        relay.bytes_max.set(0);
         assert_eq!(joiner.mesh.dial(b.addr).await, Ok(B));
+    });
+}
+
+#[test]
+fn a_node_that_only_claims_an_address_does_not_lock_its_owner_out() {
+    run(async {
+        let (a, relay) = (TestNode::start(A), Relay::to(any_port()).await);
+        relay.bytes_max.set(0);
+        let joiners =
+            [B, C].map(|node| (node, TestNode::with(node, |config| config.advertise = Some(relay.addr))));
+        for &(node, ref joiner) in &joiners {
+            assert_eq!(joiner.mesh.dial(a.addr).await, Ok(A));
+            until(|| a.mesh.connections(node) == 1).await;
+        }
     });
 }
 
