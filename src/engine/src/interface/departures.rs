@@ -47,13 +47,18 @@ fn is_silent(cx: &Context, node: NodeId) -> bool {
 
 /// Records the partitions that are in an outage. `unserved` lists the partitions that this node cannot serve, with the reasons.
 pub(super) fn note_outages(engine: &mut Engine, unserved: &[(PartitionId, WaitReason)]) {
-    let Engine { node: Node { cx, ops, contact, .. }, lanes, outages, .. } = engine;
+    let Engine { node: Node { cx, ops, contact, joining, .. }, lanes, outages, .. } = engine;
     let (table, now_us) = (&cx.view.table, cx.view.now.mono_us);
     let departures: &mut Departures = &mut ops.router.departures;
     if !table.has_begun() {
         return table.partition_ids().for_each(|id| departures.note_unassigned(id, now_us));
     }
-    if !contact.reaches_all(cx) || table.live_members().any(|member| is_silent(cx, member.node)) {
+    let has_down_member: bool = table.members.values().any(|member| member.status == MemberStatus::Down);
+    // A node that has just joined has no links and leases yet, which is no failure of the members.
+    let is_new: bool =
+        !has_down_member && now_us < joining.entered_us() + 2 * cx.view.config.peers.timeout.heartbeat_us();
+    if !is_new && (!contact.reaches_all(cx) || table.live_members().any(|member| is_silent(cx, member.node)))
+    {
         departures.failure_us = now_us;
         let has_failed = |node: NodeId| !contact.is_reached(cx, node) || is_silent(cx, node);
         for (id, held) in table.partition_ids().zip(&table.partitions) {
@@ -65,8 +70,8 @@ pub(super) fn note_outages(engine: &mut Engine, unserved: &[(PartitionId, WaitRe
         }
     }
     // Replicas are also missing while a growing cluster builds them, which is like a handover.
-    let has_lost_replicas: bool = departures.was_hindered_since(now_us.saturating_sub(3 * SLOW_TICK_US))
-        || table.members.values().any(|member| member.status == MemberStatus::Down);
+    let has_lost_replicas: bool =
+        departures.was_hindered_since(now_us.saturating_sub(3 * SLOW_TICK_US)) || has_down_member;
     // Only the primary refuses writes for a lack of replicas, but later writes wait at their clients' nodes.
     if has_lost_replicas {
         let needed: usize = table.replicas_needed();

@@ -86,9 +86,10 @@ impl Departures {
         self.hindered_us = Some(now_us);
     }
 
-    /// Notes that a partition of a new cluster has no primary yet. That is an outage, but no failure.
+    /// Notes that a partition of a new cluster has no primary yet. That is an outage, but no failure. The outage does not
+    /// extend beyond this tick, because clients use a node as soon as the node has its first primaries.
     pub fn note_unassigned(&mut self, partition: PartitionId, now_us: u64) {
-        self.outages_us.insert(partition, now_us);
+        self.outages_us.insert(partition, now_us.saturating_sub(UNSEEN_US));
     }
 
     /// Notes that a partition is stalled.

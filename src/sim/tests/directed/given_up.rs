@@ -290,6 +290,25 @@ fn a_write_does_not_start_after_the_first_assignment_that_its_client_has_not_wai
 }
 
 #[test]
+fn sending_and_closing_works_at_a_node_that_has_just_joined() {
+    for seed in seeds(0..8) {
+        let settings =
+            ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
+        let (mut cluster, nodes) = formed(seed, settings, 2);
+        let joiner: NodeId = cluster.start();
+        assert!(cluster.step_until(5 * SECOND_US, &|it| it.engine(joiner).table().is_live(joiner)));
+        let mut fixture = Fixture::new(cluster);
+        for _ in 0..20 {
+            let client = fixture.send(joiner, &["GET counter; INCR counter"; 40].join("; "));
+            fixture.connections.end_input(&mut fixture.cluster, client);
+            fixture.pass(10_000);
+        }
+        fixture.pass(3 * SECOND_US);
+        assert_eq!(fixture.ask(nodes[0], "INCRBY counter 0"), ":800", "seed {seed}");
+    }
+}
+
+#[test]
 fn sending_and_closing_works_during_a_handover() {
     for seed in seeds(0..8) {
         let mut stage = Stage::new(seed, Mutation::default());
