@@ -271,7 +271,13 @@ impl Node {
             return;
         }
         // The other voters would elect nobody for as long as some of this leader's heartbeats arrive.
-        let is_deaf: bool = !self.voting.raft_voters().have_majority(|voter| !self.detector.misses(voter));
+        // A voter that has restarted is heard under a node id that the table does not list yet.
+        let is_deaf: bool = !self.voting.raft_voters().have_majority(|voter| !self.detector.misses(voter))
+            && self
+                .cx
+                .peers
+                .links()
+                .all(|(_, peer)| now_us >= peer.heard_us + self.cx.view.config.peers.timeout.us() / 2);
         let is_lossy: bool = [self.link_health.outlier(now_us), table.quarantined()].contains(&Some(me));
         if (is_deaf || is_lossy) && self.voting.raft_voters().all().len() > 1 {
             return self.voting.resign(&mut self.cx.queues, now_us);
