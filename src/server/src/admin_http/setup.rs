@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SetupView {
-    /// The names of the live members at which a Redis client needs a password. Members of releases before 0.5.0 are in neither list.
+    /// The names of the live members at which a Redis client needs a password.
     pub members_with_password: Vec<String>,
     /// The names of the live members at which a Redis client needs no password.
     pub members_without_password: Vec<String>,

@@ -1,7 +1,8 @@
 //! The response types of `/v1/cluster`, `/v1/partitions` and `/v1/history`.
 //!
 //! Node ids are strings of 16 hexadecimal digits, because JavaScript numbers hold only 53 bits. These types define the
-//! HTTP API, so fields may be added but never renamed.
+//! HTTP API, so fields may be added but never renamed. An added field has a default, because `ringdove status` also reads the
+//! answers of earlier releases.
 
 use super::{
     FaultyLinkView, FindingView, LargePartitionView, LinkState, MemoryView, QuarantineView, SetupView,
@@ -13,10 +14,9 @@ use std::collections::BTreeMap;
 /// `/v1/cluster`: the cluster as the answering node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClusterStatus {
-    /// The result of [`ClusterStatus::judge`], filled in by the admin server.
+    /// The state of the majority and the partitions. It can be `healthy` while a finding is critical.
     pub health: Health,
-    /// What needs attention in the cluster and on its members, with causes before their effects. Absent from the answers of
-    /// releases before 0.4.0.
+    /// What needs attention in the cluster and on its members, with causes before their effects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub findings: Option<Vec<FindingView>>,
     /// The id of the answering node.
@@ -39,7 +39,7 @@ pub struct ClusterStatus {
     /// The running nodes at the addresses of members or seeds with which the answering node cannot connect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusals: Vec<RefusalView>,
-    /// The set-up of the answering node. Absent from the answers of releases before 0.5.0.
+    /// The set-up of the answering node.
     #[serde(default)]
     pub setup: SetupView,
     /// The settings of the cluster.
@@ -69,8 +69,7 @@ pub struct ClusterStatus {
     /// The data directory of the answering node, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_folder: Option<DataDirectoryView>,
-    /// The memory of the answering node, and the clients that it slows down. Absent from the answers of releases before
-    /// 0.4.0.
+    /// The memory of the answering node, and the clients that it slows down.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<MemoryView>,
     /// Whether the answering node has an `allkeys` eviction policy.
@@ -136,11 +135,10 @@ pub struct ClusterStatus {
     /// is lower.
     pub copies_wanted: u8,
     /// The reasons why the cluster would lose data or its majority without one more node. The list is empty if any one
-    /// node may be stopped. Absent from the answers of releases before 0.3.0.
+    /// node may be stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_obstacles: Option<Vec<String>>,
-    /// Like `stop_obstacles`, without the faulty links that only prevent the stop of other nodes than the answering one. Absent from
-    /// the answers of releases before 0.5.0.
+    /// Like `stop_obstacles`, without the faulty links that only prevent the stop of other nodes than the answering one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub own_stop_obstacles: Option<Vec<String>>,
     /// The zones whose loss would stop the cluster or some of its partitions, or leave too little memory for writes.
