@@ -15,7 +15,7 @@ struct Given {
     ca_file: PathBuf,
 }
 
-#[allow(unused_variables, deprecated)]
+#[allow(unused_variables)]
 mod examples {
     include!("rust_examples.rs");
 }

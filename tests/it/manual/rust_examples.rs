@@ -70,18 +70,6 @@ Ok(())
 }
 
 async fn example_5(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
-use ringdove::{Error, codec::Postcard};
-
-let old = client.map::<str, (u32, bool)>("members").await?;
-old.set("ann", &(7, false)).await?;
-
-assert!(matches!(client.open::<str, (u32, bool)>("members").await, Err(Error::Encoding(_))));
-let new = client.open::<str, (u32, bool)>("members").codec(Postcard).await?;
-assert_eq!(new.get("ann").await?, Some((7, false)));
-Ok(())
-}
-
-async fn example_6(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
 use ringdove::map::LoadOptions;
 use std::time::Duration;
 
@@ -96,7 +84,7 @@ assert_eq!(prices.get_or_load("apple", options, async || unreachable!()).await?,
 Ok(())
 }
 
-async fn example_7(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
+async fn example_6(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
 let settings = client.open::<str, bool>("settings").await?;
 let mut maintenance = settings.watch("maintenance")?;
 assert_eq!(maintenance.next().await, Some(Ok(None)));            // the key is missing
@@ -105,7 +93,7 @@ assert_eq!(maintenance.next().await, Some(Ok(Some(true))));
 Ok(())
 }
 
-async fn example_8(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
+async fn example_7(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
 use std::time::Duration;
 
 let (locks, lease) = (client.open::<str, ()>("locks").await?, Duration::from_secs(10));
@@ -121,7 +109,7 @@ assert!(guard.release().await?);
 Ok(())
 }
 
-async fn example_9(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
+async fn example_8(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
 let accounts = client.open::<str, u64>("accounts").await?;
 let payments = accounts.list::<String, _>("payments")?;
 accounts.set("ann", &25).await?;
@@ -144,7 +132,7 @@ assert_eq!((accounts.get("bob").await?, payments.len().await?), (Some(10), 1));
 Ok(())
 }
 
-async fn example_10(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
+async fn example_9(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
 use ringdove::map::StreamId;
 use std::time::Duration;
 
@@ -170,7 +158,7 @@ assert_eq!(sent, ["ann"]);
 Ok(())
 }
 
-async fn example_11(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
+async fn example_10(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
 let stock = client.open::<str, u64>("stock").await?;
 let library = "#!lua name=shop
     redis.register_function('restock', function(keys) return redis.call('INCRBY', keys[1], 100) end)";
@@ -186,7 +174,7 @@ assert_eq!((total, left, stock.get("apples").await?), (100, Some(97), Some(97)))
 Ok(())
 }
 
-async fn example_12(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
+async fn example_11(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
 let mut news = client.subscribe(["news"]).await?;
 client.publish("news", "hello").await?;
 let Some(ringdove::Event::Message(message)) = news.next().await else { panic!("the message was lost") };
@@ -194,7 +182,7 @@ assert_eq!(message.payload, "hello");
 Ok(())
 }
 
-async fn example_13(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
+async fn example_12(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
 let node = ringdove::Node::builder().ephemeral_ports().seed(seed)?.start().await?;
 let names = node.open::<str, String>("names").await?;     // waits until the node is in the cluster
 names.set("abc", &"ann".to_owned()).await?;
@@ -202,7 +190,7 @@ assert!(node.shutdown().await);                           // hands its partition
 Ok(())
 }
 
-async fn example_14(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
+async fn example_13(super::Given { client, seed, ca_file }: &super::Given) -> Outcome {
 let node = ringdove::Node::builder()
     .quic_address("10.0.0.1:7379".parse()?)     // this machine
     .seed("10.0.0.1:7379")?
@@ -231,6 +219,5 @@ pub(super) async fn run(given: &super::Given) {
     example_10(given).await.unwrap();
     example_11(given).await.unwrap();
     example_12(given).await.unwrap();
-    example_13(given).await.unwrap();
-    let _ = example_14;
+    let _ = example_13;
 }
