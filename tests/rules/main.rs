@@ -7,3 +7,4 @@ mod golden;
 mod growth;
 mod links;
 mod tidy;
+mod versions;
