@@ -29,6 +29,29 @@ const GROUPS: [(&str, &str); 19] = [
     ("olric", "Olric's maps"),
 ];
 
+/// The commands that only nodes and tools send. The page names them, and does not describe them.
+const INTERNAL: [&str; 19] = [
+    "RD.BACKUP",
+    "RD.EVAL",
+    "RD.EXCERPT",
+    "RD.EXEC",
+    "RD.FOLLOW",
+    "RD.IDLEUNTIL",
+    "RD.LIMITS",
+    "RD.LWAIT",
+    "RD.MAXMEMBER",
+    "RD.OBSERVE",
+    "RD.PIECE",
+    "RD.RECORDS",
+    "RD.ROLE",
+    "RD.TX",
+    "RD.TX_RO",
+    "RD.XLASTID",
+    "RD.XRESTORE",
+    "RD.XWAIT",
+    "RD.ZWAIT",
+];
+
 /// What `commands.txt` says about one command.
 struct Description {
     syntax: &'static str,
@@ -55,10 +78,10 @@ fn descriptions() -> BTreeMap<String, Description> {
     found
 }
 
-/// All commands and subcommands that can be run, except for `HELP`, each with its group.
+/// All commands and subcommands that can be run, except for `HELP` and the internal commands, each with its group.
 fn runnable() -> impl Iterator<Item = (&'static str, &'static CommandSpec)> {
     ringdove_families::install();
-    command::all().flat_map(|spec| {
+    command::all().filter(|spec| !INTERNAL.contains(&title(spec).as_str())).flat_map(|spec| {
         let itself = (spec.subcommands.is_empty() || spec.accepts(1)).then_some(spec);
         let subcommands = spec.subcommands.iter().filter(|spec| !spec.name.ends_with("|help"));
         itself.into_iter().chain(subcommands).map(|runnable| (spec.group.name, runnable))
@@ -145,6 +168,10 @@ fn commands_are_listed() -> std::fmt::Result {
     let mut faults = Vec::new();
     for (group, heading) in GROUPS {
         writeln!(text, "\n## {heading}")?;
+        if group == "ringdove" {
+            let names: String = INTERNAL.join("`, `");
+            writeln!(text, "\nOnly nodes and tools send these internal commands: `{names}`.")?;
+        }
         let mut links: Vec<(String, String)> = Vec::new();
         for (_, spec) in commands.extract_if(.., |(own, _)| *own == group) {
             let Some(description) = descriptions.remove(spec.name) else {
@@ -166,6 +193,8 @@ fn commands_are_listed() -> std::fmt::Result {
     }
     faults.extend(commands.iter().map(|(group, _)| format!("the group {group} has no heading")));
     faults.extend(descriptions.keys().map(|name| format!("the command table lacks {name}")));
+    let unknown = INTERNAL.iter().filter(|name| command::lookup(name.to_lowercase().as_bytes()).is_none());
+    faults.extend(unknown.map(|name| format!("the command table lacks {name}")));
     assert!(faults.is_empty(), "{faults:#?}");
     generated::assert_current("docs/commands.md", "commands", &(index + &text));
     Ok(())
