@@ -4,6 +4,7 @@ mod commands;
 mod generated;
 mod http;
 mod metrics;
+mod recipes;
 mod rust;
 mod settings;
 mod site;
