@@ -93,7 +93,9 @@ def main(check: str, code: str, *nodes: str) -> None:
     page = SimpleNamespace(source=code, **names)
 
     def kill(key: str) -> None:
-        primary = page.r.get_node_from_key(key)
+        # Only a node knows the slot of a key group.
+        slot = page.r.get_default_node().redis_connection.execute_command("CLUSTER", "KEYSLOT", key)
+        primary = page.r.nodes_manager.get_node_from_slot(slot)
         os.kill(pids[primary.host, primary.port], signal.SIGKILL)
 
     globals()[check](page, kill)
