@@ -1,16 +1,4 @@
-//! The Rust client for ringdove, a distributed in-memory key/value store. This crate contains no server code.
-//!
-//! ```no_run
-//! # async fn run() -> Result<(), ringdove_client::Error> {
-//! use ringdove_client::{Client, ClientConfig};
-//!
-//! let client = Client::connect(ClientConfig::new(["127.0.0.1:7379"])).await?;
-//! let visits = client.open::<str, u64>("visits").await?;
-//! visits.set("front page", &1).await?;
-//! assert_eq!(visits.get("front page").await?, Some(1));
-//! # Ok(())
-//! # }
-//! ```
+#![doc = include_str!("../README.md")]
 //!
 //! Start with [`Client`], which connects to a cluster over QUIC and sends each command directly to the primary of its
 //! key. A [`Map`] offers typed keys and values, collections, streams, counters, locks, watches, scans and [`Script`]s. Its
