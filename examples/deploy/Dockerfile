@@ -10,6 +10,7 @@ FROM debian:trixie-slim
 # The hook that stops a Kubernetes pod uses curl, and `ringdove import rediss://` needs the certificate authorities.
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates curl && rm -rf /var/lib/apt/lists/*
 COPY --from=build /src/target/release/ringdove /usr/local/bin/ringdove
+COPY --from=build /src/LICENSE-APACHE /src/LICENSE-MIT /src/THIRD-PARTY-NOTICES /usr/share/doc/ringdove/
 # The mount point for a data volume. Use it with --data /var/lib/ringdove.
 RUN install --directory --owner 7379 --group 7379 --mode 700 /var/lib/ringdove
 USER 7379:7379

@@ -1,15 +1,14 @@
 #!/usr/bin/env bash
-# Builds and installs the Debian package, runs the systemd unit's command as the unit's user, and purges the
-# package again. Needs root and `cargo install --locked cargo-deb`. The script refuses to run if ringdove is
-# already installed, because the cleanup would remove that installation.
+# Installs the Debian package $1, runs the systemd unit's command as the unit's user, and purges the package again.
+# Needs root. The script refuses to run if ringdove is already installed, because the cleanup would remove that
+# installation.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
+package=${1:?usage: try-package.sh PACKAGE}
 
 if dpkg -s ringdove >/dev/null 2>&1; then
   echo "ringdove is installed here already" >&2
   exit 1
 fi
-package=$(cargo deb --package ringdove --locked --quiet "$@")
 dpkg -i "$package"
 log=$(mktemp)
 node=

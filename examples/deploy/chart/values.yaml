@@ -7,7 +7,7 @@ nameOverride: ""
 # For the `condition` of a chart that depends on this one. This chart itself ignores the value.
 enabled: true
 
-# Build the image from examples/deploy/Dockerfile, and push it to your own registry.
+# Load the image of a release or build one from examples/deploy/Dockerfile, and push it to your own registry.
 image:
   repository: ringdove
   tag: latest

@@ -181,12 +181,18 @@ impl fmt::Display for Failure {
 /// The result of a command: an exit code, or the reason why it failed.
 type Outcome = Result<ExitCode, Failure>;
 
+/// The definition of the command line, from which a release generates its manual pages and shell completions.
+#[doc(hidden)]
+pub fn command_line() -> clap::Command {
+    usage::with_groups(Cli::command(), GROUPS)
+}
+
 /// Parses the command line and runs it.
 ///
 /// `before_serving` is called first if the subcommand runs nodes. The program uses it to set up its allocator.
 pub fn run(before_serving: fn()) -> ExitCode {
     ringdove_families::install();
-    let program: clap::Command = usage::with_groups(Cli::command(), GROUPS);
+    let program: clap::Command = command_line();
     let arguments = call_line::arranged(&program, std::env::args_os().collect());
     let matches = arguments.and_then(|it| program.try_get_matches_from(it));
     let Cli { command } =
@@ -238,7 +244,7 @@ mod tests {
 
     #[test]
     fn help_lists_each_subcommand_on_one_line_of_a_group() {
-        let help = usage::with_groups(Cli::command(), GROUPS).term_width(80).render_long_help().to_string();
+        let help = command_line().term_width(80).render_long_help().to_string();
         let groups: Vec<&str> = help.split("\n\n").filter(|part| part.starts_with("Commands")).collect();
         let lines: Vec<&str> = groups.iter().flat_map(|group| group.lines().skip(1)).collect();
         assert_eq!(

@@ -4,7 +4,7 @@ use crate::tools;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The variable with the path of a released program, or with `none` if the checkout lacks the release's commit.
+/// The variable with the path of a released program.
 const RELEASED: &str = "RINGDOVE_RELEASED";
 
 /// The path of the program under test: `RINGDOVE_PROGRAM` if it is set, for instance to test another build. Otherwise
@@ -74,12 +74,12 @@ fn is_fresh(program: &Path) -> bool {
 /// The released program to test upgrades from. If there is none, reports that the test is skipped.
 #[track_caller]
 pub fn released() -> Option<PathBuf> {
-    match std::env::var_os(RELEASED).map(PathBuf::from) {
-        Some(path) if path.is_file() => return Some(path),
-        Some(path) if path == Path::new("none") => tools::skip("this checkout lacks the released commit"),
-        _ => tools::missing(&format!("{RELEASED} names no released program; see CONTRIBUTING.md")),
+    let program: Option<PathBuf> =
+        std::env::var_os(RELEASED).map(PathBuf::from).filter(|path| path.is_file());
+    if program.is_none() {
+        tools::missing(&format!("{RELEASED} names no released program; see CONTRIBUTING.md"));
     }
-    None
+    program
 }
 
 /// Returns a command for the program under test. Its nodes get the number of threads in `RINGDOVE_TEST_THREADS`.
