@@ -11,6 +11,8 @@ use std::fmt::Display;
 
 /// Larger buffers are freed after each slice.
 const KEPT_BYTES_MAX: usize = 64 << 10;
+/// The conversion of a longer reply may take noticeable time or memory.
+const SHORT_REPLY_BYTES_MAX: usize = 1 << 10;
 /// The mode of `redis.call`. That of `redis.pcall` is 0.
 const RAISES_ERRORS: u8 = 1;
 /// The mode of `redis.acl_check_cmd`.
@@ -109,12 +111,14 @@ impl Calls {
                 (*mode == RAISES_ERRORS).then(|| host.raise_refusal(script)).flatten();
             return raised.map_or_else(|| Err(watchdog.abort(Cause::Refused)), |text| failure(&text));
         }
-        if let Some(value) = values::from_scalar_reply(&self.reply).filter(|_| host.was_quick()) {
-            // Neither the time nor the heap has grown much, so the watchdog's regular readings suffice.
-            return Ok((value, false, None));
+        let (value, elements) = match values::from_scalar_reply(&self.reply) {
+            Some(value) => (value, None),
+            None => values::from_reply(lua, &self.reply)?,
+        };
+        // Otherwise neither the time nor the heap has grown much, and the watchdog's regular readings suffice.
+        if !host.was_quick() || self.reply.len() > SHORT_REPLY_BYTES_MAX {
+            watchdog.check(lua)?;
         }
-        let (value, elements) = values::from_reply(lua, &self.reply)?;
-        watchdog.check(lua)?;
         Ok((value, self.reply.starts_with(b"-"), elements))
     }
 

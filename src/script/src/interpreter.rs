@@ -3,7 +3,6 @@
 use crate::cache::Cache;
 use crate::calls::{Calls, Host, Refused, Request};
 use crate::functions::{self, Registry};
-use crate::libraries::{self, Settings};
 use crate::prelude::SavedRunState;
 use crate::reply::{Encoder, OpenTable};
 use crate::sandbox::Sandbox;
@@ -116,7 +115,6 @@ struct Run {
     /// KEYS and ARGV.
     inputs: Option<(Table, Table)>,
     state: SavedRunState,
-    settings: Settings,
     /// The progress of a reply whose conversion has paused.
     open_tables: Vec<OpenTable>,
     partial_reply: Vec<u8>,
@@ -245,7 +243,6 @@ impl Interpreter {
             worker: None,
             inputs: None,
             state: SavedRunState::new(invocation.entropy),
-            settings: Settings::default(),
             open_tables: Vec::new(),
             partial_reply: Vec::new(),
             heap_growth: 0,
@@ -281,7 +278,6 @@ impl Interpreter {
         // This holds mlua's reentrant lock, which makes the calls inside cheaper.
         let is_done = lua.exec_raw_lua(|_| {
             let heap_before = lua.used_memory();
-            libraries::swap_settings(lua, run.settings);
             let is_done = self.advance(&mut run, invocation, host, out);
             run.heap_growth = (run.heap_growth + lua.used_memory()).saturating_sub(heap_before);
             is_done
@@ -292,7 +288,6 @@ impl Interpreter {
             Ok(true) => Step::Done,
             Ok(false) => {
                 run.state = run_state.save();
-                run.settings = libraries::swap_settings(lua, Settings::default());
                 return Step::Paused(Coroutine(Box::new(run)));
             }
             Err(error) => {

@@ -14,6 +14,8 @@ use ringdove_core::resp::{Proto, ReplyWriter};
 const DEPTH_MAX: usize = 1000;
 /// The fields that make a table something other than an array. The first field with a suitable value counts.
 const TAGS: [&str; 7] = ["err", "ok", "double", "big_number", "verbatim_string", "map", "set"];
+/// Up to this length, visiting all keys of an array is cheaper than looking up each tag.
+const SCANNED_LENGTH_MAX: usize = 8;
 
 /// A sequence whose header has been written, but not all of its elements.
 pub(crate) struct OpenTable {
@@ -113,13 +115,15 @@ impl Encoder<'_> {
     }
 
     fn table(&mut self, table: Table) -> Result<()> {
-        for (tag, key) in TAGS.into_iter().zip(&self.sandbox.reply_tags) {
-            let field: Value = table.raw_get(key)?;
-            if !field.is_nil() && self.tagged(tag, field)? {
-                return Ok(());
+        let length = table.raw_len();
+        if !(1..=SCANNED_LENGTH_MAX).contains(&length) || !has_only_elements(&table, length) {
+            for (tag, key) in TAGS.into_iter().zip(&self.sandbox.reply_tags) {
+                let field: Value = table.raw_get(key)?;
+                if !field.is_nil() && self.tagged(tag, field)? {
+                    return Ok(());
+                }
             }
         }
-        let length = table.raw_len();
         self.open(table, length, |writer| writer.array(length));
         Ok(())
     }
@@ -200,6 +204,12 @@ impl Encoder<'_> {
         );
         Ok(())
     }
+}
+
+/// Whether a table has at most `length` keys, all of which are integers.
+fn has_only_elements(table: &Table, length: usize) -> bool {
+    let mut keys = table.pairs::<Value, bool>().enumerate();
+    keys.all(|(at, entry)| at < length && matches!(entry, Ok((Value::Integer(_), _))))
 }
 
 /// The tags as Lua strings, which saves interning them for each table.

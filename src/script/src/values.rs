@@ -55,7 +55,7 @@ pub(crate) fn from_strings(lua: &Lua, strings: &[&[u8]]) -> Result<Table> {
 }
 
 /// mlua pushes a `&str` straight onto Lua's stack, but creates a handle for any other string.
-fn string(bytes: &[u8]) -> impl IntoLua {
+pub(crate) fn string(bytes: &[u8]) -> impl IntoLua {
     str::from_utf8(bytes).map_or_else(|_| Either::Right(LuaString::wrap(bytes)), Either::Left)
 }
 
@@ -91,9 +91,9 @@ impl<'a> Decoder<'a> {
             b'$' | b'*' if line == b"-1" => Ok(Value::Boolean(false)),
             b'$' => lua.create_string(self.take(self.length(line)?)?).map(Value::String),
             b':' => Ok(Value::Number(parse_integer(line).ok_or_else(malformed)? as f64)),
-            b'+' => tagged(lua, "ok", lua.create_string(line)?),
-            b'-' => tagged(lua, "err", lua.create_string(line)?),
-            b'(' => tagged(lua, "big_number", lua.create_string(line)?),
+            b'+' => tagged(lua, "ok", string(line)),
+            b'-' => tagged(lua, "err", string(line)),
+            b'(' => tagged(lua, "big_number", string(line)),
             b'_' => Ok(Value::Nil),
             b'#' => Ok(Value::Boolean(line == b"t")),
             b',' => {

@@ -15,13 +15,13 @@ mod tests;
 
 use mlua::{Lua, Result, Table};
 
-pub(crate) use cjson::{Settings, swap_settings};
+pub(crate) use cjson::{Settings, SharedSettings};
 pub(crate) use limits::OUTPUT_BYTES_MAX;
 
 /// Creates the libraries, and returns each with the name of its global variable.
-pub(crate) fn create(lua: &Lua) -> Result<Vec<(&'static str, Table)>> {
+pub(crate) fn create(lua: &Lua, cjson: &SharedSettings) -> Result<Vec<(&'static str, Table)>> {
     Ok(vec![
-        ("cjson", cjson::create(lua)?),
+        ("cjson", cjson::instance(lua, cjson)?),
         ("cmsgpack", cmsgpack::create(lua)?),
         ("struct", structs::create(lua)?),
         ("bit", bit::create(lua)?),

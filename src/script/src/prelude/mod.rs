@@ -70,7 +70,7 @@ pub(crate) fn run(
     state: &Arc<RunState>,
 ) -> Result<Table> {
     let native = Native { lua, table: lua.create_table()? };
-    native.table.raw_set("libraries", lua.create_table_from(libraries::create(lua)?)?)?;
+    native.table.raw_set("libraries", lua.create_table_from(libraries::create(lua, &state.cjson)?)?)?;
     native.table.raw_set("REDIS_VERSION", REDIS_VERSION)?;
     native.table.raw_set("SELECT", source::SELECT)?;
     native.table.raw_set("JOIN", source::JOIN)?;

@@ -1,6 +1,8 @@
-//! The state that `redis.setresp` and `math.random` change. Each run of a script has its own.
+//! The state that `redis.setresp`, `math.random` and the settings of `cjson` change. Each run of a script has its own, so that its
+//! result does not depend on the scripts that its node happened to run earlier.
 
 use super::Native;
+use crate::libraries::{Settings, SharedSettings};
 use mlua::Result;
 use ringdove_core::random::next_random;
 use ringdove_core::resp::Proto;
@@ -13,6 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 pub(crate) struct RunState {
     uses_resp3: AtomicBool,
     random: AtomicU64,
+    pub cjson: SharedSettings,
 }
 
 /// The state of a script between its slices.
@@ -20,11 +23,12 @@ pub(crate) struct RunState {
 pub(crate) struct SavedRunState {
     uses_resp3: bool,
     random: u64,
+    cjson: Settings,
 }
 
 impl SavedRunState {
     pub fn new(mut entropy: u64) -> SavedRunState {
-        SavedRunState { uses_resp3: false, random: next_random(&mut entropy) }
+        SavedRunState { uses_resp3: false, random: next_random(&mut entropy), cjson: Settings::default() }
     }
 }
 
@@ -35,12 +39,13 @@ impl RunState {
     }
 
     pub fn save(&self) -> SavedRunState {
-        SavedRunState { uses_resp3: self.uses_resp3.load(Relaxed), random: self.random.load(Relaxed) }
+        SavedRunState { uses_resp3: self.uses_resp3.load(Relaxed), random: self.random.load(Relaxed), cjson: self.cjson.get() }
     }
 
     pub fn restore(&self, saved: SavedRunState) {
         self.uses_resp3.store(saved.uses_resp3, Relaxed);
         self.random.store(saved.random, Relaxed);
+        self.cjson.set(saved.cjson);
     }
 }
 

@@ -1,17 +1,19 @@
 //! Splits JSON text into tokens.
 
-use mlua::{Lua, LuaString, Result, Value};
+use std::borrow::Cow;
+
+use mlua::{Lua, Result, Value};
 
 use crate::libraries::limits::{CHECK_INTERVAL_BYTES, Meter};
 
-pub(super) enum Token {
+pub(super) enum Token<'a> {
     ObjectBegin,
     ObjectEnd,
     ArrayBegin,
     ArrayEnd,
     Colon,
     Comma,
-    String(LuaString),
+    String(Cow<'a, [u8]>),
     Number(f64),
     Boolean(bool),
     Null,
@@ -20,7 +22,7 @@ pub(super) enum Token {
     Invalid(&'static str),
 }
 
-impl Token {
+impl Token<'_> {
     /// Returns the name of the token in error messages.
     pub fn name(&self) -> &'static str {
         match self {
@@ -49,8 +51,6 @@ pub(super) struct Lexer<'a> {
     token_offset: usize,
     /// Whether a number may have a plus sign or leading zeros, or be hexadecimal, infinite or NaN.
     lenient: bool,
-    /// The content of a string that has escapes.
-    unescaped: Vec<u8>,
     meter: Meter<'a>,
 }
 
@@ -62,7 +62,6 @@ impl<'a> Lexer<'a> {
             offset: 0,
             token_offset: 0,
             lenient,
-            unescaped: Vec::new(),
             meter: Meter::new(lua),
         }
     }
@@ -72,7 +71,7 @@ impl<'a> Lexer<'a> {
         self.token_offset + 1
     }
 
-    pub fn next_token(&mut self) -> Result<Token> {
+    pub fn next_token(&mut self) -> Result<Token<'a>> {
         self.meter.charge(0)?;
         self.skip_while(|byte| matches!(byte, b' ' | b'\t' | b'\n' | b'\r'))?;
         self.token_offset = self.offset;
@@ -99,9 +98,9 @@ impl<'a> Lexer<'a> {
         Ok(token)
     }
 
-    fn string(&mut self) -> Result<Token> {
+    fn string(&mut self) -> Result<Token<'a>> {
         self.offset += 1;
-        self.unescaped.clear();
+        let mut unescaped: Vec<u8> = Vec::new();
         let fault = loop {
             let rest = self.rest();
             let (plain, rest) = rest.split_at(memchr::memchr3(b'"', b'\\', 0, rest).unwrap_or(rest.len()));
@@ -110,11 +109,11 @@ impl<'a> Lexer<'a> {
             let (character, length) = match rest {
                 [b'"', ..] => {
                     self.offset += 1;
-                    if self.unescaped.is_empty() {
-                        return self.lua.create_string(plain).map(Token::String);
+                    if unescaped.is_empty() {
+                        return Ok(Token::String(plain.into()));
                     }
-                    self.unescaped.extend_from_slice(plain);
-                    return self.lua.create_string(&self.unescaped).map(Token::String);
+                    unescaped.extend_from_slice(plain);
+                    return Ok(Token::String(unescaped.into()));
                 }
                 [] | [0, ..] => break "unexpected end of string",
                 [_, literal @ (b'"' | b'\\' | b'/'), ..] => (*literal as char, 2),
@@ -129,8 +128,8 @@ impl<'a> Lexer<'a> {
                 },
                 _ => break "invalid escape code",
             };
-            self.unescaped.extend_from_slice(plain);
-            self.unescaped.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+            unescaped.extend_from_slice(plain);
+            unescaped.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
             self.offset += length;
         };
         self.token_offset = self.offset;
@@ -138,7 +137,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// Reads the longest number in the syntax of C's `strtod`.
-    fn number(&mut self) -> Result<Token> {
+    fn number(&mut self) -> Result<Token<'a>> {
         let negative = self.skip_sign();
         let magnitude = match self.rest() {
             [b'0', b'x' | b'X' | b'0'..=b'9', ..] | [b'i' | b'I' | b'n' | b'N', ..] if !self.lenient => None,

@@ -12,28 +12,13 @@ use mlua::{Lua, Result, Table, Value};
 
 use super::arguments::{Arguments, register};
 use crate::watchdog::with_deferred_memory_check;
-pub(crate) use settings::Settings;
-use settings::SharedSettings;
+pub(crate) use settings::{Settings, SharedSettings};
 
 /// A table is always encoded as an array if its metatable has this field.
 const ARRAY_MARKER: &str = "__is_cjson_array";
 
-/// Creates the global instance of the library.
-pub(super) fn create(lua: &Lua) -> Result<Table> {
-    let settings = SharedSettings::default();
-    lua.set_app_data(settings.clone());
-    instance(lua, &settings)
-}
-
-/// Replaces the settings of the global `cjson`, and returns the previous settings.
-///
-/// Each run of a script has its own settings. Otherwise a script's result would depend on the scripts that its node
-/// happened to run earlier.
-pub(crate) fn swap_settings(lua: &Lua, settings: Settings) -> Settings {
-    lua.app_data_ref::<SharedSettings>().map_or(settings, |shared| shared.replace(settings))
-}
-
-fn instance(lua: &Lua, settings: &SharedSettings) -> Result<Table> {
+/// Creates an instance of the library.
+pub(super) fn instance(lua: &Lua, settings: &SharedSettings) -> Result<Table> {
     let library = lua.create_table_from([("_NAME", "cjson"), ("_VERSION", "2.1.0")])?;
     library.raw_set("null", Value::NULL)?;
     let shared = settings.clone();

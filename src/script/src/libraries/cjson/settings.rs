@@ -115,7 +115,7 @@ impl Settings {
 
 /// The settings that the functions of one instance share. The values are atomic only because functions must be `Send`.
 #[derive(Clone)]
-pub(super) struct SharedSettings(Arc<[AtomicU32; SETTINGS]>);
+pub(crate) struct SharedSettings(Arc<[AtomicU32; SETTINGS]>);
 
 impl Default for SharedSettings {
     fn default() -> Self {
@@ -128,14 +128,12 @@ impl SharedSettings {
         Settings(std::array::from_fn(|index| self.0[index].load(Relaxed)))
     }
 
-    pub fn replace(&self, settings: Settings) -> Settings {
-        let previous = self.get();
+    pub fn set(&self, settings: Settings) {
         self.0.iter().zip(settings.0).for_each(|(cell, value)| cell.store(value, Relaxed));
-        previous
     }
 
     /// Changes each setting whose argument is not nil, and returns the values of all the parameters.
-    pub fn configure(&self, lua: &Lua, parameters: &[Setting], args: &Arguments<'_>) -> Result<MultiValue> {
+    pub(super) fn configure(&self, lua: &Lua, parameters: &[Setting], args: &Arguments<'_>) -> Result<MultiValue> {
         if args.values.len() > parameters.len() {
             return Err(args.error(parameters.len() + 1, "found too many arguments"));
         }
