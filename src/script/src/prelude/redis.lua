@@ -28,28 +28,33 @@ end
 
 exports.redis_for_loading = table.clone(redis)
 
--- Returns a short string, or a small integer as text. mlua can pass such an argument without creating a handle for it.
-local function plain(value)
-  if type(value) == "string" then return #value <= 4096 and value end
+-- mlua can pass a short string without creating a handle for it.
+local function is_short(value)
+  return type(value) == "string" and #value <= 4096
+end
+
+-- Returns a small integer as text, and false for any other value.
+local function integer_text(value)
   return type(value) == "number" and value % 1 == 0 and math.abs(value) < 1e15 and (if value == 0 then "0" else tostring(value))
 end
 
 -- The modes of a call, as in `calls.rs`.
 local RETURNS_ERRORS, RAISES_ERRORS, ONLY_CHECKS = 0, 1, 2
 
--- Creates a function that passes a command to the host: as six plain arguments if possible, and otherwise after six nils.
+-- Creates a function that passes a command to the host: as up to six short strings if possible, and otherwise after six nils.
 local function caller(mode)
   return function(...)
     local count, a, b, c, d, e, f = select("#", ...), ...
-    a, b = plain(a), plain(b)
+    local is_plain = is_short(a) and is_short(b)
     if count > 2 then
-      c = plain(c)
-      if count > 3 then d = plain(d) end
-      if count > 4 then e = plain(e) end
-      if count > 5 then f = count == 6 and plain(f) end
+      if not is_short(c) then c = integer_text(c) end
+      if count > 3 and not is_short(d) then d = integer_text(d) end
+      if count > 4 and not is_short(e) then e = integer_text(e) end
+      if count > 5 and not is_short(f) then f = integer_text(f) end
+      is_plain = is_plain and count <= 6 and c and d ~= false and e ~= false and f ~= false
     end
     local reply, is_error, elements
-    if a and b and c ~= false and d ~= false and e ~= false and f ~= false then
+    if is_plain then
       reply, is_error, elements = host(mode, a, b, c, d, e, f)
     else
       reply, is_error, elements = host(mode, nil, nil, nil, nil, nil, nil, ...)

@@ -24,7 +24,8 @@ pub(super) fn instance(lua: &Lua, settings: &SharedSettings) -> Result<Table> {
     let shared = settings.clone();
     register(lua, &library, "encode", move |lua, args| {
         expect_one(&args)?;
-        lua.create_string(encode::encode(lua, &args.values[0], shared.get())?)
+        let text: Vec<u8> = encode::encode(lua, &args.values[0], shared.get())?;
+        with_deferred_memory_check(lua, || lua.create_string(text))
     })?;
     let shared = settings.clone();
     register(lua, &library, "decode", move |lua, args| {
