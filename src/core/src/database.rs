@@ -1,5 +1,10 @@
 //! Redis's numbered databases, the maps that store them, and the mapping of a map's keys to partitions. Database 0 is
 //! spread over all partitions, apart from its key groups; each of the databases 1 to 15 is kept in a single partition.
+//!
+//! **Invariant:** only `Spread` decides where a key is stored, and it cannot be built without the key groups. Clients
+//! compute `Slot::of`, which ignores the groups. The session crate keeps the numbered writes of such
+//! clients apart (`calls/tags.rs`), and `src/observer/src/slots.rs` relates the partitions of two clusters with
+//! different groups.
 
 use crate::ids::{MapId, PARTITION_COUNT_MAX, PartitionId, SLOT_COUNT, Slot, hashed_text};
 use crate::key_groups::KeyGroups;

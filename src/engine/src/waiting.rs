@@ -1,5 +1,11 @@
 //! Holds the operations that have not run yet. Each has a [`WaitReason`].
 //!
+//! An operation that cannot run yet returns `Executed::NotNow`, and the node *parks* it. Later operations of the same
+//! partition are parked behind it, except for the steps of a transaction that release locks. Whatever ends the cause
+//! of a wait has to mark the partition as runnable. `Engine::settle` then retries its operations, as part of the
+//! follow-up work of the input. The reason for a wait appears in the error text, in `ringdove status` and in the
+//! metrics.
+//!
 //! | queue | its operations | they continue when |
 //! |---|---|---|
 //! | `parked` | could not run at their partition, or follow an operation that could not | the partition is marked as runnable |

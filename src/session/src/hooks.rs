@@ -1,4 +1,8 @@
 //! The features that have to see each command of a connection before the command runs.
+//!
+//! A connection with such a *hook* takes a slower path. That path checks the permissions of a restricted user,
+//! registers keys for client-side caching, shows commands to MONITOR, and holds commands back during CLIENT PAUSE.
+//! Other connections pay one comparison per command for these features.
 
 /// The set of such features that apply to a connection. While the set is empty, commands take the fast path.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,4 +1,6 @@
 //! The division of a node's resident memory by purpose, which INFO, the metrics and the admin page all show.
+//!
+//! Every report on that memory takes its figures from `MemoryStats`, so that the reports agree.
 
 use ringdove_core::flow;
 

@@ -1,4 +1,6 @@
 //! All that the store knows of a data type: an opaque number, and the shape of its values.
+//!
+//! Replication, undo and the journal depend only on the shape, so a new data type needs no code in them.
 
 use crate::elements::{Order, packed};
 use std::sync::OnceLock;

@@ -4,6 +4,19 @@
 //! Such a promise is called a seal: the replica accepts no more records of the old epoch. The partitions to seal follow
 //! from the partition table alone: the primary is `Down`, and an in-sync replica is live. A new Raft leader repeats the
 //! orders, because promising an epoch twice is harmless.
+//!
+//! # A failover, step by step
+//!
+//! 1. The other nodes get no answers from the primary (`peers/answers.rs`). After the failure timeout, the voters
+//!    agree that the node is silent (`node/detector.rs`). Where they cannot, its links end, and gossip reports it as
+//!    down. `Observed::is_dead` accepts either proof.
+//! 2. The controller marks the node as down (`reconcile.rs`), and this module orders the seals. Each replica answers
+//!    with its last sequence number (`interface/seals.rs`).
+//! 3. The new table reaches the members (`interface/tables.rs`). The new primary sends the other replicas all records
+//!    that are not known to be committed, and then serves clients (`partition/primary/promotion.rs`). With two
+//!    replicas, writes first need a learner to attach (`partition/snapshot/sender.rs`).
+//! 4. If the old primary was only paused, it returns with its replicas. The planner gives its partitions back
+//!    (`bases.rs`), and the node fetches the entries that differ (`partition/snapshot/base.rs`).
 
 use super::draft::Draft;
 use super::goal::Goal;

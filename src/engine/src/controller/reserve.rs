@@ -8,6 +8,10 @@
 //! **Invariant:** that share rises only when the replicas of a missing member have been rebuilt, or when a member with less memory
 //! has taken its place. A return or a join lowers it as far as it relieves the members, and no further. Restarts therefore cannot
 //! wear the reserve down one after another, and a restart takes no room from a cluster that lacked its whole reserve before.
+//!
+//! `usage.rs` estimates what a member would use under a plan, and `shortfalls.rs` finds the losses that the reserve
+//! does not cover. On each node, `interface/ceiling.rs` applies the bounds to writes, and `interface/intake.rs`
+//! applies them to new replicas.
 
 use super::memory::Memories;
 use super::message::{Forecast, MemberForecast};

@@ -5,6 +5,9 @@
 //! The engine does the same before a job gets the lane, and before any input that may concern parked operations, such as a seal, a
 //! table, a cancellation, the end of a link or the request for a read grant. Any other input may overtake an operation in a lane, just
 //! as such an input overtakes a parked operation.
+//!
+//! An inbox is bounded, because a lane that has `WEIGHT_MAX` of operations gets no further one. The engine runs that
+//! operation itself, and so takes the others back.
 
 use super::Engine;
 use crate::context::{HELD_REPLY_BYTES, LARGE_BYTES_MIN};

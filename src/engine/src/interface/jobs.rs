@@ -19,6 +19,9 @@
 //! replaces it. The primary waits without limit only while that lane applies a large result of the same partition. Once
 //! an operation has started, the time that its reply waits for jobs does not count towards its timeout. The same holds
 //! for an undecided transaction, and for the jobs in any of its partitions.
+//!
+//! Many short operations can occupy the engine as long as one long operation. Once forwarded and parked operations
+//! have run for `INPUT_US_MAX` in one input, the rest are parked (`Engine::is_input_overlong`).
 
 use super::Engine;
 use crate::context::ScriptInProgress;

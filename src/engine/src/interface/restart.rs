@@ -5,6 +5,11 @@
 //! 2. [`Replay::finish`] checks that the journal is usable, and returns a [`ReadJournal`].
 //! 3. [`ReadJournal::resume`] decides how the node returns to its cluster, and returns [`Resumed`].
 //! 4. With [`Resumed`], the driver may finish a compaction that the previous process has left incomplete.
+//!
+//! The server (`node/persistence.rs`) and the simulator both take these steps. The node then recovers until it is a
+//! member (`node/recovery.rs`), and the controller resumes each offline partition (`controller/recovery.rs`). Where a
+//! partition has continued without this node, the node fetches the entries that differ
+//! (`partition/snapshot/base.rs`).
 
 use super::Engine;
 use crate::interface::DiscardedData;

@@ -1,5 +1,8 @@
 //! Sends the operations of local clients after their database, when `SWAPDB` has moved it to another partition.
 //! [`Swapped`](crate::waiting::Swapped) holds the operations meanwhile.
+//!
+//! A front end addresses the databases 1 to 15 as if none had been swapped. The lane or the engine resolves that
+//! address under the lock that runs the operation (`Op::resolve`).
 
 use super::Engine;
 use crate::context::Refusal;

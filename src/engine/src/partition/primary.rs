@@ -1,5 +1,8 @@
 //! The primary: executes operations, replicates their effects, and answers when they are committed.
 //!
+//! `Primary` consists of parts that own their state: `Followers` sends records, `Replies` holds replies back, and
+//! `Coordinator` and `Participant` keep the transactions.
+//!
 //! - `primary.rs`: executing operations.
 //! - `obstacles.rs`: why an operation cannot run now.
 //! - `promotion.rs`: how a node's term as primary begins, changes and ends.

@@ -15,6 +15,9 @@
 //!
 //! The read of an uncommitted value is held until the commit (`context/held_reads.rs`), and takes effect at that commit. The
 //! follower then asks its primary to announce commits at once, so only partitions with such reads pay for the announcements.
+//!
+//! A read at a follower must also keep its order. `src/session/src/awaited.rs` keeps it behind the earlier commands
+//! of its connection, and `node/abandoned.rs` behind the writes that clients have given up.
 
 use super::primary::{Executed, OldLease, Pending, WHOLE_PARTITION, first_key, keyspace_context};
 use super::{Partition, Replica, Role};

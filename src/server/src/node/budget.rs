@@ -1,5 +1,9 @@
 //! Shares a node's [budget for work in progress](ringdove_core::flow) between its threads, and wakes the clients whose turn has
 //! come.
+//!
+//! The ledger is behind a lock, which a client with short commands does not take for those commands. While clients
+//! wait, a timer ticks the ledger, which then moves slow and stalled clients out of their way, and holds the commands
+//! for stalled partitions.
 
 use super::requests::ReadAhead;
 use crate::clock::Clock;

@@ -5,6 +5,10 @@
 //!
 //! A thread takes the node lock before the lock of a lane, and never waits for either while it is in a lane. The holders
 //! of the driver's other locks wait for neither of these two. The longest of them is held for one write to the journal.
+//!
+//! The node lock and the lanes' locks are mutexes of `parking_lot`, which pass a contended lock to its longest waiter
+//! at least once a millisecond. The wait of the links thread therefore depends on the number of threads, and not on
+//! the number of clients.
 
 use super::{NodeCore, jobs};
 use crate::handoff::Flagged;

@@ -1,4 +1,7 @@
 //! Paces the delivery of messages that have many subscribers.
+//!
+//! The engine delivers such messages in steps (`node/pubsub/backlog.rs`). This module begins the steps, and gives the
+//! subscribers their turns in between.
 
 use super::NodeCore;
 use crate::scheduler;

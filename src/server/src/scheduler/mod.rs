@@ -5,6 +5,9 @@
 //! then lets the runtime serve its sockets, its timers and its other tasks. `queue` decides which task is next, and
 //! `wakers` collects the wake-ups.
 //!
+//! The listeners, handshakes and connections of Redis, QUIC and HTTP clients all belong here, and so do the queued
+//! calls of an embedding program. Start such a task with `spawn`, and keep each of its polls short.
+//!
 //! **Invariant:** between two polls of the runtime's sockets and timers, the clients' tasks run for less than two slices,
 //! plus one poll of one task.
 //!

@@ -2,6 +2,8 @@
 //!
 //! Established tasks run in the order of their wake-ups. Two groups may go before them, each for a limited share of the
 //! time: the connecting tasks, and the lightest established tasks if the last slice did not suffice for all.
+//!
+//! That share is a quarter of a busy thread. The *lightest* tasks are those with the highest ratio of sleep to work.
 
 use super::{Priority, SLICE_US, TaskId};
 use std::collections::VecDeque;

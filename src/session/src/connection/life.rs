@@ -4,6 +4,9 @@
 //! outstanding replies are awaited for [`CLOSE_US`].
 //!
 //! [`quic`] makes the same decisions for a QUIC connection. While a write waits for a client of either kind, [`Silence`] decides.
+//!
+//! The simulator's Redis connections follow `Life` too, but their sockets are never full, and their output is not
+//! held back.
 
 pub mod quic;
 mod silence;

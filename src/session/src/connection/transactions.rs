@@ -1,4 +1,8 @@
 //! Checks and queues the commands of a transaction, and decides how EXEC runs them.
+//!
+//! EXEC of a transaction on several slots begins the task `Stages` (`stages.rs`), which submits the transaction once
+//! the earlier commands have replied. A single command on several slots, such as RENAME, uses the task `FanOut`
+//! instead. Either task sends one operation to the coordinator (`calls/distributed.rs`).
 
 use super::exec::Exec;
 use super::stages::{Stages, header_len};

@@ -8,6 +8,10 @@
 //! 2. The coordinator stores its decision, and answers the client.
 //! 3. `COMMIT`: a participant applies the stored effects and releases its locks.
 //!
+//! A transaction arrives in `Primary::execute_step`, and runs at once if all its slots belong to this partition
+//! (`run_alone`). Otherwise its steps pass from the lane's outbox to the node (`interface/steps.rs`), and their
+//! answers return to `Partition::step_answered`.
+//!
 //! **Invariant:** a node only acts on another partition's step once that step is an *acknowledged write* there. This
 //! holds for a vote, the decision, the answer to `COMMIT`, and the answer that a transaction has aborted. No failover
 //! loses an acknowledged write, so the protocol needs no clocks and no rules about epochs. Everything else, such as an
