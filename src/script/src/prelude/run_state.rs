@@ -39,7 +39,11 @@ impl RunState {
     }
 
     pub fn save(&self) -> SavedRunState {
-        SavedRunState { uses_resp3: self.uses_resp3.load(Relaxed), random: self.random.load(Relaxed), cjson: self.cjson.get() }
+        SavedRunState {
+            uses_resp3: self.uses_resp3.load(Relaxed),
+            random: self.random.load(Relaxed),
+            cjson: self.cjson.get(),
+        }
     }
 
     pub fn restore(&self, saved: SavedRunState) {

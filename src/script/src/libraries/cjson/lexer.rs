@@ -56,14 +56,7 @@ pub(super) struct Lexer<'a> {
 
 impl<'a> Lexer<'a> {
     pub fn new(lua: &'a Lua, text: &'a [u8], lenient: bool) -> Self {
-        Lexer {
-            lua,
-            text,
-            offset: 0,
-            token_offset: 0,
-            lenient,
-            meter: Meter::new(lua),
-        }
+        Lexer { lua, text, offset: 0, token_offset: 0, lenient, meter: Meter::new(lua) }
     }
 
     /// Returns the position of the last token for an error message. The first byte has position 1.

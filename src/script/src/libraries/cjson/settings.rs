@@ -133,7 +133,12 @@ impl SharedSettings {
     }
 
     /// Changes each setting whose argument is not nil, and returns the values of all the parameters.
-    pub(super) fn configure(&self, lua: &Lua, parameters: &[Setting], args: &Arguments<'_>) -> Result<MultiValue> {
+    pub(super) fn configure(
+        &self,
+        lua: &Lua,
+        parameters: &[Setting],
+        args: &Arguments<'_>,
+    ) -> Result<MultiValue> {
         if args.values.len() > parameters.len() {
             return Err(args.error(parameters.len() + 1, "found too many arguments"));
         }
