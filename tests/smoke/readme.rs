@@ -9,6 +9,16 @@ const HAVE_TAKEN_OVER: &str = "until grep -q '^dev-2  *down' <<<\"$(ringdove sta
     curl --fail 'http://127.0.0.1:9379/readyz?cluster=1'\n";
 /// Waits until the node that has joined is the primary of a third of the partitions. One of the four members is dead.
 const HAS_ITS_SHARE: &str = "until ringdove status | awk '$1 == \"dev-4\" && $4 >= 85 { has = 1 } END { exit !has }'; do sleep 1; done\n";
+/// Stops the cluster, and then the fourth node, which holds keys that no node can take over.
+const STOPS: &str = r#"for key in $(seq 20); do redis-cli -p 6382 set $key 1; done
+cluster=$(basename $(grep -l '^Ctrl-C stops' "$NODES"/*))
+fourth=$(basename $(grep -l 'ringdove ready.*dev-4' "$NODES"/*))
+for node in $cluster $fourth; do
+  kill $node
+  while grep -qs '^State:.[^Z]' /proc/$node/status; do sleep 0.1; done
+done
+cat "$NODES/$fourth"
+"#;
 
 #[test]
 fn the_commands_of_the_readme_show_what_it_says() {
@@ -21,12 +31,14 @@ fn the_commands_of_the_readme_show_what_it_says() {
     let _permits = busy_permits();
     let commands: String = script("README.md", true);
     let (before, examples) = commands.split_at(commands.find("cargo run --example").expect("an example"));
-    let printed = run("README.md", &[before, HAVE_TAKEN_OVER, examples, HAS_ITS_SHARE].concat());
+    let printed = run("README.md", &[before, HAVE_TAKEN_OVER, examples, HAS_ITS_SHARE, STOPS].concat());
     for part in [
         "members, 256 partitions",
         "SIGKILL of node 1",
         "acknowledged writes, 0 lost",
         "were unavailable for",
+        "the keys that this node holds are lost",
+        "ringdove: left the cluster",
     ] {
         assert!(printed.contains(part), "no `{part}` in:\n{printed}");
     }

@@ -63,6 +63,8 @@ use std::net::SocketAddr;
 pub struct Peer {
     /// Whether the link to the peer is up.
     pub linked: bool,
+    /// When the peer said that its process ends, if the peer has no data directory with which it could return.
+    pub ended_us: Option<u64>,
     /// Whether the peer can come back with its replicas after its process ends.
     pub returns: Returns,
     /// The newest table version that the peer is known to have.
@@ -246,6 +248,16 @@ impl Peers {
     /// Whether a link to `node` is up.
     pub fn linked(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.linked)
+    }
+
+    /// Whether `node` has said that its process ends, and cannot return.
+    pub fn has_ended(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.ended_us.is_some())
+    }
+
+    /// Records that `node` [has ended](Self::has_ended).
+    pub fn note_end(&mut self, node: NodeId, now_us: u64) {
+        self.peers.get_mut(&node).into_iter().for_each(|peer| peer.ended_us = Some(now_us));
     }
 
     /// Whether the bytes in flight to `node` are [below the limit](Peer::has_capacity), so that another operation

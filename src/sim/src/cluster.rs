@@ -778,6 +778,9 @@ impl Cluster {
                     self.network.unlink(node, peer);
                 }
                 self.input(node, |engine, now| engine.link_down(now, peer));
+                if self.nodes.get(&peer).is_some_and(|sim| sim.left) && self.network.reaches(peer, node) {
+                    self.input(node, |engine, now| engine.admin(now).peer_stops(peer));
+                }
             }
             Event::Tick(node, at_us) if at_us != self.nodes[&node].tick_at_us => return Step::Other,
             Event::Tick(node, _) => {

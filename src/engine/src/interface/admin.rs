@@ -137,6 +137,14 @@ impl Admin<'_> {
         self.engine.node.drain_membership();
     }
 
+    /// Handles the notice of `peer` that its process ends.
+    pub fn peer_stops(&mut self, peer: NodeId) {
+        let Node { cx, directories, .. } = &mut self.engine.node;
+        if !directories.had_directory(cx, peer) {
+            cx.peers.note_end(peer, cx.view.now.mono_us);
+        }
+    }
+
     /// Handles an operator's request. The RESP reply is appended to `out`, or else completes `request_id` within five seconds.
     pub fn resize(&mut self, request_id: Option<RequestId>, resize: Resize, out: &mut Vec<u8>) -> Submitted {
         let is_done: bool =

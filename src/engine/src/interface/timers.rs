@@ -222,7 +222,7 @@ impl Engine {
         let Engine { node, lanes, .. } = self;
         node.repeat_requests(now);
         node.departure.track_successors(&node.cx, &node.voting, &mut node.controller);
-        node.departure.tick(&mut node.cx, &node.membership, &node.controller, lanes);
+        node.departure.tick(&mut node.cx, &node.membership, &node.controller, &node.voting, lanes);
         node.tick_voters(now);
     }
 

@@ -3,7 +3,11 @@
 //!
 //! The node alone decides whether it leaves, and repeats that decision while the table differs. A delayed request therefore
 //! cannot outlast a later one.
+//!
+//! A silent member may only be cut off, so the node waits for that member until `--drain-timeout`. The node does not wait for
+//! a member that [has ended](crate::peers::Peers::has_ended).
 
+use super::voter::recorded_voters;
 use super::{Context, Output, Voting};
 use crate::context::{Deadline, NodeView};
 use crate::controller::{Controller, Report};
@@ -34,6 +38,9 @@ const SINGLE_NODE_US: u64 = 60_000_000;
 /// A node that has nothing to hand over waits at most this long for the table to record that it is leaving. The wait is
 /// limited because there may be no leader.
 const ANNOUNCE_US: u64 = 3_000_000;
+
+/// A voter that has ended still counts for this long, in which this node learns whether that voter was replaced.
+const REPLACED_US: u64 = 3_000_000;
 
 /// The maximum age of the key counts that members report. When all members are leaving, a count of zero may be
 /// outdated, so the leader assumes for this long that the cluster has keys.
@@ -176,7 +183,8 @@ impl Departure {
         only: UnreplicatedData,
     ) -> bool {
         let (me, now) = (cx.view.me, cx.view.now);
-        let stays = |node: NodeId| node != me && !self.also_leaving.contains(&node);
+        let stays =
+            |node: NodeId| node != me && !self.also_leaving.contains(&node) && !cx.peers.has_ended(node);
         let successors = cx.view.table.successors().any(|member| stays(member.node))
             || self.expects_successors(cx, only.keys > 0);
         // The only voter waits even without keys, because the Raft log ends with it. The other member may have received
@@ -239,6 +247,7 @@ impl Departure {
         cx: &mut Context,
         membership: &Membership,
         controller: &Controller,
+        voting: &Voting,
         lanes: &Lanes,
     ) {
         if self.is_cancelling() && own_status(&cx.view) == Some(MemberStatus::Up) {
@@ -248,15 +257,12 @@ impl Departure {
         if !self.is_leaving() || (self.is_cancelling() && cx.view.is_member()) {
             return;
         }
-        let (me, table) = (cx.view.me, &cx.view.table);
+        let table = &cx.view.table;
         let leavers = table.members.values().filter(|member| member.status == MemberStatus::Leaving);
         self.also_leaving.extend(leavers.map(|member| member.node));
         self.also_leaving
             .retain(|node| table.members.get(node).is_none_or(|member| member.status != MemberStatus::Up));
-        let reached = || {
-            let is_reached = |node: NodeId| membership.is_alive(node) || cx.peers.linked(node);
-            table.members.values().filter(move |member| member.node != me && is_reached(member.node))
-        };
+        let reached = || table.members.values().filter(|member| is_reached(cx, membership, member.node));
         // If this node ended before the table records that it leaves, the other members would wait for its return.
         let is_expected = own_status(&cx.view) == Some(MemberStatus::Up);
         let has_time = cx.view.now.mono_us < self.began_us + ANNOUNCE_US;
@@ -268,11 +274,26 @@ impl Departure {
         let alone = !reached().any(|member| member.status == MemberStatus::Up && member.weight > 0);
         // This node was never admitted, or has missed its removal: no other node waits for it.
         let is_unlisted = !cx.view.is_member();
-        if !is_unlisted && !alone {
+        // A leaving node begins no incarnation, but the other members do if the cluster needs no majority.
+        let is_stranded: bool =
+            self.is_final && (alone || table.requires_majority()) && has_lost_voters(cx, voting);
+        if !is_unlisted && !alone && !is_stranded {
             return;
         }
         let data = unreplicated(cx, membership, lanes);
-        if !self.waits_for_successors(cx, controller, data) {
+        let waits: bool = match is_stranded {
+            // The running members may yet continue as a new incarnation, and then need this node's keys.
+            true => !alone && self.expects_successors(cx, data.keys > 0),
+            false => self.waits_for_successors(cx, controller, data),
+        };
+        if !waits {
+            if is_stranded {
+                tracing::warn!(
+                    keys = lanes.figures().map(|figures| figures.keys).sum::<u64>(),
+                    "most voters have stopped and have no data directories, so no handover is possible: the keys that \
+                     this node holds are lost, unless a running member has them too"
+                );
+            }
             self.stage = Stage::Left;
             cx.queues.emit(Output::Left);
         }
@@ -285,6 +306,22 @@ impl Departure {
 
 fn own_status(view: &NodeView) -> Option<MemberStatus> {
     view.table.members.get(&view.me).map(|member| member.status)
+}
+
+/// Whether `node` is another node that may be running. Gossip needs some seconds to give up a node that has ended.
+fn is_reached(cx: &Context, membership: &Membership, node: NodeId) -> bool {
+    node != cx.view.me && !cx.peers.has_ended(node) && (membership.is_alive(node) || cx.peers.linked(node))
+}
+
+/// Whether so many voters have ended that the Raft log can never commit again. This node's log and its table must agree on
+/// that, because either may name former voters.
+fn has_lost_voters(cx: &Context, voting: &Voting) -> bool {
+    let ended_us = |voter: NodeId| cx.peers.get(voter).and_then(|peer| peer.ended_us);
+    let counts =
+        |voter: NodeId| ended_us(voter).is_none_or(|at_us| cx.view.now.mono_us < at_us + REPLACED_US);
+    [voting.known_voters(cx), recorded_voters(&cx.view)]
+        .iter()
+        .all(|voters| !voters.all().is_empty() && !voters.may_have_majority(counts))
 }
 
 /// Whether any member is known to hold keys.
@@ -302,14 +339,11 @@ pub(crate) fn unreplicated(cx: &Context, membership: &Membership, lanes: &Lanes)
         Some(MemberStatus::Leaving) => relies,
         Some(MemberStatus::Down) | None => false,
     };
-    let is_reached = |member: NodeId| {
-        member != me && stays(member) && (membership.is_alive(member) || cx.peers.linked(member))
-    };
     let mut only = UnreplicatedData::default();
     for (assignment, figures) in table.partitions.iter().zip(lanes.figures()) {
         if figures.has_replica
             && assignment.isr.contains(&me)
-            && !assignment.isr.iter().any(|&member| is_reached(member))
+            && !assignment.isr.iter().any(|&member| stays(member) && is_reached(cx, membership, member))
         {
             only.partitions += 1;
             only.keys += figures.keys;

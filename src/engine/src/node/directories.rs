@@ -412,7 +412,7 @@ impl Directories {
     }
 
     /// Whether the member `node` is known to have had a data directory, whatever has happened at its address since.
-    pub(super) fn had_directory(&self, cx: &Context, node: NodeId) -> bool {
+    pub(crate) fn had_directory(&self, cx: &Context, node: NodeId) -> bool {
         cx.view.table.has_store(node) || self.of(node).is_some() || self.may_return(&cx.peers, node)
     }
 

@@ -8,7 +8,7 @@ use crate::raft::{RaftLog, Route};
 use crate::task::spawn_local;
 use bytes::Bytes;
 use ringdove_client::quic::hello::Login;
-use ringdove_client::quic::{ClientConnection, DialError, DownReason, Hello};
+use ringdove_client::quic::{ClientConnection, CloseCode, DialError, DownReason, Hello};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_session::{CallUser, LoginError};
@@ -56,6 +56,9 @@ impl Links for NodeLinks {
                 engine.lease_ended(peer);
             }
             engine.link_down(now, peer);
+            if matches!(reason, DownReason::Closed(Some(CloseCode::Shutdown), _)) {
+                engine.admin(now).peer_stops(peer);
+            }
         });
     }
 

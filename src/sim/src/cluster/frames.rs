@@ -32,6 +32,11 @@ impl Cluster {
         }
     }
 
+    /// Ends a process in an orderly way but without a handover, as `ringdove dev` ends its nodes.
+    pub fn quit(&mut self, node: NodeId) {
+        self.left(node);
+    }
+
     pub(super) fn use_link(&mut self, from: NodeId, to: NodeId) {
         if self.network.note_use(from, to) {
             self.after(0, Event::LinkDown(from, to));

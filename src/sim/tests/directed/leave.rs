@@ -174,6 +174,75 @@ fn the_last_node_waits_for_a_replacement_after_its_peer_has_left() {
     }
 }
 
+/// Regression: a node waited for the whole drain timeout for members that had said that they end.
+#[test]
+fn a_node_does_not_wait_for_voters_that_have_ended() {
+    for (count, running, is_one_killed) in [(3, 1, false), (4, 1, true), (5, 2, false)] {
+        for pause_s in [0, 30] {
+            let (mut cluster, nodes) = cluster(71, count);
+            let (ending, last) = nodes.split_at(count - running);
+            if is_one_killed {
+                cluster.crash(ending[1]);
+                cluster.run(4 * SECOND_US);
+            }
+            cluster
+                .live()
+                .into_iter()
+                .filter(|node| ending.contains(node))
+                .for_each(|node| cluster.quit(node));
+            cluster.run(pause_s * SECOND_US);
+            for (index, &node) in last.iter().enumerate() {
+                cluster.leave(node);
+                // Only a node that still has a running peer waits for a new incarnation.
+                let wait_s: u64 = if index + 1 < running { 15 } else { 5 };
+                let has_left: bool = cluster.run_until(wait_s * SECOND_US, |it| it.nodes[&node].left);
+                assert!(has_left, "{count} nodes, after {pause_s} s");
+            }
+        }
+    }
+}
+
+#[test]
+fn the_survivor_of_a_pair_waits_for_a_replacement_of_its_ended_peer_but_not_long() {
+    for ends in [0, 1] {
+        let (mut cluster, nodes) = cluster(72, 2);
+        cluster.quit(nodes[ends]);
+        cluster.run(10 * SECOND_US);
+        cluster.leave(nodes[1 - ends]);
+        cluster.run(8 * SECOND_US);
+        assert_eq!(cluster.live().len(), 1, "a replacement may still come");
+        assert!(cluster.run_until(4 * SECOND_US, |it| it.live().is_empty()), "the survivor stayed");
+    }
+}
+
+/// Silence proves nothing, and neither does the end of a minority of the voters.
+#[test]
+fn a_network_fault_only_delays_a_handover() {
+    let settings = ClusterSettings { partitions: 8, replicas: 1, min_copies: 1, survival: Survival::Auto };
+    for has_one_ended in [false, true] {
+        let (mut cluster, nodes) = formed(73, settings, 3);
+        cluster.write_keys(nodes[0], KEYS);
+        if has_one_ended {
+            cluster.quit(nodes[1]);
+            cluster.run(5 * SECOND_US);
+        }
+        let held: u64 = cluster.engine(nodes[2]).unreplicated().keys;
+        assert!(held > 0);
+        for &other in &nodes[..2] {
+            cluster.network.cut(nodes[2], other);
+            cluster.network.cut(other, nodes[2]);
+        }
+        cluster.leave(nodes[2]);
+        cluster.run(40 * SECOND_US);
+        assert!(cluster.lives(nodes[2]), "it left with the only copies");
+        let before: u64 = cluster.engine(nodes[0]).unreplicated().keys;
+        cluster.network.heal();
+        assert!(cluster.run_until(20 * SECOND_US, |it| it.nodes[&nodes[2]].left), "never left");
+        let after: u64 = cluster.live().iter().map(|&node| cluster.engine(node).unreplicated().keys).sum();
+        assert_eq!(after, if has_one_ended { before + held } else { KEYS });
+    }
+}
+
 /// The writes of a leaving primary need its successor. Regression: the successor was added to a few partitions at a
 /// time, like a move for balance, and the other partitions refused writes meanwhile.
 #[test]
