@@ -174,8 +174,8 @@ fn add(e: &mut Execution<'_, '_>, request: Option<Request>, first: usize) -> Out
     // A new filter has yet to take its memory. In a cache, other keys make room, but the filter's own layers do not.
     let promised_bytes: u64 =
         if changes.bytes().is_empty() { 0 } else { filter.header.sum(Layer::stored_bytes) };
-    let room_bytes: u64 = e.room_bytes().saturating_sub(promised_bytes).min(filter.spare_bytes(e));
-    let mut insertion = Insertion::new(filter, room_bytes);
+    let room_bytes: u64 = e.room_bytes().saturating_sub(promised_bytes);
+    let mut insertion = Insertion::new(filter, room_bytes, e.keys.memory_bytes_max);
     let (mut added, mut refusal): (SmallVec<[bool; 16]>, Option<CommandError>) = (SmallVec::new(), None);
     for item in &e.args[first..] {
         match insertion.add(item) {

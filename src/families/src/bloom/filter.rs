@@ -9,7 +9,6 @@
 use super::BLOOM;
 use super::header::{Hashes, Header, LAYERS_MAX, Layer};
 use crate::collections::Changes;
-use ringdove_commands::command::Execution;
 use ringdove_store::Value;
 use ringdove_store::elements::Element;
 use ringdove_store::value::collection::Collection;
@@ -72,10 +71,10 @@ impl Layer {
     }
 
     pub(super) fn places(&self, number: LayerNumber, item: Hashes) -> impl Iterator<Item = Place> + use<> {
-        let block_bytes: u64 = self.block_bytes();
+        let shift: u32 = self.block_bytes().ilog2();
         let place = move |bit: u64| Place {
-            block: number.block(bit / 8 / block_bytes),
-            byte: (bit / 8 % block_bytes) as usize,
+            block: number.block((bit / 8) >> shift),
+            byte: (bit / 8 % (1 << shift)) as usize,
             mask: 1 << (bit % 8),
         };
         self.bits_of(item).map(place)
@@ -118,11 +117,6 @@ impl<'a> Filter<'a> {
     /// The size of the bits.
     pub fn bytes(&self) -> u64 {
         self.header.sum(|layer| layer.bytes)
-    }
-
-    /// The memory that further layers can have if the node holds nothing else.
-    pub(super) fn spare_bytes(&self, e: &Execution<'_, '_>) -> u64 {
-        e.keys.memory_bytes_max.saturating_sub(self.header.sum(Layer::stored_bytes))
     }
 
     pub(super) fn is_set(&self, place: &Place) -> bool {

@@ -1,28 +1,46 @@
-//! Adds the items of one command to a filter, and writes each block once.
+//! Adds the items of one command to a filter, and writes each changed block once.
 
 use super::filter::{BLOCK_BYTES_MAX, BlockName, Filter, LayerNumber, Place};
-use super::header::Hashes;
+use super::header::{Hashes, Layer};
 use crate::collections::Changes;
 use ringdove_commands::command::CommandError;
-use ringdove_store::elements::Element;
-use std::collections::BTreeMap;
+use ringdove_core::hashed_map::HashedMap;
+use ringdove_store::elements::{Element, packed};
+use std::collections::hash_map::Entry;
+
+/// A number that only this block has, and whose bits are all well distributed.
+fn key_of(block: &BlockName) -> u64 {
+    packed::head_of(block).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(24)
+}
 
 pub(super) struct Insertion<'a> {
     /// The stored bits, with the header after the insertions so far.
     filter: Filter<'a>,
     /// The changed blocks, with their lengths.
-    blocks: BTreeMap<BlockName, ([u8; BLOCK_BYTES_MAX], usize)>,
+    blocks: Vec<(BlockName, [u8; BLOCK_BYTES_MAX], usize)>,
+    /// The index of each changed block, by its [`key_of`].
+    indexes: HashedMap<usize>,
     /// The first layer that has changed.
     changed: Option<LayerNumber>,
     /// The memory that new layers may take.
     room_bytes: u64,
+    /// The memory that all layers may take together.
+    filter_bytes_max: u64,
     /// The number of bits that have been looked up.
     pub lookups: u64,
 }
 
 impl<'a> Insertion<'a> {
-    pub fn new(filter: Filter<'a>, room_bytes: u64) -> Insertion<'a> {
-        Insertion { filter, blocks: BTreeMap::new(), changed: None, room_bytes, lookups: 0 }
+    pub fn new(filter: Filter<'a>, room_bytes: u64, filter_bytes_max: u64) -> Insertion<'a> {
+        Insertion {
+            filter,
+            blocks: Vec::new(),
+            indexes: HashedMap::default(),
+            changed: None,
+            room_bytes,
+            filter_bytes_max,
+            lookups: 0,
+        }
     }
 
     /// Returns false if the filter already seems to contain the item. Fails if the filter is full and cannot grow.
@@ -30,9 +48,10 @@ impl<'a> Insertion<'a> {
         let item: Hashes = Hashes::of(item);
         let is_set = |place: &Place| {
             self.lookups += 1;
-            self.blocks
-                .get(&place.block)
-                .map_or_else(|| self.filter.is_set(place), |(block, _)| block[place.byte] & place.mask != 0)
+            match self.indexes.get(&key_of(&place.block)) {
+                Some(&index) => self.blocks[index].1[place.byte] & place.mask != 0,
+                None => self.filter.is_set(place),
+            }
         };
         if self.filter.contains(item, is_set) {
             return Ok(false);
@@ -45,18 +64,25 @@ impl<'a> Insertion<'a> {
         self.filter.header.layers[number.0].items += 1;
         let layer = &self.filter.header.layers[number.0];
         for Place { block, byte, mask } in layer.places(number, item) {
-            self.blocks
-                .entry(block)
-                .or_insert_with(|| (self.filter.block(&block), layer.block_bytes() as usize))
-                .0[byte] |= mask;
             self.lookups += 1;
+            match self.indexes.entry(key_of(&block)) {
+                Entry::Occupied(index) => self.blocks[*index.get()].1[byte] |= mask,
+                Entry::Vacant(index) => {
+                    let mut bits: [u8; BLOCK_BYTES_MAX] = self.filter.block(&block);
+                    if bits[byte] & mask == 0 {
+                        bits[byte] |= mask;
+                        index.insert(self.blocks.len());
+                        self.blocks.push((block, bits, layer.block_bytes() as usize));
+                    }
+                }
+            }
         }
         Ok(true)
     }
 
     fn grow(&mut self) -> Result<(), CommandError> {
         let bytes: u64 = self.filter.header.grow()?;
-        if bytes > self.room_bytes {
+        if bytes > self.room_bytes || self.filter.header.sum(Layer::stored_bytes) > self.filter_bytes_max {
             self.filter.header.layers.pop();
             return Err(CommandError::Limit(
                 "OOM the next layer of the filter does not fit within 'maxmemory'".to_owned(),
@@ -71,6 +97,6 @@ impl<'a> Insertion<'a> {
         self.changed.into_iter().for_each(|first| self.filter.put_layers(first, changes));
         self.blocks
             .iter()
-            .for_each(|(name, (block, len))| changes.put_unchecked(Element::new(name, &block[..*len])));
+            .for_each(|(name, block, len)| changes.put_unchecked(Element::new(name, &block[..*len])));
     }
 }

@@ -313,7 +313,7 @@ pub fn changes(bytes: &[u8]) -> impl Iterator<Item = Change<'_>> {
 
 /// Returns the name of the next change and the bytes after that change, without decoding the rest of it.
 #[inline]
-fn step(mut rest: &[u8]) -> Option<(&[u8], &[u8])> {
+pub(super) fn step(mut rest: &[u8]) -> Option<(&[u8], &[u8])> {
     let head = take_number(&mut rest)?;
     let value_len = if head & REMOVED == 0 { take_number(&mut rest)? } else { 0 };
     let name_at = if head & EXPIRES == 0 { 0 } else { EXPIRY_BYTES };
@@ -434,6 +434,7 @@ pub fn is_same(name: &[u8], other: &[u8]) -> bool {
     name.len() == other.len()
         && match (name.last_chunk::<8>(), other.last_chunk()) {
             (Some(last), Some(others)) => last == others && (name.len() == 8 || name == other),
+            _ if name.len() >= 4 => head_of(name) == head_of(other),
             // A call of `memcmp` would take longer than this loop.
             _ => name.iter().rev().eq(other.iter().rev()),
         }
@@ -447,7 +448,21 @@ pub fn is_before(name: &[u8], other: &[u8]) -> bool {
             u64::from_be_bytes(*first) < u64::from_be_bytes(*second)
         }
         (Some(_), Some(_)) => name < other,
-        _ => name.iter().lt(other),
+        _ => (head_of(name), name.len()) < (head_of(other), other.len()),
+    }
+}
+
+/// The *head* of a sort key: its first 8 bytes, padded with zeros. Sort keys with different heads sort like their heads.
+#[inline]
+pub fn head_of(sort_key: &[u8]) -> u64 {
+    match (sort_key.first_chunk(), sort_key.first_chunk().zip(sort_key.last_chunk())) {
+        (Some(&head), _) => u64::from_be_bytes(head),
+        // The two parts may overlap.
+        (_, Some((&first, &last))) => {
+            u64::from(u32::from_be_bytes(first)) << 32
+                | u64::from(u32::from_be_bytes(last)) << (64 - 8 * sort_key.len())
+        }
+        _ => sort_key.iter().rev().fold(0, |head, &byte| head >> 8 | u64::from(byte) << 56),
     }
 }
 
@@ -523,6 +538,18 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn names_compare_like_their_bytes(
+            name in proptest::collection::vec(0..2u8, 0..12),
+            kept in 0..12usize,
+            end in proptest::collection::vec(0..2u8, 0..3),
+        ) {
+            let other = [&name[..kept.min(name.len())], &end].concat();
+            assert_eq!((is_before(&name, &other), is_before(&other, &name)), (name < other, other < name));
+            assert_eq!(is_same(&name, &other), name == other);
+            assert_eq!(head_of(&name).to_be_bytes(), [&name[..], &[0; 8]].concat()[..8]);
+        }
+
         #[test]
         fn hostile_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
             let read: usize = changes(&bytes).map(|change| change.name().len()).sum();

@@ -328,7 +328,7 @@ impl Elements {
     #[inline(always)]
     fn stored(&self, name: &[u8]) -> Option<Element<'_>> {
         let (group_at, at) = self.locate(packed::sort_key_in(self.order, name, &mut [0; 8]))?;
-        packed::find(&self.groups[group_at].leaves[at].bytes, name).map(|(_, element)| element)
+        self.groups[group_at].leaves[at].find(self.order, name)
     }
 
     /// The element at a position; in a sorted set, the member of that rank.

@@ -1,21 +1,12 @@
 //! The lower bounds of leaves. Their first 8 bytes are stored inline, so that most comparisons are of integers.
 
 use crate::elements::SortKey;
+use crate::elements::packed::head_of;
 use crate::heap::{Compactor, heap_bytes};
 use std::ops::Deref;
 
 /// The bits of a head that the name of a page can set. Those names have 4 bytes.
 const PAGE_NUMBER_BITS: u64 = 0x00FF_FFFF_0000_0000;
-
-/// The *head* of a sort key: its first 8 bytes, padded with zeros. Sort keys with different heads sort like their
-/// heads.
-#[inline]
-fn head_of(sort_key: &[u8]) -> [u8; 8] {
-    sort_key
-        .first_chunk()
-        .copied()
-        .unwrap_or_else(|| std::array::from_fn(|at| *sort_key.get(at).unwrap_or(&0)))
-}
 
 /// The sort key that a search looks for, with its head as an integer.
 #[derive(Clone, Copy)]
@@ -27,7 +18,7 @@ pub(super) struct SearchKey<'a> {
 impl SearchKey<'_> {
     #[inline]
     pub(super) fn new(sort_key: &[u8]) -> SearchKey<'_> {
-        SearchKey { head: u64::from_be_bytes(head_of(sort_key)), sort_key }
+        SearchKey { head: head_of(sort_key), sort_key }
     }
 }
 
@@ -42,7 +33,7 @@ pub(super) struct Bound {
 
 impl Bound {
     pub(super) fn new(sort_key: &[u8]) -> Bound {
-        let bound = Bound { head: head_of(sort_key), other: None };
+        let bound = Bound { head: head_of(sort_key).to_be_bytes(), other: None };
         if *bound == *sort_key {
             bound
         } else {

@@ -3,7 +3,8 @@
 use super::bound::Bound;
 use super::buffer::Buffer;
 use super::hashed;
-use crate::elements::packed::{self, Change, Element};
+use super::search::covering;
+use crate::elements::packed::{self, Change, Element, head_of};
 use crate::elements::{LEAF_BYTES_MAX, Order, SHARED_LEAF_BYTES_MAX};
 use std::ops::Range;
 
@@ -64,6 +65,15 @@ impl Leaf {
         packed::take_element(&mut self.after(position))
     }
 
+    /// The element of this name.
+    #[inline(always)]
+    pub(super) fn find(&self, order: Order, name: &[u8]) -> Option<Element<'_>> {
+        match order {
+            Order::Name if self.stride > 0 => self.seek(order, name).1,
+            _ => packed::find(&self.bytes, name).map(|(_, element)| element),
+        }
+    }
+
     /// Like [`packed::seek`].
     #[inline]
     pub(super) fn seek(&self, order: Order, name: &[u8]) -> (Range<usize>, Option<Element<'_>>) {
@@ -80,24 +90,14 @@ impl Leaf {
     /// The byte offset at which to start searching for `name`. It points to the position where `name` belongs, or one
     /// element earlier. The leaf must be ordered by name, and its elements must have equal sizes (`stride` is not 0).
     fn bytes_before(&self, name: &[u8]) -> usize {
-        let is_before = |at| self.is_before(at, name);
-        // Check both ends first, because lists are mostly accessed there.
-        let (mut low, mut high) = match self.count as usize {
-            _ if !is_before(0) => (0, 0),
-            count @ 2.. if is_before(count - 2) => return (count - 1) * self.stride as usize,
-            count => (1, count),
-        };
-        while low < high {
-            let middle = low.midpoint(high);
-            (low, high) = if is_before(middle) { (middle + 1, high) } else { (low, middle) };
-        }
-        low * self.stride as usize
-    }
-
-    /// Whether an element exists at `position` and sorts before `name`.
-    #[inline(always)]
-    fn is_before(&self, position: usize, name: &[u8]) -> bool {
-        self.at(position).is_some_and(|element| packed::is_before(element.name, name))
+        let (stride, last) = (self.stride as usize, (self.count as usize).saturating_sub(1));
+        let bytes: &[u8] = &self.bytes;
+        let name_at = |at: usize| packed::step(&bytes[at * stride..]).map_or(&[][..], |(name, _)| name);
+        // Such elements are usually numbered, like the items of a list or the blocks of a filter.
+        let (first, end, head) = (head_of(name_at(0)), head_of(name_at(last)), head_of(name));
+        let share: f64 = head.saturating_sub(first) as f64 / end.saturating_sub(first).max(1) as f64;
+        let guess: usize = last.min((share * last as f64 + 0.5) as usize);
+        stride * covering(last + 1, guess, |at| packed::is_before(name, name_at(at)))
     }
 
     /// Applies a change at the byte range that [`Leaf::seek`] returned.
