@@ -1,12 +1,14 @@
 //! Measures `get` and `set` of an embedded single node, beside two hash maps in the same process.
 //!
-//! Each caller is a thread with a runtime of its own. All three stores have string keys of 16 B and values of 64 B. A
-//! `get` returns a copy of the value, and a `set` replaces the value of an existing key with a copy.
+//! Each caller is a thread with a runtime of its own. All stores have string keys of 16 B and values of 64 B. A
+//! `get` returns a copy of the value, and a `set` replaces the value of an existing key with a copy. The node has a map of raw
+//! bytes, and a map of strings with the default codec, JSON.
 //!
 //! Run with `cargo bench --bench embedded`.
-#![allow(deprecated, reason = "`Raw` is the common value type of all three stores")]
+#![allow(deprecated, reason = "`Raw` is the value type of the maps that need no codec")]
 
 use dashmap::DashMap;
+use ringdove::codec::Json;
 use ringdove::embed::LocalCaller;
 use ringdove::map::Raw;
 use ringdove::{Map, Node};
@@ -27,20 +29,51 @@ const ROUND: Duration = Duration::from_millis(100);
 /// The number of calls between two readings of the clock.
 const STRIDE: u64 = 256;
 
+trait Text {
+    fn sample() -> Self;
+}
+
+impl Text for Raw {
+    fn sample() -> Raw {
+        Raw(String::sample().into_bytes())
+    }
+}
+
+impl Text for String {
+    fn sample() -> String {
+        "7".repeat(VALUE_BYTES)
+    }
+}
+
 trait Store: Sync {
     const NAME: &str;
-    async fn get(&self, key: &str) -> Option<Raw>;
-    async fn set(&self, key: &str, value: &Raw);
+    type Value: Text;
+    async fn get(&self, key: &str) -> Option<Self::Value>;
+    async fn set(&self, key: &str, value: &Self::Value);
 }
 
 impl Store for Map<str, Raw, LocalCaller> {
     const NAME: &str = "ringdove";
+    type Value = Raw;
 
     async fn get(&self, key: &str) -> Option<Raw> {
         Map::get(self, key).await.expect("the node serves")
     }
 
     async fn set(&self, key: &str, value: &Raw) {
+        Map::set(self, key, value).await.expect("the node serves");
+    }
+}
+
+impl Store for Map<str, String, LocalCaller, Json> {
+    const NAME: &str = "ringdove, JSON";
+    type Value = String;
+
+    async fn get(&self, key: &str) -> Option<String> {
+        Map::get(self, key).await.expect("the node serves")
+    }
+
+    async fn set(&self, key: &str, value: &String) {
         Map::set(self, key, value).await.expect("the node serves");
     }
 }
@@ -63,6 +96,7 @@ impl Sharded {
 
 impl Store for Sharded {
     const NAME: &str = "RwLock<HashMap>";
+    type Value = Raw;
 
     async fn get(&self, key: &str) -> Option<Raw> {
         self.shard(key).read().unwrap_or_else(PoisonError::into_inner).get(key).cloned()
@@ -76,6 +110,7 @@ impl Store for Sharded {
 
 impl Store for DashMap<String, Raw> {
     const NAME: &str = "dashmap";
+    type Value = Raw;
 
     async fn get(&self, key: &str) -> Option<Raw> {
         DashMap::get(self, key).map(|entry| entry.clone())
@@ -108,8 +143,8 @@ struct Load {
 }
 
 /// Calls the store for one round, and returns the number of calls.
-async fn call(store: &impl Store, load: Load) -> u64 {
-    let (mut seed, mut buffer, value) = (rand::random::<u64>(), [0; KEY_BYTES], Raw(vec![7; VALUE_BYTES]));
+async fn call<S: Store>(store: &S, load: Load) -> u64 {
+    let (mut seed, mut buffer, value) = (rand::random::<u64>(), [0; KEY_BYTES], S::Value::sample());
     let (start, mut calls) = (Instant::now(), 0);
     while start.elapsed() < ROUND {
         for _ in 0..STRIDE {
@@ -143,7 +178,7 @@ fn round(store: &impl Store, load: Load) -> (f64, f64) {
 }
 
 async fn fill<S: Store>(store: &S, keys: u64) -> &'static str {
-    let value = Raw(vec![7; VALUE_BYTES]);
+    let value = S::Value::sample();
     for number in 0..keys {
         store.set(key(number, &mut [0; KEY_BYTES]), &value).await;
     }
@@ -160,15 +195,23 @@ async fn bench() -> Result<(), Failure> {
     for keys in KEYS {
         let node = Node::builder().ephemeral_ports().start().await?;
         let map = node.map::<str, Raw>("bench").await?;
+        // A node of its own, so that each store has the same number of keys.
+        let json_node = Node::builder().ephemeral_ports().start().await?;
+        let json = json_node.open::<str, String>("bench").await?;
         let sharded =
             Sharded { hasher: RandomState::new(), shards: std::array::from_fn(|_| Shard::default()) };
         let dashmap: DashMap<String, Raw> = DashMap::new();
-        let names = [fill(&map, keys).await, fill(&sharded, keys).await, fill(&dashmap, keys).await];
+        let names = [
+            fill(&map, keys).await,
+            fill(&json, keys).await,
+            fill(&sharded, keys).await,
+            fill(&dashmap, keys).await,
+        ];
         for (method, writes) in [("get", false), ("set", true)] {
             let rounds = [(); ROUNDS].map(|()| {
                 [1, 2].map(|callers| {
                     let load = Load { keys, callers, writes };
-                    [round(&map, load), round(&sharded, load), round(&dashmap, load)]
+                    [round(&map, load), round(&json, load), round(&sharded, load), round(&dashmap, load)]
                 })
             });
             for (index, store) in names.into_iter().enumerate() {
@@ -185,6 +228,7 @@ async fn bench() -> Result<(), Failure> {
             }
         }
         node.shutdown().await;
+        json_node.shutdown().await;
     }
     results::keep("embedded", &rows.into())
 }

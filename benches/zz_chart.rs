@@ -102,7 +102,7 @@ fn embedded() -> Panel {
             label: format!("{}, {store}", text(&row["method"])),
             value: ns,
             shown: format!("{ns:.0} ns, two callers {:.1} ×", number(&row["gain_of_two"])),
-            is_ours: store == "ringdove",
+            is_ours: store.starts_with("ringdove"),
         }
     });
     Panel {

@@ -4,6 +4,8 @@
 use crate::test_hooks::{self, STOPPED_STOPWATCH};
 use ringdove_core::script::Stopwatch;
 use ringdove_core::time::Now;
+use rustix::time::ClockId;
+use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::sync::{Arc, LazyLock};
@@ -12,9 +14,18 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// The boot-time clock continues while the machine sleeps, so that leases also expire while the machine is suspended.
 /// Systems without a boot-time clock use the monotonic clock.
 #[cfg(any(target_os = "linux", target_os = "android"))]
-const BOOT: rustix::time::ClockId = rustix::time::ClockId::Boottime;
+const BOOT: ClockId = ClockId::Boottime;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
-const BOOT: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
+const BOOT: ClockId = ClockId::Monotonic;
+
+/// The wall clock as of the kernel's last tick, which is much cheaper to read. The kernel updates it at once after a step.
+#[cfg(any(target_os = "linux", target_os = "android"))]
+const COARSE_WALL: ClockId = ClockId::RealtimeCoarse;
+#[cfg(not(any(target_os = "linux", target_os = "android")))]
+const COARSE_WALL: ClockId = ClockId::Realtime;
+/// How far the coarse clock may seem to be behind, in microseconds, if the kernel ticks 100 times a second or more. The range is
+/// shorter than the smallest step that the engine reacts to.
+const COARSE_LAG_US: Range<i64> = -1_000..11_000;
 
 /// The tolerance for reading both clocks back to back, in microseconds. A larger difference means that the process was
 /// paused between the readings, or that a clock was stepped.
@@ -40,9 +51,21 @@ impl Clock {
         Clock::default()
     }
 
-    /// Reads both clocks at one moment: a pause of the process between the two readings must not look like a step of
-    /// the wall clock.
+    /// Reads both clocks at one moment. They run at the same rate, so the wall time follows from the boot time unless the coarse
+    /// wall clock shows a step.
+    #[inline]
     pub fn now(&self) -> Now {
+        let (mono_us, coarse_us) = (boot_us(), read_us(COARSE_WALL));
+        let wall_us: i64 = mono_us.cast_signed() + self.0.offset_us.load(Relaxed);
+        match COARSE_LAG_US.contains(&(wall_us - coarse_us.cast_signed())) {
+            true => Now { mono_us, wall_ms: wall_us.cast_unsigned() / 1_000 },
+            false => self.read_exactly(),
+        }
+    }
+
+    /// A pause of the process between the two readings must not look like a step of the wall clock.
+    #[cold]
+    fn read_exactly(&self) -> Now {
         let (mut mono_us, mut wall_us) = (boot_us(), wall_us());
         let mut offset_us = wall_us.cast_signed() - mono_us.cast_signed();
         if (offset_us - self.0.offset_us.load(Relaxed)).abs() > READ_GAP_US_MAX {
@@ -95,14 +118,15 @@ fn wall_us() -> u64 {
 fn boot_us() -> u64 {
     static SHIFT_US: LazyLock<u64> = LazyLock::new(|| {
         // A pause between the two readings only adds to their difference.
-        let offsets_us = (0..TRIES).map(|_| -unshifted_boot_us().cast_signed() + wall_us().cast_signed());
+        let offsets_us = (0..TRIES).map(|_| -read_us(BOOT).cast_signed() + wall_us().cast_signed());
         offsets_us.min().map_or(0, |offset_us| offset_us.rem_euclid(1_000).cast_unsigned())
     });
-    *SHIFT_US + unshifted_boot_us()
+    *SHIFT_US + read_us(BOOT)
 }
 
-fn unshifted_boot_us() -> u64 {
-    let time = rustix::time::clock_gettime(BOOT);
+#[inline]
+fn read_us(clock: ClockId) -> u64 {
+    let time = rustix::time::clock_gettime(clock);
     time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000
 }
 
@@ -121,6 +145,17 @@ mod tests {
             assert!(before.mono_us <= now.mono_us);
             assert!((offset_ms(now) - first_ms).abs() <= 2 * READ_GAP_US_MAX / 1_000 + 1, "{now:?}");
             before = now;
+        }
+    }
+
+    #[test]
+    fn a_step_of_the_wall_clock_shows_in_the_next_reading() {
+        for step_us in [-3_600_000_000, -25_000, 25_000, 3_600_000_000] {
+            let clock = Clock::new();
+            clock.now();
+            clock.0.offset_us.fetch_sub(step_us, Relaxed);
+            let (before_ms, now, after_ms) = (wall_us() / 1_000, clock.now(), wall_us() / 1_000);
+            assert!((before_ms..=after_ms).contains(&now.wall_ms), "{step_us}");
         }
     }
 
