@@ -11,6 +11,12 @@ impl Withheld {
     /// A shorter reply is never withheld.
     pub const BYTES_MIN: usize = 1 << 10;
 
+    /// The notice that replaces the reply to a tentative read, unless that reply is short or its receiver `has_room` for its length.
+    #[inline]
+    pub fn of(reply: &[u8], has_room: impl FnOnce(usize) -> bool) -> Option<Withheld> {
+        (reply.len() >= Withheld::BYTES_MIN && !has_room(reply.len())).then_some(Withheld(reply.len()))
+    }
+
     /// The reply that carries the notice.
     pub fn encode(self) -> Vec<u8> {
         format!("{PREFIX}{}\r\n", self.0.min(u32::MAX as usize)).into_bytes()

@@ -23,9 +23,9 @@ pub struct NodeMemory {
 }
 
 impl NodeMemory {
-    /// The bounds of the member once it may use its reserve, as after a failure.
-    pub(super) fn spent_bounds(self) -> MemoryBounds {
-        MemoryBounds::new(self.bytes_max, self.eviction, Share::WHOLE)
+    /// The bounds of the member while `share` of its memory is writable. After a failure, that share is the whole.
+    pub(super) fn bounds(self, share: Share) -> MemoryBounds {
+        MemoryBounds::new(self.bytes_max, self.eviction, share)
     }
 
     /// The limits for a plan that aims at the share `wanted`, while the share `present` applies. They leave some slack below the
@@ -34,8 +34,7 @@ impl NodeMemory {
         if self.bytes_max == 0 {
             return Limits::NONE;
         }
-        let [wanted, present] =
-            [wanted, present].map(|it| MemoryBounds::new(self.bytes_max, self.eviction, it));
+        let [wanted, present] = [wanted, present].map(|it| self.bounds(it));
         let for_balance: u64 = present.for_balance().min(present.limit - present.slack());
         Limits {
             writable: wanted.kept().min(for_balance),

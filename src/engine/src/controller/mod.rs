@@ -468,7 +468,7 @@ impl Controller {
     pub(crate) fn shortfalls<'a>(&self, table: &'a Table) -> Vec<Shortfall<'a>> {
         let unknown = usage::Sizes::new();
         let sizes: &usage::Sizes = self.leading.as_ref().map_or(&unknown, |leading| &leading.goal.sizes);
-        shortfalls::shortfalls(table, &self.observed.memories, sizes)
+        shortfalls::shortfalls(table, &self.observed, sizes)
     }
 
     /// Progress of re-replication and balancing; empty while not leading.

@@ -12,7 +12,7 @@ use super::draft::Draft;
 use super::goal::Goal;
 use super::message::MemberForecast;
 use super::observed::Observed;
-use super::reserve::MemoryBounds;
+use super::reserve::{MemoryBounds, Share};
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{Assignment, MemberStatus, Table, TableChange};
@@ -123,7 +123,7 @@ fn has_moved_replicas(table: &Table) -> bool {
 /// Whether the owners in `table` can take the replicas of `node` without evicting, and still have room for writes.
 fn has_room(table: &Table, node: NodeId, goal: &Goal, observed: &Observed) -> bool {
     let room = |node: NodeId| {
-        let bounds: MemoryBounds = observed.memory_of(node).spent_bounds();
+        let bounds: MemoryBounds = observed.memory_of(node).bounds(Share::WHOLE);
         bounds.kept() - bounds.headroom()
     };
     let fits = |it: &MemberForecast| it.node == node || it.bytes_after <= room(it.node);
@@ -138,7 +138,7 @@ fn has_room(table: &Table, node: NodeId, goal: &Goal, observed: &Observed) -> bo
 /// Whether an owner is about to evict keys or to refuse writes, which the memory of the member in quarantine would prevent.
 fn lacks_memory(table: &Table, observed: &Observed) -> bool {
     let is_full = |node: NodeId| {
-        let bounds: MemoryBounds = observed.memory_of(node).spent_bounds();
+        let bounds: MemoryBounds = observed.memory_of(node).bounds(Share::WHOLE);
         observed.bytes_of(node) + bounds.slack() >= bounds.kept()
     };
     has_moved_replicas(table) && table.owners().any(|member| is_full(member.node))

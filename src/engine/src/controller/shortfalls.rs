@@ -6,8 +6,8 @@
 //! The estimate ignores the separation of zones, which a store gives up before it refuses writes. Every member knows the usage of
 //! the others, but only the leader knows the sizes of the partitions, and so finds the large ones that would fit nowhere.
 
-use super::memory::Memories;
-use super::reserve::MemoryBounds;
+use super::observed::Observed;
+use super::reserve::{MemoryBounds, Share};
 use super::usage::Sizes;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::sort;
@@ -49,10 +49,10 @@ pub struct Shortfall<'a> {
 }
 
 /// The shortfalls of the present owners. A cache has none, because it evicts keys, and a single replica cannot be rebuilt.
-pub(super) fn shortfalls<'a>(table: &'a Table, memories: &Memories, sizes: &Sizes) -> Vec<Shortfall<'a>> {
-    let memory_of = |member: &Member| memories.get(&member.node).copied().unwrap_or_default();
+pub(super) fn shortfalls<'a>(table: &'a Table, observed: &Observed, sizes: &Sizes) -> Vec<Shortfall<'a>> {
+    let memory_of = |member: &Member| observed.memory_of(member.node);
     let owners: Vec<(&Member, MemoryBounds)> =
-        table.owners().map(|it| (it, memory_of(it).spent_bounds())).collect();
+        table.owners().map(|it| (it, memory_of(it).bounds(Share::WHOLE))).collect();
     let replicas: usize = table.settings.replicas.into();
     let is_limited_store =
         |it: &Member| memory_of(it).bytes_max > 0 && !memory_of(it).eviction.evicts_any_key();

@@ -10,7 +10,6 @@ impl Engine {
     /// Does the follow-up work of an input. It runs in several rounds, because each step can cause more work.
     pub(super) fn settle(&mut self) {
         super::forwarded::follow_lanes(self);
-        super::parcels::follow_chunks(self);
         self.collect();
         self.requeue();
         self.run_held();

@@ -163,14 +163,20 @@ fn take_back(engine: &mut Engine, id: LaneId, reason: WaitReason) {
     });
 }
 
-/// Notes which operations the lanes have run, and takes back the operations of the lanes that are stuck.
+/// Follows up on the lanes' turns. Notes which operations the lanes have run, takes back the operations of the lanes that are stuck,
+/// and makes room at the receivers of the snapshot chunks that the lanes have sent.
 #[inline]
 pub(super) fn follow_lanes(engine: &mut Engine) {
-    if engine.delegated.lanes.is_empty() {
+    if engine.inbox_records_min().is_none() {
         return;
     }
-    let (Delegated { weights, lanes, .. }, mut stuck) = (&mut engine.delegated, Vec::new());
+    let Delegated { weights, lanes, .. } = &mut engine.delegated;
+    let (mut stuck, mut chunks) = (Vec::new(), Vec::new());
     engine.lanes.each_active(|id, lane| {
+        chunks.append(&mut lane.sent_chunks);
+        if !lanes.contains(id) {
+            return;
+        }
         weights[id.index()] -= std::mem::take(&mut lane.forwarded.finished_weight);
         if weights[id.index()] == 0 {
             *lanes = lanes.without(id);
@@ -185,6 +191,7 @@ pub(super) fn follow_lanes(engine: &mut Engine) {
         engine.delegated.resumes_us[id.index()] = engine.node.cx.view.now.mono_us + PAUSE_US;
         take_back(engine, id, reason);
     }
+    chunks.into_iter().for_each(|(node, bytes)| engine.evict_for_chunk(node, bytes));
 }
 
 /// Whether a frequent message has no effect on parked operations, and may therefore leave the operations in the lanes.

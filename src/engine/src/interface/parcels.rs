@@ -50,16 +50,6 @@ pub(super) fn post_chunk(engine: &mut Engine, from: NodeId, frame: &Bytes, messa
     true
 }
 
-/// Makes room at the receivers of the snapshot chunks that the lanes have sent by themselves.
-#[inline]
-pub(super) fn follow_chunks(engine: &mut Engine) {
-    if engine.inbox_records_min().is_some() {
-        let mut sent: Vec<(NodeId, u64)> = Vec::new();
-        engine.lanes.each_active(|_, lane| sent.append(&mut lane.sent_chunks));
-        sent.into_iter().for_each(|(node, bytes)| engine.evict_for_chunk(node, bytes));
-    }
-}
-
 impl Engine {
     /// Whether the records in a frame of this size go to the inboxes.
     #[inline]

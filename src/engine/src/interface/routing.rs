@@ -231,11 +231,11 @@ impl Engine {
                 self.node.cx.queues.complete(request_id, ReplyBytes::of(outcome, reply.to_vec()));
             }
             (Executed::Done, ReplyTo::Node(..))
-                if reply.len() >= Withheld::BYTES_MIN
-                    && op.is_tentative()
-                    && !self.node.cx.has_room_for(reply_to, reply.len()) =>
+                if op.is_tentative()
+                    && let Some(notice) =
+                        Withheld::of(reply, |bytes| self.node.cx.has_room_for(reply_to, bytes)) =>
             {
-                self.node.cx.answer(reply_to, ForwardOutcome::Done, &Withheld(reply.len()).encode());
+                self.node.cx.answer(reply_to, ForwardOutcome::Done, &notice.encode());
             }
             (Executed::Done | Executed::Failed(_), _) => {
                 if self.node.cx.view.reported != Interest::default() {

@@ -168,8 +168,11 @@ impl Lane {
         let us: u64 = began_us.map_or(0, |began_us| state.view.stopwatch.now_us().saturating_sub(began_us));
         report_execution(state, &mut work.times, (from, at.id), us);
         work.reply_bytes += match executed {
-            Executed::Done if op.is_tentative() && reply.len() > HELD_REPLY_BYTES => {
-                state.outbox.reply(from, at.id, ForwardOutcome::Done, &Withheld(reply.len()).encode());
+            Executed::Done
+                if op.is_tentative()
+                    && let Some(notice) = Withheld::of(&reply, |bytes| bytes <= HELD_REPLY_BYTES) =>
+            {
+                state.outbox.reply(from, at.id, ForwardOutcome::Done, &notice.encode());
                 0
             }
             Executed::Done | Executed::Failed(_) => {

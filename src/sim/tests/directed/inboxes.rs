@@ -383,12 +383,19 @@ fn a_command_in_a_lane_does_not_overtake_a_parked_one() {
 
 #[test]
 fn a_write_that_is_repeated_while_it_waits_in_a_lane_runs_once() {
-    let mut node = Forwarder::new(Stage::new(1, Mutation::default()));
-    for _ in 0..2 {
-        node.forward(&[node.encode("INCR #", Some(1)), node.encode("INCR #", Some(2))]);
+    for is_taken_back in [false, true] {
+        check(Mutant::NoDedup, |stage| {
+            let mut node = Forwarder::new(stage);
+            for _ in 0..2 {
+                node.forward(&[node.encode("INCR #", Some(1)), node.encode("INCR #", Some(2))]);
+            }
+            if is_taken_back {
+                node.ask(&format!("SISMEMBER # {}", "x".repeat(70_000)));
+            }
+            node.serve();
+            node.finally("INCRBY # 0") == ":2\r\n"
+        });
     }
-    node.serve();
-    assert_eq!(node.finally("INCRBY # 0"), ":2\r\n");
 }
 
 #[test]
@@ -485,7 +492,11 @@ fn a_reply_of_the_engine_follows_those_of_the_lane() {
 /// Regression: a follower could answer a read that followed a write which its client had given up.
 #[test]
 fn a_read_grant_does_not_cover_a_write_that_waits_in_a_lane() {
-    let mut node = Forwarder::new(Stage::new(1, Mutation::default()));
+    check(Mutant::CheckWhenQueued, grant_excludes_waiting_write);
+}
+
+fn grant_excludes_waiting_write(stage: Stage) -> bool {
+    let mut node = Forwarder::new(stage);
     node.ask("SET # v");
     let Stage { cluster, primary, follower, keys, .. } = &node.stage;
     let (table, partition) = (cluster.engine(*primary).table(), cluster.partition_of(&keys[0]));
@@ -499,5 +510,5 @@ fn a_read_grant_does_not_cover_a_write_that_waits_in_a_lane() {
             matches!(message, Message::Grants(GrantMessage::Partial { lags, .. }) if lags.iter().any(|lag| lag.0 == partition))
         })
     };
-    assert!(node.stage.input(primary, |engine, now| engine.frame(now, follower, &frame)).iter().any(lags));
+    node.stage.input(primary, |engine, now| engine.frame(now, follower, &frame)).iter().any(lags)
 }

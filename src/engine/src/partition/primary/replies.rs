@@ -36,10 +36,9 @@ pub(super) fn deliver(lane: &mut LaneState, reply_to: ReplyTo, reply: ReplyBytes
 /// Replaces the reply in `out[start..]` by its length, unless the reply is short.
 #[cold]
 fn withhold(out: &mut Vec<u8>, start: usize) {
-    let bytes: usize = out.len() - start;
-    if bytes >= Withheld::BYTES_MIN {
+    if let Some(notice) = Withheld::of(&out[start..], |_| false) {
         out.truncate(start);
-        out.append(&mut Withheld(bytes).encode());
+        out.append(&mut notice.encode());
     }
 }
 
