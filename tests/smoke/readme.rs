@@ -37,7 +37,7 @@ fn the_commands_of_the_readme_show_what_it_says() {
         "SIGKILL of node 1",
         "acknowledged writes, 0 lost",
         "were unavailable for",
-        "the keys that this node holds are lost",
+        "leaving as the last node",
         "ringdove: left the cluster",
     ] {
         assert!(printed.contains(part), "no `{part}` in:\n{printed}");

@@ -64,7 +64,7 @@ pub struct Peer {
     /// Whether the link to the peer is up.
     pub linked: bool,
     /// When the peer said that its process ends, if the peer has no data directory with which it could return.
-    pub ended_us: Option<u64>,
+    pub quit_us: Option<u64>,
     /// Whether the peer can come back with its replicas after its process ends.
     pub returns: Returns,
     /// The newest table version that the peer is known to have.
@@ -251,13 +251,15 @@ impl Peers {
     }
 
     /// Whether `node` has said that its process ends, and cannot return.
-    pub fn has_ended(&self, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(|peer| peer.ended_us.is_some())
+    pub fn has_quit(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.quit_us.is_some())
     }
 
-    /// Records that `node` [has ended](Self::has_ended).
-    pub fn note_end(&mut self, node: NodeId, now_us: u64) {
-        self.peers.get_mut(&node).into_iter().for_each(|peer| peer.ended_us = Some(now_us));
+    /// Records that `node` [has quit](Self::has_quit).
+    pub fn note_quit(&mut self, node: NodeId, now_us: u64) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.quit_us = Some(now_us);
+        }
     }
 
     /// Whether the bytes in flight to `node` are [below the limit](Peer::has_capacity), so that another operation
@@ -283,7 +285,7 @@ impl Peers {
         let peer = self.peers.entry(node).or_default();
         peer.clear();
         (peer.linked, peer.has_all_streams) = (true, has_all_streams);
-        (peer.stated, peer.foreign_since_us) = (None, None);
+        (peer.stated, peer.foreign_since_us, peer.quit_us) = (None, None, None);
         peer.linked_us = now_us;
         peer.heard_us = now_us;
         peer.answers.receive(now_us, true);

@@ -115,7 +115,7 @@ impl Calls {
             Some(value) => (value, None),
             None => values::from_reply(lua, &self.reply)?,
         };
-        // Otherwise neither the time nor the heap has grown much, and the watchdog's regular readings suffice.
+        // After a quick command with a short reply, the watchdog's regular readings suffice.
         if !host.was_quick() || self.reply.len() > SHORT_REPLY_BYTES_MAX {
             watchdog.check(lua)?;
         }

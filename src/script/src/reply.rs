@@ -14,7 +14,7 @@ use ringdove_core::resp::{Proto, ReplyWriter};
 const DEPTH_MAX: usize = 1000;
 /// The fields that make a table something other than an array. The first field with a suitable value counts.
 const TAGS: [&str; 7] = ["err", "ok", "double", "big_number", "verbatim_string", "map", "set"];
-/// Up to this length, visiting all keys of an array is cheaper than looking up each tag.
+/// Up to this length, visiting all keys of an array is usually cheaper than looking up each tag.
 const SCANNED_LENGTH_MAX: usize = 8;
 
 /// A sequence whose header has been written, but not all of its elements.
@@ -116,7 +116,9 @@ impl Encoder<'_> {
 
     fn table(&mut self, table: Table) -> Result<()> {
         let length = table.raw_len();
-        if !(1..=SCANNED_LENGTH_MAX).contains(&length) || !has_only_elements(&table, length) {
+        // A scan also visits the empty slots of a table, and a reply may contain one inner table any number of times.
+        let is_scanned: bool = self.open.is_empty() && (1..=SCANNED_LENGTH_MAX).contains(&length);
+        if !is_scanned || !has_only_elements(&table, length) {
             for (tag, key) in TAGS.into_iter().zip(&self.sandbox.reply_tags) {
                 let field: Value = table.raw_get(key)?;
                 if !field.is_nil() && self.tagged(tag, field)? {

@@ -778,7 +778,9 @@ impl Cluster {
                     self.network.unlink(node, peer);
                 }
                 self.input(node, |engine, now| engine.link_down(now, peer));
-                if self.nodes.get(&peer).is_some_and(|sim| sim.left) && self.network.reaches(peer, node) {
+                if self.nodes.get(&peer).is_some_and(|sim| sim.has_closed_links)
+                    && self.network.reaches(peer, node)
+                {
                     self.input(node, |engine, now| engine.admin(now).peer_stops(peer));
                 }
             }

@@ -141,7 +141,7 @@ impl Admin<'_> {
     pub fn peer_stops(&mut self, peer: NodeId) {
         let Node { cx, directories, .. } = &mut self.engine.node;
         if !directories.had_directory(cx, peer) {
-            cx.peers.note_end(peer, cx.view.now.mono_us);
+            cx.peers.note_quit(peer, cx.view.now.mono_us);
         }
     }
 

@@ -4,8 +4,8 @@
 //! The node alone decides whether it leaves, and repeats that decision while the table differs. A delayed request therefore
 //! cannot outlast a later one.
 //!
-//! A silent member may only be cut off, so the node waits for that member until `--drain-timeout`. The node does not wait for
-//! a member that [has ended](crate::peers::Peers::has_ended).
+//! A silent member may only be cut off, so it counts as a possible successor. A member that
+//! [has quit](crate::peers::Peers::has_quit) does not, and once most voters have quit, no member does.
 
 use super::voter::recorded_voters;
 use super::{Context, Output, Voting};
@@ -39,7 +39,7 @@ const SINGLE_NODE_US: u64 = 60_000_000;
 /// limited because there may be no leader.
 const ANNOUNCE_US: u64 = 3_000_000;
 
-/// A voter that has ended still counts for this long, in which this node learns whether that voter was replaced.
+/// A voter that has quit still counts for this long, so that this node can learn of a change of the voters that preceded the stop.
 const REPLACED_US: u64 = 3_000_000;
 
 /// The maximum age of the key counts that members report. When all members are leaving, a count of zero may be
@@ -181,16 +181,17 @@ impl Departure {
         cx: &Context,
         controller: &Controller,
         only: UnreplicatedData,
+        may_hand_over: bool,
     ) -> bool {
         let (me, now) = (cx.view.me, cx.view.now);
         let stays =
-            |node: NodeId| node != me && !self.also_leaving.contains(&node) && !cx.peers.has_ended(node);
+            |node: NodeId| node != me && !self.also_leaving.contains(&node) && !cx.peers.has_quit(node);
         let successors = cx.view.table.successors().any(|member| stays(member.node))
             || self.expects_successors(cx, only.keys > 0);
         // The only voter waits even without keys, because the Raft log ends with it. The other member may have received
         // all the data without knowing that yet.
         let decides = controller.voters() == [me];
-        let waits = successors && (only.keys > 0 || decides);
+        let waits = may_hand_over && successors && (only.keys > 0 || decides);
         if only.keys > 0 && (!waits || now.mono_us >= self.warned_us + WARN_REPEAT_US) {
             self.warned_us = now.mono_us;
             let UnreplicatedData { partitions, keys } = only;
@@ -274,26 +275,12 @@ impl Departure {
         let alone = !reached().any(|member| member.status == MemberStatus::Up && member.weight > 0);
         // This node was never admitted, or has missed its removal: no other node waits for it.
         let is_unlisted = !cx.view.is_member();
-        // A leaving node begins no incarnation, but the other members do if the cluster needs no majority.
-        let is_stranded: bool =
-            self.is_final && (alone || table.requires_majority()) && has_lost_voters(cx, voting);
-        if !is_unlisted && !alone && !is_stranded {
+        if !is_unlisted && !alone {
             return;
         }
-        let data = unreplicated(cx, membership, lanes);
-        let waits: bool = match is_stranded {
-            // The running members may yet continue as a new incarnation, and then need this node's keys.
-            true => !alone && self.expects_successors(cx, data.keys > 0),
-            false => self.waits_for_successors(cx, controller, data),
-        };
-        if !waits {
-            if is_stranded {
-                tracing::warn!(
-                    keys = lanes.figures().map(|figures| figures.keys).sum::<u64>(),
-                    "most voters have stopped and have no data directories, so no handover is possible: the keys that \
-                     this node holds are lost, unless a running member has them too"
-                );
-            }
+        // An operator may still recover the cluster, unless the process is going to end.
+        let may_hand_over: bool = !(self.is_final && has_lost_voters(cx, voting));
+        if !self.waits_for_successors(cx, controller, unreplicated(cx, membership, lanes), may_hand_over) {
             self.stage = Stage::Left;
             cx.queues.emit(Output::Left);
         }
@@ -308,17 +295,16 @@ fn own_status(view: &NodeView) -> Option<MemberStatus> {
     view.table.members.get(&view.me).map(|member| member.status)
 }
 
-/// Whether `node` is another node that may be running. Gossip needs some seconds to give up a node that has ended.
+/// Whether `node` is another node that may be running. Gossip needs some seconds to give up a node that has quit.
 fn is_reached(cx: &Context, membership: &Membership, node: NodeId) -> bool {
-    node != cx.view.me && !cx.peers.has_ended(node) && (membership.is_alive(node) || cx.peers.linked(node))
+    node != cx.view.me && !cx.peers.has_quit(node) && (membership.is_alive(node) || cx.peers.linked(node))
 }
 
-/// Whether so many voters have ended that the Raft log can never commit again. This node's log and its table must agree on
+/// Whether so many voters have quit that the Raft log can never commit again. This node's log and its table must agree on
 /// that, because either may name former voters.
 fn has_lost_voters(cx: &Context, voting: &Voting) -> bool {
-    let ended_us = |voter: NodeId| cx.peers.get(voter).and_then(|peer| peer.ended_us);
-    let counts =
-        |voter: NodeId| ended_us(voter).is_none_or(|at_us| cx.view.now.mono_us < at_us + REPLACED_US);
+    let quit_us = |voter: NodeId| cx.peers.get(voter).and_then(|peer| peer.quit_us);
+    let counts = |voter: NodeId| quit_us(voter).is_none_or(|at_us| cx.view.now.mono_us < at_us + REPLACED_US);
     [voting.known_voters(cx), recorded_voters(&cx.view)]
         .iter()
         .all(|voters| !voters.all().is_empty() && !voters.may_have_majority(counts))

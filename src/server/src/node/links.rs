@@ -42,6 +42,14 @@ impl NodeLinks {
     }
 }
 
+/// The reason with which every release closes its links when the node stops.
+pub(super) const STOP_NOTICE: &str = "node stopped";
+
+/// The code alone proves nothing, because quinn also sends that code for a connection that was dropped, such as a late dial.
+fn is_stop_notice(reason: &DownReason) -> bool {
+    matches!(reason, DownReason::Closed(Some(CloseCode::Shutdown), text) if text == STOP_NOTICE)
+}
+
 impl Links for NodeLinks {
     fn link_up(&self, peer: NodeId, hello: &Hello, _addr: SocketAddr) {
         self.core.with(|engine, now| {
@@ -56,7 +64,7 @@ impl Links for NodeLinks {
                 engine.lease_ended(peer);
             }
             engine.link_down(now, peer);
-            if matches!(reason, DownReason::Closed(Some(CloseCode::Shutdown), _)) {
+            if is_stop_notice(&reason) {
                 engine.admin(now).peer_stops(peer);
             }
         });
@@ -142,5 +150,20 @@ impl Links for NodeLinks {
                 mesh.forget(peer);
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dropped_connection_is_no_notice_of_a_stop() {
+        let closed = |reason: &'static str| {
+            let close = quinn::ApplicationClose { error_code: 0u32.into(), reason: reason.into() };
+            DownReason::from(quinn::ConnectionError::ApplicationClosed(close))
+        };
+        assert!(is_stop_notice(&closed("node stopped")));
+        assert!(!is_stop_notice(&closed("")));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::budget::Budget;
 use super::certificates::Certificates;
-use super::links::NodeLinks;
+use super::links::{NodeLinks, STOP_NOTICE};
 use super::persistence::LoadOptions;
 use super::resp::{RespServer, UnixSocket};
 use super::threads::ThreadId;
@@ -522,7 +522,7 @@ impl RunningNode {
             tokio::time::sleep(GOODBYE_TIME).await;
         }
         let is_saved = self.core.close_journal().await.is_ok();
-        self.mesh.close("node stopped").await;
+        self.mesh.close(STOP_NOTICE).await;
         self.log.shutdown().await;
         for task in self.tasks {
             task.abort();

@@ -27,6 +27,7 @@ impl Cluster {
 
     /// Closes all links of `node` in an orderly way, so that its peers notice without a timeout.
     pub fn close_links(&mut self, node: NodeId) {
+        self.nodes.entry(node).and_modify(|sim| sim.has_closed_links = true);
         for peer in self.network.neighbours(node) {
             self.after(LINK_FLUSH_US, Event::LinkDown(peer, node));
         }

@@ -21,6 +21,8 @@ pub struct SimNode {
     pub paused_until_us: u64,
     /// Whether the node has left the cluster gracefully.
     pub left: bool,
+    /// Whether the node has told its peers that it stops.
+    pub has_closed_links: bool,
     /// The clocks of the node's machine.
     pub clock: Clock,
     /// The machine whose disk the node uses, if the node has a data directory.
@@ -61,6 +63,7 @@ impl SimNode {
             up: true,
             paused_until_us: 0,
             left: false,
+            has_closed_links: false,
             clock,
             disk,
             former: (Incarnation(0), 0),

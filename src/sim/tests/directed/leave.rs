@@ -177,29 +177,58 @@ fn the_last_node_waits_for_a_replacement_after_its_peer_has_left() {
 /// Regression: a node waited for the whole drain timeout for members that had said that they end.
 #[test]
 fn a_node_does_not_wait_for_voters_that_have_ended() {
-    for (count, running, is_one_killed) in [(3, 1, false), (4, 1, true), (5, 2, false)] {
+    for (count, is_one_killed) in [(3, false), (4, true)] {
         for pause_s in [0, 30] {
             let (mut cluster, nodes) = cluster(71, count);
-            let (ending, last) = nodes.split_at(count - running);
+            let last = nodes[count - 1];
             if is_one_killed {
-                cluster.crash(ending[1]);
+                cluster.crash(nodes[1]);
                 cluster.run(4 * SECOND_US);
             }
-            cluster
-                .live()
-                .into_iter()
-                .filter(|node| ending.contains(node))
-                .for_each(|node| cluster.quit(node));
+            cluster.live().into_iter().filter(|&node| node != last).for_each(|node| cluster.quit(node));
             cluster.run(pause_s * SECOND_US);
-            for (index, &node) in last.iter().enumerate() {
-                cluster.leave(node);
-                // Only a node that still has a running peer waits for a new incarnation.
-                let wait_s: u64 = if index + 1 < running { 15 } else { 5 };
-                let has_left: bool = cluster.run_until(wait_s * SECOND_US, |it| it.nodes[&node].left);
-                assert!(has_left, "{count} nodes, after {pause_s} s");
-            }
+            cluster.leave(last);
+            let has_left = cluster.run_until(5 * SECOND_US, |it| it.nodes[&last].left);
+            assert!(has_left, "{count} nodes, after {pause_s} s");
         }
     }
+}
+
+/// A node that has left reports success, so it must not leave while a running member still lists it.
+#[test]
+fn a_node_does_not_leave_a_running_member_behind_when_the_voters_have_ended() {
+    let (mut cluster, nodes) = cluster(74, 5);
+    nodes[..3].iter().for_each(|&node| cluster.quit(node));
+    cluster.leave(nodes[3]);
+    cluster.run(30 * SECOND_US);
+    assert!(cluster.lives(nodes[3]));
+}
+
+#[test]
+fn a_new_link_refutes_the_notice_of_a_stop() {
+    let settings = ClusterSettings { partitions: 8, replicas: 1, min_copies: 1, survival: Survival::Auto };
+    let (mut cluster, nodes) = formed(75, settings, 3);
+    cluster.write_keys(nodes[0], KEYS);
+    for &peer in &nodes[..2] {
+        cluster.input(nodes[2], |engine, now| engine.admin(now).peer_stops(peer));
+        cluster.break_link(nodes[2], peer);
+    }
+    cluster.run(10 * SECOND_US);
+    cluster.leave(nodes[2]);
+    assert!(cluster.run_until(20 * SECOND_US, |it| it.nodes[&nodes[2]].left));
+    assert_eq!(nodes[..2].iter().map(|&node| cluster.engine(node).unreplicated().keys).sum::<u64>(), KEYS);
+}
+
+#[test]
+fn a_node_waits_for_voters_that_have_stopped_with_their_data_directories() {
+    let (mut cluster, nodes) = crate::disks::cluster(76, 3);
+    cluster.sync_us = None;
+    let last = cluster.start();
+    cluster.settle(30 * SECOND_US);
+    nodes.iter().for_each(|&node| cluster.stop(node));
+    cluster.leave(last);
+    cluster.run(30 * SECOND_US);
+    assert!(cluster.lives(last) && cluster.engine(last).unreplicated().keys > 0);
 }
 
 #[test]
