@@ -145,7 +145,7 @@ fn a_script_starts_again_after_a_handover_and_is_not_overtaken() {
     for seed in seeds(0..4) {
         let mut stage = Stage::new(seed, 3, Mutation::default());
         let (primary, other) = (stage.primary(), stage.other());
-        let script = stage.pause(other, "1000");
+        let script = stage.pause(other, "3000");
         let read = stage.cluster.submit_args(other, &["GET", "{t}b"]);
         stage.cluster.leave(primary);
         assert_eq!(
@@ -199,7 +199,7 @@ fn forwarded_scripts_run_once_and_in_order_across_a_failover() {
 fn seal(seed: u64, mutation: Mutation) -> bool {
     let mut stage = Stage::new(seed, 3, mutation);
     let (primary, id) = (stage.primary(), stage.partition);
-    let script = stage.pause(primary, "600");
+    let script = stage.pause(primary, "1800");
     let reported = stage.cluster.input(primary, |engine, _| {
         let (partition, lane) = engine.partition_mut(id);
         partition.seal(lane, partition.epoch.next())
@@ -226,7 +226,7 @@ fn snapshot(seed: u64, mutation: Mutation) {
     assert_eq!(stage.cluster.call_args(node, &["EVAL", fill, "1", "{t}"]), ":1");
     stage.cluster.start_on(node_spec(1));
     // The next script is always waiting already.
-    let args = ["EVAL", PAIR, "1", "{t}a", "new", "200"];
+    let args = ["EVAL", PAIR, "1", "{t}a", "new", "600"];
     let mut running = stage.cluster.submit_args(node, &args);
     let is_copied = (0..40).any(|_| {
         let earlier = std::mem::replace(&mut running, stage.cluster.submit_args(node, &args));
