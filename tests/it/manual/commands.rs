@@ -170,7 +170,7 @@ fn commands_are_listed() -> std::fmt::Result {
         writeln!(text, "\n## {heading}")?;
         if group == "ringdove" {
             let names: String = INTERNAL.join("`, `");
-            writeln!(text, "\nOnly nodes and tools send these internal commands: `{names}`.")?;
+            writeln!(text, "\nOnly ringdove itself sends these internal commands: `{names}`.")?;
         }
         let mut links: Vec<(String, String)> = Vec::new();
         for (_, spec) in commands.extract_if(.., |(own, _)| *own == group) {
