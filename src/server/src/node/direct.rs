@@ -22,6 +22,7 @@ use ringdove_commands::op::{Op, ReplyBytes, Submitted};
 use ringdove_core::flow::{Charge, Holdings, Meter, cost_of};
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{Incarnation, MapId, PartitionId, Slot};
+use ringdove_core::key::KeyRef;
 use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::resp::Proto;
@@ -285,7 +286,10 @@ impl Seat {
             }
             _ => return None,
         };
-        let submitted = self.submit(Op::new(spec, partition, map, PROTO, args), reading, out)?;
+        // Hashed here, the key does not lengthen the wait of other callers for the lane.
+        let key_hash = args.get(1).filter(|_| spec.has_one_key()).map(|key| KeyRef::new(map, key).hash);
+        let submitted =
+            self.submit(Op { key_hash, ..Op::new(spec, partition, map, PROTO, args) }, reading, out)?;
         Some(match submitted.outcome() {
             Some(outcome) => self.done(outcome),
             None => Ran::Pending(self.await_reply(args)),
