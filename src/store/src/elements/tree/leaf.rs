@@ -3,7 +3,7 @@
 use super::bound::Bound;
 use super::buffer::Buffer;
 use super::hashed;
-use super::search::covering;
+use super::search::{bisect, covering};
 use crate::elements::packed::{self, Change, Element, head_of};
 use crate::elements::{LEAF_BYTES_MAX, Order, SHARED_LEAF_BYTES_MAX};
 use std::ops::Range;
@@ -90,14 +90,24 @@ impl Leaf {
     /// The byte offset at which to start searching for `name`. It points to the position where `name` belongs, or one
     /// element earlier. The leaf must be ordered by name, and its elements must have equal sizes (`stride` is not 0).
     fn bytes_before(&self, name: &[u8]) -> usize {
-        let (stride, last) = (self.stride as usize, (self.count as usize).saturating_sub(1));
-        let bytes: &[u8] = &self.bytes;
+        let (stride, count, bytes) = (self.stride as usize, self.count as usize, &self.bytes[..]);
         let name_at = |at: usize| packed::step(&bytes[at * stride..]).map_or(&[][..], |(name, _)| name);
-        // Such elements are usually numbered, like the items of a list or the blocks of a filter.
-        let (first, end, head) = (head_of(name_at(0)), head_of(name_at(last)), head_of(name));
-        let share: f64 = head.saturating_sub(first) as f64 / end.saturating_sub(first).max(1) as f64;
-        let guess: usize = last.min((share * last as f64 + 0.5) as usize);
-        stride * covering(last + 1, guess, |at| packed::is_before(name, name_at(at)))
+        let is_before = |at: usize| packed::is_before(name_at(at), name);
+        stride
+            * match count {
+                // Check both ends first, because lists are mostly accessed there.
+                _ if count < 2 || !is_before(0) => 0,
+                _ if is_before(count - 2) => count - 1,
+                // Short names are usually numbers with few gaps, like those of a list's items or a filter's blocks.
+                _ if name.len() <= size_of::<u64>() => {
+                    let heads: Range<u64> = head_of(name_at(0))..head_of(name_at(count - 2));
+                    let share: f64 = head_of(name).saturating_sub(heads.start) as f64
+                        / heads.end.saturating_sub(heads.start) as f64;
+                    let guess: usize = (count - 2).min((share * (count - 2) as f64 + 0.5) as usize);
+                    covering(count - 1, guess, |at| packed::is_before(name, name_at(at)))
+                }
+                _ => bisect(0..count - 1, |at| packed::is_before(name, name_at(at))),
+            }
     }
 
     /// Applies a change at the byte range that [`Leaf::seek`] returned.

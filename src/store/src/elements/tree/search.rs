@@ -29,7 +29,13 @@ pub(super) fn covering(len: usize, guess: usize, is_above: impl Fn(usize) -> boo
             (low, high, step) = (high, len.min(high + step), step * 2);
         }
     }
-    let mut count: usize = high - low;
+    bisect(low..high, is_above)
+}
+
+/// The last index of a range for which `is_above` is false; the first index if there is none.
+#[inline(always)]
+pub(super) fn bisect(range: Range<usize>, is_above: impl Fn(usize) -> bool) -> usize {
+    let (mut low, mut count) = (range.start, range.len());
     while count > 1 {
         low = select_unpredictable(is_above(low + count / 2), low, low + count / 2);
         count -= count / 2;
