@@ -8,6 +8,9 @@ use ringdove_core::hashed_map::HashedMap;
 use ringdove_store::elements::{Element, packed};
 use std::collections::hash_map::Entry;
 
+/// More changed blocks are written in the order of their names, in which they fill the store's leaves completely.
+const UNSORTED_MAX: usize = 4_096;
+
 /// A number that only this block has, and whose bits are all well distributed.
 fn key_of(block: &BlockName) -> u64 {
     packed::head_of(block).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(24)
@@ -93,8 +96,11 @@ impl<'a> Insertion<'a> {
     }
 
     /// Adds the changes of all insertions.
-    pub fn finish(self, changes: &mut Changes) {
+    pub fn finish(mut self, changes: &mut Changes) {
         self.changed.into_iter().for_each(|first| self.filter.put_layers(first, changes));
+        if self.blocks.len() > UNSORTED_MAX {
+            ringdove_core::sort::by_key(&mut self.blocks, |block| packed::head_of(&block.0));
+        }
         self.blocks
             .iter()
             .for_each(|(name, block, len)| changes.put_unchecked(Element::new(name, &block[..*len])));

@@ -69,9 +69,14 @@ impl Leaf {
     #[inline(always)]
     pub(super) fn find(&self, order: Order, name: &[u8]) -> Option<Element<'_>> {
         match order {
-            Order::Name if self.stride > 0 => self.seek(order, name).1,
+            Order::Name if self.stride > 0 => self.find_by_stride(name),
             _ => packed::find(&self.bytes, name).map(|(_, element)| element),
         }
+    }
+
+    #[inline(never)] // So that the callers of `find` stay small.
+    fn find_by_stride(&self, name: &[u8]) -> Option<Element<'_>> {
+        self.seek(Order::Name, name).1
     }
 
     /// Like [`packed::seek`].
@@ -93,6 +98,7 @@ impl Leaf {
         let (stride, count, bytes) = (self.stride as usize, self.count as usize, &self.bytes[..]);
         let name_at = |at: usize| packed::step(&bytes[at * stride..]).map_or(&[][..], |(name, _)| name);
         let is_before = |at: usize| packed::is_before(name_at(at), name);
+        let is_above = |at: usize| packed::is_before(name, name_at(at));
         stride
             * match count {
                 // Check both ends first, because lists are mostly accessed there.
@@ -104,9 +110,9 @@ impl Leaf {
                     let share: f64 = head_of(name).saturating_sub(heads.start) as f64
                         / heads.end.saturating_sub(heads.start) as f64;
                     let guess: usize = (count - 2).min((share * (count - 2) as f64 + 0.5) as usize);
-                    covering(count - 1, guess, |at| packed::is_before(name, name_at(at)))
+                    covering(count - 1, guess, is_above)
                 }
-                _ => bisect(0..count - 1, |at| packed::is_before(name, name_at(at))),
+                _ => bisect(0..count - 1, is_above),
             }
     }
 
