@@ -23,9 +23,9 @@ const BOOT: ClockId = ClockId::Monotonic;
 const COARSE_WALL: ClockId = ClockId::RealtimeCoarse;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const COARSE_WALL: ClockId = ClockId::Realtime;
-/// How far the coarse clock may seem to be behind, in microseconds, if the kernel ticks 100 times a second or more. The range is
-/// shorter than the smallest step that the engine reacts to.
-const COARSE_LAG_US: Range<i64> = -1_000..11_000;
+/// How far the coarse clock may seem to be behind, in microseconds. It lags by up to two ticks, each of 10 ms at most. The
+/// range is no longer than the smallest step that the engine reacts to.
+const COARSE_LAG_US: Range<i64> = -1_000..19_000;
 
 /// The tolerance for reading both clocks back to back, in microseconds. A larger difference means that the process was
 /// paused between the readings, or that a clock was stepped.
