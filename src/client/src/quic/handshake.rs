@@ -152,6 +152,10 @@ impl From<ConnectionError> for DownReason {
 impl fmt::Display for DownReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            // quinn closes a dropped connection with this code, and gives no reason.
+            DownReason::Closed(Some(CloseCode::Shutdown), reason) if reason.is_empty() => {
+                f.write_str("dropped by peer")
+            }
             DownReason::Closed(Some(CloseCode::Shutdown), _) => f.write_str("peer shut down"),
             DownReason::Closed(_, reason) => write!(f, "closed by peer: {reason}"),
             DownReason::TimedOut => f.write_str("timed out"),

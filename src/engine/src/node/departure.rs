@@ -5,7 +5,8 @@
 //! cannot outlast a later one.
 //!
 //! A silent member may only be cut off, so it counts as a possible successor. A member that
-//! [has quit](crate::peers::Peers::has_quit) does not, and once most voters have quit, no member does.
+//! [has quit](crate::peers::Peers::has_quit) does not. Once most voters have quit, a node that reaches no possible
+//! successor stops waiting.
 
 use super::voter::recorded_voters;
 use super::{Context, Output, Voting};
