@@ -171,20 +171,22 @@ fn destructive_commands_are_logged_once_and_without_passwords() {
     assert!(!lines.iter().any(|line| line.contains("hunter2")), "{lines:#?}");
 }
 
-#[test]
-fn every_member_reports_a_full_node_and_counts_nothing_of_a_dead_one() {
-    let mut cluster =
-        Cluster::with_directories(3, &["--max-memory", "40mb", "--rebuild-after", "10m"], Fault::Kill);
-    cluster.has_all_copies();
-    let kinds = |node: &Process| -> Result<Vec<String>, String> {
-        Ok(node.status()?.findings.unwrap_or_default().into_iter().map(|finding| finding.kind).collect())
-    };
-    let expect = |node: &Process, kind: &str, is_wanted: bool| {
-        eventually(kind, START_DEADLINE, || match kinds(node)? {
+/// Waits until a node reports a finding, or no longer reports it.
+fn expect(node: &Process, kind: &str, is_wanted: bool) {
+    eventually(kind, START_DEADLINE, || {
+        let findings = node.status()?.findings.unwrap_or_default();
+        match findings.into_iter().map(|finding| finding.kind).collect::<Vec<String>>() {
             kinds if kinds.iter().any(|it| it == kind) == is_wanted => Ok(()),
             kinds => Err(format!("{kinds:?}")),
-        })
-    };
+        }
+    })
+}
+
+#[test]
+fn every_member_reports_a_full_node() {
+    // With fewer replicas, the cluster would relieve the full node within seconds.
+    let cluster = Cluster::with_flags(3, &["--max-memory", "40mb", "--replicas", "3"]);
+    cluster.settle();
     let mut resp = cluster.connect(0);
     (0..300).for_each(|number| {
         assert!(resp.call(&["SET", &format!("k{number}"), &"x".repeat(20_000)]).unwrap().error().is_none())
@@ -199,8 +201,16 @@ fn every_member_reports_a_full_node_and_counts_nothing_of_a_dead_one() {
     );
     cluster.connect(2).words("CONFIG SET maxmemory 40mb").unwrap();
     expect(&cluster.nodes[0], "MemoryFull", false);
-    cluster.has_all_copies();
+}
 
+#[test]
+fn every_member_counts_nothing_of_a_dead_node() {
+    let mut cluster = Cluster::with_directories(3, &["--rebuild-after", "10m"], Fault::Kill);
+    cluster.settle();
+    let mut resp = cluster.connect(0);
+    (0..300).for_each(|number| {
+        assert!(resp.call(&["SET", &format!("k{number}"), "v"]).unwrap().error().is_none())
+    });
     let stored = number(resp.words("DBSIZE").unwrap());
     cluster.nodes[2].kill();
     expect(&cluster.nodes[0], "NodeDown", true);
