@@ -313,7 +313,7 @@ pub fn changes(bytes: &[u8]) -> impl Iterator<Item = Change<'_>> {
 
 /// Returns the name of the next change and the bytes after that change, without decoding the rest of it.
 #[inline]
-pub(super) fn step(mut rest: &[u8]) -> Option<(&[u8], &[u8])> {
+fn step(mut rest: &[u8]) -> Option<(&[u8], &[u8])> {
     let head = take_number(&mut rest)?;
     let value_len = if head & REMOVED == 0 { take_number(&mut rest)? } else { 0 };
     let name_at = if head & EXPIRES == 0 { 0 } else { EXPIRY_BYTES };
@@ -434,7 +434,6 @@ pub fn is_same(name: &[u8], other: &[u8]) -> bool {
     name.len() == other.len()
         && match (name.last_chunk::<8>(), other.last_chunk()) {
             (Some(last), Some(others)) => last == others && (name.len() == 8 || name == other),
-            _ if name.len() >= 4 => head_of(name) == head_of(other),
             // A call of `memcmp` would take longer than this loop.
             _ => name.iter().rev().eq(other.iter().rev()),
         }

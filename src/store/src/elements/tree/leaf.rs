@@ -3,8 +3,7 @@
 use super::bound::Bound;
 use super::buffer::Buffer;
 use super::hashed;
-use super::search::{bisect, covering};
-use crate::elements::packed::{self, Change, Element, head_of};
+use crate::elements::packed::{self, Change, Element};
 use crate::elements::{LEAF_BYTES_MAX, Order, SHARED_LEAF_BYTES_MAX};
 use std::ops::Range;
 
@@ -68,15 +67,19 @@ impl Leaf {
     /// The element of this name.
     #[inline(always)]
     pub(super) fn find(&self, order: Order, name: &[u8]) -> Option<Element<'_>> {
-        match order {
-            Order::Name if self.stride > 0 => self.find_by_stride(name),
-            _ => packed::find(&self.bytes, name).map(|(_, element)| element),
-        }
+        let position: Option<usize> = if order == Order::Name { self.position_by_number(name) } else { None };
+        packed::find(&self.bytes[position.unwrap_or(0) * self.stride as usize..], name)
+            .map(|(_, element)| element)
     }
 
-    #[inline(never)] // So that the callers of `find` stay small.
-    fn find_by_stride(&self, name: &[u8]) -> Option<Element<'_>> {
-        self.seek(Order::Name, name).1
+    /// Finds a name without a search if the leaf's names are consecutive numbers, as those of a filter's blocks soon are.
+    #[inline(never)]
+    fn position_by_number(&self, name: &[u8]) -> Option<usize> {
+        if self.stride == 0 || name.len() > size_of::<u64>() {
+            return None;
+        }
+        let position: usize = name.last()?.wrapping_sub(*self.at(0)?.name.last()?).into();
+        packed::is_same(self.at(position)?.name, name).then_some(position)
     }
 
     /// Like [`packed::seek`].
@@ -95,25 +98,25 @@ impl Leaf {
     /// The byte offset at which to start searching for `name`. It points to the position where `name` belongs, or one
     /// element earlier. The leaf must be ordered by name, and its elements must have equal sizes (`stride` is not 0).
     fn bytes_before(&self, name: &[u8]) -> usize {
-        let (stride, count, bytes) = (self.stride as usize, self.count as usize, &self.bytes[..]);
-        let name_at = |at: usize| packed::step(&bytes[at * stride..]).map_or(&[][..], |(name, _)| name);
-        let is_before = |at: usize| packed::is_before(name_at(at), name);
-        let is_above = |at: usize| packed::is_before(name, name_at(at));
-        stride
-            * match count {
-                // Check both ends first, because lists are mostly accessed there.
-                _ if count < 2 || !is_before(0) => 0,
-                _ if is_before(count - 2) => count - 1,
-                // Short names are usually numbers with few gaps, like those of a list's items or a filter's blocks.
-                _ if name.len() <= size_of::<u64>() => {
-                    let heads: Range<u64> = head_of(name_at(0))..head_of(name_at(count - 2));
-                    let share: f64 = head_of(name).saturating_sub(heads.start) as f64
-                        / heads.end.saturating_sub(heads.start) as f64;
-                    let guess: usize = (count - 2).min((share * (count - 2) as f64 + 0.5) as usize);
-                    covering(count - 1, guess, is_above)
-                }
-                _ => bisect(0..count - 1, is_above),
-            }
+        let is_before = |at| self.is_before(at, name);
+        // Check both ends first, because lists are mostly accessed there.
+        let (mut low, mut high) = match self.count as usize {
+            _ if !is_before(0) => (0, 0),
+            count @ 2.. if is_before(count - 2) => return (count - 1) * self.stride as usize,
+            _ if let Some(position) = self.position_by_number(name) => (position, position),
+            count => (1, count),
+        };
+        while low < high {
+            let middle = low.midpoint(high);
+            (low, high) = if is_before(middle) { (middle + 1, high) } else { (low, middle) };
+        }
+        low * self.stride as usize
+    }
+
+    /// Whether an element exists at `position` and sorts before `name`.
+    #[inline(always)]
+    fn is_before(&self, position: usize, name: &[u8]) -> bool {
+        self.at(position).is_some_and(|element| packed::is_before(element.name, name))
     }
 
     /// Applies a change at the byte range that [`Leaf::seek`] returned.
@@ -221,6 +224,7 @@ mod tests {
                 let (name, value) = ([name], vec![7; if len < 38 { 4 } else { len - 35 + len % 2 }]);
                 let found = leaf.seek(Order::Name, &name);
                 prop_assert_eq!(&found, &packed::seek(Order::Name, &leaf.bytes, &name));
+                prop_assert_eq!(leaf.find(Order::Name, &name), found.1);
                 let change = if is_put { Change::Put(Element::new(&name, &value)) } else { Change::Remove(&name) };
                 leaf.change(found.0, &change);
                 for leaf in [&leaf, &Leaf::new(Bound::default(), &[&leaf.bytes])] {

@@ -5,7 +5,6 @@
 
 use super::{Elements, GROUP_LEN_MAX, Group, SearchKey};
 use crate::elements::Order;
-use std::hint::select_unpredictable;
 use std::ops::Range;
 
 /// Estimates which of a group's `len` leaves covers `head`, assuming that they divide the range `heads` evenly.
@@ -17,36 +16,25 @@ fn interpolated(head: u64, heads: Range<u64>, len: usize) -> usize {
     ((part * len as u64 / all.max(1)) as usize).min(len - 1)
 }
 
-/// The last index below `len` for which `is_above` is false; 0 if there is none. Searches exponentially from `guess`.
+/// The index of the last item for which `is_above` is false; 0 if there is none. Searches exponentially from `guess`.
 #[inline(always)]
-pub(super) fn covering(len: usize, guess: usize, is_above: impl Fn(usize) -> bool) -> usize {
+fn covering<T>(items: &[T], guess: usize, is_above: impl Fn(&T) -> bool) -> usize {
     let (mut low, mut high, mut step) = (guess, guess + 1, 1);
-    while low > 0 && is_above(low) {
+    while low > 0 && is_above(&items[low]) {
         (low, high, step) = (low.saturating_sub(step), low, step * 2);
     }
     if low == guess {
-        while high < len && !is_above(high) {
-            (low, high, step) = (high, len.min(high + step), step * 2);
+        while high < items.len() && !is_above(&items[high]) {
+            (low, high, step) = (high, items.len().min(high + step), step * 2);
         }
     }
-    bisect(low..high, is_above)
-}
-
-/// The last index of a range for which `is_above` is false; the first index if there is none.
-#[inline(always)]
-pub(super) fn bisect(range: Range<usize>, is_above: impl Fn(usize) -> bool) -> usize {
-    let (mut low, mut count) = (range.start, range.len());
-    while count > 1 {
-        low = select_unpredictable(is_above(low + count / 2), low, low + count / 2);
-        count -= count / 2;
-    }
-    low
+    low + items.get(low + 1..high).map_or(0, |between| between.partition_point(|item| !is_above(item)))
 }
 
 impl Group {
     #[inline(always)]
     pub(super) fn covering(&self, sort_key: SearchKey<'_>, guess: usize) -> usize {
-        covering(self.leaves.len(), guess, |at| self.leaves[at].from.is_above(sort_key))
+        covering(&self.leaves, guess, |leaf| leaf.from.is_above(sort_key))
     }
 }
 
@@ -71,7 +59,7 @@ impl Elements {
     #[inline(always)]
     fn hashed_group(&self, sort_key: SearchKey<'_>) -> usize {
         let guess = (u128::from(sort_key.head) * self.groups.len() as u128) >> u64::BITS;
-        covering(self.groups.len(), guess as usize, |at| self.groups[at].from.is_above(sort_key))
+        covering(&self.groups, guess as usize, |group| group.from.is_above(sort_key))
     }
 
     /// Estimates which leaf of group `at` covers `sort_key`.
@@ -131,7 +119,7 @@ mod tests {
                 let expected = bounds.iter().rposition(|&bound| bound <= sort_key).unwrap_or(0);
                 for guess in 0..len.max(1) {
                     assert_eq!(
-                        covering(len, guess, |at| bounds[at] > sort_key),
+                        covering(&bounds, guess, |&bound| bound > sort_key),
                         expected,
                         "{len} {sort_key} {guess}"
                     );
