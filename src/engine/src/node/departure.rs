@@ -4,9 +4,9 @@
 //! The node alone decides whether it leaves, and repeats that decision while the table differs. A delayed request therefore
 //! cannot outlast a later one.
 //!
-//! A silent member may only be cut off, so it counts as a possible successor. A member that
-//! [has quit](crate::peers::Peers::has_quit) does not. Once most voters have quit, a node that reaches no possible
-//! successor stops waiting.
+//! A member's [notice of its stop](crate::peers::Peers::has_quit) proves that its replicas are gone, but not that no
+//! replacement will come. A notice therefore never shortens the wait of a node with unreplicated keys while a handover
+//! can still commit. Only the notices of so many voters that the Raft log has no majority end that wait.
 
 use super::voter::recorded_voters;
 use super::{Context, Output, Voting};
@@ -185,8 +185,7 @@ impl Departure {
         may_hand_over: bool,
     ) -> bool {
         let (me, now) = (cx.view.me, cx.view.now);
-        let stays =
-            |node: NodeId| node != me && !self.also_leaving.contains(&node) && !cx.peers.has_quit(node);
+        let stays = |node: NodeId| node != me && !self.also_leaving.contains(&node);
         let successors = cx.view.table.successors().any(|member| stays(member.node))
             || self.expects_successors(cx, only.keys > 0);
         // The only voter waits even without keys, because the Raft log ends with it. The other member may have received

@@ -20,10 +20,13 @@ fn cluster(seed: u64, count: usize) -> (Cluster, Vec<NodeId>) {
 /// Regression: the survivor of two nodes left as soon as it was asked to, with the only replicas.
 #[test]
 fn a_survivor_that_leaves_waits_for_somebody_to_take_its_replicas() {
-    for dies in [0, 1] {
+    for (dies, gives_notice) in [(0, false), (1, false), (0, true), (1, true)] {
         let (mut cluster, nodes) = cluster(31 + dies as u64, 2);
         let stays = nodes[1 - dies];
-        cluster.crash(nodes[dies]);
+        match gives_notice {
+            true => cluster.quit(nodes[dies]),
+            false => cluster.crash(nodes[dies]),
+        }
         cluster.run(10 * SECOND_US);
         cluster.leave(stays);
         cluster.run(20 * SECOND_US);
@@ -229,19 +232,6 @@ fn a_node_waits_for_voters_that_have_stopped_with_their_data_directories() {
     cluster.leave(last);
     cluster.run(30 * SECOND_US);
     assert!(cluster.lives(last) && cluster.engine(last).unreplicated().keys > 0);
-}
-
-#[test]
-fn the_survivor_of_a_pair_waits_for_a_replacement_of_its_ended_peer_but_not_long() {
-    for ends in [0, 1] {
-        let (mut cluster, nodes) = cluster(72, 2);
-        cluster.quit(nodes[ends]);
-        cluster.run(10 * SECOND_US);
-        cluster.leave(nodes[1 - ends]);
-        cluster.run(8 * SECOND_US);
-        assert_eq!(cluster.live().len(), 1, "a replacement may still come");
-        assert!(cluster.run_until(4 * SECOND_US, |it| it.live().is_empty()), "the survivor stayed");
-    }
 }
 
 /// Silence proves nothing, and neither does the end of a minority of the voters.
