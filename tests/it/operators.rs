@@ -179,7 +179,7 @@ fn expect(node: &Process, kind: &str, is_wanted: bool) {
             kinds if kinds.iter().any(|it| it == kind) == is_wanted => Ok(()),
             kinds => Err(format!("{kinds:?}")),
         }
-    })
+    });
 }
 
 #[test]
