@@ -99,6 +99,12 @@ impl ClockSync {
         if incarnation.0 == 0 || is_provisional || cx.view.config.mutation.is(Mutant::KeepOwnTime) {
             return;
         }
+        self.adjust(cx, incarnation);
+    }
+
+    /// Moves the time towards the times that the members of `incarnation` have sent.
+    fn adjust(&mut self, cx: &mut Context, incarnation: Incarnation) {
+        let now = cx.view.now;
         let behind_ms = self.time.compare(now, incarnation);
         if behind_ms > 0 {
             cx.view.set_now(self.time.read(now));
@@ -123,11 +129,16 @@ impl Node {
         }
         // Other members have continued the cluster as a new incarnation. They may have restarted its time from the
         // value in a data directory, so adopt the time again.
-        let is_renewed = mine.incarnation.0 != 0
+        let is_continued = mine.incarnation.0 != 0
             && mine.incarnation != table.incarnation
-            && mine.requires_majority()
             && table.carried_by != Some(self.cx.view.me);
+        let is_renewed = is_continued && mine.requires_majority();
         if !is_renewed && (!enters || self.clock.time.is_of(table.incarnation)) {
+            // The times of a split pair drift apart. Catch up before serving, because a later jump would shorten the
+            // lives of the keys that were written meanwhile.
+            if is_continued {
+                self.clock.adjust(&mut self.cx, table.incarnation);
+            }
             return true;
         }
         let Node { cx, clock, .. } = self;

@@ -134,6 +134,31 @@ fn a_node_that_gives_its_cluster_up_goes_by_the_time_of_the_other() {
     }
 }
 
+#[test]
+fn a_node_of_a_split_pair_catches_up_with_the_time_before_it_rejoins() {
+    for (seed, rates_ppm) in seeds(0..4).flat_map(|seed| [(seed, [15_000, 0]), (seed, [0, 15_000])]) {
+        let network = NetworkConfig { is_reliable: true, ..NetworkConfig::default() };
+        let mut cluster = Cluster::new(seed, network, EngineConfig::default(), SETTINGS);
+        let nodes = [0, 1].map(|machine| {
+            let clock = Clock { rate_ppm: rates_ppm[usize::from(machine)], ..Clock::TRUE };
+            cluster.start_on(NodeSpec { clock, ..node_spec(machine) })
+        });
+        cluster.settle(60 * SECOND_US);
+        let incarnations = |cluster: &Cluster| nodes.map(|node| cluster.engine(node).table().incarnation);
+        cluster.network.cut(nodes[0], nodes[1]);
+        cluster.network.cut(nodes[1], nodes[0]);
+        assert!(!cluster.run_until(90 * SECOND_US, |_| false));
+        let apart = incarnations(&cluster);
+        assert_ne!(apart[0], apart[1]);
+
+        cluster.network.heal();
+        assert!(cluster.run_until(60 * SECOND_US, |it| incarnations(it)[0] == incarnations(it)[1]));
+        let joiner = usize::from(incarnations(&cluster)[1] != apart[1]);
+        let times_ms = nodes.map(|node| cluster.input(node, |_, now| now.wall_ms));
+        assert!(times_ms[joiner] + 250 >= times_ms[1 - joiner], "{times_ms:?} {joiner}");
+    }
+}
+
 /// The boot-time clock of a frozen virtual machine stands still, so its read leases seem to be
 /// still valid.
 #[test]
