@@ -104,6 +104,9 @@ pub fn unsettled(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
         else {
             return Some(format!("{id} is not served by {}", assignment.primary));
         };
+        // The old copy of a member in quarantine is no surplus while the other members cannot hold all replicas.
+        let is_short_without =
+            |node: NodeId| table.quarantined() == Some(node) && wanted < usize::from(table.settings.replicas);
         for &node in &live {
             let replica = &cluster.engine(node).partitions()[id.index()].replica;
             let equal = replica.as_ref().is_some_and(|replica| {
@@ -116,7 +119,9 @@ pub fn unsettled(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
                 true if replica.as_ref().is_some_and(|it| it.kept_after() > it.commit) => {
                     return Some(format!("{id} at {node} lacks the commit position"));
                 }
-                false if replica.is_some() => return Some(format!("{id} is still kept by {node}")),
+                false if replica.is_some() && !is_short_without(node) => {
+                    return Some(format!("{id} is still kept by {node}"));
+                }
                 _ => {}
             }
         }

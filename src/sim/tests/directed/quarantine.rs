@@ -131,6 +131,18 @@ fn a_quarantine_leaves_the_members_that_writes_need() {
 }
 
 #[test]
+fn a_member_in_quarantine_keeps_its_copies_while_partitions_lack_a_replica() {
+    for (count, keeps) in [(3, true), (4, false)] {
+        let (mut cluster, nodes) = formed(1, (count, 3, 2));
+        quarantine(&mut cluster, nodes[1]);
+        assert!(cluster.run_until(MINUTE_US, |it| ringdove_sim::checks::unsettled(it, &[]).is_none()));
+        assert!(is_drained(&cluster, nodes[1]));
+        let engine = cluster.engine(nodes[1]);
+        assert_eq!((0..32).any(|index| engine.partitions()[index].replica.is_some()), keeps);
+    }
+}
+
+#[test]
 fn a_quarantine_does_not_resume_without_room() {
     let (mut cluster, nodes) = cache(1, Mutation::default());
     fill(&mut cluster, nodes[0], 0..100);
