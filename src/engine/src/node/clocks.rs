@@ -19,7 +19,7 @@ pub(crate) struct ClockSync {
     pub(crate) time: ClusterTime,
     /// The node that the periodic comparison last asked for its time.
     last_asked: NodeId,
-    /// When the periodic comparison last ran.
+    /// When the periodic comparison last ran, or 0 if it is due at once.
     last_asked_us: u64,
 }
 
@@ -99,12 +99,6 @@ impl ClockSync {
         if incarnation.0 == 0 || is_provisional || cx.view.config.mutation.is(Mutant::KeepOwnTime) {
             return;
         }
-        self.adjust(cx, incarnation);
-    }
-
-    /// Moves the time towards the times that the members of `incarnation` have sent.
-    fn adjust(&mut self, cx: &mut Context, incarnation: Incarnation) {
-        let now = cx.view.now;
         let behind_ms = self.time.compare(now, incarnation);
         if behind_ms > 0 {
             cx.view.set_now(self.time.read(now));
@@ -134,10 +128,10 @@ impl Node {
             && table.carried_by != Some(self.cx.view.me);
         let is_renewed = is_continued && mine.requires_majority();
         if !is_renewed && (!enters || self.clock.time.is_of(table.incarnation)) {
-            // The times of a split pair drift apart. Catch up before serving, because a later jump would shorten the
-            // lives of the keys that were written meanwhile.
+            // The times of a split pair drift apart. Compare them at the next tick, because a jump after this node has
+            // become a primary would shorten the lives of its keys.
             if is_continued {
-                self.clock.adjust(&mut self.cx, table.incarnation);
+                self.clock.last_asked_us = 0;
             }
             return true;
         }

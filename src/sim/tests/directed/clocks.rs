@@ -135,7 +135,7 @@ fn a_node_that_gives_its_cluster_up_goes_by_the_time_of_the_other() {
 }
 
 #[test]
-fn a_node_of_a_split_pair_catches_up_with_the_time_before_it_rejoins() {
+fn a_node_of_a_split_pair_catches_up_with_the_time_as_it_rejoins() {
     for (seed, rates_ppm) in seeds(0..4).flat_map(|seed| [(seed, [15_000, 0]), (seed, [0, 15_000])]) {
         let network = NetworkConfig { is_reliable: true, ..NetworkConfig::default() };
         let mut cluster = Cluster::new(seed, network, EngineConfig::default(), SETTINGS);
@@ -154,6 +154,7 @@ fn a_node_of_a_split_pair_catches_up_with_the_time_before_it_rejoins() {
         cluster.network.heal();
         assert!(cluster.run_until(60 * SECOND_US, |it| incarnations(it)[0] == incarnations(it)[1]));
         let joiner = usize::from(incarnations(&cluster)[1] != apart[1]);
+        assert!(!cluster.run_until(SECOND_US / 20, |_| false));
         let times_ms = nodes.map(|node| cluster.input(node, |_, now| now.wall_ms));
         assert!(times_ms[joiner] + 250 >= times_ms[1 - joiner], "{times_ms:?} {joiner}");
     }
