@@ -7,7 +7,11 @@ use ringdove_core::ids::{NodeId, PartitionId};
 pub fn unfinished_transaction(cluster: &Cluster) -> Option<String> {
     cluster.live().into_iter().find_map(|node: NodeId| {
         cluster.engine(node).partitions().iter().find_map(|partition| {
-            let entries: usize = partition.replica.as_ref().map_or(0, |it| {
+            // The old copy that a member in quarantine keeps receives no records, and so no outcomes.
+            let table = cluster.engine(node).table();
+            let is_old: bool = table.quarantined() == Some(node)
+                && table.assignment(partition.id).is_some_and(|held| !held.holds(node));
+            let entries: usize = partition.replica.as_ref().filter(|_| !is_old).map_or(0, |it| {
                 it.transaction_entries(cluster.engine(node).partitions().arena_of(partition.id))
             });
             let locks = partition.lock_figures();

@@ -154,7 +154,8 @@ fn a_node_of_a_split_pair_catches_up_with_the_time_as_it_rejoins() {
         cluster.network.heal();
         assert!(cluster.run_until(60 * SECOND_US, |it| incarnations(it)[0] == incarnations(it)[1]));
         let joiner = usize::from(incarnations(&cluster)[1] != apart[1]);
-        assert!(!cluster.run_until(SECOND_US / 20, |_| false));
+        // The comparison runs at the slow tick, ten times a second.
+        assert!(!cluster.run_until(SECOND_US / 8, |_| false));
         let times_ms = nodes.map(|node| cluster.input(node, |_, now| now.wall_ms));
         assert!(times_ms[joiner] + 250 >= times_ms[1 - joiner], "{times_ms:?} {joiner}");
     }
