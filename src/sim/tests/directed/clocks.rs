@@ -145,9 +145,8 @@ fn a_node_of_a_split_pair_catches_up_with_the_time_as_it_rejoins() {
         });
         cluster.settle(60 * SECOND_US);
         let incarnations = |cluster: &Cluster| nodes.map(|node| cluster.engine(node).table().incarnation);
-        cluster.network.cut(nodes[0], nodes[1]);
-        cluster.network.cut(nodes[1], nodes[0]);
-        assert!(!cluster.run_until(90 * SECOND_US, |_| false));
+        cluster.cut_between(nodes[0], nodes[1]);
+        cluster.run(90 * SECOND_US);
         let apart = incarnations(&cluster);
         assert_ne!(apart[0], apart[1]);
 
@@ -155,7 +154,7 @@ fn a_node_of_a_split_pair_catches_up_with_the_time_as_it_rejoins() {
         assert!(cluster.run_until(60 * SECOND_US, |it| incarnations(it)[0] == incarnations(it)[1]));
         let joiner = usize::from(incarnations(&cluster)[1] != apart[1]);
         // The comparison runs at the slow tick, ten times a second.
-        assert!(!cluster.run_until(SECOND_US / 8, |_| false));
+        cluster.run(SECOND_US / 8);
         let times_ms = nodes.map(|node| cluster.input(node, |_, now| now.wall_ms));
         assert!(times_ms[joiner] + 250 >= times_ms[1 - joiner], "{times_ms:?} {joiner}");
     }
