@@ -32,6 +32,11 @@ pub(super) struct PendingSeals {
 }
 
 impl PendingSeals {
+    /// Whether the seal of a partition of `primary` is waiting.
+    pub(super) fn deposes(&self, primary: NodeId) -> bool {
+        self.pending.iter().any(|seal| seal.deposed == primary)
+    }
+
     /// Adds a seal. For its partitions, it replaces earlier seals of the same kind, from the same controller, for the same
     /// old primary.
     fn insert(&mut self, seal: PendingSeal) {

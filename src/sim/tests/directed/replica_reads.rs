@@ -297,6 +297,26 @@ fn swapdb_does_not_wait_for_grants_to_expire() {
 }
 
 #[test]
+fn swapdb_is_not_held_up_by_followers_that_keep_reading() {
+    let mut stage = Stage::new(EngineConfig::default());
+    let config = &mut stage.cluster.network.config;
+    (config.delay_us_min, config.delay_us_max) = (20_000, 60_000);
+    let nodes = [stage.primary, stage.follower, stage.other];
+    for database in 1..8 {
+        let readers = nodes.map(|node| stage.cluster.open(node));
+        let read = |cluster: &mut Fixture| {
+            readers.iter().for_each(|&id| cluster.send_on(id, "MGET a b c d e f g h"));
+            cluster.pass(20_000);
+        };
+        (0..50).for_each(|_| read(&mut stage.cluster));
+        let databases = [database, database + 1];
+        let swap = stage.cluster.input(nodes[0], |engine, now| engine.admin(now).swap(databases).ok());
+        (0..40).for_each(|_| read(&mut stage.cluster));
+        assert_eq!(stage.cluster.engine(nodes[0]).table().swaps.get(&nodes[0]), swap.as_ref());
+    }
+}
+
+#[test]
 fn an_uncommitted_write_is_not_read() {
     for write in ["SET {k} new", "DEL {k}"] {
         needs(Mutant::ReplicaReadsUncommitted, |mut stage| {
