@@ -19,7 +19,7 @@ pub(crate) struct ClockSync {
     pub(crate) time: ClusterTime,
     /// The node that the periodic comparison last asked for its time.
     last_asked: NodeId,
-    /// When the periodic comparison last ran, or 0 if it is due at once.
+    /// When the periodic comparison last ran.
     last_asked_us: u64,
 }
 
@@ -122,17 +122,11 @@ impl Node {
             return true;
         }
         // Other members have continued the cluster as a new incarnation. They may have restarted its time from the
-        // value in a data directory, so adopt the time again.
+        // value in a data directory, or their time may have drifted during a split, so adopt the time again.
         let is_continued = mine.incarnation.0 != 0
             && mine.incarnation != table.incarnation
             && table.carried_by != Some(self.cx.view.me);
-        let is_renewed = is_continued && mine.requires_majority();
-        if !is_renewed && (!enters || self.clock.time.is_of(table.incarnation)) {
-            // The times of a split pair drift apart. Compare them at the next tick, because a jump after this node has
-            // become a primary would shorten the lives of its keys.
-            if is_continued {
-                self.clock.last_asked_us = 0;
-            }
+        if !is_continued && (!enters || self.clock.time.is_of(table.incarnation)) {
             return true;
         }
         let Node { cx, clock, .. } = self;
