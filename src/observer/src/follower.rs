@@ -169,9 +169,11 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
             if !admission::predates(&self.reports.status.role, (self.since, self.standby.import)) {
                 return Err(Error::Fenced);
             }
+            // The standby has returned to the time of an earlier import, which may have followed another history of the source.
+            // Only the positions that the standby has now can therefore tell whether the source has lost records.
+            self.reports.resume.checks.has_source_lost = false;
             self.start_over(STANDBY_LOST);
             self.renew().await?;
-            // The standby has returned to the time of an earlier import, which may have followed another history of the source.
             let none = || vec![Bookmark::default(); self.observer.partitions().into()];
             let bookmarks: Vec<Bookmark> =
                 Resume::of(&self.reports.status).map_or_else(none, |it| it.bookmarks);

@@ -600,6 +600,25 @@ fn a_running_import_stops_at_a_standby_that_returns_with_writes_that_its_source_
     }
 }
 
+/// The import notices the source's loss first, and then finds that the standby has lost the same writes.
+#[test]
+fn a_loss_that_both_clusters_share_does_not_stop_a_later_import() {
+    let (mut stage, of_source, of_standby) = synced(1, Mutation::default(), (1, 1));
+    stage.import.start();
+    stage.write("late", 20);
+    stage.catch_up();
+    stage.import.is_cut_off = true;
+    stage.pass(500);
+    stage.restart_source(Blackout::Restore(&of_source));
+    stage.restart_standby(Blackout::Restore(&of_standby));
+    stage.import.is_cut_off = false;
+    stage.write("other", 5);
+    stage.catch_up();
+    stage.import.kill();
+    stage.import.start();
+    assert!(!stage.stops());
+}
+
 /// The first import dies before it stores its bookmarks. The second has the source confirm the standby's positions, and the source
 /// returns to the bookmarks only then.
 #[test]
