@@ -201,12 +201,15 @@ fn terminals_get_escaped_text_and_pipes_get_exact_bytes() {
     }
     assert_eq!(answer(&cluster, "scan").unwrap(), RAW);
 
-    let subscriber = Child::start(&mut on_terminal("subscribe --patterns 'a*'"));
+    let mut subscriber = Child::start(&mut on_terminal("subscribe --patterns 'a*'"));
     eventually("the subscriber gets a message", Duration::from_secs(60), || {
         let receivers: Reply = cluster.connect(0).call(&["PUBLISH", RAW, RAW]).unwrap();
         if receivers == Reply::Integer(1) { Ok(()) } else { Err(format!("{receivers:?}")) }
     });
     subscriber.lines.wait_for(&format!("{ESCAPED} {ESCAPED}"));
+    // `script` passes this signal on. SIGKILL would leave the subscriber running.
+    subscriber.signal(Signal::TERM);
+    subscriber.wait(Duration::from_secs(60));
 }
 
 #[test]
