@@ -10,6 +10,7 @@ pub(crate) use streams::StreamId;
 
 use crate::random::Random;
 use bytes::Bytes;
+use ringdove_core::failure_timeout::FailureTimeout;
 use ringdove_core::frame::{Class, RECEIVING_REPORT_US};
 use ringdove_core::ids::NodeId;
 use ringdove_core::small_map::SmallMap;
@@ -55,6 +56,11 @@ impl NetworkConfig {
     pub fn hop_us(&self) -> u64 {
         let has_losses: bool = self.is_reliable && self.loss_per_million > 10_000;
         self.delay_us_max + if has_losses { retransmission_us(self.delay_us_max) } else { 0 }
+    }
+
+    /// Whether a failure timeout leaves time for five round trips. The default timeout has to suit every simulated network.
+    pub fn suits(&self, timeout: FailureTimeout) -> bool {
+        timeout.us() >= FailureTimeout::DEFAULT.us().min(10 * self.hop_us())
     }
 }
 

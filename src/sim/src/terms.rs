@@ -28,8 +28,6 @@ const HARSH_PER_MILLION: u32 = 100_000;
 
 /// The failure timeouts of random runs.
 const TIMEOUTS_US: [u64; 5] = [250_000, 400_000, 800_000, 1_500_000, 2_200_000];
-/// A failure timeout suits a network if a frame takes at most this fraction of it.
-const HOPS_PER_TIMEOUT: u64 = 10;
 
 /// How far the machines' clocks are off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -262,8 +260,8 @@ impl Terms {
     pub fn draw_timeouts(&self, random: &mut Random) -> Vec<FailureTimeout> {
         let suitable: Vec<FailureTimeout> = TIMEOUTS_US
             .into_iter()
-            .filter(|&us| us >= FailureTimeout::DEFAULT.us().min(HOPS_PER_TIMEOUT * self.network.hop_us()))
             .filter_map(FailureTimeout::from_us)
+            .filter(|&timeout| self.network.suits(timeout))
             .collect();
         match random.below(4) {
             0 => Vec::new(),

@@ -3,7 +3,7 @@
 //!
 //! The conditions are judged by the processes, the network, the disks and the Raft log, and never by an engine's own opinion, which
 //! would let a wrong obstacle excuse its own errors. The conditions must have held for longer than any operation can have
-//! waited. The check does not cover a harsh network.
+//! waited. The check covers neither a harsh network, nor links that are too long for a node's failure timeout.
 
 use crate::cases::Checker;
 use crate::cluster::{Cluster, OpKind};
@@ -75,6 +75,7 @@ impl Pauses {
                 .as_ref()
                 .is_some_and(|outage| outage.end + resuming_us >= outage.start + timeout_us)
             || !cluster.network.is_sound()
+            || cluster.live().into_iter().any(|node| !cluster.network.config.suits(cluster.timeout_of(node)))
             || cluster.network.busy_until_us() > now_us + QUEUED_US_MAX
             || table.catalog.is_read_only()
         {

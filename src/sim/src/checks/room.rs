@@ -108,7 +108,14 @@ impl Room {
     pub fn fits_after_moves(&self, reserve: Reserve) -> bool {
         let spare = |limit: u64| 2 * limit / HEADROOM_PART + self.second_largest_partition_bytes;
         let budget = |limit: u64| self.usable(limit, reserve).saturating_sub(spare(limit));
+        // The largest partition cannot be divided, so its holders have that much less room for the others.
+        let mut rest: Room = self.clone();
+        for (index, (_, bytes)) in (0..).zip(rest.nodes.values_mut()) {
+            let held_bytes: u64 = if index < self.copies() { self.largest_partition_bytes } else { 0 };
+            *bytes = budget(*bytes).saturating_sub(held_bytes);
+        }
         self.data_bytes <= self.capacity(&budget)
+            && self.data_bytes - self.largest_partition_bytes <= rest.capacity(&|bytes| bytes)
             && self.nodes.values().all(|&(_, limit)| self.largest_partition_bytes <= budget(limit))
     }
 

@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
-use ringdove_core::table::{Assignment, MemberStatus};
+use ringdove_core::table::{Assignment, MemberStatus, Table};
 use ringdove_engine::partition::Role;
 use std::sync::Arc;
 
@@ -104,9 +104,6 @@ pub fn unsettled(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
         else {
             return Some(format!("{id} is not served by {}", assignment.primary));
         };
-        // The old copy of a member in quarantine is no surplus while the other members cannot hold all replicas.
-        let is_short_without =
-            |node: NodeId| table.quarantined() == Some(node) && wanted < usize::from(table.settings.replicas);
         for &node in &live {
             let replica = &cluster.engine(node).partitions()[id.index()].replica;
             let equal = replica.as_ref().is_some_and(|replica| {
@@ -119,7 +116,7 @@ pub fn unsettled(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
                 true if replica.as_ref().is_some_and(|it| it.kept_after() > it.commit) => {
                     return Some(format!("{id} at {node} lacks the commit position"));
                 }
-                false if replica.is_some() && !is_short_without(node) => {
+                false if replica.is_some() && !keeps_old_copies(table, node) => {
                     return Some(format!("{id} is still kept by {node}"));
                 }
                 _ => {}
@@ -127,6 +124,11 @@ pub fn unsettled(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
         }
     }
     None
+}
+
+/// Whether a member is in quarantine, and keeps its old copies because the other members cannot hold all replicas.
+pub(super) fn keeps_old_copies(table: &Table, node: NodeId) -> bool {
+    table.quarantined() == Some(node) && table.replicas_wanted() < usize::from(table.settings.replicas)
 }
 
 /// The primary's view of the other replicas of a partition.

@@ -1,5 +1,6 @@
 //! Liveness: once all partitions are served, distributed transactions leave no lock and no stored state behind.
 
+use super::settled::keeps_old_copies;
 use crate::cluster::Cluster;
 use ringdove_core::ids::{NodeId, PartitionId};
 
@@ -9,7 +10,7 @@ pub fn unfinished_transaction(cluster: &Cluster) -> Option<String> {
         cluster.engine(node).partitions().iter().find_map(|partition| {
             // The old copy that a member in quarantine keeps receives no records, and so no outcomes.
             let table = cluster.engine(node).table();
-            let is_old: bool = table.quarantined() == Some(node)
+            let is_old: bool = keeps_old_copies(table, node)
                 && table.assignment(partition.id).is_some_and(|held| !held.holds(node));
             let entries: usize = partition.replica.as_ref().filter(|_| !is_old).map_or(0, |it| {
                 it.transaction_entries(cluster.engine(node).partitions().arena_of(partition.id))
