@@ -4,13 +4,15 @@
 //! two machines may be an hour apart and may be stepped at any moment, so members don't use them directly:
 //!
 //! - The node that forms a cluster starts from the median of its own wall clock and those of its connected peers.
-//! - A joining node adopts the time of the member that sends it the partition table, before it installs the table. So
-//!   does a member that enters an incarnation which other members have begun, for example after a split.
+//! - A joining node adopts the time of the member that sends it the partition table, before it installs the table.
 //! - From then on, a node advances the time with its boot-time clock. Such clocks drift apart, and stop while a virtual
 //!   machine is frozen. So once a second the node asks one other member for its time, and adopts the median of the
 //!   times received.
 //!
-//! Within an incarnation, a member's time never goes back: a node that is ahead slows down until the others have caught up.
+//! A member's time never goes back: a node that is ahead slows down until the others have caught up.
+//!
+//! **Invariant:** if two nodes of a pair disagree, the later time wins, whichever node has won a split. The earlier time may
+//! come from a clock that stood still. Adopting it would bring expired keys back, and leave the cluster behind for good.
 
 use super::Now;
 use crate::ids::{Incarnation, NodeId};
@@ -210,13 +212,13 @@ impl ClusterTime {
         self.samples.insert(member, sample);
     }
 
-    /// Moves this node's time towards the median of its own time and the times received from members of `incarnation`.
-    /// Of two middle values it takes the later one, because a large difference only arises when a clock stood still.
-    /// Returns how many milliseconds the time jumped forward.
+    /// Moves this node's time towards the median of its own time and the times received from other members. Of two
+    /// middle values it takes the later one, because a large difference only arises when a clock stood still. Returns
+    /// how many milliseconds the time jumped forward.
     pub fn compare(&mut self, now: Now, incarnation: Incarnation) -> i64 {
         let own_ms = offset_ms(now.wall_ms, now.mono_us);
         let samples = self.recent_samples(now).filter(|sample| {
-            sample.round_trip_us <= COMPARED_ANSWER_US_MAX && sample.incarnation == incarnation
+            sample.round_trip_us <= COMPARED_ANSWER_US_MAX && sample.incarnation.same_lineage(incarnation)
         });
         let mut offsets_ms: Vec<i64> = samples.map(|sample| sample.offset_ms).collect();
         offsets_ms.push(own_ms);

@@ -19,7 +19,7 @@ pub(crate) struct ClockSync {
     pub(crate) time: ClusterTime,
     /// The node that the periodic comparison last asked for its time.
     last_asked: NodeId,
-    /// When the periodic comparison last ran.
+    /// When the periodic comparison last ran, or 0 if it is due at once.
     last_asked_us: u64,
 }
 
@@ -112,9 +112,9 @@ impl ClockSync {
 }
 
 impl Node {
-    /// Adopts the cluster's time if `table` is the first table from that cluster. `from` is the sender, or `None` if
-    /// the table came from the Raft log. Returns false if the table can't be installed because the time is not known
-    /// yet. A linked sender is then asked again for the time and the table.
+    /// Adopts the cluster's time if `table` is the first table from that cluster, or from an incarnation that a majority
+    /// has begun. `from` is the sender, or `None` if the table came from the Raft log. Returns false if the table can't be
+    /// installed because the time is not known yet. A linked sender is then asked again for the time and the table.
     pub(crate) fn sync_time_for(&mut self, from: Option<NodeId>, table: &Table) -> bool {
         let mine = &self.cx.view.table;
         let enters = mine.incarnation.0 == 0 || self.cx.is_foreign(table.incarnation);
@@ -122,11 +122,17 @@ impl Node {
             return true;
         }
         // Other members have continued the cluster as a new incarnation. They may have restarted its time from the
-        // value in a data directory, or their time may have drifted during a split, so adopt the time again.
+        // value in a data directory, so adopt the time again.
         let is_continued = mine.incarnation.0 != 0
             && mine.incarnation != table.incarnation
             && table.carried_by != Some(self.cx.view.me);
-        if !is_continued && (!enters || self.clock.time.is_of(table.incarnation)) {
+        let is_renewed = is_continued && mine.requires_majority();
+        if !is_renewed && (!enters || self.clock.time.is_of(table.incarnation)) {
+            // The times of a split pair drift apart. Compare them at the next tick, because a jump after this node has
+            // become a primary would shorten the lives of its keys.
+            if is_continued {
+                self.clock.last_asked_us = 0;
+            }
             return true;
         }
         let Node { cx, clock, .. } = self;

@@ -135,7 +135,7 @@ fn a_node_that_gives_its_cluster_up_goes_by_the_time_of_the_other() {
 }
 
 #[test]
-fn a_node_of_a_split_pair_adopts_the_time_of_the_survivor_as_it_rejoins() {
+fn a_node_of_a_split_pair_catches_up_with_the_time_as_it_rejoins() {
     for (seed, rates_ppm) in seeds(0..4).flat_map(|seed| [(seed, [15_000, 0]), (seed, [0, 15_000])]) {
         let network = NetworkConfig { is_reliable: true, ..NetworkConfig::default() };
         let mut cluster = Cluster::new(seed, network, EngineConfig::default(), SETTINGS);
@@ -150,18 +150,35 @@ fn a_node_of_a_split_pair_adopts_the_time_of_the_survivor_as_it_rejoins() {
         let apart = incarnations(&cluster);
         assert_ne!(apart[0], apart[1]);
 
-        let offsets_ms = |cluster: &mut Cluster| {
-            nodes.map(|node| cluster.input(node, |_, now| now.wall_ms - now.mono_us / 1_000))
-        };
-        let before_ms = offsets_ms(&mut cluster);
         cluster.network.heal();
         assert!(cluster.run_until(60 * SECOND_US, |it| incarnations(it)[0] == incarnations(it)[1]));
         let joiner = usize::from(incarnations(&cluster)[1] != apart[1]);
+        // The comparison runs at the slow tick, ten times a second.
+        cluster.run(SECOND_US / 8);
         let times_ms = nodes.map(|node| cluster.input(node, |_, now| now.wall_ms));
-        assert!(times_ms[0].abs_diff(times_ms[1]) <= 250, "{times_ms:?} {joiner}");
-        cluster.run(3 * SECOND_US);
-        let survivor = 1 - joiner;
-        assert_eq!(offsets_ms(&mut cluster)[survivor], before_ms[survivor], "the survivor's time has jumped");
+        assert!(times_ms[joiner] + 250 >= times_ms[1 - joiner], "{times_ms:?} {joiner}");
+    }
+}
+
+/// The network of the frozen node returns late, so both nodes continue alone, and either may win.
+#[test]
+fn the_time_of_a_frozen_node_does_not_win_a_split() {
+    for frozen in 0..2 {
+        let network = NetworkConfig { is_reliable: true, ..NetworkConfig::default() };
+        let mut cluster = Cluster::new(1, network, EngineConfig::default(), SETTINGS);
+        let nodes = [0, 1].map(|machine| cluster.start_on(skewed_spec(machine, 0)));
+        cluster.settle(60 * SECOND_US);
+        cluster.cut_between(nodes[0], nodes[1]);
+        cluster.freeze(nodes[frozen], 60 * SECOND_US);
+        cluster.run(60 * SECOND_US + 1);
+        cluster.step_wall_clock(nodes[frozen], 0);
+        cluster.run(10 * SECOND_US);
+        cluster.network.heal();
+        cluster.run(20 * SECOND_US);
+        for node in nodes {
+            let time_ms = cluster.input(node, |_, now| now.wall_ms);
+            assert!(time_ms.abs_diff(cluster.now().wall_ms) <= 250, "{node} with {frozen} frozen");
+        }
     }
 }
 
