@@ -47,11 +47,10 @@ impl Engine {
         let now_us: u64 = self.node.cx.view.now.mono_us;
         match message {
             GrantMessage::Request { sent_us, table_version } => {
-                // During an installation, some lanes have a later table than the node. A seal of the node's own partition
-                // waits until no grant is left, which might never happen if the node kept giving new ones.
+                // During an installation, some lanes have a later table than the node.
                 if table_version == self.node.cx.peers.table_version
                     && self.installation.is_none()
-                    && !self.seals.deposes(self.node.cx.view.me)
+                    && !self.seals.awaits_readers
                 {
                     let lags: Vec<Lag> = self.lags();
                     self.node.cx.peers.give_grant(from, now_us, sent_us, lags);

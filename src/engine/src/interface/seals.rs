@@ -29,14 +29,12 @@ struct PendingSeal {
 #[derive(Default)]
 pub(super) struct PendingSeals {
     pending: Vec<PendingSeal>,
+    /// Whether this node has sealed a partition of its own, and followers may still read that partition under a grant. The
+    /// node gives no grants meanwhile, because the wait might otherwise never end. Later grants leave the partition out.
+    pub(super) awaits_readers: bool,
 }
 
 impl PendingSeals {
-    /// Whether the seal of a partition of `primary` is waiting.
-    pub(super) fn deposes(&self, primary: NodeId) -> bool {
-        self.pending.iter().any(|seal| seal.deposed == primary)
-    }
-
     /// Adds a seal. For its partitions, it replaces earlier seals of the same kind, from the same controller, for the same
     /// old primary.
     fn insert(&mut self, seal: PendingSeal) {
@@ -126,8 +124,10 @@ impl Engine {
         let node = &self.node;
         let ready_us = node.cx.peers.granted_until_us(deposed).max(node.cx.view.now.mono_us);
         let ready_us = ready_us.max(node.directories.earlier_leases_end_us(&node.cx));
+        // A primary seals its own partition for `SWAPDB` or a recovery, which must also end the reads at its followers.
         if deposed == node.cx.view.me {
             self.node.cx.peers.recall_grants(self.node.cx.view.now.mono_us);
+            self.seals.awaits_readers = !self.config().mutation.is(Mutant::SwapUnderReaders);
         }
         self.seals.insert(PendingSeal { controller, deposed, recovery, partitions, ready_us });
         self.tick_seals();
@@ -136,13 +136,11 @@ impl Engine {
     /// Reports to the controller each seal whose wait for the old primary's lease has ended.
     pub(super) fn tick_seals(&mut self) {
         let (me, now) = (self.node.cx.view.me, self.node.cx.view.now);
-        // A primary seals its own partition for `SWAPDB`, which must also end the reads at its followers.
-        let has_readers = || {
-            self.node.cx.peers.grant_holders(now.mono_us).next().is_some()
-                && !self.node.cx.view.config.mutation.is(Mutant::SwapUnderReaders)
-        };
+        let awaits_readers: bool =
+            self.seals.awaits_readers && self.node.cx.peers.grant_holders(now.mono_us).next().is_some();
+        self.seals.awaits_readers = awaits_readers;
         let is_ready =
-            |seal: &mut PendingSeal| seal.ready_us <= now.mono_us && !(seal.deposed == me && has_readers());
+            |seal: &mut PendingSeal| seal.ready_us <= now.mono_us && !(seal.deposed == me && awaits_readers);
         let ready = self.seals.pending.extract_if(.., is_ready);
         for mut seal in ready.collect::<Vec<PendingSeal>>() {
             let PendingSeal { controller, deposed, recovery, .. } = seal;
