@@ -25,7 +25,7 @@ pub(crate) struct Checks {
     pub digest: Option<u64>,
     /// True from a loss at the standby until its next cut.
     pub has_standby_lost: bool,
-    /// True for good once the source has lost records that this standby has.
+    /// Whether the source has lost records that this standby has.
     pub has_source_lost: bool,
 }
 

@@ -58,9 +58,9 @@ impl NetworkConfig {
         self.delay_us_max + if has_losses { retransmission_us(self.delay_us_max) } else { 0 }
     }
 
-    /// Whether a failure timeout leaves time for five round trips. The default timeout has to suit every simulated network.
+    /// Whether a failure timeout exceeds four round trips. The default timeout has to suit every simulated network.
     pub fn suits(&self, timeout: FailureTimeout) -> bool {
-        timeout.us() >= FailureTimeout::DEFAULT.us().min(10 * self.hop_us())
+        timeout >= FailureTimeout::DEFAULT || timeout.us() > 8 * self.hop_us()
     }
 }
 

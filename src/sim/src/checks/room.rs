@@ -9,6 +9,7 @@ use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Table};
 use ringdove_engine::controller::Domain;
 use ringdove_engine::interface::shortfalls;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// The part of its limit that a node may keep free for the next writes.
@@ -44,6 +45,7 @@ pub struct Room {
     /// The size of one replica of all partitions.
     pub data_bytes: u64,
     largest_partition_bytes: u64,
+    largest_holders: Vec<NodeId>,
     second_largest_partition_bytes: u64,
     /// The zone and the memory limit of each node.
     nodes: SmallMap<NodeId, (Option<String>, u64)>,
@@ -62,6 +64,11 @@ impl Room {
         };
         let mut sizes: Vec<u64> = (0..settings.partitions).map(PartitionId).map(size).collect();
         sizes.sort_unstable();
+        let largest: Option<PartitionId> =
+            (0..settings.partitions).map(PartitionId).max_by_key(|&id| size(id));
+        let holds_largest = |node: &NodeId| {
+            largest.and_then(|id| cluster.nodes[node].partition(id)?.replica.as_ref()).is_some()
+        };
         let engines = live.iter().map(|&node| cluster.engine(node));
         // The size of a partition leaves out some bookkeeping. A node that receives no snapshot shows how much that is.
         let overheads = engines.clone().filter_map(|engine| {
@@ -73,6 +80,7 @@ impl Room {
         Room {
             data_bytes: sizes.iter().map(|bytes| bytes + overhead_bytes).sum(),
             largest_partition_bytes: sizes.pop().unwrap_or(0),
+            largest_holders: live.iter().copied().filter(holds_largest).collect(),
             second_largest_partition_bytes: sizes.pop().unwrap_or(0),
             nodes: engines
                 .filter(|engine| engine.member().weight > 0 && !engine.is_leaving())
@@ -108,10 +116,13 @@ impl Room {
     pub fn fits_after_moves(&self, reserve: Reserve) -> bool {
         let spare = |limit: u64| 2 * limit / HEADROOM_PART + self.second_largest_partition_bytes;
         let budget = |limit: u64| self.usable(limit, reserve).saturating_sub(spare(limit));
-        // The largest partition cannot be divided, so its holders have that much less room for the others.
+        // The largest partition cannot be divided, so its holders have that much less room for the others. The largest of the
+        // other nodes replaces a missing holder.
         let mut rest: Room = self.clone();
-        for (index, (_, bytes)) in (0..).zip(rest.nodes.values_mut()) {
-            let held_bytes: u64 = if index < self.copies() { self.largest_partition_bytes } else { 0 };
+        let mut nodes: Vec<_> = rest.nodes.iter_mut().collect();
+        nodes.sort_by_key(|(node, (_, limit))| Reverse((self.largest_holders.contains(node), *limit)));
+        for (rank, (_, (_, bytes))) in (0..).zip(nodes) {
+            let held_bytes: u64 = if rank < self.copies() { self.largest_partition_bytes } else { 0 };
             *bytes = budget(*bytes).saturating_sub(held_bytes);
         }
         self.data_bytes <= self.capacity(&budget)

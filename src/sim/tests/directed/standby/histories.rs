@@ -641,3 +641,27 @@ fn an_import_stops_if_its_source_loses_inherited_records_after_their_check() {
         assert_eq!(keys(&stage.import.target).len(), 40);
     }
 }
+
+/// The standby returns to an earlier import, but keeps the writes that the source has lost.
+#[test]
+fn a_restored_standby_that_keeps_the_lost_writes_stops_all_imports() {
+    for (rewind, others) in REWINDS[1..].iter().flat_map(|it| [(it, 5), (it, 200)]) {
+        let (mut stage, of_source, _) = synced(1, Mutation::default(), (1, 1));
+        stage.write("late", 20);
+        stage.catch_up();
+        let with_late = stage.import.target.copy_directories();
+        stage.import.kill();
+        stage.import.start();
+        stage.catch_up();
+        stage.import.is_cut_off = true;
+        stage.pass(500);
+        stage.restart_source(Blackout::Restore(&of_source));
+        stage.restart_standby(rewind(&with_late));
+        stage.write("other", others);
+        stage.import.is_cut_off = false;
+        assert!(stage.stops());
+        stage.import.start();
+        assert!(stage.stops());
+        assert_eq!(keys(&stage.import.target).len(), 40);
+    }
+}
