@@ -9,7 +9,8 @@
 //!   machine is frozen. So once a second the node asks one other member for its time, and adopts the median of the
 //!   times received.
 //!
-//! A member's time never goes back: a node that is ahead slows down until the others have caught up.
+//! Within an incarnation, a member's time never goes back: a node that is ahead slows down until the others have caught
+//! up. Times are compared only over round trips of at most 200 ms.
 //!
 //! **Invariant:** if two nodes of a pair disagree, the later time wins, whichever node has won a split. The earlier time may
 //! come from a clock that stood still. Adopting it would bring expired keys back, and leave the cluster behind for good.

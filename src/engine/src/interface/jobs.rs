@@ -7,7 +7,6 @@
 //! |---|---|
 //! | operation | is parked, or forwarded if another node is the primary |
 //! | records | are refused; when the lane returns, it asks their primary to continue |
-//! | order of the controller | is dropped; the controller repeats it |
 //! | partition table | the node uses and announces it at once; the lane installs the latest table when it returns |
 //! | table of another incarnation | waits until no lane is busy |
 //! | anything else | is queued as a `LaneInput` |

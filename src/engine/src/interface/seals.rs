@@ -2,11 +2,14 @@
 //! of an epoch. It is reported to the controller once the leases that this node granted to the old primary have
 //! expired.
 //!
+//! A primary seals its own partition for `SWAPDB` or a recovery, which must also end the reads at its followers.
+//! **Invariant:** that seal waits only for the grants that were given before it, because later grants leave the partition
+//! out. The node therefore recalls its grants once, however often the order is repeated, and gives none until they have ended.
+//!
 //! Orders and reports for the partitions of a busy lane wait for that lane. The controller's repetitions would not be
 //! enough, because a long script keeps its lane busy nearly all the time.
 
 use super::Engine;
-use crate::context::NodeView;
 use crate::controller::{Order, Report, Sealed, SealedPartition};
 use crate::lane::{LaneId, LaneInput};
 use crate::message::Message;
@@ -29,8 +32,7 @@ struct PendingSeal {
 #[derive(Default)]
 pub(super) struct PendingSeals {
     pending: Vec<PendingSeal>,
-    /// Whether this node has sealed a partition of its own, and followers may still read that partition under a grant. The
-    /// node gives no grants meanwhile, because the wait might otherwise never end. Later grants leave the partition out.
+    /// Whether this node has sealed a partition of its own, and followers may still read that partition under a grant.
     pub(super) awaits_readers: bool,
 }
 
@@ -109,14 +111,15 @@ impl Engine {
             node.cx.stats.refused.epoch += (before - partitions.len()) as u64;
             node.cx.queues.pull_table(controller);
         }
+        let (me, mut ends_reads) = (node.cx.view.me, false);
         for &(id, epoch) in &partitions {
             let Some((partition, lane)) = self.enter(id) else { continue };
             if epoch <= partition.epoch {
                 continue;
             }
+            ends_reads |= partition.promised < epoch && (deposed == me || partition.is_primary());
             partition.seal(lane, epoch);
-            let NodeView { me, config, .. } = &*self.node.cx.view;
-            if deposed != *me && !config.mutation.is(Mutant::LeaseDespiteSeal) {
+            if deposed != me && !self.config().mutation.is(Mutant::LeaseDespiteSeal) {
                 self.node.cx.peers.seal(deposed, id, epoch);
             }
         }
@@ -124,8 +127,7 @@ impl Engine {
         let node = &self.node;
         let ready_us = node.cx.peers.granted_until_us(deposed).max(node.cx.view.now.mono_us);
         let ready_us = ready_us.max(node.directories.earlier_leases_end_us(&node.cx));
-        // A primary seals its own partition for `SWAPDB` or a recovery, which must also end the reads at its followers.
-        if deposed == node.cx.view.me {
+        if ends_reads {
             self.node.cx.peers.recall_grants(self.node.cx.view.now.mono_us);
             self.seals.awaits_readers = !self.config().mutation.is(Mutant::SwapUnderReaders);
         }

@@ -112,9 +112,10 @@ impl ClockSync {
 }
 
 impl Node {
-    /// Adopts the cluster's time if `table` is the first table from that cluster, or from an incarnation that a majority
-    /// has begun. `from` is the sender, or `None` if the table came from the Raft log. Returns false if the table can't be
-    /// installed because the time is not known yet. A linked sender is then asked again for the time and the table.
+    /// Adopts the cluster's time if `table` is the first table from that cluster, or from a new incarnation of a
+    /// cluster that requires a majority. `from` is the sender, or `None` if the table came from the Raft log. Returns false
+    /// if the table can't be installed because the time is not known yet. A linked sender is then asked again for the time
+    /// and the table.
     pub(crate) fn sync_time_for(&mut self, from: Option<NodeId>, table: &Table) -> bool {
         let mine = &self.cx.view.table;
         let enters = mine.incarnation.0 == 0 || self.cx.is_foreign(table.incarnation);

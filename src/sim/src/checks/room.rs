@@ -45,6 +45,7 @@ pub struct Room {
     /// The size of one replica of all partitions.
     pub data_bytes: u64,
     largest_partition_bytes: u64,
+    /// The nodes with a replica of the largest partition.
     largest_holders: Vec<NodeId>,
     second_largest_partition_bytes: u64,
     /// The zone and the memory limit of each node.
@@ -116,8 +117,8 @@ impl Room {
     pub fn fits_after_moves(&self, reserve: Reserve) -> bool {
         let spare = |limit: u64| 2 * limit / HEADROOM_PART + self.second_largest_partition_bytes;
         let budget = |limit: u64| self.usable(limit, reserve).saturating_sub(spare(limit));
-        // The largest partition cannot be divided, so its holders have that much less room for the others. The largest of the
-        // other nodes replaces a missing holder.
+        // The largest partition cannot be divided, so its holders have that much less room for the others. A missing holder is
+        // replaced by the node with the highest limit, in whichever zone.
         let mut rest: Room = self.clone();
         let mut nodes: Vec<_> = rest.nodes.iter_mut().collect();
         nodes.sort_by_key(|(node, (_, limit))| Reverse((self.largest_holders.contains(node), *limit)));

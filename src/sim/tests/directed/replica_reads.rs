@@ -316,6 +316,38 @@ fn swapdb_is_not_held_up_by_followers_that_keep_reading() {
     }
 }
 
+/// Each job outlasts the time after which the controller repeats its order.
+#[test]
+fn swapdb_is_not_held_up_by_readers_while_its_lane_runs_one_job_after_another() {
+    let mut stage = Stage::new(EngineConfig { lanes: 2, short_steps_max: 5_000, ..EngineConfig::default() });
+    let cluster = &mut stage.cluster;
+    let table = cluster.agreed().unwrap().clone();
+    let [swapped, _] = table.places.partitions_of([1, 2], PARTITIONS);
+    let node = table.partitions[swapped.index()].primary;
+    let key_in_lane = |lane: usize| {
+        let mut ids = table.partition_ids().filter(|&id| id != swapped && id.index() % 2 == lane % 2);
+        cluster.key_in(ids.find(|id| table.partitions[id.index()].primary == node).unwrap(), "k")
+    };
+    let (set, read) = (key_in_lane(swapped.index()), key_in_lane(swapped.index() + 1));
+    (0..500).for_each(|member| assert_eq!(cluster.ask(node, &format!("SADD {set} {member}m")), ":1"));
+    let others = cluster.live().into_iter().filter(|&it| it != node);
+    let readers: Vec<ConnectionId> = others.map(|it| cluster.open(it)).collect();
+    let workers = [cluster.open(node), cluster.open(node)];
+    cluster.job_us = Some(520_000);
+    (0..20).for_each(|_| workers.iter().for_each(|&id| cluster.send_on(id, &format!("SUNION {set} {set}"))));
+    let keep_reading = |cluster: &mut Fixture| {
+        for _ in 0..75 {
+            readers.iter().for_each(|&id| cluster.send_on(id, &format!("GET {read}")));
+            cluster.pass(20_000);
+        }
+    };
+    keep_reading(cluster);
+    let swap = cluster.input(node, |engine, now| engine.admin(now).swap([1, 2]).ok());
+    keep_reading(cluster);
+    assert!(cluster.engine(node).partitions().has_busy());
+    assert_eq!(cluster.engine(node).table().swaps.get(&node), swap.as_ref());
+}
+
 #[test]
 fn an_uncommitted_write_is_not_read() {
     for write in ["SET {k} new", "DEL {k}"] {
