@@ -164,11 +164,16 @@ fn can_be_served(cluster: &Cluster, table: &Table, id: PartitionId) -> bool {
                     .is_some_and(|own| own.epoch == held.epoch && own.ack_set().eq(held.ack_set()))
         }
     };
-    let ends_epoch = |change: &TableChange| match *change {
-        TableChange::Failover { partition, .. } | TableChange::Handover { partition, .. } => partition == id,
-        // Clients swap databases more often than a slow log can commit, and each swap seals two partitions.
-        TableChange::Swap { .. } => has_slow_log(cluster),
-        _ => false,
+    let is_sealed = || cluster.nodes[&held.primary].partition(id).is_some_and(|it| it.promised > held.epoch);
+    let delays_epoch = |change: &TableChange| match *change {
+        TableChange::Failover { partition, .. } | TableChange::Handover { partition, .. }
+            if partition == id =>
+        {
+            true
+        }
+        // Clients swap databases more often than a slow log can commit. Each swap seals two partitions, which then wait for the
+        // entry that is in flight, and for the swap's own entry.
+        _ => has_slow_log(cluster) && is_sealed(),
     };
     // A write does not time out while it waits for a disk, but the commands that wait for its locks do.
     let disk = cluster.nodes.get(&held.primary).and_then(|sim| cluster.disks.get(&sim.disk?));
@@ -176,5 +181,5 @@ fn can_be_served(cluster: &Cluster, table: &Table, id: PartitionId) -> bool {
         && disk.is_none_or(|disk| disk.sync_takes_us == 0)
         && held.ack_set().all(is_ready)
         && held.ack_set().count() >= table.replicas_needed_by(held.primary)
-        && !cluster.proposals().any(ends_epoch)
+        && !cluster.proposals().any(delays_epoch)
 }
