@@ -16,8 +16,8 @@ use crate::testing::{SECOND_US, reply};
 use ringdove_core::ids::NodeId;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::resize::Resize;
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{CopyCounts, MemberStatus};
-use std::collections::BTreeMap;
 
 /// A cluster keeps at least this many nodes, so that it survives the absence of one.
 const NODES_MIN: usize = 3;
@@ -43,7 +43,7 @@ pub(super) struct Operator<'s> {
     random: Random,
     fill: Fill,
     /// The latest process on each machine of the cluster.
-    machines: BTreeMap<u16, NodeId>,
+    machines: SmallMap<u16, NodeId>,
     next_machine: u16,
     /// The reserve is spent after a cluster has lost a node for good, until the operator deletes keys.
     reserve: Reserve,
@@ -268,7 +268,7 @@ impl<'s> Operator<'s> {
         self.stage.counts.restarts += 1;
         let has_room: bool = self.machines.values().all(|&node| self.fits_without(node));
         self.begin("rolling restart", self.promise_for(has_room, self.has_directories));
-        for machine in self.machines.clone().into_keys() {
+        for (machine, _) in self.machines.clone() {
             self.stop(machine)?;
             self.wait_below(3 * SECOND_US)?;
             let node: NodeId = self.start(machine);
@@ -287,8 +287,8 @@ impl<'s> Operator<'s> {
     /// Stops all nodes, and then starts them with their directories.
     fn restart_together(&mut self) -> Result<(), Violation> {
         self.stage.counts.restarts += 1;
-        self.machines.clone().into_keys().try_for_each(|machine| self.stop(machine))?;
-        for machine in self.machines.clone().into_keys() {
+        self.machines.clone().keys().try_for_each(|&machine| self.stop(machine))?;
+        for (machine, _) in self.machines.clone() {
             self.wait_below(SECOND_US)?;
             self.start(machine);
         }

@@ -10,7 +10,6 @@ use ringdove_core::table::{Assignment, Table};
 use ringdove_engine::controller::Domain;
 use ringdove_engine::interface::shortfalls;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 /// The part of its limit that a node may keep free for the next writes.
 const HEADROOM_PART: u64 = 32;
@@ -121,7 +120,9 @@ impl Room {
         // replaced by the node with the highest limit, in whichever zone.
         let mut rest: Room = self.clone();
         let mut nodes: Vec<_> = rest.nodes.iter_mut().collect();
-        nodes.sort_by_key(|(node, (_, limit))| Reverse((self.largest_holders.contains(node), *limit)));
+        ringdove_core::sort::by_key(&mut nodes, |(node, (_, limit))| {
+            Reverse((self.largest_holders.contains(node), *limit))
+        });
         for (rank, (_, (_, bytes))) in (0..).zip(nodes) {
             let held_bytes: u64 = if rank < self.copies() { self.largest_partition_bytes } else { 0 };
             *bytes = budget(*bytes).saturating_sub(held_bytes);
@@ -156,7 +157,7 @@ impl Room {
     /// `budget` turns the limit of a node into the bytes that the node takes.
     fn capacity(&self, budget: &dyn Fn(u64) -> u64) -> u64 {
         let holds = |data: u64| {
-            let mut zones: BTreeMap<Option<&str>, u64> = BTreeMap::new();
+            let mut zones: SmallMap<Option<&str>, u64> = SmallMap::new();
             for (zone, limit) in self.nodes.values() {
                 *zones.entry(zone.as_deref()).or_default() += budget(*limit).min(data);
             }

@@ -2,12 +2,12 @@
 
 use crate::cluster::Cluster;
 use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{MemberStatus, Table};
-use std::collections::BTreeMap;
 
 /// The number of `nodes` in each zone.
-fn count_by_zone(table: &Table, nodes: impl Iterator<Item = NodeId>) -> BTreeMap<&str, usize> {
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+fn count_by_zone(table: &Table, nodes: impl Iterator<Item = NodeId>) -> SmallMap<&str, usize> {
+    let mut counts: SmallMap<&str, usize> = SmallMap::new();
     for zone in nodes.filter_map(|node| table.members.get(&node)?.zone.as_deref()) {
         *counts.entry(zone).or_default() += 1;
     }
@@ -23,8 +23,8 @@ pub fn crowded_zone(cluster: &Cluster, excused: &[PartitionId]) -> Option<String
         .members
         .values()
         .filter(|it| it.status == MemberStatus::Up && table.quarantined() != Some(it.node));
-    let members: BTreeMap<&str, usize> = count_by_zone(table, up.map(|member| member.node));
-    let voters: BTreeMap<&str, usize> = count_by_zone(table, log.voters.iter().copied());
+    let members: SmallMap<&str, usize> = count_by_zone(table, up.map(|member| member.node));
+    let voters: SmallMap<&str, usize> = count_by_zone(table, log.voters.iter().copied());
     let has_choice: bool =
         members.values().map(|&count| count.min(minority)).sum::<usize>() >= log.voters.len();
     if has_choice && voters.values().any(|&count| count > minority) {

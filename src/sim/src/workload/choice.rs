@@ -10,8 +10,8 @@ use crate::linearizability as lin;
 use bytes::Bytes;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ClientId, Level, NodeId, Slot};
+use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
-use std::collections::BTreeMap;
 
 /// The percentage of commands with several keys.
 const MULTI_KEY_PERCENT: u64 = 10;
@@ -255,7 +255,7 @@ impl Workload {
         let now = cluster.now();
         let random = &mut cluster.random;
         let name = ["MSET", "MGET", "MGET", "DEL"][random.below(4) as usize];
-        let mut parts: BTreeMap<String, (Option<String>, Intent)> = BTreeMap::new();
+        let mut parts: SmallMap<String, (Option<String>, Intent)> = SmallMap::new();
         for _ in 0..random.between(2, 6) {
             let register = format!("register-{}-{}", now.mono_us / WINDOW_US, random.below(3));
             let is_register = name != "DEL" && random.below(2) == 0;

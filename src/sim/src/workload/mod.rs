@@ -201,7 +201,7 @@ struct Client {
     doubts: u64,
     /// The key and the owner name of the lock that the client holds.
     holds: Option<(String, String)>,
-    requests: BTreeMap<PartitionId, u64>,
+    requests: SmallMap<PartitionId, u64>,
     wakes: u64,
 }
 
@@ -246,7 +246,7 @@ pub struct Workload {
     streams: streams::Streams,
     history: History,
     uniques: Uniques,
-    counters: BTreeMap<String, Counter>,
+    counters: SmallMap<String, Counter>,
     expiring_keys: Vec<ExpiringKey>,
     locks: Locks,
     pub(crate) catalog: CatalogWorkload,
@@ -276,7 +276,7 @@ pub struct Workload {
     given_up: Vec<PartitionId>,
     next_number: u64,
     stopping: bool,
-    audits: BTreeMap<u64, Pending>,
+    audits: SmallMap<u64, Pending>,
     /// The results so far.
     pub outcomes: Outcomes,
 }
@@ -304,7 +304,7 @@ impl Workload {
             streams: streams::Streams::default(),
             history: History::default(),
             uniques: Uniques::new(config.value_bytes),
-            counters: BTreeMap::new(),
+            counters: SmallMap::new(),
             expiring_keys: Vec::new(),
             locks: Locks::default(),
             catalog: CatalogWorkload::new(seed, config.splits),
@@ -329,7 +329,7 @@ impl Workload {
             given_up: Vec::new(),
             next_number: 0,
             stopping: false,
-            audits: BTreeMap::new(),
+            audits: SmallMap::new(),
             outcomes: Outcomes::default(),
         }
     }

@@ -3,14 +3,14 @@
 use super::answer::Reply;
 use super::{Intent, Pending};
 use ringdove_core::ids::NodeId;
-use std::collections::BTreeMap;
+use ringdove_core::small_map::SmallMap;
 
 /// Builds the command `name` for these keys, with their values if it writes. Returns `None` if there are no keys.
 pub(super) fn ask(
     name: &str,
     node: NodeId,
     invoke_us: u64,
-    keys: BTreeMap<String, (Option<String>, Intent)>,
+    keys: SmallMap<String, (Option<String>, Intent)>,
 ) -> Option<Pending> {
     let parts = keys.into_iter().map(|(key, (value, intent))| {
         let words = [Some(name.to_owned()), Some(key), value];

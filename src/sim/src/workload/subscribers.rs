@@ -8,7 +8,7 @@ use crate::random::Random;
 use ringdove_core::ids::NodeId;
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{COPY_LEASE_US, Kind, Publication};
-use std::collections::BTreeMap;
+use ringdove_core::small_map::SmallMap;
 
 /// The connection that subscribes on each node.
 pub(super) const SINK: u64 = 0x5B5;
@@ -33,13 +33,13 @@ struct Subscription {
 pub(crate) struct Subscribers {
     random: Random,
     /// The subscriptions, by the numbers of their requests.
-    subscriptions: BTreeMap<u64, Subscription>,
+    subscriptions: SmallMap<u64, Subscription>,
     next_number: u64,
 }
 
 impl Subscribers {
     pub(super) fn new(seed: u64) -> Subscribers {
-        Subscribers { random: Random::new(seed), subscriptions: BTreeMap::new(), next_number: 0 }
+        Subscribers { random: Random::new(seed), subscriptions: SmallMap::new(), next_number: 0 }
     }
 
     /// Sometimes replaces the oldest subscription by a new one, and checks the counts.
@@ -49,7 +49,8 @@ impl Subscribers {
             && let Some(node) = self.random.pick(&cluster.live()).filter(|&node| cluster.runs(node))
         {
             if self.subscriptions.len() == SUBSCRIPTIONS_MAX
-                && let Some((_, Subscription { node, kind, name, .. })) = self.subscriptions.pop_first()
+                && let Some(oldest) = { self.subscriptions.keys().next().copied() }
+                && let Some(Subscription { node, kind, name, .. }) = self.subscriptions.remove(&oldest)
                 && cluster.runs(node)
             {
                 cluster
