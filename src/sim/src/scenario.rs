@@ -575,6 +575,7 @@ impl Run {
                 Step::Wake(CHECK) => {
                     self.checks.across(&self.cluster)?;
                     self.pauses.has_overlapping_transactions = self.workload.transactions.overlap();
+                    self.pauses.swap_requested_us = self.workload.swaps.requested_us();
                     self.pauses.observe(&self.cluster);
                     self.faults.upgrade_outdated(&mut self.cluster);
                     self.workload.observe(&self.cluster);

@@ -43,6 +43,8 @@ pub struct Pauses {
     lost_us: u64,
     /// Whether several clients are waiting for transactions on common keys.
     pub has_overlapping_transactions: bool,
+    /// When a client requested the swap of databases that is not committed yet.
+    pub swap_requested_us: Option<u64>,
 }
 
 impl Pauses {
@@ -52,6 +54,7 @@ impl Pauses {
         let resuming_us: u64 = RESUMING_US + RESUMING_HOPS * cluster.network.config.hop_us();
         let Some(table) = cluster.agreed() else { return self.disturbed_us = now_us };
         if (has_long_links(cluster) && self.has_overlapping_transactions)
+            || self.swap_awaits_earlier_entry(cluster)
             || table.partition_ids().any(|id| !can_be_served(cluster, table, id))
         {
             self.outage_us.get_or_insert(now_us..now_us).end = now_us;
@@ -121,6 +124,14 @@ impl Pauses {
         }
     }
 
+    /// Whether a swap, which has sealed two partitions, waits for the entry that a slow Raft log was committing when the swap was
+    /// requested. That wait lasts for one commit at most, so a swap that the engines hold up does not excuse its own errors.
+    fn swap_awaits_earlier_entry(&self, cluster: &Cluster) -> bool {
+        self.swap_requested_us.is_some_and(|at_us| cluster.now().mono_us <= at_us + commit_us_max(cluster))
+            && has_slow_log(cluster)
+            && cluster.proposals().next().is_some()
+    }
+
     fn has_held(&self, cluster: &Cluster, since_us: u64) -> bool {
         cluster.now().mono_us > since_us + cluster.config().op_timeout_us + LATE_US
     }
@@ -139,10 +150,14 @@ fn is_serving(cluster: &Cluster, node: NodeId, agreed: &Table) -> bool {
         && [own, agreed].into_iter().all(|table| table.is_live(node) && has_majority(table))
 }
 
+/// The longest time that a commit of the Raft log takes, apart from the network's delays.
+fn commit_us_max(cluster: &Cluster) -> u64 {
+    cluster.log_config.slow_us_max + cluster.log_config.sync_us
+}
+
 /// Whether the Raft log is unavailable or too slow.
 fn has_slow_log(cluster: &Cluster) -> bool {
-    let log = &cluster.log_config;
-    log.slow_us_max + log.sync_us > COMMIT_US_MAX || cluster.now().mono_us < log.unavailable_until_us
+    commit_us_max(cluster) > COMMIT_US_MAX || cluster.now().mono_us < cluster.log_config.unavailable_until_us
 }
 
 /// Whether the links are so long that each transaction takes over a second. Operations then queue for seconds behind
@@ -164,16 +179,11 @@ fn can_be_served(cluster: &Cluster, table: &Table, id: PartitionId) -> bool {
                     .is_some_and(|own| own.epoch == held.epoch && own.ack_set().eq(held.ack_set()))
         }
     };
-    let is_sealed = || cluster.nodes[&held.primary].partition(id).is_some_and(|it| it.promised > held.epoch);
-    let delays_epoch = |change: &TableChange| match *change {
-        TableChange::Failover { partition, .. } | TableChange::Handover { partition, .. }
-            if partition == id =>
-        {
-            true
-        }
-        // Clients swap databases more often than a slow log can commit. Each swap seals two partitions, which then wait for the
-        // entry that is in flight, and for the swap's own entry.
-        _ => has_slow_log(cluster) && is_sealed(),
+    let ends_epoch = |change: &TableChange| match *change {
+        TableChange::Failover { partition, .. } | TableChange::Handover { partition, .. } => partition == id,
+        // Clients swap databases more often than a slow log can commit, and each swap seals two partitions.
+        TableChange::Swap { .. } => has_slow_log(cluster),
+        _ => false,
     };
     // A write does not time out while it waits for a disk, but the commands that wait for its locks do.
     let disk = cluster.nodes.get(&held.primary).and_then(|sim| cluster.disks.get(&sim.disk?));
@@ -181,5 +191,5 @@ fn can_be_served(cluster: &Cluster, table: &Table, id: PartitionId) -> bool {
         && disk.is_none_or(|disk| disk.sync_takes_us == 0)
         && held.ack_set().all(is_ready)
         && held.ack_set().count() >= table.replicas_needed_by(held.primary)
-        && !cluster.proposals().any(delays_epoch)
+        && !cluster.proposals().any(ends_epoch)
 }

@@ -109,8 +109,8 @@ pub(crate) struct Swaps {
     committed: u64,
     /// The number of the latest committed swap of each member.
     counted: SmallMap<NodeId, u64>,
-    /// The node and the number of the swap that has been requested last.
-    requested: Option<(NodeId, u64)>,
+    /// The node, the number and the time of the request for a swap that is not committed yet.
+    requested: Option<(NodeId, u64, u64)>,
 }
 
 impl Swaps {
@@ -128,6 +128,11 @@ impl Swaps {
         }
     }
 
+    /// When the swap was requested that was not committed at the last step.
+    pub(crate) fn requested_us(&self) -> Option<u64> {
+        self.requested.map(|(_, _, at_us)| at_us)
+    }
+
     /// Checks the replies that have arrived, and sends further commands. Call this ten times a second.
     pub(crate) fn step(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
         let Some(table) = cluster.agreed().filter(|table| table.level >= Level::FORWARD_TAGS) else {
@@ -143,7 +148,7 @@ impl Swaps {
         // One swap at a time is requested. A node that returns may add the swap that it had requested earlier.
         self.requested = self
             .requested
-            .filter(|(node, number)| table.is_live(*node) && !table.has_swapped(*node, *number));
+            .filter(|(node, number, _)| table.is_live(*node) && !table.has_swapped(*node, *number));
         let mut nodes: Vec<NodeId> = cluster.live();
         nodes.retain(|&node| cluster.runs(node) && cluster.engine(node).table().level >= Level::FORWARD_TAGS);
         let Some(node) = self.random.pick(&nodes).filter(|_| self.is_active) else { return Ok(()) };
@@ -169,7 +174,7 @@ impl Swaps {
             && self.random.per_million(SWAPS_PER_MILLION)
         {
             let number: Option<u64> = cluster.input(node, |engine, now| engine.admin(now).swap([1, 2]).ok());
-            self.requested = number.map(|number| (node, number));
+            self.requested = number.map(|number| (node, number, cluster.now().mono_us));
         }
         self.round = Some(round);
         Ok(())

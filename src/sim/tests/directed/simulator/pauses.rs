@@ -2,19 +2,22 @@
 
 use crate::mutants::catches;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_core::table::{ClusterSettings, MapDefaults, Survival};
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::controller::Order;
+use ringdove_engine::message::Message;
 use ringdove_sim::checks::Pauses;
 use ringdove_sim::cluster::{Cluster, OpKind};
-use ringdove_sim::testing::{SECOND_US, formed_with, reply, submit};
+use ringdove_sim::testing::{SECOND_US, formed_with, frame_of, reply, submit};
+
+const SETTINGS: ClusterSettings =
+    ClusterSettings { partitions: 4, replicas: 3, min_copies: 2, survival: Survival::Auto };
 
 #[test]
 fn a_wrong_obstacle_does_not_excuse_its_own_errors() {
     catches(Mutant::NeedAllReplicas, |seed, mutation| {
-        let settings =
-            ClusterSettings { partitions: 4, replicas: 3, min_copies: 2, survival: Survival::Auto };
         let (mut cluster, nodes) =
-            formed_with(seed, EngineConfig { mutation, ..EngineConfig::default() }, settings, 3);
+            formed_with(seed, EngineConfig { mutation, ..EngineConfig::default() }, SETTINGS, 3);
         let mut pauses = Pauses::default();
         let mut observe = |cluster: &mut Cluster, seconds: u64| {
             for _ in 0..10 * seconds {
@@ -30,4 +33,42 @@ fn a_wrong_obstacle_does_not_excuse_its_own_errors() {
         let reply = at_once.or_else(|| reply(&mut cluster, 1)).unwrap();
         reply == b"+OK\r\n" || pauses.check(&cluster, nodes[0], Some(&reply), OpKind::default()).is_ok()
     });
+}
+
+/// Keeps a slow Raft log busy and a partition sealed for 20 s, while the checker is told of a new swap every `swaps_every_us`.
+/// Returns whether the checker then excuses an error.
+fn excuses_seal(swaps_every_us: u64) -> bool {
+    let (mut cluster, _) = formed_with(1, EngineConfig::default(), SETTINGS, 3);
+    cluster.run(5 * SECOND_US);
+    cluster.log_config.sync_us = 1_200_000;
+    let leader = cluster.latest_log().unwrap().leader.unwrap();
+    let primary = cluster.others(leader)[0];
+    let partition = cluster.partition_of(&cluster.key_at(primary, "k"));
+    let mut pauses = Pauses::default();
+    for us in (0..20 * SECOND_US).step_by(100_000) {
+        if us % swaps_every_us == 0 {
+            pauses.swap_requested_us = Some(cluster.now().mono_us);
+        }
+        let view = cluster.engine(primary);
+        let partitions = vec![(partition, view.table().partitions[partition.index()].epoch.next())];
+        let order = Order::Seal { deposed: primary, partitions };
+        let frame = frame_of(view.table().incarnation, &[Message::Order { term: view.peers().term, order }]);
+        cluster.input(primary, |engine, now| {
+            engine.frame(now, leader, &frame);
+            engine.admin(now).open_map(&format!("m{us}"), MapDefaults::default());
+        });
+        cluster.run(100_000);
+        pauses.observe(&cluster);
+    }
+    pauses.check(&cluster, primary, Some(b"-TRYAGAIN"), OpKind::default()).is_ok()
+}
+
+#[test]
+fn a_swap_that_is_held_up_does_not_excuse_its_own_errors() {
+    assert!(!excuses_seal(20 * SECOND_US));
+}
+
+#[test]
+fn swaps_that_keep_waiting_for_a_slow_log_are_an_outage() {
+    assert!(excuses_seal(2 * SECOND_US));
 }
