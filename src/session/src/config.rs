@@ -117,7 +117,7 @@ pub(crate) fn set(
         && cx.host.table().level >= Level::STREAMS
     {
         let change = (names.swap_remove(at), Some(values[at].to_string()));
-        let answer = stored::configure([change].into_iter(), &mut cx.reply);
+        let answer = stored::configure(&mut [change].into_iter(), &mut cx.reply);
         return Ok(after_config_set(cx, answer, args));
     }
     if answer == Answer::Written {

@@ -93,7 +93,7 @@ pub(crate) fn rewrite(cx: &mut Context<'_, impl Host>) -> Result<Answer, Command
     let parameters = cx.host.stored_parameters();
     let mut changed = current(cx.telemetry, cx.host);
     changed.retain(|name, value| parameters.after_restart(name).is_some_and(|later| later != value));
-    Ok(configure(changed.into_iter().map(|(name, value)| (name, Some(value))), &mut cx.reply))
+    Ok(configure(&mut changed.into_iter().map(|(name, value)| (name, Some(value))), &mut cx.reply))
 }
 
 /// CONFIG UNSET: removes stored values. Nodes return to their defaults.
@@ -110,7 +110,7 @@ pub(crate) fn unset(cx: &mut Context<'_, impl Host>, names: &[&[u8]]) -> Result<
             )));
         }
     }
-    Ok(configure(removed.into_iter().map(|name| (name, None)), &mut cx.reply))
+    Ok(configure(&mut removed.into_iter().map(|name| (name, None)), &mut cx.reply))
 }
 
 /// CONFIG STORED: the stored parameters and their values.
@@ -123,7 +123,7 @@ pub(crate) fn list(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
 }
 
 pub(super) fn configure(
-    changes: impl Iterator<Item = (String, Option<String>)>,
+    changes: &mut dyn Iterator<Item = (String, Option<String>)>,
     reply: &mut ReplyWriter<'_>,
 ) -> Answer {
     let changes: BTreeMap<_, _> =
