@@ -10,7 +10,8 @@
 //!   times received.
 //!
 //! Within an incarnation, a member's time never goes back: a node that is ahead slows down until the others have caught
-//! up. Times are compared only over round trips of at most 200 ms.
+//! up. A received time is uncertain by half its round trip, and a node corrects only the difference that is certain. A slow
+//! answer therefore cannot push a node past the member that sent it.
 //!
 //! **Invariant:** if two nodes of a pair disagree, the later time wins, whichever node has won a split. The earlier time may
 //! come from a clock that stood still. Adopting it would bring expired keys back, and leave the cluster behind for good.
@@ -24,10 +25,11 @@ use crate::small_map::SmallMap;
 const TOLERANCE_MS: i64 = 250;
 /// The smallest change of the wall clock relative to the boot-time clock that counts as a step, in milliseconds.
 const STEP_MS_MIN: i64 = 20;
-/// Answers with a longer round trip are discarded as too inaccurate, in microseconds.
+/// Answers whose round trip takes this long are discarded as too inaccurate, in microseconds. The time in a hello has an unknown
+/// delay, and counts as having taken this long.
 const ANSWER_US_MAX: u64 = 1_000_000;
-/// The stricter round-trip limit for answers that adjust the time of a running member, in microseconds.
-const COMPARED_ANSWER_US_MAX: u64 = 200_000;
+/// How long a node waits for answers before it forms a cluster, in microseconds.
+const AWAITED_US_MAX: u64 = 200_000;
 /// How long a received time is used, in microseconds.
 const SAMPLE_AGE_US_MAX: u64 = 60_000_000;
 /// A node that is ahead slows its time by `1 / SLEW_DIVISOR`.
@@ -47,6 +49,14 @@ struct ClockSample {
     incarnation: Incarnation,
     at_us: u64,
     round_trip_us: u64,
+}
+
+impl ClockSample {
+    /// Of the offsets that the other node may really have, the one that is nearest to `own_ms`.
+    fn nearest_to(&self, own_ms: i64) -> i64 {
+        let error_ms: i64 = (self.round_trip_us / 2_000).cast_signed();
+        own_ms.clamp(self.offset_ms.saturating_sub(error_ms), self.offset_ms.saturating_add(error_ms))
+    }
 }
 
 /// Converts the boot-time clock to cluster time. The cluster time was `from_ms` at the boot time `from_us`, and runs
@@ -219,9 +229,9 @@ impl ClusterTime {
     pub fn compare(&mut self, now: Now, incarnation: Incarnation) -> i64 {
         let own_ms = offset_ms(now.wall_ms, now.mono_us);
         let samples = self.recent_samples(now).filter(|sample| {
-            sample.round_trip_us <= COMPARED_ANSWER_US_MAX && sample.incarnation.same_lineage(incarnation)
+            sample.round_trip_us < ANSWER_US_MAX && sample.incarnation.same_lineage(incarnation)
         });
-        let mut offsets_ms: Vec<i64> = samples.map(|sample| sample.offset_ms).collect();
+        let mut offsets_ms: Vec<i64> = samples.map(|sample| sample.nearest_to(own_ms)).collect();
         offsets_ms.push(own_ms);
         offsets_ms.sort_unstable();
         let ahead_ms = offsets_ms[offsets_ms.len() / 2] - own_ms;
@@ -255,7 +265,7 @@ impl ClusterTime {
 
     /// Whether any unanswered request is recent enough that its answer is still worth waiting for.
     pub fn awaits_answers(&self, now_us: u64) -> bool {
-        self.asked.values().any(|&asked_us| now_us < asked_us + COMPARED_ANSWER_US_MAX)
+        self.asked.values().any(|&asked_us| now_us < asked_us + AWAITED_US_MAX)
     }
 
     /// Records the answer of `node` to the request sent at `asked_us`: `wall_ms` is the time of the cluster of
@@ -273,7 +283,7 @@ impl ClusterTime {
         }
         self.asked.remove(&node);
         let round_trip_us = now_us.saturating_sub(asked_us);
-        if round_trip_us <= ANSWER_US_MAX {
+        if round_trip_us < ANSWER_US_MAX {
             let offset_ms = offset_ms(wall_ms, now_us) + (round_trip_us / 2_000).cast_signed();
             self.samples.insert(node, ClockSample { offset_ms, incarnation, at_us: now_us, round_trip_us });
         }
@@ -396,6 +406,36 @@ mod tests {
         assert_eq!(time.compare(reading(2, 0), Incarnation(8 << 32)), 0, "another cluster");
         assert_eq!(time.compare(reading(2, 0), CLUSTER), 90_000);
         assert_eq!(time.read(reading(3, 0)), reading(3, 90_000));
+    }
+
+    #[test]
+    fn a_slow_answer_corrects_only_the_difference_that_is_certain() {
+        for (ahead_ms, request_ms, jump_ms) in
+            [(0, 0, 0), (0, 900, 0), (5_000, 0, 4_100), (5_000, 900, 5_000)]
+        {
+            let (mut time, asked) = (member(), reading(1, 0));
+            let now = asked.plus_us(900_000);
+            assert!(time.asks(asked.mono_us, A));
+            time.record_time_reply(
+                now.mono_us,
+                A,
+                asked.mono_us,
+                CLUSTER,
+                asked.wall_ms + request_ms + ahead_ms,
+            );
+            assert_eq!(
+                time.compare(now, CLUSTER),
+                jump_ms,
+                "{ahead_ms} ms ahead, asked after {request_ms} ms"
+            );
+        }
+    }
+
+    #[test]
+    fn the_time_in_a_hello_is_not_compared() {
+        let mut time = member();
+        time.greeted(reading(1, 0), A, CLUSTER, reading(1, HOUR_MS).wall_ms);
+        assert_eq!(time.compare(reading(1, 0), CLUSTER), 0);
     }
 
     #[test]

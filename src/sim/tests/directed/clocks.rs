@@ -22,12 +22,27 @@ fn skewed_spec(machine: u16, wall_ahead_ms: i64) -> NodeSpec {
     NodeSpec { clock: Clock { boot_us, wall_ahead_ms, ..Clock::TRUE }, ..node_spec(machine) }
 }
 
-fn started(seed: u64, config: EngineConfig, ahead_ms: &[i64]) -> (Fixture, Vec<NodeId>) {
-    let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, SETTINGS);
-    let node_specs = (0..).zip(ahead_ms).map(|(machine, &ahead_ms)| skewed_spec(machine, ahead_ms));
-    let nodes = node_specs.map(|spec| cluster.start_on(spec)).collect();
+/// Starts a node on each machine, and waits until the cluster is whole.
+fn settled(mut cluster: Cluster, machines: impl Iterator<Item = NodeSpec>) -> (Fixture, Vec<NodeId>) {
+    let nodes = machines.map(|spec| cluster.start_on(spec)).collect();
     cluster.settle(60 * SECOND_US);
     (Fixture::with_requests(cluster, FrontEnd::Engine), nodes)
+}
+
+/// A cluster whose wall clocks are ahead by `ahead_ms`.
+fn started(seed: u64, config: EngineConfig, ahead_ms: &[i64]) -> (Fixture, Vec<NodeId>) {
+    let machines = (0..).zip(ahead_ms).map(|(machine, &ahead_ms)| skewed_spec(machine, ahead_ms));
+    settled(Cluster::new(seed, NetworkConfig::default(), config, SETTINGS), machines)
+}
+
+/// A cluster with reliable links, whose clocks start with the true time and run faster by `rates_ppm`.
+fn drifting(seed: u64, rates_ppm: &[i64]) -> (Fixture, Vec<NodeId>) {
+    let machines = (0..).zip(rates_ppm).map(|(machine, &rate_ppm)| {
+        let spec = skewed_spec(machine, 0);
+        NodeSpec { clock: Clock { rate_ppm, ..spec.clock }, ..spec }
+    });
+    let network = NetworkConfig { is_reliable: true, ..NetworkConfig::default() };
+    settled(Cluster::new(seed, network, EngineConfig::default(), SETTINGS), machines)
 }
 
 fn number(cluster: &mut Fixture, node: NodeId, args: &[&str]) -> i64 {
@@ -137,13 +152,8 @@ fn a_node_that_gives_its_cluster_up_goes_by_the_time_of_the_other() {
 #[test]
 fn a_node_of_a_split_pair_catches_up_with_the_time_as_it_rejoins() {
     for (seed, rates_ppm) in seeds(0..4).flat_map(|seed| [(seed, [15_000, 0]), (seed, [0, 15_000])]) {
-        let network = NetworkConfig { is_reliable: true, ..NetworkConfig::default() };
-        let mut cluster = Cluster::new(seed, network, EngineConfig::default(), SETTINGS);
-        let nodes = [0, 1].map(|machine| {
-            let clock = Clock { rate_ppm: rates_ppm[usize::from(machine)], ..Clock::TRUE };
-            cluster.start_on(NodeSpec { clock, ..node_spec(machine) })
-        });
-        cluster.settle(60 * SECOND_US);
+        let (mut cluster, nodes) = drifting(seed, &rates_ppm);
+        let nodes = [nodes[0], nodes[1]];
         let incarnations = |cluster: &Cluster| nodes.map(|node| cluster.engine(node).table().incarnation);
         cluster.cut_between(nodes[0], nodes[1]);
         cluster.run(90 * SECOND_US);
@@ -160,14 +170,24 @@ fn a_node_of_a_split_pair_catches_up_with_the_time_as_it_rejoins() {
     }
 }
 
+#[test]
+fn drifting_clocks_stay_together_over_long_links() {
+    for rates_ppm in [&[15_000, 0][..], &[15_000, 0, -15_000]] {
+        let (mut cluster, nodes) = drifting(1, rates_ppm);
+        let network = &mut cluster.network.config;
+        (network.delay_us_min, network.delay_us_max) = (140_000, 150_000);
+        cluster.run(100 * SECOND_US);
+        let times_ms: Vec<u64> =
+            nodes.iter().map(|&node| cluster.input(node, |_, now| now.wall_ms)).collect();
+        assert!(times_ms.iter().max().unwrap() - times_ms.iter().min().unwrap() < 1_000, "{times_ms:?}");
+    }
+}
+
 /// The network of the frozen node returns late, so both nodes continue alone, and either may win.
 #[test]
 fn the_time_of_a_frozen_node_does_not_win_a_split() {
     for frozen in 0..2 {
-        let network = NetworkConfig { is_reliable: true, ..NetworkConfig::default() };
-        let mut cluster = Cluster::new(1, network, EngineConfig::default(), SETTINGS);
-        let nodes = [0, 1].map(|machine| cluster.start_on(skewed_spec(machine, 0)));
-        cluster.settle(60 * SECOND_US);
+        let (mut cluster, nodes) = drifting(1, &[0, 0]);
         cluster.cut_between(nodes[0], nodes[1]);
         cluster.freeze(nodes[frozen], 60 * SECOND_US);
         cluster.run(60 * SECOND_US + 1);
