@@ -40,12 +40,18 @@ impl Cluster {
         }
     }
 
+    /// Asks a node to swap two databases. Returns a test of whether the node's table has the swap.
+    #[track_caller]
+    pub fn request_swap(&mut self, node: NodeId, databases: [u8; 2]) -> impl Fn(&Cluster) -> bool + use<> {
+        let swap = self.input(node, |engine, now| engine.admin(now).swap(databases).ok()).expect("a request");
+        move |cluster: &Cluster| cluster.engine(node).table().has_swapped(node, swap)
+    }
+
     /// Asks a node to swap two databases, and waits until the node's table has the swap.
     #[track_caller]
     pub fn swap_databases(&mut self, node: NodeId, databases: [u8; 2], us_max: u64) {
-        let swap = self.input(node, |engine, now| engine.admin(now).swap(databases).ok()).expect("a request");
-        let is_done = |cluster: &Cluster| cluster.engine(node).table().swaps.get(&node) == Some(&swap);
-        assert!(self.run_until(us_max, is_done), "{databases:?} are not swapped");
+        let is_swapped = self.request_swap(node, databases);
+        assert!(self.run_until(us_max, is_swapped), "{databases:?} are not swapped");
     }
 
     /// Waits until the cluster is [`whole`].

@@ -309,10 +309,9 @@ fn swapdb_is_not_held_up_by_followers_that_keep_reading() {
             cluster.pass(20_000);
         };
         (0..50).for_each(|_| read(&mut stage.cluster));
-        let databases = [database, database + 1];
-        let swap = stage.cluster.input(nodes[0], |engine, now| engine.admin(now).swap(databases).ok());
+        let is_swapped = stage.cluster.request_swap(stage.primary, [database, database + 1]);
         (0..40).for_each(|_| read(&mut stage.cluster));
-        assert_eq!(stage.cluster.engine(nodes[0]).table().swaps.get(&nodes[0]), swap.as_ref());
+        assert!(is_swapped(&stage.cluster), "database {database}");
     }
 }
 
@@ -342,10 +341,10 @@ fn swapdb_is_not_held_up_by_readers_while_its_lane_runs_one_job_after_another() 
         }
     };
     keep_reading(cluster);
-    let swap = cluster.input(node, |engine, now| engine.admin(now).swap([1, 2]).ok());
+    let is_swapped = cluster.request_swap(node, [1, 2]);
     keep_reading(cluster);
     assert!(cluster.engine(node).partitions().has_busy());
-    assert_eq!(cluster.engine(node).table().swaps.get(&node), swap.as_ref());
+    assert!(is_swapped(cluster));
 }
 
 #[test]

@@ -142,8 +142,8 @@ fn a_stalled_primary_announces_an_expiry_that_it_cannot_commit() {
 fn swapdb_empties_the_caches_before_its_reply() {
     let mut stage = Stage::new(EngineConfig::default());
     let (node, listener) = (stage.primary, stage.listen(stage.primary));
-    let swap = stage.cluster.input(node, |engine, now| engine.admin(now).swap([1, 2]).ok()).unwrap();
-    while stage.cluster.engine(node).table().swaps.get(&node) != Some(&swap) {
+    let is_swapped = stage.cluster.request_swap(node, [1, 2]);
+    while !is_swapped(&stage.cluster) {
         assert!(stage.cluster.take(listener).is_empty());
         stage.cluster.pass(50);
     }
