@@ -62,10 +62,10 @@ impl Room {
             let replicas = live.iter().filter_map(|node| cluster.nodes[node].partition(id)?.replica.as_ref());
             replicas.map(|replica| replica.shard.bytes()).max().unwrap_or(0)
         };
-        let mut sizes: Vec<u64> = (0..settings.partitions).map(PartitionId).map(size).collect();
-        sizes.sort_unstable();
-        let largest: Option<PartitionId> =
-            (0..settings.partitions).map(PartitionId).max_by_key(|&id| size(id));
+        let mut sizes: Vec<(u64, PartitionId)> =
+            (0..settings.partitions).map(PartitionId).map(|id| (size(id), id)).collect();
+        ringdove_core::sort::by(&mut sizes, Ord::cmp);
+        let largest: Option<PartitionId> = sizes.last().map(|&(_, id)| id);
         let holds_largest = |node: &NodeId| {
             largest.and_then(|id| cluster.nodes[node].partition(id)?.replica.as_ref()).is_some()
         };
@@ -78,10 +78,10 @@ impl Room {
         });
         let overhead_bytes: u64 = overheads.min().unwrap_or(0);
         Room {
-            data_bytes: sizes.iter().map(|bytes| bytes + overhead_bytes).sum(),
-            largest_partition_bytes: sizes.pop().unwrap_or(0),
+            data_bytes: sizes.iter().map(|(bytes, _)| bytes + overhead_bytes).sum(),
+            largest_partition_bytes: sizes.pop().map_or(0, |(bytes, _)| bytes),
             largest_holders: live.iter().copied().filter(holds_largest).collect(),
-            second_largest_partition_bytes: sizes.pop().unwrap_or(0),
+            second_largest_partition_bytes: sizes.pop().map_or(0, |(bytes, _)| bytes),
             nodes: engines
                 .filter(|engine| engine.member().weight > 0 && !engine.is_leaving())
                 .map(|engine| (engine.me(), (engine.member().zone.clone(), engine.config().bytes_max)))
