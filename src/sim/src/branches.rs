@@ -11,7 +11,6 @@ use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
 use ringdove_engine::partition::Role;
-use std::collections::BTreeSet;
 
 /// Where and when an operation was acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +49,9 @@ impl Branches {
     /// Records which nodes have started an incarnation, and which nodes are in sync.
     pub fn observe(&mut self, cluster: &Cluster) {
         self.detect_takeovers(cluster);
-        let incarnations: BTreeSet<Incarnation> = self.known.values().copied().collect();
+        let mut incarnations: Vec<Incarnation> = self.known.values().copied().collect();
+        ringdove_core::sort::by(&mut incarnations, Ord::cmp);
+        incarnations.dedup();
         let count = usize::from(cluster.settings().partitions);
         for incarnation in incarnations {
             for id in (0..count).map(|index| PartitionId(index as u16)) {

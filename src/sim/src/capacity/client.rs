@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::testing::submit;
 use ringdove_core::ids::NodeId;
-use ringdove_core::small_map::SmallMap;
+use std::collections::BTreeMap;
 
 /// The first keys have short values, and take most of the writes, so the records of a stand-in need little memory.
 const HOT_KEYS: usize = 128;
@@ -52,7 +52,7 @@ pub(super) struct Client {
     /// Whether hash tags make a few partitions larger than the others.
     is_skewed: bool,
     keys: Vec<Key>,
-    requests: SmallMap<usize, Request>,
+    requests: BTreeMap<usize, Request>,
     replies: Vec<(usize, Vec<u8>)>,
     version: u64,
     /// The cluster's evictions at the last call of [`Client::collect`].
@@ -74,7 +74,7 @@ impl Client {
 
     /// Describes a request that has no reply yet.
     pub fn unanswered(&self) -> Option<String> {
-        let (&index, Request { node, command, .. }) = self.requests.iter().next()?;
+        let (&index, Request { node, command, .. }) = self.requests.first_key_value()?;
         Some(format!("{command:?} of {} at {node}", self.keys[index].name))
     }
 

@@ -58,12 +58,15 @@ impl LostDirectory {
 
     /// The directories of the partitions that have too few in-sync replicas: those of their primaries, or of all their
     /// copies.
-    pub(super) fn exposed(&self, only_primaries: bool) -> BTreeSet<VoterId> {
-        let Some(table) = &self.table else { return BTreeSet::new() };
+    pub(super) fn exposed(&self, only_primaries: bool) -> Vec<VoterId> {
+        let Some(table) = &self.table else { return Vec::new() };
         let short = table.partitions.iter().filter(|held| held.isr.len() < table.replicas_needed());
         let copies =
             short.flat_map(|held| held.copies().filter(|&node| !only_primaries || node == held.primary));
-        copies.map(|node| table.voter_of(node)).collect()
+        let mut voters: Vec<VoterId> = copies.map(|node| table.voter_of(node)).collect();
+        ringdove_core::sort::by(&mut voters, Ord::cmp);
+        voters.dedup();
+        voters
     }
 
     /// Checks the loss of the directory with the voter id `lost`. Returns false if the check doesn't apply, because the

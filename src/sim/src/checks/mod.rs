@@ -217,7 +217,7 @@ impl Checks {
     /// If the partition table has changed since the last call, returns the directories that hold a copy of a partition
     /// with too few in-sync replicas.
     pub fn follow_table(&mut self, cluster: &Cluster) -> Option<Vec<VoterId>> {
-        self.lost_directory.follow(cluster).then(|| self.lost_directory.exposed(false).into_iter().collect())
+        self.lost_directory.follow(cluster).then(|| self.lost_directory.exposed(false))
     }
 
     /// Checks that the cluster would survive the loss of the directory `lost`. Returns whether the check applied.

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Replicas {
     held: BTreeSet<(NodeId, PartitionId, Incarnation)>,
     /// For each replica that was dropped, the nodes whose complete replicas were needed to justify dropping it.
-    relied_on: BTreeMap<(NodeId, PartitionId, Incarnation), BTreeSet<NodeId>>,
+    relied_on: BTreeMap<(NodeId, PartitionId, Incarnation), Vec<NodeId>>,
 }
 
 impl Replicas {
@@ -60,7 +60,7 @@ impl Replicas {
             let other = sim.partition(partition.id);
             other.and_then(|other| other.replica.as_ref()).map(|replica| replica.last)
         };
-        let complete: BTreeSet<NodeId> = others()
+        let complete: Vec<NodeId> = others()
             .filter(|(other, sim)| {
                 let held = last(sim).is_some_and(|last| last >= committed);
                 held || counted_out(**other) || moved(**other, sim.engine.view())

@@ -162,7 +162,7 @@ fn encode_all(commands: &[&str]) -> Vec<u8> {
 pub struct Connections {
     clients: BTreeMap<ConnectionId, Client>,
     /// When the waits of connections time out, on the clocks of their nodes.
-    timeouts_us: SmallMap<ConnectionId, u64>,
+    timeouts_us: BTreeMap<ConnectionId, u64>,
     /// The number of the set, which determines its IDs.
     set: u64,
     opened: u64,

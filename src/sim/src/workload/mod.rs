@@ -201,7 +201,7 @@ struct Client {
     doubts: u64,
     /// The key and the owner name of the lock that the client holds.
     holds: Option<(String, String)>,
-    requests: SmallMap<PartitionId, u64>,
+    requests: BTreeMap<PartitionId, u64>,
     wakes: u64,
 }
 
@@ -276,7 +276,7 @@ pub struct Workload {
     given_up: Vec<PartitionId>,
     next_number: u64,
     stopping: bool,
-    audits: SmallMap<u64, Pending>,
+    audits: BTreeMap<u64, Pending>,
     /// The results so far.
     pub outcomes: Outcomes,
 }
@@ -329,7 +329,7 @@ impl Workload {
             given_up: Vec::new(),
             next_number: 0,
             stopping: false,
-            audits: SmallMap::new(),
+            audits: BTreeMap::new(),
             outcomes: Outcomes::default(),
         }
     }

@@ -7,7 +7,7 @@ use crate::cases::Checker;
 use crate::cluster::Cluster;
 use ringdove_core::ids::NodeId;
 use ringdove_core::pubsub::Kind;
-use ringdove_core::small_map::SmallMap;
+use std::collections::BTreeMap;
 
 /// The arguments are the hash tag, the amount, a unique name, and the tag of a last key to read. If that key is in
 /// another slot, the script is undone. Some amounts make the script move to a job, with or without a restart.
@@ -48,7 +48,7 @@ const WINDOWS: u64 = 5;
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
     /// The name of the transfer that has published each serial number.
-    serials: SmallMap<String, String>,
+    serials: BTreeMap<String, String>,
     /// The number of the cluster's messages that have been checked.
     checked: usize,
 }
