@@ -10,8 +10,8 @@
 //!   times received.
 //!
 //! Within an incarnation, a member's time never goes back: a node that is ahead slows down until the others have caught
-//! up. A received time is uncertain by half its round trip, and a node corrects only the difference that is certain. A slow
-//! answer therefore cannot push a node past the member that sent it.
+//! up. A received time is uncertain by half its round trip, and a member corrects only the difference that is certain. Slow
+//! answers therefore cannot make two members overtake each other in turns.
 //!
 //! **Invariant:** if two nodes of a pair disagree, the later time wins, whichever node has won a split. The earlier time may
 //! come from a clock that stood still. Adopting it would bring expired keys back, and leave the cluster behind for good.
@@ -20,13 +20,15 @@ use super::Now;
 use crate::ids::{Incarnation, NodeId};
 use crate::small_map::SmallMap;
 
-/// Clocks that differ by at most this many milliseconds are not adjusted, because network latency would add more error
-/// than the adjustment removes.
+/// Clocks that seem to differ by at most this many milliseconds are not adjusted.
 const TOLERANCE_MS: i64 = 250;
+/// A member corrects its time only if more than this many milliseconds of the difference are certain.
+const CERTAIN_MS_MIN: i64 = 100;
+/// A later time from another node is ignored, so that no sum of times overflows. This time is in the year 10889.
+const WALL_MS_MAX: u64 = 1 << 48;
 /// The smallest change of the wall clock relative to the boot-time clock that counts as a step, in milliseconds.
 const STEP_MS_MIN: i64 = 20;
-/// Answers whose round trip takes this long are discarded as too inaccurate, in microseconds. The time in a hello has an unknown
-/// delay, and counts as having taken this long.
+/// Answers with a longer round trip are discarded as too inaccurate, in microseconds.
 const ANSWER_US_MAX: u64 = 1_000_000;
 /// How long a node waits for answers before it forms a cluster, in microseconds.
 const AWAITED_US_MAX: u64 = 200_000;
@@ -49,13 +51,16 @@ struct ClockSample {
     incarnation: Incarnation,
     at_us: u64,
     round_trip_us: u64,
+    /// Whether the sample may correct a member's time. That is false for a hello, whose delay is unknown, and after the
+    /// other node has missed a request, because the sample may then be older than a freeze of this machine.
+    is_compared: bool,
 }
 
 impl ClockSample {
-    /// Of the offsets that the other node may really have, the one that is nearest to `own_ms`.
-    fn nearest_to(&self, own_ms: i64) -> i64 {
-        let error_ms: i64 = (self.round_trip_us / 2_000).cast_signed();
-        own_ms.clamp(self.offset_ms.saturating_sub(error_ms), self.offset_ms.saturating_add(error_ms))
+    /// How far the other node is certainly ahead of the offset `own_ms`, or 0 if the two agree within the tolerance.
+    fn ahead_of(&self, own_ms: i64) -> i64 {
+        let (ahead_ms, error_ms) = (self.offset_ms - own_ms, (self.round_trip_us / 2_000).cast_signed());
+        if ahead_ms.abs() <= TOLERANCE_MS { 0 } else { ahead_ms - ahead_ms.clamp(-error_ms, error_ms) }
     }
 }
 
@@ -218,9 +223,12 @@ impl ClusterTime {
 
     /// Records `wall_ms`, the cluster time that `member` sent in its hello.
     pub fn greeted(&mut self, now: Now, member: NodeId, incarnation: Incarnation, wall_ms: u64) {
-        let offset_ms = offset_ms(wall_ms, now.mono_us);
-        let sample = ClockSample { offset_ms, incarnation, at_us: now.mono_us, round_trip_us: ANSWER_US_MAX };
-        self.samples.insert(member, sample);
+        if wall_ms <= WALL_MS_MAX {
+            let (offset_ms, at_us, round_trip_us) =
+                (offset_ms(wall_ms, now.mono_us), now.mono_us, ANSWER_US_MAX);
+            let sample = ClockSample { offset_ms, incarnation, at_us, round_trip_us, is_compared: false };
+            self.samples.insert(member, sample);
+        }
     }
 
     /// Moves this node's time towards the median of its own time and the times received from other members. Of two
@@ -228,18 +236,18 @@ impl ClusterTime {
     /// how many milliseconds the time jumped forward.
     pub fn compare(&mut self, now: Now, incarnation: Incarnation) -> i64 {
         let own_ms = offset_ms(now.wall_ms, now.mono_us);
-        let samples = self.recent_samples(now).filter(|sample| {
-            sample.round_trip_us < ANSWER_US_MAX && sample.incarnation.same_lineage(incarnation)
-        });
-        let mut offsets_ms: Vec<i64> = samples.map(|sample| sample.nearest_to(own_ms)).collect();
-        offsets_ms.push(own_ms);
-        offsets_ms.sort_unstable();
-        let ahead_ms = offsets_ms[offsets_ms.len() / 2] - own_ms;
-        if ahead_ms > TOLERANCE_MS {
+        let samples = self
+            .recent_samples(now)
+            .filter(|sample| sample.is_compared && sample.incarnation.same_lineage(incarnation));
+        let mut leads_ms: Vec<i64> = samples.map(|sample| sample.ahead_of(own_ms)).collect();
+        leads_ms.push(0);
+        leads_ms.sort_unstable();
+        let ahead_ms = leads_ms[leads_ms.len() / 2];
+        if ahead_ms > CERTAIN_MS_MIN {
             self.set(now, own_ms + ahead_ms);
             return ahead_ms;
         }
-        if ahead_ms < -TOLERANCE_MS && self.cluster.is_some() {
+        if ahead_ms < -CERTAIN_MS_MIN && self.cluster.is_some() {
             let slow_us = ahead_ms.unsigned_abs() * 1_000 * SLEW_DIVISOR;
             self.mapping = Some(ClockMapping {
                 slow_until_us: now.mono_us + slow_us,
@@ -257,8 +265,11 @@ impl ClusterTime {
     /// request is unanswered and hasn't timed out.
     pub fn asks(&mut self, now_us: u64, node: NodeId) -> bool {
         let due = self.asked.get(&node).is_none_or(|&asked_us| now_us >= asked_us + ANSWER_US_MAX);
-        if due {
-            self.asked.insert(node, now_us);
+        if due
+            && self.asked.insert(node, now_us).is_some()
+            && let Some(sample) = self.samples.get_mut(&node)
+        {
+            sample.is_compared = false;
         }
         due
     }
@@ -281,11 +292,14 @@ impl ClusterTime {
         if self.asked.get(&node) != Some(&asked_us) {
             return false;
         }
-        self.asked.remove(&node);
         let round_trip_us = now_us.saturating_sub(asked_us);
-        if round_trip_us < ANSWER_US_MAX {
+        // A useless answer leaves its request open, so that the request counts as missed.
+        if round_trip_us <= ANSWER_US_MAX && wall_ms <= WALL_MS_MAX {
+            self.asked.remove(&node);
             let offset_ms = offset_ms(wall_ms, now_us) + (round_trip_us / 2_000).cast_signed();
-            self.samples.insert(node, ClockSample { offset_ms, incarnation, at_us: now_us, round_trip_us });
+            let sample =
+                ClockSample { offset_ms, incarnation, at_us: now_us, round_trip_us, is_compared: true };
+            self.samples.insert(node, sample);
         }
         true
     }
@@ -411,7 +425,7 @@ mod tests {
     #[test]
     fn a_slow_answer_corrects_only_the_difference_that_is_certain() {
         for (ahead_ms, request_ms, jump_ms) in
-            [(0, 0, 0), (0, 900, 0), (5_000, 0, 4_100), (5_000, 900, 5_000)]
+            [(0, 0, 0), (50, 900, 0), (5_000, 0, 4_100), (5_000, 900, 5_000)]
         {
             let (mut time, asked) = (member(), reading(1, 0));
             let now = asked.plus_us(900_000);
@@ -428,6 +442,34 @@ mod tests {
                 jump_ms,
                 "{ahead_ms} ms ahead, asked after {request_ms} ms"
             );
+        }
+    }
+
+    #[test]
+    fn an_old_answer_of_a_slow_member_does_not_keep_a_frozen_node_behind() {
+        for answers_late in [false, true] {
+            let mut time = member();
+            ask(&mut time, reading(1, 0), B, CLUSTER, reading(1, 0).wall_ms);
+            ask(&mut time, reading(2, 0), A, CLUSTER, reading(2, 5_000).wall_ms);
+            let (asked, now) = (reading(3, 0), reading(5, 0));
+            assert!(time.asks(asked.mono_us, B));
+            assert_eq!(time.compare(asked, CLUSTER), 0, "A alone may be wrong");
+            if answers_late {
+                time.record_time_reply(now.mono_us, B, asked.mono_us, CLUSTER, now.wall_ms + 5_000);
+            }
+            assert!(time.asks(now.mono_us, B));
+            assert_eq!(time.compare(now, CLUSTER), 5_000);
+        }
+    }
+
+    #[test]
+    fn impossible_times_are_ignored() {
+        for wall_ms in [1 << 62, 1 << 63, u64::MAX] {
+            let mut time = member();
+            ask(&mut time, reading(1, 0), A, CLUSTER, wall_ms);
+            time.greeted(reading(1, 0), B, CLUSTER, wall_ms);
+            assert_eq!(time.compare(reading(1, 0), CLUSTER), 0);
+            assert!(!time.join(reading(1, 0), CLUSTER));
         }
     }
 
