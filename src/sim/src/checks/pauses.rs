@@ -43,7 +43,7 @@ pub struct Pauses {
     lost_us: u64,
     /// Whether several clients are waiting for transactions on common keys.
     pub has_overlapping_transactions: bool,
-    /// When a client requested the swap of databases that is not committed yet.
+    /// When a client requested the pending `SWAPDB`.
     pub swap_requested_us: Option<u64>,
 }
 
@@ -125,9 +125,12 @@ impl Pauses {
     }
 
     /// Whether a swap, which has sealed two partitions, waits for the entry that a slow Raft log was committing when the swap was
-    /// requested. That wait lasts for one commit at most, so a swap that the engines hold up does not excuse its own errors.
+    /// requested. That wait lasts for one commit of an available log at most, so a swap that the engines hold up does not
+    /// excuse its own errors.
     fn swap_awaits_earlier_entry(&self, cluster: &Cluster) -> bool {
-        self.swap_requested_us.is_some_and(|at_us| cluster.now().mono_us <= at_us + commit_us_max(cluster))
+        let ends_us =
+            |at_us: u64| at_us.max(cluster.log_config.unavailable_until_us) + commit_us_max(cluster);
+        self.swap_requested_us.is_some_and(|at_us| cluster.now().mono_us <= ends_us(at_us))
             && has_slow_log(cluster)
             && cluster.proposals().next().is_some()
     }

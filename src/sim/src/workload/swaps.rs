@@ -128,7 +128,7 @@ impl Swaps {
         }
     }
 
-    /// When the swap was requested that was not committed at the last step.
+    /// When the pending swap was requested.
     pub(crate) fn requested_us(&self) -> Option<u64> {
         self.requested.map(|(_, _, at_us)| at_us)
     }
