@@ -10,22 +10,23 @@
 //!   times received.
 //!
 //! Within an incarnation, a member's time never goes back: a node that is ahead slows down until the others have caught
-//! up. A received time is uncertain by half its round trip, and a member corrects only the difference that is certain. Slow
-//! answers therefore cannot make two members overtake each other in turns.
+//! up.
+//!
+//! **Invariant:** a correction never takes a member past the time that it has received. That time is uncertain by half its
+//! round trip, so only the rest of a difference is corrected. Slow answers therefore cannot make the cluster's time run away.
 //!
 //! **Invariant:** if two nodes of a pair disagree, the later time wins, whichever node has won a split. The earlier time may
 //! come from a clock that stood still. Adopting it would bring expired keys back, and leave the cluster behind for good.
 
 use super::Now;
-use crate::ids::{Incarnation, NodeId};
+use crate::ids::{Incarnation, NodeId, Version};
 use crate::small_map::SmallMap;
 
 /// Clocks that seem to differ by at most this many milliseconds are not adjusted.
 const TOLERANCE_MS: i64 = 250;
-/// A member corrects its time only if more than this many milliseconds of the difference are certain.
-const CERTAIN_MS_MIN: i64 = 100;
-/// A later time from another node is ignored, so that no sum of times overflows. This time is in the year 10889.
-const WALL_MS_MAX: u64 = 1 << 48;
+/// A member corrects its time only if more than this many milliseconds of the difference are certain. Under
+/// overload, an answer can seem to exceed the tolerance although the clocks are close.
+const CERTAIN_MS_MIN: i64 = 150;
 /// The smallest change of the wall clock relative to the boot-time clock that counts as a step, in milliseconds.
 const STEP_MS_MIN: i64 = 20;
 /// Answers with a longer round trip are discarded as too inaccurate, in microseconds.
@@ -52,12 +53,13 @@ struct ClockSample {
     at_us: u64,
     round_trip_us: u64,
     /// Whether the sample may correct a member's time. That is false for a hello, whose delay is unknown, and after the
-    /// other node has missed a request, because the sample may then be older than a freeze of this machine.
+    /// other node has missed a request, because no newer sample may follow that would reveal a freeze of this machine.
     is_compared: bool,
 }
 
 impl ClockSample {
-    /// How far the other node is certainly ahead of the offset `own_ms`, or 0 if the two agree within the tolerance.
+    /// How far the other node is certainly ahead of the offset `own_ms`. The result is negative if that node is behind, and 0 if
+    /// the two agree within the tolerance.
     fn ahead_of(&self, own_ms: i64) -> i64 {
         let (ahead_ms, error_ms) = (self.offset_ms - own_ms, (self.round_trip_us / 2_000).cast_signed());
         if ahead_ms.abs() <= TOLERANCE_MS { 0 } else { ahead_ms - ahead_ms.clamp(-error_ms, error_ms) }
@@ -223,7 +225,7 @@ impl ClusterTime {
 
     /// Records `wall_ms`, the cluster time that `member` sent in its hello.
     pub fn greeted(&mut self, now: Now, member: NodeId, incarnation: Incarnation, wall_ms: u64) {
-        if wall_ms <= WALL_MS_MAX {
+        if wall_ms <= Version::MAX.wall_ms() {
             let (offset_ms, at_us, round_trip_us) =
                 (offset_ms(wall_ms, now.mono_us), now.mono_us, ANSWER_US_MAX);
             let sample = ClockSample { offset_ms, incarnation, at_us, round_trip_us, is_compared: false };
@@ -232,8 +234,8 @@ impl ClusterTime {
     }
 
     /// Moves this node's time towards the median of its own time and the times received from other members. Of two
-    /// middle values it takes the later one, because a large difference only arises when a clock stood still. Returns
-    /// how many milliseconds the time jumped forward.
+    /// middle values it takes the later one, because a large difference only arises when a clock stood still. A member
+    /// that has missed a request or has no link does not count. Returns how many milliseconds the time jumped forward.
     pub fn compare(&mut self, now: Now, incarnation: Incarnation) -> i64 {
         let own_ms = offset_ms(now.wall_ms, now.mono_us);
         let samples = self
@@ -293,8 +295,8 @@ impl ClusterTime {
             return false;
         }
         let round_trip_us = now_us.saturating_sub(asked_us);
-        // A useless answer leaves its request open, so that the request counts as missed.
-        if round_trip_us <= ANSWER_US_MAX && wall_ms <= WALL_MS_MAX {
+        // A late answer leaves its request open, so that the request counts as missed.
+        if round_trip_us <= ANSWER_US_MAX {
             self.asked.remove(&node);
             let offset_ms = offset_ms(wall_ms, now_us) + (round_trip_us / 2_000).cast_signed();
             let sample =
@@ -425,7 +427,7 @@ mod tests {
     #[test]
     fn a_slow_answer_corrects_only_the_difference_that_is_certain() {
         for (ahead_ms, request_ms, jump_ms) in
-            [(0, 0, 0), (50, 900, 0), (5_000, 0, 4_100), (5_000, 900, 5_000)]
+            [(0, 0, 0), (150, 900, 0), (5_000, 0, 4_100), (5_000, 900, 5_000)]
         {
             let (mut time, asked) = (member(), reading(1, 0));
             let now = asked.plus_us(900_000);
@@ -463,12 +465,10 @@ mod tests {
     }
 
     #[test]
-    fn impossible_times_are_ignored() {
-        for wall_ms in [1 << 62, 1 << 63, u64::MAX] {
+    fn an_impossible_time_in_a_hello_is_ignored() {
+        for wall_ms in [Version::MAX.wall_ms() + 1, 1 << 63, u64::MAX] {
             let mut time = member();
-            ask(&mut time, reading(1, 0), A, CLUSTER, wall_ms);
             time.greeted(reading(1, 0), B, CLUSTER, wall_ms);
-            assert_eq!(time.compare(reading(1, 0), CLUSTER), 0);
             assert!(!time.join(reading(1, 0), CLUSTER));
         }
     }
