@@ -124,9 +124,8 @@ impl Pauses {
         }
     }
 
-    /// Whether a swap, which has sealed two partitions, waits for the entry that a slow Raft log was committing when the swap was
-    /// requested. That wait lasts for one commit of an available log at most, so a swap that the engines hold up does not
-    /// excuse its own errors.
+    /// Whether a swap, which seals two partitions, may be waiting for an earlier entry of a slow Raft log. That wait is excused
+    /// for one commit after the request or after the log's latest outage, so a swap that the engines hold up excuses nothing more.
     fn swap_awaits_earlier_entry(&self, cluster: &Cluster) -> bool {
         let ends_us =
             |at_us: u64| at_us.max(cluster.log_config.unavailable_until_us) + commit_us_max(cluster);

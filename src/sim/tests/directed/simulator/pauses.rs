@@ -82,13 +82,15 @@ fn a_swap_behind_an_entry_of_an_unavailable_log_is_an_outage() {
     observe(&mut pauses, &mut cluster, 20);
     cluster.log_config.unavailable_until_us = cluster.now().mono_us + 15 * SECOND_US;
     cluster.input(nodes[0], |engine, now| engine.admin(now).open_map("m", MapDefaults::default()));
-    observe(&mut pauses, &mut cluster, 1);
+    cluster.run(100_000);
     let is_swapped = cluster.request_swap(nodes[0], [1, 2]);
     pauses.swap_requested_us = Some(cluster.now().mono_us);
-    observe(&mut pauses, &mut cluster, 1);
+    cluster.run(100_000);
     let map = cluster.engine(nodes[0]).table().places.map_of(1);
     assert_eq!(submit_in(&mut cluster, nodes[0], map, 1, &[b"SET", b"k", b"v"]), None);
-    observe(&mut pauses, &mut cluster, 10);
+    // The controller proposes the swap once it repeats the earlier entry, which is too late to explain the timeout.
+    observe(&mut pauses, &mut cluster, 8);
+    cluster.run(200_000);
     let reply = reply(&mut cluster, 1).unwrap();
     assert!(reply.starts_with(b"-TRYAGAIN") && !is_swapped(&cluster));
     assert_eq!(pauses.check(&cluster, nodes[0], Some(&reply), OpKind::default()), Ok(()));
