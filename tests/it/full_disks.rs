@@ -2,9 +2,10 @@
 //! disks that another program fills.
 
 use crate::data_directory::{mounted, serve};
+use crate::slow_disk::slow_disk;
 use ringdove_core::resp::Reply;
 use ringdove_testkit::permits::{busy_permits, permit};
-use ringdove_testkit::process::{Process, start};
+use ringdove_testkit::process::{Process, start, start_with};
 use ringdove_testkit::resp::{Resp, number};
 use ringdove_testkit::usage::peak_bytes;
 use ringdove_testkit::wait::eventually;
@@ -88,6 +89,17 @@ fn continue_until_refused(client: &mut Resp, value: &str, count: usize) -> usize
         (count..400 * MIB / value.len()).map(|key| (key, run(client, &["SET", &format!("new{key}"), value])));
     let (written, refusal) = results.find_map(|(key, result)| Some((key, result.err()?))).expect("a refusal");
     assert!(refusal.starts_with("MISCONF"), "after {written}: {refusal}");
+    written
+}
+
+/// Writes more than 100 MiB of new keys, until a write is refused. Returns how many keys were written.
+fn write_over_100_mib(node: &Process, value: &str) -> usize {
+    let (mut client, mut written) = (connect(node), 0);
+    // A node also refuses writes while the space that compaction has freed is not yet available.
+    eventually("more than 100 MiB fit", DEADLINE, || {
+        written = continue_until_refused(&mut client, value, written);
+        (written * value.len() > 100 * MIB).then_some(()).ok_or(format!("only {written} keys fit"))
+    });
     written
 }
 
@@ -263,12 +275,7 @@ fn deleting_a_part_of_the_keys_frees_a_full_disk_also_after_a_restart() {
     let Some(disk) = Disk::new(200) else { return };
     let mut node = serve(&disk.data(), &[]);
     let value = "x".repeat(100_000);
-    let (mut client, mut written) = (connect(&node), 0);
-    // A node also refuses writes while the space that compaction has freed is not yet available.
-    eventually("more than 100 MiB fit", DEADLINE, || {
-        written = continue_until_refused(&mut client, &value, written);
-        (written * value.len() > 100 * MIB).then_some(()).ok_or(format!("only {written} keys fit"))
-    });
+    let written = write_over_100_mib(&node, &value);
     node.kill();
     let node = serve(&disk.data(), &[]);
     let mut client = connect(&node);
@@ -278,6 +285,20 @@ fn deleting_a_part_of_the_keys_frees_a_full_disk_also_after_a_restart() {
     for key in 0..written / 4 {
         eventually("there is room", DEADLINE, || run(&mut client, &["SET", &format!("later{key}"), &value]));
     }
+}
+
+/// The file of each further segment is late, so the current segment keeps growing.
+#[test]
+fn as_much_fits_on_a_small_disk_whose_syncs_are_slow() {
+    let _permit = permit();
+    let root = tempfile::tempdir().expect("a directory");
+    let (Some(disk), Some((library, delay))) = (Disk::new(200), slow_disk(root.path())) else { return };
+    let node = start_with(&["--data", disk.data().to_str().expect("UTF-8")], |command| {
+        command.env("LD_PRELOAD", &library).env("SLOW_DISK", &delay);
+    });
+    node.serve();
+    fs::write(&delay, "300").expect("it is written");
+    write_over_100_mib(&node, &"x".repeat(100_000));
 }
 
 #[test]

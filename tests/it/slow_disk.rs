@@ -25,7 +25,7 @@ fn write(client: &mut Resp, key: u32) -> Result<(), String> {
 
 /// Builds the preload library that slows down a node's disk. Returns the paths of the library and of its
 /// control file, or `None` if this system does not support it.
-fn slow_disk(root: &Path) -> Option<(PathBuf, PathBuf)> {
+pub fn slow_disk(root: &Path) -> Option<(PathBuf, PathBuf)> {
     let cc = tools::find(&["cc"])?;
     if !cfg!(target_os = "linux") {
         tools::missing("disks are only simulated on Linux");

@@ -122,7 +122,8 @@ impl Appender {
         self.segments.get(count.saturating_sub(1)).map_or(self.end, |segment| segment.base)
     }
 
-    fn in_segment(&self) -> u64 {
+    /// The length of the current segment.
+    pub fn in_segment(&self) -> u64 {
         self.end.0 - self.last_base().0
     }
 

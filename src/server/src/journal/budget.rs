@@ -16,7 +16,7 @@ use super::segments::SEGMENT_BYTES;
 /// progress.
 pub const HEADROOM_BYTES_MIN: i64 = 16 << 20;
 /// Compaction is paced to keep this much headroom, plus twice the largest recent write.
-const HEADROOM_BYTES_WANTED: i64 = 32 << 20;
+pub const HEADROOM_BYTES_WANTED: i64 = 32 << 20;
 /// The highest pace that is used to maintain `HEADROOM_BYTES_WANTED`. Compaction runs faster only to maintain
 /// `HEADROOM_BYTES_MIN`.
 const PACE_MAX: i64 = 16;

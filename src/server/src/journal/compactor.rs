@@ -10,7 +10,7 @@
 //! - When a large journal gets few writes, compaction runs slowly in the background.
 
 use super::Journal;
-use super::budget::{Budget, HEADROOM_BYTES_MIN, Sizes, Stage};
+use super::budget::{Budget, HEADROOM_BYTES_MIN, HEADROOM_BYTES_WANTED, Sizes, Stage};
 use super::segments::SEGMENT_BYTES;
 use ringdove_core::time::Now;
 use ringdove_engine::interface::Engine;
@@ -357,6 +357,9 @@ impl Journal {
         // Replicas received from other nodes are written first. They are new to the journal, so they don't count as
         // compaction.
         let compacts = !engine.view().has_unsaved();
+        if compacts && self.awaits_segment(engine, now) {
+            return None;
+        }
         if !engine.journal().turn_to_oldest() || (compacts && !self.frees_oldest(engine)) {
             return None;
         }
@@ -372,6 +375,18 @@ impl Journal {
         self.drop_segments(engine);
         self.update_budget_if_due(engine);
         Some(written)
+    }
+
+    /// True if compaction must wait for the file of the next segment, which a slow disk delays. A segment is removed only as
+    /// a whole, so the disk needs space for the longest segment besides a rewrite of the live data. On a small disk,
+    /// compaction would use up its own headroom by extending a complete segment.
+    fn awaits_segment(&mut self, engine: &mut Engine, now: Now) -> bool {
+        self.change_segment(engine, now);
+        self.appender.is_segment_complete()
+            && self.pacing.capacity_bytes.is_some_and(|capacity_bytes| {
+                let peak_bytes: u64 = self.appender.in_segment() + engine.view().bytes_used();
+                capacity_bytes < peak_bytes + HEADROOM_BYTES_WANTED.cast_unsigned()
+            })
     }
 
     /// True if compaction can free the oldest segments. The records of a learner (a replica still being built) are
