@@ -6,9 +6,10 @@
 //! compaction ran from now on without any other writes. The *pace* is the number of bytes that compaction writes for
 //! each byte of other writes.
 //!
-//! The invariant is that the headroom stays positive, so compaction can always finish. Compaction itself never reduces
-//! the headroom, but other writes do. Each write therefore triggers enough compaction to get past the peak before space
-//! runs out, and writes that need space are refused before the headroom is used up.
+//! The invariant is that the headroom stays positive, so compaction can always finish. Compaction itself reduces the
+//! headroom only by extending a complete segment, and stops doing so while headroom is left. Other writes reduce it too. Each
+//! write therefore triggers enough compaction to get past the peak before space runs out, and writes that need space are refused
+//! before the headroom is used up.
 
 use super::segments::SEGMENT_BYTES;
 

@@ -8,6 +8,8 @@
 //!   disk's [budget](super::budget) requires it.
 //! - When the disk is nearly full, compaction runs between requests as fast as it can.
 //! - When a large journal gets few writes, compaction runs slowly in the background.
+//!
+//! On a small disk, compaction pauses while the current segment is complete and the file of the next one is not ready.
 
 use super::Journal;
 use super::budget::{Budget, HEADROOM_BYTES_MIN, HEADROOM_BYTES_WANTED, Sizes, Stage};
@@ -334,13 +336,14 @@ impl Journal {
     }
 
     /// Called during shutdown to continue rewriting the current partition by one step. Does nothing if a restarted node
-    /// would have enough space to start that rewrite over. Returns true if it took a step.
+    /// would have enough space to start that rewrite over. Returns true if it took a step, or is still waiting for
+    /// the file of the next segment.
     pub fn finish_partition(&mut self, engine: &mut Engine, now: Now) -> bool {
         let done_bytes = engine.view().compacted_of_partition();
         done_bytes > 0
             && self.pacing.budget.headroom_bytes.saturating_sub_unsigned(done_bytes)
                 < HEADROOM_BYTES_MIN + RECOVERY_BYTES
-            && self.compact_step(engine, now)
+            && ((self.awaits_segment(engine) && !self.appender.is_idle()) || self.compact_step(engine, now))
     }
 
     /// Takes one compaction step. Returns false if that is currently impossible or useless.
@@ -357,7 +360,8 @@ impl Journal {
         // Replicas received from other nodes are written first. They are new to the journal, so they don't count as
         // compaction.
         let compacts = !engine.view().has_unsaved();
-        if compacts && self.awaits_segment(engine, now) {
+        self.change_segment(engine, now);
+        if compacts && self.awaits_segment(engine) {
             return None;
         }
         if !engine.journal().turn_to_oldest() || (compacts && !self.frees_oldest(engine)) {
@@ -380,8 +384,7 @@ impl Journal {
     /// True if compaction must wait for the file of the next segment, which a slow disk delays. A segment is removed only as
     /// a whole, so the disk needs space for the longest segment besides a rewrite of the live data. On a small disk,
     /// compaction would use up its own headroom by extending a complete segment.
-    fn awaits_segment(&mut self, engine: &mut Engine, now: Now) -> bool {
-        self.change_segment(engine, now);
+    fn awaits_segment(&self, engine: &Engine) -> bool {
         self.appender.is_segment_complete()
             && self.pacing.capacity_bytes.is_some_and(|capacity_bytes| {
                 let peak_bytes: u64 = self.appender.in_segment() + engine.view().bytes_used();
