@@ -44,7 +44,7 @@ impl Cluster {
     #[track_caller]
     pub fn request_swap(&mut self, node: NodeId, databases: [u8; 2]) -> impl Fn(&Cluster) -> bool + use<> {
         let swap = self.input(node, |engine, now| engine.admin(now).swap(databases).ok()).expect("a request");
-        move |cluster: &Cluster| cluster.engine(node).table().has_swapped(node, swap)
+        move |cluster: &Cluster| cluster.engine(node).table().swaps.get(&node) == Some(&swap)
     }
 
     /// Asks a node to swap two databases, and waits until the node's table has the swap.
