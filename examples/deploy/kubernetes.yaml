@@ -15,8 +15,8 @@ metadata:
     app.kubernetes.io/instance: ringdove
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ringdove
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: ringdove-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: ringdove-0.6.0
 spec:
   maxUnavailable: 1
   selector:
@@ -31,8 +31,8 @@ metadata:
     app.kubernetes.io/instance: ringdove
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ringdove
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: ringdove-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: ringdove-0.6.0
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -43,8 +43,8 @@ metadata:
     app.kubernetes.io/instance: ringdove
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ringdove
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: ringdove-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: ringdove-0.6.0
 data:
   # Later upgrades of the chart read these two keys.
   chart: "ringdove"
@@ -94,8 +94,8 @@ metadata:
     app.kubernetes.io/instance: ringdove
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ringdove
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: ringdove-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: ringdove-0.6.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets/scale]
@@ -111,8 +111,8 @@ metadata:
     app.kubernetes.io/instance: ringdove
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ringdove
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: ringdove-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: ringdove-0.6.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "ringdove" }
 subjects:
   - { kind: ServiceAccount, name: "ringdove" }
@@ -126,8 +126,8 @@ metadata:
     app.kubernetes.io/instance: ringdove
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ringdove
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: ringdove-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: ringdove-0.6.0
 spec:
   selector: { app: "ringdove" }
   ports:
@@ -143,8 +143,8 @@ metadata:
     app.kubernetes.io/instance: ringdove
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ringdove
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: ringdove-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: ringdove-0.6.0
 spec:
   clusterIP: None
   # A node becomes ready only after it has joined a cluster, so DNS must also list pods that are not ready.
@@ -163,8 +163,8 @@ metadata:
     app.kubernetes.io/instance: ringdove
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: ringdove
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: ringdove-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: ringdove-0.6.0
 spec:
   serviceName: ringdove-nodes
   replicas: 3

@@ -30,7 +30,7 @@ use std::fmt::Debug;
 use std::ops::Range;
 
 /// The levels that a release supports.
-const RELEASED: [Level; 5] = [Level(2), Level(3), Level(4), Level(5), Level(6)];
+const RELEASED: [Level; 6] = [Level(2), Level(3), Level(4), Level(5), Level(6), Level(7)];
 
 /// The decoded value, encoded again and as text; `None` if the bytes can't be decoded.
 type Recoded = Option<(Vec<u8>, String)>;
@@ -431,6 +431,11 @@ fn what_is_new_at_level_6_is_understood_and_said_as_recorded() {
     compare(Level(6), str::to_owned);
 }
 
+#[test]
+fn what_is_new_at_level_7_is_understood_and_said_as_recorded() {
+    compare(Level(7), str::to_owned);
+}
+
 /// The newest level needs samples only once it has messages of its own.
 fn newest_if_recorded() -> Option<Level> {
     std::path::Path::new(&path(Level::NEWEST)).exists().then_some(Level::NEWEST)
@@ -466,7 +471,7 @@ fn each_message_report_and_change_has_a_sample() {
 /// of how many bytes each decoder leaves.
 #[test]
 fn what_nodes_say_to_each_other_is_as_noted_for_this_version() {
-    const NOTED: (u16, u32) = (7, 894_637_695);
+    const NOTED: (u16, u32) = (8, 894_637_695);
     let (mut seed, mut taken) = (7u64, crc32fast::Hasher::new());
     let mut random = |below: u64| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

@@ -12,7 +12,7 @@ impl Level {
     pub const FIRST: Level = Level(2);
     /// The newest level that this build supports. Raise it when the messages between nodes first change after a
     /// release; a test detects such changes.
-    pub const NEWEST: Level = Level(7);
+    pub const NEWEST: Level = Level(8);
     /// From this level on, nodes ask each other for the time.
     pub const TIME: Level = Level(3);
     /// From this level on, databases other than 0 exist.
@@ -162,6 +162,14 @@ impl Level {
     pub const FAILURE_TIMEOUTS: Level = Level(7);
     /// Nodes that support this level report their faulty links. From this level on, a member can be put into quarantine.
     pub const QUARANTINES: Level = Level(7);
+    /// From this level on, `survival` can be changed while the cluster runs.
+    pub const CHANGEABLE_SURVIVAL: Level = Level(8);
+    /// From this level on, the partition table lists the partitions that have lost their data, until an operator acknowledges that.
+    pub const RECORDED_LOSSES: Level = Level(8);
+    /// From this level on, a node without a configured memory limit derives one from the memory of its machine.
+    pub const DEFAULT_MEMORY_LIMIT: Level = Level(8);
+    /// From this level on, a node puts back the elements that a blocking pop has taken for a client that has gone.
+    pub const RETURNED_POPS: Level = Level(8);
 
     /// The next level.
     pub fn next(self) -> Level {
@@ -177,6 +185,7 @@ impl Level {
             5 => "0.3.0 or later",
             6 => "0.4.0 or later",
             7 => "0.5.0 or later",
+            8 => "0.6.0 or later",
             _ => "a later version",
         }
     }

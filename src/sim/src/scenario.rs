@@ -154,7 +154,7 @@ const LOCKED_US: u64 = 10 * SECOND_US;
 const LOSSES_CHECKED_MAX: u64 = 4;
 const LOSS_CHECKS_PER_MILLION: u32 = 150_000;
 /// The newest level of the latest release, from which some runs upgrade.
-const RELEASED_LEVEL: Level = Level(6);
+const RELEASED_LEVEL: Level = Level(7);
 /// How long the clients keep running after the faults stop.
 const CALM_US: u64 = 10 * SECOND_US;
 
