@@ -113,7 +113,7 @@ def main(ringdove: str, valkey: str, directory: str) -> None:
         port, quic = free_port(), ["--quic", f"127.0.0.1:{free_port(socket.SOCK_DGRAM)}"]
         addresses = ["--resp", f"127.0.0.1:{port}", "--admin", f"127.0.0.1:{free_port()}", *quic]
         backup = [ringdove, "backup", os.path.join(directory, "dump.rdb"), "--consistent", *quic]
-        with filled_server([ringdove, "node", *addresses, *flags], port) as client:
+        with filled_server([ringdove, "node", "--in-memory", *addresses, *flags], port) as client:
             report(" ".join(["ringdove", *flags]), client, lambda: subprocess.run(backup, check=True, capture_output=True))
     port = free_port()
     with filled_server([valkey, "--bind", "127.0.0.1", "--port", str(port), "--dir", directory, "--save", ""], port) as client:

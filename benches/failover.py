@@ -79,7 +79,7 @@ class Ringdove(Cluster):
             [arguments.program, "node", "--quic", f"127.0.0.1:{link}", "--resp", f"127.0.0.1:{port}", "--admin", f"127.0.0.1:{admin}"]
             + ["--replicas", arguments.replicas, "--failure-timeout", f"{timeout_ms}ms"]
             + [word for seed in links for word in ("--seed", f"127.0.0.1:{seed}")]
-            + ["--data", f"{directory}/{port}"] * arguments.directories
+            + (["--data", f"{directory}/{port}"] if arguments.directories else ["--in-memory"])
             for port, admin, link in zip(self.ports, self.admins, links)
         ]
         self.processes = [self.launch(command) for command in self.commands]

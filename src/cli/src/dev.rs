@@ -87,6 +87,8 @@ async fn start(args: &DevArgs) -> Result<Vec<DevNode>, Failure> {
             command.args(["--log", "warn"]);
         }
         command.args(&args.flags);
+        // A variable does not conflict with the same flag among the user's.
+        command.env("RINGDOVE_IN_MEMORY", "true");
         // Keep the child from notifying systemd, which waits only for the parent process.
         command.env_remove("NOTIFY_SOCKET");
         // Give the child its own process group, so that Ctrl-C does not reach it before this process can stop the nodes

@@ -67,7 +67,7 @@ const LONG_VERSION: &str =
 
 const EXAMPLES: &str = "\
 Examples:
-  ringdove                               one node; talk to it with redis-cli
+  ringdove                               one node, with its data in ./ringdove-7379; talk to it with redis-cli
   ringdove node --seed 127.0.0.1:7379 --resp 127.0.0.1:0 --quic 127.0.0.1:0 --admin 127.0.0.1:0
                                          a second node on the same machine
   ringdove dev --nodes 3                 a local cluster to play with

@@ -7,7 +7,8 @@ use crate::{Failure, Outcome, console};
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::Table;
 use ringdove_server::config::{self, Credentials, NodeConfig, RespTls, Settings};
-use ringdove_server::node::serve::{self, RunningNode};
+use ringdove_server::journal::DirectoryError;
+use ringdove_server::node::serve::{self, RunningNode, StartError};
 use ringdove_server::{logging, output, process};
 use std::cell::Cell;
 use std::io;
@@ -45,16 +46,16 @@ Units:
   SIZE is 512mb, 2GiB (powers of 1024), 2g (of 1000) or bytes; TIME is 250ms, 5s, 2m, 1h.
 
 Signals:
-  SIGTERM and Ctrl-C hand partitions over, then stop the node. With --data, the node keeps its replicas.
+  SIGTERM and Ctrl-C hand partitions over, then stop the node. A node with a data directory stays a member.
   SIGHUP reloads certificate and password files, so closing the terminal does not stop the node.
 
 Examples:
   ringdove node
-      one node on loopback
-  ringdove node --data /var/lib/ringdove
-      one node that survives restarts and power cuts
+      one node on loopback, which keeps its data in ./ringdove-7379
+  ringdove node --in-memory
+      one node for tests, which writes nothing to the disk
   ringdove node --seed 10.0.0.1:7379 --resp 0.0.0.0:6379 --quic 10.0.0.2:7379 \\
-      --secret-file /etc/ringdove/secret --max-memory 4gb --eviction allkeys-lru
+      --secret-file /etc/ringdove/secret --in-memory --max-memory 4gb --eviction allkeys-lru
       join the cluster of 10.0.0.1 from another machine, as a cache of 4 GiB";
 
 pub fn run(args: NodeArgs) -> Outcome {
@@ -62,11 +63,12 @@ pub fn run(args: NodeArgs) -> Outcome {
 }
 
 fn start(args: NodeArgs) -> Outcome {
-    let config = NodeConfig::load(args.config, args.settings, std::env::vars_os())?;
+    let config = NodeConfig::load_for_program(args.config, args.settings, std::env::vars_os())?;
     logging::init(&config);
     for warning in config::ignored_variables(std::env::vars_os()).into_iter().chain(config.warnings()) {
         tracing::warn!("{warning}");
     }
+    log_storage(&config);
     process::raise_files_max();
     process::reserve_files(config.limits.clients_max);
     // The node's tasks share their state without locks, so all of them live on this thread.
@@ -75,6 +77,31 @@ fn start(args: NodeArgs) -> Outcome {
     // Do not wait for a DNS lookup of a seed that is still in progress.
     runtime.shutdown_background();
     outcome
+}
+
+/// Says where the node keeps its data.
+fn log_storage(config: &NodeConfig) {
+    let Some(data) = &config.data else {
+        return tracing::info!("this node keeps its data in memory only");
+    };
+    let path: PathBuf = std::path::absolute(data).unwrap_or_else(|_| data.clone());
+    tracing::info!(path = %path.display(), "this node keeps its data on disk");
+}
+
+/// Describes why a node has not started. If the node cannot use its `default_directory`, the message names the alternatives.
+fn start_failure(error: StartError, default_directory: Option<PathBuf>) -> Failure {
+    use DirectoryError::{Foreign, InUse, Io};
+    match &error {
+        StartError::Data(Io { path, .. } | InUse { path, .. } | Foreign(path))
+            if default_directory.as_ref().is_some_and(|default| path.starts_with(default)) =>
+        {
+            Failure(format!(
+                "{error}. This is the default data directory: name another with --data DIR, or use --in-memory to keep the \
+                 data in memory only"
+            ))
+        }
+        _ => error.into(),
+    }
 }
 
 /// Runs a node until it is asked to stop.
@@ -87,7 +114,8 @@ async fn serve(config: NodeConfig, exit_with_stdin: bool) -> Outcome {
     let manager = ServiceManager::from_environment();
     let drain_timeout = config.drain_timeout;
     let is_ready = Cell::new(false);
-    let node = serve::start(config).await?;
+    let default_directory: Option<PathBuf> = config.data.clone().filter(|_| config.is_data_default);
+    let node = serve::start(config).await.map_err(|error| start_failure(error, default_directory))?;
     let at = Listening::of(node.addresses());
     let announce = |line: String| match exit_with_stdin {
         true => output::stdout().text(line),
@@ -259,22 +287,26 @@ impl Hints {
         let Listening { resp, quic, admin, .. } = at;
         let Hints { credentials, redis_cli, keeps_data } = self;
         let (host, port) = (resp.ip(), resp.port());
-        let another = match quic.ip().is_loopback() {
-            true => "--resp 127.0.0.1:0 --quic 127.0.0.1:0 --admin 127.0.0.1:0",
-            false => "--quic ITS-ADDRESS:7379",
-        };
-        let end = match keeps_data {
-            true => "stop it      Ctrl-C; the data is kept for the next start".to_owned(),
-            false => format!(
-                "add a node   ringdove node --seed {quic} {another}{credentials}\n\
-                 \x20 stop it      Ctrl-C hands its partitions over first; a second one exits at once"
+        // The other node keeps its data in the same way as this one. Only a fixed port gives it a default directory.
+        let another: String = match (quic.ip().is_loopback(), keeps_data) {
+            (true, true) => format!(
+                "--resp 127.0.0.1:0 --quic 127.0.0.1:{} --admin 127.0.0.1:0",
+                quic.port().wrapping_add(1)
             ),
+            (true, false) => "--resp 127.0.0.1:0 --quic 127.0.0.1:0 --admin 127.0.0.1:0".to_owned(),
+            (false, true) => "--quic ITS-ADDRESS:7379".to_owned(),
+            (false, false) => "--quic ITS-ADDRESS:7379 --in-memory".to_owned(),
+        };
+        let stop = match keeps_data {
+            true => "Ctrl-C; the data is kept for the next start",
+            false => "Ctrl-C hands its partitions over first; a second one exits at once",
         };
         format!(
             "  talk to it   redis-cli -h {host} -p {port}{redis_cli}\n\
              \x20              ringdove get KEY --quic {quic}{credentials}\n\
              \x20 look at it   http://{admin}/   or: ringdove status --admin {admin}\n\
-             \x20 {end}",
+             \x20 add a node   ringdove node --seed {quic} {another}{credentials}\n\
+             \x20 stop it      {stop}",
         )
     }
 }

@@ -170,6 +170,8 @@ impl Level {
     pub const DEFAULT_MEMORY_LIMIT: Level = Level(8);
     /// From this level on, a node puts back the elements that a blocking pop has taken for a client that has gone.
     pub const RETURNED_POPS: Level = Level(8);
+    /// From this level on, a node may join with a data directory that no setting has named.
+    pub const DEFAULT_DIRECTORIES: Level = Level(8);
 
     /// The next level.
     pub fn next(self) -> Level {

@@ -181,6 +181,10 @@ pub enum Mutant {
     ReplyUnsynced,
     /// With `--sync everysec`, a primary keeps committing unsynced records while all disks of its partition are late.
     CommitUnsynced,
+    /// With `--sync auto`, a primary without a follower commits records that are not synced.
+    CommitOnlyCopyUnsynced,
+    /// The controller drops the last follower of a partition before the primary has synced the records of that follower.
+    DropFollowerUnsynced,
     /// A copy of a data directory is trusted as if it were the original.
     TrustReplicas,
     /// Replay at startup continues past a hole that a power cut left in the journal. This bug is in the simulated

@@ -74,6 +74,9 @@ pub struct EngineConfig {
     pub move_period_us: Option<u64>,
     /// Whether the node's data is kept in a [journal](crate::journal).
     pub keeps_journal: bool,
+    /// Whether that journal is in a directory that no setting has named. The nodes of earlier versions had no such directory, so
+    /// this node does not join a cluster below [`Level::DEFAULT_DIRECTORIES`], whose disks may be too small.
+    pub has_default_directory: bool,
     /// Whether this node answers its clients' reads from the replicas of which it is a follower.
     pub reads_replicas: bool,
     /// A frame of the journal ends with the item that takes it past this size. Tests lower the limit, so that small
@@ -152,6 +155,7 @@ impl Default for EngineConfig {
             sweep_budget: 5_000,
             move_period_us: None,
             keeps_journal: false,
+            has_default_directory: false,
             reads_replicas: true,
             journal_frame_bytes_max: FRAME_BYTES_MAX,
             rebuild_after_us: 60_000_000,

@@ -691,7 +691,9 @@ impl Cluster {
             Output::Form(table) => self.form_log(node, *table),
             Output::JoinLog(voter, incarnation) => self.join_log(node, voter, incarnation),
             Output::Left => self.left(node),
-            Output::Removed | Output::Twin(_) | Output::Stale => self.crash(node),
+            Output::Removed | Output::Twin(_) | Output::Stale | Output::UnwantedDirectory(_) => {
+                self.crash(node)
+            }
             Output::TableChanged => {
                 for peer in self.network.neighbours(node) {
                     if !self.are_of_one_level(node, peer) {

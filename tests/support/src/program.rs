@@ -82,9 +82,14 @@ pub fn released() -> Option<PathBuf> {
     program
 }
 
-/// Returns a command for the program under test. Its nodes get the number of threads in `RINGDOVE_TEST_THREADS`.
+/// The variable that turns the default data directory off.
+pub const IN_MEMORY: &str = "RINGDOVE_IN_MEMORY";
+
+/// Returns a command for the program under test. Its nodes have no default directory, and get the number of threads in
+/// `RINGDOVE_TEST_THREADS`.
 pub fn ringdove() -> Command {
     let mut command: Command = without_settings(Command::new(current()));
+    command.env(IN_MEMORY, "true");
     if let Some(threads) = std::env::var_os("RINGDOVE_TEST_THREADS") {
         command.env("RINGDOVE_THREADS", threads);
     }

@@ -48,7 +48,7 @@ cluster: { secretName: {{ $given.cluster | default $default | quote }} }
 {{- if $values.standalone }}{{ $_ := set $own "standalone" true }}{{ end }}
 {{- with $values.failureTimeout }}{{ $_ := set $own "failure-timeout" . }}{{ end }}
 {{- /* The root of a volume may contain "lost+found", so the data directory is a subdirectory. */}}
-{{- if $values.persistence.enabled }}{{ $_ := set $own "data" "/var/lib/ringdove/node" }}{{ end }}
+{{- if $values.persistence.enabled }}{{ $_ := set $own "data" "/var/lib/ringdove/node" }}{{ else }}{{ $_ := set $own "in-memory" true }}{{ end }}
 {{- $secrets := include "ringdove.secrets" . | fromYaml }}
 {{- if $secrets.cluster }}{{ $_ := set $own "secret-file" "/etc/ringdove/cluster/secret" }}{{ end }}
 {{- if $secrets.previous }}{{ $_ := set $own "previous-secret-file" "/etc/ringdove/previous/secret" }}{{ end }}

@@ -139,6 +139,8 @@ pub(crate) struct Joining {
     has_left: bool,
     /// Whether a seed was silent, or did not resolve, in the last round.
     has_silent_seed: bool,
+    /// Whether this process has been a member of a cluster below [`Level::DEFAULT_DIRECTORIES`].
+    knows_early_level: bool,
 }
 
 /// The latest table of a cluster that doesn't list this node.
@@ -197,9 +199,15 @@ impl Joining {
     pub(crate) fn record_table(&mut self, table: &Table) {
         self.has_begun = table.has_begun();
         self.has_left &= !self.has_begun;
+        self.knows_early_level |= self.has_begun && table.level < Level::DEFAULT_DIRECTORIES;
         if self.has_begun {
             self.claims.forget_rival();
         }
+    }
+
+    /// Whether this node has a default directory that must stay out of clusters below [`Level::DEFAULT_DIRECTORIES`].
+    fn avoids_early_levels(&self, view: &NodeView) -> bool {
+        view.config.has_default_directory && !self.knows_early_level
     }
 
     /// Records that this node's data directory has left a cluster.
@@ -596,12 +604,13 @@ impl Joining {
         if self.seen.len() >= SEEN_MAX {
             self.seen.clear();
         }
-        self.seen.insert(incarnation, seen);
+        let was_awaited: bool =
+            self.seen.insert(incarnation, seen).is_none() && self.avoids_early_levels(&cx.view);
         // Connect now, because the members start to send data as soon as their table lists this node.
         for member in table.live_members() {
             addresses.maintain(cx.view.me, &mut cx.queues, member.node, member.quic);
         }
-        if asked.is_none() {
+        if asked.is_none() || was_awaited {
             self.last_join_us = 0;
         }
         false
@@ -765,10 +774,14 @@ impl Node {
         };
         let members = directories.linked_in(&cx.peers, cluster);
         let join = Message::Join { member: Box::new(cx.process.member().clone()), relayed: false };
-        // A node with an ACL file first learns the cluster's level. If it joined and then had to stop, the cluster would be
-        // left with a dead member. A node that returns with its data directory is a member anyway.
+        // A node with an ACL file or a default directory first learns the cluster's level. If it joined and then had to stop,
+        // the cluster would be left with a dead member. A node that returns with its data directory is a member anyway.
         let level = joining.seen.get(&cluster).map(|seen| seen.level);
-        let may_ask = !self.catalog.has_acl_file()
+        let is_wary: bool = joining.avoids_early_levels(&cx.view) && !recovery.is_returning();
+        if let Some(level) = level.filter(|&level| is_wary && level < Level::DEFAULT_DIRECTORIES) {
+            return cx.queues.emit(Output::UnwantedDirectory(level));
+        }
+        let may_ask = !(self.catalog.has_acl_file() || is_wary)
             || recovery.is_returning()
             || level.is_some_and(|level| self.catalog.accepts_level(level));
         for node in cx.process.choose_relays(members) {

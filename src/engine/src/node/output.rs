@@ -5,7 +5,7 @@ use bytes::Bytes;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::clients::{ConnectionId, Query};
 use ringdove_core::frame::Class;
-use ringdove_core::ids::{Incarnation, NodeId, VoterId};
+use ringdove_core::ids::{Incarnation, Level, NodeId, VoterId};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::table::{Table, TableEntry};
@@ -64,6 +64,9 @@ pub enum Output {
     /// This node continued the cluster alone, and a peer has now found that its data directory lacks earlier writes.
     /// This process must exit, and the next process joins as a new node.
     Stale,
+    /// This node has a default data directory, and would have to join a cluster at this level, which predates such
+    /// directories. The node has not asked to join. This process must remove the directory, and exit.
+    UnwantedDirectory(Level),
     /// The other members have removed this node while it was unreachable. Its id is never used again: only a new
     /// process can join.
     Removed,

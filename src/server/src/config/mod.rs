@@ -193,6 +193,9 @@ pub struct NodeConfig {
     pub eviction_override: Option<EvictionPolicy>,
     /// The data directory, from which the node recovers after a restart. With `None`, data is kept in memory only.
     pub data: Option<PathBuf>,
+    /// Whether `data` is the default directory of `ringdove node`, which no setting has named.
+    #[doc(hidden)]
+    pub is_data_default: bool,
     /// Declares that the data directory was deliberately moved or restored here, and that no other node uses the
     /// original.
     pub data_moved: bool,
@@ -324,6 +327,7 @@ impl Default for NodeConfig {
             eviction: Eviction::NoEviction,
             eviction_override: None,
             data: None,
+            is_data_default: false,
             data_moved: false,
             data_damaged: false,
             sync: SyncPolicy::default(),
@@ -415,7 +419,8 @@ impl NodeConfig {
     /// file, which overrides the defaults. Reads only the configuration file and the secret files that the settings
     /// name.
     ///
-    /// `config` is the file named by `--config`; without it `RINGDOVE_CONFIG` may name one.
+    /// `config` is the file named by `--config`; without it `RINGDOVE_CONFIG` may name one. Unlike `ringdove node`,
+    /// the result has no data directory unless a setting names one.
     ///
     /// # Errors
     ///
@@ -426,12 +431,31 @@ impl NodeConfig {
         flags: Settings,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<NodeConfig, ConfigError> {
+        NodeConfig::checked(&Sources::merge(config, flags, environment)?, false)
+    }
+
+    /// Like [`NodeConfig::load`], for `ringdove node`, which has a default data directory.
+    #[doc(hidden)]
+    pub fn load_for_program(
+        config: Option<PathBuf>,
+        flags: Settings,
+        environment: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<NodeConfig, ConfigError> {
         let sources = Sources::merge(config, flags, environment)?;
+        NodeConfig::checked(&sources, sources.settings.in_memory != Some(Switch(true)))
+    }
+
+    fn checked(sources: &Sources, has_default_data: bool) -> Result<NodeConfig, ConfigError> {
         let refused = |conflict: Conflict| ConfigError::Refused {
             origin: sources.origin(conflict.key),
             reason: conflict.reason,
         };
-        let config = NodeConfig::from_sources(&sources).map_err(refused)?;
+        let mut config = NodeConfig::from_sources(sources).map_err(refused)?;
+        // A node on port 0 gets another address at each start, so no name would lead it back to its directory.
+        if has_default_data && config.data.is_none() && config.quic.port() != 0 {
+            let name = PathBuf::from(format!("ringdove-{}", config.quic.port()));
+            (config.data, config.is_data_default) = (Some(std::path::absolute(&name).unwrap_or(name)), true);
+        }
         config.check().map_err(refused)?;
         Ok(config)
     }
@@ -502,6 +526,7 @@ impl NodeConfig {
             eviction: given.eviction.unwrap_or(default.eviction),
             eviction_override: given.eviction_policy.and_then(eviction::override_for),
             data: given.data,
+            is_data_default: false,
             data_moved: given.data_moved.map_or(default.data_moved, |switch| switch.0),
             data_damaged: given.data_damaged.map_or(default.data_damaged, |switch| switch.0),
             sync: given.sync.unwrap_or(default.sync),
@@ -820,10 +845,7 @@ fn size_setting(
 /// Rejects an empty path and a leading `~`, which would create the data directory in an unexpected place.
 fn check_data(directory: &Path) -> Result<(), Conflict> {
     match directory.as_os_str().as_encoded_bytes() {
-        [] => conflict(
-            "data",
-            "`data` is empty: name a directory, or leave it out to keep the data in memory only",
-        ),
+        [] => conflict("data", "`data` is empty: name a directory, or leave the setting out"),
         [b'~', ..] => {
             conflict("data", "`data` begins with `~`, which only a shell can expand: use the full path")
         }

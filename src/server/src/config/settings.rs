@@ -360,10 +360,15 @@ settings! {
         #[arg(long, value_name = "SIZE", help_heading = "Memory")]
         max_value_size: ByteSize,
 
-        /// Directory in which the node keeps its data across restarts. It is created if it does not exist [default: in
-        /// memory only]
+        /// Directory in which the node keeps its data across restarts. It is created if it does not exist [default:
+        /// ringdove-PORT in the working directory, where PORT is the QUIC port]
         #[arg(long, value_name = "DIR", value_parser = path(), help_heading = "Disk")]
         data: PathBuf,
+        /// Use no default directory, so that the data is lost when all nodes stop. A `data` setting from any source still
+        /// applies. A node whose QUIC port is 0 has no default directory either
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+              default_missing_value = "true", help_heading = "Disk")]
+        in_memory: Switch,
         /// Declare that the data directory was deliberately moved or restored here, and that the original is gone.
         /// Without this flag, a copied directory never counts as the cluster's latest data, because other nodes may
         /// have accepted writes since the copy was made

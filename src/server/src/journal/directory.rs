@@ -1,7 +1,9 @@
 //! Creates and opens a data directory, and reads its id.
 
-use super::fingerprint::PreviousUse;
+use super::fingerprint::{FINGERPRINT, PreviousUse};
 use super::lock::{LOCK, Lock};
+use super::synced_mark;
+use crate::raft;
 use ringdove_core::text::{cleaned, visible_path};
 use ringdove_engine::journal::StoreId;
 use ringdove_engine::journal::frame::SegmentFault;
@@ -177,6 +179,29 @@ impl Directory {
     /// The subdirectory that holds the segments.
     pub fn journal(&self) -> PathBuf {
         self.path.join(JOURNAL)
+    }
+
+    /// Deletes the directory. Files that no node has written stay, and so does the directory in that case.
+    ///
+    /// The order leaves a directory that a node can open at every step: the files that vouch for the journal go first, and
+    /// the journal shrinks from its end.
+    ///
+    /// # Errors
+    /// If a file or the directory can't be deleted.
+    pub fn remove(self) -> Result<(), DirectoryError> {
+        let remove = || -> io::Result<()> {
+            let mut segments: Vec<PathBuf> =
+                fs::read_dir(self.journal())?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
+            ringdove_core::sort::by(&mut segments, |one, other| other.cmp(one));
+            let [first, last] = [&[FINGERPRINT, synced_mark::NAME, raft::FILE_NAME][..], &[STORE, LOCK]]
+                .map(|names| names.iter().map(|name| self.path.join(name)));
+            for file in first.chain(segments).chain(last).filter(|file| file.exists()) {
+                fs::remove_file(file)?;
+            }
+            fs::remove_dir(self.journal())?;
+            fs::remove_dir(&self.path)
+        };
+        remove().map_err(failed(&self.path, "remove this directory"))
     }
 }
 

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-const FINGERPRINT: &str = "place";
+pub(super) const FINGERPRINT: &str = "place";
 /// The temporary name of the [`FINGERPRINT`] file while it is being written.
 const NEW_FINGERPRINT: &str = "place.new";
 /// The key under which the `FINGERPRINT` file stores its own creation time. Every start recreates the file, so in a copy the

@@ -12,7 +12,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-const NAME: &str = "synced";
+pub(super) const NAME: &str = "synced";
 /// The size of the file, which holds a position and a checksum.
 const BYTES: usize = 12;
 

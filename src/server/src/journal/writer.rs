@@ -58,6 +58,8 @@ pub struct Journal {
     pub(super) damaged_before: Option<Position>,
     /// The error that has made the journal unwritable, if any.
     failure: Option<Arc<str>>,
+    /// Whether the directory is to be removed when the node has stopped.
+    is_unwanted: bool,
 }
 
 /// The state of the journal, for status output and metrics.
@@ -123,6 +125,7 @@ impl Journal {
             compaction: Compaction::default(),
             damaged_before: is_damaged.then_some(end),
             failure: None,
+            is_unwanted: false,
         };
         // An earlier process has joined a cluster of a lower level, and ended before it had removed its newer segments.
         if has_newer_segments {
@@ -136,6 +139,21 @@ impl Journal {
     /// The data directory.
     pub fn directory(&self) -> &Directory {
         &self.directory
+    }
+
+    /// Marks the directory for removal. The node must be in no cluster.
+    pub fn remove_when_closed(&mut self) {
+        self.is_unwanted = true;
+    }
+
+    /// Whether the directory is marked for removal, and has no data that was set aside for the operator.
+    pub fn is_unwanted(&self) -> bool {
+        self.is_unwanted && self.aside.sets().is_empty()
+    }
+
+    /// Ends the threads of the journal, and returns the directory, which is still locked.
+    pub fn into_directory(self) -> Directory {
+        self.directory
     }
 
     /// Queues the engine's changes since the last call.

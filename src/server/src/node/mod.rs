@@ -588,6 +588,7 @@ impl NodeCore {
                  histories differ: restart this node, and it will adopt the data of the cluster"
                     .to_owned(),
             ),
+            Output::UnwantedDirectory(level) => self.give_up_directory(level),
             Output::Twin(other) => {
                 let addr = self.inspect(|engine, _| engine.peers().get(other).and_then(|peer| peer.quic));
                 let addr = addr.map_or(String::new(), |addr| format!(" (at {addr})"));

@@ -10,11 +10,13 @@ use crate::journal::replay_progress::ReplayProgress;
 use crate::journal::writer::JournalStatus;
 use crate::journal::{Directory, Journal, SyncPolicy, preallocation};
 use crate::raft::{FILE_NAME, Loaded};
+use ringdove_core::ids::Level;
 use ringdove_core::time::Now;
 use ringdove_engine::interface::Engine;
 use ringdove_engine::interface::{Findings, Replay, Unusable};
 use ringdove_engine::journal::{ItemError, Position};
 use ringdove_engine::persistence::ReplayError;
+use std::path::PathBuf;
 use std::sync::atomic::Ordering::Acquire;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -326,6 +328,28 @@ impl NodeCore {
             "{path}: the journal can't be written ({reason}): check the disk, then start the node again"
         ));
         Err(JournalFailed)
+    }
+
+    /// Stops a node whose default directory must not enter a cluster at `level`, and has the directory removed.
+    pub(super) fn give_up_directory(&self, level: Level) {
+        let path: PathBuf = self.with_journal(|journal| {
+            journal.remove_when_closed();
+            journal.directory().path().to_owned()
+        });
+        self.end(format!(
+            "ringdove now keeps its data on disk by default, but the cluster is at level {level}, and its disks may be too small \
+             for that. This node has not joined, and gives up {}. Start it with --data DIR to keep the data on disk, or with \
+             RINGDOVE_IN_MEMORY=true to keep it in memory only",
+            path.display()
+        ));
+    }
+
+    /// Removes the data directory if the node has [given it up](NodeCore::give_up_directory). Nothing may use it any more.
+    pub(super) fn remove_unwanted_directory(&self) {
+        let journal: Option<Journal> = self.lock(Purpose::Read).locked.journal.take_if(|it| it.is_unwanted());
+        if let Some(Err(error)) = journal.map(|journal| journal.into_directory().remove()) {
+            tracing::warn!("{error}");
+        }
     }
 
     /// Whether the journal can't be written any more.

@@ -390,6 +390,7 @@ fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
             .stream_node_max_entries
             .unwrap_or(STREAM_BLOCK_LEN_DEFAULT),
         keeps_journal: config.data.is_some(),
+        has_default_directory: config.is_data_default,
         reads_replicas: config.replica_reads,
         rebuild_after_us: config.rebuild_after.as_micros() as u64,
         limits: record::Limits {
@@ -527,6 +528,7 @@ impl RunningNode {
         for task in self.tasks {
             task.abort();
         }
+        self.core.remove_unwanted_directory();
         is_saved
     }
 }

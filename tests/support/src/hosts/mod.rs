@@ -125,8 +125,9 @@ impl Hosts {
     fn program(&self) -> Command {
         let mut command =
             without_settings(Command::new(self.program.clone().unwrap_or_else(program::current)));
-        // The earliest releases do not know this setting.
+        // Earlier releases do not know these settings.
         if self.program.is_none() {
+            command.env(program::IN_MEMORY, "true");
             command
                 .env("RINGDOVE_THREADS", std::env::var_os("RINGDOVE_TEST_THREADS").unwrap_or(THREADS.into()));
         }

@@ -123,6 +123,7 @@ impl Node {
             command.args([listener, "127.0.0.1:0"]);
         }
         forget_settings(&mut command);
+        command.env("RINGDOVE_IN_MEMORY", "true");
         let mut server = Server::spawn(command.args(flags))?;
         let stdout = BufReader::new(server.take_stdout()?);
         let (at, stdout) = tokio::time::timeout(START_TIMEOUT, ready(stdout)).await??;
