@@ -562,6 +562,7 @@ fn directories_of_earlier_builds_become_backups() {
             Some("adb3b3e8") => " 27 keys",
             Some("c19634b5") => " 35 keys",
             Some("9b22a85e") => " 42 keys",
+            Some("913b620e") => " 45 keys",
             _ => " 9 keys",
         };
         assert!(saved && said.contains(keys), "{directory:?}: {said}");

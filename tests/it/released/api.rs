@@ -1,4 +1,4 @@
-//! A program that uses the public Rust items of versions 0.1.0 to 0.4.0 that need no running node; the
+//! A program that uses the public Rust items of versions 0.1.0 to 0.5.0 that need no running node; the
 //! neighbouring files use the others. It is written like programs that rely on the items: names, arguments and
 //! results are those of the releases, enums are matched in full, and structs without a default are written out. If
 //! something no longer compiles here, it breaks such programs.
@@ -174,6 +174,32 @@ fn the_types_of_0_4_0_can_do_what_they_could() {
     is_ordered::<JsonKey<u8>>();
     is_value::<KeyGroups>();
     is_parsed::<KeyGroups>();
+}
+
+#[test]
+fn the_types_of_0_5_0_can_do_what_they_could() {
+    use ringdove::config::{EventClasses, RedisParameters, SlowLogThreshold};
+    use ringdove::map::LoadOptions;
+    is_handle::<(Node, RedisParameters)>();
+    is_small::<(EventClasses, SlowLogThreshold)>();
+    has_default::<(EventClasses, RedisParameters)>();
+    is_parsed::<EventClasses>();
+    assert_eq!("-1".parse(), Ok(SlowLogThreshold(-1i64)));
+    let given: RedisParameters = NodeConfig::default().redis_parameters;
+    let _: (EventClasses, Option<SlowLogThreshold>) =
+        (given.notify_keyspace_events, given.slowlog_log_slower_than);
+    let _: [Option<u32>; 2] = [given.stream_node_max_entries, given.slowlog_max_len];
+    assert!(Error::InDoubt.is_temporary() && !Error::Offline.is_temporary());
+    let options: LoadOptions = LoadOptions::new(Duration::from_secs(1));
+    assert_ne!(options.reload_unreadable(), options);
+
+    let address = SocketAddr::from(([127, 0, 0, 1], 0));
+    let builder: NodeBuilder =
+        Node::builder().quic_address(address).resp_address(address).admin_address(address);
+    let builder: NodeBuilder = builder.without_resp().without_admin().data_directory(Path::new("data"));
+    let refused: Result<NodeBuilder, String> =
+        builder.failure_timeout(Duration::from_secs(2)).advertise("no port");
+    assert!(refused.is_err());
 }
 
 #[test]
@@ -733,6 +759,12 @@ fn layers_of_settings_are_written_out() {
         previous_secret_file: path(),
         max_work_memory: Some(ByteSize(1 << 20)),
         max_subscriber_buffer: Some(ByteSize(1 << 20)),
+        failure_timeout: Some(Millis(2_000)),
+        keep_refused_clients: Some(Switch(true)),
+        notify_keyspace_events: Some(ringdove::config::EventClasses::default()),
+        stream_node_max_entries: Some(Bounded(100)),
+        slowlog_log_slower_than: Some(ringdove::config::SlowLogThreshold(-1)),
+        slowlog_max_len: Some(Bounded(128)),
         ..Settings::default()
     };
     let refused =

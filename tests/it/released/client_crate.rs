@@ -1,4 +1,4 @@
-//! The crate `ringdove-client` of versions 0.2.0 to 0.4.0 exports the same items as `ringdove`, under the same paths. The other
+//! The crate `ringdove-client` of versions 0.2.0 to 0.5.0 exports the same items as `ringdove`, under the same paths. The other
 //! tests use the items through `ringdove`.
 
 /// Compiles only if each path names the same type in both crates.

@@ -6,7 +6,8 @@
 //!
 //! Those of version 0.3.0 hold all of that, and also paged strings. `standbys/` has the directory of a standby of that
 //! cluster, with another number of partitions. Those of version 0.4.0 add documents, filters, and two maps with idle times
-//! and encodings. Its directories also have key groups.
+//! and encodings. Its directories also have key groups. Those of version 0.5.0 add long elements and a passed deadline of an idle key,
+//! and its backup records the cluster's settings.
 
 use super::lists::changed;
 use super::resp::{arguments, shown};
@@ -75,6 +76,15 @@ const RELEASE_0_4_0: Release = Release {
     writes: &["paged-writes.txt", "module-writes.txt"],
     results: &["paged-reads.txt", "module-reads.txt"],
     idle_maps: &["brief"],
+};
+
+const RELEASE_0_5_0: Release = Release {
+    commit: "913b620e",
+    level: Level(7),
+    incarnation: 0x408a_e08b_0000_0000,
+    voter: "04369286b7bd3015",
+    stored: &["stored-0.2.0.txt", "stored-0.3.0.txt", "stored-0.4.0.txt", "stored-0.5.0.txt"],
+    ..RELEASE_0_4_0
 };
 
 fn recorded(path: &str) -> PathBuf {
@@ -275,6 +285,11 @@ fn the_data_directory_of_0_4_0_is_opened_with_its_groups_documents_filters_and_i
 }
 
 #[test]
+fn the_data_directory_of_0_5_0_is_opened_with_its_long_elements_and_deadlines() {
+    RELEASE_0_5_0.directory_is_opened_and_its_values_change();
+}
+
+#[test]
 fn the_standby_of_0_3_0_refuses_writes_until_it_is_promoted() {
     RELEASE_0_3_0.standby_refuses_writes_until_it_is_promoted();
 }
@@ -285,6 +300,11 @@ fn the_standby_of_0_4_0_refuses_writes_until_it_is_promoted() {
 }
 
 #[test]
+fn the_standby_of_0_5_0_refuses_writes_until_it_is_promoted() {
+    RELEASE_0_5_0.standby_refuses_writes_until_it_is_promoted();
+}
+
+#[test]
 fn the_standby_of_0_3_0_follows_its_source_again_at_another_level() {
     RELEASE_0_3_0.standby_follows_its_source_again_at_another_level();
 }
@@ -292,6 +312,11 @@ fn the_standby_of_0_3_0_follows_its_source_again_at_another_level() {
 #[test]
 fn the_standby_of_0_4_0_follows_its_source_again_at_another_level() {
     RELEASE_0_4_0.standby_follows_its_source_again_at_another_level();
+}
+
+#[test]
+fn the_standby_of_0_5_0_follows_its_source_again_at_another_level() {
+    RELEASE_0_5_0.standby_follows_its_source_again_at_another_level();
 }
 
 fn restored(commit: &str) -> Cluster {
@@ -306,9 +331,18 @@ fn restored(commit: &str) -> Cluster {
 fn released_backups_are_restored() {
     restored("513a220");
     expect_recorded_data(&restored("adb3b3e8").nodes[0], &["stored-0.2.0.txt"]);
-    for release in [RELEASE_0_3_0, RELEASE_0_4_0] {
+    for release in [RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0] {
         let cluster: Cluster = restored(release.commit);
         expect_recorded_data(&cluster.nodes[0], &[release.stored, release.writes, release.results].concat());
         release.expect_idle_keys_to_end(&cluster.nodes[0]);
     }
+}
+
+#[test]
+fn the_backup_of_0_5_0_names_the_settings_of_its_source() {
+    let cluster = Cluster::with_flags(1, &["--partitions", "2"]);
+    let file: PathBuf = recorded(&format!("released/backups/{}.rdb", RELEASE_0_5_0.commit));
+    let output = command(&["restore", file.to_str().expect("UTF-8")], &cluster.nodes[0]).output();
+    let said = String::from_utf8(output.expect("the program runs").stderr).expect("UTF-8");
+    assert!(said.contains("--partitions 2 instead of 8") && said.contains("*s"), "{said}");
 }

@@ -4,8 +4,9 @@ use super::files::{RELEASE_0_3_0, copied};
 use super::lists::{changed, missing};
 use crate::data_directory::serve;
 use ringdove::drivers::admin_http::{
-    AsideView, ClusterStatus, CriticalZoneView, DataDirectoryView, FindingView, LocksView, MisfitView,
-    RefusalView, SlowCommandsView, StandbyView, SubscriberView, WaitingView,
+    AsideView, ClusterStatus, CriticalZoneView, DataDirectoryView, ExceededLimitView, FaultyLinkView,
+    FindingView, LargePartitionView, LocksView, MisfitView, QuarantineView, RefusalView, RefusedJoinerView,
+    SetupView, ShortfallView, SlowCommandsView, StandbyView, SubscriberView, WaitingView,
 };
 use ringdove::drivers::pki::{Role, files};
 use ringdove_testkit::http::{get, send};
@@ -279,6 +280,29 @@ fn parts_in_trouble(found: &mut BTreeSet<String>) {
             ..MisfitView::default()
         }],
         followed_by: vec![SubscriberView { lag_ms: Some(1), ..SubscriberView::default() }],
+        setup: SetupView {
+            members_with_password: vec![String::new()],
+            members_without_password: vec![String::new()],
+            members_with_previous_secret: vec![String::new()],
+            taken_address: Some(String::new()),
+            refused_joiners: vec![RefusedJoinerView::default()],
+            narrow_paths: vec![String::new()],
+            ..SetupView::default()
+        },
+        faulty_links: vec![FaultyLinkView::default()],
+        quarantine: Some(QuarantineView::default()),
+        exceeded_limits: vec![ExceededLimitView {
+            command: Some(String::new()),
+            ..ExceededLimitView::default()
+        }],
+        lock_wait_percent: Some(1),
+        own_stop_obstacles: Some(vec![String::new()]),
+        shortfalls: vec![ShortfallView { partition: Some(1), ..ShortfallView::default() }],
+        large_partition: Some(LargePartitionView {
+            database: Some(1),
+            key_group: Some(String::new()),
+            ..LargePartitionView::default()
+        }),
         ..ClusterStatus::default()
     };
     fields("/v1/cluster ", &serde_json::to_value(status).expect("JSON"), found);

@@ -3,7 +3,7 @@
 use clap::{Args, Command, FromArgMatches};
 use ringdove::config::{
     Credentials, Eviction, EvictionPolicy, FileMode, KeyGroups, LogFormat, NodeConfig, RespTls, ServerMode,
-    Settings, SyncPolicy, ThreadCount,
+    Settings, SlowLogThreshold, SyncPolicy, ThreadCount,
 };
 use ringdove::engine::table::Survival;
 use std::io::Write;
@@ -24,7 +24,7 @@ fn is_witness(config: &NodeConfig) -> bool {
     config.is_witness() && config.weight == 0
 }
 
-/// The meaning of each setting of versions 0.1.0 to 0.4.0. `word` and `users` are the paths of a password file and of
+/// The meaning of each setting of versions 0.1.0 to 0.5.0. `word` and `users` are the paths of a password file and of
 /// an ACL file.
 fn cases(word: &str, users: &str) -> Vec<Case> {
     let seed = ("seed", "db1.lan:7379");
@@ -170,6 +170,23 @@ fn cases(word: &str, users: &str) -> Vec<Case> {
             c.advertise.as_ref().is_some_and(|at| at.to_string() == "[::1]:9")
                 && c.quic.to_string() == "[::1]:7379"
         }),
+        case(&[("failure-timeout", "250ms")], |c| c.failure_timeout == Duration::from_millis(250)),
+        case(&[("keep-refused-clients", "true")], |c| c.keep_refused_clients),
+        case(&[("notify-keyspace-events", "Ex")], |c| {
+            Ok(c.redis_parameters.notify_keyspace_events) == "xE".parse()
+        }),
+        case(&[("stream-node-max-entries", "0")], |c| c.redis_parameters.stream_node_max_entries == Some(0)),
+        case(&[("slowlog-log-slower-than", "-1")], |c| {
+            c.redis_parameters.slowlog_log_slower_than == Some(SlowLogThreshold(-1))
+        }),
+        case(&[("slowlog-max-len", "100000")], |c| c.redis_parameters.slowlog_max_len == Some(100_000)),
+        case(&[("maxmemory", "512mb")], |c| c.memory_bytes_max == 512 << 20),
+        case(&[("maxmemory-policy", "allkeys-lru")], |c| c.eviction == Eviction::AllKeysLru),
+        case(&[("timeout", "300")], |c| c.idle_timeout == Duration::from_secs(300)),
+        case(&[("tcp-keepalive", "60")], |c| c.tcp_keepalive == Duration::from_secs(60)),
+        case(&[("ringdove-redirect", "true")], |c| c.resp_redirect),
+        case(&[("sentinel-name", "doves; pigeons")], |c| c.sentinel.names == ["doves", "pigeons"]),
+        case(&[("key-groups", "exact{Default,shop:}")], |c| c.key_groups.as_slice() == ["Default", "shop:"]),
     ]
 }
 
@@ -296,6 +313,8 @@ fn what_is_not_set_is_as_it_was() {
     assert_eq!((config.observer_bytes_per_s, config.observer_buffer_bytes), (100 << 20, None));
     assert_eq!((config.work_bytes_max, config.subscriber_bytes_max), (32 << 20, 32 << 20));
     assert_eq!(config.advertise_resp_name, None);
+    assert_eq!(config.failure_timeout, Duration::from_millis(1_500));
+    assert!(config.opens_resp && config.opens_admin && !config.keep_refused_clients);
     let groups = ["*queues:", "bq:*:", "bull:", "docket:", "dramatiq", "resque:", "rq:", "rsmq:", "saq:"];
     // Version 0.5.0 has added `unacked`. The default only applies to new clusters, so no stored key changes its slot.
     assert_eq!(config.key_groups.as_slice(), [&groups[..], &["unacked"]].concat());

@@ -1,4 +1,4 @@
-//! The module `ringdove::types` of versions 0.1.1 to 0.4.0: its names, and the exact signatures of their methods. The rest of
+//! The module `ringdove::types` of versions 0.1.1 to 0.5.0: its names, and the exact signatures of their methods. The rest of
 //! an internal module may change, but these items appear in the crate's documentation.
 
 use ringdove::config::CredentialsError;

@@ -1,4 +1,4 @@
-//! The protocol between nodes and programs with the Rust client of versions 0.1.0 to 0.4.0, byte for byte.
+//! The protocol between nodes and programs with the Rust client of versions 0.1.0 to 0.5.0, byte for byte.
 
 use super::lists::missing;
 use ringdove::drivers::quic::hello::{Hello, Introduction, Login};

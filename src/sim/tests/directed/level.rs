@@ -95,6 +95,12 @@ fn a_cluster_at_level_6_keeps_its_features_and_rises() {
     keeps_its_features_and_rises(Level(6));
 }
 
+/// Version 0.5.0 supports level 7.
+#[test]
+fn a_cluster_at_level_7_keeps_its_features_and_rises() {
+    keeps_its_features_and_rises(Level(7));
+}
+
 /// The features of a release work while nodes of both builds are members, and after the level has risen.
 fn keeps_its_features_and_rises(released: Level) {
     let (mut cluster, _) = three_at(40, EngineConfig::default(), released);
