@@ -82,7 +82,7 @@ fn a_backup_holds_one_moment_although_a_node_is_killed() {
                     }
                 });
             }
-            let mut backup = Child::start(&mut command(&["backup", &file, "--consistent"], quic));
+            let mut backup = Child::start(&mut command(&["backup", &file], quic));
             backup.lines.wait_for("of temporary space");
             cluster.nodes[victim].kill();
             assert!(backup.wait(HEAL_DEADLINE).success(), "{:?}", backup.lines.all());

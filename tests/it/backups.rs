@@ -253,7 +253,10 @@ fn valkey_and_ringdove_load_every_kind_of_backup_for_valkey() {
     };
     let (format, missing) = ("--format=valkey", root.path().join("missing").display().to_string());
     check(run("backup", &file, &node, &[format]), "as it was at");
-    check(run("backup", &file, &node, &[format, "--temp-dir", &missing]), "at different times");
+    check(
+        run("backup", &file, &node, &[format, "--allow-inconsistent", "--temp-dir", &missing]),
+        "at different times",
+    );
     node.kill();
     check(back_up_directory(&data, &file, &[format]), "the directory held");
 }

@@ -34,21 +34,29 @@ pub fn url(node: &Process) -> String {
 }
 
 #[test]
-fn a_backup_says_when_it_is_not_of_one_moment() {
+fn a_backup_is_of_one_moment_or_fails() {
     let _permit = permit();
     let directory = tempfile::tempdir().unwrap();
     let file = &directory.path().join("all.rdb").display().to_string();
     let (old, new) = (node(&["--hold-level"]), node(&[]));
-    expect(&["backup", file, "--consistent"], &old, false, "has not reached level 5");
+    expect(&["backup", file], &old, false, "has not reached level 5");
     expect(&["backup", file, "--consistent", "--temp-dir", "/no/such/directory"], &new, false, "--temp-dir");
+    expect(&["backup", file, "--temp-dir", "/no/such/directory"], &new, false, "--allow-inconsistent");
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
+    let piped = command(&["backup", "-"], &new).env("TMPDIR", "/no/such/directory").output().unwrap();
+    assert!(!piped.status.success() && piped.stdout.is_empty(), "{piped:?}");
+    expect(&["backup", file, "--allow-inconsistent", "--consistent"], &new, false, "cannot be used with");
     expect(
-        &["backup", file, "--temp-dir", "/no/such/directory"],
+        &["backup", file, "--allow-inconsistent", "--temp-dir", "/no/such/directory"],
         &new,
         true,
         "warning: cannot back up one moment",
     );
+    expect(&["backup", file, "--allow-inconsistent"], &new, true, "as it was at 20");
     expect(&["backup", file], &new, true, "as it was at 20");
+    let complete: Vec<u8> = std::fs::read(file).unwrap();
+    expect(&["backup", file], &old, false, "Nothing was written");
+    assert_eq!(std::fs::read(file).unwrap(), complete);
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
 }
 

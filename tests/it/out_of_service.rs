@@ -80,9 +80,9 @@ fn a_retired_cluster_restarts_is_backed_up_and_returns() {
     old.nodes[2].serve();
     old.nodes.iter().for_each(|node| expect_out_of_service(node, "retired"));
     let file: &str = &old.root().join("all.rdb").display().to_string();
-    for flag in ["--consistent", "--temp-dir=/no/such/directory"] {
+    for flags in [&[][..], &["--allow-inconsistent", "--temp-dir=/no/such/directory"]] {
         for part in ["1 keys", "lacks the writes of its successor"] {
-            expect(&["backup", file, flag], &old.nodes[0], true, part);
+            expect(&[&["backup", file], flags].concat(), &old.nodes[0], true, part);
         }
     }
 
@@ -109,7 +109,8 @@ fn an_incomplete_standby_stays_out_of_service_through_a_restart() {
     standby.stop(HEAL_DEADLINE);
     let standby = node(&flags);
     expect_out_of_service(&standby, "first copy is incomplete");
-    expect(&["backup", "/dev/null"], &standby, true, "so keys are missing");
+    expect(&["backup", "/dev/null"], &standby, false, "so keys are missing");
+    expect(&["backup", "/dev/null", "--allow-inconsistent"], &standby, true, "so keys are missing");
     if let Some(target) = crate::redis_source::Source::start("redis-server", &[]) {
         expect(&["export", &target.url()], &standby, false, "so keys are missing");
     }

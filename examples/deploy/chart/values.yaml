@@ -108,7 +108,7 @@ backup:
   # Allow for keep + 2 times the data of the whole cluster.
   size: 30Gi
   storageClass: ""
-  # A backup needs the memory of the largest partition, which has all keys of database 0 if standalone is set.
+  # A backup fails without the memory of the largest partition, which has all keys of database 0 if standalone is set.
   resources: {}
   podAnnotations: {}
 

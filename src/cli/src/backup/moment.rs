@@ -6,7 +6,7 @@ use super::save::{Saved, begin_file, end_file};
 use super::source::temporary_file_in;
 use super::spool::Spool;
 use crate::Failure;
-use crate::observing::{ClientLink, DAMAGED_STANDBY, Terminal, observe, utc};
+use crate::observing::{ClientLink, Terminal, observe, utc};
 use crate::transfer::settings;
 use ringdove_core::fixed_settings::FixedSettings;
 use ringdove_core::ids::PartitionId;
@@ -107,16 +107,16 @@ async fn with_patience<T>(
     }
 }
 
-/// Warns if the cluster lacks writes that the user of a backup would expect.
-pub async fn warn_of_missing_writes(link: &ClientLink, terminal: &Terminal) -> Result<(), Error> {
+/// Warns if the cluster is retired. Returns whether it is a standby that may have lost data, and so holds no moment of its source.
+pub async fn check_role(link: &ClientLink, terminal: &Terminal) -> Result<bool, Error> {
     match ask::<Status>(link, HOME, &Request::Status { with_resume: false }).await?.role {
         ClusterRole::Retired { .. } => {
             terminal.say("warning: the cluster is retired, so it lacks the writes of its successor");
         }
-        ClusterRole::Standby { .. } if is_damaged_standby(link).await? => terminal.say(DAMAGED_STANDBY),
+        ClusterRole::Standby { .. } => return is_damaged_standby(link).await,
         _ => {}
     }
-    Ok(())
+    Ok(false)
 }
 
 impl Moment {
@@ -159,7 +159,11 @@ impl Moment {
                 advanced = Instant::now();
             }
         }
-        with_patience(terminal, async || warn_of_missing_writes(link, terminal).await).await?;
+        if with_patience(terminal, async || check_role(link, terminal).await).await? {
+            return Err(Error::Failed(
+                "the standby may have lost data in a restart; let an import repair it".to_owned(),
+            ));
+        }
         observer.deliver(&spool).await?;
         let (schema, definitions) = (observer.schema().to_table(), observer.definitions().clone());
         // A cut has all other settings, so a failure of this request need not cost the backup.

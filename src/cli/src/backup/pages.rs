@@ -1,5 +1,5 @@
-//! Backs up a running cluster page by page, where no [moment](super::moment) can be taken. Each key is consistent, but different
-//! keys are from different times.
+//! Backs up a running cluster page by page, with `--allow-inconsistent`, where no [moment](super::moment) can be taken. Each key is
+//! consistent, but different keys are from different times.
 
 use super::format::Format;
 use super::functions;

@@ -1,16 +1,17 @@
 //! `ringdove backup`: writes all keys of a running cluster, or of a data directory, to a file in Redis's dump format.
 
 use super::format::{self, Format};
-use super::moment::{Moment, SpoolPlace, warn_of_missing_writes};
+use super::moment::{Moment, SpoolPlace, check_role};
 use super::{directory, pages};
 use crate::client::Connection;
-use crate::observing::{ClientLink, Terminal};
+use crate::observing::{ClientLink, DAMAGED_STANDBY, Terminal};
 use crate::screen::report;
 use crate::signals::Signals;
 use crate::{Failure, Outcome, block_on};
 use clap::Args;
-use ringdove_client::Client;
+use ringdove_client::{Caller, Client, Error};
 use ringdove_core::fixed_settings::FixedSettings;
+use ringdove_core::ids::MapId;
 use ringdove_core::text::visible;
 use ringdove_engine::persistence::export::Export;
 use ringdove_families::rdb::file::{Affected, Difference, FileWriter, SETTINGS_FIELD, VERSION_FIELD};
@@ -44,10 +45,13 @@ pub struct SaveArgs {
     /// keys may reappear
     #[arg(long, requires = "from")]
     skip_damaged: bool,
-    /// Fail if the cluster cannot be copied as it was at one moment. Without this flag, the command then warns, and copies
-    /// different keys at different times
+    /// Fail if the cluster cannot be copied as it was at one moment. This is the default
     #[arg(long, conflicts_with = "from")]
     consistent: bool,
+    /// If the cluster cannot be copied as it was at one moment, warn and copy different keys at different times. The file may
+    /// then hold a part of a transaction
+    #[arg(long, conflicts_with_all = ["from", "consistent"])]
+    allow_inconsistent: bool,
     /// The directory for a temporary copy of all data [default: the directory of the file, or TMPDIR for a pipe]
     #[arg(long, value_name = "DIR", value_parser = path(), conflicts_with = "from")]
     temp_dir: Option<PathBuf>,
@@ -188,7 +192,7 @@ pub(super) fn end_file<W: Write>(
     Ok((saved, out))
 }
 
-/// Backs up a running cluster, preferably at one moment.
+/// Backs up a running cluster, as it was at one moment, unless that fails and the user allows another way.
 async fn copy<W: Write>(connection: &Connection, args: &SaveArgs, out: W) -> Result<(Saved, W), Failure> {
     let (link, terminal) = (ClientLink(Client::connect(connection.config()?).await?), Terminal::new());
     let is_file: bool =
@@ -199,17 +203,34 @@ async fn copy<W: Write>(connection: &Connection, args: &SaveArgs, out: W) -> Res
     let directory: &Path = &args.temp_dir.clone().or(beside_file).unwrap_or_else(std::env::temp_dir);
     match Moment::take(&link, &SpoolPlace { directory, is_shared }, &terminal).await {
         Ok(moment) => moment.write(out, args.format, &terminal).await,
-        Err(why) if args.consistent => Err(Failure(format!("cannot back up one moment: {why}"))),
+        Err(why) if !args.allow_inconsistent => Err(explain(&why, &link.0).await),
         Err(why) => {
             terminal.say(&format!(
                 "warning: cannot back up one moment: {why}. Different keys are copied at different times, so the backup may hold \
                  a part of a transaction"
             ));
             // A cluster below level 5 has no role, and refuses the request.
-            let _may_fail = warn_of_missing_writes(&link, &terminal).await;
+            if check_role(&link, &terminal).await.is_ok_and(|is_damaged| is_damaged) {
+                terminal.say(DAMAGED_STANDBY);
+            }
             pages::copy(link.0, out, args.format).await
         }
     }
+}
+
+/// Says why no moment was copied, and what the user can do.
+async fn explain(why: &ringdove_observer::Error, client: &Client) -> Failure {
+    // No flag helps while partitions are offline, and the cluster's own error names the remedy.
+    if matches!(why, ringdove_observer::Error::Unavailable(_))
+        && let Err(error @ Error::Offline) = client.call(MapId(0), &[b"DBSIZE"]).await
+    {
+        return error.into();
+    }
+    Failure(format!(
+        "cannot back up one moment: {}. Nothing was written. To accept a backup that may hold a part of a transaction, add \
+         --allow-inconsistent",
+        why.to_string().trim_end_matches('.')
+    ))
 }
 
 fn directory_of(file: &Path) -> &Path {
