@@ -10,6 +10,13 @@ use ringdove_session::ServerMode;
 use ringdove_store::EvictionPolicy;
 use ringdove_store::record::{self, Limits};
 
+/// The maximum number of lanes of a node.
+pub const LANES_MAX: usize = 64;
+/// The minimum number of lanes of a server. A long command delays only the partitions of its own lane.
+const LANES_MIN: usize = 8;
+/// For fewer records than this, waking other threads would cost more than it saves.
+const INBOX_RECORDS_MIN: usize = 32;
+
 /// Limits and timeouts of one engine.
 #[derive(Clone, Copy, Debug)]
 pub struct EngineConfig {
@@ -91,10 +98,9 @@ pub struct EngineConfig {
     /// restarted with the earlier build.
     pub level_after_us: u64,
     /// Number of lanes: groups of partitions that different threads may work on at the same time. It is between 1
-    /// and [`LANES_MAX`](crate::lane::LANES_MAX), and cannot be changed later.
+    /// and [`LANES_MAX`], and cannot be changed later.
     pub lanes: usize,
-    /// Maximum delay between the first and the last lane that receives a new partition table. It is 0 if one thread
-    /// installs the table in all lanes at once.
+    /// Has no effect.
     pub lane_lag_us_max: u64,
     /// Batches and acknowledgements of about this many records or more go to the inboxes of the lanes, for other threads to
     /// handle. `None` if the engine handles them all. It has no effect unless the lanes are shared.
@@ -111,6 +117,16 @@ pub struct EngineConfig {
 impl EngineConfig {
     /// The value of `short_steps_max` for a driver that runs jobs: about 10 ms.
     pub const SHORT_STEPS_MAX: u64 = 10_000_000;
+
+    /// Sets the lanes, inboxes and jobs of a server with this many threads. The simulator starts from the same settings.
+    pub fn with_threads(self, threads: usize) -> EngineConfig {
+        EngineConfig {
+            lanes: (2 * threads).clamp(LANES_MIN, LANES_MAX),
+            inbox_records_min: (threads > 1).then_some(INBOX_RECORDS_MIN),
+            short_steps_max: EngineConfig::SHORT_STEPS_MAX,
+            ..self
+        }
+    }
 
     /// The timeout to assume for a node whose leases or grants this node has not recorded.
     pub fn unknown_timeout(&self) -> FailureTimeout {

@@ -7,8 +7,8 @@
 //! `Engine` itself has the inputs and the outputs. Everything else has a type of its own: [`EngineView`] for queries,
 //! [`Admin`] for operators, [`EngineSink`] for connections, [`Replay`] for the start, and [`JournalHandle`] for the disk.
 //!
-//! Work that involves both the node and the lanes keeps its state in the engine's other parts: `Installation`,
-//! `TickSchedule`, `JournalState`, `PendingSeals`, `Outages`, `Offers`, `Databases`, `Intake` and `ReportedSizes`.
+//! Work that involves both the node and the lanes keeps its state in the engine's other parts: `TickSchedule`,
+//! `JournalState`, `PendingSeals`, `Outages`, `Offers`, `Databases`, `Intake` and `ReportedSizes`.
 //!
 //! Drivers and the simulator call it in this order: any number of inputs ([`Engine::frame`], [`Engine::submit`], …),
 //! then [`Engine::flush`], then [`Engine::poll`] until it returns `None`. They must call [`Engine::tick`] no later than
@@ -110,7 +110,6 @@ pub use sink::EngineSink;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 pub use stops::{StopObstacles, stop_obstacles};
-use tables::Installation;
 use timers::TickSchedule;
 pub use view::EngineView;
 
@@ -121,8 +120,6 @@ pub struct Engine {
     /// The partitions and their data.
     lanes: Lanes,
     defragmentation: Defragmentation,
-    /// The partition table that some lanes don't have yet.
-    installation: Option<Installation>,
     /// When the next tick is due.
     schedule: TickSchedule,
     /// The replay and the compaction of the journal.
@@ -198,7 +195,6 @@ impl Engine {
             lanes: Lanes::new(member.node, config, entropy),
             defragmentation: Defragmentation::default(),
             node: Node::new(member, config, membership, entropy),
-            installation: None,
             schedule: TickSchedule::default(),
             journal_state: JournalState::default(),
             seals: PendingSeals::default(),
@@ -237,15 +233,15 @@ impl Engine {
     /// Read-only access to the state of the node.
     #[inline(always)]
     pub fn view(&self) -> EngineView<'_> {
-        let Engine { node, lanes, ceiling, databases, installation, journal_state, observers, .. } = self;
-        EngineView { node, lanes, ceiling, databases, installation, journal_state, observers }
+        let Engine { node, lanes, ceiling, databases, journal_state, observers, .. } = self;
+        EngineView { node, lanes, ceiling, databases, journal_state, observers }
     }
 
     /// Access to the journal.
     #[inline(always)]
     pub fn journal(&mut self) -> JournalHandle<'_> {
-        let Engine { node, lanes, installation, journal_state, .. } = self;
-        JournalHandle { node, lanes, installation, journal_state }
+        let Engine { node, lanes, journal_state, .. } = self;
+        JournalHandle { node, lanes, journal_state }
     }
 
     /// Access to the settings of the node and its cluster.
@@ -315,25 +311,13 @@ impl Engine {
         &mut self.lanes
     }
 
-    /// Collects the output of the lanes. If `lane_lag_us_max` is not 0, the messages of some lanes are left for a later
-    /// call.
+    /// Collects the output of the lanes.
     fn collect(&mut self) {
         let Engine { node, lanes, .. } = self;
-        let (is_prompt, turn) = (node.cx.view.config.lane_lag_us_max == 0, node.cx.view.now.mono_us >> 9);
-        lanes.each_active(|id, lane| {
-            let outbox = &mut lane.state.outbox;
-            match outbox.has_output()
-                && (is_prompt || (turn + u64::from(id.0)) % 4 != 0 || outbox.has_retries())
-            {
-                true => node.collect(outbox),
-                false => node.cx.queues.take_completions(outbox),
-            }
+        lanes.each_active(|_, lane| match lane.state.outbox.has_output() {
+            true => node.collect(&mut lane.state.outbox),
+            false => node.cx.queues.take_completions(&mut lane.state.outbox),
         });
-    }
-
-    /// Collects all output of the lanes.
-    fn collect_all(&mut self) {
-        self.lanes.each_active(|_, lane| self.node.collect(&mut lane.state.outbox));
     }
 
     // ---- Inputs ----
@@ -359,7 +343,6 @@ impl Engine {
     /// started.
     pub fn table_committed(&mut self, now: Now, table: Arc<Table>) {
         self.input(now, |engine| {
-            engine.finish_installing();
             if engine.must_await_lanes(&table) {
                 // The Raft log will not deliver this table again.
                 engine.jobs.postponed = Some(table);
@@ -376,7 +359,7 @@ impl Engine {
             if engine.node.voting.is_leader()
                 && [before.incarnation, engine.node.cx.view.table.incarnation] == [incarnation; 2]
             {
-                // This must happen before the controller's next decision, even if some lanes don't have the table yet.
+                // This must happen before the controller's next decision.
                 engine.node.drop_outdated_joins(before.level, table.level);
                 engine.node.controller.table_applied(now, table.clone());
                 engine.node.cx.push_table(Some(&before), &table);
@@ -387,8 +370,6 @@ impl Engine {
     /// Handles a report from this node's Raft instance on the leader and the voters.
     pub fn leadership(&mut self, now: Now, leadership: Leadership) {
         self.input(now, |engine| {
-            // A new leader must start from the latest table, which it will not receive again.
-            engine.finish_installing();
             engine.node.voting.record(leadership);
             engine.node.follow_leader(now);
             engine.node.tick_recovery(now);

@@ -15,7 +15,7 @@ use crate::cluster::Cluster;
 use crate::network::NetworkConfig;
 use crate::random::Random;
 use crate::scenario::{Scenario, Summary, Work};
-use crate::terms::{ANY_KEY, VOLATILE};
+use crate::terms::{ANY_KEY, VOLATILE, draw_threads};
 use crate::testing::SECOND_US;
 use operator::Operator;
 use ringdove_core::ids::NodeId;
@@ -72,7 +72,7 @@ pub fn run(scenario: &Scenario) -> Result<Summary, Violation> {
         2 => random.pick(&VOLATILE),
         _ => None,
     };
-    let config = EngineConfig {
+    let mut config = EngineConfig {
         bytes_max: 1 << 20,
         eviction: eviction.unwrap_or(EvictionPolicy::NoEviction),
         rebuild_after_us: 20 * SECOND_US,
@@ -80,10 +80,10 @@ pub fn run(scenario: &Scenario) -> Result<Summary, Violation> {
         chunk_bytes: 4 << 10,
         snapshot_window_bytes: 16 << 10,
         snapshot_bytes_per_s: [0, 100_000, 400_000][random.below(3) as usize],
-        lanes: random.between(1, 3) as usize,
         mutation: scenario.mutation,
         ..EngineConfig::default()
     };
+    let shares_lanes: bool = draw_threads(scenario.seed, &mut config);
     let settings = ClusterSettings {
         partitions: [32, 64, 64, 128, 32, 64, 64, 32][random.below(8) as usize],
         replicas: random.between(2, 3) as u8,
@@ -92,7 +92,7 @@ pub fn run(scenario: &Scenario) -> Result<Summary, Violation> {
     };
     let network = NetworkConfig { delay_us_max: random.between(500, 5_000), ..NetworkConfig::default() };
     let mut cluster = Cluster::new(random.next(), network, config, settings);
-    cluster.proves_deaths = true;
+    (cluster.proves_deaths, cluster.shares_lanes) = (true, shares_lanes);
     cluster.sync_us = random.per_million(650_000).then_some(SECOND_US);
     cluster.zones = ["", "", "", "", "abc", "ab"][random.below(6) as usize];
     cluster.memory_percents = [&[100][..], &[100], &[100, 150, 75, 125]][random.below(3) as usize];

@@ -90,8 +90,8 @@ impl Rogue {
             .filter(|&node| {
                 let engine = cluster.engine(node);
                 let is_receiver = cluster.runs(node) && is_member(engine) && engine.peers().linked(rogue);
-                // Skip nodes that are installing a table or have a busy lane, because they may refuse a message later.
-                node != rogue && is_receiver && !engine.is_installing() && !engine.partitions().has_busy()
+                // Skip nodes that have a busy lane, because they may refuse a message later.
+                node != rogue && is_receiver && !engine.partitions().has_busy()
             })
             .collect();
         let Some(to) = random.pick(&receivers) else { return Ok(()) };

@@ -15,7 +15,7 @@ use crate::operations::OPERATOR_US;
 use crate::raft_log::Committed;
 use crate::random::Random;
 use crate::rogue::Rogue;
-use crate::terms::{Clocks, FaultMode, Terms, draw_key_groups};
+use crate::terms::{Clocks, FaultMode, Terms, draw_key_groups, draw_threads};
 use crate::workload::{Outcomes, Workload};
 use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -124,17 +124,10 @@ const ROGUE: u64 = u64::MAX - 2;
 const ROGUE_US_MAX: u64 = 20_000;
 const CHECK_INTERVAL_US: u64 = 100_000;
 const SECOND_US: u64 = 1_000_000;
-/// The maximum number of lanes per node. A lane is a group of partitions, and different threads may work on different
-/// lanes at the same time.
-const LANES_MAX: u64 = 4;
-/// The range of the limit from which work runs in a job. It is so low that small commands and records exceed it.
-const SHORT_STEPS: (u64, u64) = (300, 5_000);
 /// The longest reply to a read that a primary keeps in some runs, so that it often has to return writes.
 const KEPT_REPLY_BYTES: usize = 24;
 /// The longest job while faults are injected.
 const LONG_JOB_US: u64 = 6 * SECOND_US;
-/// The maximum delay with which a lane receives a new partition table after the first lane.
-const LANE_LAG_US: u64 = 400_000;
 /// The maximum time after the last fault until all partitions are complete again.
 const WHOLE_US: u64 = 30 * SECOND_US;
 /// How long a partition waits for an absent replica when the available replica may have lost its last writes.
@@ -236,19 +229,7 @@ impl Run {
         let mut random = Random::new(scenario.seed ^ 0xD0_5E_ED);
         let mut terms = Terms::draw(&mut random);
         terms.engine.mutation = scenario.mutation;
-        // A separate generator keeps the run's other random choices unchanged.
-        let mut lanes = Random::new(scenario.seed ^ 0x1A_4E);
-        terms.engine.lanes = 1 + lanes.below(LANES_MAX) as usize;
-        if terms.engine.lanes > 1 {
-            terms.engine.lane_lag_us_max = lanes.below(LANE_LAG_US);
-        }
-        let (shares_lanes, has_jobs) = (lanes.per_million(500_000), lanes.per_million(400_000));
-        if has_jobs {
-            terms.engine.short_steps_max = lanes.between(SHORT_STEPS.0, SHORT_STEPS.1);
-        }
-        if shares_lanes && lanes.per_million(600_000) {
-            terms.engine.inbox_records_min = Some(lanes.below(3) as usize);
-        }
+        let shares_lanes: bool = draw_threads(scenario.seed, &mut terms.engine);
         let mut moves = Random::new(scenario.seed ^ 0xDE_F4);
         terms.engine.move_period_us = moves.per_million(250_000).then(|| moves.between(200_000, 3_000_000));
         // A separate generator keeps the run's other random choices unchanged. Runs with wrong clocks do not use the

@@ -26,6 +26,9 @@ pub(crate) const VOLATILE: [EvictionPolicy; 4] = [
 /// The share of runs whose network loses, duplicates or reorders frames inside live links.
 const HARSH_PER_MILLION: u32 = 100_000;
 
+/// The range of the limit from which work runs in a job. It is so low that small commands and records exceed it.
+const SHORT_STEPS: (u64, u64) = (300, 5_000);
+
 /// The failure timeouts of random runs.
 const TIMEOUTS_US: [u64; 5] = [250_000, 400_000, 800_000, 1_500_000, 2_200_000];
 
@@ -283,6 +286,29 @@ impl Terms {
             && [bytes_max, snapshot_bytes_per_s, self.network.bytes_per_s] == [0; 3]
             && backlog_bytes_max == EngineConfig::default().backlog_bytes_max;
     }
+}
+
+/// Draws the threads of a server, and gives `config` the lanes, inboxes and jobs of that server. Returns whether the lanes are
+/// shared, as they are with several threads and in an embedded node.
+///
+/// A simulated cluster has little data. Most runs therefore lower the limits from which work goes to a job or an inbox, and some
+/// have fewer lanes, so that many partitions share each lane.
+pub(crate) fn draw_threads(seed: u64, config: &mut EngineConfig) -> bool {
+    // A separate generator keeps the run's other random choices unchanged.
+    let mut random = Random::new(seed ^ 0x1A_4E);
+    let threads: usize = [1, 1, 2, 4, 6][random.below(5) as usize];
+    *config = config.with_threads(threads);
+    if random.per_million(200_000) {
+        config.lanes = random.between(1, 4) as usize;
+    }
+    if random.per_million(600_000) {
+        config.short_steps_max = random.between(SHORT_STEPS.0, SHORT_STEPS.1);
+    }
+    if random.per_million(700_000) {
+        config.inbox_records_min = config.inbox_records_min.map(|_| random.below(3) as usize);
+    }
+    let is_embedded: bool = random.per_million(250_000);
+    threads > 1 || is_embedded
 }
 
 /// Draws the key groups of a cluster, from prefixes of the keys that workloads and drills use. Half of all clusters have none.

@@ -169,8 +169,6 @@ impl Admin<'_> {
         if self.engine.view().is_reading() {
             return Err(AcceptLossError::TooEarly);
         }
-        // The new incarnation starts from the node's current table, so no lane may have a later one.
-        self.engine.finish_installing();
         match loss {
             Loss::Partitions => self.engine.node.accept_loss_of_partitions(),
             Loss::Members => self.engine.node.accept_loss_of_members(),

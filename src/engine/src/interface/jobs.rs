@@ -328,7 +328,6 @@ impl Engine {
     /// Takes a lane back after [`Job::run`]. The driver must then call [`Engine::continue_rests`].
     pub fn finish_job(&mut self, now: Now, job: Job) {
         self.node.cx.view.set_now(now);
-        self.finish_installing();
         let Job { id, mut lane, work, requester } = job;
         let duration_us = now.mono_us.saturating_sub(lane.state.view.now.mono_us);
         lane.state.delayed_us += duration_us;
@@ -370,7 +369,7 @@ impl Engine {
         }
         self.lane(id).into_iter().for_each(|lane| lane.tick());
         // Reads that a deposed primary has given back are older than the parked operations.
-        self.collect_all();
+        self.collect();
         self.settle();
         self.run_parked_of(id);
         tracing::trace!(lane = id.0, duration_us, resend_us, "job finished");

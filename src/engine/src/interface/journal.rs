@@ -3,7 +3,6 @@
 //! notes later reveal a stale directory: one that was set back to an older state.
 
 use super::journal_state::JournalState;
-use super::tables::Installation;
 use crate::journal::{Buffer, Item, Position, tables};
 use crate::lane::Lanes;
 use crate::node::{Marks, Node};
@@ -17,7 +16,6 @@ use ringdove_core::time::Now;
 pub struct JournalHandle<'a> {
     pub(super) node: &'a mut Node,
     pub(super) lanes: &'a mut Lanes,
-    pub(super) installation: &'a Option<Installation>,
     pub(super) journal_state: &'a mut JournalState,
 }
 
@@ -58,10 +56,8 @@ impl<'a> JournalHandle<'a> {
     pub fn begin_segment(&mut self, now: Now) {
         let omits_catalog = self.node.cx.view.config.mutation.is(Mutant::SegmentWithoutCatalog);
         let since = if omits_catalog { self.node.cx.view.table.version } else { TableVersion(0) };
-        // Other threads may have added records since the last write, and a segment must begin with the table. The journal
-        // may have the latest table already, and a replay of an older one would discard the records of new learners.
-        let latest = self.installation.as_ref().map_or(&self.node.cx.view.table, |pending| &pending.table);
-        self.write_table_ahead(&latest.clone(), since);
+        // Other threads may have added records since the last write, and a segment must begin with the table.
+        self.write_table_ahead(&self.node.cx.view.table.clone(), since);
         let table: &Table = &self.node.cx.view.table;
         let level =
             if table.incarnation.0 != 0 { Some(table.level) } else { self.journal_state.level_at_start };

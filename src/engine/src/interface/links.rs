@@ -19,7 +19,7 @@ impl Engine {
     pub fn link_up(&mut self, now: Now, peer: NodeId, quic: SocketAddr, incarnation: Incarnation) {
         self.input(now, |engine| {
             // Any output that is still queued in the lanes was meant for the previous link.
-            engine.collect_all();
+            engine.collect();
             let node = &mut engine.node;
             if node.cx.peers.get(peer).is_some() {
                 node.pubsub.notify_possible_gap(&mut node.cx.queues);
@@ -57,7 +57,7 @@ impl Engine {
     /// Handles the loss of the link to a peer.
     pub fn link_down(&mut self, now: Now, peer: NodeId) {
         self.input(now, |engine| {
-            engine.collect_all();
+            engine.collect();
             engine.node.cx.peers.link_down(peer, now.mono_us);
             engine.node.clock.time.forget(peer);
             engine.node.controller.link(now, peer, false);

@@ -47,11 +47,7 @@ impl Engine {
         let now_us: u64 = self.node.cx.view.now.mono_us;
         match message {
             GrantMessage::Request { sent_us, table_version } => {
-                // During an installation, some lanes have a later table than the node.
-                if table_version == self.node.cx.peers.table_version
-                    && self.installation.is_none()
-                    && !self.seals.awaits_readers
-                {
+                if table_version == self.node.cx.peers.table_version && !self.seals.awaits_readers {
                     let lags: Vec<Lag> = self.lags();
                     self.node.cx.peers.give_grant(from, now_us, sent_us, lags);
                 }

@@ -10,7 +10,6 @@ impl Engine {
         if self.view().is_reading() || !self.node.watch_rivals() {
             return;
         }
-        self.finish_installing();
         // The engine keeps the lanes from this check until the end of the input, so no write can run in between.
         let has_records = self.lanes.has_busy()
             || !self.lanes.iter().all(Partition::is_blank)

@@ -133,7 +133,7 @@ impl Backend for EngineSink<'_> {
         let engine: &mut Engine = self.engine();
         // The connection's own writes may have invalidated keys, and the keys that its scripts have read must be
         // registered before those reads end.
-        engine.collect_all();
+        engine.collect();
         engine.node.clients.take_pushes(&mut engine.node.cx, connection, replied_before)
     }
 

@@ -1,10 +1,10 @@
 //! Installs partition tables, and switches from one cluster or incarnation to another.
 //!
-//! An incarnation is the identity of a cluster. It changes when survivors continue the cluster without a majority. A
-//! table is installed in each lane (group of partitions) before the node itself uses it.
+//! An incarnation is the identity of a cluster. It changes when survivors continue the cluster without a majority. One
+//! input installs a table in all available lanes (groups of partitions), and then in the node. A busy lane installs the node's table
+//! when it returns.
 
 use super::{Engine, PendingSeals};
-use crate::lane::{LaneId, LaneSet};
 use crate::message::TableStep;
 use ringdove_core::catalog::TableDelta;
 use ringdove_core::ids::{Epoch, NodeId, TableVersion};
@@ -13,20 +13,9 @@ use ringdove_core::table::{Assignment, Table};
 use ringdove_session::life::quic::renumbers_maps;
 use std::sync::Arc;
 
-/// A partition table that some lanes don't have yet. Until all lanes have it, the node uses and announces the previous
-/// table. Once a deposed primary announces the new table, other nodes assume that none of its lanes still serves reads
-/// of the old epoch.
-pub(super) struct Installation {
-    before: Arc<Table>,
-    pub(super) table: Arc<Table>,
-    /// For each lane, the time at which it receives the table; `None` if it already has the table.
-    due_us: Vec<Option<u64>>,
-}
-
 impl Engine {
     /// Handles a complete partition table from another node.
     pub(super) fn table_received(&mut self, from: NodeId, table: Table) {
-        self.finish_installing();
         if self.must_await_lanes(&table) {
             return;
         }
@@ -48,7 +37,6 @@ impl Engine {
 
     /// Applies the changes that lead to the next table; asks for the whole table if earlier changes are missing here.
     pub(super) fn table_step(&mut self, from: NodeId, step: TableStep) {
-        self.finish_installing();
         if let Some(table) = self.node.cx.apply_table_step(from, step) {
             self.install_checked(from, table);
         }
@@ -56,7 +44,6 @@ impl Engine {
 
     /// Completes a table with the catalog entries that this node has; asks for the table again if some are missing here.
     pub(super) fn table_delta(&mut self, from: NodeId, TableDelta { table, catalog }: TableDelta) {
-        self.finish_installing();
         let mine = self.table();
         if table.incarnation == mine.incarnation && table.version > mine.version {
             match catalog.apply_to(&mine.catalog) {
@@ -84,7 +71,6 @@ impl Engine {
 
     /// Installs a table without comparing it with the current one.
     fn install_unconditionally(&mut self, table: Arc<Table>) {
-        self.finish_installing();
         let before = self.node.cx.view.table.clone();
         if table.incarnation != before.incarnation {
             self.enter_incarnation(&table);
@@ -102,59 +88,15 @@ impl Engine {
         if has_ended {
             self.node.cx.peers.epochs_end(table.version);
         }
-        let mutation = self.node.cx.view.config.mutation;
-        if mutation.is(Mutant::AnnounceTableEarly) {
-            self.node.cx.peers.table_version = table.version;
-        }
-        let now_us = self.node.cx.view.now.mono_us;
-        // Operations are mapped to databases by the node's table, so no lane may install a swap of databases before the
-        // node does.
-        let may_lag = before.incarnation == table.incarnation && before.places == table.places;
-        let lag_us = if may_lag { self.node.cx.view.config.lane_lag_us_max } else { 0 };
-        let mut due_us = |_| match lag_us {
-            0 => Some(now_us),
-            _ => Some(now_us + self.node.cx.process.random() % lag_us),
-        };
-        let due_us = (0..self.lanes.count()).map(&mut due_us).collect();
-        self.installation = Some(Installation { before, table, due_us });
-        self.tick_installing();
-    }
-
-    /// Installs the table in the lanes that are due. The node starts to use the table once all lanes have it.
-    pub(super) fn tick_installing(&mut self) {
-        self.install_until(self.node.cx.view.now.mono_us);
-    }
-
-    /// Installs the table in all lanes that still lack it.
-    pub(super) fn finish_installing(&mut self) {
-        self.install_until(u64::MAX);
-    }
-
-    fn install_until(&mut self, until_us: u64) {
-        let Some(Installation { before, table, mut due_us }) = self.installation.take() else { return };
         self.update_lanes();
-        let mut due = LaneSet::default();
-        for (id, due_us) in (0..).map(LaneId).zip(&mut due_us) {
-            if due_us.take_if(|due_us| *due_us <= until_us).is_some() {
-                due = due.with(id);
-            }
+        // The journal already has the catalog of this version.
+        let since = if before.incarnation == table.incarnation { before.version } else { TableVersion(0) };
+        self.node.ops.router.routes.follow(&table);
+        if before.places != table.places && !self.config().mutation.is(Mutant::OvertakeAtSwap) {
+            self.node.ops.waiting.swapped.begin(&before, &table);
         }
-        if !due.is_empty() {
-            // The journal already has the catalog of this version.
-            let since =
-                if before.incarnation == table.incarnation { before.version } else { TableVersion(0) };
-            self.node.ops.router.routes.follow(&table);
-            if before.places != table.places && !self.config().mutation.is(Mutant::OvertakeAtSwap) {
-                self.node.ops.waiting.swapped.begin(&before, &table);
-            }
-            self.journal().write_table(&table, since);
-            // A busy lane installs the node's table when it returns.
-            due.for_each(|id| self.lanes.lane_mut(id).into_iter().for_each(|lane| lane.install(&table)));
-        }
-        if due_us.iter().any(Option::is_some) {
-            self.installation = Some(Installation { before, table, due_us });
-            return;
-        }
+        self.journal().write_table(&table, since);
+        self.lanes.lanes_mut().for_each(|lane| lane.install(&table));
         if self.node.activate_table(&before, table.clone()) {
             self.live_members_changed();
         }
@@ -232,7 +174,7 @@ impl Engine {
             }
         }
         // Messages of the previous incarnation are dropped with the links' queues.
-        self.collect_all();
+        self.collect();
         // The seals were ordered in the previous incarnation.
         self.seals = PendingSeals::default();
         self.node.enter_incarnation(table, keeps_replicas);

@@ -123,7 +123,6 @@ impl Engine {
                 engine.schedule.stir(now);
             }
             node.cx.peers.expire_batches(now.mono_us);
-            engine.tick_installing();
             engine.tick_seals();
             engine.journal().write_notes();
             super::late_disks::tick(engine);
@@ -202,9 +201,8 @@ impl Engine {
         let is_provisional = self.node.joining.is_provisional(&self.node.cx.view);
         self.node.clock.tick(&mut self.node.cx, is_provisional);
         self.tick_membership(now);
-        if !self.view().is_installing() && !self.view().has_long_job() {
-            // This may start a new incarnation of the cluster from the node's current table, so no lane (group of
-            // partitions) may have a later table.
+        if !self.view().has_long_job() {
+            // This may start a new incarnation of the cluster, whose table has to wait for all lanes.
             self.node.tick_succession(now, &self.lanes);
         }
         self.node.tick_level(now);

@@ -1,7 +1,6 @@
 //! Read-only queries of the engine's state, for drivers, status pages and the simulator.
 
 use super::journal_state::JournalState;
-use super::tables::Installation;
 use crate::config::EngineConfig;
 use crate::context::ScriptInProgress;
 use crate::controller::ControllerStatus;
@@ -35,7 +34,6 @@ pub struct EngineView<'a> {
     pub(super) lanes: &'a Lanes,
     pub(super) ceiling: &'a super::ceiling::Ceiling,
     pub(super) databases: &'a super::database_limits::Databases,
-    pub(super) installation: &'a Option<Installation>,
     pub(super) journal_state: &'a JournalState,
     pub(super) observers: &'a super::observers::ObserverLimits,
 }
@@ -293,11 +291,6 @@ impl<'a> EngineView<'a> {
         held.awaited().any(|node| self.node.directories.is_away(&self.node.cx, &self.node.controller, node))
     }
 
-    /// Whether some lanes don't have the newest table yet.
-    pub fn is_installing(&self) -> bool {
-        self.installation.is_some()
-    }
-
     /// Whether this node's table has at least this version. Used by tests and status pages.
     pub fn has_table(&self, incarnation: Incarnation, version: TableVersion) -> bool {
         (self.table().incarnation, self.table().version) >= (incarnation, version)
@@ -449,11 +442,6 @@ impl<'a> EngineView<'a> {
     /// The reading of the machine's clocks that corresponds to the cluster's time `now`.
     pub fn machine_time(&self, now: Now) -> Now {
         Now { wall_ms: now.wall_ms.saturating_add_signed(-self.node.clock.time.ahead_ms(now)), ..now }
-    }
-
-    /// The latest table that any lane uses.
-    pub fn latest_table(&self) -> &'a Arc<Table> {
-        self.installation.as_ref().map_or(self.table(), |installation| &installation.table)
     }
 
     /// The operations that are parked at any partition.

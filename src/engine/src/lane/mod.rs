@@ -31,6 +31,7 @@ mod set;
 mod timers;
 mod victims;
 
+pub use crate::config::LANES_MAX;
 pub(crate) use absence::{Absence, LaneInput};
 pub use absence::{BusyLane, Figures};
 pub use defragmentation::Defragmentation;
@@ -44,7 +45,7 @@ pub(crate) use job::Work;
 pub use lanes::{LaneStore, Lanes};
 pub use prefetch::prefetch;
 pub(crate) use prefetch::{find_hints, prefetch_where, use_hints};
-pub use set::{LANES_MAX, LaneId, LaneSet};
+pub use set::{LaneId, LaneSet};
 pub use timers::Survey;
 pub(crate) use timers::{Committed, drop_unwanted_leftovers};
 

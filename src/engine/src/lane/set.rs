@@ -1,9 +1,7 @@
 //! The ids of lanes, and sets of them.
 
+use crate::config::LANES_MAX;
 use ringdove_core::ids::PartitionId;
-
-/// The maximum number of lanes of a node.
-pub const LANES_MAX: usize = 64;
 
 /// The number of a lane within its node. It is never sent to other nodes or written to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -81,8 +81,7 @@ pub(crate) struct Observation<'c> {
     pub(crate) engine: EngineView<'c>,
     pub(crate) incarnation: Incarnation,
     pub(crate) partition: &'c Partition,
-    /// The partition tables that the node has had since the last check. At least some of its lanes (groups of
-    /// partitions) already use the latest table.
+    /// The partition tables that the node has had since the last check.
     pub(crate) tables: &'c [Arc<Table>],
 }
 
@@ -157,7 +156,7 @@ impl Checks {
             at_us: cluster.now().mono_us,
         })?;
         let Known { table, summaries } = self.known.entry(node).or_default();
-        let latest = engine.latest_table();
+        let latest = engine.table();
         let version = (latest.incarnation, latest.version);
         let before = std::mem::replace(table, version);
         if before != version {

@@ -12,7 +12,6 @@ impl Cluster {
     /// directory has the voter id `lost` starts with an empty directory. Returns `None` if no directory has that id.
     pub(crate) fn restarted_without(&self, lost: VoterId) -> Option<Cluster> {
         let config = EngineConfig {
-            lane_lag_us_max: 0,
             short_steps_max: EngineConfig::default().short_steps_max,
             snapshot_bytes_per_s: 0,
             ..self.config

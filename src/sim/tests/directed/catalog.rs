@@ -269,7 +269,7 @@ fn a_full_disk_refuses_only_large_catalogs() {
 #[test]
 fn a_node_that_wakes_from_a_pause_runs_no_replaced_function() {
     let settings = ClusterSettings { partitions: 4, replicas: 1, min_copies: 1, survival: Survival::Auto };
-    let config = EngineConfig { lanes: 2, lane_lag_us_max: 400_000, ..EngineConfig::default() };
+    let config = EngineConfig { lanes: 2, ..EngineConfig::default() };
     for seed in seeds_at_least(2, 0..6) {
         let (mut cluster, nodes) = with_calls(formed_with(seed, config, settings, 3));
         cluster.run(5 * SECOND_US);

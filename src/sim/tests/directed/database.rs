@@ -91,8 +91,7 @@ fn databases_are_never_seen_half_swapped() {
     let settings = ClusterSettings { partitions: 16, replicas: 3, min_copies: 2, survival: Survival::Auto };
     let (mut swapped, mut read) = (0, 0);
     for seed in seeds_at_least(4, 0..40) {
-        let (lanes, lane_lag_us_max) = (1 + seed as usize % 4, seed % 3 * 20_000);
-        let config = EngineConfig { lanes, lane_lag_us_max, ..EngineConfig::default() };
+        let config = EngineConfig { lanes: 1 + seed as usize % 4, ..EngineConfig::default() };
         let (cluster, nodes) = formed_with(seed, config, settings, 4);
         let mut cluster = Fixture::with_requests(cluster, FrontEnd::Engine);
         for database in [1, 2] {

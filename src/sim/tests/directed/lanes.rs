@@ -1,6 +1,5 @@
 //! Tests of nodes with several lanes: long work in jobs, threads that enter lanes directly, and the shared memory limit.
 
-use crate::disks::empty_cluster_with;
 use crate::mutants::catches;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::mutants::{Mutant, Mutation};
@@ -8,7 +7,7 @@ use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::journal::frame::FRAME_HEAD_BYTES;
-use ringdove_engine::journal::{Frame, Item, Position, StoreId};
+use ringdove_engine::journal::{Item, Position, StoreId};
 use ringdove_engine::waiting::WaitReason;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::network::NetworkConfig;
@@ -368,31 +367,6 @@ fn lanes_share_one_memory_limit_without_any_tick() {
             engine.partitions()[cluster.partition_of("t").index()].replica.as_ref().unwrap().shard.bytes();
         assert_eq!(own_bytes > LIMIT / 2, eviction == EvictionPolicy::AllKeysLru, "{own_bytes}");
     }
-}
-
-/// Regression: a segment repeated the older table after the newer one, so a replay discarded the records of new learners.
-#[test]
-fn a_segment_begins_with_one_table_while_lanes_have_different_tables() {
-    let config = EngineConfig { lanes: 4, lane_lag_us_max: 900_000, ..EngineConfig::default() };
-    let mut cluster = empty_cluster_with(0, 2, config);
-    let nodes = [0, 1, 2].map(|machine| cluster.start_on(node_spec(machine)));
-    cluster.settle(120 * SECOND_US);
-    cluster.crash(nodes[2]);
-    assert!(cluster.run_until(30 * SECOND_US, |cluster| cluster.engine(nodes[0]).is_installing()));
-    let now = cluster.now_at(nodes[0]);
-    let engine = &mut cluster.nodes.get_mut(&nodes[0]).unwrap().engine;
-    cluster.disks.get_mut(&0).unwrap().write(engine);
-    engine.journal().begin_segment(now);
-    let frames = engine.journal().unwritten().unwrap().seal(StoreId(1), Position(0), Position(0));
-    let (mut at, mut tables) = (0, 0);
-    while let Ok(frame) = Frame::read(&frames[at..], StoreId(1), Position(at as u64)) {
-        let mut items = frame.items;
-        while let Ok(item) = Item::decode(&mut items) {
-            tables += usize::from(matches!(item, Item::Table { .. }));
-        }
-        at += frame.len();
-    }
-    assert_eq!((at, tables), (frames.len(), 1));
 }
 
 #[test]

@@ -182,23 +182,6 @@ fn writes_wait_for_the_grant_of_a_removed_follower() {
     });
 }
 
-/// The primary stops waiting for the grant of a removed follower once that follower has announced the table.
-#[test]
-fn a_follower_announces_its_removal_only_once_its_lanes_know_of_it() {
-    needs(Mutant::AnnounceTableEarly, |mut stage| {
-        stage.cluster.input(stage.follower, |engine, now| {
-            engine.admin(now).configure(|config| config.lane_lag_us_max = 1 << 60)
-        });
-        stage.remove_follower_at(&[stage.follower]);
-        stage.cluster.pass(350_000);
-        assert!(stage.cluster.engine(stage.follower).is_installing());
-        stage.cluster.isolate(stage.follower);
-        stage.remove_follower_at(&[stage.primary, stage.other]);
-        assert_eq!(stage.cluster.ask(stage.primary, "SET {k} new"), "+OK");
-        stage.local("GET {k}").as_deref() != Some("$3 old")
-    });
-}
-
 #[test]
 fn a_grant_for_an_earlier_table_allows_no_read() {
     needs(Mutant::ReplicaIgnoresTable, |mut stage| {
