@@ -61,6 +61,7 @@ impl Links for Later {
 
     fn link_up(&self, _: NodeId, _: &Hello, _: SocketAddr) {}
     fn link_down(&self, _: NodeId, _: DownReason) {}
+    fn link_reset(&self, _: NodeId, _: &Hello) {}
     fn frames(&self, _: NodeId, _: Class, _: &mut Vec<Bytes>) {}
     fn receiving(&self, _: NodeId, _: Class) {}
     fn datagram(&self, _: NodeId, _: Bytes) {}

@@ -21,12 +21,14 @@ mod arrivals;
 mod backlog;
 mod batches;
 pub mod builds;
+pub mod connections;
 mod grants;
 mod heartbeats;
 mod leases;
 mod losses;
 mod outgoing;
 mod receipts;
+mod switches;
 mod tables;
 mod views;
 
@@ -140,6 +142,8 @@ pub struct Peer {
     sealed: BTreeMap<PartitionId, Epoch>,
     /// The ids of the operations that the peer has forwarded. They keep a duplicated operation from running twice.
     forwards: Arrivals,
+    /// Set once the peer may have changed to another connection without ending its link.
+    switch: Option<switches::Switch>,
 }
 
 /// The maximum bytes of operations and replies in flight to a peer; further ones wait. A link can buffer more than
@@ -209,6 +213,8 @@ pub struct Peers {
     receipts: Vec<Receipt>,
     /// Acks of batches sent before this time renew no leases. See [`Peers::distrust_leases`].
     trusted_from_us: u64,
+    /// Whether any peer has had a `switch`.
+    has_switches: bool,
     outgoing: VecDeque<(NodeId, Class, Bytes)>,
     /// Peers whose `PeerView` has changed since it was last copied to the lanes (the groups of partitions).
     changed: SmallVec<[NodeId; 4]>,
@@ -279,11 +285,14 @@ impl Peers {
         circle.find(|(_, peer)| peer.linked).map(|(&next, _)| next)
     }
 
-    /// Handles a new link to `node`. Everything queued or in flight on the old link is forgotten.
+    /// Handles a new link to `node`, or the reset of its link. Everything in flight counts as lost.
     pub fn link_up(&mut self, node: NodeId, now_us: u64) {
         let has_all_streams: bool = self.level(node) >= Level::SHARED_LINKS;
         let peer = self.peers.entry(node).or_default();
-        peer.clear();
+        match peer.linked {
+            true => peer.forget_sent(),
+            false => peer.clear(),
+        }
         (peer.linked, peer.has_all_streams) = (true, has_all_streams);
         (peer.stated, peer.foreign_since_us, peer.quit_us) = (None, None, None);
         peer.linked_us = now_us;
@@ -295,6 +304,8 @@ impl Peers {
 
     /// Handles the loss of the link to `node`. Leases in both directions stay valid until they expire.
     pub fn link_down(&mut self, node: NodeId, now_us: u64) {
+        // On the next link, these frames would overtake the repetitions of earlier ones.
+        self.outgoing.retain(|&(to, ..)| to != node);
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.clear();
             peer.answers.expect(now_us);
@@ -826,11 +837,16 @@ impl Peer {
 
     fn clear(&mut self) {
         self.urgent.clear();
-        self.backlog = Backlog::default();
         self.control.clear();
+        self.unapplied.clear();
+        self.forget_sent();
+    }
+
+    /// Stops waiting for the answers to what was sent.
+    fn forget_sent(&mut self) {
+        self.backlog = Backlog::default();
         self.tables.large = None;
         self.batches.clear();
-        self.unapplied.clear();
         self.heartbeats.forget_link();
     }
 }
@@ -840,6 +856,20 @@ mod tests {
     use super::*;
     use crate::context::Outbox;
     use ringdove_core::ids::Sequence;
+
+    #[test]
+    fn the_frames_of_a_link_end_with_it() {
+        let (mut peers, nodes) = (Peers::new(PeerConfig::default()), [NodeId(2), NodeId(3)]);
+        for node in nodes {
+            peers.link_up(node, 0);
+            peers.send(node, &Message::Cancel { id: 1 });
+        }
+        peers.flush(0);
+        peers.link_down(nodes[0], 0);
+        peers.link_up(nodes[0], 0);
+        let receivers: Vec<NodeId> = std::iter::from_fn(|| peers.poll()).map(|(to, ..)| to).collect();
+        assert_eq!(receivers, nodes[1..]);
+    }
 
     #[test]
     fn batches_fit_into_frames() {

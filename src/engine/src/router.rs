@@ -285,6 +285,11 @@ impl Router {
         forwarded.ticket.is_some() && self.routes.ended(partition, forwarded)
     }
 
+    /// The ids of the blocking operations that were sent to `node`.
+    pub(crate) fn blocked_at(&self, node: NodeId) -> Vec<u64> {
+        self.blocking.sent_to(node)
+    }
+
     /// Takes all operations sent to `node`, in the order they were sent.
     pub(crate) fn lost(&mut self, node: NodeId) -> Vec<Forwarded> {
         self.take(|forwarded| forwarded.to == node, self.blocking.sent_to(node))

@@ -158,7 +158,6 @@ fn address_of(machine: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 1_000 + machine))
 }
 
-const LINK_SETUP_US: u64 = 2_000;
 const PULSE_US: u64 = 200_000;
 /// How often a member dials the seeds to which it has no link.
 const REDIAL_US: u64 = 5_000_000;
@@ -629,22 +628,6 @@ impl Cluster {
         takes(a, b) && takes(b, a)
     }
 
-    /// Opens a link between two nodes, if they can reach each other and support a common level.
-    pub fn connect(&mut self, a: NodeId, b: NodeId) {
-        if a != b
-            && self.can_communicate(a, b)
-            && self.are_of_one_level(a, b)
-            && self.network.link(a, b, self.now_us)
-        {
-            for (node, peer) in [(a, b), (b, a)] {
-                if self.network.take_half_open(node, peer) {
-                    self.after(0, Event::LinkDown(node, peer));
-                }
-                self.after(LINK_SETUP_US, Event::LinkUp(node, peer));
-            }
-        }
-    }
-
     fn act(&mut self, node: NodeId, output: Output) {
         match output {
             Output::Complete(request_id, reply) => {
@@ -757,29 +740,13 @@ impl Cluster {
                     self.input(to, |engine, now| engine.datagram(now, from, &bytes));
                 }
             }
-            Event::LinkUp(node, peer) => {
-                if self.network.linked(node, peer) {
-                    let engine = &self.nodes[&peer].engine;
-                    let (quic, incarnation) =
-                        (engine.view().member().quic, engine.view().settled_incarnation());
-                    let level = engine.view().level_max();
-                    // As in production, the link handshake carries the peer's time, because older builds don't answer
-                    // requests for the time.
-                    let wall_ms = match engine.view().has_cluster_time() {
-                        true => engine.view().cluster_now(self.now_at(peer)).wall_ms,
-                        false => 0,
-                    };
-                    self.input(node, |engine, now| {
-                        engine.greeted(now, peer, level, incarnation, wall_ms);
-                        engine.link_up(now, peer, quic, incarnation);
-                    });
-                }
-            }
+            Event::Connected(node, peer, dial) => self.connected(node, peer, dial),
+            Event::Closed(node, peer, number) => self.closed_by_peer(node, peer, number),
             Event::LinkDown(node, peer) => {
                 if !self.lives(peer) {
                     self.network.unlink(node, peer);
                 }
-                self.input(node, |engine, now| engine.link_down(now, peer));
+                self.link_down(node, peer);
                 if self.nodes.get(&peer).is_some_and(|sim| sim.has_closed_links)
                     && self.network.reaches(peer, node)
                 {
@@ -867,6 +834,7 @@ impl Cluster {
 }
 
 mod blackout;
+mod connections;
 mod dialling;
 mod events;
 mod frames;

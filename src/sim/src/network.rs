@@ -4,6 +4,7 @@
 //! ends its link. A *harsh* network drops single frames from a live link, and may also duplicate and reorder frames. QUIC does
 //! none of that, but the protocols stay safe even then, and a directed test can thereby lose exactly one message.
 
+mod connections;
 mod streams;
 
 pub(crate) use streams::StreamId;
@@ -110,15 +111,19 @@ pub struct Network {
     streams: BTreeMap<(NodeId, NodeId), [Stream; Class::ALL.len()]>,
     /// The frames of a reliable network that have not arrived yet.
     in_transit: Streams,
-    /// The number of links that have been opened.
+    /// The number of connections that have been opened.
     opened: u64,
+    /// The connections that a node does not read yet, or has closed.
+    unread: BTreeSet<(NodeId, u64)>,
 }
 
 /// The state of a link.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Link {
-    /// The position among all links that have been opened.
-    number: u64,
+    /// The numbers of the connections that neither node has closed. There are several for a moment after dials have crossed.
+    open: SmallVec<[u64; 2]>,
+    /// The connection on which each node of the pair sends.
+    used: [u64; 2],
     opened_us: u64,
     /// When the link last worked, or was idle.
     heard_us: u64,
@@ -218,8 +223,8 @@ impl Network {
         streams.map(|stream| stream.busy_until_us).max().unwrap_or(0)
     }
 
-    /// Adds a link. Returns false if the link already exists.
-    pub fn link(&mut self, a: NodeId, b: NodeId, now_us: u64) -> bool {
+    /// Adds a link. Returns the number of its connection, or `None` if the link already exists.
+    pub fn link(&mut self, a: NodeId, b: NodeId, now_us: u64) -> Option<u64> {
         self.ends.extend([(a, b), (b, a)]);
         let is_new: bool = !self.linked(a, b);
         if is_new {
@@ -230,12 +235,13 @@ impl Network {
             self.opened += 1;
         }
         let link: &mut Link = self.links.entry(pair(a, b)).or_insert(Link {
-            number: self.opened,
+            open: SmallVec::from_slice(&[self.opened]),
+            used: [self.opened; 2],
             opened_us: now_us,
             ..Link::default()
         });
         (link.heard_us, link.has_sent) = (now_us, [false; 2]);
-        is_new
+        is_new.then_some(self.opened)
     }
 
     /// Removes a link. Returns false if there was no link.
@@ -354,7 +360,8 @@ impl Network {
         class: Class,
         frame: Bytes,
     ) -> Option<(StreamId, u64)> {
-        let id = StreamId::new(from, to, class, self.links.get(&pair(from, to))?.number);
+        let id =
+            StreamId::new(from, to, class, self.links.get(&pair(from, to))?.used[usize::from(from > to)]);
         let delay_us: u64 = self.delay_between_us(random, from, to);
         let (mut at_us, mut timeout_us) = (now_us + delay_us, retransmission_us(delay_us));
         while self.loses(random, from, to) {
@@ -378,7 +385,8 @@ impl Network {
     /// Takes the frame that is due on a reliable stream, if it arrives. A link that has ended still delivers the frames of a
     /// live sender up to the first one that meets a cut, as a socket's buffer does for a process that resumes.
     pub(crate) fn receive(&mut self, id: StreamId, sender_lives: bool) -> Option<Bytes> {
-        self.in_transit.pop(id, !self.delivers(id.from, id.to, sender_lives))
+        let is_unread: bool = self.unread.contains(&(id.to, id.connection()));
+        self.in_transit.pop(id, is_unread || !self.delivers(id.from, id.to, sender_lives))
     }
 
     /// Whether a frame that is due now arrives. The frames of a dead sender are lost together with the link.
@@ -388,9 +396,10 @@ impl Network {
 
     /// Returns a stream once for each frame that a cut has held up, if a running sender can now send that frame again.
     pub(crate) fn retransmit(&mut self, runs: impl Fn(NodeId) -> bool) -> Vec<StreamId> {
-        let Network { in_transit, links, cuts, .. } = self;
+        let Network { in_transit, links, cuts, unread, .. } = self;
         in_transit.resume(|id| {
-            links.get(&pair(id.from, id.to)).is_some_and(|link| link.number == id.link())
+            links.get(&pair(id.from, id.to)).is_some_and(|link| link.open.contains(&id.connection()))
+                && !unread.contains(&(id.to, id.connection()))
                 && !cuts.contains(&(id.from, id.to))
                 && runs(id.from)
         })

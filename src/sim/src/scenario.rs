@@ -120,6 +120,7 @@ impl Work {
 const CHECK: u64 = u64::MAX;
 const FAULT: u64 = u64::MAX - 1;
 const ROGUE: u64 = u64::MAX - 2;
+const DIALS: u64 = u64::MAX - 4;
 /// The maximum pause between two invalid messages.
 const ROGUE_US_MAX: u64 = 20_000;
 const CHECK_INTERVAL_US: u64 = 100_000;
@@ -214,6 +215,8 @@ struct Run {
     rogue: Rogue,
     /// The randomness of the rogue member; separate, so that the run's other choices stay the same.
     rogue_random: Random,
+    /// The randomness of the crossed dials.
+    dial_random: Random,
     nodes: usize,
     has_accepted_loss: bool,
     /// Chooses when the loss of a directory is checked; separate, so that the run's other choices stay the same.
@@ -320,6 +323,10 @@ impl Run {
         if scenario.rogue {
             cluster.wake_after(FORMING_US, ROGUE);
         }
+        let mut dial_random = Random::new(scenario.seed ^ 0xD1_A1);
+        if terms.network.is_reliable && dial_random.per_million(500_000) {
+            cluster.wake_after(FORMING_US, DIALS);
+        }
         let (rogue, rogue_random) = (Rogue::default(), Random::new(scenario.seed ^ 0x0D_D5));
         Run {
             cluster,
@@ -330,6 +337,7 @@ impl Run {
             fault_mode,
             rogue,
             rogue_random,
+            dial_random,
             nodes,
             has_accepted_loss: false,
             loss_random: Random::new(scenario.seed ^ 0x10_55),
@@ -582,6 +590,13 @@ impl Run {
                     let next_us = self.faults.act(&mut self.cluster);
                     if self.cluster.now().mono_us + next_us < self.faults.end_us() {
                         self.cluster.wake_after(next_us, FAULT);
+                    }
+                    None
+                }
+                Step::Wake(DIALS) => {
+                    let next_us = self.faults.cross_dials(&mut self.cluster, &mut self.dial_random);
+                    if self.cluster.now().mono_us + next_us < self.faults.end_us() {
+                        self.cluster.wake_after(next_us, DIALS);
                     }
                     None
                 }

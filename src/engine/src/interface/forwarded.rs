@@ -12,7 +12,7 @@
 use super::Engine;
 use crate::context::{HELD_REPLY_BYTES, LARGE_BYTES_MIN};
 use crate::lane::{Content, ForwardAt, Forwards, LaneId, LaneSet, Parcel};
-use crate::message::Message;
+use crate::message::{ForwardOutcome, Message};
 use crate::node::Node;
 use crate::peers::Arrival;
 use crate::waiting::{Parked, ReplyTo, WaitReason};
@@ -81,8 +81,10 @@ pub(super) fn receive(engine: &mut Engine, from: NodeId, id: u64, patience_ms: u
     let (reply_to, now_us) = (ReplyTo::Node(from, id), cx.view.now.mono_us);
     let patience_us_max: u64 = if op.waits() { u64::MAX } else { cx.view.config.op_timeout_us };
     let deadline_us: u64 = now_us + patience_us_max.min(u64::from(patience_ms) * 1_000);
+    let is_out_of_order: bool = cx.peers.may_have_overtaken(from, op);
     match cx.peers.arrived(from, id) {
         Arrival::Again => cx.stats.refused.sequence += 1,
+        _ if is_out_of_order => cx.answer(reply_to, ForwardOutcome::Stale(cx.view.table.version), &[]),
         Arrival::Runnable if !ops.waiting.has_held(from) => {
             if engine.delegated.frame.is_none() || !pack(engine, reply_to, id, deadline_us, op) {
                 if !engine.config().mutation.is(Mutant::OvertakeForwarded) {

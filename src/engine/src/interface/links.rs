@@ -5,7 +5,7 @@ use crate::lane::LaneInput;
 use crate::membership::GossipId;
 use crate::message::Message;
 use crate::node::bootstrap::BootstrapStep;
-use crate::node::{Seeds, send_build};
+use crate::node::{Node, Seeds, send_build};
 use crate::peers::LinkSample;
 use crate::waiting::Gone;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
@@ -67,6 +67,29 @@ impl Engine {
             engine.node.ops.abort_forwarded_to(&mut engine.node.cx, peer);
             engine.node.surveys.tick(&mut engine.node.cx, &mut engine.node.clients);
         });
+    }
+
+    /// Handles a link whose connection is intact, but whose peer may have dropped what it had received. The node repeats what it
+    /// has sent, as it does on a new link.
+    ///
+    /// The node keeps the peer's operations and the replies to them, because the peer may not reset its own link, and would then
+    /// repeat nothing.
+    pub fn link_reset(&mut self, now: Now, peer: NodeId, quic: SocketAddr, incarnation: Incarnation) {
+        self.link_up(now, peer, quic, incarnation);
+        self.input(now, |engine| {
+            let Node { cx, ops, .. } = &mut engine.node;
+            // An original that is still blocked would keep its repetition waiting.
+            ops.router
+                .blocked_at(peer)
+                .into_iter()
+                .for_each(|id| cx.peers.send(peer, &Message::Cancel { id }));
+            ops.abort_forwarded_to(cx, peer);
+        });
+    }
+
+    /// Records that the driver has closed a connection to `peer` in favour of another. Call this before any further frame.
+    pub fn connection_closed(&mut self, peer: NodeId) {
+        self.node.cx.peers.note_closed_connection(peer);
     }
 
     /// Handles a sample of a link. After a tick, the driver samples the links to the [silent peers](super::EngineView::silent_peers),

@@ -60,13 +60,22 @@ impl Links for NodeLinks {
 
     fn link_down(&self, peer: NodeId, reason: DownReason) {
         self.core.with(|engine, now| {
-            if reason == DownReason::Reset {
-                engine.lease_ended(peer);
+            match reason {
+                DownReason::Reset => engine.lease_ended(peer),
+                DownReason::Local => engine.connection_closed(peer),
+                _ => {}
             }
             engine.link_down(now, peer);
             if is_stop_notice(&reason) {
                 engine.admin(now).peer_stops(peer);
             }
+        });
+    }
+
+    fn link_reset(&self, peer: NodeId, hello: &Hello) {
+        self.core.with(|engine, now| {
+            engine.connection_closed(peer);
+            engine.link_reset(now, peer, hello.quic, hello.incarnation);
         });
     }
 

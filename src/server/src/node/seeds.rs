@@ -221,7 +221,7 @@ impl Dialler {
 
     /// The node that is known to be at a seed address: this node, or one to which a link is up.
     fn node_at(&self, addr: SocketAddr) -> Option<NodeId> {
-        let is_there = |node: &NodeId| *node == self.mesh.node() || self.mesh.connections(*node) > 0;
+        let is_there = |node: &NodeId| *node == self.mesh.node() || self.mesh.is_linked(*node);
         self.answered.borrow().get(&addr).copied().filter(is_there).or_else(|| self.mesh.node_at(addr))
     }
 

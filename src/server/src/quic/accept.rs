@@ -178,7 +178,11 @@ async fn accept_node(shared: Rc<Shared>, opened: Opened, began_us: u64) {
     let _already_closed = send.finish();
     ringdove_client::quic::transport::widen_for_node(&connection);
     shared.counters.count(|c| c.links_accepted += 1);
-    shared.bring_up(connection, hello, Some(began_us), serial);
+    if let Err(loser) = shared.bring_up(connection, hello, Some(began_us), serial) {
+        // A close would discard the hello, from which the dialler learns which node is at this address.
+        let _too_slow = tokio::time::timeout(shared.config.dial_timeout, send.stopped()).await;
+        shared.reject(loser);
+    }
 }
 
 async fn accept_client(shared: Rc<Shared>, opened: Opened) {

@@ -11,7 +11,7 @@ ringdove_core::counters! {
         links_dialled,
         /// Links that ended, for any reason.
         links_ended,
-        /// Times that the last link to a peer was lost without a close by either side.
+        /// Links that ended because a peer did not answer, or had restarted.
         links_lost,
         /// Connections of clients accepted.
         clients_accepted,

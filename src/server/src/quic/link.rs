@@ -10,21 +10,15 @@ use ringdove_client::quic::handshake::{self, CloseCode, DownReason};
 use ringdove_client::quic::hello::Hello;
 use ringdove_core::frame::{Class, FRAME_PREFIX_BYTES, FrameDecoder, RECEIVING_REPORT_US, encode_frames};
 use ringdove_core::ids::Level;
-use ringdove_engine::peers::LinkSample;
+use ringdove_engine::peers::{LinkSample, connections};
 use std::array;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Chunks taken from a stream in one read.
 const CHUNKS_PER_READ: usize = 64;
-/// How long a duplicate link (a second connection to the same peer) is still read before the node that opened it closes
-/// it. By then the other node has switched to the preferred link.
-const RETIREMENT: Duration = Duration::from_millis(500);
-/// The timeout for sending the frames still queued on a duplicate link.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The first byte of a response, which tells whether the request was answered or refused.
 const ANSWERED: u8 = 0;
@@ -35,15 +29,13 @@ pub(super) struct Link {
     pub(super) connection: Connection,
     /// The message with which the peer introduced itself.
     pub(super) hello: Hello,
-    pub(super) dialled_by_us: bool,
-    /// Of the links to one peer, the one with the highest rank is used for sending.
-    pub(super) rank: (bool, u64),
-    /// When the link came up, on the boot-time clock.
-    pub(super) up_us: u64,
+    /// What decides between this connection and another one to the same peer.
+    pub(super) facts: connections::Connection,
+    /// The position among all links of the mesh.
+    pub(super) number: u64,
     /// Whether `liveness` watches the link.
     pub(super) is_awaited: Cell<bool>,
     outboxes: [Outbox; Class::ALL.len()],
-    retiring: Cell<bool>,
     finishing: Cell<bool>,
     /// The number of stream-writing tasks that have not finished yet.
     writers: Cell<usize>,
@@ -71,19 +63,16 @@ impl Link {
     pub(super) fn new(
         connection: Connection,
         hello: Hello,
-        dialled_by_us: bool,
-        rank: (bool, u64),
-        up_us: u64,
+        facts: connections::Connection,
+        number: u64,
     ) -> Link {
         Link {
             connection,
             hello,
-            dialled_by_us,
-            rank,
-            up_us,
+            facts,
+            number,
             is_awaited: Cell::new(false),
             outboxes: Default::default(),
-            retiring: Cell::new(false),
             finishing: Cell::new(false),
             writers: Cell::new(Class::ALL.len()),
             writer_finished: Notify::new(),
@@ -165,25 +154,6 @@ pub(super) fn start(shared: &Rc<Shared>, link: &Rc<Link>) {
         link.outboxes.iter().for_each(|outbox| outbox.wake.notify());
         count_bytes(&shared, &link);
         shared.bring_down(&link, reason);
-    });
-}
-
-/// Closes a duplicate link that the local node dialled, after a delay. The link is kept if the preferred link to the
-/// same peer fails during that delay.
-pub(super) fn retire(shared: &Rc<Shared>, link: Rc<Link>) {
-    if link.retiring.replace(true) {
-        return;
-    }
-    let shared = shared.clone();
-    spawn_local(async move {
-        tokio::time::sleep(RETIREMENT).await;
-        let is_current = shared.current(link.hello.node).is_none_or(|current| Rc::ptr_eq(&current, &link));
-        if is_current {
-            link.retiring.set(false);
-            return;
-        }
-        let _too_slow = tokio::time::timeout(FLUSH_TIMEOUT, link.flush()).await;
-        handshake::close(&link.connection, CloseCode::Duplicate, "there is a better link");
     });
 }
 

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 /// How long the node with the higher id waits before its first dial. If two nodes learn of each other at the same time,
-/// the node with the lower id has usually connected by then, which avoids most duplicate links.
+/// the node with the lower id has usually connected by then, which avoids most crossed dials.
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// A peer to which a link is kept.

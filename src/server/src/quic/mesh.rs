@@ -25,7 +25,6 @@ use ringdove_client::quic::transport::{self, Timeouts};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::small_map::SmallMap;
-use ringdove_core::sort;
 use ringdove_engine::peers::LinkSample;
 use ringdove_session::{CallUser, LoginError};
 use std::cell::{Cell, RefCell};
@@ -117,12 +116,16 @@ impl MeshConfig {
 /// The callbacks through which the mesh reports events to the node. They run on the runtime's thread, so they must not
 /// block. They may call the [`Mesh`].
 pub trait Links {
-    /// Called when the first link to `peer` is up. `addr` is the source address of the peer's packets, and `hello.quic`
+    /// Called when a link to `peer` is up. `addr` is the source address of the peer's packets, and `hello.quic`
     /// is the address that the peer advertises.
     fn link_up(&self, peer: NodeId, hello: &Hello, addr: SocketAddr);
 
-    /// The last link to `peer` is gone. Frames still queued are lost.
+    /// The link to `peer` is gone, or is about to be replaced. Frames still queued are lost, and no further frame of the link
+    /// is delivered.
     fn link_down(&self, peer: NodeId, reason: DownReason);
+
+    /// The link to `peer` continues, but the peer may have dropped what it has received so far.
+    fn link_reset(&self, _peer: NodeId, _hello: &Hello) {}
 
     /// All the frames that one read yielded, in order. They are slices of the received packets: copy frames that are
     /// kept for long. Frames left in `frames` are dropped.
@@ -227,10 +230,13 @@ pub(super) struct Shared {
     incarnation: Cell<Incarnation>,
     /// `None` once closed.
     handler: RefCell<Option<Rc<dyn Links>>>,
-    peers: RefCell<SmallMap<NodeId, Vec<Rc<Link>>>>,
+    /// The current connection to each peer.
+    pub(super) peers: RefCell<SmallMap<NodeId, Rc<Link>>>,
+    /// See [`Mesh::links_begun`].
+    pub(super) links_begun: Cell<u64>,
     maintained: RefCell<SmallMap<NodeId, Rc<Maintained>>>,
     /// See [`Mesh::link_lost`].
-    link_lost: Notify,
+    pub(super) link_lost: Notify,
     last_serial: Cell<u64>,
     pub(super) handshakes: Rc<Cell<usize>>,
     /// Whether a packet of an unknown connection has arrived.
@@ -285,6 +291,7 @@ impl Mesh {
             incarnation: Cell::new(Incarnation(0)),
             handler: RefCell::new(Some(handler)),
             peers: RefCell::default(),
+            links_begun: Cell::new(0),
             maintained: RefCell::default(),
             link_lost: Notify::new(),
             last_serial: Cell::new(0),
@@ -400,7 +407,7 @@ impl Mesh {
         Prober::bind(self.0.config.listen)
     }
 
-    /// Waits until the last link to any peer ends.
+    /// Waits until the link to any peer ends.
     pub async fn link_lost(&self) {
         self.0.link_lost.notified().await;
     }
@@ -427,12 +434,11 @@ impl Mesh {
         }
     }
 
-    /// Stops redialling `peer`, and closes its links with `reason`. If a link was up, the handler's `link_down` is
+    /// Stops redialling `peer`, and closes its link with `reason`. If a link was up, the handler's `link_down` is
     /// called.
     pub fn disconnect(&self, peer: NodeId, reason: &str) {
         self.forget(peer);
-        let links = self.0.peers.borrow().get(&peer).cloned().unwrap_or_default();
-        for link in links {
+        if let Some(link) = self.0.current(peer) {
             handshake::close(&link.connection, CloseCode::Refused, reason);
         }
     }
@@ -517,9 +523,20 @@ impl Mesh {
         Some(self.0.current(peer)?.hello.clone())
     }
 
-    /// The number of connections to `peer`: one, except for a moment after both sides have dialled at once.
-    pub fn connections(&self, peer: NodeId) -> usize {
-        self.0.peers.borrow().get(&peer).map_or(0, Vec::len)
+    /// Whether a link to `peer` is up.
+    pub fn is_linked(&self, peer: NodeId) -> bool {
+        self.0.peers.borrow().contains_key(&peer)
+    }
+
+    /// The number of links that have come up so far.
+    pub fn links_begun(&self) -> u64 {
+        self.0.links_begun.get()
+    }
+
+    /// Whether the link to `peer` has come up after [`Mesh::links_begun`] returned `count`. A frame from before that call belongs
+    /// to an earlier link, and must not be sent.
+    pub fn is_linked_after(&self, peer: NodeId, count: u64) -> bool {
+        self.0.current(peer).is_some_and(|link| link.number > count)
     }
 
     /// The nodes that are running, but are starting or do not match this node's credentials, cluster name or version.
@@ -538,7 +555,7 @@ impl Mesh {
     pub async fn close(&self, reason: &str) {
         let maintained = std::mem::take(&mut *self.0.maintained.borrow_mut());
         maintained.values().for_each(|maintained| maintained.stop());
-        let links: Vec<_> = self.0.peers.borrow().values().flatten().cloned().collect();
+        let links: Vec<Rc<Link>> = self.0.links();
         let flush = async {
             for link in &links {
                 link.flush().await;
@@ -608,7 +625,7 @@ impl Shared {
     }
 
     /// The serial number of a new connection.
-    fn next_serial(&self) -> u64 {
+    pub(super) fn next_serial(&self) -> u64 {
         self.last_serial.set(self.last_serial.get() + 1);
         self.last_serial.get()
     }
@@ -627,19 +644,17 @@ impl Shared {
         self.refusals.note(kind, self.now_us(), addr, reason);
     }
 
-    /// The link on which frames for `peer` are sent now.
+    /// The link to `peer`.
     pub(super) fn current(&self, peer: NodeId) -> Option<Rc<Link>> {
-        self.peers.borrow().get(&peer)?.first().cloned()
+        self.peers.borrow().get(&peer).cloned()
     }
 
     pub(super) fn links(&self) -> Vec<Rc<Link>> {
-        self.peers.borrow().values().flatten().cloned().collect()
+        self.peers.borrow().values().cloned().collect()
     }
 
     fn peer_at(&self, addr: SocketAddr) -> Option<NodeId> {
-        let peers = self.peers.borrow();
-        let at = |links: &Vec<Rc<Link>>| links.iter().any(|link| link.hello.quic == addr);
-        peers.iter().find(|(_, links)| at(links)).map(|(peer, _)| *peer)
+        self.peers.borrow().iter().find(|(_, link)| link.hello.quic == addr).map(|(&peer, _)| peer)
     }
 
     /// Returns the node at `addr`, which is dialled unless a link to it comes up first.
@@ -691,24 +706,18 @@ impl Shared {
             handshake::close(&connection, CloseCode::Duplicate, "dialling again by name");
             (connection, hello, serial) = self.open(config.clone(), hello.quic, Some(peer)).await?;
         }
-        self.bring_up(connection.clone(), hello, None, serial);
-        if has_resting_links {
-            return Ok(peer);
+        if !has_resting_links {
+            // An earlier build notices a dead link only by the idle timeout, which the dialling side has to choose in advance.
+            let idle_timeout: Duration = self.config.silence_max;
+            config.transport_config(transport::transport_config(Timeouts {
+                idle_timeout,
+                keep_alive: idle_timeout / 5,
+            }));
+            handshake::close(&connection, CloseCode::Duplicate, "dialling again with a shorter idle timeout");
+            (connection, hello, serial) = self.open(config, addr, expects).await?;
         }
-        // An earlier build notices a dead link only by the idle timeout, which the dialling side has to choose in advance.
-        // A second link therefore replaces the first one.
-        let idle_timeout: Duration = self.config.silence_max;
-        config.transport_config(transport::transport_config(Timeouts {
-            idle_timeout,
-            keep_alive: idle_timeout / 5,
-        }));
-        let second = self.open(config, addr, expects).await;
-        if !second.as_ref().is_ok_and(|(_, hello, _)| hello.node == peer) {
-            handshake::close(&connection, CloseCode::Silent, "cannot dial again with a shorter idle timeout");
-        }
-        let (connection, hello, serial) = second?;
         let peer: NodeId = hello.node;
-        self.bring_up(connection, hello, None, serial);
+        self.bring_up(connection, hello, None, serial).unwrap_or_else(|loser| self.reject(loser));
         Ok(peer)
     }
 
@@ -760,97 +769,7 @@ impl Shared {
         Ok((connection, hello, serial))
     }
 
-    /// Registers a link and starts its tasks.
-    ///
-    /// Two nodes may briefly have several links. Both sides must prefer the same one, or frames would be lost silently.
-    /// They prefer a link dialled by the lower node id, and among the links of one dialler the highest serial number.
-    /// Each side closes the redundant links that it dialled after a short delay, and both sides read them until then.
-    ///
-    /// `accepted_us` is when the peer's dial arrived, or `None` if this node has dialled.
-    pub(super) fn bring_up(
-        self: &Rc<Self>,
-        connection: quinn::Connection,
-        hello: Hello,
-        accepted_us: Option<u64>,
-        serial: u64,
-    ) {
-        let dialled_by_us: bool = accepted_us.is_none();
-        let Some(handler) = self.handler() else {
-            handshake::close(&connection, CloseCode::Shutdown, "shutting down");
-            return;
-        };
-        let peer = hello.node;
-        // Nodes of the first release send no serial number, and rank links by the order in which the handshakes finish.
-        // Use the same order for their links.
-        let serial = if serial == 0 { self.next_serial() } else { serial };
-        let preferred = dialled_by_us == (self.config.node < peer);
-        let now_us: u64 = self.now_us();
-        let link = Rc::new(Link::new(connection, hello, dialled_by_us, (preferred, serial), now_us));
-        // A peer dials this node by name only without a link. It has therefore given up a link that is too old to have
-        // crossed this one.
-        let is_abandoned = |old: &Rc<Link>| {
-            accepted_us >= Some(old.up_us + self.config.silence_max.as_micros() as u64 * 4 / 5)
-        };
-        if link.hello.expects.is_some() && Level(link.hello.protocol_max) >= Level::RESTING_LINKS {
-            let earlier: Vec<Rc<Link>> = self.peers.borrow().get(&peer).cloned().unwrap_or_default();
-            earlier.into_iter().filter(is_abandoned).for_each(|old| self.give_up(&old));
-        }
-        let (is_first, redundant) = {
-            let mut peers = self.peers.borrow_mut();
-            let links = peers.entry(peer).or_default();
-            links.push(link.clone());
-            sort::by_key(links, |link| std::cmp::Reverse(link.rank));
-            let redundant: Vec<_> = links[1..].iter().filter(|l| l.dialled_by_us).cloned().collect();
-            (links.len() == 1, redundant)
-        };
-        for redundant in redundant {
-            link::retire(self, redundant);
-        }
-        if is_first {
-            tracing::info!(%peer, addr = %link.addr(), name = %link.hello.name, "link up");
-            handler.link_up(peer, &link.hello, link.addr());
-        }
-        link::start(self, &link);
-        self.wake_maintenance(peer);
-    }
-
-    /// Unregisters a link whose connection has ended, unless that has been done.
-    pub(super) fn bring_down(&self, link: &Rc<Link>, reason: DownReason) {
-        if !link.is_up.replace(false) {
-            return;
-        }
-        let peer = link.hello.node;
-        let is_last = {
-            let mut peers = self.peers.borrow_mut();
-            let Some(links) = peers.get_mut(&peer) else {
-                return;
-            };
-            links.retain(|other| !Rc::ptr_eq(other, link));
-            let is_last = links.is_empty();
-            if is_last {
-                peers.remove(&peer);
-                self.link_lost.notify_waiters();
-            }
-            is_last
-        };
-        let is_given_up: bool = matches!(reason, DownReason::Closed(Some(CloseCode::Silent), _));
-        let is_unexpected = is_given_up || !matches!(reason, DownReason::Local | DownReason::Closed(..));
-        self.counters.count(|c| {
-            c.links_ended += 1;
-            c.links_lost += u64::from(is_last && is_unexpected);
-        });
-        // The peer has given up the link with its frames, even if a new link has come up meanwhile.
-        if (is_last || is_given_up)
-            && let Some(handler) = self.handler()
-        {
-            tracing::info!(%peer, %reason, "link down");
-            handler.link_down(peer, reason);
-            self.current(peer).into_iter().for_each(|next| handler.link_up(peer, &next.hello, next.addr()));
-        }
-        self.wake_maintenance(peer);
-    }
-
-    fn wake_maintenance(&self, peer: NodeId) {
+    pub(super) fn wake_maintenance(&self, peer: NodeId) {
         if let Some(maintained) = self.maintained.borrow().get(&peer) {
             maintained.wake();
         }

@@ -6,8 +6,8 @@
 //! ([`pki`](ringdove_client::pki)).
 //!
 //! The node calls [`mesh`] and receives events through [`Links`]. `link` runs one connection and its tasks. `accept`
-//! and `maintain` establish links, and `liveness` ends those that are silent. `probe` asks whether a node listens.
-//! `addresses`, `paths` and `secrets` find copied addresses, small MTUs and previous secrets.
+//! and `maintain` establish connections, `current` keeps one of them for each peer, and `liveness` ends those that are silent.
+//! `probe` asks whether a node listens. `addresses`, `paths` and `secrets` find copied addresses, small MTUs and previous secrets.
 //! [`raw`] provides a bare endpoint with the same settings, for benchmarks. The
 //! handshake and the QUIC settings are in [`ringdove_client::quic`], because clients need them too.
 //!
@@ -17,6 +17,7 @@ mod accept;
 mod addresses;
 mod admission;
 mod counters;
+mod current;
 mod drivers;
 mod link;
 mod liveness;

@@ -1,6 +1,7 @@
 //! Tests of QUIC links between nodes on loopback. Each test waits for the events that the nodes' handlers receive, with
 //! one deadline for the whole test.
 
+mod connections;
 mod setup;
 
 use super::*;
@@ -33,6 +34,7 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 enum Event {
     Up(NodeId),
     Down(NodeId, DownReason),
+    Reset(NodeId),
     Frames(NodeId, Class, Vec<Bytes>),
     Datagram(NodeId, Bytes),
     Client(ClientConnection),
@@ -60,6 +62,10 @@ impl Links for Recorder {
 
     fn link_down(&self, peer: NodeId, reason: DownReason) {
         self.note(Event::Down(peer, reason));
+    }
+
+    fn link_reset(&self, peer: NodeId, _: &Hello) {
+        self.note(Event::Reset(peer));
     }
 
     fn frames(&self, peer: NodeId, class: Class, frames: &mut Vec<Bytes>) {
@@ -223,7 +229,7 @@ fn a_link_comes_up_on_both_sides_and_goes_down_on_both() {
         assert!(a.mesh.rtt(B).is_some());
         assert_eq!(b.mesh.hello_of(A).unwrap().quic, a.addr);
         assert_eq!(a.mesh.dial(b.addr).await, Ok(B), "the link that is there is used");
-        assert_eq!(a.mesh.connections(B), 1);
+        assert_eq!(a.mesh.links_begun(), 1);
 
         a.mesh.close("enough").await;
         let reason = b.down(A).await;
@@ -378,20 +384,17 @@ fn a_killed_peer_is_detected_once_something_is_sent() {
 fn an_idle_link_stays_up_until_its_peer_dials_again() {
     run(async {
         let a = TestNode::with(A, impatient);
-        let _first = open(a.addr, Role::Node, &Introduction::of(node_hello())).await.unwrap();
+        let _first = open(a.addr, Role::Node, &numbered(3, None)).await.unwrap();
         a.up(B).await;
         tokio::time::sleep(Duration::from_millis(700)).await;
         assert!(a.has_event().is_none());
-        // A dial to a seed says nothing about the other links.
-        let _seed = open(a.addr, Role::Node, &Introduction::of(node_hello())).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(700)).await;
-        assert!(a.has_event().is_none());
-        // Frames may have been lost with the earlier links, so the node has to learn of the change.
-        let hello = Hello { expects: Some(A), ..node_hello() };
-        let _second = open(a.addr, Role::Node, &Introduction::of(hello)).await.unwrap();
+        // A dial to a seed says nothing about the link.
+        let _seed = open(a.addr, Role::Node, &numbered(1, None)).await.unwrap();
+        assert!(matches!(a.event().await, Event::Reset(B)));
+        // A dial by name replaces the link, although its rank is lower.
+        let _second = open(a.addr, Role::Node, &numbered(2, Some(A))).await.unwrap();
         assert_eq!(a.down(B).await, DownReason::TimedOut);
         a.up(B).await;
-        assert_eq!(a.mesh.connections(B), 1);
     });
 }
 
@@ -451,64 +454,6 @@ fn a_lost_link_is_dialled_again() {
         b.mesh.disconnect(A, "and now for good");
         a.down(B).await;
         assert_eq!(a.mesh.counters().links_dialled, 2);
-    });
-}
-
-#[test]
-fn both_dialling_at_once_ends_with_one_link_and_no_flapping() {
-    run(async {
-        for _ in 0..3 {
-            let (a, b) = (TestNode::start(A), TestNode::start(B));
-            let (ab, ba) = tokio::join!(a.mesh.dial(b.addr), b.mesh.dial(a.addr));
-            assert_eq!((ab, ba), (Ok(B), Ok(A)));
-            a.up(B).await;
-            b.up(A).await;
-            until(|| a.mesh.connections(B) == 1 && b.mesh.connections(A) == 1).await;
-            // The remaining link is the one that the node with the lower id dialled, and it works.
-            assert!(a.mesh.send(B, Class::Hot, Bytes::from_static(b"on the one link")));
-            assert_eq!(b.frames(A, Class::Hot, 1).await, ["on the one link"]);
-            assert!(a.mesh.0.current(B).unwrap().dialled_by_us);
-            assert!(!b.mesh.0.current(A).unwrap().dialled_by_us);
-            assert!(a.has_event().is_none() && b.has_event().is_none());
-        }
-    });
-}
-
-#[test]
-fn dialling_twice_from_one_side_ends_with_one_link() {
-    run(async {
-        let (a, b) = (TestNode::start(A), TestNode::start(B));
-        let (first, second) = tokio::join!(b.mesh.dial(a.addr), b.mesh.dial(a.addr));
-        assert_eq!((first, second), (Ok(A), Ok(A)));
-        until(|| a.mesh.0.current(B).map(|link| link.rank) == Some((false, 2))).await;
-        assert_eq!(b.mesh.0.current(A).unwrap().rank, (false, 2));
-        until(|| a.mesh.connections(B) == 1 && b.mesh.connections(A) == 1).await;
-        a.up(B).await;
-        b.up(A).await;
-        assert!(a.has_event().is_none() && b.has_event().is_none());
-    });
-}
-
-/// Both sides must prefer the same link, in whichever order the handshakes finish. Otherwise the dialling side would
-/// close the link that the other side is using, and the outcome of writes forwarded on that link would be unknown.
-#[test]
-fn of_two_links_from_one_side_the_later_dial_is_used_whichever_arrives_first() {
-    run(async {
-        for (serials, used) in [([2, 1], 0), ([1, 2], 1), ([0, 0], 1)] {
-            let a = TestNode::start(A);
-            let mut links = Vec::new();
-            for serial in serials {
-                let ours = Introduction { serial, ..Introduction::of(node_hello()) };
-                links.push(open(a.addr, Role::Node, &ours).await.unwrap());
-                until(|| a.mesh.connections(B) == links.len()).await;
-            }
-            assert!(a.mesh.send(B, Class::Hot, Bytes::from_static(b"on the later dial")));
-            let arrived = tokio::select! {
-                Ok(_) = links[0].connection.accept_uni() => 0,
-                Ok(_) = links[1].connection.accept_uni() => 1,
-            };
-            assert_eq!(arrived, used, "{serials:?}");
-        }
     });
 }
 
@@ -589,6 +534,11 @@ async fn open(addr: SocketAddr, role: Role, ours: &Introduction) -> Result<hands
     let config = transport::client_config(trust.client_config(role).unwrap(), timeouts).unwrap();
     let endpoint = quinn::Endpoint::client(any_port()).unwrap();
     handshake::open(&endpoint, config, addr, ours, DEADLINE).await
+}
+
+/// The introduction of node B for its dial with this serial number.
+fn numbered(serial: u64, expects: Option<NodeId>) -> Introduction {
+    Introduction { serial, ..Introduction::of(Hello { expects, ..node_hello() }) }
 }
 
 fn node_hello() -> Hello {

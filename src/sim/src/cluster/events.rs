@@ -1,5 +1,6 @@
 //! The events of a simulation, and their order in the queue.
 
+use super::connections::Dial;
 use crate::network::StreamId;
 use bytes::Bytes;
 use ringdove_core::frame::Class;
@@ -19,7 +20,10 @@ pub(crate) enum Event {
     /// A part of a frame has arrived.
     Receiving(NodeId, NodeId, Class),
     Datagram(NodeId, NodeId, Bytes),
-    LinkUp(NodeId, NodeId),
+    /// The first node finishes a handshake with the second.
+    Connected(NodeId, NodeId, Dial),
+    /// The first node learns that the second has closed the connection with this number.
+    Closed(NodeId, NodeId, u64),
     LinkDown(NodeId, NodeId),
     /// The tick that was scheduled for this time.
     Tick(NodeId, u64),
@@ -51,7 +55,8 @@ impl Event {
         match self {
             Event::Frame(_, to, _) | Event::Receiving(_, to, _) | Event::Datagram(_, to, _) => Some(*to),
             Event::Stream(id) => Some(id.to),
-            Event::Tick(node, _) | Event::LinkUp(node, _) | Event::LinkDown(node, _) => Some(*node),
+            Event::Tick(node, _) | Event::LinkDown(node, _) => Some(*node),
+            Event::Connected(node, ..) | Event::Closed(node, ..) => Some(*node),
             Event::Applied(node, _) | Event::Lead(_, node, ..) | Event::Synced(node, _) => Some(*node),
             Event::LogWritten(node, ..) | Event::ScriptTurn(node) | Event::JobDone(node, _) => Some(*node),
             Event::LaneTurn(node, _) | Event::Flush(node) | Event::RestTurn(node) => Some(*node),
@@ -66,7 +71,8 @@ impl Event {
             Event::Stream(id) => (20, id.from.0, id.to.0, 0),
             Event::Datagram(from, to, bytes) => (2, from.0, to.0, xxhash_rust::xxh3::xxh3_64(bytes)),
             Event::Receiving(from, to, class) => (16, from.0, to.0, class.index() as u64),
-            Event::LinkUp(node, peer) => (3, node.0, peer.0, 0),
+            Event::Connected(node, peer, dial) => (3, node.0, peer.0, dial.number),
+            Event::Closed(node, peer, number) => (21, node.0, peer.0, *number),
             Event::LinkDown(node, peer) => (4, node.0, peer.0, 0),
             Event::Tick(node, _) => (5, node.0, 0, 0),
             Event::Commit(incarnation, term, entry) => (6, incarnation.0, *term, entry.len() as u64),

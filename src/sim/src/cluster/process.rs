@@ -8,6 +8,7 @@ use ringdove_core::small_map::SmallMap;
 use ringdove_engine::interface::Engine;
 use ringdove_engine::lane::Job;
 use ringdove_engine::node::Output;
+use ringdove_engine::peers::connections::Connection;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -40,6 +41,8 @@ pub struct SimNode {
     /// The latest Raft term that has been reported to the engine.
     pub(super) reported_term: (Incarnation, u64),
     pub(super) maintained: BTreeSet<NodeId>,
+    /// The current connection to each peer.
+    pub(super) connections: SmallMap<NodeId, Connection>,
     /// The number of this node's pings that each peer has acknowledged.
     pub(super) answered_pings: SmallMap<NodeId, u64>,
     /// When the links of the node were last sampled.
@@ -71,6 +74,7 @@ impl SimNode {
             held: VecDeque::new(),
             reported_term: (Incarnation(0), 0),
             maintained: BTreeSet::new(),
+            connections: SmallMap::new(),
             answered_pings: SmallMap::new(),
             sampled_us: 0,
             seeds: None,

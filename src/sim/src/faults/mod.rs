@@ -1,6 +1,7 @@
 //! Injects random faults, within the limits that the cluster promises to survive. Runs with consecutive losses
 //! (`losses`) and with splits of a two-node cluster (`pair`) exceed those limits.
 
+mod dials;
 mod losses;
 mod outages;
 mod pair;
@@ -42,6 +43,8 @@ ringdove_core::counters! {
         one_way_cuts,
         /// Splits of the cluster into two halves, with a single node that could still reach both.
         bridges,
+        /// Times that two nodes got a second connection.
+        crossed_dials,
         /// Nodes with a long delay in both directions.
         slow_nodes,
         /// Nodes that lost many of their packets in both directions.

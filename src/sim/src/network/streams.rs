@@ -8,23 +8,23 @@ use ringdove_core::frame::Class;
 use ringdove_core::ids::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 
-/// One direction of a link, for one class of frames.
+/// One direction of a connection, for one class of frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct StreamId {
     pub from: NodeId,
     pub to: NodeId,
     class: usize,
-    /// Tells the links of the same two nodes apart.
-    link: u64,
+    /// Tells the connections of the same two nodes apart.
+    connection: u64,
 }
 
 impl StreamId {
-    pub(super) fn new(from: NodeId, to: NodeId, class: Class, link: u64) -> StreamId {
-        StreamId { from, to, class: class.index(), link }
+    pub(super) fn new(from: NodeId, to: NodeId, class: Class, connection: u64) -> StreamId {
+        StreamId { from, to, class: class.index(), connection }
     }
 
-    pub(super) fn link(self) -> u64 {
-        self.link
+    pub(super) fn connection(self) -> u64 {
+        self.connection
     }
 }
 

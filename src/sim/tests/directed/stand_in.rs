@@ -90,9 +90,7 @@ impl Absence {
 
     /// Breaks the link between two nodes, and opens a new one.
     fn relink(&mut self, one: NodeId, other: NodeId) {
-        self.cluster.network.unlink(one, other);
-        self.cluster.input(one, |engine, now| engine.link_down(now, other));
-        self.cluster.input(other, |engine, now| engine.link_down(now, one));
+        self.cluster.break_link(one, other);
         self.cluster.connect(one, other);
     }
 

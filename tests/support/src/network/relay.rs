@@ -40,6 +40,8 @@ pub struct Rules {
     busy_until: HashMap<(usize, usize), Instant>,
     /// The `(from, to)` pairs of nodes whose packets are all dropped.
     pub cuts: HashSet<(usize, usize)>,
+    /// Holds back the packets of the first node on the connections that it dials to the second, until this rule changes.
+    pub held_dials: Option<(usize, usize)>,
     /// The delay of every packet from or to a client.
     pub client_delay: Duration,
 }
@@ -161,9 +163,24 @@ impl Relay {
                 back
             });
             let pair = from.map(|from| (from, self.to));
-            pass(&packet[..length], back, self.node, pair, &self.rules).await;
+            let rules: Arc<Mutex<Rules>> = self.rules.clone();
+            if !is_held(&rules, pair) {
+                pass(&packet[..length], back, self.node, pair, &rules).await;
+                continue;
+            }
+            let (packet, back, node) = (packet[..length].to_vec(), back.clone(), self.node);
+            spawn_local(async move {
+                while is_held(&rules, pair) {
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
+                pass(&packet, &back, node, pair, &rules).await;
+            });
         }
     }
+}
+
+fn is_held(rules: &Mutex<Rules>, pair: Option<(usize, usize)>) -> bool {
+    pair.is_some() && rules.lock().unwrap_or_else(PoisonError::into_inner).held_dials == pair
 }
 
 /// Returns answers of a node to the sender of the request.

@@ -78,7 +78,7 @@ fn a_node_that_only_claims_an_address_does_not_lock_its_owner_out() {
             [B, C].map(|node| (node, TestNode::with(node, |config| config.advertise = Some(relay.addr))));
         for &(node, ref joiner) in &joiners {
             assert_eq!(joiner.mesh.dial(a.addr).await, Ok(A));
-            until(|| a.mesh.connections(node) == 1).await;
+            until(|| a.mesh.is_linked(node)).await;
         }
     });
 }
