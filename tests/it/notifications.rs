@@ -11,7 +11,8 @@ use ringdove_testkit::wait::eventually;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A sentinel key that is written after each command. Its event marks the end of the command's events.
+/// A sentinel key that is written after each command. Its event marks the end of the command's events in the slot of `{t}`. The events of
+/// another slot may come earlier or later.
 const MARK: &str = "{t}mark";
 
 fn subscribe(mut subscriber: Resp, pattern: &str) -> Resp {
@@ -28,6 +29,14 @@ fn next(subscriber: &mut Resp) -> String {
         other => format!("{other:?}"),
     };
     format!("{} {}", text(&parts[2]), text(&parts[3]))
+}
+
+/// Moves all keys of a random command into the slot of [`MARK`]. Some commands take any further argument as a key.
+fn in_one_slot(mut command: Vec<&str>) -> Vec<&str> {
+    if ["MGET", "EXISTS", "TOUCH", "DEL", "UNLINK"].contains(&command[0]) {
+        command[1..].iter_mut().filter(|key| !key.starts_with("{t}")).for_each(|key| *key = "{t}none");
+    }
+    command
 }
 
 /// Runs a command, and returns its events.
@@ -86,15 +95,32 @@ fn events_are_those_of_a_redis_server() {
             });
         }
         let mut differ = Vec::new();
-        for command in CommandStream::new(seed).take(1_500) {
+        for command in CommandStream::new(seed).take(1_500).map(in_one_slot) {
             let [expected, actual] =
                 servers.each_mut().map(|(client, subscriber)| events_of(client, subscriber, &command));
+            assert!(expected.iter().all(|event| event.contains("{t}")), "{command:?} uses another slot");
             if actual != expected {
                 differ.push(format!("{}\n  {actual:?}\n  Redis: {expected:?}", command.join(" ")));
             }
         }
         assert!(differ.is_empty(), "{letters}, seed {seed}:\n{}", differ.join("\n"));
     }
+}
+
+/// The keys are at both nodes, so only the events of each slot have an order.
+#[test]
+fn a_command_on_several_slots_sends_the_events_of_each_slot_in_order() {
+    let cluster = Cluster::start(2);
+    let (mut client, mut subscriber) = (cluster.connect(0), subscribe(cluster.connect(1), "__keyevent*"));
+    client.words("CONFIG SET notify-keyspace-events Em").unwrap();
+    let keys: Vec<String> = (0..60).map(|number| format!("{{{}}}{number}", number % 20)).collect();
+    client.words(&format!("MGET {}", keys.join(" "))).unwrap();
+    let mut heard: Vec<String> = keys.iter().map(|_| next(&mut subscriber)).collect();
+    let mut expected: Vec<String> = keys.iter().map(|key| format!("__keyevent@0__:keymiss {key}")).collect();
+    for events in [&mut heard, &mut expected] {
+        events.sort_by_key(|event| event.split_once('}').map(|(slot, _)| slot.to_owned()));
+    }
+    assert_eq!(heard, expected);
 }
 
 /// The expected events are those of Redis 8. They are listed here because that version may not be installed.
