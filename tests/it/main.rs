@@ -19,6 +19,7 @@ mod clocks;
 mod command_line;
 mod comparing;
 mod cross_slot_scripts;
+mod crossed_dials;
 mod crowds;
 mod cut_off;
 mod data_directory;

@@ -135,8 +135,8 @@ pub enum Mutant {
     KeepOwnTime,
     /// The records of one multi-key operation may be split over several groups, which followers apply separately.
     SplitOperations,
-    /// A node announces a new partition table before all its lanes (groups of partitions) use it.
-    AnnounceTableEarly,
+    /// A node changes to a better connection without ending its link, and still reads the old connection.
+    KeepReplacedConnection,
     /// A lane that returns from a job keeps the partition table that it had before.
     ReturnWithOldTable,
     /// A node acknowledges records that it has dropped because their lane was busy.
@@ -393,7 +393,7 @@ impl Mutant {
         Mutant::StreamIdFromClock,
         Mutant::TrimIncludesHeader,
         Mutant::AnswerFirst,
-        Mutant::AnnounceTableEarly,
+        Mutant::KeepReplacedConnection,
         Mutant::ReturnWithOldTable,
         Mutant::AcknowledgeForBusyLane,
         Mutant::ScriptOnOldTable,

@@ -100,8 +100,6 @@ pub struct EngineConfig {
     /// Number of lanes: groups of partitions that different threads may work on at the same time. It is between 1
     /// and [`LANES_MAX`], and cannot be changed later.
     pub lanes: usize,
-    /// Has no effect.
-    pub lane_lag_us_max: u64,
     /// Batches and acknowledgements of about this many records or more go to the inboxes of the lanes, for other threads to
     /// handle. `None` if the engine handles them all. It has no effect unless the lanes are shared.
     pub inbox_records_min: Option<usize>,
@@ -178,7 +176,6 @@ impl Default for EngineConfig {
             holds_level: false,
             level_after_us: 30_000_000,
             lanes: 1,
-            lane_lag_us_max: 0,
             inbox_records_min: None,
             short_steps_max: u64::MAX,
             job_us_max: 50_000_000,

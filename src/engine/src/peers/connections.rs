@@ -15,7 +15,7 @@
 //! connection. `switches.rs` keeps the writes of such a peer in order.
 
 use ringdove_core::ids::NodeId;
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 
 /// A connection whose handshake has finished, as one of its two nodes sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,13 +46,14 @@ pub enum Choice {
 impl Connection {
     /// Chooses between this new connection and the `current` one to the same peer. `silence_us` is the time after which a node gives
     /// up a link without answers.
-    pub fn choose(&self, current: Option<&Connection>, silence_us: u64, _mutation: Mutation) -> Choice {
+    pub fn choose(&self, current: Option<&Connection>, silence_us: u64, mutation: Mutation) -> Choice {
         let Some(current) = current else { return Choice::Use };
         // The peer can only have given up a connection that has lasted for most of that time. A younger one has crossed the dial.
         if self.unlinked_us >= Some(current.up_us + silence_us * 4 / 5) {
             return Choice::ReplaceAbandoned;
         }
         match self.outranks(current) {
+            true if mutation.is(Mutant::KeepReplacedConnection) => Choice::Use,
             true => Choice::Replace,
             false => Choice::Reject,
         }

@@ -474,6 +474,7 @@ impl NodeCore {
         replies: &mut VecDeque<(RequestId, ReplyBytes)>,
         outputs: &mut Vec<Output>,
     ) {
+        let links_begun: u64 = mesh.links_begun();
         let required_sync = {
             let mut guard = self.lock(Purpose::Upkeep);
             guard.locked.engine.flush(guard.now);
@@ -489,6 +490,12 @@ impl NodeCore {
             // Gossip reveals nothing about the data, so it may be sent even if the journal has failed.
             outputs.retain(|output| matches!(output, Output::Datagram(..)));
             replies.clear();
+        }
+        if mesh.links_begun() != links_begun {
+            // A link was replaced during the sync. The engine repeats its frames on the new link, and these would overtake them.
+            outputs.retain(
+                |it| !matches!(it, Output::Send(peer, ..) if mesh.is_linked_after(*peer, links_begun)),
+            );
         }
         outputs.extract_if(.., |it| matches!(it, Output::Executed(..))).for_each(|it| self.act(it, mesh));
         self.deliver_replies(replies);

@@ -33,7 +33,6 @@ use ringdove_core::table::{Member, MemberStatus};
 use ringdove_core::time::Now;
 use ringdove_engine::config::{EngineConfig, PeerConfig};
 use ringdove_engine::interface::{Engine, Replay};
-use ringdove_engine::lane::LANES_MAX;
 use ringdove_engine::membership::MembershipConfig;
 use ringdove_engine::node::UnreplicatedData;
 use ringdove_session::{CallUser, LoginError};
@@ -51,11 +50,6 @@ use tokio::time::Instant;
 
 /// How long a stopping node waits for its stop announcement to reach the other nodes.
 const GOODBYE_TIME: Duration = Duration::from_millis(50);
-
-/// The minimum number of lanes. A long command delays only the partitions of its own lane.
-const LANES_MIN: usize = 8;
-/// For fewer records than this, waking other threads would cost more than it saves.
-const INBOX_RECORDS_MIN: usize = 32;
 
 /// Why a node could not start.
 #[derive(Debug, thiserror::Error)]
@@ -409,11 +403,8 @@ fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
         },
         op_timeout_us: u64::from(config.limits.op_timeout_ms) * 1_000,
         waiting_max: EngineConfig::default().waiting_max + config.work_bytes_max as usize / OPERATION_BYTES,
-        lanes: (2 * threads).clamp(LANES_MIN, LANES_MAX),
-        inbox_records_min: (threads > 1).then_some(INBOX_RECORDS_MIN),
-        short_steps_max: EngineConfig::SHORT_STEPS_MAX,
         job_us_max: config.lane_timeout.as_micros().try_into().unwrap_or(u64::MAX),
-        ..EngineConfig::default()
+        ..EngineConfig::default().with_threads(threads)
     }
 }
 
@@ -553,6 +544,11 @@ impl Links for LateLinks {
     fn link_down(&self, peer: NodeId, reason: DownReason) {
         if let Some(links) = self.0.get() {
             links.link_down(peer, reason);
+        }
+    }
+    fn link_reset(&self, peer: NodeId, hello: &Hello) {
+        if let Some(links) = self.0.get() {
+            links.link_reset(peer, hello);
         }
     }
     fn frames(&self, peer: NodeId, class: Class, frames: &mut Vec<Bytes>) {

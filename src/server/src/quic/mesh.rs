@@ -125,7 +125,7 @@ pub trait Links {
     fn link_down(&self, peer: NodeId, reason: DownReason);
 
     /// The link to `peer` continues, but the peer may have dropped what it has received so far.
-    fn link_reset(&self, _peer: NodeId, _hello: &Hello) {}
+    fn link_reset(&self, peer: NodeId, hello: &Hello);
 
     /// All the frames that one read yielded, in order. They are slices of the received packets: copy frames that are
     /// kept for long. Frames left in `frames` are dropped.

@@ -10,6 +10,7 @@ mod clients;
 mod clocks;
 mod closing;
 mod collection;
+mod crossed_dials;
 mod cut_off;
 mod data_types;
 mod database;
