@@ -213,7 +213,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: The disk of {{ $labels.instance }} is slow to write what clients have changed
-          action: Writes wait for it with `--sync always`, or if no other node's disk keeps up. Look for other programs that use the disk, or give the node a faster one.
+          action: Writes wait for it with `--sync always`, if they have no other copy, or if no other node's disk keeps up. Look for other programs that use the disk, or give the node a faster one.
       - alert: RingdoveTimeoutTooShort
         expr: max without (kind) (ringdove_finding{kind="TimeoutTooShort"}) > 0
         for: 5m

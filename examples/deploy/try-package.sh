@@ -10,11 +10,11 @@ if dpkg -s ringdove >/dev/null 2>&1; then
   exit 1
 fi
 dpkg -i "$package"
-log=$(mktemp)
+log=$(mktemp) work=$(mktemp -d)
 node=
 clean_up() {
   if [ -n "$node" ]; then kill "$node" 2>/dev/null || true; fi
-  rm -f "$log"
+  rm -rf "$log" "$work"
   dpkg --purge ringdove
   deluser --quiet ringdove
 }
@@ -24,9 +24,12 @@ unit=/lib/systemd/system/ringdove.service
 systemd-analyze verify "$unit"
 command=$(sed -n 's/^ExecStart=//p' "$unit")
 user=$(sed -n 's/^User=//p' "$unit")
-# Let the system choose the ports, because the default ports may be in use.
-export RINGDOVE_RESP=127.0.0.1:0 RINGDOVE_QUIC=127.0.0.1:0 RINGDOVE_ADMIN=127.0.0.1:0
-setpriv --reuid "$user" --regid "$user" --clear-groups $command >"$log" 2>&1 &
+# systemd creates the state directory for the unit's user. A temporary directory stands in for it here.
+[ "$(sed -n 's/^WorkingDirectory=//p' "$unit")" = "/var/lib/$(sed -n 's/^StateDirectory=//p' "$unit")" ]
+chown "$user:" "$work"
+# The node gets a network of its own, because the default ports may be in use.
+env --chdir "$work" unshare --net sh -c 'ip link set lo up && exec "$@"' sh \
+  setpriv --reuid "$user" --regid "$user" --clear-groups $command >"$log" 2>&1 &
 node=$!
 for _ in $(seq 100); do
   if grep -q '^ringdove ready' "$log"; then
@@ -34,6 +37,7 @@ for _ in $(seq 100); do
     kill "$node"
     wait "$node"
     node=
+    [ -d "$work/ringdove-7379/journal" ]
     echo "the package works"
     exit 0
   fi

@@ -24,6 +24,7 @@ mod crowds;
 mod cut_off;
 mod data_directory;
 mod databases;
+mod default_directory;
 mod deploy;
 mod differential;
 mod differential_scripts;

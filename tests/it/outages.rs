@@ -9,7 +9,7 @@ const POWER_CUT: Outages = Outages { fault: Fault::PowerCut, lost_max: Duration:
 
 #[test]
 fn a_killed_node_returns_with_every_acknowledged_write() {
-    for sync in ["everysec", "always", "no"] {
+    for sync in ["auto", "everysec", "always", "no"] {
         Outages { sync, ..KILLED }.run();
     }
 }
@@ -18,6 +18,11 @@ fn a_killed_node_returns_with_every_acknowledged_write() {
 fn a_power_cut_loses_no_more_than_the_sync_setting_allows() {
     Outages { sync: "always", lost_max: Duration::ZERO, ..POWER_CUT }.run();
     POWER_CUT.run();
+}
+
+#[test]
+fn a_power_cut_takes_nothing_from_a_single_node_by_default() {
+    Outages { sync: "auto", lost_max: Duration::ZERO, ..POWER_CUT }.run();
 }
 
 /// Each of the three rounds restarts another node first. `tests/smoke/load.rs` runs only the first round.

@@ -18,6 +18,8 @@ for node in $cluster $fourth; do
   while grep -qs '^State:.[^Z]' /proc/$node/status; do sleep 0.1; done
 done
 cat "$NODES/$fourth"
+# A data directory would tie the next run of the commands to this run's cluster.
+if ls -d ringdove-*; then exit 1; fi
 "#;
 
 #[test]

@@ -6,7 +6,7 @@ use crate::signals::{self, Signals};
 use crate::{Failure, Outcome, console};
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::Table;
-use ringdove_server::config::{self, Credentials, NodeConfig, RespTls, Settings};
+use ringdove_server::config::{self, Credentials, NodeConfig, RespTls, Settings, SyncMode};
 use ringdove_server::journal::DirectoryError;
 use ringdove_server::node::serve::{self, RunningNode, StartError};
 use ringdove_server::{logging, output, process};
@@ -79,13 +79,20 @@ fn start(args: NodeArgs) -> Outcome {
     outcome
 }
 
-/// Says where the node keeps its data.
+/// Says where the node keeps its data, and how to avoid the cost of syncs.
 fn log_storage(config: &NodeConfig) {
     let Some(data) = &config.data else {
         return tracing::info!("this node keeps its data in memory only");
     };
     let path: PathBuf = std::path::absolute(data).unwrap_or_else(|_| data.clone());
     tracing::info!(path = %path.display(), "this node keeps its data on disk");
+    if config.sync_mode() == SyncMode::Auto {
+        tracing::info!(
+            "a write that has no copy on another node waits for the disk, so that a power cut loses nothing. For a cache or a \
+             test, {} is faster",
+            if config.is_data_default { "--in-memory or --sync everysec" } else { "--sync everysec" }
+        );
+    }
 }
 
 /// Describes why a node has not started. If the node cannot use its `default_directory`, the message names the alternatives.

@@ -84,6 +84,8 @@ pub struct EngineConfig {
     /// Whether that journal is in a directory that no setting has named. The nodes of earlier versions had no such directory, so
     /// this node does not join a cluster below [`Level::DEFAULT_DIRECTORIES`], whose disks may be too small.
     pub has_default_directory: bool,
+    /// Whether a write is synced before it is committed if the journal has its only copy (`interface/only_copies.rs`).
+    pub syncs_only_copies: bool,
     /// Whether this node answers its clients' reads from the replicas of which it is a follower.
     pub reads_replicas: bool,
     /// A frame of the journal ends with the item that takes it past this size. Tests lower the limit, so that small
@@ -170,6 +172,7 @@ impl Default for EngineConfig {
             move_period_us: None,
             keeps_journal: false,
             has_default_directory: false,
+            syncs_only_copies: true,
             reads_replicas: true,
             journal_frame_bytes_max: FRAME_BYTES_MAX,
             rebuild_after_us: 60_000_000,

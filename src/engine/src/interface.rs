@@ -44,6 +44,7 @@ mod link_view;
 mod links;
 mod messages;
 mod observers;
+mod only_copies;
 mod outages;
 mod parcels;
 mod prefetch;
@@ -92,6 +93,7 @@ use journal_state::JournalState;
 pub use large_partitions::LargePartition;
 pub use late_disks::{SyncLag, UNSYNCED_US_MAX};
 pub use link_view::Links;
+pub use only_copies::journal_synced;
 use outages::Outages;
 use parcels::Parcels;
 pub use restart::{Findings, ReadJournal, Replay, Resumed, Unusable};
@@ -523,6 +525,7 @@ impl Engine {
                 }
             });
         });
+        only_copies::request(self);
         self.acknowledge_applied();
         if self.node.cx.peers.has_heartbeats_due() {
             self.node.send_heartbeats();

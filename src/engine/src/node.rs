@@ -111,6 +111,7 @@ use queues::WorkQueues;
 use quorum::Quorum;
 use recovery::Recovery;
 use ringdove_core::ids::{Incarnation, NodeId};
+use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Member;
 
 use resizing::CapacityChecks;
@@ -223,6 +224,7 @@ impl Node {
                 mutation: config.mutation,
                 timeout: config.peers.timeout,
                 rebuild_after_ms: config.rebuild_after_us / 1_000,
+                awaits_syncs: config.syncs_only_copies && !config.mutation.is(Mutant::DropFollowerUnsynced),
                 ..ControllerConfig::new(me)
             }),
             requests: ControllerRequests::default(),

@@ -115,6 +115,8 @@ pub struct Cluster {
     pub sync_us: Option<u64>,
     /// If true, a node's messages and replies wait until its journal is synced, as with `--sync always`.
     pub always_syncs: bool,
+    /// Whether processes that start from now on sync the writes that have one copy, as with `--sync auto`. Earlier builds don't.
+    pub syncs_only_copies: bool,
     /// If true, a sync sometimes takes much longer than usual.
     pub has_slow_syncs: bool,
     /// Whether processes that start from now on prevent the cluster from raising its level.
@@ -205,6 +207,7 @@ impl Cluster {
             disks: BTreeMap::new(),
             sync_us: None,
             always_syncs: false,
+            syncs_only_copies: false,
             has_slow_syncs: true,
             holds_level: config.holds_level,
             earlier_builds: None,
@@ -320,6 +323,8 @@ impl Cluster {
             * self.memory_percents[usize::from(node_spec.machine) % self.memory_percents.len()]
             / 100;
         config.keeps_journal = self.sync_us.is_some();
+        config.syncs_only_copies =
+            self.syncs_only_copies && config.peers.level_max >= Level::DEFAULT_DIRECTORIES;
         let mut engine = Engine::new(member, config, MembershipConfig::default(), self.random.next());
         engine.set_key_groups(self.key_groups.clone());
         engine.set_stopwatch(scripts::stopwatch(node));
@@ -480,6 +485,7 @@ impl Cluster {
             self.act(node, output);
         }
         self.outputs = outputs;
+        self.begin_awaited_sync(node);
         self.advance_tick(node);
         self.schedule_scripts(node);
         self.schedule_jobs(node);

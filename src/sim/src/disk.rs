@@ -70,9 +70,12 @@ pub struct Disk {
     /// A journal of up to this size is not compacted. By default, compaction begins after a few segments.
     #[serde(skip)]
     pub uncompacted_bytes: usize,
-    /// How long each periodic sync takes.
+    /// How long each periodic sync takes, and how much longer than usual a sync takes for which commits wait.
     #[serde(skip)]
     pub sync_takes_us: u64,
+    /// Whether a sync is running for which commits wait.
+    #[serde(skip)]
+    pub is_awaited: bool,
     #[serde(skip)]
     running_sync: Option<RunningSync>,
     /// Everything that the current process wrote before this time is on the disk.
@@ -220,7 +223,7 @@ impl Disk {
     /// # Panics
     /// If the journal contradicts itself.
     pub fn read(&mut self, engine: &mut Engine, now: Now, mutation: Mutation) -> bool {
-        (self.has_failed, self.is_behind) = (false, false);
+        (self.has_failed, self.is_behind, self.is_awaited) = (false, false, false);
         (self.running_sync, self.as_of_us) = (None, now.mono_us);
         let replay = engine.begin_replay();
         let (mut at, mut frames, mut complete) = (0, Vec::new(), (0, 0));

@@ -247,7 +247,7 @@ impl Run {
         let has_outages = has_disks
             && terms.fault_mode == FaultMode::Survivable
             && (terms.nodes < 3 || disks.per_million(500_000));
-        let mut always_syncs = has_outages && disks.per_million(500_000);
+        let mut always_syncs = has_outages && disks.per_million(300_000);
         if has_outages {
             terms.fault_mode = FaultMode::Outages;
             if disks.per_million(200_000) {
@@ -305,6 +305,8 @@ impl Run {
         cluster.memory_percents = terms.memory_percents;
         cluster.sync_us = has_disks.then_some(SECOND_US);
         (cluster.proves_deaths, cluster.always_syncs) = (has_outages, always_syncs);
+        cluster.syncs_only_copies =
+            !always_syncs && Random::new(scenario.seed ^ 0xA0_70).per_million(900_000);
         let begin_us = cluster.now().mono_us + FORMING_US;
         let nodes = terms.nodes;
         let mut faults = Faults::new(terms.clone(), begin_us + scenario.fault_s * SECOND_US);

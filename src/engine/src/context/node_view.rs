@@ -90,6 +90,8 @@ pub struct NodeView {
     /// The subscribers of all nodes.
     pub subscribers: Arc<Subscribers>,
     replicas_min: usize,
+    /// See [`NodeView::keeps_one_replica`].
+    keeps_one_replica: bool,
     /// The reserve for a lost node under the node's table.
     pub(crate) reserve: Reserve,
     /// How far this node's ceiling (`interface/ceiling.rs`) is above its memory limit.
@@ -139,6 +141,7 @@ impl NodeView {
             observers_wait_until_us: 0,
             subscribers: Arc::default(),
             replicas_min: 1,
+            keeps_one_replica: true,
             reserve: Reserve::NONE,
             ceiling_offset_bytes: 0,
         }
@@ -160,6 +163,7 @@ impl NodeView {
         self.out_of_service = self.table.catalog.out_of_service();
         self.token_incarnation = self.table.catalog.token_incarnation(self.table.incarnation);
         self.replicas_min = self.table.replicas_needed_by(self.me);
+        self.keeps_one_replica = self.table.replicas_needed() == 1 && self.table.replicas_wanted() <= 1;
         before
     }
 
@@ -177,6 +181,7 @@ impl NodeView {
             out_of_service: self.out_of_service,
             token_incarnation,
             replicas_min,
+            keeps_one_replica: self.keeps_one_replica,
             ..others.clone()
         };
         let is_disk_tight =
@@ -193,6 +198,12 @@ impl NodeView {
     #[inline]
     pub fn replicas_min(&self) -> usize {
         self.replicas_min
+    }
+
+    /// Whether the cluster keeps one replica of each partition, so that any further replica is about to be dropped.
+    #[inline]
+    pub(crate) fn keeps_one_replica(&self) -> bool {
+        self.keeps_one_replica
     }
 
     /// Whether an operation may store a result of any size, and must be refused if that result exceeds the memory limit.

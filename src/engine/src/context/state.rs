@@ -85,6 +85,8 @@ pub struct LaneState {
     pub(crate) runs_since_us: u64,
     /// Partitions with effects to send.
     pub(crate) dirty: Vec<PartitionId>,
+    /// Partitions whose latest records need a sync that the engine has not asked for yet.
+    pub(crate) unsynced: Vec<PartitionId>,
     /// Whether a thread has promised to flush the lane soon, so that the engine need not.
     pub(crate) is_flush_promised: bool,
     /// Partitions whose timers have to be checked.
@@ -152,6 +154,7 @@ impl LaneState {
         self.unsaved.clear();
         self.notifications = None;
         self.dirty.clear();
+        self.unsynced.clear();
         self.scripts.forget_partitions();
         self.snapshots.forget_partitions();
         self.memory.drop_leftovers(|_, _| true);
@@ -318,6 +321,7 @@ impl LaneState {
     #[inline]
     pub fn wants_flush(&self) -> bool {
         (!self.dirty.is_empty() && !self.is_flush_promised)
+            || !self.unsynced.is_empty()
             || self.outbox.has_output()
             || !self.outbox.completions.is_empty()
             || self.notifications.as_ref().is_some_and(|notifications| notifications.is_due)

@@ -405,9 +405,12 @@ impl LeaderState {
             self.surplus_us.insert(partition, since_us);
             let recent_us = since_us.max(now.mono_us.saturating_sub(ANSWER_AGE_US_MAX));
             let answers = |&node: &NodeId| node == config.me || observed.has_answered(node, recent_us);
+            // Until the only owner has synced its records, the surplus replica is their second copy.
+            let is_safe: bool = !config.awaits_syncs
+                || !matches!(*owners, [owner] if !observed.has_synced(now, config.me, owner, since_us));
             // After `DECLARED_DOWN_WITHIN_US`, every dead node has been declared down. Owners that are still silent
             // may just be unreachable from this node.
-            owners.iter().all(answers)
+            (is_safe && owners.iter().all(answers))
                 || now.mono_us >= since_us + DECLARED_DOWN_WITHIN_US + observed.extra_us
         };
         trim(&self.goal, have_all_answered, &mut draft);

@@ -63,6 +63,7 @@ pub use memory::NodeMemory;
 pub use message::{
     CapacityQuestion, Forecast, Held, MemberForecast, Order, Report, Sealed, SealedPartition, Taken,
 };
+pub(crate) use observed::SYNCED_WITHIN_US;
 pub use observed::Silence;
 pub use quarantine::LinkVerdict;
 pub use removal::check_removal;
@@ -104,6 +105,8 @@ pub struct ControllerConfig {
     /// How long to wait before rebuilding a replica of a `Down` member that has a data directory. Applies only while
     /// the partition has enough replicas for writes.
     pub rebuild_after_ms: u64,
+    /// Whether the last follower of a partition stays until a primary with a data directory has synced their common records.
+    pub awaits_syncs: bool,
     /// This node's failure timeout.
     pub timeout: FailureTimeout,
     /// A bug that is injected on purpose to check the tests. Requires the feature `mutants`.
@@ -115,6 +118,7 @@ impl ControllerConfig {
     pub fn new(me: NodeId) -> ControllerConfig {
         ControllerConfig {
             me,
+            awaits_syncs: false,
             migrations_per_node_max: 32,
             handovers_max: 32,
             rebuild_after_ms: EngineConfig::default().rebuild_after_us / 1_000,
@@ -390,6 +394,11 @@ impl Controller {
     /// Records that `node` has answered a message that was sent to it at `sent_us`.
     pub fn answered(&mut self, node: NodeId, sent_us: u64) {
         self.observed.answered_us.insert(node, sent_us);
+    }
+
+    /// Records the nodes whose disks fall behind with their journals.
+    pub fn set_late_disks(&mut self, nodes: Vec<NodeId>) {
+        self.observed.late_disks = nodes;
     }
 
     /// The Raft voters, as far as this node knows.

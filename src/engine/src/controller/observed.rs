@@ -23,6 +23,9 @@ const DIRECTORY_ANNOUNCED_WITHIN_US: u64 = 2_000_000;
 /// In a cluster with data directories, a member that is not known to have one gets this long to return with one.
 const MOVES_WITHIN_US: u64 = 30_000_000;
 
+/// A disk that does not report that it is late syncs each record within this time.
+pub(crate) const SYNCED_WITHIN_US: u64 = 2_000_000;
+
 /// What the voters have found out about a member (`node/detector.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Silence {
@@ -67,6 +70,8 @@ pub(super) struct Observed {
     met: BTreeSet<NodeId>,
     /// Nodes that have data directories.
     pub(super) with_directory: BTreeSet<NodeId>,
+    /// See [`Controller::set_late_disks`](super::Controller::set_late_disks).
+    pub(super) late_disks: Vec<NodeId>,
     /// Members whose address now belongs to a node that moved there with a different directory. Their own directories
     /// may return elsewhere.
     pub(super) displaced: BTreeSet<NodeId>,
@@ -125,6 +130,15 @@ impl Observed {
     /// Whether a member has answered a message that was sent to it after `since_us`.
     pub(super) fn has_answered(&self, node: NodeId, since_us: u64) -> bool {
         self.answered_us.get(&node).is_some_and(|&sent_us| sent_us > since_us)
+    }
+
+    /// Whether `node` has synced the records that it had at `since_us`, or has no data directory. A node reports a late disk before
+    /// a record has waited for [`SYNCED_WITHIN_US`], and so before any later answer. `me` is the local node.
+    pub(super) fn has_synced(&self, now: Now, me: NodeId, node: NodeId, since_us: u64) -> bool {
+        let due_us: u64 = since_us + SYNCED_WITHIN_US;
+        let has_reported: bool =
+            if node == me { now.mono_us > due_us } else { self.has_answered(node, due_us) };
+        !self.has_directory(node) || (has_reported && !self.late_disks.contains(&node))
     }
 
     /// Records that another process answers at a member's address. Returns false if this was already known.

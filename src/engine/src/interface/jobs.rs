@@ -198,8 +198,9 @@ impl Engine {
         };
         super::forwarded::take_back_for(self, job.partition);
         // Earlier writes and replies of the lane must not wait for the job.
+        self.lanes.lane_of(job.partition).flush();
+        super::only_copies::request(self);
         let lane = self.lanes.lane_of(job.partition);
-        lane.flush();
         lane.state.give_up_held_reads();
         self.node.collect(&mut lane.state.outbox);
         // No later operation may be forwarded ahead of those reads.
@@ -357,6 +358,7 @@ impl Engine {
             self.delay_transactions(self.node.cx.view.me, self.partitions_in(id), duration_us);
         }
         absence.inputs.into_iter().for_each(|input| self.tell_lane(id, input));
+        super::only_copies::commit(self);
         self.tick_seals();
         let mut resend_us = 0;
         for &(primary, partition) in &absence.refused {

@@ -1,6 +1,7 @@
 //! The engine's state for the journal: the replay at startup, compaction, and the replicas that wait for a sync.
 
 use super::late_disks::LateDisk;
+use super::only_copies::OnlyCopies;
 use super::{DiscardedData, EngineView, JournalHandle};
 use crate::journal::{Item, Position};
 use crate::lane::Lanes;
@@ -27,6 +28,7 @@ pub(super) struct JournalState {
     /// The position up to which the journal is known to be synced.
     pub(super) synced: Position,
     pub(super) late_disk: LateDisk,
+    pub(super) only_copies: OnlyCopies,
     /// The offset of the cluster's time from the machine's wall clock, as last written to the journal.
     journaled_ahead_ms: i64,
     /// The level of the last partition table that the replay has found, if the node returns to that cluster. It

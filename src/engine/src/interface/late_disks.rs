@@ -1,4 +1,4 @@
-//! Bounds what a power cut can lose under `--sync everysec`, and delays only writes to do so.
+//! Bounds what a power cut can lose under `--sync auto` and `--sync everysec`, and delays only writes to do so.
 //!
 //! **Invariant:** while the journal of a node has an item that has been unsynced for [`UNSYNCED_US_MAX`], the node's primaries
 //! commit only synced records (`partition/primary/syncs.rs`), unless each of their writes soon reaches the disk of another replica.
@@ -6,6 +6,7 @@
 //! Nothing else waits for a late disk. In particular, a follower acknowledges records as usual, so it does not count as lagging.
 
 use super::{Engine, JournalHandle, jobs};
+use crate::controller::SYNCED_WITHIN_US;
 use crate::journal::Position;
 use crate::partition::primary::{SyncProgress, SyncWait, note_syncs};
 use ringdove_core::ids::PartitionId;
@@ -13,7 +14,7 @@ use ringdove_core::sort;
 use ringdove_core::time::Now;
 
 /// No unsynced write is acknowledged while an earlier one has waited this long for the disk.
-pub const UNSYNCED_US_MAX: u64 = 2_000_000;
+pub const UNSYNCED_US_MAX: u64 = SYNCED_WITHIN_US;
 /// Once a write has been unsynced for longer than this, the node tells its peers that its disk falls behind.
 const BEHIND_FROM_US: u64 = 1_500_000;
 

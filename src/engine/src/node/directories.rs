@@ -289,6 +289,12 @@ impl Directories {
         }
     }
 
+    /// The nodes whose disks fall behind with their journals. `me` is the local node.
+    pub(super) fn late_disks(&self, me: NodeId) -> Vec<NodeId> {
+        let others = self.others.iter().filter(|(_, other)| other.is_late).map(|(&node, _)| node);
+        others.chain(self.is_late.then_some(me)).collect()
+    }
+
     /// Whether every partition for which this node is in sync has another in-sync replica that is linked and whose disk
     /// keeps up. Each write then soon reaches another node's disk.
     pub(crate) fn others_keep_up(&self, cx: &Context) -> bool {

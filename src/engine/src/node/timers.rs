@@ -37,10 +37,11 @@ impl Node {
         self.requests.repeat(&mut self.cx, departure);
     }
 
-    /// Tells the controller when each linked node last answered, and sends a heartbeat to the nodes that have not
+    /// Tells the controller when each linked node last answered and which disks are late, and sends a heartbeat to the nodes that have not
     /// answered recently.
     pub(crate) fn probe_peers(&mut self, now: Now) {
         const LATELY_US: u64 = 100_000;
+        self.controller.set_late_disks(self.directories.late_disks(self.cx.view.me));
         let peers = &mut self.cx.peers;
         for node in peers.linked_nodes() {
             let answered_us = peers.answered_us(node);

@@ -9,7 +9,7 @@
 //! - `followers.rs`, `follower.rs`, `sender.rs`, `acks.rs`: the other replicas, messages to them, and their answers.
 //! - `sharing.rs`: records that refer to another key's collection instead of repeating its elements.
 //! - `stall.rs`: serving reads while there are too few replicas to commit.
-//! - `syncs.rs`: holding back commits while the disk is late.
+//! - `syncs.rs`: holding back commits until a sync, if there is no other copy or the disk is late.
 //! - `announcements.rs`: when the clients that track keys hear of a write.
 //! - `fencing.rs`: fence rounds, and the leases that rule out a recovery from an eligible replica.
 //! - `takeover.rs`: staying the primary in a new incarnation, and granting uncommitted locks again.
@@ -51,7 +51,7 @@ pub use follower::{Follower, Stage};
 pub use followers::Followers;
 pub(crate) use observers::{CutOrder, CutReport, FREEZE_US_MAX, freeze_us, pulled_bytes_max, write_reply};
 pub(super) use old_leases::OldLease;
-pub(crate) use syncs::{SyncProgress, SyncWait, note_syncs};
+pub(crate) use syncs::{SyncProgress, SyncRequest, SyncWait, note_syncs};
 pub(crate) use transactions::{
     Delay, Holders, Locks, NEVER_RUNS, PATIENCE_US, leaves_outage, locks_of_step, settling_step,
 };
@@ -547,11 +547,13 @@ impl Primary {
     }
 
     /// The last record that may be committed once the whole ack set has it. A cut freezes that position for a moment, and
-    /// a late disk holds it back.
+    /// a pending sync holds it back.
     #[inline]
     fn commit_limit(&mut self, lane: &LaneState) -> Sequence {
         let limit: Option<Sequence> = self.followers.commit_limit(lane, self.stall.is_some());
-        limit.map_or(Sequence(0), |limit| self.freezer.limit(lane, self.syncs.limit(lane, limit)))
+        limit.map_or(Sequence(0), |limit| {
+            self.freezer.limit(lane, self.syncs.limit(lane, &self.followers, limit))
+        })
     }
 
     /// Calls `run` with the partition's keyspace. Returns the number of effects that it logged, including the deadlines of the
@@ -644,6 +646,7 @@ impl Primary {
             }
         }
         if is_alone {
+            self.syncs.request(cx, &self.followers);
             // These records are not kept, and a tail must reach the end of the log.
             cx.lane.lone_log.clear();
             if !cx.replica.tail.is_empty() {

@@ -605,7 +605,7 @@ pub struct HotPartitionView {
 pub struct DataDirectoryView {
     /// The directory's path on the node's machine.
     pub path: String,
-    /// When data is synced: `always`, `everysec` or `no`; `None` while the journal is being replayed at startup.
+    /// When data is synced: `auto`, `always`, `everysec` or `no`; `None` while the journal is being replayed at startup.
     pub sync: Option<String>,
     /// Bytes of the journal.
     pub bytes: u64,

@@ -8,6 +8,7 @@
 //! - `redis_parameters`: keyspace events, streams and the slow log;
 //! - `tuning`: the parameters of Redis that are only remembered;
 //! - `acl_file`: the file of users;
+//! - `sync`: when the journal is synced;
 //! - `values`: the types of individual settings (sizes, durations, addresses);
 //! - `settings`: the optional settings that one source provides;
 //! - `sources`: the precedence of the sources, and the origin of each value;
@@ -30,6 +31,7 @@ mod redis_conf;
 mod redis_parameters;
 mod settings;
 mod sources;
+mod sync;
 mod threads;
 pub(crate) mod tuning;
 mod values;
@@ -44,6 +46,7 @@ pub use redis_parameters::{EventClasses, RedisParameters, SlowLogThreshold};
 pub use ringdove_core::key_groups::KeyGroups;
 pub use settings::Settings;
 pub use sources::Origin;
+pub use sync::SyncMode;
 pub use threads::ThreadCount;
 pub use values::{
     Bounded, ByteSize, HostPort, Label, LineFormat, ListenAddress, LogFilter, LogFormat, Millis,
@@ -201,8 +204,11 @@ pub struct NodeConfig {
     pub data_moved: bool,
     /// Whether to start even if parts of the data directory are damaged. The data in those parts is lost.
     pub data_damaged: bool,
-    /// When data is synced to the disk.
+    /// When data is synced to the disk, apart from the writes that `syncs_only_copies` concerns.
     pub sync: SyncPolicy,
+    /// Whether a write without a copy on another node is synced before its reply, although `sync` is [`SyncPolicy::EverySecond`].
+    /// The default is true. [`set_sync_mode`](NodeConfig::set_sync_mode) sets both fields.
+    pub syncs_only_copies: bool,
     /// How long to wait for a member that has a data directory and is down, before rebuilding its replicas on other
     /// nodes.
     pub rebuild_after: Duration,
@@ -331,6 +337,7 @@ impl Default for NodeConfig {
             data_moved: false,
             data_damaged: false,
             sync: SyncPolicy::default(),
+            syncs_only_copies: true,
             rebuild_after: Duration::from_micros(engine.rebuild_after_us),
             failure_timeout: Duration::from_micros(engine.peers.timeout.us()),
             limits: Limits::default(),
@@ -529,7 +536,8 @@ impl NodeConfig {
             is_data_default: false,
             data_moved: given.data_moved.map_or(default.data_moved, |switch| switch.0),
             data_damaged: given.data_damaged.map_or(default.data_damaged, |switch| switch.0),
-            sync: given.sync.unwrap_or(default.sync),
+            sync: given.sync_mode.unwrap_or_default().policy(),
+            syncs_only_copies: given.sync_mode.unwrap_or_default() == SyncMode::Auto,
             rebuild_after: given.rebuild_after.map_or(default.rebuild_after, Duration::from),
             failure_timeout: given.failure_timeout.map_or(default.failure_timeout, Duration::from),
             unbatched_replication: given.unbatched_replication.map(|count| count.0 as u16),

@@ -4,6 +4,7 @@
 use super::clients::{FileMode, MasterNames};
 use super::eviction::{Eviction, EvictionPolicy};
 use super::redis_parameters::{EventClasses, SlowLogThreshold};
+use super::sync::SyncMode;
 use super::threads::ThreadCount;
 use super::values::{
     Bounded, ByteSize, HostPort, Label, LineFormat, ListenAddress, LogFilter, LogFormat, Millis,
@@ -47,6 +48,9 @@ macro_rules! settings {
             /// The predecessor of `advertise_resp_host`, kept for programs written for versions before 0.4.0. It is used only if
             /// `advertise_resp_host` is `None`.
             pub advertise_resp: Option<ListenAddress>,
+            /// The predecessor of `sync_mode`, kept for programs written for versions before 0.6.0. It is used only if
+            /// `sync_mode` is `None`.
+            pub sync: Option<SyncPolicy>,
         }
 
         // Differs from `Settings` in that each occurrence of a flag may hold a whole list.
@@ -91,6 +95,7 @@ macro_rules! settings {
                     log_format: None,
                     eviction: None,
                     advertise_resp: None,
+                    sync: None,
                 };
                 merged.with_older_fields()
             }
@@ -162,11 +167,13 @@ macro_rules! key {
 }
 
 impl Settings {
-    /// Makes `log_lines`, `eviction_policy` and `advertise_resp_host` agree with their predecessors. An older field becomes `None` if its type
+    /// Makes `log_lines`, `eviction_policy`, `sync_mode` and `advertise_resp_host` agree with their predecessors. An older field becomes `None` if its type
     /// can't represent the value.
     fn with_older_fields(mut self) -> Settings {
         self.eviction_policy = self.eviction_policy.or(self.eviction.map(EvictionPolicy::from));
         self.eviction = self.eviction_policy.and_then(Eviction::of);
+        self.sync_mode = self.sync_mode.or(self.sync.map(SyncMode::from));
+        self.sync = self.sync_mode.filter(|&mode| mode != SyncMode::Auto).map(SyncMode::policy);
         let host_of =
             |ListenAddress(at): ListenAddress| HostPort { host: at.ip().to_string(), port: at.port() };
         self.advertise_resp_host = self.advertise_resp_host.or(self.advertise_resp.map(host_of));
@@ -380,11 +387,11 @@ settings! {
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Disk")]
         data_damaged: Switch,
-        /// When writes are synced to disk: `always` (before the reply), `everysec` (once per second) or `no` (left to
-        /// the operating system). This matters for power failures; a crash of the process alone loses no writes with
-        /// any policy [default: everysec]
-        #[arg(long, value_name = "WHEN", help_heading = "Disk")]
-        sync: SyncPolicy,
+        /// When writes are synced to disk: `auto` (before the reply if no other node has the write, otherwise once per
+        /// second), `always` (before the reply), `everysec` (once per second) or `no` (left to the operating system). This
+        /// matters for power failures; a crash of the process alone loses no writes with any policy [default: auto]
+        #[arg(long = "sync", value_name = "WHEN", help_heading = "Disk")]
+        "sync" => sync_mode: SyncMode,
         /// How long the cluster waits for a failed member that has a data directory before rebuilding its replicas on
         /// other nodes. New writes are fully replicated in the meantime. Partitions whose primary has failed are rebuilt at
         /// once, unless a cache would have to evict keys. Use the same value on all nodes [default: 60s]

@@ -90,7 +90,7 @@ fn a_data_directory_can_come_from_every_source() {
         let config = config.unwrap();
         assert_eq!((config.data, config.sync), (Some("d".into()), SyncPolicy::Always));
     }
-    assert!(load(&["--sync=sometimes"], &[]).unwrap_err().contains("always, everysec, no"));
+    assert!(load(&["--sync=sometimes"], &[]).unwrap_err().contains("auto, always, everysec, no"));
     assert_eq!(load(&[], &[("RINGDOVE_DATA", "")]).unwrap().data, None);
     for flag in ["--sync=always", "--data-moved", "--data-damaged"] {
         assert!(load(&[flag], &[]).unwrap_err().contains("add --data DIR"));

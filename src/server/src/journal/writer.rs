@@ -1,5 +1,5 @@
 //! Appends the engine's changes to the journal before their replies are sent, and decides whether those replies must
-//! wait for a sync. With `--sync everysec`, the engine makes that decision, from the reports of this module.
+//! wait for a sync. With `--sync auto` and `everysec`, the engine makes that decision, from the reports of this module.
 
 use super::SyncPolicy;
 use super::appender::Appender;
@@ -214,7 +214,7 @@ impl Journal {
         match (std::mem::replace(&mut self.is_late, is_late), is_late) {
             (false, true) => tracing::warn!(
                 "the disk with the data directory falls behind: writes wait for this disk, unless --sync is \
-                 everysec and other nodes sync them in time"
+                 auto or everysec and other nodes sync them in time"
             ),
             (true, false) => tracing::info!("the disk with the data directory has caught up"),
             _ => {}

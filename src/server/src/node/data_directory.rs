@@ -2,7 +2,7 @@
 
 use super::NodeCore;
 use crate::admin_http::{AsideView, DataDirectoryView, ReplayView};
-use crate::config::ByteSize;
+use crate::config::{ByteSize, SyncMode};
 use crate::journal::aside::Set;
 use crate::journal::disk;
 use crate::journal::replay_progress::ReplayProgress;
@@ -15,7 +15,10 @@ pub(super) fn view(core: &NodeCore) -> Option<DataDirectoryView> {
     let replay_progress = core.replay_progress()?;
     let replay = replay(&replay_progress);
     Some(match core.journal_status() {
-        Some(journal) => in_use(journal, replay),
+        Some(journal) if core.inspect(|engine, _| engine.config().syncs_only_copies) => {
+            in_use(journal, SyncMode::Auto, replay)
+        }
+        Some(journal @ JournalStatus { policy, .. }) => in_use(journal, policy.into(), replay),
         None => {
             let disk = disk::space(replay_progress.path());
             DataDirectoryView {
@@ -57,7 +60,7 @@ fn replay(replay_progress: &ReplayProgress) -> ReplayView {
     }
 }
 
-fn in_use(journal: JournalStatus, replay: ReplayView) -> DataDirectoryView {
+fn in_use(journal: JournalStatus, sync: SyncMode, replay: ReplayView) -> DataDirectoryView {
     let fault = match (journal.failure, journal.space_shortage) {
         (Some(failure), _) => Some(format!("it can't be written ({failure})")),
         _ if journal.is_removed => Some("it was deleted: the data is in memory only".to_owned()),
@@ -68,7 +71,7 @@ fn in_use(journal: JournalStatus, replay: ReplayView) -> DataDirectoryView {
     };
     DataDirectoryView {
         path: journal.path.display().to_string(),
-        sync: Some(journal.policy.as_str().to_owned()),
+        sync: Some(sync.to_string()),
         bytes: journal.bytes,
         unsynced_bytes: journal.unsynced_bytes,
         unsynced_ms: journal.unsynced_ms,

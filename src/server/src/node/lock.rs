@@ -82,6 +82,7 @@ struct Due<'a> {
     publications: bool,
     tick: bool,
     saving: bool,
+    syncs: bool,
     /// Whether the holder has queued frames of the journal.
     writes: bool,
     jobs: Vec<Job>,
@@ -107,6 +108,7 @@ impl NodeCore {
             publications: false,
             tick: false,
             saving: false,
+            syncs: false,
             writes: false,
             jobs: Vec::new(),
         };
@@ -165,6 +167,7 @@ impl NodeGuard<'_> {
             self.write_journal();
         }
         let Locked { engine, journal: Some(journal), .. } = &*self.locked else { return };
+        self.due.syncs = engine.view().awaited_sync().is_some();
         // This must be stored before the lanes return, because their items may have moved to the engine's buffer.
         let is_settled = engine.view().unwritten_bytes() == 0 && journal.required_sync(false).is_none();
         let flag = &self.due.core.0.is_journal_settled.0;
@@ -209,6 +212,7 @@ impl Drop for Due<'_> {
             (self.publications, &shared.publications),
             (self.tick, &shared.tick),
             (self.saving, &shared.saving),
+            (self.syncs, &shared.syncs),
         ] {
             if is_due {
                 wake.notify();

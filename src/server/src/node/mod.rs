@@ -184,6 +184,8 @@ struct Shared {
     unwritten: Arc<WriteQueue>,
     /// Notified when the journal has background work, such as saving replicas received from other nodes.
     saving: Wake,
+    /// Notified when commits wait for a sync of the journal.
+    syncs: Wake,
     /// Whether, when the node lock was last released, the engine had no unwritten items and reads needed no sync.
     is_journal_settled: Padded<AtomicBool>,
 }
@@ -266,6 +268,7 @@ impl NodeCore {
             keeps_data: engine.config().keeps_journal,
             replay_progress: Mutex::default(),
             saving: Wake::default(),
+            syncs: Wake::default(),
             unwritten: Arc::default(),
             is_journal_settled: Padded::default(),
             locked: Padded(Mutex::new(Locked { engine, journal: None, deferred: Vec::new(), tick_at_us: 0 })),

@@ -13,7 +13,7 @@ use crate::raft::{FILE_NAME, Loaded};
 use ringdove_core::ids::Level;
 use ringdove_core::time::Now;
 use ringdove_engine::interface::Engine;
-use ringdove_engine::interface::{Findings, Replay, Unusable};
+use ringdove_engine::interface::{Findings, Replay, Unusable, journal_synced};
 use ringdove_engine::journal::{ItemError, Position};
 use ringdove_engine::persistence::ReplayError;
 use std::path::PathBuf;
@@ -248,6 +248,24 @@ impl NodeCore {
                 }
             }
             self.step_while(Journal::shorten).await;
+        }
+    }
+
+    /// Syncs the journal whenever the engine waits for that. The writes that arrive during one sync share the next.
+    pub(super) async fn run_syncs(self) {
+        loop {
+            self.0.syncs.notified().await;
+            // An input writes the journal, which a sync needs.
+            let mut awaited: Option<Position> = self.with(|engine, _| engine.view().awaited_sync());
+            while let Some(end) = awaited {
+                if self.wait_synced(end).await.is_err() {
+                    return;
+                }
+                awaited = self.with(|engine, now| {
+                    journal_synced(engine, now, end);
+                    engine.view().awaited_sync()
+                });
+            }
         }
     }
 

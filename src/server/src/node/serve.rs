@@ -10,7 +10,7 @@ use super::threads::{RunningThreads, Threads};
 use super::{NodeCore, admin, advertise, clients, closing, raft_tasks, seeds};
 use crate::admin_http;
 use crate::clock::Clock;
-use crate::config::{CredentialsError, NodeConfig, UnixSocketConfig};
+use crate::config::{CredentialsError, NodeConfig, SyncMode, UnixSocketConfig};
 use crate::journal::{Directory, DirectoryError};
 use crate::process::LISTEN_BACKLOG;
 use crate::quic::{Links, LocalFuture, Mesh, MeshConfig, Rejection};
@@ -312,7 +312,7 @@ async fn start_node(config: NodeConfig, is_embedded: bool) -> Result<RunningNode
         core.with(|engine, _| engine.has_seeds());
     }
     if directory.is_some() {
-        tasks.push(spawn_local(core.clone().run_journal()));
+        tasks.extend([spawn_local(core.clone().run_journal()), spawn_local(core.clone().run_syncs())]);
     }
     tasks.push(spawn_local(begin(core.clone(), mesh.clone(), config.clone(), directory)));
     let drain_timeout = config.drain_timeout;
@@ -385,6 +385,7 @@ fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
             .unwrap_or(STREAM_BLOCK_LEN_DEFAULT),
         keeps_journal: config.data.is_some(),
         has_default_directory: config.is_data_default,
+        syncs_only_copies: config.sync_mode() == SyncMode::Auto,
         reads_replicas: config.replica_reads,
         rebuild_after_us: config.rebuild_after.as_micros() as u64,
         limits: record::Limits {

@@ -2,7 +2,8 @@
 
 use super::{Cluster, Event};
 use ringdove_core::ids::NodeId;
-use ringdove_engine::interface::SyncLag;
+use ringdove_engine::interface::{SyncLag, journal_synced};
+use ringdove_engine::journal::Position;
 use ringdove_engine::node::Output;
 
 /// The maximum durations of a normal sync and of a slow sync.
@@ -47,12 +48,27 @@ impl Cluster {
         self.after(us, Event::Synced(node, end));
     }
 
+    fn draw_sync_us(&mut self) -> u64 {
+        let is_slow: bool = self.random.per_million(10_000) && self.has_slow_syncs;
+        self.random.below(if is_slow { SLOW_SYNC_US } else { SYNC_US })
+    }
+
     /// Starts an asynchronous sync of a node's journal up to position `end`.
     pub(super) fn sync_later(&mut self, node: NodeId, end: usize) {
-        let takes_us =
-            if self.random.per_million(10_000) && self.has_slow_syncs { SLOW_SYNC_US } else { SYNC_US };
-        let takes_us = self.random.below(takes_us);
+        let takes_us: u64 = self.draw_sync_us();
         self.after(takes_us, Event::Synced(node, end));
+    }
+
+    /// Starts the sync for which the commits of a node wait, unless an earlier one is still running.
+    pub(super) fn begin_awaited_sync(&mut self, node: NodeId) {
+        let sim = &self.nodes[&node];
+        let Some(Position(end)) = sim.engine.view().awaited_sync() else { return };
+        let Some(disk) = sim.disk.and_then(|machine| self.disks.get_mut(&machine)) else { return };
+        // A mutant may have left the journal unwritten.
+        if sim.up && end as usize <= disk.end() && !std::mem::replace(&mut disk.is_awaited, true) {
+            let takes_us: u64 = disk.sync_takes_us + self.draw_sync_us();
+            self.after(takes_us, Event::Synced(node, end as usize));
+        }
     }
 
     /// Completes a sync of a node's journal up to position `end`, and releases the outputs that waited for the sync.
@@ -62,6 +78,9 @@ impl Cluster {
         disk.sync(&mut sim.engine, end);
         if disk.has_failed {
             return self.cut_power(node);
+        }
+        if std::mem::take(&mut disk.is_awaited) {
+            return self.input(node, |engine, now| journal_synced(engine, now, Position(end as u64)));
         }
         let released = sim.held.partition_point(|&(until, _)| until <= end);
         let released: Vec<Output> = sim.held.drain(..released).flat_map(|(_, outputs)| outputs).collect();

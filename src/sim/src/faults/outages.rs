@@ -1,7 +1,7 @@
 //! Faults for nodes with data directories, caused by an operator who acts at random.
 //!
 //! Any number of nodes may be killed or stopped at any time. All of them return, sometimes at each other's addresses.
-//! If the nodes sync every write, machines also lose power. Nodes join and leave, disks fill up, voter changes stall in
+//! One machine at a time loses power under `--sync auto`, and any number if every write is synced. Nodes join and leave, disks fill up, voter changes stall in
 //! the joint configuration, disks and links become slow, and one directory at a time is emptied or restored from a
 //! backup. No acknowledged write may be lost, and the cluster must recover by itself.
 
@@ -11,7 +11,7 @@ use crate::checks::settled::under_replicated;
 use crate::cluster::{Cluster, NodeSpec, STOP_STEP_US, STOP_US_MAX};
 use crate::disk::Disk;
 use crate::random::Random;
-use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::table::{Survival, Table};
 use ringdove_engine::controller::pending_voters;
 use ringdove_engine::partition::Partition;
@@ -240,6 +240,13 @@ impl Faults {
         if may_split {
             return SECOND_US;
         }
+        if self.survives_power_cut(cluster, &live, is_calm)
+            && cluster.random.per_million(250_000)
+            && let Some(node) = cluster.random.pick(&live)
+        {
+            self.cut_power(cluster, node);
+            return cluster.random.between(100_000, 3 * SECOND_US);
+        }
         // A new link makes the stand-ins of an absent node attach to their primaries again.
         if by_majority
             && !self.restarts.is_empty()
@@ -339,12 +346,30 @@ impl Faults {
                 self.counts.stops += 1;
                 continue;
             }
-            self.kill_temporarily(cluster, node);
-            if lose_power {
-                cluster.cut_power(node);
-                self.counts.power_cuts += 1;
+            match lose_power {
+                true => self.cut_power(cluster, node),
+                false => self.kill_temporarily(cluster, node),
             }
         }
+    }
+
+    /// Whether `--sync auto` promises that a power cut on any one of the `live` machines loses nothing now. It does if the cut is
+    /// the only failure, if each partition has one replica, and if a node has long been running alone.
+    fn survives_power_cut(&self, cluster: &Cluster, live: &[NodeId], is_calm: bool) -> bool {
+        let Some(table) = cluster.agreed() else { return false };
+        let calm_us: u64 = self.crashed_us.max(self.operator.late_until_us) + 2 * JOURNAL_SYNC_US_MAX;
+        let is_alone: bool = table.live_members().count() == 1 && cluster.now().mono_us > calm_us;
+        table.level >= Level::DEFAULT_DIRECTORIES
+            && live.iter().all(|&node| cluster.engine(node).config().syncs_only_copies)
+            && (is_calm || is_alone || table.settings.replicas == 1)
+    }
+
+    /// Cuts the power of a machine, and schedules its restart.
+    fn cut_power(&mut self, cluster: &mut Cluster, node: NodeId) {
+        tracing::info!(at_us = cluster.now().mono_us, %node, "fault: power cut");
+        self.kill_temporarily(cluster, node);
+        cluster.cut_power(node);
+        self.counts.power_cuts += 1;
     }
 
     /// Kills a process, and schedules its restart.

@@ -52,6 +52,7 @@ mod model;
 mod mutants;
 mod notifications;
 mod offline;
+mod only_copies;
 mod out_of_service;
 mod overload;
 mod paged_strings;

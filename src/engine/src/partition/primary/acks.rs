@@ -155,6 +155,7 @@ impl Partition {
             return;
         }
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
+        primary.syncs.request(&mut cx, &primary.followers);
         let limit: Sequence = primary.commit_limit(cx.lane);
         if limit > Sequence(0) {
             let commit: Sequence = primary.followers.acknowledged(&cx, limit);

@@ -60,6 +60,13 @@ impl Followers {
         1 + self.attached().count()
     }
 
+    /// Whether the partition could be recovered with its new records if the local journal lost them. That takes an in-sync
+    /// follower, or a learner whose records extend an eligible replica.
+    #[inline]
+    pub(super) fn have_copy(&self) -> bool {
+        self.list.iter().any(|it| it.is_in_sync() || (self.is_replaceable && it.is_attached()))
+    }
+
     /// Whether the partition table lists eligible (formerly in-sync) replicas, from which the partition could be
     /// recovered without the local replica.
     pub(in crate::partition) fn is_replaceable(&self) -> bool {

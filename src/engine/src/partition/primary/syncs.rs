@@ -1,13 +1,14 @@
-//! Holds back the commits of a primary whose disk is late (`interface/late_disks.rs`).
+//! Holds back the commits of a primary that has the only copy of its records (`interface/only_copies.rs`), or whose disk is late
+//! (`interface/late_disks.rs`).
 //!
-//! **Invariant:** from [`NodeView::syncs_due_us`](crate::context::NodeView::syncs_due_us) on, a primary commits only the records that
-//! are on its disk. The reply to a write, and every read that the write affects, waits for that commit as it waits for a follower.
+//! **Invariant:** such a primary commits only the records that are on its disk.
+//! The reply to a write, and every read that the write affects, waits for that commit as it waits for a follower.
 
-use super::Context;
+use super::{Context, Followers};
 use crate::context::LaneState;
 use crate::journal::Position;
 use crate::partition::Partition;
-use ringdove_core::ids::Sequence;
+use ringdove_core::ids::{PartitionId, Sequence};
 use ringdove_core::mutants::Mutant;
 use std::collections::VecDeque;
 
@@ -23,13 +24,59 @@ struct Checkpoint {
     since_us: u64,
 }
 
-/// How much of a primary's log is on its disk. This is only tracked while the disk is late.
+/// How much of a primary's log is on its disk. This is only tracked while commits depend on it.
 #[derive(Default)]
 pub(super) struct Syncs {
     synced: Sequence,
+    /// The last record that a [`SyncRequest`] covers.
+    requested: Sequence,
+    /// Whether the partition is listed in [`LaneState::unsynced`].
+    is_listed: bool,
+    /// The position of the first request. Requests for earlier positions are those of an earlier epoch.
+    first_request: Option<Position>,
     checkpoints: VecDeque<Checkpoint>,
     /// When a commit last waited for nothing but the disk, on the clock of [`LaneState::undelayed_us`].
     held_us: u64,
+}
+
+/// A primary waits for a sync of the journal up to `end`, which covers its records up to `last`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SyncRequest {
+    pub partition: PartitionId,
+    pub end: Position,
+    last: Sequence,
+}
+
+impl SyncRequest {
+    /// The request of a partition from [`LaneState::unsynced`], whose records all precede `end`. `None` if this node is no
+    /// longer the primary.
+    pub fn new(partition: &mut Partition, lane: &mut LaneState, end: Position) -> Option<SyncRequest> {
+        let (primary, cx) = partition.as_primary(lane)?;
+        let syncs: &mut Syncs = &mut primary.syncs;
+        (syncs.is_listed, syncs.requested) = (false, cx.replica.last);
+        syncs.first_request.get_or_insert(end);
+        Some(SyncRequest { partition: cx.id, end, last: cx.replica.last })
+    }
+
+    /// Commits the records that have waited for nothing but this sync, which has ended.
+    pub fn complete(self, partition: &mut Partition, lane: &mut LaneState) {
+        let Some((primary, _)) = partition.as_primary(lane) else { return };
+        if primary.syncs.first_request.is_some_and(|first| first <= self.end) {
+            primary.syncs.synced = primary.syncs.synced.max(self.last);
+            partition.advance_commit(lane);
+            partition.advance_handover(lane);
+        }
+    }
+}
+
+/// Whether a primary has to sync its records because no other replica is going to keep them.
+#[inline(always)]
+fn has_only_copy(lane: &LaneState, followers: &Followers) -> bool {
+    let config = &lane.view.config;
+    config.keeps_journal
+        && config.syncs_only_copies
+        && (lane.view.keeps_one_replica() || !followers.have_copy())
+        && !config.mutation.is(Mutant::CommitOnlyCopyUnsynced)
 }
 
 /// The state of the journal at a tick.
@@ -54,10 +101,18 @@ pub(crate) struct SyncWait {
 impl Syncs {
     /// Lowers `limit` to the last record that the disk allows to be committed.
     #[inline(always)]
-    pub(super) fn limit(&self, lane: &LaneState, limit: Sequence) -> Sequence {
-        match lane.view.is_disk_late() && !lane.view.config.mutation.is(Mutant::CommitUnsynced) {
-            true => limit.min(self.synced),
-            false => limit,
+    pub(super) fn limit(&self, lane: &LaneState, followers: &Followers, limit: Sequence) -> Sequence {
+        let is_late: bool = lane.view.is_disk_late() && !lane.view.config.mutation.is(Mutant::CommitUnsynced);
+        if is_late || has_only_copy(lane, followers) { limit.min(self.synced) } else { limit }
+    }
+
+    /// Asks for a sync if the journal has the only copy of records that may not be on the disk. That includes the records which
+    /// were committed with a follower that has left since.
+    #[inline(always)]
+    pub(super) fn request(&mut self, cx: &mut Context<'_>, followers: &Followers) {
+        if has_only_copy(cx.lane, followers) && !self.is_listed && self.requested < cx.replica.last {
+            self.is_listed = true;
+            cx.lane.unsynced.push(cx.id);
         }
     }
 
@@ -84,7 +139,7 @@ impl Syncs {
         let is_over = |first: &&Checkpoint| first.end <= progress.synced || !is_late;
         let waited_us = self.checkpoints.front().filter(is_over).map(|first| now_us - first.since_us);
         while let Some(first) = self.checkpoints.pop_front_if(|first| first.end <= progress.synced) {
-            self.synced = first.last;
+            self.synced = self.synced.max(first.last);
         }
         if !is_late {
             self.checkpoints = VecDeque::new();
@@ -109,7 +164,7 @@ pub(crate) fn note_syncs(
     let replicated: Sequence = primary.followers.acknowledged(&cx, limit.unwrap_or_default());
     let is_delayed: bool = progress.extends_timeouts
         && !cx.is_sealed
-        && replicated > primary.syncs.limit(cx.lane, replicated).max(cx.replica.commit);
+        && replicated > primary.syncs.limit(cx.lane, &primary.followers, replicated).max(cx.replica.commit);
     if is_delayed {
         primary.syncs.held_us = cx.lane.undelayed_us();
     }

@@ -164,7 +164,7 @@ fn directory(directory: &DataDirectoryView, name: &str, data_bytes: u64, finding
     }
     let sync_us_max: Option<u64> = match directory.sync.as_deref() {
         Some("always") => Some(SYNC_US),
-        Some("everysec") => Some(10 * SYNC_US),
+        Some("auto" | "everysec") => Some(10 * SYNC_US),
         _ => None,
     };
     if sync_us_max
@@ -174,7 +174,7 @@ fn directory(directory: &DataDirectoryView, name: &str, data_bytes: u64, finding
         findings.add(
             Kind::DiskSlow,
             format!("the disk of {name} is slow: it takes {:.1} s to sync writes, with --sync {}", ms as f64 / 1e3, directory.sync.as_deref().unwrap_or_default()),
-            "Writes wait for that disk with --sync always, or if no other node's disk keeps up. Look for other programs that use \
+            "Writes wait for that disk with --sync always, if they have no other copy, or if no other node's disk keeps up. Look for other programs that use \
              the disk, or give the node a faster one.",
         );
     }
