@@ -1,7 +1,7 @@
 //! Tests clusters whose nodes have data directories. The nodes are killed, and restart in any order.
 
 use crate::mutants::catches;
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -708,4 +708,24 @@ fn leaving_received_records_out_of_the_journal_is_noticed() {
     catches(Mutant::ForgetReceived, |seed, mutation| {
         [1, 2].into_iter().all(|lost| a_directory_is_lost(seed, lost, mutation) == 0)
     });
+}
+
+#[test]
+fn a_default_directory_stays_out_of_a_cluster_of_an_earlier_level() {
+    for (level, joins) in [(Level(7), false), (Level::DEFAULT_DIRECTORIES, true)] {
+        let config = EngineConfig { has_default_directory: true, ..EngineConfig::default() };
+        let mut cluster = empty_cluster_with(0, 2, config);
+        cluster.level_max = level;
+        let first: NodeId = cluster.start_on(node_spec(0));
+        cluster.settle(30 * SECOND_US);
+        cluster.level_max = Level::NEWEST;
+        // The second process finds the directory of the first, which has ended before it could remove that directory.
+        for _ in 0..2 {
+            let second: NodeId = cluster.start_on(node_spec(1));
+            cluster.run(10 * SECOND_US);
+            let is_listed: bool = cluster.engine(first).table().members.contains_key(&second);
+            assert_eq!((cluster.lives(second), is_listed), (joins, joins), "at level {level}");
+            cluster.crash(second);
+        }
+    }
 }
