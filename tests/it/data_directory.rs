@@ -239,7 +239,7 @@ fn overwritten_data_does_not_fill_the_disk() {
     const BYTES_MAX: u64 = 2 * LIVE_BYTES + (224 << 20);
     let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
-    let mut node = serve(root.path(), &[]);
+    let mut node = serve(root.path(), &["--sync", "everysec"]);
     let (mut client, value) = (node.connect(), "x".repeat(50_000));
     let keys = LIVE_BYTES / value.len() as u64;
     for number in 0..8 * keys {

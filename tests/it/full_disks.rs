@@ -293,9 +293,10 @@ fn as_much_fits_on_a_small_disk_whose_syncs_are_slow() {
     let _permit = permit();
     let root = tempfile::tempdir().expect("a directory");
     let (Some(disk), Some((library, delay))) = (Disk::new(200), slow_disk(root.path())) else { return };
-    let node = start_with(&["--data", disk.data().to_str().expect("UTF-8")], |command| {
-        command.env("LD_PRELOAD", &library).env("SLOW_DISK", &delay);
-    });
+    let node =
+        start_with(&["--data", disk.data().to_str().expect("UTF-8"), "--sync", "everysec"], |command| {
+            command.env("LD_PRELOAD", &library).env("SLOW_DISK", &delay);
+        });
     node.serve();
     fs::write(&delay, "300").expect("it is written");
     write_over_100_mib(&node, &"x".repeat(100_000));
@@ -384,7 +385,7 @@ fn a_value_that_is_longer_than_the_free_space_is_refused() {
 fn a_start_needs_little_more_memory_than_the_running_node() {
     let _permits = busy_permits();
     let root = tempfile::tempdir().expect("a directory");
-    let flags = ["--max-memory", "64mb", "--eviction", "allkeys-lru"];
+    let flags = ["--max-memory", "64mb", "--eviction", "allkeys-lru", "--sync", "everysec"];
     let mut node = serve(root.path(), &flags);
     let (mut client, value) = (connect(&node), "x".repeat(10_000));
     for count in 0..30_000 {
