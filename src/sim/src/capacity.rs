@@ -94,6 +94,7 @@ pub fn run(scenario: &Scenario) -> Result<Summary, Violation> {
     let mut cluster = Cluster::new(random.next(), network, config, settings);
     (cluster.proves_deaths, cluster.shares_lanes) = (true, shares_lanes);
     cluster.sync_us = random.per_million(650_000).then_some(SECOND_US);
+    cluster.syncs_only_copies = true;
     cluster.zones = ["", "", "", "", "abc", "ab"][random.below(6) as usize];
     cluster.memory_percents = [&[100][..], &[100], &[100, 150, 75, 125]][random.below(3) as usize];
     let nodes: Vec<NodeId> = (0..random.between(3, 6)).map(|_| cluster.start()).collect();

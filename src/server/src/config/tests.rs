@@ -145,6 +145,7 @@ fn every_setting_can_come_from_every_source() {
         ("max-key-size", "1kb"),
         ("max-value-size", "1mb"),
         ("data", "d"),
+        ("in-memory", "true"),
         ("data-moved", "true"),
         ("data-damaged", "true"),
         ("sync", "always"),

@@ -32,6 +32,7 @@ pub fn run(seed: u64, mutation: Mutation) -> Result<OperationCounts, Violation> 
     let settings = ClusterSettings { replicas, ..SETTINGS };
     let mut cluster = Cluster::new(seed ^ 0xF02C, NetworkConfig::default(), config, settings);
     (cluster.proves_deaths, cluster.sync_us) = (true, Some(SECOND_US));
+    cluster.syncs_only_copies = true;
     let (extinct, counts) = (BTreeSet::new(), OperationCounts::default());
     let mut run = Run { cluster, machines, extinct, next_number: 1, counts };
     run.fork()?;

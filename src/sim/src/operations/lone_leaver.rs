@@ -27,6 +27,7 @@ pub fn run(seed: u64, mutation: Mutation) -> Result<OperationCounts, Violation> 
     let mut cluster = Cluster::new(seed ^ 0x1EAF, NetworkConfig::default(), config, SETTINGS);
     let has_witness: bool = cluster.random.per_million(600_000);
     (cluster.proves_deaths, cluster.sync_us) = (true, has_witness.then_some(SECOND_US));
+    cluster.syncs_only_copies = true;
     let (extinct, counts) = (BTreeSet::new(), OperationCounts::default());
     let mut run = Run { cluster, machines: 2 + u16::from(has_witness), extinct, next_number: 1, counts };
     let nodes: [NodeId; 2] = [0, 1].map(|machine| run.start(machine, run.all()));

@@ -31,6 +31,7 @@ pub fn run(seed: u64, mutation: Mutation) -> Result<OperationCounts, Violation> 
     let config = EngineConfig { mutation, rebuild_after_us: 5 * SECOND_US, ..EngineConfig::default() };
     let mut cluster = Cluster::new(seed ^ 0x6207, NetworkConfig::default(), config, SETTINGS);
     (cluster.proves_deaths, cluster.sync_us) = (true, Some(SECOND_US));
+    cluster.syncs_only_copies = true;
     cluster.shares_lanes = cluster.random.per_million(500_000);
     let machines = cluster.random.between(3, 6) as u16;
     let (extinct, counts) = (BTreeSet::new(), OperationCounts::default());

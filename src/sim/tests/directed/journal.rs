@@ -65,7 +65,8 @@ impl SingleNode {
         ringdove_families::install();
         let node = NodeId(number);
         let member = Member::up(node, format!("n{number}"), ([127, 0, 0, 1], 7_000).into());
-        let config = EngineConfig { keeps_journal: true, ..EngineConfig::default() };
+        let config =
+            EngineConfig { keeps_journal: true, syncs_only_copies: false, ..EngineConfig::default() };
         Engine::new(member, config, MembershipConfig::default(), number)
     }
 
