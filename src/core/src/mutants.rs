@@ -417,13 +417,14 @@ impl Mutant {
     ];
 
     /// The mutants that must be detected by simulating random outages of nodes with data directories.
-    pub const OF_OUTAGES: [Mutant; 6] = [
+    pub const OF_OUTAGES: [Mutant; 7] = [
         Mutant::SegmentWithoutCatalog,
         Mutant::ContinueWithoutOne,
         Mutant::CountAddresses,
         Mutant::TrustReplicas,
         Mutant::ForgetAbsent,
         Mutant::StandInForgets,
+        Mutant::CommitOnlyCopyUnsynced,
     ];
 }
 
