@@ -46,6 +46,9 @@ pub struct Disk {
     /// Whether the machine has ever lost power.
     #[serde(skip)]
     pub was_cut: bool,
+    /// The processes whose last writes a random power cut may have taken.
+    #[serde(skip)]
+    pub shortened: Vec<NodeId>,
     /// Whether the next process is started with `--data-moved`.
     #[serde(skip)]
     pub is_moved: bool,
@@ -183,6 +186,7 @@ impl Disk {
             self.synced = self.synced.saturating_sub(random.below(LIE_BYTES) as usize).max(self.base);
         }
         let unsynced = (self.end() - self.synced) as u64;
+        self.shortened.extend(self.user.filter(|_| unsynced > 0));
         self.bytes.truncate(self.bytes.len() - random.below(1 + unsynced) as usize);
         let (begin, left) = (self.synced - self.base, self.bytes.len());
         if begin < left && random.per_million(500_000) {

@@ -94,6 +94,7 @@ impl LostDirectory {
         let (mut excused, mut awaited): (BTreeSet<PartitionId>, BTreeSet<PartitionId>) = table
             .partition_ids()
             .filter(has_history)
+            .filter(|&id| !has_shortened_copy(cluster, table, id))
             .partition(|&id| self.may_stay_offline(cluster, table, id, lost));
         loop {
             let end_us: u64 = match (awaited.is_empty(), excused.is_empty()) {
@@ -136,6 +137,13 @@ impl LostDirectory {
         let may_be_shortened: bool = cluster.disks.values().any(|disk| disk.was_cut);
         has_gap || (table.has_single_copy(id) && (may_be_shortened || !self.left_by_follower.contains(&id)))
     }
+}
+
+/// Whether a power cut may have taken acknowledged records from a copy that the partition still lists. Until that copy is replaced,
+/// the loss of a directory would be the partition's second failure.
+fn has_shortened_copy(cluster: &Cluster, table: &Table, id: PartitionId) -> bool {
+    let is_shortened = |node: NodeId| cluster.disks.values().any(|disk| disk.shortened.contains(&node));
+    !cluster.always_syncs && table.partitions[id.index()].copies().any(is_shortened)
 }
 
 fn continues_history(histories: &Histories, table: &Table, partition: &Partition) -> Finding {
