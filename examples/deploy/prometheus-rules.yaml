@@ -285,6 +285,13 @@ groups:
         annotations:
           summary: "A path from {{ $labels.instance }} is too narrow for QUIC"
           action: "`ringdove status` names the other end. Raise the MTU of that path to at least 1,280 bytes."
+      - alert: RingdoveMemoryLimitRaised
+        expr: max without (kind) (ringdove_finding{kind="MemoryLimitRaised"}) > 0
+        for: 2m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} has raised its default memory limit, and may be killed before it refuses writes"
+          action: Give the node more memory, or choose a limit with --max-memory.
       - alert: RingdoveMemoryLimitNear
         expr: max without (kind) (ringdove_finding{kind="MemoryLimitNear"}) > 0
         for: 2m

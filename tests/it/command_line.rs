@@ -387,11 +387,12 @@ fn a_client_reads_the_secret_file_that_the_environment_names() {
 #[test]
 fn a_log_level_of_another_name_does_not_silence_the_log() {
     for (level, expected) in [
-        ("WARNING", "has no effect without --max-memory"),
+        ("WARNING", "has no effect without a memory limit"),
         ("verbose", "DEBUG"),
         ("loud", "`loud` is neither a log level"),
     ] {
-        let cluster = Cluster::with_flags(1, &["--log", level, "--eviction", "allkeys-lru"]);
+        let cluster =
+            Cluster::with_flags(1, &["--log", level, "--eviction", "allkeys-lru", "--max-memory", "0"]);
         let lines = &cluster.nodes[0].lines;
         let output = ringdove().args(["count", "--quic", &cluster.nodes[0].quic.to_string()]).output();
         assert!(output.expect("the program runs").status.success());

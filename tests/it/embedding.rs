@@ -149,7 +149,7 @@ fn make_mistakes() {
     block_on(async {
         let config = NodeConfig { eviction: ringdove::config::Eviction::AllKeysLru, ..NodeConfig::default() };
         let builder = Node::builder().seed(&free_address().to_string())?.zone("z").config(config);
-        let node = builder.ephemeral_ports().partitions(8).start().await?;
+        let node = builder.ephemeral_ports().partitions(8).max_memory(0).start().await?;
         node.open::<str, ()>("joined").await?;
         Resp::connect(node.addresses().resp)?.words("ACL SETUSER shop on >secret ~* +@read +@write")?;
         let config = ClientConfig::new([node.client_address().to_string()]);
@@ -189,7 +189,7 @@ fn settings_without_effect_cause_one_warning_each() {
     for (phrase, count) in [
         ("has discarded", 1),
         ("earlier calls of `seed`, `zone`:", 1),
-        ("has no effect without --max-memory", 1),
+        ("has no effect without a memory limit", 1),
         ("map=\"same\"", 0),
         ("map=\"by_node\"", 1),
         ("map=\"by_client\"", 1),

@@ -56,6 +56,7 @@ mod logins;
 mod long_scripts;
 mod long_work;
 mod manual;
+mod memory_limit;
 mod memory_of_results;
 mod module_limits;
 mod module_types;

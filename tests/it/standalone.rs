@@ -51,6 +51,7 @@ fn stored_parameters_apply_to_nodes_without_their_own_setting() {
     cluster.nodes.push(process::start(&["--seed", &seed, "--max-memory", "0"]));
     cluster.settle();
     let [mut first, mut second, mut pinned] = [0, 1, 2].map(|index| cluster.connect(index));
+    let default_limit: String = say(&mut first, "CONFIG GET maxmemory");
     let change =
         "CONFIG SET maxmemory 64mb announce-mode standalone hash-max-ziplist-entries 7 slowlog-max-len 9";
     assert_eq!(say(&mut first, change), "+OK");
@@ -70,7 +71,7 @@ fn stored_parameters_apply_to_nodes_without_their_own_setting() {
     cluster.settle();
 
     assert_eq!(say(&mut second, "CONFIG UNSET maxmemory hash-max-ziplist-entries slowlog-max-len"), "+OK");
-    awaits(&mut first, "CONFIG GET maxmemory", "$1 0");
+    awaits(&mut first, "CONFIG GET maxmemory", &default_limit);
     let rest = "*2 $13 announce-mode $10 standalone";
     assert_eq!(say(&mut first, "CONFIG STORED"), rest);
 

@@ -30,6 +30,9 @@ pub struct EngineConfig {
     pub first_notifications: Classes,
     /// Maximum memory for entries in bytes, including the replicas that this node is not the primary of; 0 is no limit.
     pub bytes_max: u64,
+    /// The memory of the machine in bytes, if no limit is configured. The engine then sets `bytes_max` itself
+    /// (`interface/default_limit.rs`).
+    pub machine_bytes: Option<u64>,
     /// Which entries are evicted when the limit is reached.
     pub eviction: EvictionPolicy,
     /// The kind of server that this node announces to Redis clients and to the scripts that it runs.
@@ -147,6 +150,7 @@ impl Default for EngineConfig {
             stream_block_len_max: ringdove_store::STREAM_BLOCK_LEN_DEFAULT,
             first_notifications: Classes::NONE,
             bytes_max: 0,
+            machine_bytes: None,
             eviction: EvictionPolicy::NoEviction,
             mode: ServerMode::Cluster,
             op_timeout_us: 8_000_000,

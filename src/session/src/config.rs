@@ -146,10 +146,11 @@ fn apply(
 ) -> Result<Answer, CommandError> {
     // Applications often set a parameter that they rely on to the value that it already has. Skip such parameters, so
     // that an immutable one causes no error. `replicas` and `min-copies` are never skipped, because setting only one of
-    // them also changes the other.
+    // them also changes the other. Nor is `maxmemory`, because the same number replaces a default limit by a fixed one.
     visit_all(telemetry, host, &mut |name, value| {
-        parameters
-            .retain(|parameter| *parameter != (name, value) || matches!(name, "replicas" | "min-copies"));
+        parameters.retain(|parameter| {
+            *parameter != (name, value) || matches!(name, "replicas" | "min-copies" | "maxmemory")
+        });
     });
     let mut slow_settings = Vec::new();
     for &(name, value) in &parameters {

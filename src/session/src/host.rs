@@ -95,6 +95,10 @@ pub trait NodeInfo {
     fn key_counts(&self) -> KeyCounts {
         KeyCounts::default()
     }
+    /// Whether the node derives its memory limit, because none is configured.
+    fn has_default_memory_limit(&self) -> bool {
+        false
+    }
     /// The node's `requirepass`, which is the password of the default user until ACL gives that user another one.
     fn password(&self) -> Option<&[u8]>;
     /// Calls `visit` with the CONFIG name and the value of every parameter.

@@ -70,7 +70,7 @@ FAULTS = {
 }
 for kind in """
     AddressShared CertificateExpired DatabaseOutgrows ImportStalled LimitExceeded LinkBroken LinkLossy LockStuck LocksContended
-    MemberQuarantined MemoryLimitNear MtuTooSmall NoRoomToRebuild OperatorNeeded PartitionOutgrows PasswordsDiffer PeersRefuse
+    MemberQuarantined MemoryLimitNear MemoryLimitRaised MtuTooSmall NoRoomToRebuild OperatorNeeded PartitionOutgrows PasswordsDiffer PeersRefuse
     PreviousSecret QuicPortOpen ReplicasRefused TimeoutTooShort WritesRefused
 """.split():
     HEALTHY[f'finding{{kind="{kind}"}}'] = 0

@@ -20,7 +20,7 @@ mod http;
 mod lists;
 mod maps;
 mod open_maps;
-mod resp;
+pub mod resp;
 mod settings;
 mod streams;
 mod types;

@@ -130,6 +130,8 @@ fn parameters(resp: &mut Resp, port: u16) -> BTreeSet<String> {
     let line = |pair: &[Reply]| match text(&pair[0]) {
         // `RINGDOVE_TEST_THREADS` changes the value.
         name if name == "threads" => format!("{name}: {}", kind(&text(&pair[1]))),
+        // The value depends on the machine.
+        name if name == "maxmemory" => format!("{name}: {}", kind(&text(&pair[1]))),
         name => format!("{name}: {}", value(&pair[1])),
     };
     array(&reply).chunks(2).map(line).collect()

@@ -8,6 +8,7 @@ use crate::controller::has_leaver;
 use crate::journal::Buffer;
 use crate::peers::{PeerView, PeerViews, Returns};
 use crate::stats::Stats;
+use ringdove_commands::op::Op;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_core::notifications::Notifications;
 use ringdove_core::random::next_random;
@@ -265,6 +266,14 @@ impl LaneState {
             || self.memory.bytes_used() + self.reserved_bytes() + bytes
                 <= self.view.own_bytes_writable() + self.memory.overdraft_bytes)
             && self.memory.arena.bytes_left() > bytes
+    }
+
+    /// Whether an operation needs the engine, because its result might not fit into this lane's part of the free memory. While that
+    /// part has room for the longest value, a memory limit sends no operation to the engine.
+    #[inline(always)]
+    pub fn needs_exact_memory(&self, op: &Op<'_>) -> bool {
+        self.view.needs_exact_memory(op)
+            && !self.fits_in_memory(self.view.config.limits.value_bytes_max as usize)
     }
 
     /// The bytes that this lane's arena may use after an operation whose result is larger than its arguments. With

@@ -9,8 +9,8 @@
 //!
 //! A target that falls leaves the ceiling above the usage until the moves have ended, so that replicas can go elsewhere.
 
-use super::Engine;
 use super::intake::Turnover;
+use super::{Engine, default_limit};
 use crate::context::NodeView;
 use crate::controller::{MemoryBounds, Reserve, Share};
 use crate::message::Load;
@@ -104,13 +104,14 @@ impl Ceiling {
         }
     }
 
-    /// Updates the ceiling, and returns the target.
-    fn update(&mut self, cx: &Context, usage: u64, turnover: Turnover) -> u64 {
+    /// Updates the ceiling, and returns the target, which is at least `target_min`.
+    fn update(&mut self, cx: &Context, usage: u64, turnover: Turnover, target_min: u64) -> u64 {
         let NodeView { table, config, reserve, now, .. } = &*cx.view;
         let is_rebuilding: bool = reserve.is_rebuilding(table);
         let share: Share = if is_rebuilding { reserve.resting } else { reserve.share() };
         let bounds: MemoryBounds = MemoryBounds::new(config.bytes_max, config.eviction, share);
-        let MemoryBounds { limit, writable: target, eviction_margin } = bounds;
+        let MemoryBounds { limit, writable, eviction_margin } = bounds;
+        let target: u64 = writable.max(target_min);
         self.follow(cx, target, usage, turnover);
 
         let resting: u64 = if is_rebuilding { self.bytes.min(limit) } else { target };
@@ -166,12 +167,15 @@ impl Engine {
         if reserve != cx.view.reserve {
             cx.view.edit().reserve = reserve;
         }
+        default_limit::update(self);
+        let cx: &mut Context = &mut self.node.cx;
         let (used, bytes_max) = (self.lanes.bytes_used(), cx.view.config.bytes_max);
         let bounds: MemoryBounds = cx.view.bounds(bytes_max);
         let turnover: Turnover = self.intake.measure(&self.lanes, &cx.view);
         let Turnover { incoming, duplicated, passing, .. } = turnover;
         let usage: u64 = (used + incoming).saturating_sub(duplicated + passing);
-        let target: u64 = self.ceiling.update(cx, usage, turnover);
+        let target_min: u64 = self.journal_state.default_limit.ceiling_min(&cx.view);
+        let target: u64 = self.ceiling.update(cx, usage, turnover, target_min);
 
         // Writes must not take the memory of a snapshot. A node that can evict waits for the entries before it does so.
         self.lanes.incoming_bytes = if bounds.eviction_margin == 0 { incoming } else { 0 };

@@ -82,6 +82,7 @@ impl<'a> JournalHandle<'a> {
         }
         self.with_marks(Marks::write_all);
         self.write_promise();
+        super::default_limit::write_note(self, level);
         self.write_time(now, 0);
     }
 

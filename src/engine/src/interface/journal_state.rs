@@ -1,5 +1,6 @@
 //! The engine's state for the journal: the replay at startup, compaction, and the replicas that wait for a sync.
 
+use super::default_limit::DefaultLimit;
 use super::late_disks::LateDisk;
 use super::only_copies::OnlyCopies;
 use super::{DiscardedData, EngineView, JournalHandle};
@@ -34,6 +35,7 @@ pub(super) struct JournalState {
     /// The level of the last partition table that the replay has found, if the node returns to that cluster. It
     /// applies to the segments that begin before the node has entered a cluster. The Raft log may propose a higher level.
     pub(super) level_at_start: Option<Level>,
+    pub(super) default_limit: DefaultLimit,
 }
 
 impl JournalState {

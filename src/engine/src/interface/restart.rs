@@ -12,6 +12,7 @@
 //! (`partition/snapshot/base.rs`).
 
 use super::Engine;
+use super::default_limit::DefaultLimit;
 use crate::interface::DiscardedData;
 use crate::journal::marks::{Mark, OwnNote, Standing};
 use crate::journal::{Item, Position};
@@ -287,6 +288,7 @@ impl Engine {
         let is_copy = condition == Condition::Copied && !is_alone;
         let (ahead_ms, latest_ms, promised) = (replay.ahead_ms, replay.latest_ms(), replay.promised);
         let ends = replay.ends();
+        self.journal_state.default_limit = DefaultLimit::resume(replay.limit, &self.node.cx.view);
         if is_copy {
             self.journal().push(&Item::Copied);
         }

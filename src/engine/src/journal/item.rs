@@ -34,6 +34,7 @@
 //! | 35 reverted | `partition u16`; from level 5 on |
 //! | 36 epoch | `partition u16, epoch u64`; from level 5 on |
 //! | 37 released | `partition u16`, `client u64, request u64` of each reply; from level 6 on |
+//! | 38 limit | a [`LimitNote`] in postcard's encoding; from level 8 on |
 
 use super::Position;
 use super::marks::{OwnNote, PeerNote};
@@ -70,6 +71,7 @@ const COMPLETED: u8 = 34;
 const REVERTED: u8 = 35;
 const EPOCH: u8 = 36;
 const RELEASED: u8 = 37;
+const LIMIT: u8 = 38;
 
 /// Bytes before the fields of an item.
 const HEAD_BYTES: usize = 5;
@@ -278,6 +280,25 @@ pub enum Item<'a> {
         /// The incarnation.
         incarnation: Incarnation,
     },
+    /// What the node has decided about its default memory limit.
+    Limit(LimitNote),
+}
+
+/// What a node has decided about its default memory limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum LimitNote {
+    /// The limit follows from the memory of the machine alone.
+    #[default]
+    Usual,
+    /// The node has been in a cluster whose level has no default limit, and has not decided since.
+    Undecided,
+    /// The node had too much data for the usual limit when the level rose.
+    Raised {
+        /// The raised limit.
+        bytes: u64,
+        /// The memory that the node's entries took at that time.
+        data_bytes: u64,
+    },
 }
 
 /// Why an item can't be decoded.
@@ -341,6 +362,7 @@ impl<'a> Item<'a> {
             Item::Unlearned { partition } => put(out, UNLEARNED, Some(partition), &[], &[]),
             Item::Promised { incarnation } => put(out, PROMISED, None, &[incarnation.0], &[]),
             Item::Own(note) => put_note(out, OWN_NOTE, &note),
+            Item::Limit(note) => put_note(out, LIMIT, &note),
             Item::Peer(note) => put_note(out, PEER_NOTE, &note),
             Item::Ancestry { ancestry } => put(out, ANCESTRY, None, &[], ancestry),
             Item::PeerAncestry { peer_ancestry } => put(out, PEER_ANCESTRY, None, &[], peer_ancestry),
@@ -409,6 +431,7 @@ impl<'a> Item<'a> {
             },
             TIME => Item::Time { ahead_ms: number(rest)?.cast_signed() },
             OWN_NOTE => Item::Own(postcard::from_bytes(rest).map_err(|_| ItemError::Truncated)?),
+            LIMIT => Item::Limit(postcard::from_bytes(rest).map_err(|_| ItemError::Truncated)?),
             PEER_NOTE => Item::Peer(postcard::from_bytes(rest).map_err(|_| ItemError::Truncated)?),
             ANCESTRY => Item::Ancestry { ancestry: rest },
             PEER_ANCESTRY => Item::PeerAncestry { peer_ancestry: rest },

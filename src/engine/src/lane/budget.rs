@@ -4,6 +4,7 @@
 //! together. A write that does not fit into its lane's share goes to the engine, which measures all lanes, decides
 //! exactly, and divides the remaining room again. The size of some results is not known in advance: those of scripts,
 //! transactions and jobs. They may take all the room that was left at the last division, as a single command may in Redis.
+//! So may a command such as `SETRANGE`, while its lane's share has room for the longest value.
 
 use super::{Lane, LaneId, Lanes};
 use crate::context::Memory;

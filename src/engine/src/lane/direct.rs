@@ -64,9 +64,11 @@ impl Lane {
         op: &Op<'_>,
         out: &mut Vec<u8>,
     ) -> Option<Submitted> {
+        if self.state.needs_exact_memory(op) {
+            return None;
+        }
         let (view, wait_us) = (&mut self.state.view, op.wait_us());
         if (self.gate.has_parked && !view.config.mutation.is(Mutant::LaneOvertakesParked))
-            || view.needs_exact_memory(op)
             || (wait_us > 0 && (self.gate.is_idle || view.table.level < Level::BLOCKING))
         {
             return None;

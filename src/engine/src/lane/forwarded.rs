@@ -150,7 +150,7 @@ impl Lane {
         let asked = Op { is_tentative: false, ..opened.as_op() };
         if state.view.is_outdated(op, &opened, reply_to)
             || !opened.fits(&state.view.table)
-            || state.view.needs_exact_memory(&asked)
+            || state.needs_exact_memory(&asked)
             || state.view.now.mono_us >= at.deadline_us
             || state.outbox.has_retries()
             || work.has_long_replies()

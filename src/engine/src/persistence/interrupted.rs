@@ -108,6 +108,7 @@ impl OpenRewrite {
             | Item::PeerAncestry { .. }
             | Item::Peer(_)
             | Item::Promised { .. }
+            | Item::Limit(_)
             | Item::Removed { .. }
             | Item::Copied => {}
         }

@@ -7,6 +7,7 @@ use super::tail::TailReplay;
 use crate::context::LaneState;
 use crate::journal::Position;
 use crate::journal::ancestry::{Ancestry, PeerAncestry};
+use crate::journal::item::LimitNote;
 use crate::journal::item::{Item, ItemError};
 use crate::journal::marks::{OwnNote, PeerNote};
 use crate::journal::tables::TableReader;
@@ -41,6 +42,8 @@ pub struct ReplayState {
     pub promised: Incarnation,
     /// The node's last note about its own data directory; `None` if the cluster's protocol level is below 4.
     pub own: Option<OwnNote>,
+    /// The node's last decision about its default memory limit.
+    pub limit: LimitNote,
     /// The runs of the data directory.
     pub ancestry: Ancestry,
     /// The process that wrote the last partition table.
@@ -256,6 +259,7 @@ impl ReplayState {
         match item {
             Item::Table { node, table } => self.take_table(lanes, node, table)?,
             Item::Time { ahead_ms } => self.ahead_ms = ahead_ms,
+            Item::Limit(note) => self.limit = note,
             Item::Stopped => {}
             Item::Own(note) => {
                 self.ancestry.record(&note, self.writer);
@@ -488,6 +492,9 @@ impl ReplayState {
         self.partitions.resize_with(count, || Restored::empty(Epoch(0)));
         if !self.promised.same_lineage(table.incarnation) {
             self.promised = Incarnation(0);
+        }
+        if table.level < Level::DEFAULT_MEMORY_LIMIT {
+            self.limit = LimitNote::Undecided;
         }
         self.journals_commits = table.level >= Level::JOURNALED_COMMITS;
         self.used_by(node);

@@ -44,6 +44,7 @@ fn items_are_encoded_and_decoded() {
     let items = [
         table,
         Item::Time { ahead_ms: -3 },
+        Item::Limit(crate::journal::item::LimitNote::Raised { bytes: 9, data_bytes: 5 }),
         Item::Stopped,
         Item::Copied,
         Item::Replaced { partition },

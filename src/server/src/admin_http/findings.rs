@@ -89,6 +89,7 @@ kinds! {
     DiskSlow Warning,
     TimeoutTooShort Warning,
     DiskFillsUp Warning,
+    MemoryLimitRaised Critical,
     MemoryLimitNear Warning,
     MemoryFull Warning,
     DatabaseOutgrows Warning,

@@ -24,6 +24,8 @@ pub struct SetupView {
     pub narrow_paths: Vec<String>,
     /// The memory of the machine in bytes, or the limit of the container if that is lower; 0 if the system reports neither.
     pub memory_limit_bytes: u64,
+    /// The default of `--max-memory` on this machine in bytes, if the node has raised its limit above that default in an upgrade.
+    pub exceeded_default_bytes: Option<u64>,
 }
 
 /// A joining node that advertises the address of another node.

@@ -62,6 +62,18 @@ impl fmt::Display for Eviction {
 }
 
 impl NodeConfig {
+    /// Whether the node derives its memory limit from the memory of its machine. A witness has no entries to limit.
+    pub(crate) fn has_default_memory_limit(&self) -> bool {
+        self.memory_bytes_max == 0 && !self.given_keys.contains(&"max_memory") && !self.is_witness()
+    }
+
+    /// Sets the memory limit in bytes, where 0 means no limit. `None` selects the default limit.
+    pub(crate) fn set_memory_limit(&mut self, bytes: Option<u64>) {
+        self.memory_bytes_max = bytes.unwrap_or(0);
+        self.given_keys.retain(|&key| key != "max_memory");
+        self.given_keys.extend(bytes.map(|_| "max_memory"));
+    }
+
     /// The eviction policy that the node uses.
     pub fn eviction_policy(&self) -> EvictionPolicy {
         self.eviction_override.unwrap_or(self.eviction.into())

@@ -187,7 +187,8 @@ pub struct NodeConfig {
     pub hold_level: bool,
     /// Whether the `DEBUG` commands are allowed.
     pub enable_debug_command: bool,
-    /// Memory limit for entries, in bytes; 0 means no limit.
+    /// Memory limit for entries, in bytes. With 0, the node derives its limit from the memory of the machine, unless a setting or
+    /// [`NodeBuilder::max_memory`](crate::embed::NodeBuilder::max_memory) has given that 0, which means no limit.
     pub memory_bytes_max: u64,
     /// The eviction policy for when that memory is full, unless `eviction_override` is set.
     pub eviction: Eviction,

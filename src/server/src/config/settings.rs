@@ -353,7 +353,8 @@ settings! {
 
         /// Memory limit for entries, such as 512mb or 2GiB, up to 127GiB; 0 means no limit. If a cluster has more nodes
         /// than replicas, each of its n nodes accepts new writes up to (n-1)/n of the limit, and reserves the rest for
-        /// the replicas of a failed node. With an `allkeys` policy, writes may use the whole limit [default: 0]
+        /// the replicas of a failed node. With an `allkeys` policy, writes may use the whole limit [default: three quarters
+        /// of the memory of the machine or container, after 1.5GiB or half of it, whichever is less]
         #[arg(long, alias = "maxmemory", value_name = "SIZE", help_heading = "Memory")]
         max_memory: ByteSize,
         /// Eviction policy for when memory is full: `noeviction`, `allkeys-lru`, `allkeys-lfu`, `allkeys-random`,

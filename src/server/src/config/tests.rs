@@ -419,7 +419,7 @@ fn unprotected_listeners_cause_warnings() {
     .unwrap();
     let warnings = config.warnings().join("\n");
     assert!(warnings.contains("--require-pass-file"));
-    assert!(warnings.contains("--max-memory"));
+    assert!(!warnings.contains("--eviction"), "the default memory limit applies");
 }
 
 #[test]

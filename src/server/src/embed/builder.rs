@@ -157,9 +157,10 @@ impl NodeBuilder {
         self
     }
 
-    /// Limits the memory for entries, in bytes; 0 means no limit.
+    /// Limits the memory for entries, in bytes; 0 means no limit. The default limit assumes that the node has the memory of its
+    /// machine or container to itself, so set a lower one if the program needs much memory too.
     pub fn max_memory(mut self, bytes: u64) -> NodeBuilder {
-        self.changed_by("max_memory").memory_bytes_max = bytes;
+        self.changed_by("max_memory").set_memory_limit(Some(bytes));
         self
     }
 

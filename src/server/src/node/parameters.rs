@@ -82,9 +82,10 @@ fn change_one(
         Err(reason) => Err(ConfigSetError::Invalid(reason)),
     };
     match name.to_ascii_lowercase().as_str() {
+        "maxmemory" if value.eq_ignore_ascii_case("default") => config.set_memory_limit(None),
         "maxmemory" => {
             let ByteSize(bytes) = value.parse().map_err(|_| invalid("argument must be a memory value"))?;
-            config.memory_bytes_max = bytes;
+            config.set_memory_limit(Some(bytes));
         }
         "maxmemory-policy" => {
             let unknown =

@@ -32,6 +32,7 @@ use ringdove_core::pubsub::MessageMemory;
 use ringdove_core::table::{Member, MemberStatus};
 use ringdove_core::time::Now;
 use ringdove_engine::config::{EngineConfig, PeerConfig};
+use ringdove_engine::interface::usual_memory_limit;
 use ringdove_engine::interface::{Engine, Replay};
 use ringdove_engine::membership::MembershipConfig;
 use ringdove_engine::node::UnreplicatedData;
@@ -371,6 +372,9 @@ fn bind_unix(UnixSocketConfig { path, mode }: &UnixSocketConfig) -> Result<UnixS
 }
 
 fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
+    let machine_bytes: Option<u64> =
+        config.has_default_memory_limit().then(crate::process::memory_max).flatten();
+    let expected_bytes_max: u64 = machine_bytes.map_or(config.memory_bytes_max, usual_memory_limit);
     EngineConfig {
         peers: PeerConfig { timeout: config.timeout(), ..PeerConfig::default() },
         holds_level: config.hold_level,
@@ -394,10 +398,11 @@ fn engine_config(config: &NodeConfig, threads: usize) -> EngineConfig {
             ..record::Limits::default()
         },
         bytes_max: config.memory_bytes_max,
+        machine_bytes,
         eviction: config.eviction_policy(),
         snapshot_bytes_per_s: config.copy_bytes_per_s,
         observer_bytes_per_s: config.observer_bytes_per_s,
-        backlog_bytes_max: match (config.observer_buffer_bytes, config.memory_bytes_max) {
+        backlog_bytes_max: match (config.observer_buffer_bytes, expected_bytes_max) {
             (Some(bytes), _) => bytes as usize,
             (None, 0) => EngineConfig::default().backlog_bytes_max,
             (None, limit) => EngineConfig::default().backlog_bytes_max.min(limit as usize / 8),

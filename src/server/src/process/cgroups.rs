@@ -14,7 +14,8 @@ struct Version {
     controller: &'static str,
     file_system: &'static str,
     usual_mount: &'static str,
-    limit: &'static str,
+    /// The files with limits. The system kills a group at `memory.max`, and stalls it above `memory.high`.
+    limits: &'static [&'static str],
     usage: &'static str,
     /// The field of `memory.stat` with the lowest limit of all ancestors, including those that a container cannot see.
     inherited_limit: Option<&'static str>,
@@ -27,7 +28,7 @@ const VERSIONS: [Version; 2] = [
         controller: "memory",
         file_system: "cgroup",
         usual_mount: "/sys/fs/cgroup/memory",
-        limit: "memory.limit_in_bytes",
+        limits: &["memory.limit_in_bytes"],
         usage: "memory.usage_in_bytes",
         inherited_limit: Some("hierarchical_memory_limit"),
         reclaimable: &["total_active_file", "total_inactive_file"],
@@ -36,7 +37,7 @@ const VERSIONS: [Version; 2] = [
         controller: "",
         file_system: "cgroup2",
         usual_mount: "/sys/fs/cgroup",
-        limit: "memory.max",
+        limits: &["memory.max", "memory.high"],
         usage: "memory.current",
         inherited_limit: None,
         reclaimable: &["active_file", "inactive_file", "slab_reclaimable"],
@@ -67,7 +68,8 @@ pub(super) fn limiting(read: ReadFile<'_>, mounts: &str) -> Vec<Group> {
     for version in &VERSIONS {
         let mut inherited_limit: Option<&str> = version.inherited_limit;
         for directory in version.directories(&memberships, mounts) {
-            let Some(own) = number(read, &directory.join(version.limit)) else { continue };
+            let limits = version.limits.iter().filter_map(|name| number(read, &directory.join(name)));
+            let Some(own) = limits.min() else { continue };
             let inherited: Option<u64> =
                 inherited_limit.take().and_then(|name| field(&read(&directory.join("memory.stat"))?, name));
             groups.push(Group { version, directory, limit_bytes: own.min(inherited.unwrap_or(own)) });
@@ -146,6 +148,13 @@ mod tests {
         assert_eq!(limit("4:memory:/docker/abc/a.slice/b.service", mounts, &of_unit), Some(500));
         let v2 = [("a.slice/memory.max", "100\n"), ("a.slice/b.service/memory.max", "max\n")];
         assert_eq!(limit("1:name=systemd:/a\n0::/a.slice/b.service\n", "", &v2), Some(100));
+        let throttled = [
+            ("memory.max", "max\n"),
+            ("memory.high", "90\n"),
+            ("a/memory.max", "80"),
+            ("a/memory.high", "70"),
+        ];
+        assert_eq!((limit("0::/", "", &throttled), limit("0::/a", "", &throttled)), (Some(90), Some(70)));
         assert_eq!((limit("0::/", "", &v2), limit("", "nonsense - ", &v2)), (None, None));
     }
 

@@ -22,6 +22,9 @@ type Values = BTreeMap<String, String>;
 fn current(telemetry: &Telemetry, node_info: &impl NodeInfo) -> Values {
     let mut values = Values::new();
     visit_all(telemetry, node_info, &mut |name, value| {
+        // A derived limit belongs to one machine, and may change without CONFIG SET.
+        let value: &str =
+            if name == "maxmemory" && node_info.has_default_memory_limit() { "default" } else { value };
         if !UNSTORED.contains(&name) {
             values.insert(name.to_owned(), value.to_owned());
         }

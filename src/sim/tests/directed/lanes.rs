@@ -78,6 +78,17 @@ fn in_lane(cluster: &mut Fixture, node: NodeId, args: &[&[u8]]) -> Option<Vec<u8
 }
 
 #[test]
+fn a_write_of_unknown_size_needs_the_engine_only_when_memory_is_short() {
+    for (bytes_max, runs_in_lane) in [(1 << 30, true), (100 << 20, false)] {
+        let mut cluster = started(1, 1, EngineConfig { bytes_max, ..EngineConfig::default() });
+        let node: NodeId = cluster.live()[0];
+        // The write has no effect, so its reply waits for nothing.
+        let reply = in_lane(&mut cluster, node, &[b"LREM", b"list", b"0", b"a"]);
+        assert_eq!(reply.is_some(), runs_in_lane, "{bytes_max}");
+    }
+}
+
+#[test]
 fn a_long_command_outlives_the_timeout_at_its_primary_and_at_its_follower() {
     for seed in seeds_at_least(2, 0..3) {
         let mut cluster = with_sets(seed, 3, Mutation::default());

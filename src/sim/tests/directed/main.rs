@@ -14,6 +14,7 @@ mod crossed_dials;
 mod cut_off;
 mod data_types;
 mod database;
+mod default_limit;
 mod destroyed_map;
 mod disks;
 mod distributed;

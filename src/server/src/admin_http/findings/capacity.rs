@@ -16,6 +16,19 @@ const INDIVISIBLE: &str = "Raise maxmemory on all nodes, or delete keys. More no
 /// Adds the findings that only the answering node can make.
 pub(super) fn of_node(status: &ClusterStatus, findings: &mut Findings<'_>) {
     let Some(own) = status.member(&status.node) else { return };
+    if let Some(default) = status.setup.exceeded_default_bytes {
+        findings.add(
+            Kind::MemoryLimitRaised,
+            format!(
+                "{} has raised its memory limit from the default of {} to {} for its data, and may be killed before it refuses writes",
+                own.name,
+                ByteSize(default),
+                ByteSize(own.bytes_max)
+            ),
+            "Give the node more memory, or choose a limit with --max-memory. A lower limit needs more nodes or fewer keys. A node \
+             without a data directory returns to the default when it restarts.",
+        );
+    }
     if let Some(percent) = (100 * own.bytes).checked_div(own.bytes_writable)
         && percent >= MEMORY_FULL_PERCENT
         && own.bytes_max > 0

@@ -73,6 +73,7 @@ fn each_fault_has_its_finding_and_no_other() {
             it.members[1].rtt_us = Some(70_000);
         }),
         ("DiskFillsUp", |it| (disk(it).disk_bytes, disk(it).disk_free_bytes) = (Some(1_000), Some(50))),
+        ("MemoryLimitRaised", |it| it.setup.exceeded_default_bytes = Some(1)),
         ("MemoryLimitNear", |it| {
             it.memory = Some(MemoryView { resident_bytes: 85, ..Default::default() });
             it.setup.memory_limit_bytes = 100;

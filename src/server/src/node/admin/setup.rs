@@ -74,6 +74,7 @@ impl Setup {
         };
         let narrow: Vec<SocketAddr> = mesh.narrow_paths();
         core.inspect(|engine, _| {
+            view.exceeded_default_bytes = ringdove_engine::interface::exceeded_memory_limit(engine);
             let table = engine.table();
             let own: Option<(NodeId, bool)> = requires_password.map(|state| (engine.me(), state));
             for (node, state) in own.into_iter().chain(core.0.password_states.of_members(engine)) {

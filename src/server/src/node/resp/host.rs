@@ -167,6 +167,10 @@ impl NodeInfo for RespHost<'_> {
         self.access.engine().view().key_counts()
     }
 
+    fn has_default_memory_limit(&self) -> bool {
+        self.front.config.lock().has_default_memory_limit()
+    }
+
     fn password(&self) -> Option<&[u8]> {
         self.password.get().as_ref().map(|password| password.expose())
     }
@@ -405,6 +409,8 @@ impl Host for RespHost<'_> {
         }
         let change = |engine: &mut EngineConfig| {
             engine.bytes_max = config.memory_bytes_max;
+            let machine_bytes = || engine.machine_bytes.or_else(crate::process::memory_max);
+            engine.machine_bytes = config.has_default_memory_limit().then(machine_bytes).flatten();
             engine.eviction = config.eviction_policy();
             engine.mode = config.announce_mode;
             if let Some(len) = parameters::stream_block_len(parameters) {
