@@ -7,6 +7,7 @@
 //! `RINGDOVE_REQUIRE_CLIENTS=1`, the test fails instead. With `RINGDOVE_TEST_THREADS=4`, all nodes run with
 //! `--threads 4`, unless a test asks for another number.
 
+mod abandoned_pops;
 mod backups;
 mod bad_input;
 mod blocked_output;

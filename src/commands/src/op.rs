@@ -238,6 +238,9 @@ pub const FORGOTTEN: Failure =
 pub const MAP_DESTROYED: &str =
     "TRYAGAIN The map was destroyed while the command was on its way; the command was not run";
 
+/// The error for a put-back whose database has been swapped since the put-back was sent.
+pub const OTHER_MAP: &str = "TRYAGAIN The database was swapped while the command was on its way";
+
 /// An encoded reply, with the outcome of its operation. Short replies, which are the most common, are stored inline
 /// without an allocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -9,7 +9,7 @@
 //!
 //! - The client protocols are [`resp`] for Redis clients and [`client_wire`] for QUIC clients. [`dedup`] lets a partition
 //!   recognize a retried write, and [`outcome`] describes how an operation ended. [`flow`] slows clients down under overload.
-//!   [`fixed_settings`] compares two clusters before a move.
+//!   [`pop_receipt`] lets a node put back what it could not deliver. [`fixed_settings`] compares two clusters before a move.
 //! - [`key_spec`], [`timeout`], [`number`] and [`glob`] interpret the arguments of commands.
 //! - [`time`] and [`hlc`] define the cluster's time and the versions of values. [`level`] numbers the versions of the
 //!   protocol between nodes.
@@ -49,6 +49,7 @@ pub mod notifications;
 pub mod number;
 pub mod observer;
 pub mod outcome;
+pub mod pop_receipt;
 pub mod pubsub;
 pub mod quorum;
 pub mod random;

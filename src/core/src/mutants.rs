@@ -60,6 +60,14 @@ pub enum Mutant {
     PublishBeforeCommit,
     /// A blocked command continues after its user has lost the permission.
     BlockedKeepsPermission,
+    /// A node does not put back the elements of a pop whose client has gone.
+    DropUndeliveredPops,
+    /// A node does not ask for the reply to a forwarded pop that has ended in doubt.
+    ForgetDoubtedPops,
+    /// A primary puts back the elements of a pop that its log does not have.
+    PutBackUnloggedPop,
+    /// A primary puts back elements that were popped before a flush.
+    PutBackPastFlush,
     /// A subscription is confirmed before the other nodes have noted it.
     ConfirmSubscriptionAtOnce,
     /// A primary looks a script up in a partition table that is older than the table of the client's node.
@@ -354,7 +362,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants that the random simulations of the long run must detect from the replies that clients receive.
-    pub const ALL: [Mutant; 59] = [
+    pub const ALL: [Mutant; 60] = [
         Mutant::SkipBusyKeys,
         Mutant::IgnoreDeadlines,
         Mutant::RepeatOvertaken,
@@ -400,6 +408,7 @@ impl Mutant {
         Mutant::ExecSkipsChecks,
         Mutant::ConfirmSubscriptionAtOnce,
         Mutant::BlockedKeepsPermission,
+        Mutant::DropUndeliveredPops,
         Mutant::UndoForgetsElement,
         Mutant::ReplyUnsynced,
         Mutant::ForgetLocks,

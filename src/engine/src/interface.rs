@@ -49,6 +49,7 @@ mod only_copies;
 mod outages;
 mod parcels;
 mod prefetch;
+mod put_backs;
 mod readiness;
 mod replica_reads;
 mod restart;

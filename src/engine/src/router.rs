@@ -7,12 +7,13 @@
 //!
 //! If a link is lost, the unanswered reads and exactly-once writes that were sent over it are repeated. `tags.rs` makes every
 //! forwarded write an exactly-once write, `lines.rs` and `chain.rs` keep repeated reads from seeing later writes, and `departures.rs` drops the
-//! operations of clients that have gone. Below level 6, only scripts get tags, and other writes fail with an unknown outcome.
+//! operations of clients that have gone. `put_backs.rs` returns what was popped for such clients. Below level 6, only scripts get tags, and other writes fail with an unknown outcome.
 
 mod blocking;
 pub(crate) mod chain;
 pub(crate) mod departures;
 pub(crate) mod lines;
+pub(crate) mod put_backs;
 mod received;
 mod relays;
 pub(crate) mod routes;
@@ -21,6 +22,7 @@ pub(crate) mod tags;
 use crate::router::blocking::Blocking;
 use crate::router::chain::Link;
 use crate::router::departures::{Departures, Told};
+use crate::router::put_backs::PutBacks;
 use crate::router::received::{ReceivedReplies, SHORT_BYTES_MAX};
 use crate::router::relays::Relays;
 use crate::router::routes::Routes;
@@ -107,6 +109,7 @@ pub struct Router {
     pub(crate) reply_lengths: ReplyLengths,
     pub(crate) received: ReceivedReplies,
     pub(crate) departures: Departures,
+    pub(crate) put_backs: PutBacks,
     /// For each partition with relayed operations in flight: the relaying member, and the number of operations.
     relayed: BTreeMap<PartitionId, (NodeId, usize)>,
     next_id: u64,
@@ -175,6 +178,8 @@ impl Router {
                     self.received.note(forwarded.op.encoded(), bytes);
                 }
             }
+            // An earlier attempt may have stored a reply, which a put-back needs.
+            (Tagging::Slot, None) if forwarded.op.encoded().may_have_run() => {}
             (Tagging::Slot, _) => {
                 let op: EncodedOp<'_> = forwarded.op.encoded();
                 op.tag().into_iter().for_each(|tag| self.routes.route(op.partition()).slots.free(tag));

@@ -26,6 +26,7 @@ mod lock;
 mod murmur;
 mod ordinals;
 mod pop_waits;
+mod put_back;
 mod random;
 pub mod rdb;
 pub mod set;
@@ -59,7 +60,7 @@ const FAMILIES: &[Family] = &[
     Family::Commands(command::CROSS_SLOT_ROWS),
     Family::Type(&lock::TYPE),
     Family::Commands(command::TRANSACTION_ROWS),
-    Family::Commands(&[pop_waits::SPECS]),
+    Family::Commands(&[pop_waits::SPECS, put_back::SPECS]),
     Family::Commands(command::SERVER_ROWS),
 ];
 

@@ -564,7 +564,8 @@ fn every_write_that_is_undone_leaves_no_trace() {
     let large = large_value(300_000);
     let mut primary = Primary::new(&large);
     let before = primary.state();
-    assert!(before.contents.len() == 52 && before.records.is_empty());
+    // One of the entries is the position of the flush that preceded the keys.
+    assert!(before.contents.len() == 53 && before.records.is_empty());
     let mut effective = BTreeSet::new();
     each_case(&[MapId(0), SESSIONS], &KEYS, |form, map, key, other| {
         let words = words_of(&primary.keyspace(), form, map, key, other);

@@ -301,6 +301,8 @@ enum Call {
     },
     /// Cancels the blocked commands whose callers have stopped waiting.
     Cancel,
+    /// Puts back the elements in the reply to a pop, which had arrived when its caller stopped waiting.
+    PutBack(ReplyBytes),
     Subscribe {
         listener: Listener,
         reply: oneshot::Sender<Result<(), Error>>,
@@ -566,13 +568,20 @@ async fn take_calls(
             commands.close(&mut core.access(&mut summary, number));
         }
     }
+    let (mut has_handles, mut is_overdue): (bool, bool) = (true, false);
     loop {
         scheduler::yield_if_due().await;
-        closing.take_if(|_| commands.is_closing() && !commands.is_awaited() && requests.is_empty());
+        let has_replied = || is_overdue || (!commands.is_awaited() && requests.is_empty());
+        closing.take_if(|_| commands.is_closing() && has_replied() && !commands.has_blocked());
+        if !has_handles && !commands.has_blocked() {
+            break;
+        }
+        let next_stage = closing.as_mut().map(|closing| closing.next_stage(commands.is_closing()));
         tokio::select! {
-            count = requests.recv_many(&mut batch, 256) => if count == 0 { break },
+            count = requests.recv_many(&mut batch, 256), if has_handles => has_handles = count > 0,
             () = sink.wake() => {}
-            Some(()) = OptionFuture::from(closing.as_mut().map(Closing::begun)), if !commands.is_closing() => {
+            Some(()) = OptionFuture::from(next_stage), if !is_overdue => {
+                is_overdue = commands.is_closing();
                 commands.close(&mut core.access(&mut summary, number));
             }
         }
@@ -592,6 +601,7 @@ async fn take_calls(
             for call in batch.drain(..) {
                 match call {
                     Call::Cancel => {}
+                    Call::PutBack(reply) => commands::put_back(&reply, &mut backend),
                     Call::Command(command) => commands.queue.push_back(command),
                     Call::Commit { bytes, reply } => {
                         has_replies = true;
@@ -618,8 +628,8 @@ async fn take_calls(
             // The journal failed. Dropping the reply channels gives the callers `Error::InDoubt`.
             commands.replies.clear();
         }
-        for (reply_to, reply) in commands.replies.drain(..) {
-            let _gave_up = reply_to.send(reply);
+        for reply in commands.send_replies() {
+            commands::put_back(&reply, &mut core.access(&mut summary, number));
         }
     }
     core.close_sink(number);

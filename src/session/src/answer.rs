@@ -205,7 +205,7 @@ pub(crate) fn answer(
         Op::ClusterNodes => cluster::nodes(cx.host, &mut cx.reply),
         Op::ClusterShards => cluster::shards(cx.host, &mut cx.reply),
         Op::ClusterSlots => cluster::slots(cx.host, &mut cx.reply),
-        Op::Distributed => return Err(CommandError::err("RD.TX is only for use between nodes")),
+        Op::Distributed | Op::PutBack => return Err(crate::calls::only_for_nodes(spec)),
         Op::Observer => {
             return Err(CommandError::err(
                 "this command needs the cluster's secret or a certificate, so it is only accepted over QUIC",

@@ -71,6 +71,9 @@ pub enum ClientRequest<'a> {
         /// Whether a write is unanswered, which later reads must not overtake.
         has_writes: bool,
     },
+    /// Puts back the elements in this reply to a blocking pop, which the client will never read. The reply ends with its
+    /// [receipt](ringdove_core::pop_receipt).
+    PutBack(Vec<u8>),
     /// Turns CLIENT TRACKING off.
     StopTracking,
     /// Turns CLIENT NO-TOUCH on or off for all operations that the connection submits from now on.

@@ -131,6 +131,12 @@ fn for_level(error: CommandError, backend: &impl Backend) -> CommandError {
     }
 }
 
+/// The error for a client that sends an internal command.
+pub(crate) fn only_for_nodes(spec: &CommandSpec) -> CommandError {
+    let name: &str = spec.name.split_once('|').map_or(spec.name, |(container, _)| container);
+    CommandError::err(format_args!("{} is only for use between nodes", name.to_ascii_uppercase()))
+}
+
 /// Whether the reply to a blocking command says that the command has found nothing.
 pub(crate) fn is_cancellation(reply: &[u8]) -> bool {
     reply.starts_with(b"-TRYAGAIN") || is_null(reply)

@@ -26,6 +26,7 @@ mod task;
 mod tentative;
 mod timing;
 mod transactions;
+mod unsent_pops;
 mod users;
 mod watches;
 
@@ -54,6 +55,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use transactions::Split;
+use unsent_pops::Pops;
 use watches::Watches;
 
 /// The number of low bits in an operation ID that hold the part number. The bits above them hold the command's number.
@@ -103,6 +105,7 @@ impl Default for ConnectionLimits {
 /// 4. When [`Connection::turn_is_over`], yield to other connections, [begin a turn](Connection::begin_turn), and
 ///    `process` the rest of the input. Also begin a turn after each wait for an event.
 /// 5. When [`Connection::is_closed`] and all output is written, close the socket.
+/// 6. However the connection has ended, [give up](Connection::give_up), and [wait](Connection::stop_with_pop) for its blocking pop.
 ///
 /// Replies are sent in the order of their commands, regardless of the order of completion. Writing to the socket costs
 /// more than running a command, so the replies to commands that were received together are sent together, unless that
@@ -171,6 +174,7 @@ impl Connection {
                 watches: Watches::default(),
                 refusals: Refusals::default(),
                 stalls: Stalls::default(),
+                pops: Pops::default(),
                 pops_from_first_key: false,
                 translates_excess: false,
                 closing: false,
@@ -283,6 +287,7 @@ impl Connection {
     pub fn output_written(&mut self) {
         self.pipeline.session.info.sent_bytes += self.output_len() as u64;
         self.pipeline.is_due = false;
+        self.note_written(usize::MAX);
         self.pipeline.large_output.clear();
         self.pipeline.output.clear();
         self.pipeline.meter.note_sent(self.pipeline.pending_bytes);

@@ -1,5 +1,7 @@
 //! The actions of a QUIC connection's driver.
 
+mod pops;
+
 use super::Calls;
 use super::life::Ending;
 use super::life::quic::{Action, Driver, Event, Life};

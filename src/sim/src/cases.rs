@@ -75,6 +75,7 @@ checkers! {
     Code: "calls of loaded code",
     Loads: "loaded values after a write",
     Timeouts: "writes that were given up during an outage",
+    Pops: "queues whose workers give up",
     Sessions: "ended sessions",
     Monotonic: "replies about a counter at its replicas",
     Caches: "entries in clients' caches",

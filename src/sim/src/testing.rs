@@ -20,6 +20,7 @@ use ringdove_core::ids::{Incarnation, Level, MapId, NodeId};
 use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome::RequestId;
+use ringdove_core::pop_receipt::PopReceipt;
 use ringdove_core::resize::Resize;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits};
 use ringdove_core::table::ClusterSettings;
@@ -228,7 +229,14 @@ pub fn submit_in(
 /// As [`submit`], for an operation that the test has built itself.
 pub fn submit_op(cluster: &mut Cluster, node: NodeId, number: u64, op: &Op<'_>) -> Option<Vec<u8>> {
     let (request_id, mut out) = (RequestId { sink: 1, number }, Vec::new());
-    cluster.input(node, |engine, now| engine.submit(now, request_id, op, &mut out).outcome()).map(|_| out)
+    cluster
+        .input(node, |engine, now| engine.submit(now, request_id, op, &mut out).outcome())
+        .map(|_| delivered(&out))
+}
+
+/// A reply as a client receives it.
+fn delivered(reply: &[u8]) -> Vec<u8> {
+    PopReceipt::strip(reply).to_vec()
 }
 
 /// Submits a command through the front end of QUIC clients. The command must need no further step after the engine's
@@ -255,13 +263,13 @@ pub fn submit_through(
     let outcome = cluster.input(node, |engine, now| {
         calls.submit(call, &mut EngineSink { engine, now, sink }, &mut out).outcome()
     });
-    outcome.map(|_| out)
+    outcome.map(|_| delivered(&out))
 }
 
 /// Takes the reply to request `number`, if it has arrived.
 pub fn reply(cluster: &mut Cluster, number: u64) -> Option<Vec<u8>> {
     let index = cluster.replies.iter().position(|(_, request_id, _)| request_id.number == number)?;
-    Some(cluster.replies.remove(index).2.to_vec())
+    Some(delivered(&cluster.replies.remove(index).2))
 }
 
 /// Submits a command at a node and waits for the reply.

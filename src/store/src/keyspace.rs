@@ -129,6 +129,8 @@ pub struct Keyspace<'a> {
     pub memory_bytes_max: u64,
     /// Whether the reply has to fit into one message, because the client is connected to another node.
     pub is_forwarded: bool,
+    /// Whether a pop appends a [receipt](ringdove_core::pop_receipt) to its reply.
+    pub issues_receipts: bool,
     /// True in a [trial](Keyspace::begin_trial) if the command's keys are in several slots, or were lent by another
     /// partition. All keys that the command names are then present, but no other keys of their slots are.
     pub spans_slots: bool,
@@ -168,6 +170,7 @@ impl<'a> Keyspace<'a> {
             arena_bytes_max: u64::MAX,
             memory_bytes_max: u64::MAX,
             is_forwarded: false,
+            issues_receipts: false,
             spans_slots: false,
             may_expire: true,
             revokes_reservations: false,

@@ -30,7 +30,7 @@ const GROUPS: [(&str, &str); 19] = [
 ];
 
 /// The commands that only nodes and tools send. The page names them, and does not describe them.
-const INTERNAL: [&str; 19] = [
+const INTERNAL: [&str; 20] = [
     "RD.BACKUP",
     "RD.EVAL",
     "RD.EXCERPT",
@@ -42,6 +42,7 @@ const INTERNAL: [&str; 19] = [
     "RD.MAXMEMBER",
     "RD.OBSERVE",
     "RD.PIECE",
+    "RD.PUTBACK",
     "RD.RECORDS",
     "RD.ROLE",
     "RD.TX",

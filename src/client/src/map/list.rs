@@ -80,7 +80,8 @@ impl<V, C: Caller, E: Codec<V>> List<V, C, E> {
     /// Returns the same errors as [`get`](Self::get). After [`Error::InDoubt`], an item may have been removed.
     ///
     /// # Cancel safety
-    /// Dropping the future ends the wait at the node. An item that has been removed by then is lost.
+    /// Dropping the future ends the wait at the node, which puts back an item that it has removed by then. The item is lost only if
+    /// its reply is already on the network, or if `wait` is below a millisecond.
     pub async fn pop_front_within(&self, wait: Duration) -> Result<Option<V>, Error> {
         self.pop_within("BLPOP", "LPOP", wait).await
     }
@@ -91,7 +92,7 @@ impl<V, C: Caller, E: Codec<V>> List<V, C, E> {
     /// Returns the same errors as [`pop_front_within`](Self::pop_front_within).
     ///
     /// # Cancel safety
-    /// Dropping the future ends the wait at the node. An item that has been removed by then is lost.
+    /// As for [`pop_front_within`](Self::pop_front_within).
     pub async fn pop_back_within(&self, wait: Duration) -> Result<Option<V>, Error> {
         self.pop_within("BRPOP", "RPOP", wait).await
     }

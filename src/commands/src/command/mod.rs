@@ -37,6 +37,7 @@ mod error;
 mod events;
 mod execution;
 mod gather;
+mod last_flushes;
 mod limits;
 mod number;
 pub mod permissions;
@@ -53,6 +54,7 @@ pub use blocking::{Awaited, PopWait, Sources, Supply, awaited, is_pop, timeout_o
 pub use error::{CommandError, REDIS_VALUE_BYTES_MAX, REPLY_BYTES_MAX};
 pub use execution::{Execution, Request, execute};
 pub use gather::{Gather, InlineGather, LongWork, PartRequest, Step};
+pub use last_flushes::LastFlushes;
 pub use limits::Limit;
 pub use number::database;
 pub use permissions::{AclFileError, format_acl_file, parse_acl_file};

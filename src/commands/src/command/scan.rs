@@ -8,6 +8,7 @@ use super::distributed::FlushMark;
 use super::error::CommandError;
 use super::events::Events;
 use super::execution::Execution;
+use super::last_flushes::{Flushed, LastFlushes};
 use super::spec::{CommandSpec, Exec, Flags, Gathering, Group, Route, SessionOp};
 use super::table::type_name;
 use super::work::estimates;
@@ -17,7 +18,7 @@ use ringdove_core::ids::{Level, MapId, SLOT_COUNT, Slot};
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::{Proto, ReplyWriter};
-use ringdove_store::{Keyspace, Shard};
+use ringdove_store::{EntryView, Keyspace, Shard};
 
 const G: Group = Group::GENERIC;
 const LIST: Flags = Flags::READONLY;
@@ -45,7 +46,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(Group::SERVER, "swapdb", 3, Flags::WRITE.and(Flags::FAST), SessionOp::SwapDb, "4.0.0", "Exchange the contents of two databases, for all clients").logged()
         .with_level(Level::DATABASES, "Databases other than 0")
         .with_categories(&["keyspace", "dangerous"]),
-    per_partition(Group::SERVER, "flushdb", -1, FLUSH, |e| flush(e, [e.map]), Gathering::AllOk, "1.0.0", "Empty the selected database, on all nodes").logged()
+    per_partition(Group::SERVER, "flushdb", -1, FLUSH, flush_one, Gathering::AllOk, "1.0.0", "Empty the selected database, on all nodes").logged()
         .with_categories(&["keyspace", "dangerous"])
         .with_work(estimates::ALL_KEYS)
         .with_events(Events::Silent),
@@ -179,15 +180,25 @@ impl Page {
     ) -> Page {
         let (mut page, glob) = (Page::default(), pattern.map(Glob::new));
         let mut writer = ReplyWriter::new(&mut page.found, Proto::default());
-        page.next = keys.scan_map(map, cursor, count, |view| {
-            page.seen += 1;
+        let mut visit = |view: &EntryView<'_>| {
             let right_kind = view.map == map
                 && kind.is_none_or(|kind| kind.eq_ignore_ascii_case(type_name(view.value.kind()).as_bytes()));
             if right_kind && glob.as_ref().is_none_or(|glob| glob.matches(view.key)) {
                 page.matching += 1;
                 writer.bulk(view.key);
             }
-        });
+        };
+        // The partition's own entries are no keys. They must not shorten a page, because the rest would take another round trip.
+        let (mut wanted, mut own) = (count, keys.len(MapId::TRANSACTIONS));
+        page.next = cursor;
+        while wanted > 0 {
+            page.next = keys.scan_map(map, page.next, wanted, |view| {
+                page.seen += 1;
+                visit(view);
+            });
+            wanted = if page.next == 0 { 0 } else { count.saturating_sub(page.seen).min(own) };
+            own -= wanted;
+        }
         page
     }
 }
@@ -242,12 +253,20 @@ fn dbsize(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 
 fn flush_all(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     match e.map.database() {
-        Some(_) => flush(e, (0..DATABASES).map(MapId::of_database)),
-        None => flush(e, [e.map]),
+        Some(_) => flush(e, (0..DATABASES).map(MapId::of_database), Flushed::DATABASES),
+        None => flush_one(e),
     }
 }
 
-fn flush(e: &mut Execution<'_, '_>, maps: impl IntoIterator<Item = MapId>) -> Result<(), CommandError> {
+fn flush_one(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    flush(e, [e.map], Flushed::map(e.map))
+}
+
+fn flush(
+    e: &mut Execution<'_, '_>,
+    maps: impl IntoIterator<Item = MapId>,
+    flushed: Flushed,
+) -> Result<(), CommandError> {
     // Only a node that splits a flush into parts can add a mark. A transaction or a script cannot.
     let (args, mark) = if e.sources == Sources::All { FlushMark::split_off(e.args) } else { (e.args, None) };
     match &args[1..] {
@@ -255,9 +274,11 @@ fn flush(e: &mut Execution<'_, '_>, maps: impl IntoIterator<Item = MapId>) -> Re
         [mode] if mode.eq_ignore_ascii_case(b"ASYNC") || mode.eq_ignore_ascii_case(b"SYNC") => {}
         _ => return Err(CommandError::Syntax),
     }
-    // Without the earlier marks, the map may be the only one, which is much quicker to clear.
+    // Without the entries about earlier flushes, the map may be the only one, which is much quicker to clear.
     let marks: Option<(FlushMark, Vec<FlushMark>)> = mark.map(|mark| (mark, FlushMark::take_all(e.keys)));
+    let flushes = LastFlushes::take(e.keys);
     maps.into_iter().for_each(|map| e.keys.clear(map));
+    flushes.store_with(flushed, e.keys);
     marks.into_iter().for_each(|(mark, earlier)| mark.store(earlier, e.keys));
     e.reply.ok();
     Ok(())

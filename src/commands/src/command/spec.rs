@@ -47,7 +47,7 @@ pub struct CommandSpec {
     /// Whether the command equals one command for each key, except that a failure for one key leaves all keys unchanged. A distributed
     /// transaction runs such a command where its keys are, and copies no values.
     pub is_divisible: bool,
-    /// The function that runs at the partition. For a [`Route::Session`] command, this function only returns an error.
+    /// The function that runs at the partition. For most [`Route::Session`] commands, this function only returns an error.
     pub exec: Exec,
     /// A one-line description, for COMMAND DOCS and HELP.
     pub summary: &'static str,
@@ -354,6 +354,8 @@ pub enum SessionOp {
     PubSubChannels(Kind),
     PubSubNumPat,
     PubSubNumSub(Kind),
+    /// `RD.PUTBACK`, which only nodes send. Connections refuse it.
+    PutBack,
     Quit,
     ReadOnly,
     ReadWrite,

@@ -11,6 +11,8 @@
 //! 4. After each of these steps, call `take_output` and write the output to the stream.
 //! 5. If the session then [is behind](ClientSession::is_behind), call `receive(&[], …)` at once, because buffered
 //!    requests are waiting.
+//! 6. After steps 1 and 2, and after the client has [left](ClientSession::leave), pass the
+//!    [undelivered pops](ClientSession::take_undelivered) to the node.
 //!
 //! When `wants_input` returns false and the driver stops reading, QUIC's flow control stops the client.
 
@@ -19,6 +21,7 @@ use crate::flow::{Charge, FEW_VALUES_MAX, Holdings, Meter, Scope, Work, cost_of,
 use crate::hashed_map::HashedMap;
 use crate::ids::{MapId, PartitionId};
 use crate::large::LargeOutput;
+use crate::pop_receipt::{PopReceipt, UnsentPops};
 use crate::pubsub::Delivery;
 use crate::table::MapDefaults;
 use arrayvec::ArrayVec;
@@ -35,7 +38,8 @@ const REQUESTS_AHEAD: usize = 64;
 /// This many blocking commands of a client do not count towards [`SessionLimits::in_flight_max`].
 pub const BLOCKED_MAX: usize = 10_000;
 /// The name of the request with which a client cancels a blocking command. Its argument is that command's id, as 8 bytes in
-/// little-endian order. Released nodes reply with an error.
+/// little-endian order. The client must ignore the command's reply from then on, because the node may put the popped elements back.
+/// Released nodes reply with an error.
 pub const CANCEL_REQUEST: &[u8] = b"RD.CANCEL";
 
 /// Identifies an operation between a session and its host. Never used twice by a session.
@@ -130,6 +134,17 @@ pub struct ClientSession {
     /// After a request was refused as too long, the number of its bytes that have yet to arrive and be skipped.
     refused_bytes: usize,
     meter: Meter,
+    pops: Pops,
+}
+
+/// The replies to blocking pops that the client has not been sent.
+#[derive(Debug, Default)]
+struct Pops {
+    in_output: UnsentPops,
+    /// Those in the output that the driver has taken.
+    in_taken: UnsentPops,
+    /// Those that the client no longer waits for, with their receipts.
+    undelivered: Vec<Vec<u8>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -139,6 +154,8 @@ struct InFlight {
     charge: Charge,
     /// The partition that the request names.
     partition: Option<PartitionId>,
+    /// Whether the client has cancelled the request, or has left.
+    is_cancelled: bool,
 }
 
 impl ClientSession {
@@ -159,6 +176,7 @@ impl ClientSession {
             has_yielded: false,
             refused_bytes: 0,
             meter: Meter::default(),
+            pops: Pops::default(),
         }
     }
 
@@ -198,14 +216,75 @@ impl ClientSession {
     /// Answers the operation `call_id`. For [`Outcome::Ok`], `reply` is the RESP3 reply; otherwise it is empty or an
     /// explanation. An unknown id is ignored.
     pub fn complete(&mut self, call_id: CallId, outcome: Outcome, reply: &[u8]) {
-        if let Some(id) = self.finish(call_id, reply.len()) {
+        let Some(InFlight { id, is_cancelled, .. }) = self.finish(call_id, reply.len()) else { return };
+        if PopReceipt::split(reply).is_none() {
             FromNode::Response { id, outcome, reply }.encode(&mut self.output);
+        } else if is_cancelled {
+            self.pops.undelivered.push(reply.to_vec());
+            FromNode::Response { id, outcome, reply: b"_\r\n" }.encode(&mut self.output);
+        } else {
+            self.respond(id, |output| {
+                output.extend_from_slice(reply);
+                Some(outcome)
+            });
         }
+    }
+
+    /// Appends the response whose reply `run` writes, unless `run` returns `None`.
+    #[inline(always)]
+    fn respond(&mut self, id: u64, run: impl FnOnce(&mut Vec<u8>) -> Option<Outcome>) -> Option<Outcome> {
+        frame::respond(&mut self.output, id, |output| {
+            let (start, outcome): (usize, Option<Outcome>) = (output.len(), run(output));
+            self.pops.in_output.keep_receipt(id, output, start, start);
+            outcome
+        })
+    }
+
+    /// Cancels the blocking command with the client's id `id`.
+    fn cancel(&mut self, id: u64, host: &mut impl ClientHost) {
+        if let Some(&call_id) = self.blocked.get(&id) {
+            self.in_flight.entry(call_id.0).and_modify(|call| call.is_cancelled = true);
+            host.cancel(call_id);
+        }
+        self.pops.undelivered.extend(self.pops.in_output.take(id).map(|pop| pop.reply(&self.output)));
+    }
+
+    /// Whether the output has popped elements. If such output has had to wait, the driver looks for cancellations before it takes the
+    /// output.
+    #[inline]
+    pub fn has_popped_output(&self) -> bool {
+        !self.pops.in_output.is_empty()
+    }
+
+    /// Notes that the first `bytes` of the output that was taken last have been written.
+    #[inline]
+    pub fn note_written(&mut self, bytes: usize) {
+        self.pops.in_taken.note_written(bytes);
+    }
+
+    /// Notes that the connection has ended. `taken` is the output that was taken last. The driver still has to cancel and to complete the
+    /// [blocking commands](ClientSession::blocked).
+    pub fn leave(&mut self, taken: &[u8]) {
+        let Pops { in_output, in_taken, undelivered } = &mut self.pops;
+        undelivered.extend(in_output.take_all().map(|pop| pop.reply(&self.output)));
+        undelivered.extend(in_taken.take_all().map(|pop| pop.reply(taken)));
+        self.in_flight.values_mut().for_each(|call| call.is_cancelled = true);
+    }
+
+    /// Takes the replies to pops that the client will never read, for the node to put their elements back.
+    #[inline]
+    pub fn take_undelivered(&mut self) -> Vec<Vec<u8>> {
+        std::mem::take(&mut self.pops.undelivered)
+    }
+
+    /// The number of operations in flight that may wait for a key.
+    pub fn blocked(&self) -> usize {
+        self.blocked.len()
     }
 
     /// Answers [`ClientHost::open_map`]. An unknown call id is ignored.
     pub fn map_opened(&mut self, call_id: CallId, map: MapId) {
-        if let Some(id) = self.finish(call_id, 0) {
+        if let Some(InFlight { id, .. }) = self.finish(call_id, 0) {
             FromNode::MapOpened { id, map }.encode(&mut self.output);
         }
     }
@@ -249,6 +328,8 @@ impl ClientSession {
             *out = Vec::new();
         }
         std::mem::swap(out, &mut self.output);
+        self.pops.in_taken.note_written(usize::MAX);
+        std::mem::swap(&mut self.pops.in_taken, &mut self.pops.in_output);
         std::mem::take(&mut self.shared)
     }
 
@@ -338,8 +419,7 @@ impl ClientSession {
             };
             match frame {
                 ToNode::Request(request) if let [CANCEL_REQUEST, id] = request.args[..] => {
-                    let blocked = id.try_into().ok().and_then(|id| self.blocked.get(&u64::from_le_bytes(id)));
-                    blocked.into_iter().for_each(|&call_id| host.cancel(call_id));
+                    id.try_into().into_iter().for_each(|id| self.cancel(u64::from_le_bytes(id), host));
                     FromNode::Response { id: request.head.id, outcome: Outcome::Ok, reply: b"+OK\r\n" }
                         .encode(&mut self.output);
                 }
@@ -353,7 +433,7 @@ impl ClientSession {
                     }
                     let (id, call_id) = (request.head.id, self.call_id());
                     let run = |reply: &mut Vec<u8>| host.submit(call_id, &request, reply);
-                    if frame::respond(&mut self.output, id, run).is_none() {
+                    if self.respond(id, run).is_none() {
                         let work: Option<Work> = host.pending_work();
                         self.begin(call_id, (id, request.head.partition), bytes, |meter| {
                             work.map_or_else(Charge::default, |work| meter.charge_work(bytes, work))
@@ -444,16 +524,17 @@ impl ClientSession {
         bytes: usize,
         charge: impl FnOnce(&mut Meter) -> Charge,
     ) {
-        self.in_flight.insert(call_id.0, InFlight { id, bytes, charge: charge(&mut self.meter), partition });
+        let charge: Charge = charge(&mut self.meter);
+        self.in_flight.insert(call_id.0, InFlight { id, bytes, charge, partition, is_cancelled: false });
         self.in_flight_bytes += bytes;
     }
 
-    fn finish(&mut self, call_id: CallId, reply_bytes: usize) -> Option<u64> {
+    fn finish(&mut self, call_id: CallId, reply_bytes: usize) -> Option<InFlight> {
         let done = self.in_flight.remove(&call_id.0)?;
         self.in_flight_bytes -= done.bytes;
         self.meter.release(done.charge, reply_bytes);
         self.blocked.remove(&done.id);
-        Some(done.id)
+        Some(done)
     }
 }
 

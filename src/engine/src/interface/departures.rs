@@ -103,8 +103,11 @@ pub(super) fn note_outages(engine: &mut Engine, unserved: &[(PartitionId, WaitRe
 }
 
 /// Reports departures to the nodes that have yet to answer, aborts the transactions of departed clients that need an unavailable partition,
-/// and forgets the departures that no longer matter.
+/// and forgets the departures that no longer matter. Also repeats the put-backs that have failed.
 pub(super) fn tick(engine: &mut Engine, is_slow: bool) {
+    if is_slow {
+        super::put_backs::tick(engine);
+    }
     let Engine { node: Node { cx, ops, .. }, lanes, .. } = engine;
     let has_news: bool = std::mem::take(&mut ops.router.departures.has_news);
     if ops.router.departures.is_empty() || !(has_news || is_slow) {

@@ -122,6 +122,10 @@ impl Backend for EngineSink<'_> {
                     node.ops.abandon_writes(&mut node.cx);
                 }
             }
+            ClientRequest::PutBack(reply) => {
+                let now: Now = node.cx.view.now;
+                engine.input(now, |engine| super::put_backs::begin(&mut engine.node, reply, false));
+            }
             ClientRequest::NoTouch(is_on) => engine.set_no_touch(connection, is_on),
             ClientRequest::Answer(query, count) => node.answer_query(query, Tally::of(count)),
             request => node.clients.request(&mut node.cx, connection, request),

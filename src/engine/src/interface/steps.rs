@@ -29,6 +29,7 @@ impl Engine {
                     None if call.is_of_cut() => {
                         self.node.cuts.take_held_back(&mut self.node.cx, call, &reply)
                     }
+                    None if call.is_of_put_back() => super::put_backs::answered(&mut self.node, call, &reply),
                     None => self.write_settled(call, reply),
                 }
             }

@@ -27,7 +27,13 @@ impl Engine {
             (op.may_have_run() || tag.is_of_read()) && !view.config.mutation.is(Mutant::RepeatAfterSwap)
         });
         let is_collected: bool = has_moved || swapped.collects(op.map_name());
+        // The elements of a pop return to their own map, which the next attempt names by its new database.
+        let is_put_back: bool = parked.reply_to.is_put_back();
         match unsettled {
+            _ if is_put_back && has_moved => {
+                self.node.ops.expire_parked(&mut self.node.cx, &parked, WaitReason::Rerouting)
+            }
+            _ if is_put_back => return Some(parked),
             None if is_collected => {
                 if tag.is_some_and(|tag| tag.is_of_node() || Window::number_in(view, tag).is_some()) {
                     parked.op.clear_tag();
@@ -67,7 +73,7 @@ impl Engine {
             ops.waiting.swapped.keep(parked);
         } else {
             let refusal = Refusal::of(parked.op.encoded().writes(), WaitReason::Rerouting);
-            ops.refuse(cx, parked.reply_to, parked.partition(), refusal);
+            ops.refuse_op(cx, parked.reply_to, parked.op.encoded(), refusal);
         }
     }
 

@@ -97,7 +97,10 @@ impl Clients {
             ClientRequest::ShowCommand(line) => self.report_activity(cx, &[Activity::Command(line)]),
             ClientRequest::AwaitEndOfPause => drop(self.paused.insert(connection)),
             // `EngineSink` passes these to other parts.
-            ClientRequest::Depart { .. } | ClientRequest::NoTouch(_) | ClientRequest::Answer(..) => {}
+            ClientRequest::Depart { .. }
+            | ClientRequest::NoTouch(_)
+            | ClientRequest::PutBack(_)
+            | ClientRequest::Answer(..) => {}
         }
     }
 

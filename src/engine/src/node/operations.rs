@@ -42,6 +42,6 @@ impl Operations {
     }
 
     pub(crate) fn deadline(&self) -> Deadline {
-        Deadline::NextTick.when(self.pending() > 0)
+        Deadline::NextTick.when(self.pending() > 0).min(Deadline::Soon.when(self.router.put_backs.len() > 0))
     }
 }

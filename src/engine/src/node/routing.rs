@@ -196,7 +196,24 @@ impl Operations {
     ) {
         // A transaction counts a step that could not run as a conflict, and tries again.
         cx.stats.expired_patience += u64::from(!op.is_transaction_step());
-        self.refuse(cx, reply_to, op.partition(), Refusal::to(reply_to, op, reason));
+        self.refuse_op(cx, reply_to, op, Refusal::to(reply_to, op, reason));
+    }
+
+    /// Like [`Operations::refuse`]. If the operation is a local client's pop that may have run, its elements are put back.
+    pub(crate) fn refuse_op(
+        &mut self,
+        cx: &mut Context,
+        reply_to: ReplyTo,
+        op: EncodedOp<'_>,
+        refusal: Refusal,
+    ) {
+        if refusal.is_in_doubt()
+            && matches!(reply_to, ReplyTo::Local(_))
+            && !cx.view.config.mutation.is(Mutant::ForgetDoubtedPops)
+        {
+            self.router.put_backs.note_doubt(op, &cx.view.table, cx.view.now.mono_us);
+        }
+        self.refuse(cx, reply_to, op.partition(), refusal);
     }
 
     pub(crate) fn refuse(
@@ -224,7 +241,7 @@ impl Operations {
     /// Refuses a forwarded operation whose last attempt has not run.
     fn refuse_forwarded(&mut self, cx: &mut Context, forwarded: &Forwarded, reason: WaitReason) {
         let refusal = Refusal::of(forwarded.op.encoded().may_have_run(), reason);
-        self.refuse(cx, forwarded.reply_to, forwarded.partition(), refusal);
+        self.refuse_op(cx, forwarded.reply_to, forwarded.op.encoded(), refusal);
     }
 
     /// Gives up the unanswered operations that were sent to `node`. Reads and exactly-once writes are retried. Other
@@ -250,7 +267,7 @@ impl Operations {
         if !write.op.encoded().is_distributed() {
             self.note_write(write);
         }
-        self.refuse(cx, write.reply_to, write.partition(), Refusal::InDoubt { age_us });
+        self.refuse_op(cx, write.reply_to, write.op.encoded(), Refusal::InDoubt { age_us });
     }
 
     fn abort_forwarded(&mut self, cx: &mut Context, mut forwarded: Forwarded, age_us: u64) {
@@ -339,6 +356,7 @@ impl Operations {
                     _ => NEEDS_LATEST,
                 };
                 match ReplyBytes::from_node(reply) {
+                    reply if reply_to.is_put_back() => cx.queues.complete(request_id, reply),
                     // The client knows nothing of this node's tag.
                     reply if reply.outcome() == OpOutcome::Forgotten && has_tag_of_node(&forwarded) => {
                         self.refuse(cx, reply_to, forwarded.partition(), Refusal::InDoubt { age_us: 0 })

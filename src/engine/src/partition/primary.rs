@@ -15,6 +15,7 @@
 //! - `takeover.rs`: staying the primary in a new incarnation, and granting uncommitted locks again.
 //! - `old_leases.rs`: the leases of earlier primaries and readers.
 //! - `blocked.rs`: operations that wait for a key.
+//! - `put_backs.rs`: returning the elements of a pop that no client has received.
 //! - `eviction.rs`: deleting expired entries, and those that eviction has chosen.
 //! - `script.rs`: operations that run Lua scripts, which may take several time slices.
 //! - `transactions/`: transactions on several partitions, and their locks.
@@ -37,6 +38,7 @@ mod old_leases;
 mod overtaking;
 mod pending;
 mod promotion;
+mod put_backs;
 mod replies;
 mod retries;
 mod script;
@@ -51,6 +53,7 @@ pub use follower::{Follower, Stage};
 pub use followers::Followers;
 pub(crate) use observers::{CutOrder, CutReport, FREEZE_US_MAX, freeze_us, pulled_bytes_max, write_reply};
 pub(super) use old_leases::OldLease;
+pub(crate) use put_backs::put_back_op;
 pub(crate) use syncs::{SyncProgress, SyncRequest, SyncWait, note_syncs};
 pub(crate) use transactions::{
     Delay, Holders, Locks, NEVER_RUNS, PATIENCE_US, leaves_outage, locks_of_step, settling_step,
@@ -459,6 +462,7 @@ impl Primary {
             let Op { args, map, proto, key_hash, large, .. } = *op;
             keys.counts_uses = !op.no_touch;
             keys.is_forwarded = matches!(reply_to, ReplyTo::Node(..));
+            keys.issues_receipts = put_backs::needs_receipt(op);
             command::execute(op.spec, Request { args, map, proto, key_hash, large, sources }, keys, out);
             (keys.lookups_and_hits(), keys.retry_at_ms())
         });

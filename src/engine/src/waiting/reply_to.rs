@@ -16,6 +16,13 @@ pub enum ReplyTo {
     Nobody,
 }
 
+impl ReplyTo {
+    /// Whether the reply is for a put-back of this node (`router/put_backs.rs`).
+    pub(crate) fn is_put_back(self) -> bool {
+        matches!(self, ReplyTo::Local(id) if StepId::of(id).is_some_and(StepId::is_of_put_back))
+    }
+}
+
 /// Identifies a step that a partition has sent. The number is unique within the lane, and includes the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StepId(u64);
@@ -28,8 +35,11 @@ impl StepId {
     /// The id of the steps whose answers are ignored.
     pub(crate) const IGNORED: StepId = StepId(0);
 
-    pub(crate) fn new(partition: PartitionId, number: u64) -> StepId {
-        StepId(u64::from(partition.0) << StepId::PARTITION_SHIFT | (number % (1 << StepId::PARTITION_SHIFT)))
+    /// The id under which a lane gives the node the reply to a pop that has ended in doubt.
+    pub(crate) const DOUBTED_POP: StepId = StepId::of_put_back(0);
+
+    pub(crate) const fn new(partition: PartitionId, number: u64) -> StepId {
+        StepId((partition.0 as u64) << StepId::PARTITION_SHIFT | (number % (1 << StepId::PARTITION_SHIFT)))
     }
 
     /// The id of a step that the node itself sends. It names a partition that does not exist.
@@ -44,6 +54,19 @@ impl StepId {
 
     pub(crate) fn is_of_cut(self) -> bool {
         self == StepId::of_cut(self.0)
+    }
+
+    /// The id of the operations of a put-back. It names a third partition that does not exist.
+    pub(crate) const fn of_put_back(number: u64) -> StepId {
+        StepId::new(PartitionId(u16::MAX - 2), number)
+    }
+
+    pub(crate) fn is_of_put_back(self) -> bool {
+        self == StepId::of_put_back(self.0)
+    }
+
+    pub(crate) fn number(self) -> u64 {
+        self.0 % (1 << StepId::PARTITION_SHIFT)
     }
 
     /// The step that a reply answers; `None` if the reply is for a client.

@@ -8,6 +8,7 @@ use crate::arguments::{at_least, integer, is_second};
 use crate::collections::{Changes, Handout, check_reply_len, collection_at, len, remove_range};
 use crate::estimates;
 use crate::ordinals::{GAP, MIDDLE, Room, make_room};
+use crate::put_back::receipt;
 use crate::random::parse_count;
 use ringdove_commands::command::distributed::excerpt;
 use ringdove_commands::command::{
@@ -16,6 +17,7 @@ use ringdove_commands::command::{
 };
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{KeySpec, Movable};
+use ringdove_core::pop_receipt::Place;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::timeout::Timeout;
 use ringdove_store::elements::Element;
@@ -126,7 +128,7 @@ pub(crate) const SPECS: &[CommandSpec] = &[
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum End {
+pub(crate) enum End {
     Left,
     Right,
 }
@@ -244,6 +246,15 @@ fn add<'i>(
     Ok(changes.apply(e, key, LIST)?.count)
 }
 
+/// Adds the changes that return `items`, which were popped from this end in this order.
+pub(crate) fn restore(list: Option<Collection<'_>>, end: End, items: &[&[u8]], changes: &mut Changes) {
+    let mut next: u64 = end.next(list.as_ref());
+    for item in items.iter().rev() {
+        changes.put_unchecked(Element::new(&next.to_be_bytes(), item));
+        next = end.after(next);
+    }
+}
+
 /// Pops items from one end and writes them to the reply. Returns false if the list doesn't exist. Without a `count`,
 /// the reply is a single item instead of an array.
 fn take(
@@ -287,11 +298,13 @@ fn take_first(
         }
         e.reply.array(2);
         e.reply.bulk(key.key);
+        let receipt = receipt(e, key, if end == End::Left { Place::Head } else { Place::Tail });
         let is_taken = take(e, key, end, count);
         if is_taken != Ok(true) {
             e.reply.out.truncate(start);
         }
         if is_taken? {
+            receipt.inspect(|receipt| receipt.append(e.reply.out));
             return Ok(true);
         }
     }

@@ -6,6 +6,7 @@ use crate::arguments::{has_flag, is_second, optional};
 use crate::collections::{Changes, Handout, collection_at, len, read, remove, remove_range, scan};
 use crate::estimates;
 use crate::list::basic::pop_arguments;
+use crate::put_back::receipt;
 use crate::random::random_with_values;
 use ringdove_commands::command::distributed::excerpt;
 use ringdove_commands::command::{
@@ -14,6 +15,7 @@ use ringdove_commands::command::{
 };
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{KeySpec, Movable};
+use ringdove_core::pop_receipt::Place;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::timeout::Timeout;
 use ringdove_store::elements::Element;
@@ -293,7 +295,7 @@ fn take(
     if !e.sources.has(&key) {
         return Ok(false);
     }
-    let handout = Handout::begin(e);
+    let (handout, receipt) = (Handout::begin(e), receipt(e, key, Place::Scores));
     let Some(set) = collection_at(e.keys, key, SORTED_SET)? else { return Ok(false) };
     let count = count.min(set.len());
     let first = if from_end { set.len() - count } else { 0 };
@@ -305,6 +307,7 @@ fn take(
     drop(taken);
     handout.check(&mut e.reply)?;
     remove_range(e, key, SORTED_SET, first..first + count)?;
+    receipt.inspect(|receipt| receipt.append(e.reply.out));
     Ok(true)
 }
 

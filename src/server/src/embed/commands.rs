@@ -12,6 +12,7 @@ use ringdove_core::flow::{Charge, Holdings, Meter};
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::{Incarnation, MapId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
+use ringdove_core::pop_receipt::PopReceipt;
 use ringdove_session::{Backend, Call, Calls, ClientRequest};
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
@@ -69,6 +70,15 @@ struct InFlight {
     /// `None` once the command has been cancelled.
     reply: Option<oneshot::Sender<ReplyBytes>>,
     charge: Charge,
+    /// Whether the command may wait for a key.
+    blocks: bool,
+}
+
+/// Puts back the popped elements in a reply that no caller has taken, if it has any.
+pub(super) fn put_back(reply: &[u8], backend: &mut Access<'_>) {
+    if PopReceipt::split(reply).is_some() {
+        backend.request(ClientRequest::PutBack(reply.to_vec()));
+    }
 }
 
 /// The commands of all handles, from their arrival until their replies.
@@ -114,6 +124,17 @@ impl Commands {
         self.in_flight.values().any(|command| command.reply.is_some())
     }
 
+    /// Whether a command is in flight that may pop elements.
+    pub fn has_blocked(&self) -> bool {
+        self.in_flight.values().any(|command| command.blocks)
+    }
+
+    /// Sends the replies that are due. Returns those with popped elements whose callers have stopped waiting.
+    pub fn send_replies(&mut self) -> Vec<ReplyBytes> {
+        let undelivered = self.replies.drain(..).filter_map(|(caller, reply)| caller.send(reply).err());
+        undelivered.filter(|reply| PopReceipt::split(reply).is_some()).collect()
+    }
+
     /// Handles the reply to an operation.
     pub fn complete(&mut self, operation: u64, reply: ReplyBytes, backend: &mut Access<'_>) {
         if let Some((number, reply)) = self.calls.reply(operation, reply, backend)
@@ -121,7 +142,10 @@ impl Commands {
         {
             self.meter.release(command.charge, reply.len());
             self.meter.note_sent(0);
-            self.replies.extend(command.reply.map(|caller| (caller, reply)));
+            match command.reply {
+                Some(caller) => self.replies.push((caller, reply)),
+                None => put_back(&reply, backend),
+            }
         }
     }
 
@@ -163,7 +187,7 @@ impl Commands {
         }
         let (args, mut bytes): (Vec<&[u8]>, Vec<u8>) =
             (command.args.iter().map(Vec::as_slice).collect(), Vec::new());
-        // An element that is popped for a caller who has given up would be lost.
+        // Nothing is popped for a caller who has given up.
         if command.reply.is_closed() && resolve(&args).is_ok_and(|spec| wait_ms(spec, &args) > 0) {
             return;
         }
@@ -180,11 +204,12 @@ impl Commands {
                     .calls
                     .pending_work()
                     .map_or_else(Charge::default, |work| self.meter.charge_work(length, work));
+                let blocks: bool = self.calls.pending_work().is_none();
                 let reply = Some(command.reply).filter(|reply| !reply.is_closed());
                 if reply.is_none() {
                     self.calls.cancel(self.begun, backend);
                 }
-                self.in_flight.insert(self.begun, InFlight { reply, charge });
+                self.in_flight.insert(self.begun, InFlight { reply, charge, blocks });
             }
         }
     }

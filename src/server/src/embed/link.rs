@@ -11,6 +11,7 @@ use ringdove_client::map::{Answer, Caller, MapOpener};
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{Incarnation, MapId};
+use ringdove_core::pop_receipt::PopReceipt;
 use ringdove_core::resp::Reply;
 use ringdove_core::table::{MapDefaults, Table};
 use std::sync::Arc;
@@ -40,14 +41,24 @@ struct Shared {
 struct AwaitedReply<'a> {
     answer: oneshot::Receiver<ReplyBytes>,
     /// `None` once the reply has arrived.
-    calls: Option<&'a mpsc::Sender<Call>>,
+    link: Option<&'a Shared>,
 }
 
 impl Drop for AwaitedReply<'_> {
     fn drop(&mut self) {
-        if let Some(calls) = self.calls {
-            self.answer.close();
-            let _a_full_queue_counts_as_a_request = calls.try_send(Call::Cancel);
+        let Some(Shared { calls, runtime, .. }) = self.link else { return };
+        self.answer.close();
+        match self.answer.try_recv() {
+            Ok(reply) if PopReceipt::split(&reply).is_some() => {
+                if let Err(mpsc::error::TrySendError::Full(call)) = calls.try_send(Call::PutBack(reply)) {
+                    let calls: mpsc::Sender<Call> = calls.clone();
+                    runtime.spawn(async move { calls.send(call).await.is_ok() });
+                }
+            }
+            Ok(_) => {}
+            Err(_) => {
+                let _a_full_queue_counts_as_a_request = calls.try_send(Call::Cancel);
+            }
         }
     }
 }
@@ -87,9 +98,9 @@ impl Link {
         let mut args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
         words.into_iter().for_each(|(at, word)| args[at] = word.into_bytes());
         self.send(Call::Command(Command { cluster, map, args, exactly_once, reply, space })).await?;
-        let mut awaited = AwaitedReply { answer, calls: Some(&self.shared.calls) };
+        let mut awaited = AwaitedReply { answer, link: Some(&self.shared) };
         let answer = (&mut awaited.answer).await;
-        awaited.calls = None;
+        awaited.link = None;
         let answer: ReplyBytes = answer.map_err(|_| Error::InDoubt)?;
         match reply_of(&answer) {
             Err(Error::TryAgain) if self.direct.is_closed() => Err(Error::ShutDown),
@@ -100,7 +111,7 @@ impl Link {
 }
 
 pub(super) fn reply_of(bytes: &ReplyBytes) -> Result<Reply, Error> {
-    Error::of_outcome(bytes.outcome()).map_or_else(|| Answer::parse(bytes), Err)
+    Error::of_outcome(bytes.outcome()).map_or_else(|| Answer::parse(PopReceipt::strip(bytes)), Err)
 }
 
 impl Caller for Link {

@@ -78,6 +78,7 @@ pub(super) async fn send_all(
             }
         };
         sent += written.map_err(|_| Event::Lost)?;
+        session.note_written(sent);
         stall.iter_mut().for_each(Stall::restart);
     }
     session.meter().note_sent(0);

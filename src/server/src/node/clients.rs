@@ -8,6 +8,7 @@ use super::budget::Account;
 use super::client_stream::{ClientWindows, send_all};
 use super::closing::Closing;
 use super::leave_waiter::LeaveWaiter;
+use super::outlet::POP_AWAITED_MAX;
 use super::reply_queue::{ReplyQueue, TAKEN_BYTES_MAX};
 use super::resp::{Caller, CallerThread, RespServer};
 use super::status_requests::StatusRequests;
@@ -15,6 +16,7 @@ use super::top::Sampler;
 use crate::admin_http::AdminSource;
 use crate::handoff::Cached;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use quinn::{Connection, RecvStream, SendStream};
 use ringdove_client::quic::ClientConnection;
 use ringdove_commands::op::Submitted;
@@ -26,12 +28,13 @@ use ringdove_core::client_wire::{
 use ringdove_core::flow::{Holdings, Work};
 use ringdove_core::ids::{Level, PartitionId};
 use ringdove_core::outcome::{OpOutcome, Unavailable};
+use ringdove_core::pop_receipt::PopReceipt;
 use ringdove_core::pubsub::Kind;
 use ringdove_core::table::{MapDefaults, Table};
 use ringdove_engine::interface::Summary;
 use ringdove_session::life::quic::{Action, Driver, Event, Life};
 use ringdove_session::life::{Ending, Reader};
-use ringdove_session::{Backend, Call, CallAccounts, CallUser, Calls};
+use ringdove_session::{Backend, Call, CallAccounts, CallUser, Calls, ClientRequest};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Poll;
@@ -110,12 +113,10 @@ async fn serve(
         closing: Closing::new(&core),
     };
     let result: Result<Ending, WireError> = client.run().await;
-    core.with(|engine, now| {
-        engine.stop_waiting(now, number);
-        if client.session.in_flight() > 0 {
-            engine.abandon_writes(now);
-        }
-    });
+    client.calls.close(&mut core.access(&mut client.summary, number));
+    if client.session.in_flight() > 0 {
+        core.with(|engine, now| engine.abandon_writes(now));
+    }
     match &result {
         Ok(Ending::Finished) if sink.messages().has_overflowed() => {
             tracing::warn!(%addr, "closed a client whose unread messages exceed --max-subscriber-buffer");
@@ -126,6 +127,7 @@ async fn serve(
         Err(error) => tracing::warn!(%addr, %error, "closed a client after a protocol error"),
     }
     ClientConnection::hang_up(&client.connection, if result.is_ok() { "done" } else { "protocol error" });
+    client.put_back_pops().await;
     let (meter, running) = (std::mem::take(client.session.meter()), client.session.running());
     drop((client.closing, client.caller, client.leave_waiter, client.session, client.out));
     sink.outlet(&client.account).close(&core, number, meter, running).await;
@@ -228,6 +230,17 @@ impl Client<'_> {
         if self.status_requests.is_awaited() {
             self.status_requests.answer_one(&mut self.session).await;
         }
+        // A cancellation may arrive while the output waits for the disk.
+        let mut waited_us: u64 = 0;
+        if self.has_changed && self.session.has_popped_output() {
+            let Ok(us) = self.core.commit(std::mem::take(&mut self.has_changed)).await else {
+                return Event::Lost;
+            };
+            waited_us = us;
+            if waited_us > 0 && self.session.wants_input() && !self.look_for_cancellations() {
+                return Event::Lost;
+            }
+        }
         let shared = self.session.take_output(&mut self.out);
         if self.out.is_empty() {
             self.caller.report(0, 0);
@@ -237,9 +250,10 @@ impl Client<'_> {
         if std::mem::take(&mut self.maps.has_new) && self.core.wait_all_synced().await.is_err() {
             return Event::Lost;
         }
-        let Ok(waited_us) = self.core.commit(std::mem::take(&mut self.has_changed)).await else {
-            return Event::Lost;
-        };
+        match self.core.commit(std::mem::take(&mut self.has_changed)).await {
+            Ok(us) => waited_us += us,
+            Err(_) => return Event::Lost,
+        }
         let (bytes, is_observer): (usize, bool) = (self.out.len() + shared.bytes(), self.calls.is_observer());
         self.caller.report(waited_us, bytes);
         self.windows.note(bytes, is_observer);
@@ -248,6 +262,7 @@ impl Client<'_> {
             biased;
             sent = send_all(&mut self.send, (&self.out[..], shared), self.sink, &mut self.session, &self.account, reader) => sent,
             () = self.caller.killed() => Err(Event::Lost),
+            () = self.closing.next_stage(true) => Err(Event::Lost),
         };
         if let Err(event) = sent {
             return event;
@@ -257,12 +272,48 @@ impl Client<'_> {
         Event::Written
     }
 
+    /// Processes the input that has arrived already. Returns false if the connection has to be closed.
+    fn look_for_cancellations(&mut self) -> bool {
+        match self.recv.read_chunk(READ_BYTES_MAX, true).now_or_never() {
+            None => true,
+            Some(Ok(Some(read))) => {
+                self.input = read.bytes;
+                matches!(self.process(), Ok(Event::Done))
+            }
+            Some(Ok(None) | Err(_)) => false,
+        }
+    }
+
+    /// Puts back the popped elements that a connection which has ended did not send, and those that its cancelled pops still take.
+    async fn put_back_pops(&mut self) {
+        let until = tokio::time::Instant::now() + POP_AWAITED_MAX;
+        self.session.leave(&self.out);
+        loop {
+            {
+                let mut access: Access<'_> = self.core.access(&mut self.summary, self.number);
+                while self.session.blocked() > 0
+                    && let Some((operation, reply)) = self.sink.next()
+                {
+                    if let Some((call, reply)) = self.calls.reply(operation, reply, &mut access) {
+                        let popped: &[u8] = PopReceipt::split(&reply).map_or(&[], |_| &reply);
+                        self.session.complete(CallId(call), Outcome::Ok, popped);
+                    }
+                }
+                put_back_undelivered(&mut self.session, &mut access);
+            }
+            if self.session.blocked() == 0 || tokio::time::timeout_at(until, self.sink.wake()).await.is_err()
+            {
+                return;
+            }
+        }
+    }
+
     /// Carries out [`Action::Wait`].
     #[inline(always)]
     async fn wait(&mut self, reads: bool, has_work: bool) -> Event {
         crate::scheduler::yield_if_due().await;
         tokio::select! {
-            read = self.recv.read_chunk(256 << 10, true), if reads => match read {
+            read = self.recv.read_chunk(READ_BYTES_MAX, true), if reads => match read {
                 Ok(Some(read)) => {
                     self.input = read.bytes;
                     Event::Woken
@@ -274,7 +325,9 @@ impl Client<'_> {
             _ = self.connection.closed(), if !reads => Event::Lost,
             () = std::future::ready(()), if has_work => Event::Woken,
             () = std::future::ready(()), if self.status_requests.is_awaited() => Event::Done,
-            () = self.closing.begun(), if !self.calls.is_closing() => Event::Stopping,
+            () = self.closing.next_stage(self.calls.is_closing()) => {
+                if self.calls.is_closing() { Event::Lost } else { Event::Stopping }
+            }
             () = self.leave_waiter.due(), if self.leave_waiter.is_awaited() => {
                 self.leave_waiter.answer(&mut self.session);
                 Event::Done
@@ -327,6 +380,7 @@ impl Client<'_> {
                 }
             }
             let received = session.receive(&input, &mut host);
+            put_back_undelivered(session, &mut host.access);
             host.denied.iter().for_each(|(id, error)| session.complete(*id, Outcome::Ok, error.as_bytes()));
             if sink.take_missed() {
                 session.may_have_missed();
@@ -352,7 +406,13 @@ impl Client<'_> {
     }
 }
 
+fn put_back_undelivered(session: &mut ClientSession, access: &mut Access<'_>) {
+    session.take_undelivered().into_iter().for_each(|reply| access.request(ClientRequest::PutBack(reply)));
+}
+
 const ZONE_BYTES_MAX: usize = 1_024;
+/// The most input that is taken from the stream at a time.
+const READ_BYTES_MAX: usize = 256 << 10;
 
 /// The maps that a client is waiting for.
 #[derive(Default)]

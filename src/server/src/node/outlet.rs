@@ -14,6 +14,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// How long the commands of a client that has gone stay charged. That is longer than the default timeout of operations.
 const OUTLAST_MAX: Duration = Duration::from_secs(10);
 
+/// How long the cancelled pop of a client that has gone is awaited at most. The engine answers far earlier, unless the cancellation is lost.
+pub(super) const POP_AWAITED_MAX: Duration = Duration::from_secs(600);
+
 /// The queues in front of one client, and the client's account.
 #[derive(Clone, Copy)]
 pub(super) struct Outlet<'a> {

@@ -301,7 +301,15 @@ impl RespServer {
                 self.sink_closed.notified().await;
             }
         };
-        let _too_slow = tokio::time::timeout_at(ends_at, closed).await;
+        if tokio::time::timeout_at(ends_at, closed).await.is_err() {
+            // A client that does not read may have popped elements in its output, which return when its connection ends.
+            self.sinks.lock().values().for_each(|sink| _ = sink.kill());
+        }
+    }
+
+    /// Whether any client is connected, or has left a pop behind whose outcome is unknown.
+    pub(super) fn has_clients(&self) -> bool {
+        !self.sinks.lock().is_empty()
     }
 }
 

@@ -511,7 +511,7 @@ impl RunningNode {
         }
         // If the journal has failed, no reply can be sent.
         if !self.core.has_failed() {
-            tokio::join!(self.front.close(), closing::close_calls(&self.core));
+            closing::close_clients(&self.core, &self.front).await;
         }
         // The announcement comes last, because the Rust client soon drops its connection to a node that is down.
         let has_handed_over: bool = self.core.keeps_data() && self.stops_by.get().is_some();

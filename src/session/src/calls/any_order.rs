@@ -213,7 +213,8 @@ impl Calls {
     }
 
     /// Runs a command. Unless it is pending, its RESP3 reply has been appended to `out`. The reply of a pending
-    /// command comes from [`Calls::reply`].
+    /// command comes from [`Calls::reply`]. The reply to a blocking pop may end with a [receipt](ringdove_core::pop_receipt), which is
+    /// not meant for the client.
     ///
     /// # Panics
     /// If the client has logged in. [`CallAccounts::submit`](super::CallAccounts::submit) checks and runs the calls of such a client.
@@ -361,6 +362,7 @@ impl Calls {
             Dispatch::Session(SessionOp::Leave) => {
                 return Ok(backend.resize(op_id, Resize::of(args).ok_or(CommandError::Syntax)?, out));
             }
+            Dispatch::Session(SessionOp::PutBack) => return Err(super::only_for_nodes(spec)),
             Dispatch::Session(_) => {
                 return Err(CommandError::err(format_args!("'{}' is for RESP connections only", spec.name)));
             }

@@ -5,7 +5,7 @@
 //! round finds nothing, the pop *waits* at each key, and begins another round when a wait ends.
 //!
 //! Probes and waits consume nothing. Only a try takes an element, and the client's own node sends each try and cancels it if the
-//! client goes, so nothing is popped for a client that has gone. The try of a move is a distributed transaction.
+//! client goes. The result keeps the [receipt](ringdove_core::pop_receipt) of a try that has run nevertheless. The try of a move is a distributed transaction.
 
 use super::distributed::Distributed;
 use super::{Command, is_null, take_written};

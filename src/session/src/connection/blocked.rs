@@ -2,10 +2,10 @@
 //! node closes the connection, because of CLIENT UNBLOCK, or because the client's user may no longer run them.
 //!
 //! A cancellation may reach the primary after an element has been popped. The connection therefore waits for the outcome,
-//! and delivers the element.
+//! and delivers the element. If the client has gone, the element is put back instead (`unsent_pops.rs`).
 
 use super::task::{Running, Task};
-use super::{Connection, Pending, Pipeline, State};
+use super::{Connection, Pending, Pipeline, State, unsent_pops};
 use crate::acl::BlockedCommand;
 use crate::calls::is_cancellation;
 use crate::hooks::Hooks;
@@ -14,6 +14,7 @@ use ringdove_commands::command::{CommandSpec, wait_ms};
 use ringdove_core::clients::{Query, Question};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
+use ringdove_core::pop_receipt::PopReceipt;
 use ringdove_core::resp::ReplyWriter;
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 /// A command that may wait for a key, and the reasons for which it has been cancelled.
 #[derive(Debug)]
 pub(super) struct Blocked {
-    command: BlockedCommand,
+    pub command: BlockedCommand,
     /// The CLIENT UNBLOCK that waits to learn whether the command had already been served.
     unblocking: Option<Arc<Query>>,
     /// Whether the client or the node is closing the connection.
@@ -62,9 +63,12 @@ impl Connection {
     }
 
     /// Cancels the long-running commands of a client that has disconnected. The client stops waiting for a key or a
-    /// lock, and `DM.DESTROY` empties no further partitions.
+    /// lock, and `DM.DESTROY` empties no further partitions. The popped elements that have not been written are put back.
     pub fn give_up(&mut self, host: &mut impl Host) {
         self.end_input(host);
+        if self.holds_popped() {
+            unsent_pops::put_back(&mut self.pipeline, host.backend());
+        }
         let runs_long: bool = self.runs_long();
         self.pipeline.cancel_blocked(|blocked| blocked.is_closing = true);
         if runs_long {
@@ -181,7 +185,11 @@ impl Pipeline {
         // server are prepared for a lost connection, but not for an error. And clients such as ioredis still read after
         // closing their side, and would report a cancellation.
         let has_not_run: bool = is_cancelled || matches!(outcome, OpOutcome::NotRun(_));
-        if outcome == OpOutcome::InDoubt || (has_not_run && blocked.is_closing) {
+        let is_undelivered: bool = self.tentative.has_departed() && PopReceipt::split(&reply).is_some();
+        if outcome == OpOutcome::InDoubt || (has_not_run && blocked.is_closing) || is_undelivered {
+            if is_undelivered {
+                host.backend().request(ClientRequest::PutBack(reply));
+            }
             self.next -= (self.pending.len() - at) as u64;
             self.pending.truncate(at);
             self.closing = true;

@@ -101,6 +101,7 @@ impl Pipeline {
             let pending = &mut self.pending[at];
             let kept = if pending.wants_reply { reply } else { b"" };
             self.pending_bytes += kept.len();
+            self.pops.note_queued(kept);
             pending.state = State::Ready(SmallVec::from_slice(kept));
             return;
         }
@@ -109,17 +110,23 @@ impl Pipeline {
         }
         if self.pending[0].wants_reply {
             self.reply_of(self.pending[0].read);
+            let start: usize = self.output.len();
             self.output.extend_from_slice(reply);
+            self.pops.note_output(&mut self.output, start, self.large_output.bytes());
         }
         self.pending.pop_front();
         while let Some(&Pending { state: State::Ready(_), read, .. }) = self.pending.front() {
             self.reply_of(read);
             if let Some(Pending { state: State::Ready(reply), .. }) = self.pending.pop_front() {
                 self.pending_bytes -= reply.len();
+                let (start, large_bytes): (usize, usize) = (self.output.len(), self.large_output.bytes());
                 if reply.len() < MOVED_BYTES_MIN {
                     self.output.extend_from_slice(&reply);
+                    self.pops.note_output(&mut self.output, start, large_bytes);
                 } else {
-                    self.large_output.push(Splice { at: self.output.len(), bytes: reply.into_vec().into() });
+                    let mut reply: Vec<u8> = reply.into_vec();
+                    self.pops.note_output(&mut reply, 0, start + large_bytes);
+                    self.large_output.push(Splice { at: start, bytes: reply.into() });
                 }
             }
         }

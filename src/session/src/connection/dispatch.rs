@@ -123,7 +123,7 @@ impl Pipeline {
         };
         match dispatch {
             Dispatch::One { .. } if spec.flags.has(Flags::SCRIPT) => {
-                return Err(CommandError::err("RD.EVAL is only for use between nodes"));
+                return Err(calls::only_for_nodes(spec));
             }
             Dispatch::One { partition, slot } => {
                 self.begin_single(spec, partition, || slot, None, args, wants_reply, host)?
@@ -241,6 +241,9 @@ impl Pipeline {
             }
             _ if direct => {
                 self.sent_directly(spec, before, wants_reply);
+                if spec.flags.has(Flags::BLOCKING) {
+                    self.pops.note_output(&mut self.output, before, self.large_output.bytes());
+                }
                 if let Some(splice) = splice
                     && wants_reply
                 {

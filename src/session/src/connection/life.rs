@@ -51,9 +51,10 @@ pub enum Action {
     Yield,
     /// [End the input](Connection::end_input), and continue as for `Process`.
     Depart,
-    /// [Cancel](Connection::give_up) the commands that wait for a key.
+    /// [Cancel](Connection::give_up) the commands that wait for a key, and put back the popped elements.
     GiveUp,
-    /// Write the whole output.
+    /// Write the whole output. If the output [has popped elements](Connection::has_popped_output) and the client has closed its side,
+    /// write nothing and report [`Event::Left`].
     Write,
     /// Wait for a reply, a message or a turn in the budget, and at most until the given time.
     Wait(Socket, Option<u64>),
@@ -154,6 +155,9 @@ impl Life {
                 self.ends_at_us = Some(driver.now_us() + CLOSE_US);
                 return Action::Depart;
             }
+        }
+        if connection.has_departed() && connection.holds_popped() {
+            return Action::GiveUp;
         }
         let is_killed: bool = driver.is_killed();
         if is_killed {

@@ -7,6 +7,7 @@ use super::task::{Running, Task};
 use super::tentative::TentativeReads;
 use super::timing::{CommandPrefixes, PrefixRange};
 use super::transactions::Split;
+use super::unsent_pops::Pops;
 use super::watches::Watches;
 use super::{ConnectionLimits, HELD_BYTES_MAX, RETAINED_BYTES_MAX};
 use crate::awaited::Awaited;
@@ -79,6 +80,7 @@ pub(super) struct Pipeline {
     pub watches: Watches,
     pub refusals: Refusals,
     pub stalls: Stalls,
+    pub pops: Pops,
     /// Whether the latest blocking pop on several slots was served by its first key.
     pub pops_from_first_key: bool,
     /// Whether the oversized command that is being skipped is an Olric command, which needs an error in Olric's form.
@@ -384,8 +386,11 @@ impl Pipeline {
         }
         if self.pending.is_empty() {
             self.reply_of(self.read);
+            let start: usize = self.output.len();
             self.output.append(&mut self.scratch);
+            self.pops.note_output(&mut self.output, start, self.large_output.bytes());
         } else if wants_reply {
+            self.pops.note_queued(&self.scratch);
             self.pending_bytes += self.scratch.len();
             let reply = match self.scratch.len() > RETAINED_BYTES_MAX {
                 true => SmallVec::from_vec(std::mem::take(&mut self.scratch)),

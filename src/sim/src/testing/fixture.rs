@@ -109,7 +109,7 @@ impl Fixture {
             let answered = self.cluster.input(node, |engine, now| {
                 calls.reply(id.number, part, &mut EngineSink { engine, now, sink: 1 })
             });
-            self.answers.extend(answered.map(|(number, reply)| (number, reply.to_vec())));
+            self.answers.extend(answered.map(|(number, reply)| (number, super::delivered(&reply))));
         }
     }
 

@@ -13,9 +13,10 @@ use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::Table;
 use ringdove_session::life::{Action, CLOSE_US, Driver, Ending, Event, Life, Socket};
 use ringdove_session::{Connection, ConnectionId, ConnectionLimits, Host, OpId};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Read;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ use std::sync::Arc;
 const IDS: u64 = 1 << 40;
 /// The most bytes that a node with a budget reads from a socket at a time.
 const READ_BYTES: usize = 32 << 10;
+const ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 
 #[derive(Debug)]
 struct Client {
@@ -108,6 +110,7 @@ impl Client {
                     is_woken |= process(connection, &mut account, host);
                 }
                 Action::GiveUp => connection.give_up(host),
+                Action::Write if self.has_left && connection.has_popped_output() => event = Event::Left,
                 Action::Write => {
                     write_output(connection, &mut self.received);
                     is_woken |= account.as_mut().is_some_and(|account| account.settle(connection, now_us));
@@ -161,6 +164,8 @@ fn encode_all(commands: &[&str]) -> Vec<u8> {
 #[derive(Debug, Default)]
 pub struct Connections {
     clients: BTreeMap<ConnectionId, Client>,
+    /// The connections that have ended, and wait for the outcomes of their pops.
+    popping: BTreeMap<ConnectionId, (NodeId, Connection)>,
     /// When the waits of connections time out, on the clocks of their nodes.
     timeouts_us: BTreeMap<ConnectionId, u64>,
     /// The number of the set, which determines its IDs.
@@ -240,6 +245,11 @@ impl Connections {
         self.clients.get(&ConnectionId(sink)).is_some_and(|client| client.has_left)
     }
 
+    /// Whether a connection of this node has ended, and waits for the outcome of its pop.
+    pub(super) fn awaits_pops(&self, node: NodeId) -> bool {
+        self.popping.values().any(|&(own, _)| own == node)
+    }
+
     /// Whether the node has closed a connection.
     pub fn is_closed(&self, id: ConnectionId) -> bool {
         self.clients.get(&id).is_none_or(Client::is_closed)
@@ -253,11 +263,10 @@ impl Connections {
     /// Opens a connection to a node.
     pub fn connect(&mut self, cluster: &Cluster, node: NodeId) -> ConnectionId {
         self.opened += 1;
-        let (id, address) =
-            (ConnectionId((self.set + 1) * IDS + self.opened), SocketAddr::from(([127, 0, 0, 1], 1)));
+        let id = ConnectionId((self.set + 1) * IDS + self.opened);
         let limits =
             ConnectionLimits { repeats_reads: self.budget_bytes.is_some(), ..ConnectionLimits::default() };
-        let mut connection = Connection::new(id, address, address, cluster.now_at(node), None, limits);
+        let mut connection = Connection::new(id, ADDRESS, ADDRESS, cluster.now_at(node), None, limits);
         if let Some(bytes) = self.budget_bytes {
             let ledger = self.ledgers.entry(node).or_insert_with(|| Ledger::new(bytes, Arc::default()));
             *connection.meter() = ledger.meter();
@@ -280,7 +289,7 @@ impl Connections {
         id
     }
 
-    /// Closes a connection, which cancels its blocked command. The node does not wait for the outstanding replies.
+    /// Closes a connection, which cancels its blocked command. The node only waits for the outcome of a blocking pop.
     pub fn close(&mut self, cluster: &mut Cluster, id: ConnectionId) {
         cluster.closed.insert(id.0);
         self.end_input(cluster, id);
@@ -294,10 +303,15 @@ impl Connections {
         self.timeouts_us.remove(&id);
         let Some(client) = self.clients.get_mut(&id).filter(|client| !client.has_ended) else { return };
         client.has_ended = true;
-        if client.connection.is_waiting() {
+        if client.connection.is_waiting() || client.connection.holds_popped() {
             TrackedEngine::input(cluster, (client.node, id.0), &mut self.operations, |backend| {
                 client.connection.give_up(&mut Node(backend, None));
             });
+        }
+        if client.connection.stop_with_pop() {
+            let unused =
+                Connection::new(id, ADDRESS, ADDRESS, cluster.now(), None, ConnectionLimits::default());
+            self.popping.insert(id, (client.node, std::mem::replace(&mut client.connection, unused)));
         }
         cluster.input(client.node, |engine, _| engine.close_connection(id));
         if let Some(ledger) = self.ledgers.get_mut(&client.node) {
@@ -375,6 +389,14 @@ impl Connections {
             let (node, request_id, reply) = cluster.replies.remove(at);
             self.operations.answered(node, request_id).expect("each operation is answered once");
             let (op_id, notice) = (OpId(request_id.number), Withheld(4_000));
+            if let Entry::Occupied(mut popping) = self.popping.entry(ConnectionId(request_id.sink)) {
+                TrackedEngine::input(cluster, (node, request_id.sink), &mut self.operations, |backend| {
+                    popping.get_mut().1.complete_as(op_id, reply.outcome(), &reply, &mut Node(backend, None));
+                });
+                if !popping.get_mut().1.stop_with_pop() {
+                    popping.remove();
+                }
+            }
             let is_chosen: bool = self.withholds && op_id.command_number() % 3 != 2;
             self.run(cluster, ConnectionId(request_id.sink), |connection, host| {
                 match is_chosen && connection.may_withhold(op_id, 1 << 30) {

@@ -19,6 +19,7 @@
 //! - Pipelines in a database that is swapped with another one (`swaps.rs`).
 //! - Loads of missing keys, which writes overtake (`loads.rs`).
 //! - Clients that time out, close and send again (`timeouts.rs`).
+//! - Workers that give their blocking pops up, and must lose no job (`workers.rs`).
 //! - Sessions in maps with an idle time (`sessions.rs`).
 //! - A counter that is read at each of its replicas (`monotonic.rs`).
 //! - Hashes that are built under one name, and then renamed or copied.
@@ -63,6 +64,7 @@ mod uniques;
 mod users;
 mod verdicts;
 mod visits;
+mod workers;
 
 pub use connections::Connections;
 

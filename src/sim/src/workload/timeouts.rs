@@ -2,9 +2,12 @@
 //!
 //! In each round, a client increments a new key, and gives up the first attempts if their replies take long. It prefers a key whose primary
 //! has died. An attempt that was given up while that partition still had no primary must never take effect.
+//!
+//! The [workers with timeouts](super::workers) use the same connections.
 
 use super::connections::Connections;
 use super::violation;
+use super::workers::Workers;
 use crate::cases::Checker;
 use crate::checks::Violation;
 use crate::cluster::Cluster;
@@ -65,6 +68,7 @@ pub(crate) struct Timeouts {
     pub(super) connections: Connections,
     round: Option<Round>,
     rounds: u64,
+    workers: Workers,
 }
 
 /// Whether a node takes a dead node for the primary of a key.
@@ -82,11 +86,12 @@ impl Timeouts {
     pub(super) fn new(seed: u64) -> Timeouts {
         let (random, connections) =
             (Random::new(seed ^ 0x0713_E007), Connections::of_set(7).with_closing_of_refused());
-        Timeouts { random, is_active: true, connections, round: None, rounds: 0 }
+        Timeouts { random, is_active: true, connections, round: None, rounds: 0, workers: Workers::new(seed) }
     }
 
     /// Checks the replies that have arrived, and sends further commands. Call this ten times a second.
     pub(crate) fn step(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
+        self.workers.step(cluster, &mut self.connections, self.is_active)?;
         let Some(mut round) = self.round.take().or_else(|| self.begin(cluster)) else { return Ok(()) };
         round.is_cut_off &= is_cut_off(cluster, &round.key);
         let is_paused: bool = cluster.lives(round.node) && !cluster.runs(round.node);

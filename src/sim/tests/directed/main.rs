@@ -64,6 +64,7 @@ mod pipelines;
 mod placement;
 mod pop;
 mod pubsub;
+mod put_backs;
 mod quarantine;
 mod recovery;
 mod refusal;

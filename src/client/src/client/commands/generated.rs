@@ -354,6 +354,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("rd.observe", 3),
     command("rd.openmap", 7),
     command("rd.piece", -4).keys(1, 1, 1),
+    command("rd.putback", 4).effects(),
     command("rd.records", 3).keys(1, 1, 1),
     command("rd.role", 3),
     command("rd.setv", -3).keys(1, 1, 1).effects(),

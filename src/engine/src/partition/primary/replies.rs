@@ -6,13 +6,14 @@ use super::{Context, Executed, Followers, Primary};
 use crate::context::{LaneState, Queue, Refusal, Release, ReleaseCondition, Waiter, move_reply};
 use crate::message::ForwardOutcome;
 use crate::partition::Partition;
-use crate::waiting::{Parked, ReplyTo, WaitReason};
+use crate::waiting::{Parked, ReplyTo, StepId, WaitReason};
 use ringdove_commands::command::{Flags, Route};
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes};
 use ringdove_core::flow::Withheld;
 use ringdove_core::ids::PartitionId;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::RequestId;
+use ringdove_core::pop_receipt::PopReceipt;
 use std::collections::BTreeMap;
 
 /// The replies that a primary holds back. Both queues are in [`LaneState::waiters`].
@@ -30,6 +31,15 @@ pub(super) fn deliver(lane: &mut LaneState, reply_to: ReplyTo, reply: ReplyBytes
         ReplyTo::Nobody => {}
         ReplyTo::Local(request_id) => lane.outbox.complete(request_id, reply),
         ReplyTo::Node(node, id) => lane.outbox.reply(node, id, ForwardOutcome::Done, &reply),
+    }
+}
+
+/// Answers with a refusal in place of a reply that cannot be released. If that reply has elements that a local client has popped, the
+/// node tries to put them back. Another node finds the reply to its pop by the pop's tag.
+fn refuse(lane: &mut LaneState, partition: PartitionId, waiter: Waiter, reason: WaitReason) {
+    lane.refuse(waiter.reply_to, partition, waiter.refusal(lane, reason));
+    if waiter.local_client().is_some() && PopReceipt::split(&waiter.reply).is_some() {
+        deliver(lane, StepId::DOUBTED_POP.reply_to(), waiter.reply);
     }
 }
 
@@ -207,7 +217,7 @@ impl Replies {
             match waiter.local_client() {
                 _ if is_committed => deliver(lane, waiter.reply_to, waiter.reply),
                 Some(_) => _ = lane.waiters.push_back(&mut self.set_aside, waiter),
-                None => lane.refuse(waiter.reply_to, *id, waiter.refusal(lane, WaitReason::NoReplicas)),
+                None => refuse(lane, *id, waiter, WaitReason::NoReplicas),
             }
         }
         if !self.held_keys.is_empty() {
@@ -228,7 +238,7 @@ impl Replies {
         for queue in [&mut self.set_aside, &mut self.queue] {
             while lane.waiters.front(queue).is_some_and(|waiter| waiter.since_us < before_us) {
                 let Some(waiter) = next_waiter(lane, queue) else { break };
-                lane.refuse(waiter.reply_to, partition, waiter.refusal(lane, reason));
+                refuse(lane, partition, waiter, reason);
             }
         }
     }
@@ -246,7 +256,7 @@ impl Replies {
     pub(super) fn refuse(&mut self, lane: &mut LaneState, partition: PartitionId, requests: &[RequestId]) {
         for waiter in std::iter::from_fn(|| next_waiter(lane, &mut self.queue)).collect::<Vec<Waiter>>() {
             match matches!(waiter.reply_to, ReplyTo::Local(id) if requests.binary_search(&id).is_ok()) {
-                true => lane.refuse(waiter.reply_to, partition, waiter.refusal(lane, WaitReason::Rerouting)),
+                true => refuse(lane, partition, waiter, WaitReason::Rerouting),
                 false => _ = lane.waiters.push_back(&mut self.queue, waiter),
             }
         }
@@ -270,7 +280,7 @@ impl Replies {
         let last_writes: BTreeMap<u64, usize> =
             waiters.iter().enumerate().filter_map(|(at, waiter)| Some((writer_of(waiter)?, at))).collect();
         let mut reads: Vec<Parked> = Vec::new();
-        for (at, waiter) in waiters.into_iter().enumerate() {
+        for (at, mut waiter) in waiters.into_iter().enumerate() {
             let is_overtaken: bool =
                 waiter.local_client().is_some_and(|sink| last_writes.get(&sink) > Some(&at));
             if stays_primary && waiter.local_client().is_some() && (is_overtaken || waiter.again.is_none()) {
@@ -278,7 +288,7 @@ impl Replies {
                 continue;
             }
             let refusal: Refusal = waiter.refusal(lane, reason);
-            match (waiter.reply_to, waiter.again) {
+            match (waiter.reply_to, waiter.again.take()) {
                 (_, Some(_)) if is_overtaken => {
                     lane.refuse(waiter.reply_to, partition, Refusal::NotRun(WaitReason::Overtaken));
                 }
@@ -298,7 +308,7 @@ impl Replies {
                 (ReplyTo::Node(node, id), _) if !refusal.is_in_doubt() => {
                     lane.outbox.reply(node, id, ForwardOutcome::Stale(lane.view.table.version), &[]);
                 }
-                (reply_to, _) => lane.refuse(reply_to, partition, refusal),
+                _ => refuse(lane, partition, waiter, reason),
             }
         }
         // These reads have run before an undone script, and before the blocked operations of their connections.

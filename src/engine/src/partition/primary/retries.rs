@@ -88,9 +88,12 @@ impl Primary {
         let mut asked = Asked::new(op, reply_to, 0, out);
         let tag = op.exactly_once.as_ref().filter(|_| !cx.lane.view.config.mutation.is(Mutant::NoDedup));
         let stored: Option<Executed> = tag.and_then(|tag| self.answer_tagged(cx, tag, &mut asked));
-        // The operations of the primary's own clients are not repeated after a later write.
-        if stored.is_some() || !matches!(reply_to, ReplyTo::Node(..)) || self.unrecorded.admits(cx, op) {
+        if stored.is_some() {
             return stored;
+        }
+        // The operations of the primary's own clients are not repeated after a later write.
+        if !matches!(reply_to, ReplyTo::Node(..)) || self.unrecorded.admits(cx, op) {
+            return self.skip_put_back(cx, asked);
         }
         asked.out.extend_from_slice(RETURNED);
         Some(self.conclude(cx, asked, 0))
@@ -129,7 +132,9 @@ impl Primary {
                 Some(Executed::Waiting(0))
             }
             // This node has become the primary since it forwarded the write.
-            Verdict::Forgotten if tag.is_of_node() && matches!(reply_to, ReplyTo::Local(_)) => {
+            Verdict::Forgotten
+                if tag.is_of_node() && matches!(reply_to, ReplyTo::Local(_)) && !reply_to.is_put_back() =>
+            {
                 cx.lane.refuse(reply_to, cx.id, Refusal::InDoubt { age_us: 0 });
                 Some(Executed::Waiting(0))
             }

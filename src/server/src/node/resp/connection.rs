@@ -3,7 +3,7 @@
 
 use super::sink::{Client, RespSink};
 use super::{CLOSE_TIMEOUT, RespServer, RespThread};
-use crate::node::outlet::Stall;
+use crate::node::outlet::{POP_AWAITED_MAX, Stall};
 use crate::node::reply_queue::TAKEN_BYTES_MAX;
 use crate::node::requests::Requests;
 use bytes::BufMut;
@@ -127,6 +127,7 @@ impl RespThread {
         if client.connection.borrow().is_waiting() {
             self.with_host(number, |host| client.connection.borrow_mut().publish_held(host));
         }
+        self.await_pop(&client).await;
         drop(registration);
         self.telemetry.release(&mut client.held.borrow_mut(), 0);
         if client.sink.messages.has_overflowed() {
@@ -310,12 +311,25 @@ impl RespThread {
         self.advance(client);
     }
 
-    /// Cancels commands that would otherwise keep waiting, such as a wait for a lock. Called when the client has
-    /// disconnected or its connection is about to be closed.
+    /// Cancels commands that would otherwise keep waiting, such as a wait for a lock, and puts back the popped elements. Called when the
+    /// client has disconnected or its connection is about to be closed.
     fn cancel_waiting(&self, client: &Client) {
         let connection = &mut *client.connection.borrow_mut();
-        if connection.is_waiting() {
+        if connection.is_waiting() || connection.holds_popped() {
             self.with_host(client.number, |host| connection.give_up(host));
+        }
+    }
+
+    /// Waits for the outcome of the cancelled pop of a connection that has ended, because that pop may have taken elements.
+    async fn await_pop(&self, client: &Client) {
+        let until: Instant = Instant::now() + POP_AWAITED_MAX;
+        while client.connection.borrow_mut().stop_with_pop() {
+            if client.sink.replies.is_empty()
+                && tokio::time::timeout_at(until, client.sink.wake.notified()).await.is_err()
+            {
+                return;
+            }
+            self.advance(client);
         }
     }
 
@@ -367,9 +381,19 @@ impl RespThread {
                 self.server.core.commit(client.has_changed.take()).await.map_err(std::io::Error::other)?;
             self.telemetry.release(&mut client.held.borrow_mut(), waited_us);
         }
+        // This takes no system call unless the socket is readable.
+        if client.connection.borrow().has_popped_output()
+            && poll_fn(|context| Poll::Ready(read.watch_for_end(context, false))).await
+        {
+            return Ok(Event::Left);
+        }
         let whole = client.connection.borrow().output_len();
         self.stats().output_bytes.add_alone(whole as u64);
         let written: Event = self.write(read, write, client, whole).await?;
+        if client.connection.borrow().has_popped_output() {
+            // The write has failed.
+            self.cancel_waiting(client);
+        }
         let mut connection = client.connection.borrow_mut();
         connection.output_written();
         if self.has_other_threads()
@@ -426,6 +450,7 @@ impl RespThread {
                 Poll::Ready(Ok(Some(0)) | Err(_)) => return Ok(Event::Left),
                 Poll::Ready(Ok(Some(count))) => {
                     written += count;
+                    client.connection.borrow_mut().note_written(written);
                     if written >= turn_ends && written < whole {
                         turn_ends = written + turn_bytes;
                         tokio::task::yield_now().await;

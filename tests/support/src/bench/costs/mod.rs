@@ -71,5 +71,7 @@ pub fn commands_without_case(cases: &[Case<'_>]) -> Vec<&'static str> {
     let measured: BTreeSet<&str> = cases.iter().filter_map(name_of).collect();
     let specs = command::all().flat_map(|spec| spec.subcommands.iter().chain([spec]));
     let with_keys = specs.filter(|spec| spec.keys != KeySpec::NONE || matches!(spec.route, Route::Script(_)));
+    // No client can send the command with which a node puts elements back.
+    let with_keys = with_keys.filter(|spec| spec.route != Route::Session(command::SessionOp::PutBack));
     with_keys.map(|spec| spec.name).filter(|name| !measured.contains(name)).collect()
 }

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `p` and the transaction's id | The locked keys, and the changes that `COMMIT` applies |
 //! | `d` and the transaction's id | The participants, each with the changes to the keys that it has lent |
+//! | `c` | The [`LastFlushes`] of the partition's maps |
 //! | `f` | The [`FlushMark`] of each recent flush |
 //! | `s`, `r`, `q` | In a standby: what the partition has applied, and the progress and the positions of the import |
 //! | `v` and four bytes | In a standby: a [value that is being copied](ringdove_core::observer::staged_key) |
@@ -13,6 +14,7 @@ use super::locks::Held;
 use super::step::{TransactionId, encode, encode_before};
 use crate::partition::Replica;
 use crate::partition::primary::Context;
+use ringdove_commands::command::LastFlushes;
 use ringdove_commands::command::distributed::{Changes, FlushMark, LockSet};
 use ringdove_core::ids::{MapId, PartitionId, Version};
 use ringdove_core::key::KeyRef;
@@ -28,8 +30,8 @@ pub(in crate::partition::primary) const APPLIED_KEY: &[u8] = b"s";
 pub(in crate::partition::primary) const PROGRESS_KEY: &[u8] = b"r";
 pub(in crate::partition::primary) const RESUME_KEY: &[u8] = b"q";
 /// The entries that exist at most once, and lock no key.
-pub(in crate::partition::primary) const SINGLE_KEYS: [&[u8]; 4] =
-    [FlushMark::KEY, APPLIED_KEY, PROGRESS_KEY, RESUME_KEY];
+pub(in crate::partition::primary) const SINGLE_KEYS: [&[u8]; 5] =
+    [LastFlushes::KEY, FlushMark::KEY, APPLIED_KEY, PROGRESS_KEY, RESUME_KEY];
 
 /// The kinds of entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

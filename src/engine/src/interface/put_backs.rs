@@ -1,0 +1,116 @@
+//! Sends the operations that put the elements of undelivered pops back, and handles their answers (`router/put_backs.rs`).
+//!
+//! The operations travel like the steps of a transaction. They belong to no connection, so no departure cancels them, and no user's
+//! permissions apply.
+
+use super::{Engine, EngineView};
+use crate::context::NodeView;
+use crate::node::Node;
+use crate::partition::primary::{put_back_op, settling_step};
+use crate::router::put_backs::{Errand, PutBack};
+use crate::router::routes::Routes;
+use crate::waiting::{Parked, StepId, WaitReason};
+use ringdove_commands::op::{OTHER_MAP, OwnedOp, ReplyBytes};
+use ringdove_core::dedup::RequestTag;
+use ringdove_core::ids::PartitionId;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::OpOutcome;
+use ringdove_core::pop_receipt::{PopReceipt, popped_words};
+
+/// A put-back is given up after this time.
+const PATIENCE_US: u64 = 3_600_000_000;
+
+impl EngineView<'_> {
+    /// The number of undelivered pops whose elements this node has yet to put back.
+    pub fn put_backs(&self) -> usize {
+        self.node.ops.router.put_backs.len()
+    }
+}
+
+/// Puts back the elements in the reply to a pop.
+pub(super) fn begin(node: &mut Node, reply: Vec<u8>, is_conditional: bool) {
+    let (view, errand) = (&node.cx.view, Errand::Push { reply, is_conditional, tag: None });
+    if !view.config.mutation.is(Mutant::DropUndeliveredPops) {
+        let number: u64 = node.ops.router.put_backs.add(errand, &view.table, view.now.mono_us);
+        send(node, number);
+    }
+}
+
+/// Sends the put-backs that wait for an attempt. Call this with each slow tick.
+pub(super) fn tick(engine: &mut Engine) {
+    let numbers: Vec<u64> = engine.node.ops.router.put_backs.waiting.keys().copied().collect();
+    numbers.into_iter().for_each(|number| send(&mut engine.node, number));
+}
+
+fn send(Node { cx, ops, .. }: &mut Node, number: u64) {
+    let (view, now_us) = (&cx.view, cx.view.now.mono_us);
+    // CLIENT PAUSE promises that the data stays as it is.
+    if view.pause.mode_at(view.now.wall_ms).is_some() {
+        return;
+    }
+    let Some(mut put_back) = ops.router.put_backs.waiting.remove(&number) else { return };
+    if now_us >= put_back.since_us + PATIENCE_US {
+        return log_loss(&put_back, "its partition has not answered for an hour");
+    }
+    let Some(op) = next_op(&mut put_back, view, &mut ops.router.routes) else { return };
+    ops.router.put_backs.sent.insert(number, PutBack { sent_us: now_us, ..put_back });
+    let (reply_to, deadline_us) = (StepId::of_put_back(number).reply_to(), view.next_deadline_us());
+    ops.waiting
+        .add_steps(&mut [Parked::new(reply_to, op, deadline_us, WaitReason::Rerouting, now_us)].into());
+}
+
+/// The operation for the next attempt; `None` if the key's map or cluster no longer exists.
+fn next_op(put_back: &mut PutBack, view: &NodeView, routes: &mut Routes) -> Option<OwnedOp> {
+    let table = Some(&*view.table).filter(|table| table.incarnation.same_lineage(put_back.cluster))?;
+    match &mut put_back.errand {
+        &mut Errand::Settle(partition, tag) => Some(settling_step(partition, tag)),
+        Errand::Push { reply, is_conditional, tag } => {
+            let (_, receipt) = PopReceipt::split(reply).filter(|(_, it)| !table.is_destroyed(it.map))?;
+            let key: &[u8] = popped_words(reply).next()?;
+            let partition: PartitionId = table.spread_of(receipt.map).partition(key);
+            let tag = *tag.get_or_insert_with(|| routes.route(partition).slots.issue(view, partition));
+            // The primary runs no repeated write that is older than its memory.
+            let waited_ms: u64 = put_back.doubted_us.map_or(0, |us| (view.now.mono_us - us) / 1_000);
+            let tag = RequestTag { age_ms: tag.age_ms.saturating_add(waited_ms as u32), ..tag };
+            let mut op = put_back_op(table, (partition, receipt.map), [key, reply], *is_conditional, tag)?;
+            put_back.doubted_us.inspect(|_| op.set_may_have_run());
+            Some(op)
+        }
+    }
+}
+
+/// Handles the answer to a put-back's operation.
+pub(super) fn answered(node: &mut Node, step: StepId, answer: &ReplyBytes) {
+    if step == StepId::DOUBTED_POP {
+        return begin(node, answer.to_vec(), true);
+    }
+    let (router, number) = (&mut node.ops.router, step.number());
+    let Some(mut put_back) = router.put_backs.sent.remove(&number) else { return };
+    let error: Option<&[u8]> = answer.strip_prefix(b"-").map(<[u8]>::trim_ascii_end);
+    let is_final: bool = matches!(answer.outcome(), OpOutcome::Answered | OpOutcome::Forgotten);
+    if !is_final || error == Some(OTHER_MAP.as_bytes()) {
+        if answer.outcome() == OpOutcome::InDoubt {
+            put_back.doubted_us.get_or_insert(put_back.sent_us);
+        }
+        router.put_backs.waiting.insert(number, put_back);
+        return;
+    }
+    error.inspect(|error| log_loss(&put_back, &String::from_utf8_lossy(error)));
+    match put_back.errand {
+        Errand::Settle(..) if PopReceipt::split(answer).is_some() => begin(node, answer.to_vec(), false),
+        Errand::Settle(..) => {}
+        Errand::Push { reply, tag, .. } => {
+            let partition = PopReceipt::split(&reply).zip(popped_words(&reply).next());
+            let partition =
+                partition.map(|((_, it), key)| node.cx.view.table.spread_of(it.map).partition(key));
+            partition.zip(tag).inspect(|&(partition, tag)| router.routes.route(partition).slots.free(tag));
+        }
+    }
+}
+
+fn log_loss(put_back: &PutBack, reason: &str) {
+    if let Errand::Push { reply, .. } = &put_back.errand {
+        let key = popped_words(reply).next().unwrap_or_default().escape_ascii();
+        tracing::warn!(%key, reason, "cannot put back what a blocking pop took for a client that has gone; those elements may be lost");
+    }
+}
