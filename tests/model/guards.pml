@@ -188,7 +188,7 @@ inline list_leader_steps() {
 	END
 }
 
-/* The running member of a pair continues without its peer. */
+/* The running member of a pair continues without its silent peer. */
 inline list_takeover() {
 	set = TABLE(i).live & ~BIT(i);
 	OFFER(HAS(admitted & TABLE(i).in_sync & ~leaders, i) && !IS_VOTER(i) && !TABLE(i).ever_three
@@ -248,7 +248,9 @@ inline list_protocol_steps() {
 			list_resume();
 			WHEN(HAS(in_raft & ~leaders, i)) list_election() END;
 			WHEN(HAS(leaders, i)) list_leader_steps() END;
+#if TAKEOVER || BROKEN == SILENCE_SUFFICES
 			list_takeover();
+#endif
 #if LEVEL < 4
 			list_reunion();
 #endif

@@ -115,9 +115,19 @@ fn check(bounds: &str, broken_rules: &[(&str, &str)]) {
 }
 
 #[test]
+fn a_split_pair_loses_nothing() {
+    check("NODES=2 FORMED=1 KILLS=2 REQUESTS=1 CUTS=1 LATE=3", &[("SILENCE_SUFFICES", SERVES_EVERY_WRITE)]);
+}
+
+#[test]
+fn a_split_pair_continues_once_its_voter_has_returned_without_its_log() {
+    check("NODES=2 KILLS=3 CUTS=1 EMPTIED=1 LATE=3", &[]);
+}
+
+#[test]
 fn a_pair_survives_kills_and_power_cuts() {
     check(
-        "NODES=2 FORMED=1 KILLS=3 POWER_CUTS=1 LATE=3",
+        "NODES=2 FORMED=1 KILLS=3 POWER_CUTS=1 LATE=3 TAKEOVER=1",
         &[
             ("NO_WAIT", SERVES_EVERY_WRITE),
             ("WAIT_BY_JOURNAL", SERVES_EVERY_WRITE),
@@ -129,24 +139,27 @@ fn a_pair_survives_kills_and_power_cuts() {
 #[test]
 fn a_pair_survives_kills_while_a_member_stops_or_leaves() {
     check(
-        "NODES=2 FORMED=1 KILLS=3 REQUESTS=1 LATE=3",
+        "NODES=2 FORMED=1 KILLS=3 REQUESTS=1 LATE=3 TAKEOVER=1",
         &[("LEAVER_TAKES_OVER", SERVES_EVERY_WRITE), ("REMOVED_VOTER_IS_PASSIVE", CONTINUES_WITH_ALL)],
     );
 }
 
 #[test]
 fn the_loser_of_a_split_pair_keeps_its_data() {
-    check("NODES=2 FORMED=1 KILLS=2 REQUESTS=1 CUTS=1 LATE=3", &[("LOSER_DISCARDS", KEEPS_LOST_WRITE)]);
+    check(
+        "NODES=2 FORMED=1 KILLS=2 REQUESTS=1 CUTS=1 LATE=3 TAKEOVER=1",
+        &[("LOSER_DISCARDS", KEEPS_LOST_WRITE)],
+    );
 }
 
 #[test]
 fn growth_from_one_member_to_three_survives_kills() {
-    check("NODES=3 FORMED=1 KILLS=2", &[]);
+    check("NODES=3 FORMED=1 KILLS=2 TAKEOVER=1", &[]);
 }
 
 #[test]
 fn growth_of_a_pair_survives_late_tables() {
-    check("NODES=3 FORMED=2 KILLS=2 LATE=2", &[("GROWTH_UNCONFIRMED", SERVES_EVERY_WRITE)]);
+    check("NODES=3 FORMED=2 KILLS=2 LATE=2 TAKEOVER=1", &[("GROWTH_UNCONFIRMED", SERVES_EVERY_WRITE)]);
 }
 
 #[test]
@@ -161,7 +174,7 @@ fn three_voters_survive_a_cut_link() {
 
 #[test]
 fn leaving_survives_a_kill() {
-    check("NODES=3 KILLS=1 REQUESTS=2", &[]);
+    check("NODES=3 KILLS=1 REQUESTS=2 TAKEOVER=1", &[]);
 }
 
 #[test]
@@ -174,13 +187,13 @@ fn the_switch_of_levels_survives_kills_among_three() {
 
 #[test]
 fn the_switch_of_levels_survives_kills_in_a_pair() {
-    check("NODES=2 FORMED=1 LEVEL=3 KILLS=3 REQUESTS=1 LATE=3", &[]);
+    check("NODES=2 FORMED=1 LEVEL=3 KILLS=3 REQUESTS=1 LATE=3 TAKEOVER=1", &[]);
 }
 
 #[test]
 fn the_switch_of_levels_survives_power_cuts_in_a_pair() {
     check(
-        "NODES=2 FORMED=1 LEVEL=3 KILLS=3 POWER_CUTS=1 LATE=3",
+        "NODES=2 FORMED=1 LEVEL=3 KILLS=3 POWER_CUTS=1 LATE=3 TAKEOVER=1",
         &[("TABLE_NOT_SYNCED", SERVES_EVERY_WRITE)],
     );
 }
@@ -197,7 +210,7 @@ fn stale_directories_do_not_override_the_cluster_at_level_4() {
 
 #[test]
 fn a_pair_survives_an_emptied_directory() {
-    check("NODES=2 KILLS=3 EMPTIED=1 LATE=3", &[("EMPTIED_STAYS_IN_SYNC", SERVES_EVERY_WRITE)]);
+    check("NODES=2 KILLS=3 EMPTIED=1 LATE=3 TAKEOVER=1", &[("EMPTIED_STAYS_IN_SYNC", SERVES_EVERY_WRITE)]);
 }
 
 #[test]

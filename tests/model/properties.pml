@@ -3,7 +3,7 @@
 hidden byte serves_every_write, keeps_lost_write, continues_with_all, continues_with_majority;
 
 /*
- * A serving node has every acknowledged write. The exceptions are a pair whose link was cut, and a
+ * A serving node has every acknowledged write. The exceptions are a split pair with TAKEOVER, and a
  * restored directory that no peer has detected in time. There the write must be set aside, or still be
  * in a directory of another incarnation or history.
  */

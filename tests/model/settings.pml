@@ -15,6 +15,10 @@
 #ifndef LEVEL_MAX
 #define LEVEL_MAX 4
 #endif
+/* Whether the member of a pair takes over from a silent voter, as with `--survival takeover`. */
+#ifndef TAKEOVER
+#define TAKEOVER 0
+#endif
 /* How many processes are killed. */
 #ifndef KILLS
 #define KILLS 0
@@ -83,6 +87,8 @@
 #define EMPTIED_STAYS_IN_SYNC 14
 /* A peer compares run counters, so a restored directory looks current once it has restarted in the cluster. */
 #define COUNT_RUNS 15
+/* The member of a pair takes over from a silent voter, although TAKEOVER is 0. */
+#define SILENCE_SUFFICES 16
 
 #ifndef BROKEN
 #define BROKEN 0

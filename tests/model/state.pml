@@ -87,11 +87,11 @@ byte cut;
 byte kills, requests, cuts;
 
 /*
- * The directories that have every acknowledged write. Both sides of a split pair may write, and so may
+ * The directories that have every acknowledged write. With TAKEOVER, both sides of a split pair may write. So may
  * the two histories of a restored directory. There the model follows a single write instead. Any write
  * may become that one.
  */
-#define MAY_SPLIT (CUTS && FORMED < 3 || RESTORED)
+#define MAY_SPLIT (TAKEOVER && CUTS && FORMED < 3 || RESTORED)
 byte holders;
 bit is_set_aside;
 
