@@ -27,6 +27,13 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have lost all complete replicas; their keys can't be read or written"
           action: Restart the nodes that held them, at the same addresses. Only if they are gone for good, see `ringdove accept-loss --help`.
+      - alert: RingdoveDataLost
+        expr: max by (cluster, namespace, job, app) (ringdove_finding{kind="DataLost"}) > 0
+        for: 15s
+        labels: { severity: page }
+        annotations:
+          summary: Partitions have continued without some or all of their acknowledged writes
+          action: "`ringdove status` names the partitions. Restore what you need, and acknowledge the loss with `ringdove accept-loss --yes`."
       - alert: RingdoveNoMajority
         expr: ringdove_has_majority == 0
         for: 15s
@@ -123,8 +130,8 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: The cluster would not survive the loss of one of its zones
-          action: "`ringdove status` names the zone and the reason. Add members in other zones."
+          summary: The cluster would not survive the loss of one of its zones or machines
+          action: "`ringdove status` names the zone or the machine, and the reason. Add members elsewhere."
       - alert: RingdoveNoRoomToRebuild
         expr: max by (cluster, namespace, job, app) (ringdove_finding{kind="NoRoomToRebuild"}) > 0
         for: 15m

@@ -2,9 +2,8 @@
 
 use ringdove::config::NodeConfig;
 use ringdove::{Client, ClientConfig, Node};
-use ringdove_core::ids::PARTITION_COUNT_DEFAULT;
 use ringdove_core::resp::Reply;
-use ringdove_server::admin_http::{Health, Standing};
+use ringdove_server::admin_http::Health;
 use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
 use ringdove_testkit::http;
 use ringdove_testkit::load::touch_everything;
@@ -13,9 +12,6 @@ use ringdove_testkit::ports::free_port;
 use ringdove_testkit::resp::Resp;
 use ringdove_testkit::wait::eventually;
 use std::net::SocketAddr;
-use std::time::Duration;
-
-const PARTITIONS: u32 = PARTITION_COUNT_DEFAULT as u32;
 
 #[test]
 fn one_node_serves_and_says_that_it_is_alone() {
@@ -27,25 +23,6 @@ fn one_node_serves_and_says_that_it_is_alone() {
     assert_eq!(http::get(cluster.nodes[0].admin, "/readyz").unwrap().status, 200);
     assert_eq!(http::get(cluster.nodes[0].admin, "/healthz").unwrap().status, 200);
     touch_everything("alone", cluster.nodes[0].resp);
-}
-
-#[test]
-fn either_node_of_a_pair_can_continue_alone() {
-    for victim in [0, 1] {
-        let mut cluster = Cluster::start(2);
-        touch_everything("before", cluster.nodes[0].resp);
-        cluster.nodes.remove(victim).kill();
-        let survivor = &cluster.nodes[0];
-        eventually("the survivor serves everything alone", HEAL_DEADLINE, || {
-            let status = survivor.status()?;
-            let member = status.member(&survivor.node).ok_or("it isn't a member")?;
-            let is_alone = member.primaries == PARTITIONS && member.status == Standing::Up;
-            if is_alone && status.unavailable_partitions == 0 { Ok(()) } else { Err(format!("{member:?}")) }
-        });
-        let took = touch_everything("after", survivor.resp);
-        assert!(took < Duration::from_secs(10), "{took:?}");
-        assert_eq!(cluster.connect(0).words("DBSIZE").unwrap(), Reply::Integer(6_000));
-    }
 }
 
 #[test]

@@ -87,6 +87,7 @@ mod slow_disk;
 mod standalone;
 mod standby_upgrades;
 mod storms;
+mod survival;
 mod threads;
 mod typed;
 mod users;

@@ -47,7 +47,7 @@ fn has_said(node: &Process, parts: &[&str]) {
 /// Returns the nodes, the index of the node that lost the conflict, and the status of
 /// the data that this node set aside.
 fn conflict(directories: &[PathBuf; 2], value: &str) -> ([Process; 2], usize, AsideView) {
-    let first = serve(&directories[0], &[]);
+    let first = serve(&directories[0], &["--survival", "takeover"]);
     let second = serve(&directories[1], &["--seed", &first.quic.to_string()]);
     let nodes = [first, second];
     settled(&[&nodes[0], &nodes[1]]);

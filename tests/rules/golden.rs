@@ -317,9 +317,12 @@ const NO_PAST: &str =
 /// The field that level 7 has added to the table.
 const NO_QUARANTINE: &str = ", quarantine: Quarantine { member: None, counts: {} }";
 
-/// Removes the fields that levels 5 to 7 have added, if they have the value of the earlier levels.
+/// The field that level 8 has added to the table.
+const NO_LOSSES: &str = ", losses: {}";
+
+/// Removes the fields that levels 5 to 8 have added, if they have the value of the earlier levels.
 fn without_empty_fields(said: &str) -> String {
-    let said = said.replace(NO_QUARANTINE, "");
+    let said = said.replace(NO_QUARANTINE, "").replace(NO_LOSSES, "");
     let said = ADDED_AT_LEVEL_6.iter().fold(said.replace(NO_PAST, ""), |said, added| said.replace(added, ""));
     // Level 5 names a history by an epoch.
     said.replace("history: h", "lossless_since: e").replace("(h", "(e")

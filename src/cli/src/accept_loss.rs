@@ -49,7 +49,7 @@ pub fn run(connection: &Connection, args: &AcceptLossArgs) -> Outcome {
         AcceptLossArgs { yes: false, .. } => Err(Failure(
             "this would permanently discard the missing data of the offline partitions that have no \
              complete replica (`ringdove status` lists them), although a node with that data may still \
-             return. To proceed, add --yes"
+             return. It would also acknowledge the earlier losses of data. To proceed, add --yes"
                 .to_owned(),
         )),
         AcceptLossArgs { of_members: true, .. } => {
@@ -73,7 +73,8 @@ pub fn run(connection: &Connection, args: &AcceptLossArgs) -> Outcome {
             )?;
             screen::show(&format!("{partitions}\n"), false)?;
             let said = match partitions {
-                0 => "no partition lacks its data: nothing was given up".to_owned(),
+                0 => "no partition lacks its data: nothing was given up, and earlier losses are acknowledged"
+                    .to_owned(),
                 _ => format!("gave up the missing data of {partitions} partitions"),
             };
             report!("{said}");

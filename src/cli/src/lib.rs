@@ -106,7 +106,8 @@ enum Command {
     /// Accept a loss of data so that the cluster can serve again
     ///
     /// Each offline partition continues from its best remaining replica, or empty if there is none. Prints the number of these
-    /// partitions or, with --of-members, of the removed members.
+    /// partitions or, with --of-members, of the removed members. The command also acknowledges the losses that `ringdove status`
+    /// reports, and with --of-members lets the survivor of a pair take over.
     AcceptLoss(WithConnection<accept_loss::AcceptLossArgs>),
     /// Remove a running node from the cluster
     ///

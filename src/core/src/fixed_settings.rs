@@ -5,7 +5,7 @@ use crate::observer::Cut;
 use crate::table::Survival;
 use crate::text::visible;
 
-/// The settings that a running cluster cannot change.
+/// The settings that a cluster gets when it forms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FixedSettings {
     /// The number of partitions. It is 1 with `--together 0` or `--standalone`.
@@ -33,7 +33,7 @@ impl FixedSettings {
 
     /// The text that a backup stores.
     pub fn encode(&self) -> String {
-        let survival: String = self.survival.map(name_of).unwrap_or_default();
+        let survival: &str = self.survival.map(Survival::as_str).unwrap_or_default();
         format!("{} {survival} {}", self.partitions, self.groups.as_slice().join(","))
     }
 
@@ -83,8 +83,8 @@ impl FixedSettings {
         let (own, other) = self.survival.zip(target.survival).filter(|(own, other)| own != other)?;
         Some(format!(
             "unlike the source, the target has --survival {} instead of {}",
-            name_of(other),
-            name_of(own)
+            other.as_str(),
+            own.as_str()
         ))
     }
 
@@ -105,11 +105,6 @@ impl FixedSettings {
         groups.retain(|group| !target.groups.contains(group.as_bytes()));
         (!groups.is_empty()).then(|| visible(&groups.join(", ")))
     }
-}
-
-/// The word with which a setting names a rule.
-fn name_of(rule: Survival) -> String {
-    format!("{rule:?}").to_lowercase()
 }
 
 #[cfg(test)]

@@ -164,6 +164,8 @@ impl Level {
     pub const QUARANTINES: Level = Level(7);
     /// From this level on, `survival` can be changed while the cluster runs.
     pub const CHANGEABLE_SURVIVAL: Level = Level(8);
+    /// From this level on, the members without a zone that share a machine are one failure domain.
+    pub const MACHINE_DOMAINS: Level = Level(8);
     /// From this level on, the partition table lists the partitions that have lost their data, until an operator acknowledges that.
     pub const RECORDED_LOSSES: Level = Level(8);
     /// From this level on, a node without a configured memory limit derives one from the memory of its machine.

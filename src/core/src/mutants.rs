@@ -228,6 +228,8 @@ pub enum Mutant {
     CompareRunCounters,
     /// A node that was paused continues without the absent members, although their directories may have later writes.
     TakeOverAfterPause,
+    /// Under the default rule, the member of a pair takes over from a voter that is merely silent.
+    TakeOverFromSilence,
     /// A participant of a distributed transaction votes before its prepared entry is committed.
     VoteUncommitted,
     /// A new primary, or a node that has restarted, does not rebuild the locks of prepared transactions.

@@ -10,8 +10,10 @@ mod apply;
 mod checks;
 mod codec;
 mod copies;
+mod domains;
 mod histories;
 mod incarnations;
+mod losses;
 mod maps;
 mod quarantine;
 mod stores;
@@ -20,6 +22,7 @@ mod tests;
 
 pub use apply::Applied;
 pub use copies::{Basis, Fork, Past};
+pub use domains::Domain;
 pub use histories::Histories;
 pub use maps::{MapChange, MapSlot, Schema};
 pub use quarantine::Quarantine;
@@ -35,6 +38,7 @@ use crate::notifications::Classes;
 use crate::small_map::SmallMap;
 use crate::text::{Quoted, cleaned};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -99,6 +103,8 @@ pub struct Table {
     pub key_groups: KeyGroups,
     /// The member that gets no partitions, because all its links lose packets. Exists since level 7.
     pub quarantine: Quarantine,
+    /// The partitions that have lost data, until an operator acknowledges that. Exists since level 8.
+    pub losses: BTreeSet<PartitionId>,
 }
 
 /// What the controller has recorded about the reserve for a lost node.
@@ -123,7 +129,7 @@ pub struct OwnerLimits {
     pub bytes: u64,
 }
 
-/// Settings that are fixed when a cluster forms. Only the replica counts may change later.
+/// The settings with which a cluster forms. All but the number of partitions may change later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSettings {
     /// The number of partitions, which is a power of two from 1 to 16,384.
@@ -151,22 +157,30 @@ impl ClusterSettings {
         CopyCounts { replicas: self.replicas, min_copies: self.min_copies }
     }
 
-    /// Whether `other` differs at most in the replica counts, the only settings that may change.
+    /// Whether `other` differs at most in the settings that may change.
     pub fn may_become(&self, other: &ClusterSettings) -> bool {
-        *self == ClusterSettings { replicas: self.replicas, min_copies: self.min_copies, ..*other }
+        self.partitions == other.partitions
     }
 }
 
 /// Whether the cluster needs a majority of its members to keep serving after failures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Survival {
-    /// Behaves like `Takeover` until the cluster has had three members, and like `Majority` from then on.
+    /// Behaves like `Majority` once the cluster has had three members. Until then, the only Raft voter may continue alone, and
+    /// the other member takes over only if the voter has returned without its Raft log. No network split loses a write.
     Auto,
     /// A majority is always required. This favors safety: a two-node cluster doesn't survive the loss of the node that
     /// is its only Raft voter.
     Majority,
     /// Any survivor may always continue. This favors availability: a network split may produce two clusters.
     Takeover,
+}
+
+impl Survival {
+    /// The word with which a setting names this rule.
+    pub fn as_str(self) -> &'static str {
+        ["auto", "majority", "takeover"][self as usize]
+    }
 }
 
 impl FromStr for Survival {
@@ -197,7 +211,7 @@ pub struct Member {
     pub resp: SocketAddr,
     /// Where the admin HTTP server listens.
     pub admin: SocketAddr,
-    /// Failure domain. Replicas of a partition only share a zone if there are fewer zones than replicas.
+    /// The zone, which is the member's [failure domain](Table::domain_of). Replicas of a partition only share a zone if there are fewer zones than replicas.
     pub zone: Option<String>,
     /// Share of the partitions relative to other members. The usual value is 100; 0 makes a witness, which holds no
     /// data.
@@ -415,7 +429,7 @@ pub enum TableChange {
     },
     /// Defines a named map, or changes its defaults. The map is permanent afterwards.
     DefineMap(MapDefinition),
-    /// Clears `ever_three`, so that any survivor may continue alone again. Proposed when members have left on purpose
+    /// Clears `ever_three`, so that the voter may continue alone again. Proposed when members have left on purpose
     /// and the cluster has had fewer than three for a long time.
     Shrunk,
     /// Starts a new incarnation, after survivors have taken over the cluster without a majority. The table's version
@@ -502,6 +516,10 @@ pub enum TableChange {
     SetReserve(ReserveBasis),
     /// Puts a member into quarantine, or ends the quarantine. Requires level 7.
     Quarantine(Option<NodeId>),
+    /// Sets the rule for failures. Requires level 8.
+    SetSurvival(Survival),
+    /// Removes a partition from [`Table::losses`]. Requires level 8.
+    AcknowledgeLoss(PartitionId),
 }
 
 /// A request to swap two databases.
@@ -539,6 +557,7 @@ impl Table {
             reserve: ReserveBasis::default(),
             key_groups: KeyGroups::default(),
             quarantine: Quarantine::default(),
+            losses: BTreeSet::new(),
             catalog: Catalog::default(),
         }
     }
@@ -627,6 +646,16 @@ impl Table {
         }
     }
 
+    /// Whether members continue without a silent voter, so that a network split may create two clusters.
+    pub fn may_split(&self) -> bool {
+        self.settings.survival == Survival::Takeover
+    }
+
+    /// Whether the cluster needs its only voter, which may itself continue alone. That is the default rule for a pair.
+    pub fn relies_on_sole_voter(&self) -> bool {
+        !self.requires_majority() && !self.may_split()
+    }
+
     /// The number of replicas that a write needs now: `min_copies`, or the number of members with a nonzero weight if
     /// that is lower. At least 1.
     ///
@@ -666,17 +695,18 @@ impl Table {
     }
 
     /// Whether a replica on `node` is needed, and does not merely improve the balance. It is needed if the partition lacks
-    /// in-sync replicas on members that stay. With `counts_zones`, replicas that share a zone count as one if `node` is elsewhere.
-    pub fn needs_replica(&self, assignment: &Assignment, node: NodeId, counts_zones: bool) -> bool {
+    /// in-sync replicas on members that stay. With `counts_domains`, replicas that share a failure domain count as one if `node` is
+    /// elsewhere.
+    pub fn needs_replica(&self, assignment: &Assignment, node: NodeId, counts_domains: bool) -> bool {
         let holders = assignment.isr.iter().filter_map(|node| self.members.get(node));
-        let mut zones: Vec<Option<&str>> =
-            holders.filter(|it| it.status == MemberStatus::Up).map(|it| it.zone.as_deref()).collect();
-        let own: Option<&str> = self.members.get(&node).and_then(|member| member.zone.as_deref());
-        if counts_zones && !zones.contains(&own) {
-            crate::sort::by(&mut zones, Ord::cmp);
-            zones.dedup_by(|zone, other| zone.is_some() && zone == other);
+        let mut domains: Vec<Domain<'_>> =
+            holders.filter(|it| it.status == MemberStatus::Up).map(|it| self.domain_of(it)).collect();
+        let is_elsewhere = |own: &Member| !domains.contains(&self.domain_of(own));
+        if counts_domains && self.members.get(&node).is_none_or(is_elsewhere) {
+            crate::sort::by(&mut domains, Ord::cmp);
+            domains.dedup();
         }
-        zones.len() < usize::from(self.settings.replicas)
+        domains.len() < usize::from(self.settings.replicas)
     }
 
     /// Whether any partition was ever assigned.

@@ -26,6 +26,8 @@ pub const SLOW_LEN_BOUND: u32 = 100_000;
 
 /// The parameter that selects the keyspace notifications that all nodes publish.
 pub const EVENTS: &str = "notify-keyspace-events";
+/// The parameter that selects which members may continue after failures.
+pub const SURVIVAL: &str = "survival";
 /// The parameter with the size of the blocks that approximate trimming removes from a stream.
 pub const STREAM_BLOCK_LEN: &str = "stream-node-max-entries";
 
@@ -174,7 +176,7 @@ fn apply(
         }
     }
     // Delay the reply until all nodes have the new setting, because applications rely on it from their next command.
-    if parameters.iter().any(|(name, _)| *name == EVENTS) {
+    if parameters.iter().any(|(name, _)| [EVENTS, SURVIVAL].contains(name)) {
         return Ok(Answer::AwaitTable);
     }
     Ok(Answer::Written)

@@ -101,7 +101,8 @@ pub struct Cluster {
     pub proves_deaths: bool,
     /// The highest protocol level (set of protocol features) supported by processes that start from now on.
     pub level_max: Level,
-    /// One letter for the zone of each machine, repeated for further machines. Empty if machines have no zones.
+    /// One letter for the failure domain of each machine, repeated for further machines. A small letter is a zone. The nodes with
+    /// the same capital have no zone, and share an IP address. Empty if all nodes share one address, and have no zones.
     pub zones: &'static str,
     /// The key groups of a cluster that a process forms, if that process starts from now on.
     pub key_groups: KeyGroups,
@@ -154,10 +155,6 @@ pub struct Cluster {
     pub(crate) logs: SmallMap<Incarnation, RaftLog>,
     config: EngineConfig,
     settings: ClusterSettings,
-}
-
-fn address_of(machine: u16) -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], 1_000 + machine))
 }
 
 const PULSE_US: u64 = 200_000;
@@ -269,13 +266,19 @@ impl Cluster {
         &self.config
     }
 
-    fn zone_of(&self, machine: u16) -> Option<char> {
+    fn domain_of(&self, machine: u16) -> Option<char> {
         self.zones.chars().cycle().nth(machine.into())
     }
 
-    /// The live nodes that share a zone with `node`, including `node`.
+    fn address_of(&self, machine: u16) -> SocketAddr {
+        let host: u8 =
+            self.domain_of(machine).filter(char::is_ascii_uppercase).map_or(1, |letter| letter as u8);
+        SocketAddr::from(([127, 0, 0, host], 1_000 + machine))
+    }
+
+    /// The live nodes that share a zone or a machine with `node`, including `node`.
     pub fn zone_around(&self, node: NodeId) -> Vec<NodeId> {
-        let zone = |node: NodeId| self.nodes[&node].engine.view().member().zone.clone();
+        let zone = |node: NodeId| self.engine(node).table().domain_of(self.engine(node).member()).name();
         self.live()
             .into_iter()
             .filter(|&other| other == node || zone(other).is_some_and(|it| Some(it) == zone(node)))
@@ -301,14 +304,14 @@ impl Cluster {
     /// Starts a node without connecting it to other nodes. If `forms` is true, the node forms its own cluster.
     pub fn start_unlinked(&mut self, node_spec: NodeSpec, forms: bool) -> NodeId {
         let node = NodeId(self.random.next() | 1);
-        let quic = address_of(node_spec.machine);
+        let quic = self.address_of(node_spec.machine);
         let member = Member {
             node,
             name: format!("n{}", node_spec.machine),
             quic,
             resp: quic,
             admin: quic,
-            zone: self.zone_of(node_spec.machine).map(String::from),
+            zone: self.domain_of(node_spec.machine).filter(char::is_ascii_lowercase).map(String::from),
             weight: node_spec.weight,
             status: MemberStatus::Up,
         };

@@ -16,9 +16,10 @@ use crate::checks::{Violation, unsettled};
 use crate::clock::Clock;
 use crate::cluster::{Cluster, NodeSpec, SimSeeds};
 use crate::network::NetworkConfig;
+use crate::testing::call;
 use ringdove_commands::command;
 use ringdove_commands::op::{Op, Submitted};
-use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
+use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId, Slot};
 use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome::RequestId;
@@ -285,8 +286,30 @@ impl Run {
         self.runs_on(0).into_iter().for_each(|node| self.kill(node));
         let survivors: Vec<NodeId> = self.cluster.live();
         self.wait_below(10 * SECOND_US);
+        let is_found_late: bool = survivors.len() > 1 && self.cluster.random.per_million(500_000);
+        if is_found_late {
+            survivors.iter().for_each(|&node| self.cluster.pause(node, 5 * SECOND_US));
+        }
         let again = self.cluster.start_first(NodeSpec { machine: 0, weight: 100, clock: Clock::TRUE }, true);
-        self.check_rejoining(&[again], &survivors)
+        if is_found_late { self.check_lone_write(again) } else { self.check_rejoining(&[again], &survivors) }
+    }
+
+    /// Checks that a first node which its cluster finds too late keeps a write that it has acknowledged. An operator then gives up
+    /// that node's cluster.
+    fn check_lone_write(&mut self, lone: NodeId) -> Result<(), Violation> {
+        const REQUEST: u64 = 1 << 40;
+        self.wait_below(10 * SECOND_US);
+        let incarnation: Incarnation = self.cluster.engine(lone).table().incarnation;
+        let is_written: bool = call(&mut self.cluster, lone, REQUEST, &[b"SET", b"lone", b"1"]) == b"+OK\r\n";
+        self.cluster.run(30 * SECOND_US);
+        if is_written && call(&mut self.cluster, lone, REQUEST + 1, &[b"GET", b"lone"]) != b"$1\r\n1\r\n" {
+            return Err(
+                self.broken("no node drops an acknowledged write", format!("{lone} in {incarnation}"))
+            );
+        }
+        self.kill(lone);
+        self.start(0, SimSeeds { machines: (0..self.machines).collect(), ..SimSeeds::default() });
+        Ok(())
     }
 
     /// Checks that the restarted seeds `again` serve no cluster without the `survivors`.

@@ -161,11 +161,12 @@ impl Terms {
             duplicate_per_million: [0, 20_000][random.below(2) as usize],
             ..LogConfig::default()
         };
+        let splits: bool = fault_mode == FaultMode::Pair && random.per_million(500_000);
         let settings = ClusterSettings {
             partitions: [4, 8, 16][random.below(3) as usize],
             replicas: if random.per_million(300_000) { 3 } else { 2 },
             min_copies: 2,
-            survival: Survival::Auto,
+            survival: if splits { Survival::Takeover } else { Survival::Auto },
         };
         let clocks =
             [Clocks::Right, Clocks::Right, Clocks::Skewed, Clocks::Jumping][random.below(4) as usize];
@@ -201,7 +202,7 @@ impl Terms {
             think_us_max: [20_000, 60_000, 100_000][random.below(3) as usize],
             value_bytes: if scarce || lossy { 200 } else { 0 },
             clock_spread_ms: clocks.spread_ms(),
-            splits: fault_mode == FaultMode::Pair,
+            splits,
             swaps: false,
         };
         let witnesses = usize::from(nodes >= 3 && random.per_million(100_000));
@@ -223,7 +224,8 @@ impl Terms {
 
     /// Spreads some clusters over zones, gives some of them narrow or long links or unequal memory, and lets some behave like large ones.
     pub fn draw_topology(&mut self, random: &mut Random) {
-        self.zones = ["", "", "", "abc", "abc", "aabbcc", "aaabc", "ab"][random.below(8) as usize];
+        self.zones =
+            ["", "", "", "abc", "abc", "aabbcc", "aaabc", "ab", "AABBCC", "ABC"][random.below(10) as usize];
         self.network.bytes_per_s = [0, 0, 0, 100_000, 1_000_000][random.below(5) as usize];
         if random.per_million(80_000) {
             let delay_us: u64 = random.between(10_000, 150_000);
@@ -235,6 +237,10 @@ impl Terms {
         self.memory_percents = [&[100][..], &[100, 200, 150], &[200, 200, 50, 100]][random.below(3) as usize];
         if self.engine.peers.small_cluster_max == 2 && random.per_million(400_000) {
             self.engine.peers.crowd_links = 3;
+        }
+        // Like a server without a configured limit, most clusters with ample memory have the default limit.
+        if self.engine.bytes_max == 0 && random.per_million(700_000) {
+            self.engine.machine_bytes = Some(4 << 30);
         }
     }
 

@@ -69,7 +69,7 @@ FAULTS = {
     "InvariantBroken": {'events_total{kind="invariant_alarms"}': "0+1x40"},
 }
 for kind in """
-    AddressShared CertificateExpired DatabaseOutgrows ImportStalled LimitExceeded LinkBroken LinkLossy LockStuck LocksContended
+    AddressShared CertificateExpired DataLost DatabaseOutgrows ImportStalled LimitExceeded LinkBroken LinkLossy LockStuck LocksContended
     MemberQuarantined MemoryLimitNear MemoryLimitRaised MtuTooSmall NoRoomToRebuild OperatorNeeded PartitionOutgrows PasswordsDiffer PeersRefuse
     PreviousSecret QuicPortOpen ReplicasRefused TimeoutTooShort WritesRefused
 """.split():

@@ -150,6 +150,11 @@ impl Table {
                 self.level >= Level::CEILINGS && std::mem::replace(&mut self.reserve, *basis) != *basis
             }
             TableChange::Quarantine(member) => self.set_quarantine(*member),
+            TableChange::SetSurvival(rule) => {
+                self.level >= Level::CHANGEABLE_SURVIVAL
+                    && std::mem::replace(&mut self.settings.survival, *rule) != *rule
+            }
+            TableChange::AcknowledgeLoss(partition) => self.losses.remove(partition),
             TableChange::NoteVoters(voters) => self.note_voters(voters),
             TableChange::Resume { partition, epoch, isr, last, absent } => {
                 self.resume(*partition, *epoch, isr, *last, absent)

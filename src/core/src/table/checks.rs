@@ -3,9 +3,7 @@
 
 use super::apply::is_distinct;
 use super::stores::VOTERS_MAX;
-use super::{
-    HOLDERS_MAX, MAP_COUNT_MAX, MEMBER_COUNT_MAX, NAME_BYTES_MAX, RETIRED_COUNT_MAX, Survival, Table,
-};
+use super::{HOLDERS_MAX, MAP_COUNT_MAX, MEMBER_COUNT_MAX, NAME_BYTES_MAX, RETIRED_COUNT_MAX, Table};
 use crate::ids::{Epoch, Level, PARTITION_COUNT_MAX, PartitionId};
 use crate::limits::NUMBER_MAX;
 
@@ -40,6 +38,9 @@ impl Table {
         check(self.retired.len() <= RETIRED_COUNT_MAX, || "too many retired members".into())?;
         check(self.maps.len() <= MAP_COUNT_MAX, || "too many maps".into())?;
         check(self.histories.is_valid(count), || "impossible histories".into())?;
+        check(self.losses.last().is_none_or(|id| id.0 < count), || {
+            "the loss of an unknown partition".into()
+        })?;
         check(self.places.is_valid(), || "a database without a map".into())?;
         check(self.swaps.len() <= MEMBER_COUNT_MAX, || "too many swaps".into())?;
         check(self.stores.voters.len() <= VOTERS_MAX, || "too many voters".into())?;
@@ -120,7 +121,7 @@ impl Table {
         let same_members = self.members.keys().eq(before.members.keys());
         check(self.version >= before.version, || "the version went back".into())?;
         check(self.incarnation >= before.incarnation, || "the incarnation went back".into())?;
-        let small = self.settings.survival == Survival::Auto && self.live_members().count() < 3;
+        let small = self.live_members().count() < 3;
         check(self.ever_three || !before.ever_three || small, || "`ever_three` was reset".into())?;
         check(self.level >= before.level, || "the level went back".into())?;
         check(before.has_settings_of(self), || "the settings changed".into())?;

@@ -27,6 +27,8 @@ const LEVEL_5_COUNT: usize = 1;
 const LEVEL_6_COUNT: usize = 3;
 /// The number of trailing fields added in level 7.
 const LEVEL_7_COUNT: usize = 1;
+/// The number of trailing fields added in level 8.
+const LEVEL_8_COUNT: usize = 1;
 
 impl Serialize for Table {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -51,6 +53,7 @@ impl Serialize for Table {
             reserve,
             key_groups,
             quarantine,
+            losses,
         } = self;
         let is_later = *level > Level::FIRST || incarnation.0 == 0;
         let head_count = if is_later { HEAD_COUNT } else { 0 };
@@ -59,8 +62,16 @@ impl Serialize for Table {
         let fifth_count = if *level >= Level::RETAINED_COPIES { LEVEL_5_COUNT } else { 0 };
         let sixth_count = if *level >= Level::HISTORIES { LEVEL_6_COUNT } else { 0 };
         let seventh_count = if *level >= Level::QUARANTINES { LEVEL_7_COUNT } else { 0 };
+        let eighth_count = if *level >= Level::RECORDED_LOSSES { LEVEL_8_COUNT } else { 0 };
         let mut fields = serializer.serialize_tuple(
-            head_count + FIELD_COUNT + third_count + fourth_count + fifth_count + sixth_count + seventh_count,
+            head_count
+                + FIELD_COUNT
+                + third_count
+                + fourth_count
+                + fifth_count
+                + sixth_count
+                + seventh_count
+                + eighth_count,
         )?;
         if is_later {
             fields.serialize_element(&Incarnation(0))?;
@@ -99,6 +110,9 @@ impl Serialize for Table {
         if *level >= Level::QUARANTINES {
             fields.serialize_element(quarantine)?;
         }
+        if *level >= Level::RECORDED_LOSSES {
+            fields.serialize_element(losses)?;
+        }
         fields.end()
     }
 }
@@ -112,7 +126,8 @@ impl<'de> Deserialize<'de> for Table {
                 + LEVEL_4_COUNT
                 + LEVEL_5_COUNT
                 + LEVEL_6_COUNT
-                + LEVEL_7_COUNT,
+                + LEVEL_7_COUNT
+                + LEVEL_8_COUNT,
             TableVisitor,
         )
     }
@@ -173,6 +188,7 @@ impl<'de> Visitor<'de> for TableVisitor {
             Default::default()
         };
         let quarantine = if level >= Level::QUARANTINES { take(&mut fields)? } else { Default::default() };
+        let losses = if level >= Level::RECORDED_LOSSES { take(&mut fields)? } else { Default::default() };
         Ok(Table {
             incarnation,
             version,
@@ -194,6 +210,7 @@ impl<'de> Visitor<'de> for TableVisitor {
             reserve,
             key_groups,
             quarantine,
+            losses,
         })
     }
 }

@@ -117,6 +117,7 @@ impl Table {
             if let Some(last) = change.branches_after() {
                 self.branch(id, &before, last);
             }
+            self.note_loss(id, &before);
         }
         applies
     }

@@ -27,6 +27,7 @@ impl Table {
             let carried = Assignment { epoch, origin, primary: survivor, isr, ..Assignment::default() };
             *assignment = Arc::new(carried);
         }
+        self.partition_ids().zip(&self.partitions).for_each(|(id, before)| table.note_loss(id, before));
         debug_assert_eq!(table.checks(), Ok(()));
         table
     }

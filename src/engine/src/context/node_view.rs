@@ -75,6 +75,8 @@ pub struct NodeView {
     pub renewed_us: u64,
     /// See [`Admin::set_refused`](crate::interface::Admin::set_refused).
     pub(crate) is_refused: bool,
+    /// Whether this member of a pair cannot continue without the other member or an operator. It has no majority meanwhile.
+    pub(crate) awaits_voter: bool,
     /// The keys of the writes that the clients of this node may have given up.
     pub(crate) unanswered_keys: super::UnansweredKeys,
     /// The latest CLIENT PAUSE in the table.
@@ -133,6 +135,7 @@ impl NodeView {
             has_broadcast_clients: false,
             renewed_us: 0,
             is_refused: false,
+            awaits_voter: false,
             unanswered_keys: super::UnansweredKeys::None,
             pause: Pause::default(),
             is_read_only: false,
@@ -230,6 +233,10 @@ impl NodeView {
     /// The error for a client whose operation on a partition did not run.
     pub fn refusal(&self, partition: PartitionId, reason: WaitReason) -> Failure {
         let error = match reason {
+            WaitReason::NoPrimary if self.awaits_voter && !self.is_refused => {
+                "CLUSTERDOWN The only voter of this pair of nodes does not answer. Restart that voter or, if it is gone for \
+                 good, take over with `ringdove accept-loss --of-members`"
+            }
             WaitReason::NoPrimary if !self.sees_majority() => {
                 "CLUSTERDOWN No majority of the cluster's members answers this node"
             }
@@ -309,7 +316,7 @@ impl NodeView {
     pub fn lacks_catalog(&self, required: TableVersion) -> bool {
         required > TableVersion(0)
             && (self.table.version < required.max(self.missed_version)
-                || (self.table.requires_majority() && !self.table.is_live(self.me)))
+                || (!self.table.may_split() && !self.table.is_live(self.me)))
     }
 
     /// Whether this node has had no quorum for longer than `minority_timeout_us`. After the live members change, and after

@@ -217,7 +217,7 @@ impl LeaderState {
         }
         match report {
             Report::AcceptLoss => {
-                self.recovery.accept(now, &self.table, |_| true);
+                self.recovery.accept_by_operator(now, &self.table);
                 self.reconsider(now);
             }
             Report::Held(held) => {
@@ -383,12 +383,7 @@ impl LeaderState {
         self.swaps.conclude(&mut draft);
         let is_given_up = |node: NodeId| observed.is_given_up(now, config.mutation, &self.table, node);
         self.recovery.accept_permanent_losses(now, &self.table, is_given_up);
-        for (partition, epoch) in self.recovery.conclude(now, config, observed, &mut draft) {
-            if let [primary, backups @ ..] = self.goal.of(partition) {
-                let (primary, backups) = (*primary, backups.to_vec());
-                draft.push(TableChange::AcceptLoss { partition, epoch, primary, backups });
-            }
-        }
+        self.recovery.conclude(now, config, observed, &self.goal, &mut draft);
         let should_delay = |primary: NodeId, gone: NodeId| {
             let since_us = self.since_us(now, gone, MemberStatus::Down);
             primary != config.me && observed.is_suspect(primary) && now.mono_us < since_us + PRUNE_DELAY_US

@@ -70,7 +70,7 @@ pub(super) fn candidates(table: &Table, memories: &Memories) -> Vec<Candidate> {
         Candidate {
             node: member.node,
             weight,
-            zone: member.zone.clone(),
+            zone: table.domain_of(member).name(),
             limits: memory.limits(wanted, reserve.share()),
         }
     };

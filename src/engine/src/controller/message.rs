@@ -6,7 +6,7 @@
 use ringdove_core::catalog::CatalogRequest;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_core::notifications::Classes;
-use ringdove_core::table::{CopyCounts, MapChange, MapDefinition, Swap};
+use ringdove_core::table::{CopyCounts, MapChange, MapDefinition, Survival, Swap};
 use serde::{Deserialize, Serialize};
 
 /// A member's report to the controller. The sender repeats it until the partition table shows the result.
@@ -55,7 +55,7 @@ pub enum Report {
     Leave,
     /// Define a named map, or change its defaults.
     DefineMap(MapDefinition),
-    /// An operator accepts the loss of every partition that is offline now.
+    /// An operator accepts the loss of every partition that is offline now, and acknowledges the earlier losses.
     AcceptLoss,
     /// The answer to [`Order::SealEligible`]. It may be split across several reports.
     Held(Vec<Held>),
@@ -108,6 +108,8 @@ pub enum Report {
     Stay,
     /// The partitions that lack a replica, and of which the sender's data directory has an outdated one. From level 6 on.
     OldReplicas(Vec<PartitionId>),
+    /// An operator changes the rule for failures. From level 8 on.
+    SetSurvival(Survival),
 }
 
 impl Report {
@@ -125,6 +127,7 @@ impl Report {
             Report::CheckCapacity(..) => Level::CAPACITY_CHECKS,
             Report::OldReplicas(_) => Level::OLD_REPLICAS,
             Report::Stay => Level::CANCELLED_LEAVES,
+            Report::SetSurvival(_) => Level::CHANGEABLE_SURVIVAL,
             _ => Level::FIRST,
         }
     }

@@ -68,7 +68,7 @@ pub use observed::Silence;
 pub use quarantine::LinkVerdict;
 pub use removal::check_removal;
 pub(crate) use reserve::{MemoryBounds, Reserve, Share};
-pub use shortfalls::{Domain, Shortfall};
+pub use shortfalls::Shortfall;
 pub use voters::{pending_voters, voters};
 
 use crate::config::EngineConfig;

@@ -25,9 +25,20 @@ pub(super) fn assign(goal: &Goal, draft: &mut Draft) {
             let backups = backups.to_vec();
             draft.push(TableChange::Assign { partition, primary, backups });
         } else if assignment.isr.is_empty() {
-            let backups = backups.to_vec();
-            draft.push(TableChange::AcceptLoss { partition, epoch, primary, backups });
+            start_empty(goal, partition, epoch, draft);
         }
+    }
+}
+
+/// Starts an offline partition again without data, on the members of `goal`.
+pub(super) fn start_empty(goal: &Goal, partition: PartitionId, epoch: Epoch, draft: &mut Draft) {
+    if let [primary, backups @ ..] = goal.of(partition) {
+        draft.push(TableChange::AcceptLoss {
+            partition,
+            epoch,
+            primary: *primary,
+            backups: backups.to_vec(),
+        });
     }
 }
 

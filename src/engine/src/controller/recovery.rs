@@ -6,12 +6,14 @@
 mod round;
 
 use super::draft::Draft;
+use super::goal::Goal;
 use super::message::{Held, Order};
 use super::observed::Observed;
+use super::reconcile::start_empty;
 use super::resender::{Resender, Unanswered};
 use super::{ControllerConfig, ControllerOutput, RESEND_US, SEAL_TIMEOUT_US};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
-use ringdove_core::table::{Assignment, Table};
+use ringdove_core::table::{Assignment, Table, TableChange};
 use ringdove_core::time::Now;
 use round::{Merge, Offline, RETURN_US, RecoveryRound, SHORTENED_RETURN_US, Verdict};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,6 +27,8 @@ const OFFLINE_US: u64 = 5_000_000;
 pub(super) struct OfflineRecovery {
     asked: BTreeMap<PartitionId, RecoveryRound>,
     resender: Resender,
+    /// The partitions whose losses an operator has acknowledged, each with the last epoch that the acknowledgement covers.
+    acknowledged: BTreeMap<PartitionId, Epoch>,
 }
 
 impl OfflineRecovery {
@@ -51,9 +55,21 @@ impl OfflineRecovery {
         }
     }
 
+    /// Handles an operator's decision, which accepts the loss of the offline partitions and acknowledges all earlier losses.
+    pub(super) fn accept_by_operator(&mut self, now: Now, table: &Table) {
+        for (id, held) in table.partition_ids().zip(&table.partitions) {
+            if table.is_dead(id) {
+                self.acknowledged.insert(id, held.epoch.next());
+            } else if table.losses.contains(&id) {
+                self.acknowledged.insert(id, held.epoch);
+            }
+        }
+        self.accept(now, table, |_| true);
+    }
+
     /// Accepts data loss for the `chosen` partitions that are offline now. They continue from the best remaining
     /// replica.
-    pub(super) fn accept(&mut self, now: Now, table: &Table, chosen: impl Fn(PartitionId) -> bool) {
+    fn accept(&mut self, now: Now, table: &Table, chosen: impl Fn(PartitionId) -> bool) {
         for partition in table.partition_ids().filter(|&id| table.is_dead(id) && chosen(id)) {
             let Some(&Assignment { epoch, .. }) = table.assignment(partition) else { continue };
             if self.asked.get(&partition).is_none_or(|asked| !asked.accepted || asked.epoch != epoch) {
@@ -165,16 +181,16 @@ impl OfflineRecovery {
         }
     }
 
-    /// Adds changes to `draft` for the partitions that can be recovered. Returns the partitions that must start empty,
-    /// because they never had data, or because their loss was accepted and no replica exists.
+    /// Adds changes to `draft` for the partitions that can be recovered. A partition starts empty on the members of `goal` if it
+    /// never had data, or if its loss was accepted and no replica exists.
     pub(super) fn conclude(
         &self,
         now: Now,
         config: &ControllerConfig,
         observed: &Observed,
+        goal: &Goal,
         draft: &mut Draft,
-    ) -> Vec<(PartitionId, Epoch)> {
-        let mut lost = Vec::new();
+    ) {
         let (mut returned, mut recovered) = (0, 0);
         for (&partition, asked) in &self.asked {
             let Some(assignment) = draft.table.assignment(partition) else { continue };
@@ -190,8 +206,14 @@ impl OfflineRecovery {
                     let count: &mut usize = if is_in_sync { &mut returned } else { &mut recovered };
                     *count += usize::from(draft.push(change));
                 }
-                Verdict::Nothing if asked.accepted => lost.push((partition, epoch)),
-                _ if asked.has_never_begun(offline) => lost.push((partition, epoch)),
+                Verdict::Nothing if asked.accepted => start_empty(goal, partition, epoch, draft),
+                _ if asked.has_never_begun(offline) => {
+                    let had_lost: bool = draft.table.losses.contains(&partition);
+                    start_empty(goal, partition, epoch, draft);
+                    if !had_lost {
+                        draft.push(TableChange::AcknowledgeLoss(partition));
+                    }
+                }
                 Verdict::Nothing | Verdict::Wait | Verdict::Merge { .. } => {}
             }
         }
@@ -201,7 +223,11 @@ impl OfflineRecovery {
         if returned > 0 {
             tracing::info!(partitions = returned, "nodes have returned with the data of offline partitions");
         }
-        lost
+        for (&partition, &epoch) in &self.acknowledged {
+            if draft.table.assignment(partition).is_some_and(|held| held.lossless_since() <= epoch) {
+                draft.push(TableChange::AcknowledgeLoss(partition));
+            }
+        }
     }
 
     /// The deadlines for resending orders and for receiving answers.

@@ -12,7 +12,7 @@ use ringdove_core::notifications::Classes;
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{
     Assignment, CopyCounts, MapChange, MapDefaults, MapDefinition, Member, MemberStatus, NAME_BYTES_MAX,
-    Table, TableChange,
+    Survival, Table, TableChange,
 };
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +41,7 @@ pub(super) struct Requests {
     map_changes: Vec<MapChange>,
     replicas: Option<CopyCounts>,
     notifications: Option<Classes>,
+    survival: Option<Survival>,
 }
 
 /// How soon a report needs a decision.
@@ -133,6 +134,10 @@ impl Requests {
             }
             Report::Notify(classes) => {
                 self.notifications = Some(classes);
+                Urgency::Soon
+            }
+            Report::SetSurvival(rule) => {
+                self.survival = Some(rule);
                 Urgency::Soon
             }
             Report::Completed { .. }
@@ -279,6 +284,9 @@ impl Requests {
         }
         if let Some(classes) = self.notifications.take().filter(|_| draft.table.level >= Level::SETTINGS) {
             draft.push(TableChange::Notify(classes));
+        }
+        if let Some(rule) = self.survival.take() {
+            draft.push(TableChange::SetSurvival(rule));
         }
     }
 }

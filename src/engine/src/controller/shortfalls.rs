@@ -1,4 +1,4 @@
-//! Finds the zones and the members whose replicas the other members would have no memory for.
+//! Finds the zones, the machines and the members whose replicas the other members would have no memory for.
 //!
 //! The reserve covers the loss of one member of average size. It covers neither a zone nor a larger member, and a cluster may have
 //! spent it. The estimate here only informs operators, and changes no bound.
@@ -9,33 +9,14 @@
 use super::observed::Observed;
 use super::reserve::{MemoryBounds, Share};
 use super::usage::Sizes;
-use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::ids::PartitionId;
 use ringdove_core::sort;
-use ringdove_core::table::{Member, Table};
+use ringdove_core::table::{Domain, Member, Table};
 
 /// A partition is large if it exceeds this fraction of the lowest limit. The others are treated as if they could be divided.
 const LARGE_PART: u64 = 8;
 /// At most this many partitions count as large, which bounds the work.
 const LARGE_COUNT_MAX: usize = 32;
-
-/// Members that may fail together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Domain<'a> {
-    /// The members in this zone.
-    Zone(&'a str),
-    /// One member.
-    Member(NodeId),
-}
-
-impl Domain<'_> {
-    /// Whether `member` belongs to this domain.
-    pub fn contains(self, member: &Member) -> bool {
-        match self {
-            Domain::Zone(zone) => member.zone.as_deref() == Some(zone),
-            Domain::Member(node) => member.node == node,
-        }
-    }
-}
 
 /// A loss after which the other members would lack replicas, refuse writes or evict keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,10 +48,8 @@ pub(super) fn shortfalls<'a>(table: &'a Table, observed: &Observed, sizes: &Size
     sort::by(&mut large, |a, b| b.cmp(a));
     large.truncate(LARGE_COUNT_MAX);
 
-    let mut domains: Vec<Domain<'a>> = Vec::new();
-    for zone in table.owners().filter_map(|it| it.zone.as_deref()).map(Domain::Zone) {
-        domains.extend((!domains.contains(&zone)).then_some(zone));
-    }
+    let mut domains: Vec<Domain<'a>> = table.shared_domains();
+    domains.retain(|domain| table.owners().any(|it| domain.contains(it)));
     domains.extend(table.owners().map(|it| Domain::Member(it.node)));
     let shortfall = |domain: Domain<'a>| {
         let others: Vec<MemoryBounds> =

@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 /// - Current voters that are live or expected are kept, in the order of `current` (list the leader first). A lost
 ///   voter is replaced if another member is available.
 /// - Members with a data directory replace voters without one.
-/// - No zone has two voters more than another zone that has a member to spare. Live voters are replaced for that one at a
-///   time, and only while all voters answer. So no zone has a majority of the voters if the members allow another choice.
+/// - No failure domain has two voters more than another domain that has a member to spare. Live voters are replaced for that one at a
+///   time, and only while all voters answer. So no domain has a majority of the voters if the members allow another choice.
 /// - A member in quarantine only votes if no other member can take its place.
 /// - Deaths never shrink the set below three, and deaths of voters with a directory never shrink it at all.
 ///   Graceful leaves may shrink it.
@@ -51,7 +51,7 @@ pub fn voters(
     let spare = table.stores.of.keys().filter(|node| able(**node) && !chosen.contains(node)).count();
     chosen.truncate(target.saturating_sub(spare).max(with_store).min(target));
 
-    // Prefer members with a directory, then those that are not in quarantine, then the zone with the fewest voters, then witnesses (members of weight 0), which
+    // Prefer members with a directory, then those that are not in quarantine, then the domain with the fewest voters, then witnesses (members of weight 0), which
     // exist only to vote.
     let best_other = |chosen: &[NodeId]| {
         let others =
@@ -122,10 +122,9 @@ fn quorum_size(members: usize) -> usize {
     }
 }
 
-/// The number of other voters in the zone of `node`. A member without a zone is a zone of its own.
+/// The number of other voters in the failure domain of `node`.
 fn voters_beside(table: &Table, voters: &[NodeId], node: NodeId) -> usize {
-    let zone_of = |node: NodeId| table.members.get(&node)?.zone.as_deref();
-    let shares_zone =
-        |&&voter: &&NodeId| voter != node && zone_of(voter).is_some_and(|zone| Some(zone) == zone_of(node));
-    voters.iter().filter(shares_zone).count()
+    let Some(domain) = table.members.get(&node).map(|member| table.domain_of(member)) else { return 0 };
+    let others = voters.iter().filter(|&&voter| voter != node).filter_map(|voter| table.members.get(voter));
+    others.filter(|voter| domain.contains(voter)).count()
 }

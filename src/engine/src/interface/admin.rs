@@ -15,7 +15,7 @@ use ringdove_core::outcome::RequestId;
 use ringdove_core::resize::Resize;
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::role::ClusterRole;
-use ringdove_core::table::{CopyCounts, MapChange, MapDefaults, MapDefinition};
+use ringdove_core::table::{CopyCounts, MapChange, MapDefaults, MapDefinition, Survival};
 use ringdove_core::time::Now;
 use std::sync::Arc;
 
@@ -79,6 +79,13 @@ impl Admin<'_> {
     pub fn set_notifications(&mut self, classes: Classes) -> bool {
         let can_commit = self.engine.node.can_commit_soon();
         self.engine.node.requests.set_notifications(&mut self.engine.node.cx, classes, can_commit)
+    }
+
+    /// Requests another rule for failures. Returns false if some member doesn't support this yet, or if there is currently no
+    /// Raft leader.
+    pub fn set_survival(&mut self, rule: Survival) -> bool {
+        let can_commit = self.engine.node.can_commit();
+        self.engine.node.requests.set_survival(&mut self.engine.node.cx, rule, can_commit)
     }
 
     /// Whether the changes that this node has requested are in the partition tables of all linked members. Sends a
@@ -157,7 +164,8 @@ impl Admin<'_> {
 
     /// Handles an operator's decision to accept a loss. Returns the number of partitions or members that are lost.
     ///
-    /// *Partitions:* each partition without a complete replica continues from its best outdated replica, or empty.
+    /// *Partitions:* each partition without a complete replica continues from its best outdated replica, or empty. The
+    /// earlier [losses](ringdove_core::table::Table::losses) count as acknowledged.
     ///
     /// *Members:* this node and the nodes that it reaches continue with all their data and a new Raft log (a new
     /// incarnation), without a quorum of the old voters. If the other members are still running, there are two separate

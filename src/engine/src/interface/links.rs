@@ -178,9 +178,8 @@ impl Engine {
     /// Forms a cluster that consists of this node. The cluster starts to serve once `needed` nodes, including this one,
     /// have joined it and answered. Until then, this node abandons the cluster for any other cluster that it meets.
     ///
-    /// A cluster that needs only one node serves at once. The node may still abandon it during the first minute, unless
-    /// another node joins. This lets a node that is restarted with the options of its first start return to its old
-    /// cluster.
+    /// A cluster that needs only one node serves at once. While that cluster is new and has never held data, it gives way to a
+    /// cluster that dials the node. A node that is restarted with the options of its first start thus returns to its old cluster.
     pub fn form(&mut self, now: Now, incarnation: Incarnation, settings: ClusterSettings, needed: usize) {
         self.node.form(now, incarnation, settings, needed);
     }

@@ -4,8 +4,8 @@ use super::EngineView;
 use super::stops::stop_obstacles;
 use crate::node::Node;
 use ringdove_core::ids::{NodeId, PartitionId};
-use ringdove_core::table::Assignment;
-use std::collections::{BTreeMap, BTreeSet};
+use ringdove_core::table::{Assignment, Domain};
+use std::collections::BTreeMap;
 
 /// After this node has entered a cluster, the leader's heartbeats include its replicas within this time.
 const PLANNED_WITHIN_US: u64 = 2_000_000;
@@ -17,18 +17,16 @@ impl EngineView<'_> {
         stop_obstacles(*self).of_any
     }
 
-    /// The zones whose loss would stop the cluster or some of its partitions, each with the reason.
+    /// The zones and the shared machines whose loss would stop the cluster or some of its partitions, each with the reason.
     pub fn critical_zones(&self) -> BTreeMap<String, String> {
-        let zones: BTreeSet<&str> =
-            self.table().live_members().filter_map(|member| member.zone.as_deref()).collect();
-        zones.into_iter().filter_map(|zone| Some((zone.to_owned(), self.reliance_on(zone)?))).collect()
+        let domains = self.table().shared_domains().into_iter();
+        domains.filter_map(|domain| domain.name().zip(self.reliance_on(domain))).collect()
     }
 
-    /// Explains why the cluster needs the members of `zone`, if it does.
-    fn reliance_on(&self, zone: &str) -> Option<String> {
+    /// Explains why the cluster needs the members of `domain`, if it does.
+    fn reliance_on(&self, domain: Domain<'_>) -> Option<String> {
         let (table, quorum) = (self.table(), self.voters());
-        let is_inside =
-            |node: NodeId| table.members.get(&node).is_some_and(|it| it.zone.as_deref() == Some(zone));
+        let is_inside = |node: NodeId| table.members.get(&node).is_some_and(|it| domain.contains(it));
         let remains = |node: NodeId| table.is_live(node) && !is_inside(node);
         if table.requires_majority() {
             let members: usize = table.live_members().count();
@@ -53,7 +51,11 @@ impl EngineView<'_> {
             held.isr.iter().any(|&node| is_inside(node)) && !held.isr.iter().any(|&node| remains(node))
         };
         let confined: usize = table.partitions.iter().filter(|held| is_confined(held)).count();
-        (confined > 0).then(|| format!("it has the only in-sync replicas of {confined} of the partitions"))
+        if confined > 0 {
+            return Some(format!("it has the only in-sync replicas of {confined} of the partitions"));
+        }
+        let has_voter: bool = table.relies_on_sole_voter() && quorum.all().into_iter().any(is_inside);
+        has_voter.then(|| "it has the only voter".to_owned())
     }
 
     /// The number of replicas that this node is receiving, or is going to receive. Replicas whose rebuild waits for an

@@ -372,10 +372,10 @@ impl<'a> EngineView<'a> {
         self.node.requests.notifications(&self.node.cx.view)
     }
 
-    /// The numbers of this node's unfulfilled requests for keyspace notifications. A request is fulfilled once the partition
-    /// table shows its classes, or those of a later request.
-    pub fn notification_requests(&self) -> std::ops::Range<u64> {
-        self.node.requests.notification_requests()
+    /// The numbers of this node's unfulfilled requests for keyspace notifications or a rule for failures. A request is
+    /// fulfilled once the partition table shows its value, or that of a later request.
+    pub fn setting_requests(&self) -> std::ops::Range<u64> {
+        self.node.requests.setting_requests()
     }
 
     /// The number of subscriptions in the cluster that match a message, without asking other nodes. A member whose

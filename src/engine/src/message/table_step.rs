@@ -60,6 +60,7 @@ impl TableStep {
             reserve,
             key_groups,
             quarantine,
+            losses,
         } = now;
         let same = before.incarnation == *incarnation
             && before.settings == *settings
@@ -73,6 +74,7 @@ impl TableStep {
             && before.reserve == *reserve
             && before.key_groups == *key_groups
             && before.quarantine == *quarantine
+            && before.losses == *losses
             && before.stores == *stores
             && before.catalog.version() == catalog.version()
             && before.retired == *retired

@@ -18,7 +18,7 @@ use crate::peers::Peers;
 use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::small_map::SmallMap;
-use ringdove_core::table::{ClusterSettings, MemberStatus, Table, TableChange};
+use ringdove_core::table::{ClusterSettings, Table, TableChange};
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -32,13 +32,13 @@ const LISTEN_US: u64 = 500_000;
 /// A node that is meant to run alone listens this much longer while it [is sought](Seeds::is_sought). After a quick restart, the
 /// members only notice the end of their links with their next heartbeat, and have little time left to dial.
 const SOUGHT_US: u64 = 1_000_000;
-/// How long after forming a single-node cluster the node still abandons it for any other cluster that it meets.
-const PROVISIONAL_US: u64 = 60_000_000;
+/// For this long after a node has formed a cluster by itself, another cluster that dials the node may be its former cluster.
+const NEW_US: u64 = 60_000_000;
 /// The minimum time between two warnings about a table from another cluster.
 const FOREIGN_WARNING_US: u64 = 60_000_000;
 /// A request to join is given up after this long without an answer.
 const JOIN_TIMEOUT_US: u64 = 5_000_000;
-/// For this long after it has formed, a single-node cluster may be abandoned even if a second node has joined it.
+/// Like `NEW_US`, once other nodes have joined.
 const YOUNG_US: u64 = 8_000_000;
 /// The longest delay of a join request while the linked nodes are in different clusters. A restarted node finds its
 /// former cluster within this time, because members dial its address every 3 s.
@@ -113,8 +113,6 @@ pub(crate) struct Joining {
     delayed_since_us: Option<u64>,
     /// The cluster that this node forms or has formed, and when.
     founded: Option<(Incarnation, u64)>,
-    /// If the cluster had a single member when it admitted this node, that member.
-    lone_founder: Option<NodeId>,
     /// The reason for waiting, as of the last answers of the seeds.
     waits_for: Option<Reason>,
     /// The last cluster that this node left, and until when it won't ask to rejoin. The cluster's members may not know
@@ -126,9 +124,6 @@ pub(crate) struct Joining {
     last_join_us: u64,
     /// How many nodes have to answer before the cluster that this node forms begins to serve.
     needed: usize,
-    /// Until this time, the node abandons its new single-node cluster if it meets another cluster. Reset to 0 once a
-    /// second node has joined.
-    alone_until_us: u64,
     /// Whether the current partition table has assigned any partition.
     has_begun: bool,
     /// When this node entered the current incarnation.
@@ -357,9 +352,6 @@ impl Joining {
     fn begin_forming(&mut self, view: &NodeView, incarnation: Incarnation, needed: usize) {
         self.record_founding(view, incarnation);
         self.needed = needed;
-        // A cluster that is written to disk is never abandoned.
-        let is_final = needed > 1 || view.config.keeps_journal;
-        self.alone_until_us = if is_final { 0 } else { view.now.mono_us + PROVISIONAL_US };
     }
 
     /// Records that this node is forming the cluster of `incarnation`.
@@ -415,11 +407,22 @@ impl Joining {
         self.seen.get(&stated).map_or_else(Default::default, |seen| (stated, seen.version))
     }
 
-    /// Whether this node would abandon its cluster for another one. That is so if the cluster doesn't serve yet, or if
-    /// this node has just formed it as a single-node cluster.
+    /// Whether this node would abandon its cluster for another one.
+    ///
+    /// **Invariant:** that is only so while the cluster does not serve, and thus has no data. A cluster that serves can only give
+    /// way as a whole, under the rules of `rivals.rs`.
     pub(crate) fn is_provisional(&self, view: &NodeView) -> bool {
-        let now_us = view.now.mono_us;
-        view.table.incarnation.0 == 0 || !self.has_begun || now_us < self.alone_until_us
+        view.table.incarnation.0 == 0 || !self.has_begun
+    }
+
+    /// Whether this node has just formed a cluster without asking any other node. The node may then be the restarted seed of any
+    /// cluster that it meets.
+    pub(super) fn may_be_sought(&self, view: &NodeView) -> bool {
+        let new_us: u64 = if view.table.members.len() > 1 { YOUNG_US } else { NEW_US };
+        let is_new = |(founded, at_us): (Incarnation, u64)| {
+            founded == view.table.incarnation && view.now.mono_us < at_us + new_us
+        };
+        self.has_fixed_port && self.needed == 1 && self.founded.is_some_and(is_new)
     }
 
     /// The incarnation that this node reports to other nodes. It is 0 while this node would abandon its cluster for
@@ -441,22 +444,9 @@ impl Joining {
         if cx.view.table.members.contains_key(&from) && !has_left_cluster(cx, from) {
             return false;
         }
-        let founded = self.has_founded(cx.view.table.incarnation);
         self.is_provisional(&cx.view)
-            && (founded || self.alone_until_us > 0)
+            && self.has_founded(cx.view.table.incarnation)
             && self.may_join(&cx.peers, recovery, other)
-    }
-
-    /// Sets `lone_founder` from the first table that this node installs in a cluster.
-    pub(crate) fn record_first_table(&mut self, view: &NodeView, table: &Table) {
-        let me = view.me;
-        let mut others = table.members.values().filter(|member| member.node != me);
-        self.lone_founder = match (others.next(), others.next()) {
-            (Some(other), None) if other.status == MemberStatus::Up && table.carried_by.is_none() => {
-                Some(other.node)
-            }
-            _ => None,
-        };
     }
 
     fn has_founded(&self, incarnation: Incarnation) -> bool {
@@ -503,7 +493,6 @@ impl Joining {
         self.asked = None;
         self.seen.clear();
         self.forming = Forming::default();
-        self.alone_until_us = 0;
         self.last_join_us = 0;
         Table::new(Incarnation(0), former.settings)
     }
@@ -627,22 +616,7 @@ impl Joining {
     ) -> Option<&'static str> {
         let silence_us: u64 = FOUNDER_SILENCE_US * contact.discovery_slowdown(cx);
         let (me, table) = (cx.view.me, &cx.view.table);
-        if table.incarnation.0 == 0 {
-            return None;
-        }
-        let is_young = cx.view.now.mono_us < self.entered_us + YOUNG_US;
-        if self.alone_until_us > 0
-            && ((self.answering(cx) > 1 && !is_young) || cx.view.now.mono_us >= self.alone_until_us)
-        {
-            self.alone_until_us = 0;
-            cx.queues.emit(Output::TableChanged);
-        }
-        if self.has_begun {
-            // The founder had formed a single-node cluster, and has since found the cluster that it belongs to.
-            let switched = |node: NodeId| has_left_cluster(cx, node) && cx.peers.cluster_of(node).is_some();
-            if is_young && table.members.len() == 2 && self.lone_founder.is_some_and(switched) {
-                return Some("the founder of the cluster has joined another cluster");
-            }
+        if table.incarnation.0 == 0 || self.has_begun {
             return None;
         }
         if voting.is_leader() {
@@ -743,8 +717,7 @@ impl Node {
     /// Forms a cluster that consists of this node. The cluster begins to serve once `needed` nodes, including this one,
     /// have answered. Until then, this node abandons the cluster for any other cluster that it meets.
     ///
-    /// A cluster that needs only one node serves at once, but may remain provisional. See
-    /// [`Engine::form`](crate::interface::Engine::form).
+    /// A cluster that needs only one node serves at once.
     pub fn form(&mut self, now: Now, incarnation: Incarnation, settings: ClusterSettings, needed: usize) {
         self.cx.view.set_now(now);
         self.clock.start_cluster(&mut self.cx.view, incarnation);

@@ -3,7 +3,8 @@
 //!
 //! A majority of the seeds may form a cluster while the node with the data is stopped. A cluster that has never held
 //! data therefore dissolves when one of its seeds turns out to be in another cluster, and its nodes look for a cluster
-//! again. It also dissolves if another cluster dials most of its members, which are then the seeds of that cluster.
+//! again. It also dissolves if another cluster dials most of its members, which are then the seeds of that cluster, or finds a
+//! node that has just formed it without asking any seed.
 //! A cluster with data never dissolves, and only reports the rival.
 //!
 //! **Invariant:** a node only abandons its cluster while it is *blank*: none of its replicas has ever received a
@@ -223,7 +224,9 @@ impl Node {
         let refusals = refusals.filter(move |&(address, _)| !is_linked(address));
         let refusals = refusals.map(|(address, is_seed)| Rival { is_seed, is_running: true, address });
         let linked = self.cx.peers.iter().filter_map(|(node, peer)| self.as_rival(node, peer));
-        refusals.filter(|_| self.established_table().is_some()).chain(linked)
+        let is_sought: bool = self.joining.may_be_sought(&self.cx.view);
+        let all = refusals.filter(|_| self.established_table().is_some()).chain(linked);
+        all.map(move |rival| Rival { is_seed: rival.is_seed || (is_sought && rival.is_running), ..rival })
     }
 
     /// Describes a peer as a rival, if it is one.
@@ -288,7 +291,7 @@ impl Node {
         let is_blank = !has_records && table.maps.is_empty() && !self.catalog.has_stored_entries(table);
         (is_blank || mutation.is(Mutant::GiveWayWithData))
             && !mutation.is(Mutant::KeepEmptyCluster)
-            && self.joining.has_seeds()
+            && (self.joining.has_seeds() || self.joining.may_be_sought(&self.cx.view))
             && !self.departure.is_requested()
             && !self.shutdown.is_requested()
     }

@@ -1,5 +1,5 @@
-//! Requests changes of cluster-wide settings from the controller: named maps, replica counts, database swaps and
-//! keyspace notifications.
+//! Requests changes of cluster-wide settings from the controller: named maps, replica counts, database swaps,
+//! keyspace notifications and the rule for failures.
 
 use super::{Context, WorkQueues};
 use crate::context::NodeView;
@@ -7,7 +7,7 @@ use crate::controller::Report;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::notifications::Classes;
 use ringdove_core::table::{
-    ClusterSettings, CopyCounts, MAP_COUNT_MAX, MapChange, MapDefaults, MapDefinition, Swap, Table,
+    ClusterSettings, CopyCounts, MAP_COUNT_MAX, MapChange, MapDefaults, MapDefinition, Survival, Swap, Table,
 };
 use std::ops::Range;
 
@@ -41,8 +41,10 @@ pub(crate) struct ControllerRequests {
     swaps: u64,
     /// The requested classes of keyspace notifications. Kept until the partition table shows them.
     pending_notifications: Option<Classes>,
-    /// The numbers of such requests since the last one that was fulfilled.
-    notification_requests: Range<u64>,
+    /// The requested rule for failures. Kept until the partition table shows it.
+    pending_survival: Option<Survival>,
+    /// The numbers of the requests for those two settings since the last one that was fulfilled.
+    setting_requests: Range<u64>,
     /// When the requests were last repeated.
     last_report_us: u64,
 }
@@ -55,8 +57,8 @@ impl ControllerRequests {
 
     /// Stops repeating all requests.
     pub(crate) fn drop_all(&mut self) {
-        let ControllerRequests { swaps, notification_requests, .. } = std::mem::take(self);
-        *self = ControllerRequests { swaps, notification_requests, ..ControllerRequests::default() };
+        let ControllerRequests { swaps, setting_requests, .. } = std::mem::take(self);
+        *self = ControllerRequests { swaps, setting_requests, ..ControllerRequests::default() };
     }
 
     /// Requests the definition of a named map, if its name is valid and the partition table has room for it.
@@ -88,11 +90,12 @@ impl ControllerRequests {
         self.pending_map_changes.retain(|wanted| wanted != change);
     }
 
-    /// The cluster's settings, with the replica counts that this node has requested if that request is still pending.
+    /// The cluster's settings, with the changes that this node has requested and that are still pending.
     pub(crate) fn settings(&self, view: &NodeView) -> ClusterSettings {
         let settings = view.table.settings;
         let CopyCounts { replicas, min_copies } = self.pending_replicas.unwrap_or(settings.copies());
-        ClusterSettings { replicas, min_copies, ..settings }
+        let survival: Survival = self.pending_survival.unwrap_or(settings.survival);
+        ClusterSettings { replicas, min_copies, survival, ..settings }
     }
 
     /// Requests new replica counts. Returns false if the cluster is below protocol level 3, or there is no leader with
@@ -131,7 +134,7 @@ impl ControllerRequests {
         self.pending_swap = self.pending_swap.filter(|wanted| wanted.number != number);
     }
 
-    /// Whether this node's notification setting has been committed, and all linked live members have this node's table.
+    /// Whether the settings that this node has requested are committed, and all linked live members have this node's table.
     /// Sends a heartbeat to members that are behind.
     pub(crate) fn is_agreed_everywhere(&self, cx: &mut Context) -> bool {
         let outdated = cx.peers.links().filter(|(node, peer)| {
@@ -139,7 +142,7 @@ impl ControllerRequests {
         });
         let outdated: Vec<NodeId> = outdated.map(|(node, _)| node).collect();
         outdated.iter().for_each(|&node| cx.peers.send_heartbeat_now(node));
-        outdated.is_empty() && self.pending_notifications.is_none()
+        outdated.is_empty() && !self.awaits_settings()
     }
 
     /// The classes of keyspace notifications: this node's pending request, or else the table's setting.
@@ -147,23 +150,41 @@ impl ControllerRequests {
         self.pending_notifications.unwrap_or(view.table.notifications)
     }
 
-    /// See [`EngineView::notification_requests`](crate::interface::EngineView::notification_requests).
-    pub(crate) fn notification_requests(&self) -> Range<u64> {
-        self.notification_requests.clone()
+    /// See [`EngineView::setting_requests`](crate::interface::EngineView::setting_requests).
+    pub(crate) fn setting_requests(&self) -> Range<u64> {
+        self.setting_requests.clone()
     }
 
-    fn fulfil_notifications(&mut self, table: &Table) {
-        if self.pending_notifications.take_if(|wanted| *wanted == table.notifications).is_some() {
-            self.notification_requests.start = self.notification_requests.end;
+    fn awaits_settings(&self) -> bool {
+        self.pending_notifications.is_some() || self.pending_survival.is_some()
+    }
+
+    fn fulfil_settings(&mut self, table: &Table) {
+        let was_waiting: bool = self.awaits_settings();
+        self.pending_notifications.take_if(|wanted| *wanted == table.notifications);
+        self.pending_survival.take_if(|wanted| *wanted == table.settings.survival);
+        if was_waiting && !self.awaits_settings() {
+            self.setting_requests.start = self.setting_requests.end;
         }
+    }
+
+    /// Requests another rule for failures. Returns false if the level is too low, or unless `can_commit`.
+    pub(crate) fn set_survival(&mut self, cx: &mut Context, rule: Survival, can_commit: bool) -> bool {
+        let can = cx.view.table.level >= Level::CHANGEABLE_SURVIVAL && can_commit;
+        if can {
+            self.pending_survival = Some(rule);
+            self.setting_requests.end += 1;
+            cx.queues.report(Report::SetSurvival(rule));
+        }
+        can
     }
 
     /// Requests new classes of keyspace notifications. Returns false if the level is too low, or unless `can_commit`.
     pub(crate) fn set_notifications(&mut self, cx: &mut Context, classes: Classes, can_commit: bool) -> bool {
         let can = cx.view.table.level >= Level::SETTINGS && can_commit;
-        if can && (classes != self.notifications(&cx.view) || !self.notification_requests.is_empty()) {
+        if can && (classes != self.notifications(&cx.view) || !self.setting_requests.is_empty()) {
             self.pending_notifications = Some(classes);
-            self.notification_requests.end += 1;
+            self.setting_requests.end += 1;
             cx.queues.report(Report::Notify(classes));
         }
         can
@@ -190,8 +211,12 @@ impl ControllerRequests {
         self.pending_notifications = self.pending_notifications.filter(|_| cx.view.sees_majority());
         if let Some(classes) = self.pending_notifications {
             cx.queues.report(Report::Notify(classes));
-            self.fulfil_notifications(table);
         }
+        self.pending_survival = self.pending_survival.filter(|_| cx.view.sees_majority());
+        if let Some(rule) = self.pending_survival {
+            cx.queues.report(Report::SetSurvival(rule));
+        }
+        self.fulfil_settings(table);
         if let Some(swap) = self.pending_swap {
             cx.queues.report(Report::Swap(swap));
         }
@@ -207,7 +232,7 @@ impl ControllerRequests {
     pub(crate) fn drop_completed(&mut self, view: &NodeView, table: &Table) {
         self.pending_replicas.take_if(|wanted| *wanted == table.settings.copies());
         self.pending_swap.take_if(|wanted| table.has_swapped(view.me, wanted.number));
-        self.fulfil_notifications(table);
+        self.fulfil_settings(table);
         self.pending_map_changes.retain(|change| table.is_changed_by(change));
         self.pending_maps.retain(|wanted| {
             table.permanent_map_id(&wanted.name).is_none() && table.accepts_map(&wanted.name)

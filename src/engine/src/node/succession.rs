@@ -124,7 +124,7 @@ pub(crate) enum Presence {
     Running,
     /// A linked node has its data directory.
     Returned(Log),
-    /// It had no data directory, and another process answers at its address.
+    /// It had no data directory, and another process answers at its address. In a pair, the member's notice of its stop is enough.
     Ended,
     /// It had a data directory. A node without that directory, or with an outdated copy, has taken its place.
     Emptied,
@@ -194,6 +194,8 @@ pub(crate) enum Plan {
 pub enum Remedy {
     /// Too many members are absent.
     MissingMembers,
+    /// The only voter of a pair is silent, and may be serving beyond a network split.
+    SilentVoter,
     /// The members are present, but too few voters have their Raft logs.
     LostLogs,
     /// This node would continue without the absent members, but their directories may have later writes.
@@ -208,6 +210,10 @@ impl fmt::Display for Remedy {
             Remedy::MissingMembers => {
                 "too few members are present to elect a leader. Start the missing members or, if they are gone for \
                  good, run `ringdove accept-loss --of-members`"
+            }
+            Remedy::SilentVoter => {
+                "the other member of this pair is the only voter, and does not answer. Restart that voter or, if it is gone \
+                 for good, take over with `ringdove accept-loss --of-members`"
             }
             Remedy::LostLogs => {
                 "too few voters have their Raft logs (raft.redb) to elect a leader. To continue with the data that \
@@ -233,8 +239,8 @@ pub(crate) fn decide(situation: &Situation) -> Decision {
         if running.is_ending {
             return Decision::Wait;
         }
-        if situation.may_take_over(running) {
-            return Decision::Begin(Plan::TakeOver);
+        if let Some(decision) = situation.decide_for_pair(running) {
+            return decision;
         }
         if !running.lacks_leader {
             return Decision::Raft;
@@ -411,22 +417,26 @@ impl Situation {
             || self.candidates.iter().any(|candidate| !candidate.is_running && candidate.table > Age::Same)
     }
 
-    /// Whether this node may continue without the only other live member. Two nodes cannot both survive the loss of
-    /// either and rule out a split, so this needs no proof that the other member has ended.
-    fn may_take_over(&self, running: Running) -> bool {
-        let is_allowed = match self.rules.survival {
-            Survival::Majority => false,
-            Survival::Auto => !self.rules.ever_three,
-            Survival::Takeover => true,
-        };
-        is_allowed
-            && self.is_live
-            && running.is_complete
+    /// Decides for a node that has lost the only other live member, which is the voter. No election can help, so this does not
+    /// wait for one. A silent voter may be continuing alone, so a takeover from it needs [`Survival::Takeover`].
+    fn decide_for_pair(&self, running: Running) -> Option<Decision> {
+        let has_lost_voter: bool = self.is_live
             && self.live().count() == 1
             && self.live().all(|other| !other.lingers && !self.votes(other))
             && !self.candidates.iter().any(|candidate| candidate.is_running)
             && !self.can_elect()
-            && !self.would_override(running)
+            && !self.would_override(running);
+        match self.rules.survival {
+            _ if !has_lost_voter => None,
+            Survival::Majority => None,
+            Survival::Auto if self.rules.ever_three => None,
+            Survival::Auto if self.live().any(Other::is_silent) => {
+                Some(Decision::Operator(Remedy::SilentVoter))
+            }
+            Survival::Auto | Survival::Takeover => {
+                running.is_complete.then_some(Decision::Begin(Plan::TakeOver))
+            }
+        }
     }
 
     /// How the cluster can continue if its Raft log cannot.

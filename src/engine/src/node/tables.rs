@@ -263,7 +263,6 @@ impl Node {
     pub(crate) fn prepare_for_table(&mut self, table: &Table) {
         self.joining.record_table(table);
         if self.cx.view.table.incarnation.0 == 0 {
-            self.joining.record_first_table(&self.cx.view, table);
             // Join the members' gossip, because until now this node may have gossiped with another cluster.
             let mut linked: Vec<NodeId> =
                 table.members.keys().copied().filter(|&node| self.cx.peers.linked(node)).collect();
@@ -283,6 +282,9 @@ impl Node {
         self.cx.peers.table_version = table.version;
         self.cx.peers.unseal(|id| table.assignment(id).map_or(Epoch(0), |assignment| assignment.epoch));
         self.cx.view.set_table(table.clone());
+        if before.settings.survival != table.settings.survival {
+            self.cx.view.live_members_changed(&self.cx.peers);
+        }
         update_shortest_timeout(&mut self.cx);
         for (&node, member) in &table.members {
             // Keep dialing members that are down: another process answering at their address proves that they have
@@ -380,6 +382,7 @@ impl Node {
     /// Enters the incarnation of `table`.
     pub(crate) fn enter_incarnation(&mut self, table: &Table, keeps_replicas: bool) {
         self.takeover.finish();
+        self.cx.view.await_voter(&self.cx.peers, false);
         self.quorum.reset();
         self.cx.peers.new_incarnation(table.incarnation);
         self.pubsub.notify_possible_gap(&mut self.cx.queues);

@@ -11,7 +11,7 @@ use crate::context::NodeView;
 use crate::lane::Lanes;
 use ringdove_core::ids::{Epoch, Level, NodeId, Sequence};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::table::{Assignment, Table};
+use ringdove_core::table::{Assignment, Survival, Table};
 use ringdove_core::time::Now;
 use std::collections::BTreeSet;
 
@@ -45,6 +45,14 @@ impl Takeover {
         {
             tracing::warn!("the cluster cannot continue: {remedy}");
         }
+    }
+
+    /// Like [`Takeover::record`], for a running member. A member of a pair that cannot continue is the minority of its cluster,
+    /// because the voter may be continuing without it.
+    fn record_of_member(&mut self, cx: &mut Context, decision: Decision) {
+        self.record(&cx.view, decision);
+        let awaits_voter: bool = self.remedy.is_some() && cx.view.table.relies_on_sole_voter();
+        cx.view.await_voter(&cx.peers, awaits_voter);
     }
 
     /// Starts or continues the wait for the lost voter's lease. Returns true once the wait has lasted `lease_us`.
@@ -124,14 +132,17 @@ impl Node {
         let has_leader = self.quorum.can_decide(&self.cx.view) && self.hears_working_leader();
         if has_leader || !self.cx.view.is_member() {
             self.takeover.cancel_wait();
-            return self.takeover.record(&self.cx.view, Decision::Raft);
+            return self.takeover.record_of_member(&mut self.cx, Decision::Raft);
         }
-        let situation = self.situation_of_member();
+        let mut situation = self.situation_of_member();
+        if self.cx.view.config.mutation.is(Mutant::TakeOverFromSilence) && !situation.rules.ever_three {
+            situation.rules.survival = Survival::Takeover;
+        }
         let decision = decide(&situation);
         if matches!(decision, Decision::Operator(_)) && self.takeover.remedy.is_none() {
             tracing::debug!(?situation, "an operator is needed");
         }
-        self.takeover.record(&self.cx.view, decision);
+        self.takeover.record_of_member(&mut self.cx, decision);
         if decision != Decision::Begin(Plan::TakeOver) {
             self.takeover.cancel_wait();
         }
@@ -250,6 +261,9 @@ impl Node {
         let Node { cx, directories, .. } = self;
         let has_directory = self.directories.had_directory(&self.cx, node);
         if cx.view.config.mutation.is(Mutant::TakeSilenceForDeath) && !self.membership.is_alive(node) {
+            return Presence::Ended;
+        }
+        if cx.view.table.relies_on_sole_voter() && cx.peers.has_quit(node) {
             return Presence::Ended;
         }
         match self.addresses.is_replaced(node) {

@@ -88,11 +88,12 @@ impl Context {
 impl Node {
     /// Returns the reason why a peer's build is too old for this cluster, if it is. `level_max` is the newest level
     /// that the peer supports, and `incarnation` identifies the peer's cluster. Returns `None` if the local node may
-    /// still abandon its own cluster for the peer's.
+    /// still abandon its own cluster for the peer's, or refuses the peer anyway as a member of a rival cluster.
     pub fn outdated(&self, level_max: Level, incarnation: Incarnation) -> Option<String> {
         let mine = &self.cx.view.table;
-        let may_switch = incarnation.0 != 0 && self.joining.is_provisional(&self.cx.view);
-        let is_outdated = mine.incarnation.0 != 0 && level_max < mine.level && !may_switch;
+        let is_elsewhere = incarnation.0 != 0
+            && (self.joining.is_provisional(&self.cx.view) || !self.accepts_link(incarnation));
+        let is_outdated = mine.incarnation.0 != 0 && level_max < mine.level && !is_elsewhere;
         is_outdated.then(|| mine.level.outdates(level_max))
     }
 

@@ -105,6 +105,13 @@ impl SharedView {
         }
     }
 
+    /// Sets [`NodeView::awaits_voter`].
+    pub(super) fn await_voter(&mut self, peers: &Peers, awaits: bool) {
+        if std::mem::replace(&mut self.view.awaits_voter, awaits) != awaits {
+            self.update_majority(peers);
+        }
+    }
+
     /// Recomputes `majority_until_us`, the time until which this node counts as being in contact with a majority of the
     /// live members. There is no limit if the node needs no majority to keep serving.
     pub(crate) fn update_majority(&mut self, peers: &Peers) {
@@ -113,7 +120,7 @@ impl SharedView {
         // The versions of a new incarnation may be lower.
         self.view.missed_version =
             if self.sees_majority() { self.missed_version.min(latest) } else { latest };
-        if self.is_held {
+        if self.is_held || self.awaits_voter {
             self.view.majority_until_us = 0;
             return;
         }

@@ -148,6 +148,7 @@ pub fn cluster(nodes: usize, tick: u64) -> ClusterStatus {
         migrations,
         copying: CopyingStatus::default(),
         moves_wanted: 0,
+        data_losses: Vec::new(),
         dead_partitions: if is_healing(nodes) { vec![77] } else { vec![] },
         unavailable_partitions: u32::from(is_healing(nodes)),
         under_replicated_partitions: short as u32,

@@ -80,6 +80,7 @@ kinds! {
     WritesRefused Critical,
     NodeDown Warning,
     PartitionsLost Critical,
+    DataLost Critical,
     PartitionsUnavailable Critical,
     StandbyBehind Critical,
     ReplicasRefused Warning,
@@ -116,6 +117,7 @@ kinds! {
     TimeoutsDiffer Notice,
     DataSetAside Notice,
     FewReplicas Notice,
+    WitnessMissing Notice,
 }
 
 /// A list of findings being made, about one node or about the cluster.

@@ -123,6 +123,9 @@ pub struct ClusterStatus {
     pub moves_wanted: u32,
     /// The offline partitions that have lost all their complete replicas.
     pub dead_partitions: Vec<u16>,
+    /// The partitions that have continued without some or all of their data, until `ringdove accept-loss` acknowledges that.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub data_losses: Vec<u16>,
     /// Number of offline partitions: those without a live primary, including `dead_partitions`.
     pub unavailable_partitions: u32,
     /// Number of partitions with fewer complete live replicas than `copies_wanted`.
@@ -141,7 +144,8 @@ pub struct ClusterStatus {
     /// Like `stop_obstacles`, without the faulty links that only prevent the stop of other nodes than the answering one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub own_stop_obstacles: Option<Vec<String>>,
-    /// The zones whose loss would stop the cluster or some of its partitions, or leave too little memory for writes.
+    /// The zones whose loss would stop the cluster or some of its partitions, or leave too little memory for writes. A machine with
+    /// several members that have no zone counts as a zone, whose name is its IP address.
     #[serde(default)]
     pub critical_zones: Vec<CriticalZoneView>,
     /// The zones and the members whose replicas the other members would have no memory for.
@@ -406,7 +410,7 @@ impl ClusterStatus {
     }
 }
 
-/// The settings of a cluster. `partitions` and `survival` are fixed when the cluster forms.
+/// The settings of a cluster. `partitions` is fixed when the cluster forms.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SettingsStatus {
     /// Number of partitions.

@@ -1,6 +1,6 @@
 //! How each setting can be changed in a running cluster. The table in the documentation is checked against this module.
 
-use ringdove_session::{EVENTS, SLOW_LEN_MAX, SLOWER_THAN, STREAM_BLOCK_LEN};
+use ringdove_session::{EVENTS, SLOW_LEN_MAX, SLOWER_THAN, STREAM_BLOCK_LEN, SURVIVAL};
 
 /// How a setting is changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,8 @@ impl Change {
 #[doc(hidden)]
 pub fn change_of(key: &str) -> Change {
     match key {
-        "partitions" | "key_groups" | "together" | "standalone" | "survival" => Change::Never,
+        "partitions" | "key_groups" | "together" | "standalone" => Change::Never,
+        "survival" => Change::AtCluster(SURVIVAL),
         "replicas" => Change::AtCluster("replicas"),
         "min_copies" => Change::AtCluster("min-copies"),
         "notify_keyspace_events" => Change::AtCluster(EVENTS),

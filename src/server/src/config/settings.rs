@@ -275,9 +275,9 @@ settings! {
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Cluster")]
         standalone: Switch,
-        /// Which nodes may continue after members fail. `majority` requires a majority. `takeover` lets any survivors
-        /// continue, so a network split creates two clusters. `auto` acts as `takeover` until the cluster has had three
-        /// members, and as `majority` from then on [default: auto]
+        /// Which nodes may continue after members fail. `majority` requires a majority. `auto` does too, except that the only voter
+        /// of a pair may continue alone. `takeover` lets any survivors continue, so a network split creates two clusters and
+        /// loses the writes of one [default: auto]
         #[arg(long, value_name = "RULE", help_heading = "Cluster")]
         survival: Survival,
         /// How long a member may be silent before the cluster continues without it, from 250ms to 30s. A failure pauses

@@ -31,7 +31,7 @@ use readiness::{pending_replicas, readiness};
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
 use ringdove_core::role::ClusterRole;
 use ringdove_core::small_map::SmallMap;
-use ringdove_core::table::{ClusterSettings, Member, MemberStatus, Survival};
+use ringdove_core::table::{ClusterSettings, Member, MemberStatus};
 use ringdove_core::time::Now;
 use ringdove_engine::interface::{EngineView, Links, StopObstacles, stop_obstacles};
 use ringdove_engine::message::Load as MemberLoad;
@@ -237,12 +237,7 @@ fn settings_status(settings: &ClusterSettings) -> SettingsStatus {
         partitions: settings.partitions,
         replicas: settings.replicas,
         min_copies: settings.min_copies,
-        survival: match settings.survival {
-            Survival::Auto => "auto",
-            Survival::Majority => "majority",
-            Survival::Takeover => "takeover",
-        }
-        .to_owned(),
+        survival: settings.survival.as_str().to_owned(),
     }
 }
 
@@ -379,6 +374,7 @@ fn cluster(
         copying: copying(engine, rates),
         moves_wanted: leader_load.map_or(0, |load| load.moves_wanted),
         dead_partitions: dead,
+        data_losses: table.losses.iter().map(|id| id.0).collect(),
         unavailable_partitions: unavailable,
         under_replicated_partitions: under,
         single_copy_partitions: table

@@ -40,10 +40,10 @@ async fn next_swap(tables: &mut watch::Receiver<Arc<Table>>, seen: &Table) -> bo
     tokio::time::timeout(COMMIT_TIMEOUT, swapped).await.is_ok_and(|table| table.is_ok())
 }
 
-/// Waits until the members have the classes of keyspace notifications that the local node has requested, and returns the
+/// Waits until the members have the settings that the local node has requested, and returns the
 /// RESP reply.
-pub async fn confirm_notifications(core: &NodeCore) -> &'static str {
-    let pending = || core.inspect(|engine, _| engine.notification_requests());
+pub async fn confirm_settings(core: &NodeCore) -> &'static str {
+    let pending = || core.inspect(|engine, _| engine.setting_requests());
     let end: u64 = pending().end;
     if !poll(COMMIT_TIMEOUT, || pending().start >= end).await {
         return "-INDOUBT The cluster has not confirmed the setting, which may still take effect\r\n";

@@ -3,7 +3,7 @@
 //! A node takes each parameter from its own settings (a flag, a variable or the file), or else from the catalog, or
 //! else from the default. CONFIG SET overrides that value until the node restarts or the stored value changes.
 
-use super::{EVENTS, apply, visit_all};
+use super::{EVENTS, SURVIVAL, apply, visit_all};
 use crate::answer::{Answer, Context};
 use crate::{Host, NodeInfo, Telemetry};
 use ringdove_commands::command::CommandError;
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Parameters that are never stored, because the partition table holds them already, because they follow from another
 /// parameter, or because they only make sense for one node.
-const UNSTORED: [&str; 5] = ["replicas", "min-copies", EVENTS, "cluster-enabled", "hold-level"];
+const UNSTORED: [&str; 6] = ["replicas", "min-copies", EVENTS, SURVIVAL, "cluster-enabled", "hold-level"];
 
 /// Values by the names of their parameters.
 type Values = BTreeMap<String, String>;

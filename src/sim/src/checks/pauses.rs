@@ -7,7 +7,7 @@
 
 use crate::cases::Checker;
 use crate::cluster::{Cluster, OpKind};
-use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId};
+use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId, VoterId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::table::{Assignment, Table, TableChange};
 use ringdove_engine::waiting::WaitReason;
@@ -139,11 +139,13 @@ impl Pauses {
     }
 }
 
-/// Whether a node runs as a member of the cluster, and a majority of the members runs too if the cluster needs one.
+/// Whether a node runs as a member of the cluster, and a majority of the members or the only voter runs too if the cluster needs that.
 fn is_serving(cluster: &Cluster, node: NodeId, agreed: &Table) -> bool {
     let own: &Table = cluster.engine(node).table();
     let has_majority = |table: &Table| {
-        !table.requires_majority()
+        let runs = |&voter: &VoterId| table.member_of(voter).is_some_and(|member| cluster.runs(member.node));
+        table.may_split()
+            || (table.relies_on_sole_voter() && table.stores.voters.iter().all(runs))
             || 2 * table.members.keys().filter(|&&member| cluster.runs(member)).count() > table.members.len()
     };
     cluster.runs(node)

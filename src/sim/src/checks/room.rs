@@ -6,8 +6,7 @@
 use crate::cluster::Cluster;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::small_map::SmallMap;
-use ringdove_core::table::{Assignment, Table};
-use ringdove_engine::controller::Domain;
+use ringdove_core::table::{Assignment, Domain, Table};
 use ringdove_engine::interface::shortfalls;
 use std::cmp::Reverse;
 
@@ -84,7 +83,12 @@ impl Room {
             second_largest_partition_bytes: sizes.pop().map_or(0, |(bytes, _)| bytes),
             nodes: engines
                 .filter(|engine| engine.member().weight > 0 && !engine.is_leaving())
-                .map(|engine| (engine.me(), (engine.member().zone.clone(), engine.config().bytes_max)))
+                .map(|engine| {
+                    (
+                        engine.me(),
+                        (engine.table().domain_of(engine.member()).name(), engine.config().bytes_max),
+                    )
+                })
                 .collect(),
             replicas: settings.replicas,
             is_cache: cluster.config().eviction.evicts_any_key(),

@@ -1,14 +1,15 @@
-//! Once faults have stopped, the voters and the replicas are spread over the zones as far as the members allow.
+//! Once faults have stopped, the voters and the replicas are spread over the zones and the machines as far as the members allow.
 
 use crate::cluster::Cluster;
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::small_map::SmallMap;
-use ringdove_core::table::{MemberStatus, Table};
+use ringdove_core::table::{Domain, MemberStatus, Table};
 
 /// The number of `nodes` in each zone.
-fn count_by_zone(table: &Table, nodes: impl Iterator<Item = NodeId>) -> SmallMap<&str, usize> {
-    let mut counts: SmallMap<&str, usize> = SmallMap::new();
-    for zone in nodes.filter_map(|node| table.members.get(&node)?.zone.as_deref()) {
+fn count_by_zone(table: &Table, nodes: impl Iterator<Item = NodeId>) -> SmallMap<Domain<'_>, usize> {
+    let mut counts: SmallMap<Domain<'_>, usize> = SmallMap::new();
+    let domains = nodes.filter_map(|node| Some(table.domain_of(table.members.get(&node)?)));
+    for zone in domains.filter(|domain| !matches!(domain, Domain::Member(_))) {
         *counts.entry(zone).or_default() += 1;
     }
     counts
@@ -23,8 +24,8 @@ pub fn crowded_zone(cluster: &Cluster, excused: &[PartitionId]) -> Option<String
         .members
         .values()
         .filter(|it| it.status == MemberStatus::Up && table.quarantined() != Some(it.node));
-    let members: SmallMap<&str, usize> = count_by_zone(table, up.map(|member| member.node));
-    let voters: SmallMap<&str, usize> = count_by_zone(table, log.voters.iter().copied());
+    let members: SmallMap<Domain<'_>, usize> = count_by_zone(table, up.map(|member| member.node));
+    let voters: SmallMap<Domain<'_>, usize> = count_by_zone(table, log.voters.iter().copied());
     let has_choice: bool =
         members.values().map(|&count| count.min(minority)).sum::<usize>() >= log.voters.len();
     if has_choice && voters.values().any(|&count| count > minority) {

@@ -1,6 +1,6 @@
 //! How simulated nodes dial their seeds and the addresses of lost peers.
 
-use super::{Cluster, NodeSpec, address_of};
+use super::{Cluster, NodeSpec};
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_engine::node::{DialResult, Seeds};
 use std::net::SocketAddr;
@@ -57,7 +57,8 @@ impl Cluster {
     /// Dials the seeds of a node, as a driver does.
     pub(super) fn dial_seeds(&mut self, node: NodeId, seeds: &SimSeeds) {
         let own = self.engine(node).member().quic;
-        let addresses: Vec<SocketAddr> = seeds.machines.iter().copied().map(address_of).collect();
+        let addresses: Vec<SocketAddr> =
+            seeds.machines.iter().map(|&machine| self.address_of(machine)).collect();
         self.input(node, |engine, _| engine.seeds_resolved(&addresses));
         let mut found = Vec::new();
         for addr in addresses {
@@ -90,7 +91,8 @@ impl Cluster {
         if self.engine(node).level_max() < Level::SEED_CLAIMS {
             return;
         }
-        let addresses: Vec<SocketAddr> = seeds.machines.iter().copied().map(address_of).collect();
+        let addresses: Vec<SocketAddr> =
+            seeds.machines.iter().map(|&machine| self.address_of(machine)).collect();
         for other in self.live() {
             let engine = self.engine(other);
             let is_new_seed: bool =

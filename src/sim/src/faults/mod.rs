@@ -1,5 +1,5 @@
 //! Injects random faults, within the limits that the cluster promises to survive. Runs with consecutive losses
-//! (`losses`) and with splits of a two-node cluster (`pair`) exceed those limits.
+//! (`losses`) and with takeovers in a split pair (`pair`) exceed those limits.
 
 mod dials;
 mod losses;
@@ -170,8 +170,7 @@ impl Faults {
         let now_us = cluster.now().mono_us;
         let live = cluster.live();
         let left_us = self.end_us.saturating_sub(now_us);
-        // In a cluster that has never had three members, a node continues alone when it loses its peer. A pause or a
-        // cut would therefore create two separate clusters.
+        // A pair that is paused or cut has a single copy of its new writes, so `pair` injects those faults.
         let by_majority = cluster.agreed().is_some_and(|table| table.ever_three);
         // A paused or unreachable node may be declared down: together with a crash, that would be two
         // losses.
@@ -324,8 +323,13 @@ impl Faults {
         self.counts.double_crashes += u64::from(victims.len() == 2);
         let now_us = cluster.now().mono_us;
         for node in victims {
+            // The other member of a pair waits until it sees a new process of its voter.
+            let is_awaited: bool = cluster
+                .latest_log()
+                .is_some_and(|log| log.table.relies_on_sole_voter() && log.voters.contains(&node));
+            cluster.proves_deaths |= is_awaited;
             let node_spec = self.kill_one(cluster, node);
-            if let Some(node_spec) = node_spec.filter(|_| cluster.random.per_million(400_000)) {
+            if let Some(node_spec) = node_spec.filter(|_| is_awaited || cluster.random.per_million(400_000)) {
                 self.restarts.push((now_us + cluster.random.between(50_000, 5_000_000), node_spec));
             }
         }

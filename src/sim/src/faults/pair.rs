@@ -1,10 +1,10 @@
-//! Faults for a cluster that never has three members. A network split turns it into two clusters, and the survivor of a
-//! kill takes over alone. When two such clusters meet again, one of them discards its data and joins the other.
+//! Faults for a cluster of two members. Under the default rule, no split and no kill may lose a write. With `Survival::Takeover`,
+//! a split creates two clusters, one of which discards its data when they meet again. Those runs also change the rule.
 
 use super::{Faults, may_lose};
 use crate::cluster::Cluster;
 use ringdove_core::ids::NodeId;
-use ringdove_core::table::MemberStatus;
+use ringdove_core::table::{MemberStatus, Survival};
 
 impl Faults {
     pub(super) fn act_on_pair(&mut self, cluster: &mut Cluster) -> u64 {
@@ -18,8 +18,10 @@ impl Faults {
             table.members.values().filter(|member| member.status != MemberStatus::Down).count()
         };
         let may_join = cluster.agreed().is_some_and(|table| up(table) < 2) && live.len() < 3;
+        // A leaving node that finds itself alone may stop although it has the only replicas.
+        let is_leaving: bool = live.iter().any(|&node| cluster.engine(node).is_leaving());
         match cluster.random.below(100) {
-            0..45 if self.terms.has_only_deaths => {}
+            0..45 if self.terms.has_only_deaths || (is_leaving && !self.terms.workload.splits) => {}
             0..30 if live.len() > 1 && self.cuts_until_us == 0 => self.part(cluster, &live, left_us),
             30..45 if live.len() > 1 => {
                 let us = cluster.random.between(500_000, 10_000_000);
@@ -44,6 +46,16 @@ impl Faults {
                 tracing::info!(at_us = now_us, %node, "fault: join");
             }
             92..98 => self.minor_fault(cluster, &live),
+            98.. if calm && self.terms.workload.splits => {
+                let rule = if cluster.engine(live[0]).table().may_split() {
+                    Survival::Auto
+                } else {
+                    Survival::Takeover
+                };
+                tracing::info!(at_us = now_us, ?rule, "fault: another rule for failures");
+                cluster.input(live[0], |engine, now| engine.admin(now).set_survival(rule));
+                self.calm_from_us = now_us + super::NOTICED_US;
+            }
             _ => {}
         }
         cluster.random.between(300_000, 4_000_000)

@@ -27,8 +27,10 @@ pub(super) enum Episode {
 impl Faults {
     /// Begins an episode in a calm cluster. Returns its state, and the time until its next step.
     pub(super) fn begin_episode(&mut self, cluster: &mut Cluster, live: &[NodeId]) -> (Option<Episode>, u64) {
-        // If the only voter were paused, its peer would take over, and the two would be split.
-        let may_pause = |node: &NodeId| live.len() > 2 || !cluster.engine(*node).is_leading();
+        // With `Survival::Takeover`, the peer of a paused voter would take over, and the two would be split.
+        let may_pause = |&node: &NodeId| {
+            live.len() > 2 || !cluster.engine(node).is_leading() || !cluster.engine(node).table().may_split()
+        };
         let candidates: Vec<NodeId> = live.iter().copied().filter(may_pause).collect();
         if cluster.random.per_million(500_000)
             && let Some(node) = cluster.random.pick(&candidates)

@@ -4,11 +4,29 @@
 
 use super::{SECOND_US, call, is_complete, node_spec, whole};
 use crate::checks::unsettled;
-use crate::cluster::{Cluster, Step};
+use crate::cluster::{Cluster, NodeSpec, Step};
 use crate::faults::sever;
 use ringdove_core::ids::NodeId;
+use ringdove_core::table::Survival;
 
 impl Cluster {
+    /// Starts a node without seeds, which forms a cluster before any other cluster can find it.
+    pub fn start_apart(&mut self, node_spec: NodeSpec) -> NodeId {
+        let node: NodeId = self.start_unlinked(node_spec, true);
+        self.input(node, |engine, now| engine.start(now, true));
+        node
+    }
+
+    /// Changes the rule for failures, and waits until all live nodes have the new rule.
+    #[track_caller]
+    pub fn set_survival(&mut self, rule: Survival) {
+        let live: Vec<NodeId> = self.live();
+        assert!(self.input(live[0], |engine, now| engine.admin(now).set_survival(rule)));
+        let has_rule =
+            |cluster: &Cluster| live.iter().all(|&it| cluster.engine(it).table().settings.survival == rule);
+        assert!(self.run_until(5 * SECOND_US, has_rule));
+    }
+
     /// Starts a node with its [`node_spec`] on each of these machines.
     pub fn start_machines(&mut self, machines: impl IntoIterator<Item = u16>) -> Vec<NodeId> {
         machines.into_iter().map(|machine| self.start_on(node_spec(machine))).collect()

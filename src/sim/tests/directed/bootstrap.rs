@@ -8,7 +8,7 @@ use ringdove_sim::checks::unsettled;
 use ringdove_sim::clock::Clock;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
-use ringdove_sim::testing::{SECOND_US, call, formed, node_spec, seeds, seeds_at_least, whole};
+use ringdove_sim::testing::{SECOND_US, call, formed, node_spec, seeds, seeds_at, seeds_at_least, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -16,7 +16,7 @@ const SETTINGS: ClusterSettings =
 /// Starts a node that forms a cluster while it reaches no other node.
 fn start_alone(cluster: &mut Cluster, machine: u16) -> NodeId {
     let others = cluster.live();
-    let node = cluster.start_unlinked(node_spec(machine), true);
+    let node = cluster.start_apart(node_spec(machine));
     for other in others {
         cluster.network.cut(node, other);
     }
@@ -39,7 +39,6 @@ fn a_restarted_first_node_rejoins_the_surviving_cluster() {
         cluster.crash(nodes[0]);
         cluster.run((1 + seed) * SECOND_US);
         let again = start_alone(&mut cluster, 0);
-        assert_eq!(call(&mut cluster, again, 2, &[b"SET", b"stray", b"1"]), b"+OK\r\n");
         let own = cluster.engine(again).table().clone();
         cluster.network.heal();
         let joins = |cluster: &Cluster| cluster.engine(again).table().incarnation != own.incarnation;
@@ -50,7 +49,6 @@ fn a_restarted_first_node_rejoins_the_surviving_cluster() {
         let one = |cluster: &Cluster| cluster.engine(again).table().members.contains_key(&nodes[1]);
         settle_as_one(&mut cluster, one);
         assert_eq!(call(&mut cluster, again, 3, &[b"GET", b"kept"]), b"$1\r\n1\r\n");
-        assert_eq!(call(&mut cluster, nodes[1], 4, &[b"GET", b"stray"]), b"$-1\r\n");
     }
 }
 
@@ -60,10 +58,7 @@ fn clusters_that_form_at_once_merge_into_one() {
         let mut cluster = Cluster::new(seed, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
         let nodes: Vec<NodeId> = (0..4).map(|machine| start_alone(&mut cluster, machine)).collect();
         cluster.network.heal();
-        // Connect the nodes, as their drivers would by dialling the seeds.
-        for (index, &node) in nodes.iter().enumerate() {
-            nodes[..index].iter().for_each(|&other| cluster.connect(node, other));
-        }
+        nodes.iter().for_each(|&node| cluster.set_seeds(node, seeds_at(0..4)));
         let one = |cluster: &Cluster| {
             nodes.iter().all(|&node| cluster.engine(node).table().members.len() == nodes.len())
         };

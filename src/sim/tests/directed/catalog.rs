@@ -223,6 +223,7 @@ fn the_journal_keeps_the_catalog_through_compaction() {
 fn a_takeover_inherits_the_catalog_and_completes_a_waiting_load() {
     let (mut cluster, mut nodes) =
         with_calls(formed(8, *empty_cluster(0, 2, Mutation::default()).settings(), 2));
+    cluster.set_survival(Survival::Takeover);
     nodes.sort_by_key(|&node| !cluster.engine(node).is_leading());
     load(&mut cluster, nodes[0]);
     let before = cluster.engine(nodes[1]).table().incarnation;

@@ -277,6 +277,7 @@ fn a_dead_primary_invalidates_its_keys_and_no_others() {
 fn a_paused_node_of_a_pair_invalidates_its_own_keys() {
     for paused in 0..2 {
         let mut stage = Stage::new(SETTINGS, 2);
+        stage.cluster.set_survival(Survival::Takeover);
         let key = stage.cluster.key_at(stage.nodes[paused], "k");
         let reader = stage.client(paused, &["CLIENT TRACKING ON", &format!("GET {key}")]);
         stage.cluster.pause(stage.nodes[paused], 12 * SECOND_US);

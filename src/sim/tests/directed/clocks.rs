@@ -135,11 +135,12 @@ fn a_node_that_gives_its_cluster_up_goes_by_the_time_of_the_other() {
     for seed in seeds(0..8) {
         let mut cluster = Cluster::new(seed, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
         let alone = |cluster: &mut Cluster, machine, ahead_ms| {
-            let node = cluster.start_unlinked(skewed_spec(machine, ahead_ms), true);
+            let node = cluster.start_apart(skewed_spec(machine, ahead_ms));
             assert!(cluster.run_until(5 * SECOND_US, |cluster| cluster.engine(node).is_ready()));
             node
         };
         let (a, b) = (alone(&mut cluster, 0, HOUR_MS), alone(&mut cluster, 1, -HOUR_MS));
+        cluster.write_keys(a, 1);
         cluster.connect(a, b);
         let joined = |cluster: &Cluster| cluster.engine(a).table().members.len() == 2;
         assert!(cluster.run_until(60 * SECOND_US, joined));
@@ -153,6 +154,7 @@ fn a_node_that_gives_its_cluster_up_goes_by_the_time_of_the_other() {
 fn a_node_of_a_split_pair_catches_up_with_the_time_as_it_rejoins() {
     for (seed, rates_ppm) in seeds(0..4).flat_map(|seed| [(seed, [15_000, 0]), (seed, [0, 15_000])]) {
         let (mut cluster, nodes) = drifting(seed, &rates_ppm);
+        cluster.set_survival(Survival::Takeover);
         let nodes = [nodes[0], nodes[1]];
         let incarnations = |cluster: &Cluster| nodes.map(|node| cluster.engine(node).table().incarnation);
         cluster.cut_between(nodes[0], nodes[1]);
@@ -188,6 +190,7 @@ fn drifting_clocks_stay_together_over_long_links() {
 fn the_time_of_a_frozen_node_does_not_win_a_split() {
     for frozen in 0..2 {
         let (mut cluster, nodes) = drifting(1, &[0, 0]);
+        cluster.set_survival(Survival::Takeover);
         cluster.cut_between(nodes[0], nodes[1]);
         cluster.freeze(nodes[frozen], 60 * SECOND_US);
         cluster.run(60 * SECOND_US + 1);

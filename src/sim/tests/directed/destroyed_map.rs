@@ -55,7 +55,7 @@ fn a_map_that_a_rust_client_has_opened_stays() {
 #[test]
 fn a_blocked_command_does_not_move_to_the_map_that_has_its_id_in_another_incarnation() {
     for seed in seeds(0..10) {
-        let (cluster, nodes) = formed(seed, SETTINGS, 2);
+        let (cluster, nodes) = formed(seed, ClusterSettings { survival: Survival::Takeover, ..SETTINGS }, 2);
         let mut cluster = Fixture::with_requests(cluster, FrontEnd::Engine);
         let sides: [(u64, NodeId); 2] = [(0, nodes[0]), (1, nodes[1])];
         cluster.cut_between(nodes[0], nodes[1]);

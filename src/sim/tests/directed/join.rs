@@ -1,8 +1,9 @@
 //! Tests nodes that discover each other through their seeds. They must never form more than one cluster.
 
+use crate::mutants::catches;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::loss::Loss;
-use ringdove_core::mutants::Mutation;
+use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::checks::unsettled;
@@ -187,7 +188,7 @@ fn a_joining_node_prefers_the_cluster_that_its_neighbours_are_in_to_that_of_a_re
         cluster.crash(first);
         let us = cluster.random.between(1_000_000, 12_000_000);
         cluster.run(us);
-        let again = cluster.start_unlinked(node_spec(0), true);
+        let again = cluster.start_apart(node_spec(0));
         expect_one(&mut cluster, 20, &format!("seed {seed}"));
         assert_eq!(call(&mut cluster, again, 2, &[b"GET", b"kept"]), b"$1\r\n1\r\n", "seed {seed}");
     }
@@ -213,6 +214,47 @@ fn first_node_restarts_into_its_cluster(seed: u64, has_fixed_port: bool) -> bool
     let again = cluster.start_first(node_spec(0), has_fixed_port);
     assert!(cluster.run_until(10 * SECOND_US, |cluster| !holds_commands(cluster, again)), "seed {seed}");
     call(&mut cluster, again, 2, &[b"GET", b"kept"]) == b"$1\r\n1\r\n"
+}
+
+/// Restarts the first node of a cluster while the other members are paused, so that the node forms a cluster of its own.
+fn first_node_restarts_unnoticed(seed: u64, mutation: Mutation) -> (Cluster, NodeId, NodeId) {
+    let mut cluster = empty_with(seed, mutation);
+    let first = cluster.start_first(node_spec(0), true);
+    let others = [1, 2].map(|machine| cluster.start_seeded(node_spec(machine), seeds_at([0])));
+    expect_one(&mut cluster, 10, "formed");
+    assert_eq!(call(&mut cluster, first, 1, &[b"SET", b"old", b"1"]), b"+OK\r\n");
+    cluster.run(5 * SECOND_US);
+    cluster.crash(first);
+    cluster.run(3 * SECOND_US);
+    others.iter().for_each(|&node| cluster.pause(node, 6 * SECOND_US));
+    let again = cluster.start_first(node_spec(0), true);
+    assert!(cluster.run_until(5 * SECOND_US, |cluster| cluster.engine(again).is_ready()));
+    (cluster, again, others[0])
+}
+
+#[test]
+fn a_first_node_that_is_found_late_keeps_its_writes_and_both_clusters_report_the_other() {
+    catches(Mutant::GiveWayWithData, |seed, mutation| {
+        let (mut cluster, again, other) = first_node_restarts_unnoticed(seed, mutation);
+        assert_eq!(call(&mut cluster, again, 2, &[b"SET", b"new", b"1"]), b"+OK\r\n");
+        cluster.run(40 * SECOND_US);
+        assert_eq!(call(&mut cluster, other, 3, &[b"GET", b"old"]), b"$1\r\n1\r\n");
+        let is_kept = call(&mut cluster, again, 4, &[b"GET", b"new"]) == b"$1\r\n1\r\n";
+        assert_eq!([again, other].map(|node| cluster.engine(node).rival().is_some()), [is_kept; 2]);
+        is_kept
+    });
+}
+
+#[test]
+fn a_first_node_that_is_found_late_rejoins_its_cluster_if_nothing_was_written() {
+    for seed in testing::seeds_at_least(2, 0..10) {
+        let (mut cluster, again, _) = first_node_restarts_unnoticed(seed, Mutation::default());
+        if seed % 2 == 1 {
+            cluster.start_seeded(node_spec(3), seeds_at([0]));
+        }
+        expect_one(&mut cluster, 30, &format!("seed {seed}"));
+        assert_eq!(call(&mut cluster, again, 2, &[b"GET", b"old"]), b"$1\r\n1\r\n");
+    }
 }
 
 fn holds_commands(cluster: &Cluster, node: NodeId) -> bool {

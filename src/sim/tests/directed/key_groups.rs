@@ -27,6 +27,7 @@ fn pair_with(config: EngineConfig, groups: KeyGroups) -> Fixture {
 fn only_a_cluster_that_forms_at_level_6_has_groups_and_it_keeps_them() {
     let mut config = EngineConfig::default();
     let mut cluster: Fixture = pair(config);
+    cluster.set_survival(Survival::Takeover);
     let first = cluster.agreed().unwrap().incarnation;
     let voter: NodeId = cluster.latest_log().unwrap().voters[0];
     cluster.crash(voter);

@@ -231,6 +231,7 @@ fn a_lane_hangs_only_if_another_member_could_take_over() {
 fn the_busy_node_of_a_pair_takes_over_when_its_job_ends() {
     for seed in seeds(0..4) {
         let mut cluster = with_sets(seed, 2, Mutation::default());
+        cluster.set_survival(Survival::Takeover);
         let busy = cluster.primary_of("t");
         keys(&cluster).iter().for_each(|key| assert_eq!(cluster.call_args(busy, &["SET", key, "1"]), "+OK"));
         start_union(&mut cluster, busy, 10 * SECOND_US);

@@ -22,6 +22,9 @@ fn cluster(seed: u64, count: usize) -> (Cluster, Vec<NodeId>) {
 fn a_survivor_that_leaves_waits_for_somebody_to_take_its_replicas() {
     for (dies, gives_notice) in [(0, false), (1, false), (0, true), (1, true)] {
         let (mut cluster, nodes) = cluster(31 + dies as u64, 2);
+        if !gives_notice {
+            cluster.set_survival(Survival::Takeover);
+        }
         let stays = nodes[1 - dies];
         match gives_notice {
             true => cluster.quit(nodes[dies]),

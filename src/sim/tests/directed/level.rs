@@ -179,7 +179,7 @@ fn a_first_node_that_is_upgraded_finds_the_cluster_that_it_was_in() {
         assert!(cluster.run_until(30 * SECOND_US, |cluster| cluster.nodes[&earlier[0]].left));
         cluster.crash(earlier[0]);
         cluster.level_max = Level::NEWEST;
-        let again = cluster.start_unlinked(NodeSpec { machine: 0, weight: 100, clock: Clock::TRUE }, true);
+        let again = cluster.start_apart(NodeSpec { machine: 0, weight: 100, clock: Clock::TRUE });
         assert!(cluster.run_until(5 * SECOND_US, |cluster| cluster.engine(again).is_ready()));
         cluster.connect(earlier[1], again);
         let is_back = |cluster: &Cluster| cluster.engine(again).table().members.len() == 3 && whole(cluster);

@@ -189,6 +189,54 @@ fn with_availability_first_the_survivors_continue_by_themselves_and_nobody_befor
 
 /// Regression: a node had just left one incarnation (generation) of the cluster for the next, and then installed a
 /// delayed partition table of the old one. Partitions with higher epochs in the delayed table were never served again.
+fn losses(cluster: &Cluster, node: NodeId) -> Vec<PartitionId> {
+    cluster.engine(node).table().losses.iter().copied().collect()
+}
+
+#[test]
+fn partitions_that_have_lost_their_data_are_listed_until_an_operator_acknowledges_that() {
+    let (mut cluster, nodes) = cluster(1, 5);
+    cluster.proves_deaths = true;
+    let table = cluster.agreed().expect("a table").clone();
+    let is_doomed =
+        |id: &PartitionId| table.partitions[id.index()].isr.iter().all(|it| nodes[3..].contains(it));
+    let doomed: Vec<PartitionId> = table.partition_ids().filter(is_doomed).collect();
+    assert!(!doomed.is_empty());
+    nodes[3..].iter().for_each(|&node| cluster.crash(node));
+    let again = cluster.start_machines(3..5);
+    cluster.run(60 * SECOND_US);
+    assert!(whole(&cluster) && counts(&mut cluster, nodes[0])[1] > 0);
+
+    // The list outlasts the leader.
+    cluster.crash(cluster.latest_log().unwrap().leader.unwrap());
+    cluster.run(10 * SECOND_US);
+    let asked = *again.iter().find(|&&node| cluster.lives(node)).unwrap();
+    assert_eq!(losses(&cluster, asked), doomed);
+    assert_eq!(accept_loss(&mut cluster, asked, Loss::Partitions), Ok(0));
+    cluster.run(SECOND_US);
+    assert_eq!(losses(&cluster, asked), []);
+}
+
+#[test]
+fn a_loss_that_an_operator_has_accepted_is_not_listed() {
+    let (mut cluster, nodes) = cluster(1, 5);
+    nodes[3..].iter().for_each(|&node| cluster.crash(node));
+    cluster.run(SURE_US);
+    assert!(accept_loss(&mut cluster, nodes[0], Loss::Partitions).unwrap() > 0);
+    cluster.settle(30 * SECOND_US);
+    assert_eq!(losses(&cluster, nodes[0]), []);
+}
+
+#[test]
+fn a_takeover_lists_the_partitions_that_only_the_lost_node_had() {
+    let settings =
+        ClusterSettings { partitions: 8, replicas: 1, min_copies: 1, survival: Survival::Takeover };
+    let (mut cluster, nodes) = formed(1, settings, 2);
+    cluster.crash(nodes[0]);
+    cluster.run(SURE_US);
+    assert_eq!(losses(&cluster, nodes[1]).len(), 4);
+}
+
 #[test]
 fn a_table_that_comes_too_late_changes_nothing() {
     let settings =

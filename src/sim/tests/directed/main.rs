@@ -82,6 +82,7 @@ mod sharing;
 mod shortfalls;
 mod simulator;
 mod slow_links;
+mod sole_voter;
 mod split;
 mod stale_acks;
 mod stalls;

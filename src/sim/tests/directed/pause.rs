@@ -140,7 +140,8 @@ fn a_busy_partition_gets_a_replica_on_a_distant_node() {
 /// silence. It removed that node and served stale values, although the other node had taken over.
 #[test]
 fn a_paused_primary_does_not_remove_its_follower() {
-    let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
+    let settings =
+        ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Takeover };
     for seed in seeds(0..10) {
         let network = NetworkConfig { delay_us_max: 60_000, ..NetworkConfig::default() };
         let mut cluster = Cluster::new(seed, network, EngineConfig::default(), settings);

@@ -310,7 +310,7 @@ fn a_fenced_read_waits_for_the_replicas_and_an_ordinary_one_does_not() {
 
 #[test]
 fn divergent_writes_are_counted_and_dropped() {
-    let (mut cluster, nodes) = cluster(14, 2, Survival::Auto);
+    let (mut cluster, nodes) = cluster(14, 2, Survival::Takeover);
     cluster.write_keys(nodes[0], 64);
     let leader = cluster.latest_log().and_then(|log| log.leader).expect("a leader");
     let other = *nodes.iter().find(|&&node| node != leader).expect("two nodes");
@@ -388,7 +388,7 @@ fn a_batch_whose_frame_breaks_off_is_not_acknowledged() {
 /// count its lost writes, although it never had that new node as a follower.
 #[test]
 fn divergent_writes_are_counted_from_the_first_of_several_takeovers() {
-    let (mut cluster, nodes) = cluster(14, 2, Survival::Auto);
+    let (mut cluster, nodes) = cluster(14, 2, Survival::Takeover);
     cluster.write_keys(nodes[0], 64);
     let leader = cluster.latest_log().and_then(|log| log.leader).expect("a leader");
     let first = *nodes.iter().find(|&&node| node != leader).expect("two nodes");

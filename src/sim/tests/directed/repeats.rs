@@ -43,7 +43,7 @@ impl Stage {
         Stage::of(3, seed, config, spec_of)
     }
 
-    /// A stage without an outsider.
+    /// A stage without an outsider, in which either node continues alone.
     fn pair(seed: u64) -> Stage {
         Stage::of(2, seed, EngineConfig::default(), node_spec)
     }
@@ -51,7 +51,9 @@ impl Stage {
     fn of(count: u16, seed: u64, config: EngineConfig, spec_of: fn(u16) -> NodeSpec) -> Stage {
         let network =
             NetworkConfig { delay_us_min: HOP_US, delay_us_max: HOP_US, ..NetworkConfig::default() };
-        let mut cluster = Cluster::new(seed, network, EngineConfig { lanes: 2, ..config }, SETTINGS);
+        let survival = if count == 2 { Survival::Takeover } else { Survival::Auto };
+        let settings = ClusterSettings { survival, ..SETTINGS };
+        let mut cluster = Cluster::new(seed, network, EngineConfig { lanes: 2, ..config }, settings);
         cluster.shares_lanes = seed.is_multiple_of(2);
         let nodes: Vec<NodeId> = (0..count).map(|machine| cluster.start_on(spec_of(machine))).collect();
         let is_ready = |cluster: &Cluster| {
@@ -274,6 +276,7 @@ fn a_takeover_replaces_the_token_in_a_stored_reply() {
 #[test]
 fn a_restart_keeps_the_token_of_a_lock_that_was_granted_again() {
     let (mut cluster, nodes) = crate::disks::cluster(1, 2);
+    cluster.set_survival(Survival::Takeover);
     let machine: usize = usize::from(cluster.engine(nodes[0]).is_leading());
     let key: String = cluster.key_at(nodes[machine], "lock");
     let lock: [&[u8]; 4] = [b"RD.LOCK", key.as_bytes(), b"ann", b"600000"];

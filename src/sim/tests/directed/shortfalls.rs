@@ -2,8 +2,9 @@
 
 use crate::memory::{fill, settle, started};
 use ringdove_core::ids::NodeId;
+use ringdove_core::table::Domain;
 use ringdove_engine::config::EngineConfig;
-use ringdove_engine::controller::{Domain, Shortfall};
+use ringdove_engine::controller::Shortfall;
 use ringdove_engine::interface::shortfalls;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, key_where, sample};
@@ -13,7 +14,7 @@ use std::collections::BTreeSet;
 /// The losses that `node` names, in alphabetical order.
 fn named(cluster: &Cluster, node: NodeId) -> String {
     let name = |shortfall: Shortfall<'_>| match shortfall.domain {
-        Domain::Zone(zone) => zone.to_owned(),
+        Domain::Zone(_) | Domain::Machine(_) => shortfall.domain.name().unwrap(),
         Domain::Member(member) => cluster.engine(node).table().name_of(member).to_string(),
     };
     let names: BTreeSet<String> = shortfalls(cluster.engine(node)).into_iter().map(name).collect();

@@ -80,7 +80,7 @@ fn resumes_alone(seed: u64, count: u16, survival: Survival, mutation: Mutation) 
 
 #[test]
 fn a_node_that_was_paused_waits_for_the_directories_that_have_later_writes() {
-    for (count, survival) in [(2, Survival::Auto), (3, Survival::Takeover), (5, Survival::Takeover)] {
+    for (count, survival) in [(2, Survival::Takeover), (3, Survival::Takeover), (5, Survival::Takeover)] {
         catches(Mutant::TakeOverAfterPause, |seed, mutation| {
             let (mut cluster, paused) = resumes_alone(seed, count, survival, mutation);
             if cluster.committed.takeovers > 0 {
@@ -113,7 +113,7 @@ fn a_node_that_was_paused_continues_on_the_command_that_it_names() {
 
 #[test]
 fn a_pause_that_ended_while_the_leader_lived_prevents_no_takeover() {
-    let (mut cluster, nodes) = formed(1, 2, Survival::Auto, Level::NEWEST, Mutation::default());
+    let (mut cluster, nodes) = formed(1, 2, Survival::Takeover, Level::NEWEST, Mutation::default());
     let leader = usize::from(cluster.engine(nodes[1]).is_leading());
     cluster.pause(nodes[1 - leader], 6 * SECOND_US);
     cluster.run(8 * SECOND_US);

@@ -4,6 +4,7 @@
 use crate::disks::{audit, cluster, empty_cluster, missing, write};
 use ringdove_core::ids::{Level, NodeId, VoterId};
 use ringdove_core::mutants::Mutation;
+use ringdove_core::table::Survival;
 use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::faults::sever;
 use ringdove_sim::testing::{SECOND_US, call, node_spec, seeds, seeds_at_least};
@@ -201,6 +202,7 @@ fn a_member_of_a_pair_waits_for_its_peer_unless_it_had_continued_alone() {
     for seed in seeds_at_least(2, 0..4) {
         let (first, second) = (seed as u16 % 2, 1 - seed as u16 % 2);
         let (mut cluster, _) = settled(seed, 2);
+        cluster.set_survival(Survival::Takeover);
         cluster.crash_all();
         let waiting = cluster.start_on(node_spec(first));
         cluster.run(60 * SECOND_US);
@@ -224,6 +226,7 @@ fn a_member_of_a_pair_that_returns_sets_aside_what_only_it_has() {
     for seed in seeds_at_least(2, 0..6) {
         let writes_alone = seed % 2 == 0;
         let (mut cluster, nodes) = settled(seed, 2);
+        cluster.set_survival(Survival::Takeover);
         let voter = nodes.iter().position(|&node| cluster.engine(node).is_leading()).expect("a leader");
         if writes_alone {
             sever(&mut cluster, &nodes[..1], &nodes[1..]);

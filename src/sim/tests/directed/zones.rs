@@ -1,5 +1,6 @@
 //! Tests of clusters in several zones.
 
+use crate::disks::{audit, write};
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -56,11 +57,38 @@ fn a_cluster_that_has_grown_from_one_zone_survives_the_loss_of_any_zone() {
 }
 
 #[test]
+fn nodes_without_zones_survive_the_loss_of_any_shared_machine() {
+    for lost in sample(3, 0..3) {
+        let (mut cluster, nodes) = grown("AABBCC", false);
+        let machine_of = |node: &NodeId| nodes.iter().position(|it| it == node).unwrap() / 2;
+        let partitions = &cluster.agreed().unwrap().partitions;
+        assert!(partitions.iter().all(|held| machine_of(&held.isr[0]) != machine_of(&held.isr[1])));
+        assert_eq!(cluster.engine(nodes[0]).critical_zones(), [].into());
+        let survivor = nodes[(2 * lost + 2) % 6];
+        write(&mut cluster, survivor, 0);
+        nodes[2 * lost..][..2].iter().for_each(|&node| cluster.crash(node));
+        cluster.run(8 * SECOND_US);
+        audit(&mut cluster, survivor, 0);
+    }
+}
+
+#[test]
+fn the_voters_are_on_different_machines() {
+    let (cluster, nodes) = grown("AABC", false);
+    let voters = &cluster.latest_log().unwrap().voters;
+    assert!(voters.len() == 3 && voters.contains(&nodes[2]) && voters.contains(&nodes[3]), "{voters:?}");
+}
+
+#[test]
 fn a_zone_that_the_cluster_needs_is_named() {
     let cases = [
         ("aaabc", "a: it has 3 of the 5 members that are up, and the others are no majority"),
         ("abw", "a: writes need 2 members with data, and 1 would remain"),
         ("aabbw", ""),
+        ("ab", "a: it has the only voter"),
+        ("AAB", "127.0.0.65: it has 2 of the 3 members that are up, and the others are no majority"),
+        ("AAA", ""),
+        ("AB", ""),
     ];
     for (zones, expected) in cases {
         let (cluster, nodes) = grown(zones, false);

@@ -209,10 +209,10 @@ fn is_safe(world: &World, decisions: &[(usize, Decision)]) {
     });
     for (me, plan) in founders.clone() {
         let holds = |is_true: bool, property: &str| assert!(is_true, "{property}: {decisions:?} {world:?}");
-        let (own, Rules { survival, ever_three, .. }) = (world.members[me], world.rules);
+        let own = world.members[me];
         let others = || world.members.iter().enumerate().filter(|&(index, _)| index != me).map(|(_, it)| it);
         let absent = || others().filter(|other| other.is_live && !other.is_present());
-        let may_split = survival == Survival::Takeover || (survival == Survival::Auto && !ever_three);
+        let may_split = world.rules.survival == Survival::Takeover;
 
         holds(founders.clone().count() == 1, "one node begins");
         holds(own.fate != Fate::Copied, "a copy begins nothing");
@@ -288,7 +288,13 @@ fn every_small_cluster_decides_safely_and_either_continues_or_names_a_command() 
     for plan in [Plan::TakeOver, Plan::Reunite, Plan::Survive] {
         assert!(seen.contains(&Decision::Begin(plan)), "{plan:?} never occurs");
     }
-    for remedy in [Remedy::MissingMembers, Remedy::LostLogs, Remedy::LaterWrites, Remedy::CopiedDirectory] {
+    for remedy in [
+        Remedy::MissingMembers,
+        Remedy::SilentVoter,
+        Remedy::LostLogs,
+        Remedy::LaterWrites,
+        Remedy::CopiedDirectory,
+    ] {
         assert!(seen.contains(&Decision::Operator(remedy)), "{remedy:?} never occurs");
         let text = remedy.to_string();
         assert!(

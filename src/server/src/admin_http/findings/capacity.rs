@@ -127,7 +127,13 @@ fn is_outgrown(status: &ClusterStatus, member: &MemberView, findings: &[FindingV
 
 /// Names the zones and the members of the shortfalls that `applies` selects.
 fn domains(status: &ClusterStatus, applies: &dyn Fn(&ShortfallView) -> bool) -> String {
-    let name = |it: &ShortfallView| if it.is_zone { format!("zone {}", it.name) } else { it.name.clone() };
+    let name = |it: &ShortfallView| {
+        if it.is_zone {
+            format!("{} {}", super::cluster::kind_of_zone(status, &it.name), it.name)
+        } else {
+            it.name.clone()
+        }
+    };
     let mut names: Vec<String> = status.shortfalls.iter().filter(|it| applies(it)).map(name).collect();
     sort::by(&mut names, Ord::cmp);
     format!("{}{}", if names.len() > 1 { "any one of " } else { "" }, listed(&names))

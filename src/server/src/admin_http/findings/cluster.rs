@@ -3,6 +3,8 @@
 use super::{Findings, Kind, capacity, counted};
 use crate::admin_http::{ClusterStatus, MemberView, StandbyView, Standing};
 use ringdove_core::sort;
+use ringdove_core::table::Survival;
+use std::net::IpAddr;
 
 /// A summary names at most this many members or partitions.
 const LISTED_MAX: usize = 12;
@@ -58,6 +60,12 @@ pub(super) fn down(status: &ClusterStatus) -> Vec<&str> {
     names(status, &|member| member.status == Standing::Down)
 }
 
+/// Whether `name` is that of a zone, or the address of a machine that counts as one.
+pub(super) fn kind_of_zone(status: &ClusterStatus, name: &str) -> &'static str {
+    let is_zone: bool = status.members.iter().any(|member| member.zone.as_deref() == Some(name));
+    if is_zone || name.parse::<IpAddr>().is_err() { "zone" } else { "machine" }
+}
+
 fn availability(status: &ClusterStatus, findings: &mut Findings<'_>) {
     let unless_refused =
         |action: &'static str| if status.refusals.is_empty() { action } else { MEND_REFUSAL };
@@ -86,6 +94,14 @@ fn availability(status: &ClusterStatus, findings: &mut Findings<'_>) {
             Kind::PartitionsLost,
             format!("{} no complete replica: {}", counted(lost.len(), "offline partition has", "offline partitions have"), listed(lost)),
             unless_refused("Start the members that held the replicas. Only if they are gone for good, see `ringdove accept-loss --help`."),
+        );
+    }
+    if let lost @ [_, ..] = &status.data_losses[..] {
+        findings.add(
+            Kind::DataLost,
+            format!("{} continued without some or all of the acknowledged writes: {}", counted(lost.len(), "partition has", "partitions have"), listed(lost)),
+            "Restore the missing keys from a backup if you need them. Once no partition is offline, acknowledge the loss with \
+             `ringdove accept-loss --yes`.",
         );
     }
     if status.unavailable_partitions > 0 {
@@ -154,18 +170,29 @@ fn redundancy(status: &ClusterStatus, findings: &mut Findings<'_>) {
         );
     }
     for critical in &status.critical_zones {
-        let summary =
-            format!("the cluster would not survive the loss of zone {}: {}", critical.zone, critical.reason);
-        let action: &str = match status.shortfalls.iter().any(|it| it.is_zone && it.name == critical.zone) {
-            true => {
-                "Add members in other zones. Against the lack of memory, you can also raise maxmemory or delete keys."
-            }
-            false => "Add members in other zones.",
+        let (kind, reason) = (kind_of_zone(status, &critical.zone), &critical.reason);
+        let summary = format!("the cluster would not survive the loss of {kind} {}: {reason}", critical.zone);
+        let lacks_memory: bool = status.shortfalls.iter().any(|it| it.is_zone && it.name == critical.zone);
+        let memory: &str = if lacks_memory {
+            " Against the lack of memory, you can also raise maxmemory or delete keys."
+        } else {
+            ""
         };
-        findings.add(Kind::ZoneNeeded, summary, action);
+        let place: &str = if kind == "zone" { "in other zones" } else { "on other machines" };
+        findings.add(Kind::ZoneNeeded, summary, &format!("Add members {place}.{memory}"));
+    }
+    let seed: &str = status.member(&status.node).map_or("ADDRESS", |own| &own.quic);
+    if let ([voter], 2, []) = (&status.voters[..], status.members.len(), &down(status)[..])
+        && let Some(voter) =
+            status.member(voter).filter(|_| status.settings.survival != Survival::Takeover.as_str())
+    {
+        findings.add(
+            Kind::WitnessMissing,
+            format!("this pair of nodes stops if its only voter, {}, fails and stays away", voter.name),
+            &format!("To survive the loss of either node, run `ringdove node --witness --seed {seed}` on a third machine."),
+        );
     }
     if status.copies_wanted < status.settings.replicas && down(status).is_empty() {
-        let seed: &str = status.member(&status.node).map_or("ADDRESS", |own| &own.quic);
         let is_saved: bool = status.data_folder.as_ref().is_some_and(|it| it.fault.is_none());
         let summary: String = match status.copies_wanted {
             2.. => format!("each partition has only {} replicas", status.copies_wanted),

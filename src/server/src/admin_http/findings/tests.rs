@@ -59,6 +59,7 @@ fn each_fault_has_its_finding_and_no_other() {
         ("WritesRefused", |it| it.members[2].refuses_writes = true),
         ("NodeDown", |it| it.members[2].status = Standing::Down),
         ("PartitionsLost", |it| it.dead_partitions.push(7)),
+        ("DataLost", |it| it.data_losses.push(7)),
         ("PartitionsUnavailable", |it| it.unavailable_partitions = 1),
         ("StandbyBehind", |it| standby(it).lag_ms = Some(31_000)),
         ("ReplicasRefused", |it| it.members[2].refuses_replicas = true),
@@ -108,6 +109,10 @@ fn each_fault_has_its_finding_and_no_other() {
         ("TimeoutsDiffer", |it| it.members[1].failure_timeout_ms = Some(500)),
         ("DataSetAside", |it| disk(it).set_aside.push(AsideView::default())),
         ("FewReplicas", |it| it.copies_wanted = 1),
+        ("WitnessMissing", |it| {
+            it.members.truncate(2);
+            it.voters = vec![it.members[0].node.clone()];
+        }),
     ];
     assert_eq!(kinds(&healthy()), [""; 0]);
     for ((kind, fault), listed) in faults.into_iter().zip(KINDS) {
@@ -115,6 +120,15 @@ fn each_fault_has_its_finding_and_no_other() {
         fault(&mut status);
         assert_eq!((kinds(&status), kind), (vec![kind.to_owned()], listed.0));
     }
+}
+
+#[test]
+fn a_machine_is_not_called_a_zone() {
+    let mut status = healthy();
+    status.critical_zones.push(CriticalZoneView { zone: "192.0.2.1".into(), reason: "it is needed".into() });
+    let finding = all(&status, Vec::new()).remove(0);
+    assert_eq!(finding.summary, "the cluster would not survive the loss of machine 192.0.2.1: it is needed");
+    assert_eq!(finding.action, "Add members on other machines.");
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Describes the partition that outgrows this node, and the losses that the cluster could not bear.
 
 use crate::admin_http::{CriticalZoneView, LargePartitionView, ShortfallView};
-use ringdove_engine::controller::{Domain, Shortfall};
+use ringdove_core::table::Domain;
+use ringdove_engine::controller::Shortfall;
 use ringdove_engine::interface::{self, EngineView, LargePartition};
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ pub(super) fn large_partition(engine: EngineView<'_>) -> Option<LargePartitionVi
 pub(super) fn shortfalls(engine: EngineView<'_>) -> Vec<ShortfallView> {
     let view = |Shortfall { domain, percent, partition }: Shortfall<'_>| {
         let (name, is_zone): (String, bool) = match domain {
-            Domain::Zone(zone) => (zone.to_owned(), true),
+            Domain::Zone(_) | Domain::Machine(_) => (domain.name().unwrap_or_default(), true),
             Domain::Member(node) => (engine.table().name_of(node).to_string(), false),
         };
         ShortfallView { name, is_zone, percent, partition: partition.map(|id| id.0) }

@@ -15,13 +15,14 @@ use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{Level, MapId, NodeId, PartitionId};
 use ringdove_core::notifications::Classes;
 use ringdove_core::pubsub::{Kind, Publication, Registry};
-use ringdove_core::table::{ClusterSettings, Table};
+use ringdove_core::table::{ClusterSettings, Survival, Table};
 use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
+use ringdove_engine::interface::Admin;
 use ringdove_session::sentinel::Condition;
 use ringdove_session::{
     Backend, ClientInfo, ConfigSetError, ConnectionId, EVENTS, Host, KeyCounts, LinkInfo, LocalReplica,
-    NodeInfo, NodeTask, OpId, STREAM_BLOCK_LEN, Stats, StoredParameters, has_port,
+    NodeInfo, NodeTask, OpId, STREAM_BLOCK_LEN, SURVIVAL, Stats, StoredParameters, has_port,
 };
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -56,29 +57,31 @@ impl RespHost<'_> {
 }
 
 impl RespHost<'_> {
-    /// Handles a `CONFIG SET` whose parameter at index `at` configures keyspace notifications.
-    fn config_set_events(
+    /// Handles a `CONFIG SET` whose parameter at index `at` belongs to the partition table from `level` on. `request` asks for that
+    /// change, once the other parameters are set.
+    fn config_set_in_table(
         &mut self,
         parameters: &[(&str, &str)],
         at: usize,
+        level: Level,
+        request: &dyn Fn(&mut Admin<'_>) -> bool,
     ) -> Result<(), (usize, ConfigSetError)> {
-        let Some(classes) = Classes::parse(parameters[at].1) else {
-            let reason = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".to_owned();
-            return Err((at, ConfigSetError::Invalid(reason)));
-        };
+        if self.access.table().level < level {
+            return Err((at, self.cannot_decide(level)));
+        }
         let others = [&parameters[..at], &parameters[at + 1..]].concat();
         self.config_set(&others).map_err(|(index, refusal)| (index + usize::from(index >= at), refusal))?;
-        match self.access.with(|engine, now| engine.admin(now).set_notifications(classes)) {
+        match self.access.with(|engine, now| request(&mut engine.admin(now))) {
             true => Ok(()),
-            false => Err((at, self.cannot_decide())),
+            false => Err((at, self.cannot_decide(level))),
         }
     }
 
     /// The error for a cluster-wide setting that can't be changed at the moment.
-    fn cannot_decide(&self) -> ConfigSetError {
+    fn cannot_decide(&self, level: Level) -> ConfigSetError {
         let reason = match self.access.table().incarnation.0 {
             0 => "this node is not in a cluster yet: nothing was changed",
-            _ if self.access.table().level < Level::SETTINGS => {
+            _ if self.access.table().level < level => {
                 "not all members support this setting yet: nothing was changed (see `ringdove status`)"
             }
             _ => "no majority of the members answers: nothing was changed",
@@ -210,6 +213,7 @@ impl NodeInfo for RespHost<'_> {
         let settings = self.cluster_settings();
         visit("replicas", &settings.replicas.to_string());
         visit("min-copies", &settings.min_copies.to_string());
+        visit(SURVIVAL, settings.survival.as_str());
         visit("hold-level", yes_or_no(config.holds_level));
         visit(STREAM_BLOCK_LEN, &config.stream_block_len_max.to_string());
         visit(EVENTS, &self.access.engine().view().notifications().to_string());
@@ -385,9 +389,20 @@ impl Host for RespHost<'_> {
     }
 
     fn config_set(&mut self, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)> {
-        let is_of_events = |(name, _): &(&str, &str)| *name == EVENTS;
-        if let Some(at) = parameters.iter().position(is_of_events) {
-            return self.config_set_events(parameters, at);
+        let position = |wanted: &str| parameters.iter().position(|(name, _)| *name == wanted);
+        if let Some(at) = position(SURVIVAL) {
+            let rule: Survival =
+                parameters[at].1.parse().map_err(|reason| (at, ConfigSetError::Invalid(reason)))?;
+            let request = |admin: &mut Admin<'_>| admin.set_survival(rule);
+            return self.config_set_in_table(parameters, at, Level::CHANGEABLE_SURVIVAL, &request);
+        }
+        if let Some(at) = position(EVENTS) {
+            let Some(classes) = Classes::parse(parameters[at].1) else {
+                let reason = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".to_owned();
+                return Err((at, ConfigSetError::Invalid(reason)));
+            };
+            let request = |admin: &mut Admin<'_>| admin.set_notifications(classes);
+            return self.config_set_in_table(parameters, at, Level::SETTINGS, &request);
         }
         // The node lock, which the access keeps from here on, serializes changes of the configuration.
         self.access.with(|_, _| ());
@@ -405,7 +420,7 @@ impl Host for RespHost<'_> {
         {
             let of_copies = |(name, _): &(&str, &str)| matches!(*name, "replicas" | "min-copies");
             let index = parameters.iter().position(of_copies).unwrap_or_default();
-            return Err((index, self.cannot_decide()));
+            return Err((index, self.cannot_decide(Level::SETTINGS)));
         }
         let change = |engine: &mut EngineConfig| {
             engine.bytes_max = config.memory_bytes_max;
@@ -505,7 +520,7 @@ impl Host for RespHost<'_> {
         let Some(sink) = self.own_sink() else { return };
         let core = self.front.core.clone();
         scheduler::spawn(async move {
-            let reply = raft_tasks::confirm_notifications(&core).await;
+            let reply = raft_tasks::confirm_settings(&core).await;
             sink.complete(request_id.0, ReplyBytes::from_slice(reply.as_bytes()));
         });
     }

@@ -10,7 +10,8 @@ use ringdove_sim::testing::{SECOND_US, formed};
 /// expected to have the operation.
 #[test]
 fn a_deposed_node_does_not_count_as_primary_again() {
-    let settings = ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
+    let settings =
+        ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Takeover };
     let (mut cluster, nodes) = formed(71, settings, 2);
     // Wait until both nodes are primaries of some partitions.
     cluster.run(2 * SECOND_US);

@@ -4,6 +4,7 @@ use super::*;
 use crate::mutants::catches;
 use ringdove_core::ids::Level;
 use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_core::table::Survival;
 use ringdove_sim::cluster::Directories;
 use ringdove_sim::disk::Disk;
 use ringdove_sim::faults::sever;
@@ -381,6 +382,7 @@ fn an_idle_partition_is_followed_through_many_restarts() {
 fn the_takeover_in_a_pair_stops_no_import() {
     for seed in seeds(0..4) {
         let (mut stage, ..) = synced(seed, Mutation::default(), (2, 1));
+        stage.source.set_survival(Survival::Takeover);
         let leader: NodeId = stage.source.latest_log().unwrap().leader.unwrap();
         stage.source.crash(leader);
         stage.until("the takeover", |_, source| source.committed.takeovers > 0 && whole(source));
@@ -395,6 +397,7 @@ fn the_takeover_in_a_pair_stops_no_import() {
 fn an_import_stops_if_it_has_followed_the_losing_side_of_a_pair() {
     for seed in seeds_at_least(2, 0..8) {
         let (mut stage, ..) = synced(seed, Mutation::default(), (2, 1));
+        stage.source.set_survival(Survival::Takeover);
         let loser = stage.source.latest_log().unwrap().leader.unwrap();
         let winner = stage.source.live().into_iter().find(|&node| node != loser).unwrap();
         let follows_loser = seed % 2 == 0;
