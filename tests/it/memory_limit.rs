@@ -76,6 +76,8 @@ fn only_a_limit_that_was_set_is_stored() {
     assert_eq!(rewrite("timeout 100"), (USUAL, false));
     assert_eq!(rewrite(&format!("maxmemory {USUAL}")), (USUAL, true));
     assert_eq!(rewrite("maxmemory 0"), (0, true));
+    assert_eq!((&*ask(&node, "CONFIG SET maxmemory default"), limit(&node)), ("OK", USUAL));
+    assert_eq!(rewrite("maxmemory 0"), (0, true));
     assert_eq!(ask(&node, "CONFIG UNSET maxmemory"), "OK");
     eventually("the default returns", HEAL_DEADLINE, || {
         (limit(&node) == USUAL).then_some(()).ok_or(String::new())

@@ -150,7 +150,7 @@ fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     [
         ("message", messages.concat()),
         ("records", vec![vec![0xFE, 1, 0, 2, 0, 0, 0, 3, 0, 0, 0]]),
-        ("change", variants(&[], 17..33)),
+        ("change", variants(&[], 17..35)),
         ("table", vec![vec![0, level]]),
         ("record", new_records()),
         ("hello", vec![vec![2, level]]),
@@ -318,7 +318,7 @@ const NO_PAST: &str =
 const NO_QUARANTINE: &str = ", quarantine: Quarantine { member: None, counts: {} }";
 
 /// The field that level 8 has added to the table.
-const NO_LOSSES: &str = ", losses: {}";
+const NO_LOSSES: &str = ", losses: Losses({})";
 
 /// Removes the fields that levels 5 to 8 have added, if they have the value of the earlier levels.
 fn without_empty_fields(said: &str) -> String {
@@ -474,7 +474,7 @@ fn each_message_report_and_change_has_a_sample() {
 /// of how many bytes each decoder leaves.
 #[test]
 fn what_nodes_say_to_each_other_is_as_noted_for_this_version() {
-    const NOTED: (u16, u32) = (8, 894_637_695);
+    const NOTED: (u16, u32) = (8, 1_342_336_666);
     let (mut seed, mut taken) = (7u64, crc32fast::Hasher::new());
     let mut random = |below: u64| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

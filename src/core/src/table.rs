@@ -24,6 +24,7 @@ pub use apply::Applied;
 pub use copies::{Basis, Fork, Past};
 pub use domains::Domain;
 pub use histories::Histories;
+pub use losses::Losses;
 pub use maps::{MapChange, MapSlot, Schema};
 pub use quarantine::Quarantine;
 pub use stores::Stores;
@@ -38,7 +39,6 @@ use crate::notifications::Classes;
 use crate::small_map::SmallMap;
 use crate::text::{Quoted, cleaned};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -104,7 +104,7 @@ pub struct Table {
     /// The member that gets no partitions, because all its links lose packets. Exists since level 7.
     pub quarantine: Quarantine,
     /// The partitions that have lost data, until an operator acknowledges that. Exists since level 8.
-    pub losses: BTreeSet<PartitionId>,
+    pub losses: Losses,
 }
 
 /// What the controller has recorded about the reserve for a lost node.
@@ -157,6 +157,10 @@ impl ClusterSettings {
         CopyCounts { replicas: self.replicas, min_copies: self.min_copies }
     }
 
+    fn copies_needed(&self) -> usize {
+        usize::from(self.min_copies.min(self.replicas))
+    }
+
     /// Whether `other` differs at most in the settings that may change.
     pub fn may_become(&self, other: &ClusterSettings) -> bool {
         self.partitions == other.partitions
@@ -177,6 +181,11 @@ pub enum Survival {
 }
 
 impl Survival {
+    /// Whether members continue without a silent voter, so that a network split may create two clusters.
+    pub fn may_split(self) -> bool {
+        self == Survival::Takeover
+    }
+
     /// The word with which a setting names this rule.
     pub fn as_str(self) -> &'static str {
         ["auto", "majority", "takeover"][self as usize]
@@ -211,7 +220,7 @@ pub struct Member {
     pub resp: SocketAddr,
     /// Where the admin HTTP server listens.
     pub admin: SocketAddr,
-    /// The zone, which is the member's [failure domain](Table::domain_of). Replicas of a partition only share a zone if there are fewer zones than replicas.
+    /// The zone, which is the member's [failure domain](Domain::of). Replicas of a partition only share a zone if there are fewer zones than replicas.
     pub zone: Option<String>,
     /// Share of the partitions relative to other members. The usual value is 100; 0 makes a witness, which holds no
     /// data.
@@ -557,7 +566,7 @@ impl Table {
             reserve: ReserveBasis::default(),
             key_groups: KeyGroups::default(),
             quarantine: Quarantine::default(),
-            losses: BTreeSet::new(),
+            losses: Losses::default(),
             catalog: Catalog::default(),
         }
     }
@@ -646,14 +655,9 @@ impl Table {
         }
     }
 
-    /// Whether members continue without a silent voter, so that a network split may create two clusters.
-    pub fn may_split(&self) -> bool {
-        self.settings.survival == Survival::Takeover
-    }
-
     /// Whether the cluster needs its only voter, which may itself continue alone. That is the default rule for a pair.
     pub fn relies_on_sole_voter(&self) -> bool {
-        !self.requires_majority() && !self.may_split()
+        !self.requires_majority() && !self.settings.survival.may_split()
     }
 
     /// The number of replicas that a write needs now: `min_copies`, or the number of members with a nonzero weight if
@@ -662,7 +666,7 @@ impl Table {
     /// `Down` members count only if the cluster needs a majority to continue, so that the survivor of a small cluster
     /// can accept writes alone. `Leaving` members never count.
     pub fn replicas_needed(&self) -> usize {
-        self.min_copies().min(self.staying_count().max(1))
+        self.settings.copies_needed().min(self.staying_count().max(1))
     }
 
     /// The number of replicas that a write of `primary` needs now, including its own. From level 5 on, that is more than
@@ -673,8 +677,8 @@ impl Table {
     pub fn replicas_needed_by(&self, primary: NodeId) -> usize {
         let status = self.members.get(&primary).map(|member| member.status);
         match status.filter(|_| self.level >= Level::RETAINED_COPIES) {
-            Some(MemberStatus::Down) => self.min_copies(),
-            Some(MemberStatus::Leaving) => self.min_copies().min(self.staying_count() + 1),
+            Some(MemberStatus::Down) => self.settings.copies_needed(),
+            Some(MemberStatus::Leaving) => self.settings.copies_needed().min(self.staying_count() + 1),
             Some(MemberStatus::Up) | None => self.replicas_needed(),
         }
     }
@@ -690,18 +694,14 @@ impl Table {
         self.members.values().filter(|member| member.weight > 0).filter(counts).count()
     }
 
-    fn min_copies(&self) -> usize {
-        usize::from(self.settings.min_copies.min(self.settings.replicas))
-    }
-
     /// Whether a replica on `node` is needed, and does not merely improve the balance. It is needed if the partition lacks
     /// in-sync replicas on members that stay. With `counts_domains`, replicas that share a failure domain count as one if `node` is
     /// elsewhere.
     pub fn needs_replica(&self, assignment: &Assignment, node: NodeId, counts_domains: bool) -> bool {
         let holders = assignment.isr.iter().filter_map(|node| self.members.get(node));
         let mut domains: Vec<Domain<'_>> =
-            holders.filter(|it| it.status == MemberStatus::Up).map(|it| self.domain_of(it)).collect();
-        let is_elsewhere = |own: &Member| !domains.contains(&self.domain_of(own));
+            holders.filter(|it| it.status == MemberStatus::Up).map(|it| Domain::of(self, it)).collect();
+        let is_elsewhere = |own: &Member| !domains.contains(&Domain::of(self, own));
         if counts_domains && self.members.get(&node).is_none_or(is_elsewhere) {
             crate::sort::by(&mut domains, Ord::cmp);
             domains.dedup();

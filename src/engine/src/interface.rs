@@ -510,6 +510,7 @@ impl Engine {
         self.node.wants_flush()
             || self.lanes.active_lanes().any(|lane| lane.state.wants_flush() || lane.forwarded.is_stuck)
             || self.has_unnoticed_requests()
+            || self.node.cx.peers.has_caught_up
     }
 
     /// Replicates the executed writes and assembles the frames that may be sent.
@@ -518,6 +519,7 @@ impl Engine {
             self.schedule.hurry(now);
         }
         self.routine_input(now, |engine| {
+            frames::wake_for_peers(engine);
             engine.node.pubsub.share_topics(&mut engine.node.cx);
             engine.sync_views();
             let Engine { node, lanes, peer_views, .. } = engine;

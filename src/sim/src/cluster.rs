@@ -28,7 +28,7 @@ use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::{OpOutcome, RequestId};
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::small_map::SmallMap;
-use ringdove_core::table::{ClusterSettings, Member, MemberStatus, TableChange};
+use ringdove_core::table::{ClusterSettings, Domain, Member, MemberStatus, TableChange};
 use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::interface::{Engine, EngineView};
@@ -278,7 +278,7 @@ impl Cluster {
 
     /// The live nodes that share a zone or a machine with `node`, including `node`.
     pub fn zone_around(&self, node: NodeId) -> Vec<NodeId> {
-        let zone = |node: NodeId| self.engine(node).table().domain_of(self.engine(node).member()).name();
+        let zone = |node: NodeId| Domain::of(self.engine(node).table(), self.engine(node).member()).name();
         self.live()
             .into_iter()
             .filter(|&other| other == node || zone(other).is_some_and(|it| Some(it) == zone(node)))

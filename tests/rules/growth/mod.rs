@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The latest release, and its lines of production code. The growth is measured from there.
-const RELEASE: (&str, usize) = ("9b22a85e", 143_308);
+const RELEASE: (&str, usize) = ("913b620e", 154_552);
 /// The number of types whose methods have a budget.
 const LARGEST_TYPES: usize = 5;
 

@@ -154,7 +154,7 @@ impl Table {
                 self.level >= Level::CHANGEABLE_SURVIVAL
                     && std::mem::replace(&mut self.settings.survival, *rule) != *rule
             }
-            TableChange::AcknowledgeLoss(partition) => self.losses.remove(partition),
+            TableChange::AcknowledgeLoss(partition) => self.losses.acknowledge(*partition),
             TableChange::NoteVoters(voters) => self.note_voters(voters),
             TableChange::Resume { partition, epoch, isr, last, absent } => {
                 self.resume(*partition, *epoch, isr, *last, absent)

@@ -38,7 +38,7 @@ impl Table {
         check(self.retired.len() <= RETIRED_COUNT_MAX, || "too many retired members".into())?;
         check(self.maps.len() <= MAP_COUNT_MAX, || "too many maps".into())?;
         check(self.histories.is_valid(count), || "impossible histories".into())?;
-        check(self.losses.last().is_none_or(|id| id.0 < count), || {
+        check(self.losses.partitions().last().is_none_or(|id| id.0 < count), || {
             "the loss of an unknown partition".into()
         })?;
         check(self.places.is_valid(), || "a database without a map".into())?;

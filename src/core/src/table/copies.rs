@@ -117,7 +117,7 @@ impl Table {
             if let Some(last) = change.branches_after() {
                 self.branch(id, &before, last);
             }
-            self.note_loss(id, &before);
+            self.losses.note(self.level, id, &before, &self.partitions[id.index()]);
         }
         applies
     }

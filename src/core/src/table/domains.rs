@@ -16,7 +16,7 @@ pub enum Domain<'a> {
     Member(NodeId),
 }
 
-impl Domain<'_> {
+impl<'a> Domain<'a> {
     /// Whether `member` belongs to this domain.
     pub fn contains(self, member: &Member) -> bool {
         match self {
@@ -34,32 +34,30 @@ impl Domain<'_> {
             Domain::Member(_) => None,
         }
     }
-}
 
-fn machine_of(member: &Member) -> IpAddr {
-    member.quic.ip().to_canonical()
-}
-
-impl Table {
     /// The failure domain of a member: its zone, or else its machine. If all members share one machine, each member is a domain
     /// of its own, so that such a cluster still spreads its replicas evenly.
-    pub fn domain_of<'a>(&self, member: &'a Member) -> Domain<'a> {
+    pub fn of(table: &Table, member: &'a Member) -> Domain<'a> {
         let machine: IpAddr = machine_of(member);
-        let has_other_machine = || self.members.values().any(|other| machine_of(other) != machine);
+        let has_other_machine = || table.members.values().any(|other| machine_of(other) != machine);
         match member.zone.as_deref() {
             Some(zone) => Domain::Zone(zone),
-            None if self.level >= Level::MACHINE_DOMAINS && has_other_machine() => Domain::Machine(machine),
+            None if table.level >= Level::MACHINE_DOMAINS && has_other_machine() => Domain::Machine(machine),
             None => Domain::Member(member.node),
         }
     }
 
     /// The zones of the live members, and the machines that several live members share.
-    pub fn shared_domains(&self) -> Vec<Domain<'_>> {
-        let mut all: Vec<Domain<'_>> = self.live_members().map(|member| self.domain_of(member)).collect();
+    pub fn all_shared(table: &'a Table) -> Vec<Domain<'a>> {
+        let mut all: Vec<Domain<'_>> = table.live_members().map(|member| Domain::of(table, member)).collect();
         crate::sort::by(&mut all, Ord::cmp);
         let is_shared = |same: &&[Domain<'_>]| same.len() > 1 || matches!(same, [Domain::Zone(_)]);
         all.chunk_by(PartialEq::eq).filter(is_shared).map(|same| same[0]).collect()
     }
+}
+
+fn machine_of(member: &Member) -> IpAddr {
+    member.quic.ip().to_canonical()
 }
 
 #[cfg(test)]
@@ -80,7 +78,7 @@ mod tests {
     }
 
     fn names(table: &Table) -> Vec<String> {
-        table.shared_domains().into_iter().filter_map(Domain::name).collect()
+        Domain::all_shared(table).into_iter().filter_map(Domain::name).collect()
     }
 
     #[test]
@@ -99,6 +97,6 @@ mod tests {
     #[test]
     fn one_machine_for_all_members_is_no_domain() {
         let local = table(&[("127.0.0.1:1", None), ("127.0.0.1:2", None)]);
-        assert_eq!(local.domain_of(&local.members[&NodeId(2)]), Domain::Member(NodeId(2)));
+        assert_eq!(Domain::of(&local, &local.members[&NodeId(2)]), Domain::Member(NodeId(2)));
     }
 }

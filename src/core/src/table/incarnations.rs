@@ -27,7 +27,9 @@ impl Table {
             let carried = Assignment { epoch, origin, primary: survivor, isr, ..Assignment::default() };
             *assignment = Arc::new(carried);
         }
-        self.partition_ids().zip(&self.partitions).for_each(|(id, before)| table.note_loss(id, before));
+        for (id, before) in self.partition_ids().zip(&self.partitions) {
+            table.losses.note(table.level, id, before, &table.partitions[id.index()]);
+        }
         debug_assert_eq!(table.checks(), Ok(()));
         table
     }

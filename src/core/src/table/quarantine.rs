@@ -41,7 +41,7 @@ impl Table {
     pub fn quarantined(&self) -> Option<NodeId> {
         let node: NodeId = self.quarantine.member?;
         let others: usize = self.members.values().filter(|it| it.is_owner() && it.node != node).count();
-        (others >= self.min_copies().max(self.settings.replicas.min(2).into())).then_some(node)
+        (others >= self.settings.copies_needed().max(self.settings.replicas.min(2).into())).then_some(node)
     }
 
     pub(super) fn set_quarantine(&mut self, member: Option<NodeId>) -> bool {

@@ -316,7 +316,7 @@ impl NodeView {
     pub fn lacks_catalog(&self, required: TableVersion) -> bool {
         required > TableVersion(0)
             && (self.table.version < required.max(self.missed_version)
-                || (!self.table.may_split() && !self.table.is_live(self.me)))
+                || (!self.table.settings.survival.may_split() && !self.table.is_live(self.me)))
     }
 
     /// Whether this node has had no quorum for longer than `minority_timeout_us`. After the live members change, and after

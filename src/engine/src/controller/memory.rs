@@ -5,7 +5,7 @@ use super::reserve::{MemoryBounds, Reserve, Share};
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::small_map::SmallMap;
 use ringdove_core::sort;
-use ringdove_core::table::{Member, Table};
+use ringdove_core::table::{Domain, Member, Table};
 use ringdove_store::EvictionPolicy;
 
 /// The weight of the member with the highest memory limit.
@@ -70,7 +70,7 @@ pub(super) fn candidates(table: &Table, memories: &Memories) -> Vec<Candidate> {
         Candidate {
             node: member.node,
             weight,
-            zone: table.domain_of(member).name(),
+            zone: Domain::of(table, member).name(),
             limits: memory.limits(wanted, reserve.share()),
         }
     };

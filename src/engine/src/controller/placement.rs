@@ -37,7 +37,7 @@ pub struct Candidate {
     pub node: NodeId,
     /// The node's share of the replicas, relative to other nodes. A node of weight 0 holds no replicas.
     pub weight: u16,
-    /// Failure domain. A node without a zone counts as a zone of its own.
+    /// The name of the node's zone or machine. A node without one counts as a zone of its own.
     pub zone: Option<String>,
     /// The memory that the node has for replicas.
     pub limits: Limits,

@@ -60,7 +60,7 @@ impl OfflineRecovery {
         for (id, held) in table.partition_ids().zip(&table.partitions) {
             if table.is_dead(id) {
                 self.acknowledged.insert(id, held.epoch.next());
-            } else if table.losses.contains(&id) {
+            } else if table.losses.partitions().contains(&id) {
                 self.acknowledged.insert(id, held.epoch);
             }
         }
@@ -208,7 +208,7 @@ impl OfflineRecovery {
                 }
                 Verdict::Nothing if asked.accepted => start_empty(goal, partition, epoch, draft),
                 _ if asked.has_never_begun(offline) => {
-                    let had_lost: bool = draft.table.losses.contains(&partition);
+                    let had_lost: bool = draft.table.losses.partitions().contains(&partition);
                     start_empty(goal, partition, epoch, draft);
                     if !had_lost {
                         draft.push(TableChange::AcknowledgeLoss(partition));

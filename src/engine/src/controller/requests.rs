@@ -56,6 +56,20 @@ pub(super) enum Urgency {
 }
 
 impl Requests {
+    fn define_map(&mut self, definition: MapDefinition) -> Urgency {
+        let is_wanted = self.maps.iter().any(|map| map.name == definition.name);
+        if is_wanted && definition.defaults == MapDefaults::default() {
+            // The earlier request may have defaults: keep it.
+            return Urgency::None;
+        }
+        self.maps.retain(|map| map.name != definition.name);
+        if self.maps.len() >= MAPS_MAX {
+            return Urgency::None;
+        }
+        self.maps.push(definition);
+        Urgency::Soon
+    }
+
     /// Records a report, and returns how soon it needs a decision.
     pub(super) fn take(&mut self, table: &Table, from: NodeId, report: Report) -> Urgency {
         let is_current = |partition: PartitionId, epoch: Epoch| {
@@ -111,17 +125,7 @@ impl Requests {
             Report::DefineMap(definition)
                 if has_valid_name(&definition) && changes_table(&definition, table) =>
             {
-                let is_wanted = self.maps.iter().any(|map| map.name == definition.name);
-                if is_wanted && definition.defaults == MapDefaults::default() {
-                    // The earlier request may have defaults: keep it.
-                    return Urgency::None;
-                }
-                self.maps.retain(|map| map.name != definition.name);
-                if self.maps.len() >= MAPS_MAX {
-                    return Urgency::None;
-                }
-                self.maps.push(definition);
-                Urgency::Soon
+                self.define_map(definition)
             }
             Report::Map(change) if table.is_changed_by(&change) && self.map_changes.len() < MAPS_MAX => {
                 self.map_changes.retain(|wanted| *wanted != change);

@@ -48,7 +48,7 @@ pub(super) fn shortfalls<'a>(table: &'a Table, observed: &Observed, sizes: &Size
     sort::by(&mut large, |a, b| b.cmp(a));
     large.truncate(LARGE_COUNT_MAX);
 
-    let mut domains: Vec<Domain<'a>> = table.shared_domains();
+    let mut domains: Vec<Domain<'a>> = Domain::all_shared(table);
     domains.retain(|domain| table.owners().any(|it| domain.contains(it)));
     domains.extend(table.owners().map(|it| Domain::Member(it.node)));
     let shortfall = |domain: Domain<'a>| {

@@ -2,7 +2,7 @@
 
 use ringdove_core::ids::{NodeId, VoterId};
 use ringdove_core::sort;
-use ringdove_core::table::{Member, MemberStatus, Table};
+use ringdove_core::table::{Domain, Member, MemberStatus, Table};
 use std::collections::BTreeSet;
 
 /// The voters that Raft should have, given the `current` ones, the members that answer (`live`), and the absent
@@ -124,7 +124,7 @@ fn quorum_size(members: usize) -> usize {
 
 /// The number of other voters in the failure domain of `node`.
 fn voters_beside(table: &Table, voters: &[NodeId], node: NodeId) -> usize {
-    let Some(domain) = table.members.get(&node).map(|member| table.domain_of(member)) else { return 0 };
+    let Some(domain) = table.members.get(&node).map(|member| Domain::of(table, member)) else { return 0 };
     let others = voters.iter().filter(|&&voter| voter != node).filter_map(|voter| table.members.get(voter));
     others.filter(|voter| domain.contains(voter)).count()
 }

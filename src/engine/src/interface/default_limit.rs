@@ -33,12 +33,8 @@ pub fn usual_memory_limit(machine_bytes: u64) -> u64 {
 pub fn exceeded_memory_limit(engine: EngineView<'_>) -> Option<u64> {
     let config = engine.config();
     let usual: u64 = usual_memory_limit(config.machine_bytes?);
-    (config.bytes_max > usual && stored_limit(&engine.node.cx.view).is_none()).then_some(usual)
-}
-
-/// The limit that the cluster stores for its nodes. The driver applies it too, but only after the first eviction could have run.
-fn stored_limit(view: &NodeView) -> Option<u64> {
-    view.table.catalog.parameters().find(|(name, _)| *name == "maxmemory")?.1.parse().ok()
+    (config.bytes_max > usual && engine.journal_state.default_limit.stored(&engine.node.cx.view).is_none())
+        .then_some(usual)
 }
 
 /// The state of the decision.
@@ -47,13 +43,22 @@ pub(super) struct DefaultLimit {
     note: LimitNote,
     /// When the level rose, or when this node last received a replica since then.
     receiving_us: Option<u64>,
+    /// Whether the driver has set a limit at any time.
+    was_configured: bool,
 }
 
 impl DefaultLimit {
     /// Continues with the note of the journal.
     pub(super) fn resume(note: LimitNote, view: &NodeView) -> DefaultLimit {
         let note: LimitNote = if view.config.machine_bytes.is_some() { note } else { LimitNote::Usual };
-        DefaultLimit { note, receiving_us: None }
+        DefaultLimit { note, ..DefaultLimit::default() }
+    }
+
+    /// The limit that the cluster stores for its nodes, until the driver has applied it. The driver only does so after the first
+    /// eviction could have run. From then on, a default limit is an operator's choice.
+    fn stored(&self, view: &NodeView) -> Option<u64> {
+        let mut parameters = view.table.catalog.parameters().filter(|_| !self.was_configured);
+        parameters.find(|(name, _)| *name == "maxmemory")?.1.parse().ok()
     }
 
     /// The usage up to which the node evicts nothing. It exceeds the memory that writes may fill only if the machine was too small
@@ -141,12 +146,13 @@ pub(super) fn update(engine: &mut Engine) {
     let Engine { node, lanes, journal_state, .. } = engine;
     let (cx, state) = (&mut node.cx, &mut journal_state.default_limit);
     let machine_bytes: Option<u64> = cx.view.config.machine_bytes;
+    state.was_configured |= machine_bytes.is_none();
     let has_cluster: bool = cx.view.table.incarnation.0 != 0;
     let level: Option<Level> =
         if has_cluster { Some(cx.view.table.level) } else { journal_state.level_at_start };
     let mut has_decided: bool = false;
     if level.is_some_and(|level| level < Level::DEFAULT_MEMORY_LIMIT) {
-        *state = DefaultLimit { note: LimitNote::Undecided, receiving_us: None };
+        (state.note, state.receiving_us) = (LimitNote::Undecided, None);
     } else if state.note == LimitNote::Undecided
         && has_cluster
         && (machine_bytes.is_none() || state.has_its_data(cx))
@@ -159,7 +165,7 @@ pub(super) fn update(engine: &mut Engine) {
         // A node that knows no cluster has no data, so its limit is in force before it joins, unless it expects an earlier level.
         let waits: bool = is_reading || (level.is_none() && cx.first_level() < Level::DEFAULT_MEMORY_LIMIT);
         let bytes_max: u64 =
-            stored_limit(&cx.view).unwrap_or(if waits { 0 } else { state.limit(machine_bytes) });
+            state.stored(&cx.view).unwrap_or(if waits { 0 } else { state.limit(machine_bytes) });
         if bytes_max != cx.view.config.bytes_max {
             cx.view.edit().config.bytes_max = bytes_max;
             if has_decided {

@@ -39,9 +39,7 @@ impl Engine {
     fn drain_controller(&mut self) {
         while let Some(output) = self.node.controller.poll() {
             match output {
-                ControllerOutput::Propose(entry) => {
-                    self.node.cx.queues.emit(crate::node::Output::Propose(entry))
-                }
+                ControllerOutput::Propose(entry) => super::only_copies::propose(self, entry),
                 ControllerOutput::Send { to, order } if to == self.node.cx.view.me => self.order(to, order),
                 ControllerOutput::Send { to, order } => {
                     let term = self.node.cx.peers.term;

@@ -15,17 +15,23 @@ use ringdove_core::time::Now;
 /// The maximum number of messages that are decoded before the first of them is handled.
 pub(super) const AHEAD_MAX: usize = 64;
 
+/// Resumes the work that has waited for a peer to catch up. Primaries wait for a new follower's table and first lease, and
+/// operations wait for a new primary's table.
+#[inline]
+pub(super) fn wake_for_peers(engine: &mut Engine) {
+    if std::mem::take(&mut engine.node.cx.peers.has_caught_up) {
+        engine.node.tick_parked();
+        engine.lanes().lanes_mut().for_each(|lane| lane.tick_partitions());
+    }
+}
+
 impl Engine {
     /// Handles a frame from a peer. Malformed frames, and most messages from another incarnation (cluster identity),
     /// are counted and dropped.
     pub fn frame(&mut self, now: Now, from: NodeId, frame: &Bytes) {
         self.routine_input(now, |engine| {
             engine.take_frame(now, from, frame);
-            if std::mem::take(&mut engine.node.cx.peers.has_caught_up) {
-                // Primaries wait for a new follower's table and first lease, and operations wait for a new primary's table.
-                engine.node.tick_parked();
-                engine.lanes().lanes_mut().for_each(|lane| lane.tick_partitions());
-            }
+            wake_for_peers(engine);
         });
     }
 

@@ -1,20 +1,26 @@
 //! Syncs the writes that have only one copy before they are committed, under `--sync auto`.
 //!
 //! **Invariant:** a power cut on one machine loses no committed write. Each such write is on the primary's disk, or on a second
-//! node from which the partition can continue. Two rules maintain this:
+//! node from which the partition can continue. Three rules maintain this:
 //!
 //! 1. A primary without such a second node commits only synced records (`partition/primary/syncs.rs`). So does every primary in a
 //!    cluster that keeps one replica of each partition, where a follower exists only during a move.
 //! 2. The controller drops the last follower only after the primary has had the time to sync the records that were committed before
 //!    (`controller/leader.rs`).
+//! 3. The voter of a pair syncs its journal before it proposes to continue without the other member.
 //!
 //! The driver syncs whenever [`EngineView::awaited_sync`] names a position, and then calls [`journal_synced`]. All records that are
 //! executed during one sync share the next one. Nothing but the commits waits for the disk, so heartbeats and reads of other keys continue.
 
 use super::{Engine, EngineView};
+use crate::context::NodeView;
 use crate::journal::Position;
 use crate::lane::{LaneId, LaneSet};
+use crate::node::Output;
 use crate::partition::primary::SyncRequest;
+use ringdove_core::ids::Incarnation;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::{MemberStatus, TableChange, TableEntry};
 use ringdove_core::time::Now;
 
 /// The syncs for which primaries wait.
@@ -24,6 +30,8 @@ pub(super) struct OnlyCopies {
     requests: Vec<SyncRequest>,
     /// The position of the latest request, until the driver reports its sync.
     awaited: Option<Position>,
+    /// The entry for the Raft log of this incarnation that waits for a sync up to this position.
+    proposal: Option<(TableEntry, Incarnation, Position)>,
 }
 
 impl EngineView<'_> {
@@ -41,6 +49,28 @@ pub fn journal_synced(engine: &mut Engine, now: Now, synced: Position) {
         engine.journal_state.only_copies.awaited.take_if(|awaited| *awaited <= synced);
         commit(engine);
     });
+}
+
+/// Passes the controller's `entry` to Raft, at once unless this node is about to have the only copy of its committed records.
+pub(super) fn propose(engine: &mut Engine, entry: TableEntry) {
+    let NodeView { table, config, .. } = &*engine.node.cx.view;
+    let drops_peer: bool = config.keeps_journal
+        && config.syncs_only_copies
+        && !table.requires_majority()
+        && entry.iter().any(|change| matches!(change, TableChange::SetStatus(_, MemberStatus::Down)))
+        && !config.mutation.is(Mutant::DropFollowerUnsynced);
+    let (incarnation, state) = (table.incarnation, &mut engine.journal_state);
+    let end: Option<Position> =
+        drops_peer.then(|| engine.lanes.journal().map(|journal| journal.end())).flatten();
+    match end.filter(|&end| end > state.synced) {
+        // The controller repeats a proposal that takes long, and the repetition needs no further sync.
+        Some(end) => {
+            let end: Position = state.only_copies.proposal.take().map_or(end, |(.., earlier)| earlier);
+            state.only_copies.proposal = Some((entry, incarnation, end));
+            state.only_copies.awaited = state.only_copies.awaited.max(Some(end));
+        }
+        None => engine.node.cx.queues.emit(Output::Propose(entry)),
+    }
 }
 
 /// Collects the requests of the primaries whose lanes are not busy.
@@ -90,4 +120,8 @@ pub(super) fn commit(engine: &mut Engine) {
         false
     });
     engine.journal_state.only_copies.requests = requests;
+    let proposal = engine.journal_state.only_copies.proposal.take_if(|(.., end)| *end <= synced);
+    if let Some((entry, ..)) = proposal.filter(|it| it.1 == engine.table().incarnation) {
+        engine.node.cx.queues.emit(Output::Propose(entry));
+    }
 }

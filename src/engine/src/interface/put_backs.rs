@@ -52,6 +52,9 @@ fn send(Node { cx, ops, .. }: &mut Node, number: u64) {
     if now_us >= put_back.since_us + PATIENCE_US {
         return log_loss(&put_back, "its partition has not answered for an hour");
     }
+    if !view.table.incarnation.same_lineage(put_back.cluster) {
+        return log_loss(&put_back, "this node has left the cluster in which the pop has run");
+    }
     let Some(op) = next_op(&mut put_back, view, &mut ops.router.routes) else { return };
     ops.router.put_backs.sent.insert(number, PutBack { sent_us: now_us, ..put_back });
     let (reply_to, deadline_us) = (StepId::of_put_back(number).reply_to(), view.next_deadline_us());
@@ -59,9 +62,9 @@ fn send(Node { cx, ops, .. }: &mut Node, number: u64) {
         .add_steps(&mut [Parked::new(reply_to, op, deadline_us, WaitReason::Rerouting, now_us)].into());
 }
 
-/// The operation for the next attempt; `None` if the key's map or cluster no longer exists.
+/// The operation for the next attempt; `None` if the key's map no longer exists.
 fn next_op(put_back: &mut PutBack, view: &NodeView, routes: &mut Routes) -> Option<OwnedOp> {
-    let table = Some(&*view.table).filter(|table| table.incarnation.same_lineage(put_back.cluster))?;
+    let table = &*view.table;
     match &mut put_back.errand {
         &mut Errand::Settle(partition, tag) => Some(settling_step(partition, tag)),
         Errand::Push { reply, is_conditional, tag } => {
@@ -109,8 +112,14 @@ pub(super) fn answered(node: &mut Node, step: StepId, answer: &ReplyBytes) {
 }
 
 fn log_loss(put_back: &PutBack, reason: &str) {
-    if let Errand::Push { reply, .. } = &put_back.errand {
-        let key = popped_words(reply).next().unwrap_or_default().escape_ascii();
-        tracing::warn!(%key, reason, "cannot put back what a blocking pop took for a client that has gone; those elements may be lost");
-    }
+    let key: Option<&[u8]> = match &put_back.errand {
+        Errand::Push { reply, .. } => popped_words(reply).next(),
+        Errand::Settle(..) => None,
+    };
+    let key = key.map(|key| tracing::field::display(key.escape_ascii()));
+    tracing::warn!(
+        key,
+        reason,
+        "cannot put back what a blocking pop took for a client that has gone; those elements may be lost"
+    );
 }

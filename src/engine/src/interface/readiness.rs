@@ -19,7 +19,7 @@ impl EngineView<'_> {
 
     /// The zones and the shared machines whose loss would stop the cluster or some of its partitions, each with the reason.
     pub fn critical_zones(&self) -> BTreeMap<String, String> {
-        let domains = self.table().shared_domains().into_iter();
+        let domains = Domain::all_shared(self.table()).into_iter();
         domains.filter_map(|domain| domain.name().zip(self.reliance_on(domain))).collect()
     }
 

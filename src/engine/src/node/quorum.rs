@@ -124,7 +124,8 @@ fn has_quorum(cx: &Context, leader: NodeId) -> bool {
 /// Whether a leader that is in contact with a quorum has answered within the last lease, or any member may continue without one.
 /// This is stricter than contact with most voters, which may have logged a table without knowing that it is committed.
 pub(crate) fn hears_leader(cx: &Context) -> bool {
-    cx.view.table.may_split() || cx.peers.leader.is_some_and(|leader| has_quorum(cx, leader))
+    cx.view.table.settings.survival.may_split()
+        || cx.peers.leader.is_some_and(|leader| has_quorum(cx, leader))
 }
 
 /// Whether the voters may change the partition table without this node learning of it. That can happen even while a

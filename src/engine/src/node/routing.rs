@@ -11,6 +11,7 @@ use ringdove_core::dedup::RETURNED;
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::OpOutcome;
+use ringdove_core::pop_receipt::PopReceipt;
 use ringdove_core::table::Assignment;
 use ringdove_session::telemetry::Waits;
 
@@ -348,7 +349,7 @@ impl Operations {
                         self.note_write(&forwarded);
                     }
                 }
-                self.router.conclude(&forwarded, is_needed, Some(reply.len()));
+                self.router.conclude(&forwarded, is_needed, Some(PopReceipt::strip(reply).len()));
                 // An earlier release calls an operation malformed if it does not know the command.
                 let reply: &[u8] = match cx.view.table.level {
                     level if level >= Level::LOADS || reply != b"-ERR malformed operation\r\n" => reply,

@@ -314,6 +314,17 @@ impl Situation {
         matches!(self.role, Role::Running(running) if self.would_override(running))
     }
 
+    /// Lists all partitions among the losses of `table`, which begins an incarnation, if the lost member of a pair may have
+    /// continued alone while this node was paused or not running.
+    pub(crate) fn with_losses(&self, mut table: Table) -> Table {
+        let was_away: bool = !matches!(self.role, Role::Running(Running { is_behind: false, .. }));
+        let is_alone: bool = self.live().next().is_some() && !self.live().any(Other::is_present);
+        if was_away && is_alone && self.rules.is_small {
+            table.losses.note_all(table.level, table.partition_ids());
+        }
+        table
+    }
+
     /// The node that takes precedence over this one as the founder of the incarnation. A running member comes first,
     /// because it has its replicas in memory. Among returned nodes, the newer table wins.
     fn founder(&self) -> Option<NodeId> {

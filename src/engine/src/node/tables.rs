@@ -384,6 +384,9 @@ impl Node {
         self.takeover.finish();
         self.cx.view.await_voter(&self.cx.peers, false);
         self.quorum.reset();
+        if keeps_replicas {
+            self.ops.router.put_backs.continue_in(table.incarnation);
+        }
         self.cx.peers.new_incarnation(table.incarnation);
         self.pubsub.notify_possible_gap(&mut self.cx.queues);
         (self.cx.peers.term, self.cx.peers.leader) = (0, None);

@@ -52,7 +52,9 @@ impl Takeover {
     fn record_of_member(&mut self, cx: &mut Context, decision: Decision) {
         self.record(&cx.view, decision);
         let awaits_voter: bool = self.remedy.is_some() && cx.view.table.relies_on_sole_voter();
-        cx.view.await_voter(&cx.peers, awaits_voter);
+        if decision != Decision::Wait {
+            cx.view.await_voter(&cx.peers, awaits_voter);
+        }
     }
 
     /// Starts or continues the wait for the lost voter's lease. Returns true once the wait has lasted `lease_us`.
@@ -172,7 +174,7 @@ impl Node {
                 tracing::warn!(%incarnation, "the other members are lost; this node continues as a new single-node cluster");
                 let ends: Vec<Sequence> = lanes.figures().map(|figures| figures.last).collect();
                 let table = table.after_takeover(incarnation, me).branched_from(&table, &ends);
-                takeover.begin_incarnation(cx, table);
+                takeover.begin_incarnation(cx, situation.with_losses(table));
             }
             Plan::Survive if !cx.may_hold_leases(&survivors) => {
                 let lost = takeover.continue_with(cx, &survivors);
@@ -194,7 +196,7 @@ impl Node {
                      these as a new incarnation of the cluster"
                 );
                 let table = (*table).clone().continued_by(incarnation, me, |node| reachable.contains(&node));
-                takeover.begin_incarnation(cx, table);
+                takeover.begin_incarnation(cx, situation.with_losses(table));
             }
             Plan::TakeOver | Plan::Survive | Plan::Reunite => {}
         }

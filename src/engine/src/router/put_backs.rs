@@ -30,7 +30,7 @@ pub(crate) enum Errand {
 #[derive(Debug)]
 pub(crate) struct PutBack {
     pub errand: Errand,
-    /// The cluster in which the pop has run.
+    /// The cluster that has the data from which the pop has taken its elements.
     pub cluster: Incarnation,
     pub since_us: u64,
     /// When the latest attempt was sent.
@@ -66,6 +66,11 @@ impl PutBacks {
         };
         self.waiting.insert(self.count, put_back);
         self.count
+    }
+
+    /// Notes that the replicas, and thus the pops, continue in `incarnation`.
+    pub fn continue_in(&mut self, incarnation: Incarnation) {
+        self.waiting.values_mut().chain(self.sent.values_mut()).for_each(|it| it.cluster = incarnation);
     }
 
     /// Notes that the forwarded operation of a local client has ended in doubt.

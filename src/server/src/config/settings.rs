@@ -245,8 +245,8 @@ settings! {
         #[arg(long, value_name = "NAME", help_heading = "Cluster")]
         name: Label,
         /// Failure domain, such as a rack or a site. A partition's replicas are placed in different zones if there are
-        /// at least as many zones as replicas; otherwise some share a zone. A node without a zone counts as a zone of
-        /// its own
+        /// at least as many zones as replicas; otherwise some share a zone. Nodes without a zone that advertise the same IP address
+        /// count as one zone, unless all nodes share that address
         #[arg(long, value_name = "ZONE", help_heading = "Cluster")]
         zone: Label,
         /// Number of replicas of each partition, including the primary. Applies only if this node forms a new cluster;

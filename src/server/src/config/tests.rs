@@ -207,6 +207,7 @@ fn every_source_accepts_the_names_and_values_of_config_set() {
             "timeout" | "tcp-keepalive" => ("60", "1m"),
             "announce-mode" => ("standalone", "standalone"),
             "notify-keyspace-events" => ("Ex", "Ex"),
+            "survival" => ("takeover", "takeover"),
             "ringdove-redirect" | "local-keyspace" | "split-transactions" | "hold-level" => ("yes", "true"),
             _ => ("1", "1"),
         };

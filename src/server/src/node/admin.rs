@@ -374,7 +374,7 @@ fn cluster(
         copying: copying(engine, rates),
         moves_wanted: leader_load.map_or(0, |load| load.moves_wanted),
         dead_partitions: dead,
-        data_losses: table.losses.iter().map(|id| id.0).collect(),
+        data_losses: table.losses.partitions().iter().map(|id| id.0).collect(),
         unavailable_partitions: unavailable,
         under_replicated_partitions: under,
         single_copy_partitions: table

@@ -140,7 +140,7 @@ fn password(value: &str) -> Result<Option<Password>, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringdove_session::{EVENTS, SLOW_LEN_MAX, SLOWER_THAN};
+    use ringdove_session::{EVENTS, SLOW_LEN_MAX, SLOWER_THAN, SURVIVAL};
 
     fn change(config: &mut NodeConfig, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)> {
         super::change(config, &mut Tuning::default(), parameters)
@@ -164,7 +164,7 @@ mod tests {
         for key in crate::config::Settings::KEYS {
             let Some(name) = change_of(key).parameter() else { continue };
             // The session and its host handle these parameters themselves.
-            if [EVENTS, SLOWER_THAN, SLOW_LEN_MAX].contains(&name) {
+            if [EVENTS, SURVIVAL, SLOWER_THAN, SLOW_LEN_MAX].contains(&name) {
                 continue;
             }
             let takes = |value: &str| change(&mut NodeConfig::default(), &[(name, value)]).is_ok();

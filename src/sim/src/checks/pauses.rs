@@ -144,7 +144,7 @@ fn is_serving(cluster: &Cluster, node: NodeId, agreed: &Table) -> bool {
     let own: &Table = cluster.engine(node).table();
     let has_majority = |table: &Table| {
         let runs = |&voter: &VoterId| table.member_of(voter).is_some_and(|member| cluster.runs(member.node));
-        table.may_split()
+        table.settings.survival.may_split()
             || (table.relies_on_sole_voter() && table.stores.voters.iter().all(runs))
             || 2 * table.members.keys().filter(|&&member| cluster.runs(member)).count() > table.members.len()
     };

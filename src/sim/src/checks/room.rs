@@ -86,7 +86,7 @@ impl Room {
                 .map(|engine| {
                     (
                         engine.me(),
-                        (engine.table().domain_of(engine.member()).name(), engine.config().bytes_max),
+                        (Domain::of(engine.table(), engine.member()).name(), engine.config().bytes_max),
                     )
                 })
                 .collect(),

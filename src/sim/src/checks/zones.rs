@@ -8,7 +8,7 @@ use ringdove_core::table::{Domain, MemberStatus, Table};
 /// The number of `nodes` in each zone.
 fn count_by_zone(table: &Table, nodes: impl Iterator<Item = NodeId>) -> SmallMap<Domain<'_>, usize> {
     let mut counts: SmallMap<Domain<'_>, usize> = SmallMap::new();
-    let domains = nodes.filter_map(|node| Some(table.domain_of(table.members.get(&node)?)));
+    let domains = nodes.filter_map(|node| Some(Domain::of(table, table.members.get(&node)?)));
     for zone in domains.filter(|domain| !matches!(domain, Domain::Member(_))) {
         *counts.entry(zone).or_default() += 1;
     }

@@ -17,11 +17,15 @@ impl Faults {
         let up = |table: &ringdove_core::table::Table| {
             table.members.values().filter(|member| member.status != MemberStatus::Down).count()
         };
-        let may_join = cluster.agreed().is_some_and(|table| up(table) < 2) && live.len() < 3;
+        // With `Survival::Takeover`, a split of three members can leave two clusters that never merge.
+        let live_max: usize = if self.terms.workload.splits { 2 } else { 3 };
+        let may_join = cluster.agreed().is_some_and(|table| up(table) < 2) && live.len() < live_max;
         // A leaving node that finds itself alone may stop although it has the only replicas.
         let is_leaving: bool = live.iter().any(|&node| cluster.engine(node).is_leaving());
+        let may_split: bool =
+            if self.terms.workload.splits { calm && is_whole(cluster) } else { !is_leaving };
         match cluster.random.below(100) {
-            0..45 if self.terms.has_only_deaths || (is_leaving && !self.terms.workload.splits) => {}
+            0..45 if self.terms.has_only_deaths || !may_split => {}
             0..30 if live.len() > 1 && self.cuts_until_us == 0 => self.part(cluster, &live, left_us),
             30..45 if live.len() > 1 => {
                 let us = cluster.random.between(500_000, 10_000_000);
@@ -47,7 +51,7 @@ impl Faults {
             }
             92..98 => self.minor_fault(cluster, &live),
             98.. if calm && self.terms.workload.splits => {
-                let rule = if cluster.engine(live[0]).table().may_split() {
+                let rule = if cluster.engine(live[0]).table().settings.survival.may_split() {
                     Survival::Auto
                 } else {
                     Survival::Takeover
@@ -89,6 +93,11 @@ impl Faults {
 fn may_leave(cluster: &Cluster, live: &[NodeId]) -> bool {
     let Some(table) = cluster.agreed() else { return false };
     !table.requires_majority() || table.members.keys().all(|node| live.contains(node))
+}
+
+/// Whether the table lists exactly two members that are not down.
+fn is_whole(cluster: &Cluster) -> bool {
+    cluster.agreed().is_some_and(|table| table.live_members().count() == 2)
 }
 
 /// Whether all live nodes are in one cluster and none of them is leaving.

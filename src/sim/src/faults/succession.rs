@@ -29,7 +29,9 @@ impl Faults {
     pub(super) fn begin_episode(&mut self, cluster: &mut Cluster, live: &[NodeId]) -> (Option<Episode>, u64) {
         // With `Survival::Takeover`, the peer of a paused voter would take over, and the two would be split.
         let may_pause = |&node: &NodeId| {
-            live.len() > 2 || !cluster.engine(node).is_leading() || !cluster.engine(node).table().may_split()
+            live.len() > 2
+                || !cluster.engine(node).is_leading()
+                || !cluster.engine(node).table().settings.survival.may_split()
         };
         let candidates: Vec<NodeId> = live.iter().copied().filter(may_pause).collect();
         if cluster.random.per_million(500_000)

@@ -190,7 +190,7 @@ fn with_availability_first_the_survivors_continue_by_themselves_and_nobody_befor
 /// Regression: a node had just left one incarnation (generation) of the cluster for the next, and then installed a
 /// delayed partition table of the old one. Partitions with higher epochs in the delayed table were never served again.
 fn losses(cluster: &Cluster, node: NodeId) -> Vec<PartitionId> {
-    cluster.engine(node).table().losses.iter().copied().collect()
+    cluster.engine(node).table().losses.partitions().iter().copied().collect()
 }
 
 #[test]

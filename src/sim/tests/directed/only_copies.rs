@@ -107,6 +107,21 @@ fn a_node_leaves_a_pair_only_after_the_other_has_synced_their_writes() {
 }
 
 #[test]
+fn the_voter_of_a_pair_syncs_before_it_continues_without_a_stopped_node() {
+    catches(Mutant::DropFollowerUnsynced, |seed, mutation| {
+        let (mut cluster, nodes) = formed(seed, &[100, 100], (2, 2), mutation);
+        cluster.disks.get_mut(&0).expect("a disk").sync_takes_us = SECOND_US + SLOW_US;
+        let writes: Vec<u64> = submit_writes(&mut cluster, nodes[0], 1);
+        await_writes(&mut cluster, writes);
+        cluster.stop(nodes[1]);
+        assert!(
+            cluster.step_until(30 * SECOND_US, &|cluster| cluster.engine(nodes[0]).table().is_down(nodes[1]))
+        );
+        survives_cut(&mut cluster, nodes[0], 0, 1)
+    });
+}
+
+#[test]
 fn replicated_writes_wait_for_no_disk_even_with_a_stand_in() {
     for seed in seeds(0..4) {
         let (mut cluster, nodes) = formed(seed, &[100, 100, 100], (2, 2), Mutation::default());

@@ -8,7 +8,7 @@ use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::Survival;
 use ringdove_engine::node::Remedy;
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, call, node_spec, seeds, text};
+use ringdove_sim::testing::{Fixture, SECOND_US, call, node_spec, seeds, text};
 
 /// A pair with keys. Returns its voter, which is on machine 0, and the other member.
 fn pair(seed: u64, has_disks: bool, mutation: Mutation) -> (Cluster, NodeId, NodeId) {
@@ -70,8 +70,31 @@ fn the_survivor_continues_when_its_voter_restarts_with_or_without_its_log() {
             cluster.settle(20 * SECOND_US);
             audit(&mut cluster, again, 0);
             write(&mut cluster, other, 1);
-            assert!(cluster.engine(other).table().losses.is_empty(), "seed {seed}: {kept}");
+            assert!(cluster.engine(other).table().losses.partitions().is_empty(), "seed {seed}: {kept}");
         }
+    }
+}
+
+#[test]
+fn a_member_that_was_away_while_its_voter_lost_its_data_reports_the_loss() {
+    for away in ["paused in memory", "paused", "killed"] {
+        let (mut cluster, voter, other) = pair(1, away != "paused in memory", Mutation::default());
+        match away {
+            "killed" => cluster.crash(other),
+            _ => cluster.pause(other, 10 * SECOND_US),
+        }
+        cluster.run(6 * SECOND_US);
+        write(&mut cluster, voter, 1);
+        cluster.crash(voter);
+        cluster.disks.remove(&0);
+        let again = cluster.start_on(node_spec(0));
+        if away == "killed" {
+            cluster.start_on(node_spec(1));
+        }
+        cluster.run(20 * SECOND_US);
+        cluster.settle(30 * SECOND_US);
+        assert!(missing(&mut cluster, again, 1) > 0);
+        assert_eq!(cluster.engine(again).table().losses.partitions().len(), 16, "{away}");
     }
 }
 
@@ -97,6 +120,22 @@ fn one_command_lets_the_survivor_take_over() {
         cluster.run(10 * SECOND_US);
         audit(&mut cluster, again, 1);
     }
+}
+
+#[test]
+fn the_jobs_of_workers_that_have_given_up_return_after_the_command() {
+    let (cluster, voter, other) = pair(1, false, Mutation::default());
+    let mut cluster = Fixture::new(cluster);
+    let queue: String = cluster.key_at(other, "jobs");
+    assert_eq!(cluster.ask(other, &format!("RPUSH {queue} job")), ":1");
+    cluster.crash(voter);
+    let worker = cluster.send(other, &format!("BLPOP {queue} 0"));
+    cluster.pass(SECOND_US);
+    cluster.close(worker);
+    cluster.pass(12 * SECOND_US);
+    assert!(cluster.input(other, |engine, now| engine.admin(now).accept_loss(Loss::Members).is_ok()));
+    cluster.pass(5 * SECOND_US);
+    assert_eq!(cluster.ask(other, &format!("LLEN {queue}")), ":1");
 }
 
 #[test]

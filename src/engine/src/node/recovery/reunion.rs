@@ -93,12 +93,18 @@ impl Node {
     pub(super) fn reunite(&mut self, now: Now, situation: &Situation) -> Option<Phase> {
         let returned = situation.candidates.iter().map(|candidate| candidate.node).collect();
         let incarnation = self.recovery.collect_consents(&mut self.cx, &self.directories, &returned)?;
-        self.found_incarnation(now, incarnation, false)
+        self.found_incarnation(now, incarnation, false, &|table| situation.with_losses(table))
     }
 
     /// Starts `incarnation` from the directory's table. If `are_given_up` is true, writes no longer need replicas on
-    /// the missing members.
-    fn found_incarnation(&mut self, now: Now, incarnation: Incarnation, are_given_up: bool) -> Option<Phase> {
+    /// the missing members. `finish` completes the first table.
+    fn found_incarnation(
+        &mut self,
+        now: Now,
+        incarnation: Incarnation,
+        are_given_up: bool,
+        finish: &dyn Fn(Table) -> Table,
+    ) -> Option<Phase> {
         let Restart { stored, latest, .. } = self.recovery.restart.as_ref()?;
         let ends = stored.ends.clone();
         let former = Table { ever_three: latest.ever_three && !are_given_up, ..(**latest).clone() };
@@ -118,7 +124,7 @@ impl Node {
             false => former.reunited_by(incarnation, self.cx.process.member().clone(), self.voting.voter()),
         };
         tracing::info!(%incarnation, members = former.members.len(), "continuing the cluster of the data directory");
-        self.cx.queues.emit(Output::Form(Box::new(table)));
+        self.cx.queues.emit(Output::Form(Box::new(finish(table))));
         self.takeover.record(&self.cx.view, Decision::Wait);
         Some(Phase::Founding { until_us: now.mono_us + FORMING_US })
     }
@@ -148,7 +154,7 @@ impl Node {
         // If a missing member returns and restarts the cluster before it finds this node, the higher incarnation wins.
         let latest = self.directories.latest_promised(restart.stored.table.incarnation);
         let incarnation = latest.decided_by(self.cx.view.me);
-        let phase = self.found_incarnation(now, incarnation, missing > 0)?;
+        let phase = self.found_incarnation(now, incarnation, missing > 0, &|table| table)?;
         self.recovery.set_phase(phase);
         Some(Ok(missing))
     }

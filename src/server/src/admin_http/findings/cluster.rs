@@ -99,7 +99,7 @@ fn availability(status: &ClusterStatus, findings: &mut Findings<'_>) {
     if let lost @ [_, ..] = &status.data_losses[..] {
         findings.add(
             Kind::DataLost,
-            format!("{} continued without some or all of the acknowledged writes: {}", counted(lost.len(), "partition has", "partitions have"), listed(lost)),
+            format!("{} continued with data that may lack acknowledged writes: {}", counted(lost.len(), "partition has", "partitions have"), listed(lost)),
             "Restore the missing keys from a backup if you need them. Once no partition is offline, acknowledge the loss with \
              `ringdove accept-loss --yes`.",
         );
@@ -171,7 +171,7 @@ fn redundancy(status: &ClusterStatus, findings: &mut Findings<'_>) {
     }
     for critical in &status.critical_zones {
         let (kind, reason) = (kind_of_zone(status, &critical.zone), &critical.reason);
-        let summary = format!("the cluster would not survive the loss of {kind} {}: {reason}", critical.zone);
+        let summary = format!("the cluster might not survive the loss of {kind} {}: {reason}", critical.zone);
         let lacks_memory: bool = status.shortfalls.iter().any(|it| it.is_zone && it.name == critical.zone);
         let memory: &str = if lacks_memory {
             " Against the lack of memory, you can also raise maxmemory or delete keys."

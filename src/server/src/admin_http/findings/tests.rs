@@ -127,7 +127,7 @@ fn a_machine_is_not_called_a_zone() {
     let mut status = healthy();
     status.critical_zones.push(CriticalZoneView { zone: "192.0.2.1".into(), reason: "it is needed".into() });
     let finding = all(&status, Vec::new()).remove(0);
-    assert_eq!(finding.summary, "the cluster would not survive the loss of machine 192.0.2.1: it is needed");
+    assert_eq!(finding.summary, "the cluster might not survive the loss of machine 192.0.2.1: it is needed");
     assert_eq!(finding.action, "Add members on other machines.");
 }
 

@@ -404,6 +404,12 @@ impl Host for RespHost<'_> {
             let request = |admin: &mut Admin<'_>| admin.set_notifications(classes);
             return self.config_set_in_table(parameters, at, Level::SETTINGS, &request);
         }
+        // CONFIG REWRITE would store this value for nodes that cannot read it.
+        if let Some(at) = position("maxmemory").filter(|&at| parameters[at].1.eq_ignore_ascii_case("default"))
+            && self.access.table().level < Level::DEFAULT_MEMORY_LIMIT
+        {
+            return Err((at, self.cannot_decide(Level::DEFAULT_MEMORY_LIMIT)));
+        }
         // The node lock, which the access keeps from here on, serializes changes of the configuration.
         self.access.with(|_, _| ());
         let mut config = self.front.config.lock().clone();
