@@ -130,7 +130,7 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: The cluster would not survive the loss of one of its zones or machines
+          summary: The cluster might not survive the loss of one of its zones or machines
           action: "`ringdove status` names the zone or the machine, and the reason. Add members elsewhere."
       - alert: RingdoveNoRoomToRebuild
         expr: max by (cluster, namespace, job, app) (ringdove_finding{kind="NoRoomToRebuild"}) > 0
