@@ -249,6 +249,8 @@ impl From<DownReason> for DialError {
             DownReason::Closed(Some(CloseCode::OtherCluster), reason) => DialError::OtherCluster(reason),
             DownReason::Closed(Some(CloseCode::Login), reason) => DialError::Login(reason),
             DownReason::Closed(Some(CloseCode::Busy), reason) => DialError::Busy(reason),
+            // The peer has accepted the dial, and then given the connection up for a better one.
+            DownReason::Closed(Some(CloseCode::Silent), reason) => DialError::Failed(reason),
             DownReason::Closed(_, reason) => DialError::Refused(reason),
             DownReason::TimedOut => DialError::NoAnswer,
             DownReason::Untrusted => DialError::Untrusted,

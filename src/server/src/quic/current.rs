@@ -14,7 +14,7 @@ use ringdove_engine::peers::connections::{Choice, Connection};
 use std::rc::Rc;
 
 /// The reason with which a node closes the loser of two connections.
-const OUTRANKED: &str = "there is a better connection";
+pub(super) const OUTRANKED: &str = "there is a better connection";
 
 /// A connection that has lost against the current one. Its owner has to [close](Shared::reject) it.
 #[must_use]

@@ -20,6 +20,12 @@ async fn is_closed_as_silent(opened: &handshake::Opened) -> bool {
     matches!(opened.connection.closed().await.into(), DownReason::Closed(Some(CloseCode::Silent), _))
 }
 
+/// Checks the result of a dial that loses. The peer may close such a connection before its hello has left.
+fn check_outranked(dialled: Result<NodeId, DialError>, peer: NodeId) {
+    let closed_early = Err(DialError::Failed(crate::quic::current::OUTRANKED.into()));
+    assert!(dialled == Ok(peer) || dialled == closed_early, "{dialled:?}");
+}
+
 /// Waits until both nodes use the connection with this dialler and serial number, and checks that the connection works.
 async fn agree_on(a: &TestNode, b: &TestNode, (dialler, serial): (NodeId, u64)) {
     let uses = |node: &TestNode, peer: NodeId| {
@@ -46,9 +52,15 @@ fn crossed_dials_end_with_the_connection_of_the_lower_id() {
     run(async {
         for is_lower_first in [true, false] {
             let (a, b) = (TestNode::start(A), TestNode::start(B));
-            let (first, second) = if is_lower_first { (&a, &b) } else { (&b, &a) };
-            let dialled = tokio::join!(first.mesh.dial(second.addr), second.mesh.dial(first.addr));
-            assert_eq!(dialled, (Ok(second.mesh.node()), Ok(first.mesh.node())));
+            let (lower, higher) = (a.mesh.dial(b.addr), b.mesh.dial(a.addr));
+            let (winner, loser) = if is_lower_first {
+                tokio::join!(lower, higher)
+            } else {
+                let (loser, winner) = tokio::join!(higher, lower);
+                (winner, loser)
+            };
+            assert_eq!(winner, Ok(B));
+            check_outranked(loser, A);
             agree_on(&a, &b, (A, 1)).await;
         }
     });
@@ -58,7 +70,9 @@ fn crossed_dials_end_with_the_connection_of_the_lower_id() {
 fn two_dials_of_one_node_end_with_the_later_one() {
     run(async {
         let (a, b) = (TestNode::start(A), TestNode::start(B));
-        assert_eq!(tokio::join!(b.mesh.dial(a.addr), b.mesh.dial(a.addr)), (Ok(A), Ok(A)));
+        let (loser, winner) = tokio::join!(b.mesh.dial(a.addr), b.mesh.dial(a.addr));
+        assert_eq!(winner, Ok(A));
+        check_outranked(loser, A);
         agree_on(&a, &b, (B, 2)).await;
     });
 }
