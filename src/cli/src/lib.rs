@@ -238,7 +238,7 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         Cli::command().debug_assert();
-        let (oldest, newest) = (Level::FIRST, Level::NEWEST);
+        let (oldest, newest) = (Level::OLDEST, Level::NEWEST);
         assert!(VERSION.ends_with(&format!(" (protocol {newest})")));
         assert!(LONG_VERSION.starts_with(&format!("{VERSION}\nlevels {oldest} to {newest}, commit ")));
     }

@@ -6,10 +6,16 @@
 //! every member supports the next one (see `node/upgrade.rs` in the engine). The level never falls.
 
 use crate::ids::Level;
+use std::net::SocketAddr;
+
+/// The release whose newest level is [`Level::OLDEST`].
+pub const PREVIOUS_RELEASE: &str = "0.5.0";
 
 impl Level {
-    /// The level of the first release. It is the oldest level that this build supports.
+    /// The level of the first release.
     pub const FIRST: Level = Level(2);
+    /// The oldest level at which this build runs a cluster, which is the newest level of the previous release.
+    pub const OLDEST: Level = Level(7);
     /// The newest level that this build supports. Raise it when the messages between nodes first change after a
     /// release; a test detects such changes.
     pub const NEWEST: Level = Level(8);
@@ -202,6 +208,24 @@ impl Level {
              {}): on that node, install the version that the other nodes run",
             self.release(),
             level_max.release(),
+        )
+    }
+
+    /// Whether `reason`, with which a peer has refused this build, says that this build is the outdated one. Every later release
+    /// has to keep the words that this function looks for.
+    pub fn outdates_this_build(reason: &str) -> bool {
+        reason.contains(&format!("supports level {} at most", Level::NEWEST))
+    }
+
+    /// The error message, with the ways to upgrade, for a node that has met the node at `peer` in a cluster below [`Level::OLDEST`].
+    pub fn older_cluster(peer: SocketAddr) -> String {
+        let oldest: Level = Level::OLDEST;
+        format!(
+            "the node at {peer} runs an earlier version, in a cluster that is not known to have reached level {oldest}, which \
+             ringdove {} needs. Upgrade that cluster node by node to {PREVIOUS_RELEASE}, without --hold-level, until `ringdove \
+             status` shows level {oldest}. If all its nodes have data directories, you can instead stop them all, and then start \
+             this version",
+            env!("CARGO_PKG_VERSION"),
         )
     }
 }

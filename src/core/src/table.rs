@@ -11,6 +11,7 @@ mod checks;
 mod codec;
 mod copies;
 mod domains;
+pub mod earlier;
 mod histories;
 mod incarnations;
 mod losses;

@@ -213,6 +213,8 @@ pub struct PeerConfig {
     /// The newest level (protocol feature version) that this node supports. Only the simulator sets it, to run an
     /// earlier build.
     pub level_max: Level,
+    /// The oldest level at which this node runs a cluster. Only the simulator sets it, to run an earlier build.
+    pub level_min: Level,
 }
 
 impl Default for PeerConfig {
@@ -227,6 +229,7 @@ impl Default for PeerConfig {
             small_cluster_max: 5,
             crowd_links: 16,
             level_max: Level::NEWEST,
+            level_min: Level::OLDEST,
         }
     }
 }

@@ -40,6 +40,7 @@ mod link_health;
 mod loss;
 mod messages;
 mod notifications;
+mod older;
 mod operations;
 mod output;
 mod process;
@@ -163,6 +164,8 @@ pub struct Node {
     pub(crate) requests: ControllerRequests,
     /// Since when all members have supported the next level, if this node is the Raft leader.
     level_ready_us: Option<u64>,
+    /// The peer of an older cluster because of which this node is about to exit. Until then, the node forms and continues no cluster.
+    older_peer: Option<older::OlderPeer>,
     /// Finds or forms a cluster.
     pub(crate) joining: Joining,
     /// The data directories of this node and its peers.
@@ -229,6 +232,7 @@ impl Node {
             }),
             requests: ControllerRequests::default(),
             level_ready_us: None,
+            older_peer: None,
             joining: Joining::new(),
             directories: Directories::default(),
             recovery: Recovery::default(),
@@ -352,6 +356,7 @@ impl Node {
             quorum: _,
             requests: _,
             level_ready_us: _,
+            older_peer: _,
             joining: _,
             directories: _,
             recovery: _,

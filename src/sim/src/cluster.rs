@@ -101,6 +101,8 @@ pub struct Cluster {
     pub proves_deaths: bool,
     /// The highest protocol level (set of protocol features) supported by processes that start from now on.
     pub level_max: Level,
+    /// The oldest level of processes that start from now on.
+    pub level_min: Level,
     /// One letter for the failure domain of each machine, repeated for further machines. A small letter is a zone. The nodes with
     /// the same capital have no zone, and share an IP address. Empty if all nodes share one address, and have no zones.
     pub zones: &'static str,
@@ -197,6 +199,7 @@ impl Cluster {
             log_config: LogConfig::default(),
             proves_deaths: false,
             level_max: config.peers.level_max,
+            level_min: Level::FIRST,
             zones: "",
             key_groups: KeyGroups::default(),
             memory_percents: &[100],
@@ -317,6 +320,7 @@ impl Cluster {
         };
         let mut config = self.config;
         config.peers.level_max = self.level_to_start();
+        config.peers.level_min = self.level_min;
         // A node id is random. Earlier builds have no such setting.
         if !self.timeouts.is_empty() && config.peers.level_max >= Level::FAILURE_TIMEOUTS {
             config.peers.timeout = self.timeouts[(node.0 >> 1) as usize % self.timeouts.len()];
@@ -683,9 +687,11 @@ impl Cluster {
             Output::Form(table) => self.form_log(node, *table),
             Output::JoinLog(voter, incarnation) => self.join_log(node, voter, incarnation),
             Output::Left => self.left(node),
-            Output::Removed | Output::Twin(_) | Output::Stale | Output::UnwantedDirectory(_) => {
-                self.crash(node)
-            }
+            Output::Removed
+            | Output::Twin(_)
+            | Output::Stale
+            | Output::UnwantedDirectory(_)
+            | Output::OlderCluster(_) => self.crash(node),
             Output::TableChanged => {
                 for peer in self.network.neighbours(node) {
                     if !self.are_of_one_level(node, peer) {

@@ -87,7 +87,7 @@ impl ClientDialer {
             Arc::new(quinn::TokioRuntime),
         )?;
         let hello = Hello {
-            protocol_min: Level::FIRST.0,
+            protocol_min: super::hello::CLIENT_LEVEL_MIN.0,
             protocol_max: Level::NEWEST.0,
             role: Role::Client,
             node: NodeId(id),

@@ -21,6 +21,10 @@ pub const USER_BYTES_MAX: usize = ringdove_core::acl::NAME_BYTES_MAX;
 /// The longest password in a hello, in bytes.
 pub const PASSWORD_BYTES_MAX: usize = 512;
 
+/// The oldest level in the hello of a client, and in a node's answer to a client. The protocol of clients has only grown since
+/// that level, so this minimum does not follow [`Level::OLDEST`].
+pub const CLIENT_LEVEL_MIN: Level = Level(2);
+
 /// The message with which each side introduces itself when a connection opens, with the fields that every build
 /// sends. For later fields see `Introduction`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,7 +88,7 @@ impl Hello {
     fn take(body: &[u8]) -> Result<(Hello, &[u8]), HelloError> {
         let malformed = |_| HelloError::Malformed;
         let ((min, max), _) = postcard::take_from_bytes::<(u16, u16)>(body).map_err(malformed)?;
-        if common_version((min, max), (Level::FIRST.0, Level::NEWEST.0)).is_none() {
+        if common_version((min, max), (CLIENT_LEVEL_MIN.0, Level::NEWEST.0)).is_none() {
             return Err(HelloError::Version { min, max });
         }
         let (hello, appended) = postcard::take_from_bytes::<Hello>(body).map_err(malformed)?;
@@ -179,7 +183,7 @@ fn with_length(body: &[u8]) -> Vec<u8> {
 fn version_mismatch(min: u16, max: u16) -> String {
     match min > Level::NEWEST.0 {
         true => Level(min).outdates(Level::NEWEST),
-        false => Level::FIRST.outdates(Level(max)),
+        false => CLIENT_LEVEL_MIN.outdates(Level(max)),
     }
 }
 
@@ -195,7 +199,7 @@ mod tests {
 
     fn hello() -> Hello {
         Hello {
-            protocol_min: Level::FIRST.0,
+            protocol_min: CLIENT_LEVEL_MIN.0,
             protocol_max: Level::NEWEST.0,
             role: Role::Node,
             node: NodeId(0x1234_5678_9abc_def0),

@@ -115,6 +115,11 @@ impl Engine {
         self.node.rivals.record_refusal(now.mono_us, quic);
     }
 
+    /// Records that the node at `quic` [is older](super::EngineView::is_older), or has refused this build as too new.
+    pub fn met_older(&mut self, now: Now, quic: SocketAddr) {
+        self.node.met_older(now, quic);
+    }
+
     /// Records the contents of `peer`'s hello: the newest level (set of protocol features) that it supports, and its
     /// cluster's time (0 if it has none). Call this before [`Engine::link_up`]. Otherwise the peer is only sent
     /// messages of the first level.

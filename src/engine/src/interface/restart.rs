@@ -50,6 +50,8 @@ pub enum Unusable {
     MissingSegments,
     /// The damaged parts contain the partition table.
     MissingTable,
+    /// The node is to hold its level, but the directory is at this level, from which it has to be migrated.
+    HeldLevel(Level),
 }
 
 /// The journal is being read. Clients are told to wait, at least until [`ReadJournal::resume`].
@@ -112,6 +114,7 @@ impl Replay {
     /// See [`Unusable`]. The node can't start with this journal.
     pub fn finish(self, engine: &mut Engine, findings: Findings) -> Result<ReadJournal, Unusable> {
         let (first_level, mutation) = (engine.node.cx.first_level(), engine.config().mutation);
+        let (holds_level, oldest) = (engine.config().holds_level, engine.config().peers.level_min);
         let state: &ReplayState = engine.replay_state();
         if self.is_damaged && state.table.is_none() {
             return Err(Unusable::MissingTable);
@@ -130,6 +133,9 @@ impl Replay {
             Condition::Whole
         };
         let level: Level = state.table.as_ref().map_or(first_level, |table| table.level);
+        if holds_level && level < oldest {
+            return Err(Unusable::HeldLevel(level));
+        }
         Ok(ReadJournal { level, keys: state.keys(), condition, findings })
     }
 }

@@ -173,6 +173,7 @@ impl Engine {
         node.tick_quorum(now);
         update_link_health(node);
         node.update_paces();
+        node.tick_older_peer(now);
         node.tick_recovery(now);
         node.tick_joining();
         if !self.lanes.has_busy()

@@ -210,6 +210,11 @@ impl<'a> EngineView<'a> {
     pub fn outdated(&self, level_max: Level, incarnation: Incarnation) -> Option<String> {
         self.node.outdated(level_max, incarnation)
     }
+    /// Whether a peer that supports these levels may belong to a cluster that is too old for this build. The driver must then refuse
+    /// the link, and call [`Engine::met_older`](super::Engine::met_older).
+    pub fn is_older(&self, level_min: Level, level_max: Level) -> bool {
+        self.node.is_older(level_min, level_max)
+    }
     /// The newest level that this node supports.
     pub fn level_max(&self) -> Level {
         self.node.cx.view.config.peers.level_max

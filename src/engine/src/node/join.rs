@@ -370,6 +370,7 @@ impl Joining {
         let Joining { seeds, founded: own, asked: other, abandoned, .. } = self;
         let is_first = seeds.is_none() && own.is_none() && other.is_none() && abandoned.is_none();
         table.members.contains_key(&me)
+            && table.level >= view.config.peers.level_min
             && recovery.accepts(table)
             && (founded || is_first || (asked && self.abandoned != Some(table.incarnation)))
     }
@@ -399,6 +400,11 @@ impl Joining {
         let now_us = view.now.mono_us;
         self.recently_left
             .is_some_and(|(recently_left, until_us)| recently_left == incarnation && now_us < until_us)
+    }
+
+    /// The level of a cluster that does not list this node, if its table has arrived.
+    pub(super) fn level_of(&self, cluster: Incarnation) -> Option<Level> {
+        self.seen.get(&cluster).map(|seen| seen.level)
     }
 
     /// The incarnation and table version that this node has seen of another node's cluster.
@@ -593,8 +599,7 @@ impl Joining {
         if self.seen.len() >= SEEN_MAX {
             self.seen.clear();
         }
-        let was_awaited: bool =
-            self.seen.insert(incarnation, seen).is_none() && self.avoids_early_levels(&cx.view);
+        let was_awaited: bool = self.seen.insert(incarnation, seen).is_none();
         // Connect now, because the members start to send data as soon as their table lists this node.
         for member in table.live_members() {
             addresses.maintain(cx.view.me, &mut cx.queues, member.node, member.quic);
@@ -702,6 +707,7 @@ impl Node {
         let step = self.joining.evaluate_seeds(&self.cx, &self.directories, own, seeds);
         if let BootstrapStep::Form { needed } = step
             && !self.departure.is_requested()
+            && self.older_peer.is_none()
             // Wait for the peers' clock readings, because a new cluster starts with the time of the majority.
             && !self.clock.time.awaits_answers(now.mono_us)
             && self.cx.view.table.incarnation.0 == 0
@@ -747,22 +753,24 @@ impl Node {
         };
         let members = directories.linked_in(&cx.peers, cluster);
         let join = Message::Join { member: Box::new(cx.process.member().clone()), relayed: false };
-        // A node with an ACL file or a default directory first learns the cluster's level. If it joined and then had to stop,
-        // the cluster would be left with a dead member. A node that returns with its data directory is a member anyway.
-        let level = joining.seen.get(&cluster).map(|seen| seen.level);
-        let is_wary: bool = joining.avoids_early_levels(&cx.view) && !recovery.is_returning();
+        // A node first learns the cluster's level. If it joined and then had to stop, the cluster would be left with a dead member.
+        let level: Option<Level> = joining.level_of(cluster);
+        let is_older: bool = level.is_some_and(|level| level < cx.view.config.peers.level_min);
+        let older: Option<SocketAddr> =
+            members.first().filter(|_| is_older).and_then(|&node| cx.peers.get(node)?.quic);
+        let is_wary: bool = joining.avoids_early_levels(&cx.view) && !recovery.is_returning() && !is_older;
         if let Some(level) = level.filter(|&level| is_wary && level < Level::DEFAULT_DIRECTORIES) {
             return cx.queues.emit(Output::UnwantedDirectory(level));
         }
-        let may_ask = !(self.catalog.has_acl_file() || is_wary)
-            || recovery.is_returning()
-            || level.is_some_and(|level| self.catalog.accepts_level(level));
+        let may_ask: bool = !is_older
+            && level.is_some_and(|level| recovery.is_returning() || self.catalog.accepts_level(level));
         for node in cx.process.choose_relays(members) {
             if may_ask && !joining.would_help_to_form(cluster) {
                 cx.peers.send_control(node, &join);
             }
             cx.queues.pull_table(node);
         }
+        older.into_iter().for_each(|quic| self.met_older(self.cx.view.now, quic));
     }
 
     /// Reports to the controller which members have switched to another cluster: they are alive, but never answer

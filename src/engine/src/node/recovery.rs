@@ -336,7 +336,9 @@ impl Node {
             }
         }
         // Each step may enable the next.
-        while let Some(phase) = self.next_phase(now) {
+        while self.older_peer.is_none()
+            && let Some(phase) = self.next_phase(now)
+        {
             self.recovery.set_phase(phase);
         }
         if let Some(restart) = &self.recovery.restart {

@@ -224,7 +224,9 @@ impl Node {
         let is_acceptable = self.cx.view.table.incarnation.0 != 0
             || (!self.departure.is_requested()
                 && self.joining.accept_first_table(&mut self.cx, &mut self.addresses, &self.recovery, table));
-        is_acceptable && (self.cx.is_foreign(table.incarnation) || table.supersedes(&self.cx.view.table))
+        is_acceptable
+            && table.level >= self.cx.view.config.peers.level_min
+            && (self.cx.is_foreign(table.incarnation) || table.supersedes(&self.cx.view.table))
     }
 
     /// Whether a newer table from a member is valid.
@@ -279,6 +281,7 @@ impl Node {
     /// Makes `table` the node's current table, after all lanes have installed it. Returns whether the set of live
     /// members has changed.
     pub(crate) fn activate_table(&mut self, before: &Table, table: Arc<Table>) -> bool {
+        debug_assert!(table.incarnation.0 == 0 || table.level >= self.cx.view.config.peers.level_min);
         self.cx.peers.table_version = table.version;
         self.cx.peers.unseal(|id| table.assignment(id).map_or(Epoch(0), |assignment| assignment.epoch));
         self.cx.view.set_table(table.clone());

@@ -72,7 +72,7 @@ impl Context {
     /// The initial level of a new cluster of this node and its linked peers.
     pub(crate) fn first_level(&self) -> Level {
         if self.view.config.holds_level {
-            return Level::FIRST;
+            return self.view.config.peers.level_min;
         }
         let linked = self.peers.links();
         linked.map(|(node, _)| self.peers.level(node)).min().unwrap_or(self.view.config.peers.level_max)

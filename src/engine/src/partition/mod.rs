@@ -456,9 +456,7 @@ impl Partition {
             self.drop_staging(lane);
             self.attachment = Attachment::default();
         }
-        // An earlier level doesn't journal which records are committed.
-        let commits_all: bool = lane.view.table.level < Level::JOURNALED_COMMITS
-            || lane.view.config.mutation.is(Mutant::CommitResumedLog);
+        let commits_all: bool = lane.view.config.mutation.is(Mutant::CommitResumedLog);
         if let Some(replica) =
             self.replica.as_mut().filter(|replica| in_sync && replica.is_back && commits_all)
         {

@@ -121,6 +121,11 @@ impl Restored {
         Restored { replica: Replica::empty(epoch), ..Restored::default() }
     }
 
+    /// Counts all records as committed, because a journal below level 5 has no commit positions.
+    fn commit_all(&mut self) {
+        self.tail.commit(self.replica.last, &[]);
+    }
+
     /// Frees the learner's records, the replica, and the replica that it replaces.
     fn discard(mut self, state: &mut LaneState) {
         self.learning.end(state);
@@ -496,6 +501,9 @@ impl ReplayState {
         if table.level < Level::DEFAULT_MEMORY_LIMIT {
             self.limit = LimitNote::Undecided;
         }
+        if self.table.is_some() && !self.journals_commits && table.level >= Level::JOURNALED_COMMITS {
+            self.partitions.iter_mut().for_each(Restored::commit_all);
+        }
         self.journals_commits = table.level >= Level::JOURNALED_COMMITS;
         self.used_by(node);
         self.writer = node;
@@ -633,6 +641,9 @@ impl ReplayState {
         let finish = |(id, mut restored): (PartitionId, Restored)| {
             let state: &mut LaneState = &mut lanes.lane_of(id).state;
             let is_reverted: bool = journals_commits && restored.revert(state);
+            if !journals_commits {
+                restored.commit_all();
+            }
             let Restored { mut replica, replaced, tail, learning, is_whole, known_loss, .. } = restored;
             replaced.into_iter().for_each(|replaced| state.memory.free_lazily(replaced.replica.shard));
             tail.finish(&mut replica);

@@ -125,7 +125,16 @@ impl Links for NodeLinks {
     }
 
     fn outdated(&self, hello: &Hello) -> Option<String> {
-        self.core.inspect(|engine, _| engine.outdated(Level(hello.protocol_max), hello.incarnation))
+        let (min, max) = (Level(hello.protocol_min), Level(hello.protocol_max));
+        if !self.core.inspect(|engine, _| engine.is_older(min, max)) {
+            return self.core.inspect(|engine, _| engine.outdated(max, hello.incarnation));
+        }
+        self.met_older(hello.quic);
+        Some(if max < Level::OLDEST { Level::OLDEST.outdates(max) } else { Level::older_cluster(hello.quic) })
+    }
+
+    fn met_older(&self, addr: SocketAddr) {
+        self.core.with(|engine, now| engine.met_older(now, addr));
     }
 
     fn accepts(&self, hello: &Hello) -> Result<(), Rejection> {

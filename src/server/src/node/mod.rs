@@ -88,7 +88,7 @@ use lock::{Locked, Purpose};
 use parking_lot::Mutex;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_core::clients::{ConnectionId, Query};
-use ringdove_core::ids::{Incarnation, VoterId};
+use ringdove_core::ids::{Incarnation, Level, VoterId};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{Delivery, MessageMemory};
 use ringdove_core::table::{Table, TableEntry};
@@ -598,6 +598,7 @@ impl NodeCore {
                  histories differ: restart this node, and it will adopt the data of the cluster"
                     .to_owned(),
             ),
+            Output::OlderCluster(peer) => self.end(Level::older_cluster(peer)),
             Output::UnwantedDirectory(level) => self.give_up_directory(level),
             Output::Twin(other) => {
                 let addr = self.inspect(|engine, _| engine.peers().get(other).and_then(|peer| peer.quic));

@@ -147,6 +147,13 @@ impl NodeCore {
         };
         let read = self.with(|engine, _| replay.finish(engine, findings)).map_err(|unusable| match unusable {
             Unusable::MissingSegments => DirectoryError::MissingSegments { path: found.segments[0].path.clone() }.to_string(),
+            Unusable::HeldLevel(level) => format!(
+                "{} is at level {level}, which this version raises to level {} when the cluster restarts. The version that wrote the \
+                 directory cannot open it afterwards. Copy the directory if you may need that version again, and start without \
+                 --hold-level",
+                path.display(),
+                Level::OLDEST
+            ),
             Unusable::MissingTable => format!(
                 "{}: the damaged parts contain the partition table, which is needed to read the remaining data. {RESTORE}",
                 path.display()

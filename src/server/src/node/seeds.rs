@@ -12,7 +12,7 @@ use crate::quic::Mesh;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use names::{Answers, Names};
 use ringdove_client::quic::DialError;
-use ringdove_core::ids::NodeId;
+use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::key_groups::{KeyGroups, asks_for};
 use ringdove_engine::node::bootstrap::{BootstrapStep, Reason};
 use ringdove_engine::node::{DialResult, Seeds};
@@ -306,7 +306,7 @@ impl Dialler {
             seeds: Seeds { found, unresolved, alone, expected, is_sought: self.mesh.is_sought() },
             faults: faults.chain(names.unresolved.iter().cloned()).collect(),
             outdated: errors.values().find_map(|error| match error {
-                DialError::Version(reason) => Some(reason.clone()),
+                DialError::Version(reason) if Level::outdates_this_build(reason) => Some(reason.clone()),
                 _ => None,
             }),
             has_busy: errors.values().any(|error| matches!(error, DialError::Busy(_))),

@@ -589,6 +589,9 @@ impl Links for LateLinks {
     fn outdated(&self, hello: &Hello) -> Option<String> {
         self.0.get().and_then(|links| links.outdated(hello))
     }
+    fn met_older(&self, addr: SocketAddr) {
+        self.0.get().into_iter().for_each(|links| links.met_older(addr));
+    }
     fn accepts(&self, hello: &Hello) -> Result<(), Rejection> {
         match self.0.get() {
             Some(links) => links.accepts(hello),

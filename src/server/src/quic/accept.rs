@@ -9,7 +9,7 @@ use quinn::{Connection, Incoming, VarInt};
 use ringdove_client::pki::Role;
 use ringdove_client::quic::dialer::ClientConnection;
 use ringdove_client::quic::handshake::{self, CloseCode, DownReason, Opened};
-use ringdove_client::quic::hello::Introduction;
+use ringdove_client::quic::hello::{CLIENT_LEVEL_MIN, Introduction};
 use ringdove_session::{CallUser, LoginError};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -210,7 +210,9 @@ async fn accept_client(shared: Rc<Shared>, opened: Opened) {
         return;
     }
     connection.set_max_concurrent_uni_streams(VarInt::from_u32(0));
-    if send.write_all(&shared.introduction(None).encode()).await.is_err() {
+    let mut answer: Introduction = shared.introduction(None);
+    answer.hello.protocol_min = CLIENT_LEVEL_MIN.0;
+    if send.write_all(&answer.encode()).await.is_err() {
         return;
     }
     shared.counters.count(|c| c.clients_accepted += 1);

@@ -155,6 +155,9 @@ pub trait Links {
     /// if it is compatible.
     fn outdated(&self, hello: &Hello) -> Option<String>;
 
+    /// Called when the node at `addr` has refused this build as too new.
+    fn met_older(&self, _addr: SocketAddr) {}
+
     /// Whether to have a link with a node that sent this hello. Version, role and identity have been checked.
     ///
     /// # Errors
@@ -611,7 +614,7 @@ impl Shared {
 
     pub(super) fn introduction(&self, expects: Option<NodeId>) -> Introduction {
         let hello = Hello {
-            protocol_min: Level::FIRST.0,
+            protocol_min: Level::OLDEST.0,
             protocol_max: Level::NEWEST.0,
             role: Role::Node,
             node: self.config.node,
@@ -737,6 +740,9 @@ impl Shared {
                 match error {
                     DialError::Untrusted => self.note_refusal(RefusalKind::UntrustedOutbound, addr, &error),
                     DialError::Expired(_) => self.note_refusal(RefusalKind::Expired, addr, &error),
+                    DialError::Version(ref reason) if !Level::outdates_this_build(reason) => {
+                        handler.met_older(addr)
+                    }
                     _ => {}
                 }
                 return Err(error);

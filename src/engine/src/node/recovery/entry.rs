@@ -9,7 +9,7 @@ use crate::node::directories::SUPERSEDED;
 use crate::node::{Node, Output};
 use crate::peers::Peer;
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId};
-use ringdove_core::table::{Assignment, Basis, MemberStatus, Table, TableChange};
+use ringdove_core::table::{Assignment, Basis, MemberStatus, Table, TableChange, TableEntry, earlier};
 use ringdove_core::time::Now;
 use std::sync::Arc;
 
@@ -32,9 +32,11 @@ impl Node {
             return None;
         }
         self.cx.view.set_now(self.clock.time.read(now));
-        // Propose cluster level 4 again, because the entry that first raised the level may only have been in another
-        // voter's log.
-        let mut entry = vec![TableChange::RaiseLevel(Level::DURABLE)];
+        let level: Level = self.cx.view.config.peers.level_min.max(Level::DURABLE);
+        let mut entry: TableEntry = match level > Level::DURABLE {
+            true => earlier::raising(&table, level),
+            false => vec![TableChange::RaiseLevel(level)],
+        };
         // Mark all absent members down in one entry. Otherwise a dead primary could still count as live, and the
         // controller would remove its absent followers from the in-sync set.
         let live = table.live_members().map(|member| member.node);
@@ -53,7 +55,7 @@ impl Node {
             let own = table.partition_ids().zip(&table.partitions).filter(|(_, held)| is_only_here(held));
             entry.extend(own.map(|(partition, held)| {
                 let (epoch, isr) = (held.epoch, vec![self.cx.view.me]);
-                if table.level < Level::HISTORIES {
+                if table.level.max(level) < Level::HISTORIES {
                     return TableChange::Return { partition, epoch, isr };
                 }
                 let last = stored.ends.get(partition.index()).copied().unwrap_or_default();

@@ -15,10 +15,10 @@ use super::{ANSWER_WAIT_US, MISSING_AFTER_US, Phase, Recovery, Restart, Surround
 use crate::message::{Message, Returned};
 use crate::node::succession::{Decision, Situation};
 use crate::node::{Context, Directories, Node, Output};
-use ringdove_core::ids::{Incarnation, NodeId};
+use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::loss::AcceptLossError;
 use ringdove_core::small_map::SmallMap;
-use ringdove_core::table::Table;
+use ringdove_core::table::{Table, earlier};
 use ringdove_core::time::Now;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -107,16 +107,20 @@ impl Node {
     ) -> Option<Phase> {
         let Restart { stored, latest, .. } = self.recovery.restart.as_ref()?;
         let ends = stored.ends.clone();
-        let former = Table { ever_three: latest.ever_three && !are_given_up, ..(**latest).clone() };
+        let mut former = Table { ever_three: latest.ever_three && !are_given_up, ..(**latest).clone() };
         self.clock.time.resume(now, incarnation, stored.ahead_ms, stored.latest_ms);
         self.cx.view.set_now(self.clock.time.read(now));
         self.joining.record_founding(&self.cx.view, incarnation);
-        self.join_log(incarnation, former.level);
+        let level: Level = self.cx.view.config.peers.level_min;
+        self.join_log(incarnation, former.level.max(level));
         let is_own = |node: &NodeId| self.directories.processes().contains(node);
         let mut members =
             former.members.keys().filter(|&&node| former.requires_majority() || former.is_live(node));
         let is_alone = members.all(is_own)
             && former.partitions.iter().all(|held| held.epoch.0 == 0 || held.isr.iter().any(is_own));
+        for change in earlier::raising(&former, level) {
+            former.apply_change(&change);
+        }
         let table = match is_alone {
             true => former
                 .resumed_by(incarnation, self.cx.process.member().clone(), self.voting.voter())
