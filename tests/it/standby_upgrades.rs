@@ -87,9 +87,6 @@ fn replicate([source, standby]: &[Site; 2], element: &str) -> Vec<Reply> {
 fn upgrade_and_switch(order: [usize; 2]) {
     let Some(path) = released() else { return };
     let old = || without_settings(Command::new(&path));
-    if !old().args(["promote", "--help"]).output().unwrap().status.success() {
-        return println!("this release has no standbys");
-    }
     let _permit = permit();
     let mut sites = ["4", "8"].map(|partitions| Site::released(partitions).unwrap());
     for (site, programs) in order.into_iter().zip([[ringdove(), old()], [old(), ringdove()]]) {
@@ -103,7 +100,7 @@ fn upgrade_and_switch(order: [usize; 2]) {
         replicate(&sites, "node-upgraded");
         sites[site].await_newest_level();
         replicate(&sites, "level-raised");
-        // From the newest level on, a restart begins a branch of each partition's history.
+        // A restart begins a branch of each partition's history.
         sites[site].restart();
         replicate(&sites, "node-restarted");
     }

@@ -11,7 +11,7 @@ mod cut;
 mod source;
 mod standby;
 
-pub use cut::{Cut, CutDetails, CutMode, CutRequest, Definitions, Freeze, Mark, Subscriber, Totals};
+pub use cut::{Cut, CutDetails, CutMode, CutRequest, Definitions, Mark, Subscriber, Totals};
 pub use source::{
     KeyRange, KeysPart, LargeValue, LogRange, NodePull, NodePulled, Part, Position, Pull, PullTerms, Pulled,
     RangeDigest, Stubs, ValuePart, ValueRange, Wanted,
@@ -22,7 +22,7 @@ pub use standby::{
 };
 
 use crate::acl::User;
-use crate::ids::{MapId, PartitionId, Sequence, Slot, Version};
+use crate::ids::{MapId, PartitionId, Slot, Version};
 use crate::key_groups::KeyGroups;
 use crate::role::{ImportId, RoleChange};
 use crate::table::Schema;
@@ -31,12 +31,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::sync::Arc;
 
-/// The partition whose primary is asked for cuts, and stores the progress of a standby.
+/// The partition at whose primary an observer asks for cuts, and which stores the progress of a standby.
 pub const HOME: PartitionId = PartitionId(0);
 /// The error reply to an import that may no longer write.
 pub const FENCED: &str = "FENCED The cluster has been opened, or another import has taken over";
-/// The error reply to an import of 0.3.0, which would look for grouped keys in the wrong partitions.
-pub const UNKNOWN_GROUPS: &str = "ERR The cluster has key groups, which this version of the program does not know; use ringdove 0.4.0 or later";
 /// The error reply to a batch whose predecessor the standby lacks.
 pub const GAP: &str = "GAP The standby has lost records that it had applied";
 
@@ -45,20 +43,10 @@ pub const GAP: &str = "GAP The standby has lost records that it had applied";
 pub enum Request {
     /// Collects a position from every partition: an `Option<`[`Cut`]`>`, which is `None` if the attempt has failed.
     Cut(CutRequest),
-    /// A step of a cut at level 5: an `Option<`[`Mark`]`>`, which is `None` if the partition cannot take part now.
-    Mark {
-        /// Whether the partition keeps its recent records from now on.
-        keeps_log: bool,
-        /// Set if the partition must commit no later record.
-        freeze: Option<Freeze>,
-    },
-    /// The last step of such a cut, which ends a freeze: a `bool` that says whether the freeze has lasted until now.
-    Thaw {
-        /// See [`Freeze::id`].
-        id: u64,
-        /// The position at which the partition was frozen.
-        at: Sequence,
-    },
+    /// Keeps the numbers of the later variants.
+    Unused1,
+    /// Keeps the numbers of the later variants.
+    Unused2,
     /// Reads records, and a part of the copy: [`Pulled`].
     Pull(Pull),
     /// Reads the role of the cluster and the progress of its import: [`Status`].
@@ -99,7 +87,7 @@ pub enum Request {
     /// Changes the catalog. The reply is `OK`.
     Change(Change),
     /// Reads the records of several partitions at the node that receives the request: a [`NodePulled`] for each of the first
-    /// ranges, as far as the limit of bytes allows. Requires level 6.
+    /// ranges, as far as the limit of bytes allows.
     NodePull(NodePull),
 }
 
@@ -114,11 +102,11 @@ pub enum Change {
     Libraries(ImportId, Vec<Blob>),
     /// Replaces the users of a standby.
     Users(ImportId, Vec<Arc<User>>),
-    /// Replaces the encodings of a standby's maps. Requires level 6.
+    /// Replaces the encodings of a standby's maps.
     Encodings(ImportId, crate::catalog::Encodings),
-    /// Lets the standby with this id serve reads, because its first copy is complete. Version 0.3.0 refuses this change.
+    /// Lets the standby with this id serve reads, because its first copy is complete.
     Copied(ImportId),
-    /// Like [`Change::Role`], from an import that knows of key groups. Only this change gives an import a cluster with groups.
+    /// Like [`Change::Role`], for an import. Only this change makes a cluster with key groups a standby.
     Claim(RoleChange),
 }
 
@@ -155,7 +143,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 }
 
 /// The encoding of a field that was added to the end of a released message. The field is left out while it has its default value.
-/// Earlier builds ignore the additional bytes, and never send any.
+/// A build that lacks the field ignores the additional bytes, and a stored value may end before the field.
 pub mod appended {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

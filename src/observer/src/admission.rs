@@ -5,7 +5,6 @@ use crate::host::{Error, Host, Link, RETRY_US, insist};
 use crate::observer::Observer;
 use crate::promotion;
 use crate::reports::Resume;
-use crate::slots::Layouts;
 use ringdove_core::observer::{Change, Cut, Definitions, HOME, Request, Status};
 use ringdove_core::role::{ClusterRole, ImportId, RoleChange, SOURCE_BYTES_MAX};
 use ringdove_core::table::Schema;
@@ -134,14 +133,8 @@ pub(crate) fn predates(role: &ClusterRole, (since, own): (ImportId, ImportId)) -
         && matches!(role, ClusterRole::Standby { import, .. } if (1..1 << 44).contains(&own.0.wrapping_sub(import.0)))
 }
 
-async fn change_role(
-    target: &impl Link,
-    host: &impl Host,
-    layouts: &Layouts,
-    change: RoleChange,
-) -> Result<(), Error> {
-    let change = if layouts.standby.groups.is_empty() { Change::Role(change) } else { Change::Claim(change) };
-    insist((target, "the target"), host, HOME, &Request::Change(change)).await
+async fn change_role(target: &impl Link, host: &impl Host, change: RoleChange) -> Result<(), Error> {
+    insist((target, "the target"), host, HOME, &Request::Change(Change::Claim(change))).await
 }
 
 /// Makes the target a standby of the observer's source, or takes over from an earlier import. Returns the ids of the standby and
@@ -149,13 +142,12 @@ async fn change_role(
 pub(crate) async fn claim<L: Link>(
     observer: &Observer<'_, L, impl Host>,
     target: &L,
-    layouts: &Layouts,
     options: &Options,
 ) -> Result<(ImportId, ImportId), Error> {
     let (host, (latest, _)) = (observer.source.host, observer.latest());
     let mut status: Status = status_of(target, host).await?;
     loop {
-        match claim_from(status, observer, target, layouts, options).await {
+        match claim_from(status, observer, target, options).await {
             Err(Error::Fenced) => host.sleep(RETRY_US).await,
             result => return result,
         }
@@ -173,7 +165,6 @@ async fn claim_from<L: Link>(
     before: Status,
     observer: &Observer<'_, L, impl Host>,
     target: &L,
-    layouts: &Layouts,
     options: &Options,
 ) -> Result<(ImportId, ImportId), Error> {
     let (host, (latest, _)) = (observer.source.host, observer.latest());
@@ -189,8 +180,7 @@ async fn claim_from<L: Link>(
     let new =
         ClusterRole::Standby { import, since, of: latest.incarnation, follows: options.follows, source };
     let tokens_above = promotion::beyond(latest.tokens);
-    change_role(target, host, layouts, RoleChange { tokens_above, ..RoleChange::new(before.role, new) })
-        .await?;
+    change_role(target, host, RoleChange { tokens_above, ..RoleChange::new(before.role, new) }).await?;
     Ok((since, import))
 }
 
@@ -198,11 +188,10 @@ async fn claim_from<L: Link>(
 pub(crate) async fn renew(
     target: &impl Link,
     host: &impl Host,
-    layouts: &Layouts,
     role: &ClusterRole,
 ) -> Result<ImportId, Error> {
     let (mut new, id) = (role.clone(), next_id(role, host));
     let ClusterRole::Standby { import, .. } = &mut new else { return Err(Error::Fenced) };
     *import = id;
-    change_role(target, host, layouts, RoleChange::new(role.clone(), new)).await.map(|()| id)
+    change_role(target, host, RoleChange::new(role.clone(), new)).await.map(|()| id)
 }

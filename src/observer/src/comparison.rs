@@ -54,9 +54,8 @@ impl Comparison {
 
     /// Compares a cut of the source with the standby that should hold it.
     pub fn compare(&mut self, source: &Cut, standby: &Cut, now_ms: u64) -> Verdict {
-        let ranges_of = |cut: &Cut| if cut.details.is_some() { cut.positions.len().max(1) } else { 1 };
         let ranges: usize = if source.key_groups() == standby.key_groups() {
-            ranges_of(source).min(ranges_of(standby))
+            source.positions.len().min(standby.positions.len()).max(1)
         } else {
             1
         };
@@ -86,18 +85,11 @@ fn listed<'a>(mut names: impl Iterator<Item = &'a String>) -> Option<String> {
     (!list.is_empty()).then(|| list.join(", "))
 }
 
-/// Names the users and the stored settings that clients would miss after a switch. `has_parameters` is false for a standby that
-/// does not tell its stored settings.
-pub(crate) fn missing_definitions(
-    source: &Definitions,
-    standby: &Definitions,
-    has_parameters: bool,
-) -> Vec<String> {
+/// Names the users and the stored settings that clients would miss after a switch.
+pub(crate) fn missing_definitions(source: &Definitions, standby: &Definitions) -> Vec<String> {
     let users = source.users.iter().filter(|user| !standby.users.contains(user)).map(|user| &user.name);
-    let parameters = source
-        .parameters
-        .iter()
-        .filter(|&(name, value)| has_parameters && standby.parameters.get(name) != Some(value));
+    let parameters =
+        source.parameters.iter().filter(|&(name, value)| standby.parameters.get(name) != Some(value));
     let users = listed(users).map(|names| {
         format!("these users of the source are missing or different: {names}. `ringdove import --users` copies them before a switch")
     });

@@ -32,6 +32,9 @@ impl Cuts {
         let request = CutRequest { mode, schema_of, definitions_of, subscriber: self.subscriber.clone() };
         let mut cut: Cut =
             ask::<Option<Cut>>(link, HOME, &Request::Cut(request)).await?.ok_or_else(no_cut)?;
+        if cut.details.is_none() {
+            return Err(Error::OlderCluster);
+        }
         if let Some(schema) = cut.schema.take() {
             self.schema = schema.is_valid().then_some(schema).ok_or_else(Error::malformed)?;
         }

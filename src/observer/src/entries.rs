@@ -57,8 +57,7 @@ impl Entries {
         shard.free_some(arena, usize::MAX);
     }
 
-    /// Whether the entries have the digests of a cut. A partition has no digest while it takes part in a transaction. Below level 6,
-    /// a cut only has the sum of the digests.
+    /// Whether the entries have the digests of a cut. A partition has no digest while it takes part in a transaction.
     pub fn matches(&self, cut: &Cut) -> bool {
         let digests = self.shards.iter().map(Shard::digest);
         cut.totals.digest.is_none_or(|all| all == digests.clone().fold(0, u64::wrapping_add))

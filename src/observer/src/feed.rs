@@ -225,7 +225,6 @@ impl Feed {
             return Ok(());
         }
         loop {
-            // A source of 0.3.0 only looks at `after`.
             let pull = Pull { after: self.furthest(), ..self.records(Sequence(0), source.part_bytes()) };
             match source.pull(self.partition, pull).await? {
                 Pulled::Busy { .. } => {}

@@ -40,8 +40,6 @@ const CUT_US_MIN: u64 = 250_000;
 const SLOW_CUTS_MAX: u32 = 4;
 const TOO_SLOW: &str = "the standby has not caught up in time";
 const STANDBY_LOST: &str = "the standby may have lost data, so the import compares all keys";
-const UNPROVEN: &str = "the source is below level 6, so the import may not notice if the source loses writes in a power cut. \
-    Upgrade all its nodes to ringdove 0.4.0 or later";
 const OPENED_DAMAGED: &str =
     "completing `ringdove promote --force`, although this standby may have lost data that it had received";
 const SOURCE_DAMAGED: &str =
@@ -96,13 +94,13 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
     ) -> Result<Follower<'a, L, H>, Error> {
         let mut observer: Observer<'a, L, H> = Observer::new(source, host).await?;
         let own: Cut = Cuts::default().look(target, host).await?;
-        let layouts = Layouts::of(observer.latest().0, &own)?;
+        let layouts = Layouts::of(observer.latest().0, &own);
         let settings: [FixedSettings; 2] =
             [FixedSettings::of_cut(observer.latest().0), FixedSettings::of_cut(&own)];
         for difference in &settings[0].differences(&settings[1]) {
             host.report(Event::Warning(difference));
         }
-        let (since, import) = admission::claim(&observer, target, &layouts, &options).await?;
+        let (since, import) = admission::claim(&observer, target, &options).await?;
         let mut reports = Reports::new(admission::status_of(target, host).await?, host.now_us());
         reports.findings.warnings.extend(settings[0].danger(&settings[1]));
         let standby = Standby::begin((target, host), (import, &reports.status), layouts).await?;
@@ -157,9 +155,6 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
                 self.host.report(Event::Warning(OPENED_DAMAGED));
             }
             return promotion::open(target, self.host, status, false).await.map(|()| Ending::Completed);
-        }
-        if self.observer.latest().0.details.is_none() && self.options.follows {
-            self.host.report(Event::Warning(UNPROVEN));
         }
         loop {
             match self.follow().await {
@@ -351,7 +346,7 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
     async fn renew(&mut self) -> Result<(), Error> {
         let (target, status) = (self.standby.link, &self.reports.status);
         let layouts: Layouts = self.standby.layouts.clone();
-        let import: ImportId = admission::renew(target, self.host, &layouts, &status.role).await?;
+        let import: ImportId = admission::renew(target, self.host, &status.role).await?;
         self.standby = Standby::begin((target, self.host), (import, status), layouts).await?;
         Ok(())
     }
@@ -381,8 +376,7 @@ impl<'a, L: Link, H: Host> Follower<'a, L, H> {
             Verdict::EqualSince(ms) => self.reports.findings.equal_ms = Some(ms),
             Verdict::Open => {}
         }
-        let mut warnings =
-            missing_definitions(self.observer.definitions(), &self.looks.definitions, own.details.is_some());
+        let mut warnings = missing_definitions(self.observer.definitions(), &self.looks.definitions);
         warnings.extend(FixedSettings::of_cut(cut).danger(&FixedSettings::of_cut(&own)));
         warnings.extend(self.early_expiry());
         warnings.extend(is_source_damaged.then(|| SOURCE_DAMAGED.to_owned()));

@@ -1,7 +1,8 @@
 //! What the driver provides: the links to the clusters, a clock, and a place for reports.
 
 use futures_util::future::{Either, select};
-use ringdove_core::ids::PartitionId;
+use ringdove_core::ids::{Level, PartitionId};
+use ringdove_core::level::PREVIOUS_RELEASE;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::observer::{self, Cut, FENCED, GAP, Request};
 use serde::de::DeserializeOwned;
@@ -25,6 +26,13 @@ pub enum Error {
     /// The standby has no memory for further records.
     #[error("out of memory: {0}")]
     Full(String),
+    /// The cluster's level is below [`Level::OLDEST`], and the cluster lacks something that this build needs.
+    #[error(
+        "the cluster has not reached level {oldest}, which this version of ringdove needs. Upgrade that cluster node by node to \
+         {PREVIOUS_RELEASE}, without --hold-level, until `ringdove status` shows level {oldest}, or use the program of its own version",
+        oldest = Level::OLDEST
+    )]
+    OlderCluster,
     /// Any other error, which repeating does not cure.
     #[error("{0}")]
     Failed(String),

@@ -1,7 +1,7 @@
 //! Receives the records of many partitions, with one request at a time for each node.
 //!
 //! A node answers such a request at once. A partition gets a request of its own, which waits like any read, if the node cannot
-//! answer for it, if the source is below level 6, or if an inherited position has to be confirmed.
+//! answer for it, or if an inherited position has to be confirmed.
 
 use crate::feed::Feed;
 use crate::host::{Error, Host, Link, RETRY_US, run_all};
@@ -43,8 +43,7 @@ impl<'a, L: Link, H: Host> Pulls<'a, L, H> {
         let is_at_goal =
             |feed: &Feed| !self.has_room() && feed.position == self.cut.position(feed.partition.index());
         feeds.retain(|feed| feed.has_begun() && !is_at_goal(feed));
-        let asks_alone = |feed: &mut &mut Feed| self.cut.details.is_none() || feed.has_inherited();
-        let alone: Vec<&mut Feed> = feeds.extract_if(.., asks_alone).collect();
+        let alone: Vec<&mut Feed> = feeds.extract_if(.., |feed| feed.has_inherited()).collect();
         run_all(FEEDS_AT_A_TIME, alone.into_iter().map(|feed| self.ask_partition(feed, false))).await?;
         while !feeds.is_empty() {
             let (mut nodes, again): (BTreeMap<NodeId, VecDeque<&mut Feed>>, Again<'_>) = Default::default();

@@ -18,7 +18,7 @@ pub(crate) struct Resume {
     pub checks: Checks,
 }
 
-/// What reveals a loss in either cluster. An import of 0.3.0 stores none of this.
+/// What reveals a loss in either cluster. Stored progress may lack all of this.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Checks {
     /// The digest of the source at the bookmarks, if they are a cut that has one.

@@ -3,7 +3,6 @@
 //! Partitions are ranges of slots. With equal key groups, each partition of the source therefore maps to consecutive partitions of
 //! the standby, or to a part of one. A group that only one cluster has sends keys of database 0 to further partitions.
 
-use crate::host::Error;
 use ringdove_core::database::home_slot;
 use ringdove_core::ids::{PartitionId, Slot};
 use ringdove_core::key_groups::KeyGroups;
@@ -40,16 +39,9 @@ pub(crate) struct Layouts {
 }
 
 impl Layouts {
-    /// Reads the layouts from a cut of each cluster. Fails if the standby could not tell from which partition a key has come.
-    pub fn of(source: &Cut, standby: &Cut) -> Result<Layouts, Error> {
-        if !source.key_groups().is_empty() && standby.details.is_none() {
-            return Err(Error::Failed(
-                "the source has key groups, so this cluster must be at level 6, which needs ringdove 0.4.0 or later on all nodes. \
-                 `ringdove backup` and `ringdove restore` work at any level"
-                    .to_owned(),
-            ));
-        }
-        Ok(Layouts { source: Layout::of(source), standby: Layout::of(standby) })
+    /// Reads the layouts from a cut of each cluster.
+    pub fn of(source: &Cut, standby: &Cut) -> Layouts {
+        Layouts { source: Layout::of(source), standby: Layout::of(standby) }
     }
 
     /// The source's groups, if they are not the standby's.

@@ -3,7 +3,7 @@
 use super::{Blob, Moment, Position, SourceSize, appended};
 use crate::acl::User;
 use crate::catalog::Encodings;
-use crate::ids::{HistoryId, Incarnation, Level, Sequence, TableVersion, Version};
+use crate::ids::{HistoryId, Incarnation, Sequence, TableVersion, Version};
 use crate::key_groups::KeyGroups;
 use crate::role::{ClusterRole, ImportId};
 use crate::table::{Schema, Table};
@@ -57,15 +57,6 @@ pub struct Subscriber {
     pub name: String,
     /// How far the copy is behind; `None` until it is complete.
     pub lag_ms: Option<u64>,
-}
-
-/// The order to commit no further record.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Freeze {
-    /// Identifies the attempt to take a cut.
-    pub id: u64,
-    /// The freeze ends by itself after this time.
-    pub us: u64,
 }
 
 /// The figures of one partition, or their combination for several.
@@ -126,7 +117,7 @@ pub struct Definitions {
     pub parameters: BTreeMap<String, String>,
 }
 
-/// What a cut includes from level 6 on.
+/// The fields that are appended to a [`Cut`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CutDetails {
     /// The [digest](Totals::digest) of each partition.
@@ -165,7 +156,7 @@ pub struct Cut {
     pub schema: Option<Schema>,
     /// The definitions, if the observer wants them and lacks them.
     pub definitions: Option<Definitions>,
-    /// `None` below level 6.
+    /// The further fields. An observer refuses a cut without them.
     #[serde(with = "appended")]
     pub details: Option<CutDetails>,
 }
@@ -212,7 +203,7 @@ impl Cut {
             versions: (table.version, catalog.version()),
             schema: (request.schema_of != (incarnation, table.version)).then(|| table.schema()),
             definitions,
-            details: (table.level >= Level::NODE_CUTS).then_some(details),
+            details: Some(details),
         })
     }
 
@@ -249,7 +240,7 @@ impl Cut {
         Some(definitions)
     }
 
-    /// The [digest](Totals::digest) of the partition with this index. `None` also below level 6.
+    /// The [digest](Totals::digest) of the partition with this index.
     pub fn digest_of(&self, index: usize) -> Option<u64> {
         *self.details.as_ref()?.digests.get(index)?
     }

@@ -30,12 +30,12 @@ pub struct Pull {
     pub wanted: Wanted,
     /// Whether such a reply also includes the prepared transactions and the decisions.
     pub wants_transactions: bool,
-    /// `None` for an observer of 0.3.0, which knows neither stubs nor key groups.
+    /// The further fields. A node refuses a pull without them.
     #[serde(with = "appended")]
     pub terms: Option<PullTerms>,
 }
 
-/// The fields that observers have added to a [`Pull`] since 0.3.0.
+/// The fields that are appended to a [`Pull`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PullTerms {
     /// The records that the node may leave out.

@@ -40,7 +40,7 @@ pub struct Apply {
     pub reached: Option<(Incarnation, Sequence)>,
     /// The records, which keep their versions.
     pub records: Blob,
-    /// `None` in the first request of an import, and in all requests of an import of 0.3.0.
+    /// `None` in the first request of an import.
     #[serde(with = "appended")]
     pub terms: Option<ApplyTerms>,
 }

@@ -2,7 +2,6 @@
 
 use super::{Engine, EngineView};
 use ringdove_core::catalog::CatalogChange;
-use ringdove_core::ids::Level;
 use ringdove_core::observer::HOME;
 use ringdove_core::role::{ClusterRole, OutOfService};
 use ringdove_core::table::Table;
@@ -22,11 +21,11 @@ impl Engine {
         }
     }
 
-    /// Corrects the mark if it contradicts the stored progress. That happens if the import is of version 0.3.0 or has died, if
-    /// the standby began at level 5, and if the standby has lost its progress.
+    /// Corrects the mark if it contradicts the stored progress. That happens if the import has died, if the standby has lost
+    /// its progress, and if the standby's directories predate the mark.
     pub(super) fn tick_first_copy(&mut self) {
         let view = &self.node.cx.view;
-        if !view.is_read_only || view.table.level < Level::FIRST_COPY_MARK {
+        if !view.is_read_only {
             return;
         }
         let is_marked: bool = view.out_of_service == Some(OutOfService::Incomplete);

@@ -7,9 +7,9 @@ use super::super::host::OpId;
 use ringdove_commands::command::{CommandError, CommandSpec};
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::catalog::{CatalogChange, CatalogRequest, UserChange};
-use ringdove_core::ids::{Level, MapId, PartitionId};
+use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::number::parse_integer;
-use ringdove_core::observer::{Change, Request, UNKNOWN_GROUPS, decode};
+use ringdove_core::observer::{Change, Request, decode};
 use ringdove_core::resp::Proto;
 use ringdove_core::role::ClusterRole;
 
@@ -17,12 +17,12 @@ use ringdove_core::role::ClusterRole;
 const NODE_REQUEST_BYTES_MAX: usize = 1 << 20;
 
 /// The request, if the node answers it rather than a partition.
-fn for_node(spec: &CommandSpec, payload: &[u8], level: Level) -> Option<NodeRequest> {
+fn for_node(spec: &CommandSpec, payload: &[u8]) -> Option<NodeRequest> {
     if spec.is_write() || payload.len() > NODE_REQUEST_BYTES_MAX {
         return None;
     }
     match decode(payload)? {
-        Request::Cut(request) if level >= Level::NODE_CUTS => Some(NodeRequest::Cut(request)),
+        Request::Cut(request) => Some(NodeRequest::Cut(request)),
         Request::NodePull(pull) => Some(NodeRequest::Pull(pull)),
         _ => None,
     }
@@ -47,11 +47,14 @@ pub(super) fn submit(
             return Err(CommandError::Syntax);
         };
         let update: CatalogUpdate = match change {
+            // An import that sends no claim would put grouped keys in the wrong partitions.
             Change::Role(change)
                 if matches!(change.new, ClusterRole::Standby { .. })
                     && !backend.partition_table().key_groups.is_empty() =>
             {
-                return Err(CommandError::Text(UNKNOWN_GROUPS.to_owned()));
+                return Err(CommandError::err(
+                    "The cluster has key groups; use the same version of ringdove as the nodes",
+                ));
             }
             Change::Role(change) | Change::Claim(change) => {
                 log(match change.new {
@@ -63,12 +66,6 @@ pub(super) fn submit(
                 CatalogUpdate::of(CatalogChange::Role(change))
             }
             Change::Schema(import, schema) => CatalogUpdate::of(CatalogChange::Schema(import, schema)),
-            Change::Encodings(..) if backend.level() < Level::MAP_ENCODINGS => {
-                return Err(CommandError::NeedsUpgrade(
-                    "Maps that record their encoding",
-                    Level::MAP_ENCODINGS,
-                ));
-            }
             Change::Encodings(import, all) => CatalogUpdate::of(CatalogChange::Encodings(import, all)),
             Change::Copied(standby) => CatalogUpdate::of(CatalogChange::first_copy(standby, true)),
             Change::Libraries(import, sources) => {
@@ -83,7 +80,7 @@ pub(super) fn submit(
         }
         return Ok(backend.use_catalog(op_id, CatalogCommand::Update(update), out));
     }
-    if let Some(request) = for_node(spec, args[2], backend.level()) {
+    if let Some(request) = for_node(spec, args[2]) {
         return Ok(backend.observe(op_id, request, out));
     }
     let number = parse_integer(args[1]).and_then(|number| u16::try_from(number).ok());

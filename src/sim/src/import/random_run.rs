@@ -9,7 +9,7 @@ use crate::faults::has_majority_without;
 use crate::random::Random;
 use crate::terms::{FaultMode, Terms, draw_key_groups};
 use crate::testing::{self, SECOND_US};
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::role::ClusterRole;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -27,7 +27,7 @@ pub struct RandomImport {
     /// The import itself.
     pub import: Import,
     random: Random,
-    /// Whether the source may lose writes, or report a loss because its level cannot rule one out.
+    /// Whether the source may lose writes.
     expects_loss: bool,
     /// The clock of the standby's machines.
     clock: Clock,
@@ -74,13 +74,7 @@ impl RandomImport {
         import.kills_per_million = random.pick(&[0, 2_000, 20_000]).unwrap_or(0);
         import.may_lose = terms.workload.splits;
         import.start();
-        let expects_loss: bool = match terms.fault_mode {
-            FaultMode::Survivable => false,
-            FaultMode::Outages => {
-                source.nodes.values().any(|sim| sim.engine.view().level_max() < Level::HISTORIES)
-            }
-            FaultMode::Losses | FaultMode::Pair => true,
-        };
+        let expects_loss: bool = matches!(terms.fault_mode, FaultMode::Losses | FaultMode::Pair);
         RandomImport {
             import,
             random,

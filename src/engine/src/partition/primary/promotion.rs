@@ -54,7 +54,7 @@ impl Partition {
         primary.handover = None;
         primary.freezer = Freezer::default();
         primary.syncs = Syncs::default();
-        primary.observers.end_cuts(cx.lane);
+        primary.observers.begin_epoch();
         primary.sealed_us = None;
         primary.grant_again(&mut cx);
         primary.followers.clear(cx.lane);
@@ -113,7 +113,6 @@ impl Partition {
             replica.led_until_here();
         }
         primary.hand_over_operations(lane);
-        primary.observers.end_cuts(lane);
         primary.replies.retry(lane, self.id, WaitReason::Rerouting, false);
         // Effects that were executed but never sent exist only here, so this replica has diverged.
         if primary.followers.unsent() > 0 && primary.has_subscribers() {

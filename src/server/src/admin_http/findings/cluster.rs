@@ -243,7 +243,7 @@ fn standby(standby: &StandbyView, findings: &mut Findings<'_>) {
         findings.add(
             Kind::StandbyUnverified,
             "the standby has not been found equal to its source in the last ten minutes".to_owned(),
-            "Wait for the next comparison. Both clusters and the import need version 0.4.0 or later.",
+            "Wait for the next comparison.",
         );
     }
     if let Some(problem) = &standby.problem {

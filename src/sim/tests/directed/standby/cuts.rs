@@ -3,17 +3,24 @@
 use super::*;
 use crate::mutants::catches;
 use ringdove_core::mutants::Mutant;
+use ringdove_engine::message::{CutId, CutStep, Message};
+use ringdove_sim::testing::frame_of;
 
 #[test]
 fn a_freeze_ends_by_itself() {
     let mut stage = Stage::new(17, EngineConfig::default(), (1, 1));
-    stage.ask(Request::Mark { keeps_log: false, freeze: Some(Freeze { id: 1, us: 300_000 }) });
+    let table = stage.source.agreed().unwrap();
+    let (primary, incarnation) = (table.partitions[HOME.index()].primary, table.incarnation);
+    // This coordinator never ends its freeze.
+    let coordinator: NodeId = stage.source.live().into_iter().find(|&node| node != primary).unwrap();
+    let steps = [CutStep::Join(CutMode::Freeze), CutStep::Freeze(300_000)];
+    let frame = frame_of(incarnation, &steps.map(|step| Message::Cut(CutId(1), Box::new(step))));
+    stage.source.input(primary, |engine, now| engine.frame(now, coordinator, &frame));
     // No cut succeeds during another one.
     assert_eq!(stage.ask(Request::Cut(CutRequest { mode: CutMode::Freeze, ..CutRequest::look() })), "$1 \0");
     let began_us = stage.source.now().mono_us;
     assert_eq!(stage.at_source("SET key value"), "+OK");
     assert!((250_000..350_000).contains(&(stage.source.now().mono_us - began_us)));
-    assert_eq!(stage.ask(Request::Thaw { id: 1, at: Default::default() }), "$1 \0");
 }
 
 /// One partition is frozen long before another, while a client writes first to the one and then to the other.

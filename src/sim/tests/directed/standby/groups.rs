@@ -101,18 +101,14 @@ fn an_import_that_does_not_know_of_groups_is_refused() {
             .ask(Request::Change(Change::Role(RoleChange::new(ClusterRole::Open, standby))))
             .contains("key groups")
     );
-    // A backup has no manifest, and does not depend on the groups.
-    for (manifest, is_refused) in [(vec![], false), (vec![1; 16], true)] {
-        let wanted = Wanted::Keys(KeyRange { from: 0, until: 1 << 32, manifest: Blob(manifest) });
-        let pull = Pull {
-            after: None,
-            begins: true,
-            until: Sequence::MAX,
-            bytes_max: 4_096,
-            wanted,
-            wants_transactions: false,
-            terms: None,
-        };
-        assert_eq!(stage.ask(Request::Pull(pull)).contains("key groups"), is_refused);
-    }
+    let pull = Pull {
+        after: None,
+        begins: true,
+        until: Sequence::MAX,
+        bytes_max: 4_096,
+        wanted: Wanted::Nothing,
+        wants_transactions: false,
+        terms: None,
+    };
+    assert!(stage.ask(Request::Pull(pull)).contains("same version"));
 }

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::mutants::catches;
-use ringdove_core::ids::Level;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::table::Survival;
 use ringdove_sim::cluster::Directories;
@@ -86,25 +85,6 @@ fn a_standby_repairs_what_it_has_lost() {
         let opened = stage.promote();
         assert!(opened.is_at_cut && !opened.has_lost, "seed {seed}: {opened:?}");
     }
-}
-
-/// Below level 6, the table has no branches, so only the digests reveal the loss.
-#[test]
-fn a_standby_at_the_first_level_of_standbys_repairs_a_power_cut() {
-    let config = at_level(Level::OBSERVERS);
-    let mut stage = Stage::with_disks(7, config, (4, 4), (3, 1));
-    stage.import.target = formed_on(8, config, *stage.source.settings(), 1, Clock::TRUE, Some(SECOND_US));
-    stage.import.start();
-    stage.pass(2_000);
-    stage.import.target.sync_us = Some(1_000 * SECOND_US);
-    stage.write("late", 20);
-    stage.catch_up();
-    stage.import.checks_cuts = false;
-    stage.restart_standby(Blackout::WorstPowerCut);
-    assert_eq!(keys(&stage.import.target).len(), 0);
-    stage.pass(8_000);
-    assert_eq!(keys(&stage.import.target), keys(&stage.source));
-    assert_eq!(stage.switch().0, 20);
 }
 
 /// The restored Raft log names the previous import.

@@ -14,7 +14,7 @@ use ringdove_core::ids::{HistoryId, MapId, NodeId, PartitionId, Sequence, Slot, 
 use ringdove_core::key::KeyRef;
 use ringdove_core::loss::Loss;
 use ringdove_core::observer::{
-    Apply, Blob, Change, CutMode, CutRequest, Freeze, HOME, KeyRange, Position, Pull, PullTerms, RangeDigest,
+    Apply, Blob, Change, CutMode, CutRequest, HOME, KeyRange, Position, Pull, PullTerms, RangeDigest,
     Request, Stubs, ValueRange, Wanted, Wish,
 };
 use ringdove_core::outcome::RequestId;
@@ -28,8 +28,8 @@ use ringdove_sim::cluster::{Blackout, Cluster, NodeSpec};
 use ringdove_sim::import::Import;
 use ringdove_sim::random::Random;
 use ringdove_sim::testing::{
-    Fixture, FrontEnd, SECOND_US, arrived, at_level, formed_on, formed_with, mutated, node_spec, runs_all,
-    seeds, seeds_at_least, submit_through, text, whole, words,
+    Fixture, FrontEnd, SECOND_US, arrived, formed_on, formed_with, mutated, node_spec, runs_all, seeds,
+    seeds_at_least, submit_through, text, whole, words,
 };
 use ringdove_store::elements::packed;
 use ringdove_store::record::{self, Effect};

@@ -70,7 +70,7 @@ impl Freezer {
 
     /// Ends a freeze, and returns the share if the freeze has lasted. A freeze that is still stored has limited every commit so
     /// far, even if its time is over.
-    pub(super) fn thaw(&mut self, id: CutId) -> Option<Share> {
+    fn thaw(&mut self, id: CutId) -> Option<Share> {
         self.0.take_if(|frozen| frozen.id == id).map(|frozen| frozen.share)
     }
 }
@@ -90,7 +90,7 @@ impl Partition {
             cx.lane.dirty(cx.id);
         }
         let share: Option<Share> = match order {
-            CutOrder::Freeze(us) => primary.freeze(&mut cx, id, us).and(None),
+            CutOrder::Freeze(us) => return primary.freeze(&mut cx, id, us),
             CutOrder::Thaw => None,
             CutOrder::Collect(CutMode::Freeze) => frozen,
             CutOrder::Collect(mode) => Some(primary.share(&mut cx, mode == CutMode::Keep)),
@@ -109,21 +109,20 @@ impl Partition {
 }
 
 impl Primary {
-    /// Lets no further record be committed. Fails during the freeze of another cut, because the two cuts would wait for each other.
-    pub(super) fn freeze(&mut self, cx: &mut Context<'_>, id: CutId, us: u64) -> Option<Share> {
+    /// Lets no further record be committed. Has no effect during the freeze of another cut, because the two cuts would wait for each other.
+    fn freeze(&mut self, cx: &mut Context<'_>, id: CutId, us: u64) {
         let (share, now_us) = (self.share(cx, true), cx.lane.view.now.mono_us);
         let is_free: bool =
             self.freezer.0.as_ref().is_none_or(|other| other.id == id || now_us >= other.until_us);
         if !is_free || cx.replica.backlog.is_none() || standby::is_between_cuts(cx) {
-            return None;
+            return;
         }
         self.freezer.0 = Some(Box::new(Frozen { id, share, until_us: now_us + us.min(FREEZE_US_MAX) }));
         cx.lane.mark_for_tick(cx.id);
-        Some(share)
     }
 
     /// The position and the figures at the end of the log.
-    pub(super) fn share(&mut self, cx: &mut Context<'_>, keeps_log: bool) -> Share {
+    fn share(&mut self, cx: &mut Context<'_>, keeps_log: bool) -> Share {
         let last: Sequence = self.observable_end(cx.replica, false);
         if keeps_log {
             self.observers.keep_log(cx, &self.followers, self.has_paused_script());

@@ -8,12 +8,10 @@
 //!
 //! - `pull.rs`: the records and the parts of the copy.
 //! - `freeze.rs`: a partition's part in a cut, which `node/cuts.rs` coordinates.
-//! - `cut.rs`: the coordinator of a cut at level 5.
 //! - `room.rs`: whether a standby has memory for the writes of its import.
 //! - `standby.rs`: the writes of an import.
 //! - `refusals.rs`: what a cluster that is not open refuses.
 
-mod cut;
 mod freeze;
 mod pull;
 mod refusals;
@@ -26,12 +24,12 @@ pub(crate) use pull::pulled_bytes_max;
 
 use super::{Asked, Context, Executed, Follower, Primary};
 use crate::context::{LaneState, Release, ReleaseCondition};
-use crate::message::{CutId, Message};
+use crate::message::Message;
 use crate::waiting::WaitReason;
 use ringdove_commands::op::Op;
-use ringdove_core::ids::{Level, NodeId, Sequence};
+use ringdove_core::ids::{NodeId, Sequence};
 use ringdove_core::key::KeyRef;
-use ringdove_core::observer::{self, Position, Request};
+use ringdove_core::observer::{self, Cut, Position, Request};
 use ringdove_core::resp::{Proto, ReplyWriter};
 use serde::Serialize;
 use standby::Update;
@@ -41,14 +39,11 @@ const TELL_US: u64 = 2_000_000;
 /// Within this time, an observer that keeps up takes two cuts. The first makes a new replica keep its records, and the second
 /// takes the observer to those records.
 const TWO_CUTS_US: u64 = 800_000;
+const MALFORMED: &str = "ERR malformed request of an observer; use the same version of ringdove as the nodes";
 
 /// What a primary keeps for observers.
 #[derive(Default)]
 pub(super) struct Observers {
-    /// The cuts that this primary coordinates.
-    cuts: Vec<cut::Attempt>,
-    /// How long a round of a cut usually takes.
-    round_us: u64,
     /// When the in-sync followers are told again.
     tell_at_us: u64,
     /// The latest learner of an observed partition, and the time until which it may lack records that an observer needs.
@@ -74,6 +69,11 @@ impl Observers {
         for follower in followers {
             cx.lane.outbox.send(follower.node, &Message::Observed { partition: cx.id });
         }
+    }
+
+    /// Makes the next request of an observer tell the followers, because a new epoch may have other followers.
+    pub(super) fn begin_epoch(&mut self) {
+        self.tell_at_us = 0;
     }
 
     /// Notes a new learner.
@@ -114,16 +114,11 @@ impl Primary {
         let op: &Op<'_> = asked.op;
         let request: Option<Request> = op.args.get(2).and_then(|payload| observer::decode(payload));
         let Some(request) = request.filter(|request| op.spec.is_named(request.command().as_bytes())) else {
-            return asked.refuse(
-                "ERR malformed request of an observer; use the same version of ringdove as the nodes",
-            );
+            return asked.refuse(MALFORMED);
         };
-        let needs_entries: bool =
-            !matches!(request, Request::Cut(_) | Request::Mark { .. } | Request::Thaw { .. });
         let obstacle: Option<WaitReason> = match () {
             () if cx.is_sealed => Some(WaitReason::Failover),
-            () if cx.lane.view.table.level < Level::OBSERVERS => Some(WaitReason::Level),
-            () if needs_entries && self.has_paused_script() => Some(WaitReason::Script),
+            () if self.has_paused_script() => Some(WaitReason::Script),
             () => self.obstacle_to(cx, op),
         };
         if let Some(reason) = obstacle {
@@ -131,14 +126,8 @@ impl Primary {
         }
         let last: Sequence = cx.replica.last;
         match request {
-            Request::Cut(request) => self.observers.begin_cut(cx, asked, request),
-            Request::Mark { keeps_log, freeze } => self.mark(cx, asked, keeps_log, freeze),
-            Request::Thaw { id, at } => {
-                let has_lasted: bool =
-                    self.freezer.thaw(CutId(id)).is_some_and(|share| share.mark.position.sequence == at);
-                cx.lane.dirty(cx.id);
-                self.reply(cx, asked, Sequence(0), &has_lasted)
-            }
+            // A node of the previous release passes this request on if it was not in the cluster yet. The observer asks again.
+            Request::Cut(_) => self.reply(cx, asked, Sequence(0), &None::<Cut>),
             Request::Pull(pull) => self.pull(cx, asked, &pull),
             Request::Status { with_resume } => {
                 let status = standby::status(cx, with_resume);
@@ -163,7 +152,7 @@ impl Primary {
             Request::Record(record) => self.store_progress(cx, asked, Update::of_record(cx, record)),
             Request::Wish(wish) => self.store_progress(cx, asked, Update::of_wish(cx, wish)),
             Request::Finish(import, clock) => self.finish_standby(cx, asked, import, clock),
-            Request::Change(_) | Request::NodePull(_) => {
+            Request::Change(_) | Request::NodePull(_) | Request::Unused1 | Request::Unused2 => {
                 asked.refuse("ERR this request is not for a partition")
             }
         }

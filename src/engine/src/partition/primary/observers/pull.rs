@@ -4,16 +4,14 @@
 //! replies in order therefore never sees a part that is older than a record.
 
 use super::super::{Context, Executed, Primary, is_transaction_entry};
-use super::Asked;
+use super::{Asked, MALFORMED};
 use crate::config::EngineConfig;
 use crate::context::LaneState;
 use crate::partition::Partition;
 use ringdove_core::ids::{MapId, Sequence};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::observer::{
-    Blob, HOME, LogRange, Part, Position, Pull, PullTerms, Pulled, Stubs, UNKNOWN_GROUPS, Wanted,
-};
-use ringdove_store::record::{self, Effect};
+use ringdove_core::observer::{Blob, LogRange, Part, Position, Pull, PullTerms, Pulled, Stubs, Wanted};
+use ringdove_store::record;
 
 /// The bounds of the size of a part.
 const PART_BYTES: (u64, u64) = (4 << 10, 4 << 20);
@@ -34,14 +32,6 @@ fn part_bytes_max(config: &EngineConfig, asked_bytes: u32) -> u64 {
 /// The size of the records in one reply, if the observer has asked for `bytes_max` of them.
 pub(crate) fn pulled_bytes_max(config: &EngineConfig, bytes_max: u32) -> usize {
     4 * part_bytes_max(config, bytes_max / 4) as usize
-}
-
-/// Whether an import has to know which keys belong to this partition: to compare them, or to apply a flush among the `records`. Until
-/// then, an import of 0.3.0 makes a correct copy, and sends the same requests as a backup of 0.3.0, which must keep working.
-fn depends_on_slots(pull: &Pull, records: &[Blob]) -> bool {
-    let mut effects = records.iter().flat_map(|group| record::effects(group));
-    matches!(&pull.wanted, Wanted::Keys(range) if !range.manifest.is_empty())
-        || effects.any(|effect| matches!(effect, Effect::Clear { map: MapId(0), .. }))
 }
 
 impl Partition {
@@ -77,15 +67,9 @@ impl Partition {
 
 impl Primary {
     pub(super) fn pull(&mut self, cx: &mut Context<'_>, asked: Asked<'_>, pull: &Pull) -> Executed {
+        // An observer that sends no terms knows no key groups, and could make a wrong copy.
+        let Some(PullTerms { stubs, inherited }) = pull.terms else { return asked.refuse(MALFORMED) };
         self.observers.keep_log(cx, &self.followers, self.has_paused_script());
-        let PullTerms { stubs, inherited } = pull.terms.unwrap_or_default();
-        let misses_groups: bool = pull.terms.is_none() && !cx.lane.view.table.key_groups.is_empty();
-        if misses_groups && pull.begins && cx.id == HOME {
-            tracing::warn!(
-                "ringdove 0.3.0 is copying this cluster, and does not know its key groups. A backup will be correct, but an import \
-                 will be refused when it has to compare keys or to apply a flush: run the import with version 0.4.0 or later"
-            );
-        }
         cx.lane.observed.needs_whole_records |= stubs == Stubs::None;
         let reads_entries: bool = pull.wants_transactions || !matches!(pull.wanted, Wanted::Nothing);
         let last: Sequence = self.observable_end(cx.replica, reads_entries);
@@ -113,9 +97,6 @@ impl Primary {
             Ok(read) => read,
             Err(refusal) => return self.reply(cx, asked, Sequence(0), &refusal),
         };
-        if misses_groups && depends_on_slots(pull, &groups) {
-            return asked.refuse(UNKNOWN_GROUPS);
-        }
         // A reply has at most one value that exceeds its limit.
         let is_full: bool = groups.iter().map(|group| group.len() as u64).sum::<u64>() > 4 * PART_BYTES.1;
         let is_at_end: bool = reached == last && !is_full;
@@ -151,7 +132,7 @@ impl Context<'_> {
         if self.has_lost(after) {
             return Some(Pulled::Lost);
         }
-        // Below level 6, a takeover begins no branch, so the other side of a split may have used the same positions.
+        // A stored position may predate the recording of branches, so the other side of a split may have used it too.
         (after.incarnation != self.lane.view.table.incarnation).then_some(Pulled::Behind)
     }
 

@@ -9,19 +9,16 @@ use super::{Asked, room, write_reply};
 use crate::context::{Release, ReleaseCondition};
 use crate::partition::RecordWork;
 use crate::waiting::ReplyTo;
-use ringdove_commands::command::type_level;
 use ringdove_core::database::home_slot;
-use ringdove_core::ids::{Level, MapId, Sequence, Version};
+use ringdove_core::ids::{MapId, Sequence, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_groups::KeyGroups;
-use ringdove_core::limits::KEY_BYTES_MAX;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::observer::{
     self, Applied, AppliedLogs, Apply, Blob, FENCED, Findings, GAP, HOME, Moment, Phase, Progress, Record,
     Status, Wish, staged_slot,
 };
 use ringdove_core::role::{ClusterRole, ImportId};
-use ringdove_store::elements::{Order, packed};
 use ringdove_store::record::{self, Effect};
 use ringdove_store::{EntryKind, Keyspace};
 use serde::de::DeserializeOwned;
@@ -35,7 +32,6 @@ const SILENCE_MS: u64 = 30_000;
 const VISIT_STEPS: u64 = 256;
 const BYTE_STEPS: u64 = 4;
 const FULL: &str = "OOM The standby has too little memory for the data of its source; raise its maxmemory";
-const OUTDATED: &str = "ERR The source has values of a type or a size that the standby's level lacks; upgrade the standby, and let its level rise";
 
 /// A stored value, with the import that has written it.
 #[derive(Default, Serialize, Deserialize)]
@@ -77,24 +73,6 @@ impl Context<'_> {
             && (apply.slots.0 > first
                 || apply.slots.1 < last
                 || (effect.map() == MapId(0) && source_groups(apply).is_some()))
-    }
-
-    /// Whether all nodes of this cluster know the data types in the records, and can store their elements.
-    fn knows_types_of(&self, records: &[u8]) -> bool {
-        let level: Level = self.lane.view.table.level;
-        let is_short = |change: packed::Change<'_>| change.name().len() <= KEY_BYTES_MAX as usize;
-        let is_known = |effect: Effect<'_>| match effect {
-            Effect::Put { kind, value: changes, .. } | Effect::Change { kind, changes, .. }
-                if level < Level::LONG_ELEMENTS && kind.is_collection() && kind.order() != Order::Name =>
-            {
-                type_level(kind) <= level && packed::changes(changes).all(is_short)
-            }
-            Effect::Put { kind, .. } | Effect::Change { kind, .. } | Effect::RangeDelete { kind, .. } => {
-                type_level(kind) <= level
-            }
-            _ => true,
-        };
-        level == Level::NEWEST || record::effects(records).all(is_known)
     }
 
     /// The work of applying records, beyond what [`RecordWork`] counts.
@@ -282,9 +260,6 @@ impl Primary {
         };
         if record::count(&apply.records).is_none() {
             return asked.refuse("ERR malformed records");
-        }
-        if !cx.knows_types_of(&apply.records) {
-            return asked.refuse(OUTDATED);
         }
         let stored: Option<Stamped<AppliedLogs>> = cx.stored(APPLIED_KEY);
         let is_new_import: bool = stored.as_ref().is_none_or(|stored| stored.import != import);

@@ -134,9 +134,6 @@ impl Partition {
     /// Handles the answer to a step that this partition has sent. An earlier primary's steps are ignored.
     pub fn step_answered(&mut self, lane: &mut LaneState, call: StepId, reply: &ReplyBytes) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        if primary.observers.step_answered(&mut cx, call, reply) {
-            return;
-        }
         let coordinator: &mut Coordinator = &mut primary.coordinator;
         match coordinator.calls.remove(&call) {
             Some((id, Awaited::Vote(to, index, is_read))) => {
