@@ -615,8 +615,8 @@ impl Message<'_> {
             Message::Subscribe(_)
             | Message::Feed { .. }
             | Message::RedirectBroken(_)
+            | Message::Query { .. }
             | Message::Answer { .. } => Level::FEEDS,
-            Message::Query { question, .. } => question.since(),
             Message::TableDelta(delta) => delta.table.level.max(Level::SCRIPTS),
             Message::Report { report, .. } => report.since(),
             Message::Table(table) => table.level,

@@ -655,10 +655,6 @@ impl Cluster {
             }
             Output::Wake(connection) => self.woken.push((node, connection)),
             Output::Query(query) if query.question == Question::SyncJournal => self.sync_for(node, &query),
-            // The simulated network has no requests of the mesh, so the earlier build seems not to answer.
-            Output::AskEarlierBuild(to, query) => {
-                self.input(node, |engine, now| engine.query_answered(now, to, &query, None));
-            }
             Output::Found(id, finding) => drop(self.findings.insert(id, *finding)),
             Output::Query(query) => self.queries.push((node, query)),
             Output::Send(to, class, frame) => self.send(node, to, class, frame),

@@ -2,7 +2,7 @@
 
 use super::ConnectionId;
 use crate::glob::glob_matches;
-use crate::ids::{Level, NodeId};
+use crate::ids::NodeId;
 use crate::pubsub::{Kind, Registry};
 use crate::resp::ReplyWriter;
 use serde::{Deserialize, Serialize};
@@ -114,15 +114,6 @@ impl FromIterator<(Vec<u8>, u64)> for Tally {
 }
 
 impl Question {
-    /// The level that a node must support to understand the question.
-    pub fn since(&self) -> Level {
-        if matches!(self, Question::CountKeys | Question::SyncJournal) {
-            Level::SURVEYS
-        } else {
-            Level::FEEDS
-        }
-    }
-
     /// Answers a question about subscriptions. Returns `None` for any other question.
     pub fn answer(&self, registry: &Registry) -> Option<Tally> {
         let entry = |kind: Kind, name: &[u8]| (name.to_vec(), registry.listeners(kind, name) as u64);

@@ -1,9 +1,8 @@
 //! Begins surveys, and answers the queries of other nodes. `node/surveys.rs` collects the answers.
 
 use super::{Engine, EngineView};
-use crate::node::{Answer, Inquiry, InquiryId, Node, Output, Purpose};
+use crate::node::{Inquiry, InquiryId, Output, Purpose};
 use ringdove_core::clients::{Query, Question, Tally};
-use ringdove_core::ids::NodeId;
 use ringdove_core::time::Now;
 use ringdove_session::KeyCounts;
 use std::sync::Arc;
@@ -18,14 +17,6 @@ impl Engine {
     /// synced.
     pub fn answer_query(&mut self, now: Now, query: &Query, count: u64) {
         self.input(now, |engine| engine.node.answer_query(query, Tally::of(count)));
-    }
-
-    /// Takes the result of an [`Output::AskEarlierBuild`]. `tally` is `None` if the node has not answered.
-    pub fn query_answered(&mut self, now: Now, from: NodeId, query: &Query, tally: Option<Tally>) {
-        self.input(now, |engine| {
-            let Node { cx, surveys, clients, .. } = &mut engine.node;
-            surveys.take_answer(cx, clients, from, query.number, Answer::Tally(tally))
-        });
     }
 
     pub(super) fn ask(&mut self, question: Question, purpose: Purpose) {

@@ -33,9 +33,6 @@ pub enum Output {
     Wake(ConnectionId),
     /// Apply a query to the connections or the journal of this node, and pass the count to [`Engine::answer_query`](crate::interface::Engine::answer_query).
     Query(Arc<Query>),
-    /// Send a query to a node of level 4 in the form that this node knows, and pass the result to
-    /// [`Engine::query_answered`](crate::interface::Engine::query_answered).
-    AskEarlierBuild(NodeId, Arc<Query>),
     /// The result of [`Engine::inquire`](crate::interface::Engine::inquire).
     Found(InquiryId, Box<Finding>),
     /// Propose an entry to the Raft log (only while leading).

@@ -198,19 +198,14 @@ impl Surveys {
             _ => None,
         };
         let is_left_out = |node: NodeId| only.as_ref().is_some_and(|only| !only.contains(&node));
+        let message = Message::Query { number: query.number, question: Box::new(query.question.clone()) };
         let (mut survey, asked) =
-            plan_survey(cx, purpose, Level::FEEDS, |node| is_left_out(node).then_some(0));
+            plan_survey(cx, purpose, message.since(), |node| is_left_out(node).then_some(0));
         survey.query = Some(query.clone());
         survey.awaited.push(cx.view.me);
         self.insert(query.number, survey);
         clients.update_interest(cx, self);
-        let message = Message::Query { number: query.number, question: Box::new(query.question.clone()) };
-        for node in asked {
-            match message.since() <= cx.peers.level(node) {
-                true => cx.peers.send(node, &message),
-                false => cx.queues.emit(Output::AskEarlierBuild(node, query.clone())),
-            }
-        }
+        asked.into_iter().for_each(|node| cx.peers.send(node, &message));
     }
 
     /// Adds a node's answer to its survey.

@@ -103,8 +103,8 @@ impl Links for NodeLinks {
             {
                 return Ok(Bytes::new());
             }
-            if super::surveys::is_question(&body) {
-                return Ok(super::surveys::answer(&core, &body).await);
+            if body == crate::quic::PROBE {
+                return Ok(Bytes::from_static(super::surveys::PROBE_ANSWER));
             }
             let me = core.inspect(|engine, _| engine.me());
             let (route, body) =

@@ -542,9 +542,6 @@ impl NodeCore {
             }
             Output::MessagesDropped(sink) => self.sink(sink).iter().for_each(|sink| sink.messages_dropped()),
             Output::Wake(connection) => self.sink(connection.0).iter().for_each(|sink| sink.wake()),
-            Output::AskEarlierBuild(node, query) => {
-                spawn_local(self.clone().ask_earlier_build(mesh.clone(), node, query));
-            }
             Output::Found(id, finding) => self.0.inquiries.finish(id, *finding),
             Output::Query(query) => drop(self.0.queries.send(query)),
             Output::Send(peer, class, frame) => {

@@ -129,8 +129,7 @@ impl Tasks {
                 Err("the data may not be on disk: some partitions have no primary".to_owned())
             }
             names => Err(format!(
-                "the data may not be on all disks: these members have no data directory, run an older version or \
-                 don't answer: {names}"
+                "the data may not be on all disks: these members have no data directory or don't answer: {names}"
             )),
         }
     }
