@@ -26,8 +26,6 @@ pub enum ForgetError {
     TooEarly,
     /// This node is not a member, or no leader can commit the removal.
     NoMajority,
-    /// The Raft leader runs a build that doesn't know the request.
-    OutdatedLeader,
 }
 
 impl ForgetError {
@@ -53,9 +51,6 @@ impl ForgetError {
                 "CLUSTERDOWN This node reaches no majority that could remove a member. If most members are gone for \
                  good, see `ringdove accept-loss --help`"
                     .to_owned()
-            }
-            ForgetError::OutdatedLeader => {
-                "ERR No member can be forgotten until the leader runs ringdove 0.3.0 or later".to_owned()
             }
         }
     }

@@ -5,8 +5,6 @@
 use super::expected::Entry;
 use ringdove_core::resp::Reply;
 use ringdove_testkit::cluster::{Cluster, HEAL_DEADLINE};
-use ringdove_testkit::permits::permit;
-use ringdove_testkit::process;
 use ringdove_testkit::resp::{Resp, encode};
 use ringdove_testkit::wait::eventually;
 use std::collections::BTreeMap;
@@ -271,47 +269,4 @@ fn concurrent_increments_and_swaps_lose_no_update() {
         connection.words("dm.get m swapped").unwrap(),
         Reply::Bulk((CLIENTS * EACH).to_string().into())
     );
-}
-
-/// Olric's commands must work during an upgrade from 0.1.0, whose nodes do not support them. Nodes of 0.1.1
-/// do.
-#[test]
-fn one_node_that_knows_olrics_commands_is_enough() {
-    let _permit = permit();
-    let Some(released) = process::start_released(&[]) else { return };
-    released.serve();
-    let node = process::start(&["--seed", &released.quic.to_string()]);
-    node.serve();
-    eventually("copies at both nodes", HEAL_DEADLINE, || {
-        match released.status()?.under_replicated_partitions {
-            0 => Ok(()),
-            short => Err(format!("{short} are short")),
-        }
-    });
-    let mut client = OlricClient::new(&node.resp.to_string());
-    let mut knowing = vec![node.resp.to_string()];
-    if released.status().expect("a status").level >= ringdove_core::ids::Level::OLRIC.0 {
-        knowing.push(released.resp.to_string());
-    }
-    let mut members = client.members.clone();
-    members.sort();
-    knowing.sort();
-    assert_eq!(members, knowing);
-    for number in 0..64 {
-        let key = &format!("key{number}");
-        client.put("m", key, "text");
-        assert_eq!(client.get("m", key), Some("text".to_owned()));
-        assert_eq!(client.on_key("dm.incr", "m", key, &["7"]), Reply::Integer(7));
-        assert_eq!(client.on_key("dm.incrbyfloat", "m", key, &["0.5"]), Reply::Bulk(b"7.5".to_vec()));
-        let swapped = Reply::Array(vec![Reply::Integer(1), Reply::Null]);
-        assert_eq!(client.on_key("dm.cas", "m", key, &["7.5", "8"]), swapped);
-        assert_eq!(client.on_key("dm.expire", "m", key, &["0"]), Reply::Simple("OK".to_owned()));
-        let lock = &format!("lock{number}");
-        let Reply::Simple(token) = client.on_key("dm.lock", "m", lock, &["0"]) else { panic!("it is free") };
-        assert_eq!(client.on_key("dm.locklease", "m", lock, &[&token, "9"]), Reply::Simple("OK".to_owned()));
-        assert_eq!(client.on_key("dm.unlock", "m", lock, &[&token]), Reply::Simple("OK".to_owned()));
-    }
-    assert_eq!(client.scan("m").len(), 64);
-    assert_eq!(client.call(&node.resp.to_string(), &["dm.destroy", "m"]), Reply::Simple("OK".to_owned()));
-    assert!(client.scan("m").is_empty());
 }

@@ -4,7 +4,7 @@
 use super::Node;
 use crate::controller::{Report, check_removal};
 use ringdove_core::forget::{ForgetError, Forgetting};
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::table::{Member, Table};
 
 /// The member that an operator means by a name or a node id. A node that was replaced under the same name is listed
@@ -32,7 +32,7 @@ impl Node {
     /// # Errors
     /// [`ForgetError`]: nothing was requested.
     pub(crate) fn forget(&mut self, name: &[u8]) -> Result<Forgetting, ForgetError> {
-        let (me, table) = (self.cx.view.me, self.cx.view.table.clone());
+        let table = self.cx.view.table.clone();
         if table.retired.iter().any(|&node| has_id(node, name)) {
             return Ok(Forgetting::Done);
         }
@@ -58,10 +58,7 @@ impl Node {
             }
             check_removal(&table, node, |node| self.contact.is_responsive(&self.cx, node))?;
         }
-        let leader = self.cx.peers.leader.filter(|_| self.can_commit()).ok_or(ForgetError::TooEarly)?;
-        if leader != me && self.cx.peers.level(leader) < Level::FORGET {
-            return Err(ForgetError::OutdatedLeader);
-        }
+        self.cx.peers.leader.filter(|_| self.can_commit()).ok_or(ForgetError::TooEarly)?;
         processes.into_iter().for_each(|node| self.cx.queues.report(Report::Forget(node)));
         Ok(Forgetting::Requested(member))
     }

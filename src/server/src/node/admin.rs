@@ -89,7 +89,7 @@ pub async fn answer(
     let standby = StandbyWatch::default();
     let (mut condition, mut publisher, mut recorder) =
         (Condition::default(), Publisher::default(), Recorder::default());
-    let mut watching = std::pin::pin!(standby.run(core, front));
+    let mut watching = std::pin::pin!(standby.run(core));
     let status_now = |rates: &Rates, load: &Load, condition: &mut Condition| {
         let (own, usage) = (condition.status(&sources, load, true), process::usage());
         let mut status = core.inspect(|engine, now| ClusterStatus {
@@ -100,7 +100,7 @@ pub async fn answer(
             cross_slot_script: cross_slot_script(engine, now),
             misfits: misfits(engine, now),
             standby: standby
-                .view(&ClusterRole::of(&engine.table().catalog), front.out_of_service(engine).is_some()),
+                .view(&ClusterRole::of(&engine.table().catalog), engine.out_of_service().is_some()),
             ..cluster(engine, started_with, rates, own)
         });
         let found = findings::all(&status, core.0.bulletins.findings());
@@ -119,7 +119,7 @@ pub async fn answer(
                 publisher.publish(core, mesh, &findings::of_node(&condition.status(&sources, &load, false)));
                 let (ops_per_s, bytes) = core.inspect(|engine, now| {
                     rates.sample(engine, now);
-                    readiness(engine, front, &mut was_ready);
+                    readiness(engine, &mut was_ready);
                     core.0.bulletins.prune(engine, now.mono_us);
                     totals(engine, &rates)
                 });
@@ -143,7 +143,7 @@ pub async fn answer(
                         let refusals = condition::follow_refusals(&sources);
                         let mut readiness = match data_directory::reading(core) {
                             Some(reason) => Readiness { reasons: vec![reason], ..Readiness::default() },
-                            None => core.inspect(|engine, _| readiness(engine, front, &mut was_ready)),
+                            None => core.inspect(|engine, _| readiness(engine, &mut was_ready)),
                         };
                         if let Some(refusal) = refusals.first().filter(|_| !readiness.ready) {
                             readiness.reasons.insert(0, refusal.describe("this node"));

@@ -10,7 +10,7 @@ use crate::quic::Mesh;
 use crate::task::spawn_local;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_engine::interface::EngineView;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -74,9 +74,8 @@ impl Publisher {
         }
         let peers: Option<Vec<NodeId>> = core.inspect(|engine, now| {
             let pause_us: u64 = period_us(engine) / if kinds == self.kinds { 1 } else { 4 };
-            let understands = |node: &NodeId| engine.peers().builds.level(*node) >= Level::SHARED_FINDINGS;
             let linked = engine.peers().iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node);
-            (now.mono_us >= self.sent_us + pause_us).then(|| linked.filter(understands).collect())
+            (now.mono_us >= self.sent_us + pause_us).then(|| linked.collect())
         });
         let Some(peers) = peers else { return };
         for (kind, warnings) in LOGGED.iter().zip(&self.warnings) {

@@ -26,7 +26,7 @@ use ringdove_core::client_wire::{
     CallId, ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, RequestHead, SessionLimits,
 };
 use ringdove_core::flow::{Holdings, Work};
-use ringdove_core::ids::{Level, PartitionId};
+use ringdove_core::ids::PartitionId;
 use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pop_receipt::PopReceipt;
 use ringdove_core::pubsub::Kind;
@@ -532,11 +532,11 @@ impl ClientHost for Host<'_> {
         let RequestHead { map, exactly_once, .. } = request.head;
         let table = self.access.table();
         let is_known = match map.database() {
-            Some(number) => number == 0 || table.level >= Level::DATABASES,
+            Some(number) => number == 0 || table.incarnation.0 != 0,
             None => table.map_definition(map).is_some(),
         };
         if !is_known {
-            // A node learns the maps and the level when it joins.
+            // A node learns the named maps and those of the databases when it joins.
             let refusal = if table.incarnation.0 == 0 { Refusal::ClusterDown } else { Refusal::UnknownMap };
             return Some(Outcome::Refused(refusal));
         }

@@ -2,8 +2,8 @@
 
 use super::{NodeCore, raft_tasks};
 use ringdove_client::error::Error;
-use ringdove_core::ids::{Level, MapId};
-use ringdove_core::table::{MapChange, MapDefaults, MapDefinition, Table};
+use ringdove_core::ids::MapId;
+use ringdove_core::table::{MapChange, MapDefaults, Table};
 use std::time::Duration;
 
 /// Maximum time to wait for the cluster.
@@ -27,18 +27,12 @@ pub(crate) fn find(table: &Table, name: &str) -> Option<(MapId, MapDefaults)> {
     table.map_id(name).map(|map| (map, table.map_defaults(map)))
 }
 
-/// Like [`open`], for a client that names the map in every command. If the cluster's level allows it, the new map can
-/// be [destroyed](destroy).
+/// Like [`open`], for a client that names the map in every command. The new map can be [destroyed](destroy).
 ///
 /// # Errors
 /// As for [`open`].
 pub(super) async fn create(core: NodeCore, name: &str) -> Result<MapId, Error> {
-    core.with(|engine, now| match engine.table().level >= Level::TEMPORARY_MAPS {
-        true => engine.admin(now).change_map(MapChange::Create(name.to_owned())),
-        false => engine
-            .admin(now)
-            .define_map(MapDefinition { name: name.to_owned(), defaults: MapDefaults::default() }),
-    });
+    core.with(|engine, now| engine.admin(now).change_map(MapChange::Create(name.to_owned())));
     wait_for_map(&core, name, Table::map_id).await
 }
 

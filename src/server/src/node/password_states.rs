@@ -9,7 +9,7 @@ use crate::quic::Mesh;
 use crate::task::spawn_local;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::ids::NodeId;
 use ringdove_core::small_map::SmallMap;
 use ringdove_engine::interface::EngineView;
 use std::cell::Cell;
@@ -55,9 +55,7 @@ impl Announcer {
     /// Sends the state to the peers that do not know it.
     pub(super) fn announce(&mut self, core: &NodeCore, mesh: &Mesh, requires_password: bool) {
         let links: SmallMap<NodeId, u64> = core.inspect(|engine, _| {
-            let understands =
-                |node: NodeId| engine.peers().builds.level(node) >= Level::SHARED_PASSWORD_STATES;
-            let linked = engine.peers().iter().filter(|(node, peer)| peer.linked && understands(*node));
+            let linked = engine.peers().iter().filter(|(_, peer)| peer.linked);
             linked.map(|(node, peer)| (node, peer.linked_us)).collect()
         });
         self.0.retain(|peer, (linked_us, _)| links.get(peer) == Some(linked_us));

@@ -79,8 +79,6 @@ pub struct RespServer {
     is_stopping: AtomicBool,
     /// Whether the node has been found to serve since its start.
     has_served: AtomicBool,
-    /// Whether the progress that this node has read last is that of a standby in its first copy.
-    lacks_first_copy: AtomicBool,
     saves: Mutex<SaveStats>,
     process: process::Sampler,
     clients_max: u32,
@@ -181,7 +179,6 @@ impl RespServer {
             has_temporary_password: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             has_served: AtomicBool::new(false),
-            lacks_first_copy: AtomicBool::new(false),
             saves: Mutex::default(),
             process: process::Sampler::default(),
             clients_max,

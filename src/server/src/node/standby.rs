@@ -2,7 +2,6 @@
 
 use super::NodeCore;
 use super::reply_queue::ReplyQueue;
-use super::resp::RespServer;
 use crate::admin_http::{StandbyView, SubscriberView};
 use ringdove_core::ids::MapId;
 use ringdove_core::observer::{self, HOME, Phase, Request, Status};
@@ -24,7 +23,7 @@ pub(super) struct StandbyWatch(RefCell<Option<(Status, Instant)>>);
 
 impl StandbyWatch {
     /// Reads the progress for as long as the cluster is a standby. Ends when the node stops.
-    pub async fn run(&self, core: &NodeCore, front: &RespServer) {
+    pub async fn run(&self, core: &NodeCore) {
         let mut tables = core.tables();
         while tables
             .wait_for(|table| matches!(ClusterRole::of(&table.catalog), ClusterRole::Standby { .. }))
@@ -32,7 +31,6 @@ impl StandbyWatch {
             .is_ok()
         {
             if let Some(status) = read(core).await {
-                front.set_lacks_first_copy(status.role.standby_id().is_some() && status.lag_ms().is_none());
                 self.0.replace(Some((status, Instant::now())));
             }
             tokio::time::sleep(POLL).await;

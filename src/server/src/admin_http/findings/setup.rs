@@ -88,7 +88,7 @@ pub(super) fn of_cluster(status: &ClusterStatus, findings: &mut Findings<'_>) {
             "Every node serves all keys. Give all nodes the same --require-pass-file.",
         );
     }
-    // A joiner is admitted while the other node at its address is silent, and releases before 0.5.0 admit every joiner.
+    // A joiner is admitted while the other node at its address is silent.
     let mut running: Vec<&MemberView> =
         status.members.iter().filter(|it| it.status == Standing::Up).collect();
     sort::by(&mut running, |a, b| (&a.quic, &a.name).cmp(&(&b.quic, &b.name)));

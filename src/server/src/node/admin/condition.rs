@@ -10,7 +10,6 @@ use crate::admin_http::{
 use crate::node::data_directory;
 use crate::quic::Mismatch;
 use ringdove_commands::command::lookup;
-use ringdove_core::ids::Level;
 use ringdove_core::sort;
 use ringdove_session::telemetry::SlowCommand;
 use std::collections::VecDeque;
@@ -118,11 +117,7 @@ pub(super) fn follow_refusals(Sources { core, mesh, .. }: &Sources) -> Vec<Refus
 }
 
 fn slow_commands(Sources { core, front, .. }: &Sources) -> Option<SlowCommandsView> {
-    // At a lower level, the slow log also has the commands that have only waited.
-    let now_s = core.inspect(|engine, now| {
-        (engine.table().level >= Level::EXECUTION_TIMES).then_some(now.wall_ms / 1_000)
-    });
-    let since_s: u64 = now_s?.saturating_sub(SLOW_COMMANDS_S);
+    let since_s: u64 = core.inspect(|_, now| now.wall_ms / 1_000).saturating_sub(SLOW_COMMANDS_S);
     let mut slow: Vec<SlowCommand> = front.statistics().slow_commands(since_s, 128);
     slow.retain(|it| it.us >= SLOW_US);
     let slowest: &SlowCommand = slow.iter().max_by_key(|it| it.us)?;

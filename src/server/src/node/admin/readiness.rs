@@ -1,7 +1,6 @@
 //! Decides the answers of `/readyz`.
 
 use crate::admin_http::Readiness;
-use crate::node::resp::RespServer;
 use ringdove_core::ids::Incarnation;
 use ringdove_core::table::MemberStatus;
 use ringdove_engine::controller::pending_voters;
@@ -23,11 +22,7 @@ pub(super) fn pending_replicas(engine: EngineView<'_>, was_caught_up: &mut Incar
 ///
 /// Once the node has been ready in a cluster, it stays ready while it rebuilds replicas that other nodes lost. All
 /// nodes rebuild at the same time, so otherwise no node would be ready.
-pub(super) fn readiness(
-    engine: EngineView<'_>,
-    front: &RespServer,
-    was_ready: &mut Incarnation,
-) -> Readiness {
+pub(super) fn readiness(engine: EngineView<'_>, was_ready: &mut Incarnation) -> Readiness {
     let table = engine.table();
     let mut reasons = Vec::new();
     match table.members.get(&engine.me()) {
@@ -63,7 +58,7 @@ pub(super) fn readiness(
     if reasons.is_empty() {
         *was_ready = table.incarnation;
     }
-    let out_of_service = front.out_of_service(engine).map(|reason| format!("this node is {reason}"));
+    let out_of_service = engine.out_of_service().map(|reason| format!("this node is {reason}"));
     let quarantined = table.quarantined().filter(|&node| node == engine.me());
     Readiness {
         ready: reasons.is_empty(),

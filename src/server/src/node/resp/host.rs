@@ -66,7 +66,7 @@ impl RespHost<'_> {
         level: Level,
         request: &dyn Fn(&mut Admin<'_>) -> bool,
     ) -> Result<(), (usize, ConfigSetError)> {
-        if self.access.table().level < level {
+        if self.access.table().incarnation.0 == 0 || self.access.table().level < level {
             return Err((at, self.cannot_decide(level)));
         }
         let others = [&parameters[..at], &parameters[at + 1..]].concat();
@@ -259,9 +259,7 @@ impl NodeInfo for RespHost<'_> {
     }
 
     fn answers_olric(&self, node: NodeId) -> bool {
-        let is_listening: bool = self.table().members.get(&node).is_some_and(has_port);
-        node == self.me()
-            || (is_listening && self.access.engine().view().peers().builds.level(node) >= Level::OLRIC)
+        node == self.me() || self.table().members.get(&node).is_some_and(has_port)
     }
 
     fn leader(&self) -> Option<NodeId> {
@@ -402,7 +400,7 @@ impl Host for RespHost<'_> {
                 return Err((at, ConfigSetError::Invalid(reason)));
             };
             let request = |admin: &mut Admin<'_>| admin.set_notifications(classes);
-            return self.config_set_in_table(parameters, at, Level::SETTINGS, &request);
+            return self.config_set_in_table(parameters, at, Level::OLDEST, &request);
         }
         // CONFIG REWRITE would store this value for nodes that cannot read it.
         if let Some(at) = position("maxmemory").filter(|&at| parameters[at].1.eq_ignore_ascii_case("default"))
@@ -426,7 +424,7 @@ impl Host for RespHost<'_> {
         {
             let of_copies = |(name, _): &(&str, &str)| matches!(*name, "replicas" | "min-copies");
             let index = parameters.iter().position(of_copies).unwrap_or_default();
-            return Err((index, self.cannot_decide(Level::SETTINGS)));
+            return Err((index, self.cannot_decide(Level::OLDEST)));
         }
         let change = |engine: &mut EngineConfig| {
             engine.bytes_max = config.memory_bytes_max;

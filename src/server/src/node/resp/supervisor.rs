@@ -5,9 +5,7 @@ use super::{RespServer, RespThread};
 use crate::config::{RedisParameters, ServerMode, SlowLogThreshold};
 use crate::node::parameters;
 use crate::scheduler;
-use ringdove_core::ids::Level;
 use ringdove_core::pubsub::Publication;
-use ringdove_core::role::{ClusterRole, OutOfService};
 use ringdove_core::table::Member;
 use ringdove_engine::interface::EngineView;
 use ringdove_session::sentinel::{self, Condition};
@@ -41,24 +39,10 @@ impl RespServer {
         self.is_stopping.store(true, Relaxed);
     }
 
-    /// Notes whether the progress of the cluster's import shows an incomplete first copy.
-    pub fn set_lacks_first_copy(&self, lacks: bool) {
-        self.lacks_first_copy.store(lacks, Relaxed);
-    }
-
-    /// Why the cluster sends its clients away. Below level 6, only the progress shows that a standby is incomplete.
-    pub fn out_of_service(&self, engine: EngineView<'_>) -> Option<OutOfService> {
-        let table = engine.table();
-        let is_incomplete: bool = table.level < Level::FIRST_COPY_MARK
-            && self.lacks_first_copy.load(Relaxed)
-            && ClusterRole::of(&table.catalog).standby_id().is_some();
-        engine.out_of_service().or(is_incomplete.then_some(OutOfService::Incomplete))
-    }
-
     /// Whether the node can serve clients.
     pub(super) fn condition(&self, engine: EngineView<'_>) -> Condition {
         let table = engine.table();
-        if let Some(reason) = self.out_of_service(engine) {
+        if let Some(reason) = engine.out_of_service() {
             Condition::OutOfService(reason)
         } else if crate::node::is_starting(engine) {
             Condition::Starting
@@ -143,7 +127,6 @@ impl RespThread {
         let outcomes = self.with_host(0, |host| {
             // Take the node lock first, so that other threads see the parameters and their record change together.
             host.access.with(|_, _| ());
-            self.telemetry.set_level(host.access.summary().table().level);
             let mut stored = self.server.stored.lock().clone();
             let outcomes = stored.follow(&self.telemetry, host);
             *self.server.stored.lock() = stored;
