@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 /// The request that takes the name of a map, and returns its id and its [`MapDefaults`] as JSON, or `null`. Unlike opening the map, it
-/// changes nothing. Earlier releases refuse it.
+/// changes nothing.
 pub const FIND_MAP: &[u8] = b"RD.FINDMAP";
 
 /// A map's id in the cluster with this incarnation.

@@ -5,7 +5,6 @@
 
 use super::options::millis;
 use super::{Caller, reply};
-use crate::deadline::deadline_after;
 use crate::error::Error;
 use ringdove_core::ids::MapId;
 use ringdove_core::token::FencingToken;
@@ -14,9 +13,6 @@ use tokio::time::Instant;
 
 /// The lease with which `RD.LOCKWAIT` asks for an offer.
 const OFFER: &[u8] = b"0";
-/// The bounds of the pause between two attempts at a node of an earlier release, which makes no offers.
-const PAUSE_MIN: Duration = Duration::from_millis(5);
-const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 pub(super) struct LockRequest<'a, C> {
     pub caller: &'a C,
@@ -30,7 +26,7 @@ impl<C: Caller> LockRequest<'_, C> {
     /// Returns the lock's token and a time at or before which its lease has begun, or `None` if the lock is still taken at `until`.
     pub(super) async fn wait(&self, until: Instant) -> Result<Option<(FencingToken, Instant)>, Error> {
         let &LockRequest { caller, map, key, owner, lease } = self;
-        let (lease_ms, mut pause): (String, Duration) = (millis(lease), PAUSE_MIN);
+        let lease_ms: String = millis(lease);
         loop {
             let sent: Instant = Instant::now();
             let granted = caller.call(map, &[b"RD.LOCK", key, owner, lease_ms.as_bytes()]).await?;
@@ -38,16 +34,7 @@ impl<C: Caller> LockRequest<'_, C> {
             if token.is_some() || left.is_zero() {
                 return Ok(token.map(|token| (token, sent)));
             }
-            match caller.call(map, &[b"RD.LOCKWAIT", key, owner, OFFER, millis(left).as_bytes()]).await {
-                Ok(_) => {}
-                // If the refusal has another cause than an earlier release, `RD.LOCK` reports that cause.
-                Err(Error::Command(_)) => {
-                    let jittered: Duration = pause.mul_f64(rand::random_range(0.5..1.0));
-                    tokio::time::sleep_until(until.min(deadline_after(jittered))).await;
-                    pause = PAUSE_MAX.min(2 * pause);
-                }
-                Err(error) => return Err(error),
-            }
+            caller.call(map, &[b"RD.LOCKWAIT", key, owner, OFFER, millis(left).as_bytes()]).await?;
         }
     }
 }

@@ -210,11 +210,9 @@ fn granted() -> Result<Reply, Error> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_outlasts_old_nodes_full_nodes_and_lapsed_offers() {
+async fn a_waiter_outlasts_full_nodes_and_lapsed_offers() {
     let taken = || ("RD.LOCK 60000", Ok(Reply::Null));
     let map = Scripted::map([
-        taken(),
-        ("RD.LOCKWAIT 0", Err(Error::Command("ERR invalid lease".into()))),
         taken(),
         ("RD.LOCKWAIT 0", Err(Error::OutOfMemory(String::new()))),
         taken(),
