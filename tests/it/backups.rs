@@ -263,22 +263,20 @@ fn valkey_and_ringdove_load_every_kind_of_backup_for_valkey() {
 
 #[test]
 fn data_that_the_cluster_cannot_store_is_only_skipped_on_request() {
-    let node = start(&["--hold-level"]);
+    let node = start(&[]);
     node.serve();
     let directory = tempfile::tempdir().expect("a directory");
     let (file, mut client) = (directory.path().join("dump.rdb"), node.connect());
-    for (part, reason) in [
-        (&b"\x07\x01m\x01\0"[..], "values of modules (1)"),
-        (b"\x0f\x01s\0\0\0\0\0", "streams (1)"),
-        (b"\xf5\x04code", "function libraries (1)"),
-    ] {
-        fs::write(&file, [b"REDIS0010\0\x01k\x01v", part, &[0xff], &[0; 8]].concat()).expect("it is written");
-        let (restored, said) = run("restore", &file, &node, &[]);
-        assert!(!restored && said.contains(reason) && said.contains("--skip-unsupported"), "{said}");
-        let (restored, said) = run("restore", &file, &node, &["--skip-unsupported"]);
-        assert!(restored && said.contains("restored 1 keys"), "{said}");
-        assert_eq!(client.words("DEL k").expect("a reply"), Reply::Integer(1));
-    }
+    let module: &[u8] = b"\x07\x01m\x01\0";
+    fs::write(&file, [b"REDIS0010\0\x01k\x01v", module, &[0xff], &[0; 8]].concat()).expect("it is written");
+    let (restored, said) = run("restore", &file, &node, &[]);
+    assert!(
+        !restored && said.contains("values of modules (1)") && said.contains("--skip-unsupported"),
+        "{said}"
+    );
+    let (restored, said) = run("restore", &file, &node, &["--skip-unsupported"]);
+    assert!(restored && said.contains("restored 1 keys"), "{said}");
+    assert_eq!(client.words("DEL k").expect("a reply"), Reply::Integer(1));
 }
 
 #[tokio::test(flavor = "multi_thread")]

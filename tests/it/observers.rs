@@ -38,8 +38,7 @@ fn a_backup_is_of_one_moment_or_fails() {
     let _permit = permit();
     let directory = tempfile::tempdir().unwrap();
     let file = &directory.path().join("all.rdb").display().to_string();
-    let (old, new) = (node(&["--hold-level"]), node(&[]));
-    expect(&["backup", file], &old, false, "has not reached level 5");
+    let new = node(&[]);
     expect(&["backup", file, "--consistent", "--temp-dir", "/no/such/directory"], &new, false, "--temp-dir");
     expect(&["backup", file, "--temp-dir", "/no/such/directory"], &new, false, "--allow-inconsistent");
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
@@ -55,7 +54,7 @@ fn a_backup_is_of_one_moment_or_fails() {
     expect(&["backup", file, "--allow-inconsistent"], &new, true, "as it was at 20");
     expect(&["backup", file], &new, true, "as it was at 20");
     let complete: Vec<u8> = std::fs::read(file).unwrap();
-    expect(&["backup", file], &old, false, "Nothing was written");
+    expect(&["backup", file, "--temp-dir", "/no/such/directory"], &new, false, "Nothing was written");
     assert_eq!(std::fs::read(file).unwrap(), complete);
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
 }

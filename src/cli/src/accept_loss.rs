@@ -86,7 +86,7 @@ pub fn run(connection: &Connection, args: &AcceptLossArgs) -> Outcome {
 /// Retries the command until a node makes a decision. If an error reply names another node, the next attempt goes to
 /// that node.
 fn accept(connection: &mut Connection, command: &[&[u8]], is_forced: bool) -> Result<i64, Failure> {
-    let mut command: Vec<&[u8]> = command.iter().copied().chain(is_forced.then_some(&b"FORCE"[..])).collect();
+    let command: Vec<&[u8]> = command.iter().copied().chain(is_forced.then_some(&b"FORCE"[..])).collect();
     let began = Instant::now();
     let mut said = false;
     loop {
@@ -98,9 +98,6 @@ fn accept(connection: &mut Connection, command: &[&[u8]], is_forced: bool) -> Re
         };
         if let Some(target) = redirect_target(&refusal) {
             *connection = connection.to(target);
-        } else if refusal.contains("syntax error") && command.pop_if(|last| *last == b"FORCE").is_some() {
-            // A node of an earlier release has nothing to override.
-            continue;
         } else if !(refusal.contains("TRYAGAIN") || (is_running(&refusal) && began.elapsed() < NOTICE_TIME)) {
             return Err(Failure(refusal));
         }

@@ -6,11 +6,12 @@ use crate::screen::report;
 use clap::Args;
 use ringdove_client::codec::{Encoding, Json};
 use ringdove_client::map::{WantedEncoding, open_encoded};
-use ringdove_client::{Caller, Client, Error};
+use ringdove_client::{Caller, Client};
 use ringdove_core::ids::MapId;
 use ringdove_core::resp::Reply;
 use ringdove_core::table::{MapDefaults, MapDefinition};
 use ringdove_core::text::Quoted;
+use ringdove_observer::Error::OlderCluster;
 
 /// The arguments of a subcommand, together with the flags that locate its keys.
 #[derive(Args)]
@@ -69,10 +70,7 @@ async fn find_map(client: &Client, name: &str, may_create: bool) -> Result<MapId
                 "there is no map named {shown}; a program or `ringdove set` creates it"
             )));
         }
-        // Such a node can only find a map by creating it.
-        Err(Error::Command(_)) => {
-            return Err(Failure("--map needs nodes of version 0.5.0 or later".to_owned()));
-        }
+        Err(error) if error.needs_upgrade() => return Err(OlderCluster.into()),
         Err(error) => return Err(error.into()),
     }
     let definition = MapDefinition { name: name.to_owned(), defaults: MapDefaults::default() };

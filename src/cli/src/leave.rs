@@ -3,7 +3,7 @@
 mod dry_run;
 
 use crate::client::Connection;
-use crate::one_node::OneNode;
+use crate::one_node::{OneNode, refusal};
 use crate::screen::{self, report};
 use crate::{Failure, Outcome, block_on};
 use clap::Args;
@@ -119,10 +119,6 @@ impl Leaver {
     /// Asks the node to leave, and prints its progress until it confirms that it has left.
     async fn leave(&mut self, force: bool) -> Outcome {
         let (status, forced): (&[&[u8]], &[&[u8]]) = (&[LEAVING, b"STATUS"], &[LEAVING, b"FORCE"]);
-        // Before 0.4.0, a node neither refuses nor cancels a leave, and a repeated request reports the progress.
-        let is_outdated: bool =
-            self.call(status, self.reply_timeout).await.map_err(unconfirmed)?.error().is_some_and(is_unknown);
-        let (status, forced) = if is_outdated { (LEAVE, LEAVE) } else { (status, forced) };
         self.node.send(LEFT_REQUEST_ID, &[LEFT]).await;
         let mut reply: Reply = self.request(if force { forced } else { LEAVE }).await.map_err(unconfirmed)?;
         let mut held: Option<i64> = None;
@@ -152,21 +148,6 @@ impl Leaver {
         report!("the node has left the cluster and stops; its data directory can be deleted");
         Ok(ExitCode::SUCCESS)
     }
-}
-
-/// Whether an error says that the node does not have the command.
-fn is_unknown(error: &str) -> bool {
-    error.contains("unknown command")
-}
-
-/// The failure for a reply that is an error, or has an unexpected type.
-fn refusal(reply: &Reply) -> Failure {
-    let reason: &str = match reply.error() {
-        Some(error) if is_unknown(error) => "this option needs a node that runs ringdove 0.4.0 or later",
-        Some(error) => error,
-        None => "the node has sent an unexpected reply",
-    };
-    Failure(reason.to_owned())
 }
 
 /// Turns the node's reply to `LEFT` into the result of the command.

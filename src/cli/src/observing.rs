@@ -37,10 +37,7 @@ impl Link for ClientLink {
         match self.0.call_partition(partition, &[name, number, payload]).await {
             Ok(Reply::Bulk(payload)) => Ok(payload),
             Ok(_) => Ok(Vec::new()),
-            Err(error) if error.needs_upgrade() => Err(Error::Failed(
-                "the cluster has not reached level 5, which needs ringdove 0.3.0 or later on all nodes"
-                    .to_owned(),
-            )),
+            Err(error) if error.needs_upgrade() => Err(Error::OlderCluster),
             Err(ClientError::Command(text)) => Err(Error::of_reply(&visible(&text))),
             Err(ClientError::OutOfMemory(why)) => Err(Error::Full(visible(&why))),
             Err(error @ (ClientError::TooLarge(_) | ClientError::NotAuthorised(_))) => {

@@ -9,6 +9,7 @@ use ringdove_client::quic::{ClientConnection, ClientDialer};
 use ringdove_core::client_wire::{FromNode, Outcome, RequestHead, frame};
 use ringdove_core::ids::{MapId, NodeId};
 use ringdove_core::resp::{Reply, ReplyLimits};
+use ringdove_observer::Error::OlderCluster;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -121,23 +122,30 @@ impl OneNode {
         }
     }
 
-    /// Runs a command whose reply is JSON. Returns `None` if the node does not know the command.
-    pub async fn json(&mut self, args: &[&[u8]], time_limit: Duration) -> Result<Option<Vec<u8>>, Failure> {
+    /// Runs a command whose reply is JSON.
+    pub async fn json(&mut self, args: &[&[u8]], time_limit: Duration) -> Result<Vec<u8>, Failure> {
         self.send(0, args).await;
         match timeout(time_limit, self.reply())
             .await
             .map_err(|_| Failure("the node does not answer".to_owned()))??
             .1
         {
-            Reply::Bulk(json) => Ok(Some(json)),
-            Reply::Error(refusal) if refusal.starts_with("TRYAGAIN") => Err(Failure(refusal)),
-            _ => Ok(None),
+            Reply::Bulk(json) => Ok(json),
+            reply => Err(refusal(&reply)),
         }
     }
 
     /// Tells the node that the connection ends.
     pub async fn close(self) {
         self.dialer.close().await;
+    }
+}
+
+/// The failure for a reply that is an error, or has an unexpected type.
+pub fn refusal(reply: &Reply) -> Failure {
+    match reply.error() {
+        Some(error) if error.contains("unknown command") => OlderCluster.into(),
+        error => Failure(error.unwrap_or("the node has sent an unexpected reply").to_owned()),
     }
 }
 

@@ -6,12 +6,13 @@ mod verdict;
 use crate::client::Connection;
 use crate::one_node::OneNode;
 use crate::{Failure, Outcome, block_on, columns, http, screen};
+use ringdove_core::ids::Level;
 use ringdove_core::key_groups;
 use ringdove_core::sort;
 use ringdove_core::text::visible;
+use ringdove_observer::Error::OlderCluster;
 use ringdove_server::admin_http::{
     ClusterStatus, DatabaseView, FindingView, Health, LinkState, MemberView, MigrationStatus, Standing,
-    findings,
 };
 use ringdove_server::config::{ByteSize, HostPort};
 use ringdove_server::node::status_requests::STATUS;
@@ -66,19 +67,32 @@ async fn fetch(args: &StatusArgs) -> Result<Vec<u8>, Failure> {
     let mut node = OneNode::connect_any(&args.connection).await?;
     let json = node.json(&[STATUS], args.connection.timeout()).await;
     node.close().await;
-    json?
-        .ok_or_else(|| Failure("this node runs a release that only reports its status at --admin".to_owned()))
+    json
+}
+
+/// Whether a status, which this build may be unable to parse, is that of a cluster below [`Level::OLDEST`].
+pub fn is_of_older_cluster(json: &[u8]) -> bool {
+    let is_older = |level: u64| (1..Level::OLDEST.0.into()).contains(&level);
+    serde_json::from_slice(json)
+        .is_ok_and(|status: serde_json::Value| status["level"].as_u64().is_some_and(is_older))
+}
+
+/// Parses the JSON of `/v1/cluster`.
+pub fn parse(json: &[u8]) -> Result<ClusterStatus, Failure> {
+    ClusterStatus::from_json(json).map_err(|error| match is_of_older_cluster(json) {
+        true => OlderCluster.into(),
+        false => Failure(format!("cannot parse the node's response: {error}")),
+    })
 }
 
 fn show(body: &[u8], json: bool) -> Result<(String, Health), Failure> {
-    let unreadable = |error: serde_json::Error| Failure(format!("cannot parse the node's response: {error}"));
-    let status: ClusterStatus = ClusterStatus::from_json(body).map_err(unreadable)?;
+    let status: ClusterStatus = parse(body)?;
     if !json {
         return Ok((render(&status), status.health));
     }
     // Print the node's JSON rather than the parsed status, because a later version may send fields that this one
     // doesn't know.
-    let value: serde_json::Value = serde_json::from_slice(body).map_err(unreadable)?;
+    let value: serde_json::Value = serde_json::from_slice(body)?;
     Ok((format!("{value:#}\n"), status.health))
 }
 
@@ -87,7 +101,7 @@ fn render(status: &ClusterStatus) -> String {
     let mut text = String::new();
     if status.members.is_empty() {
         let _ = writeln!(text, "not in a cluster yet: see this node's log or /readyz for the reason")
-            .and_then(|()| attention(&findings_of(status), &mut text))
+            .and_then(|()| attention(findings_of(status), &mut text))
             .and_then(|()| data_folder(status, &mut text));
         return text;
     }
@@ -109,9 +123,8 @@ fn render(status: &ClusterStatus) -> String {
     text
 }
 
-/// The findings. Those of a node of an earlier release are derived from its status.
-fn findings_of(status: &ClusterStatus) -> Vec<FindingView> {
-    status.findings.clone().unwrap_or_else(|| findings::all(status, Vec::new()))
+fn findings_of(status: &ClusterStatus) -> &[FindingView] {
+    status.findings.as_deref().unwrap_or_default()
 }
 
 fn attention(findings: &[FindingView], text: &mut String) -> std::fmt::Result {
@@ -126,9 +139,9 @@ fn attention(findings: &[FindingView], text: &mut String) -> std::fmt::Result {
 
 fn headline(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     let leader = status.leader.as_deref().map_or("none", |leader| name(status, leader));
-    let findings: Vec<FindingView> = findings_of(status);
-    writeln!(text, "{}", verdict::of(status, &findings))?;
-    attention(&findings, text)?;
+    let findings: &[FindingView] = findings_of(status);
+    writeln!(text, "{}", verdict::of(status, findings))?;
+    attention(findings, text)?;
     writeln!(
         text,
         "{} partitions × {}, level {}, incarnation {:016x}, table {}, leader {leader}\n",
@@ -457,7 +470,7 @@ fn cross_slot_scripts(status: &ClusterStatus, text: &mut String) -> std::fmt::Re
     }
 }
 
-/// Writes where the load of the answering node is. A node of an earlier release reports no threads.
+/// Writes where the load of the answering node is.
 fn load(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     if status.threads.is_empty() {
         return Ok(());
@@ -503,14 +516,19 @@ mod tests {
     use super::*;
     use ringdove_server::admin_http::{
         CopyingStatus, DataDirectoryView, HotPartitionView, LocksView, LongCommandView, ReplayView,
-        SettingsStatus, Standing, ThreadView,
+        SettingsStatus, Standing, ThreadView, findings,
     };
+
+    /// Adds the findings, as a node does.
+    fn render(status: &ClusterStatus) -> String {
+        super::render(&ClusterStatus { findings: Some(findings::all(status, Vec::new())), ..status.clone() })
+    }
 
     fn sample() -> ClusterStatus {
         let member = |node: &str, name: &str, standing| MemberView {
             node: node.to_owned(),
             name: name.to_owned(),
-            version: if node == "a" { "0.1.0" } else { "0.1.1" }.to_owned(),
+            version: if node == "a" { "0.5.0" } else { "0.6.0" }.to_owned(),
             status: standing,
             weight: 100,
             keys: 12,
@@ -528,8 +546,8 @@ mod tests {
             single_copy_partitions: vec![3, 8],
             dead_partitions: vec![77],
             unavailable_partitions: 1,
-            level: 2,
-            level_obstacle: Some("dove-1 runs 0.1.0".to_owned()),
+            level: 7,
+            level_obstacle: Some("dove-1 runs 0.5.0".to_owned()),
             members: vec![member("a", "dove-1", Standing::Up), member("b", "dove-2", Standing::Down)],
             databases: vec![
                 DatabaseView { keys: 9, bytes: 4 << 10, ..DatabaseView::default() },
@@ -580,8 +598,8 @@ mod tests {
             "degraded: some partitions are not served\n",
             "leader dove-1",
             "dove-2  down",
-            "level 2,",
-            "versions: 0.1.0 on dove-1; 0.1.1 on dove-2\nlevel 2 stays: dove-1 runs 0.1.0\n\n",
+            "level 7,",
+            "versions: 0.5.0 on dove-1; 0.6.0 on dove-2\nlevel 7 stays: dove-1 runs 0.5.0\n\n",
             "3 MiB",
             "memory: new writes fill up to 8 MiB of 12 MiB; the rest is reserved for the replicas of a failed node\n",
             "database 0: 9 keys, 4 KiB on all nodes\n",
@@ -685,6 +703,15 @@ mod tests {
         for line in &lines[1..] {
             assert!(line[..at].ends_with("12"), "{text}");
         }
+    }
+
+    #[test]
+    fn an_older_cluster_is_named_as_such() {
+        let older = |level: u16| is_of_older_cluster(format!(r#"{{"level":{level}}}"#).as_bytes());
+        assert_eq!([0, 2, 6, 7, 8].map(older), [false, true, true, false, false]);
+        assert!(parse(br#"{"level":6}"#).is_err_and(|why| why.0.contains("has not reached level 7")));
+        // The previous release may hold its cluster at a lower level, and the operator has to see that.
+        assert!(parse(&serde_json::to_vec(&ClusterStatus { level: 5, ..sample() }).unwrap()).is_ok());
     }
 
     #[test]

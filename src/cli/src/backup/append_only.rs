@@ -14,13 +14,13 @@ use crate::transfer::replay::{Change, Replay, supported};
 use crate::transfer::scratch::Scratch;
 use crate::transfer::skipped::{Skipped, failed};
 use crate::transfer::snapshot::HIGH_DATABASES;
-use crate::transfer::target::Capabilities;
 use crate::transfer::value::Decoded;
 use crate::transfer::{Command, borrowed, shown};
 use ringdove_core::resp::Reply;
 use ringdove_families::json::replay::Module;
 use ringdove_families::rdb::file::{Entry, FileReader, FileWriter, Part};
 use ringdove_families::rdb::{self, functions};
+use ringdove_store::record::Limits;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufWriter};
 
@@ -42,10 +42,10 @@ pub struct AppendOnly {
 }
 
 impl AppendOnly {
-    pub fn new(capabilities: Capabilities) -> AppendOnly {
+    pub fn new(limits: Limits) -> AppendOnly {
         AppendOnly {
-            scratch: Scratch::new(capabilities),
-            replay: Replay::new(0, Skipped::default(), capabilities, Module::Unknown),
+            scratch: Scratch::new(limits),
+            replay: Replay::new(0, Skipped::default(), limits, Module::Unknown),
             libraries: BTreeMap::new(),
             progress: Progress::new(),
             records: 0,
@@ -111,7 +111,7 @@ impl AppendOnly {
         let dump = rdb::seal(&entry.value);
         let added = Decoded::new(&entry.key, &dump, entry.expire_at_ms).and_then(|decoded| {
             let database = supported(entry.database).ok_or(HIGH_DATABASES)?;
-            decoded.check(self.replay.capabilities)?;
+            decoded.check(self.replay.limits)?;
             decoded.commands().for_each(|command| self.write(database, &command));
             Ok(())
         });

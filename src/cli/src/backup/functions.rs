@@ -17,7 +17,6 @@ pub async fn libraries(client: &Client) -> Result<Vec<Vec<u8>>, Error> {
             Err(error) => Err(Error::Decode(format!("FUNCTION DUMP: {error}"))),
         },
         Ok(_) => Err(Error::Decode("unexpected reply to FUNCTION DUMP".to_owned())),
-        Err(error) if error.needs_upgrade() => Ok(Vec::new()),
         Err(error) => Err(error),
     }
 }

@@ -8,12 +8,13 @@ use crate::screen::report;
 use crate::transfer::settings;
 use crate::transfer::skipped::Skipped;
 use crate::transfer::snapshot::{Contents, Loaded};
-use crate::transfer::target::{Capabilities, Target};
+use crate::transfer::target::{Target, limits_of};
 use crate::{Failure, Outcome};
 use clap::Args;
 use ringdove_core::text::visible_path;
 use ringdove_families::rdb::file::{FileReader, Purpose};
 use ringdove_server::config::path;
+use ringdove_store::record::Limits;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -88,12 +89,12 @@ fn purpose_of(source: &Source) -> Result<Purpose, Failure> {
 }
 
 impl Input {
-    fn into_snapshot(self, capabilities: Capabilities) -> Result<(Source, Skipped), Failure> {
+    fn into_snapshot(self, limits: Limits) -> Result<(Source, Skipped), Failure> {
         let parts = match self {
             Input::Snapshot(source) => return Ok((source, Skipped::default())),
             Input::AppendOnly(parts) => parts,
         };
-        let mut data = AppendOnly::new(capabilities);
+        let mut data = AppendOnly::new(limits);
         for (index, (path, source)) in parts.iter().enumerate() {
             match data.read(source).map_err(|why| failed(path, why))? {
                 0 => {}
@@ -112,15 +113,15 @@ impl Input {
 
 pub fn load(connection: &Connection, args: &LoadArgs) -> Outcome {
     let (input, name) = (args.open()?, shown(&args.file));
-    let (capabilities, own) = with_client(connection, async |client| {
-        Ok((Capabilities::of(&client).await?, settings::of(&client).await?))
+    let (own, limits) = with_client(connection, async |client| {
+        Ok((settings::of(&client).await?, limits_of(&client).await?))
     })?;
     // Validate everything before anything is loaded, so that a damaged file changes nothing.
-    let (source, skipped) = input.into_snapshot(capabilities)?;
-    let mut contents = Contents::check(source.reader()?, capabilities, &own.groups, skipped)
+    let (source, skipped) = input.into_snapshot(limits)?;
+    let mut contents = Contents::check(source.reader()?, limits, &own.groups, skipped)
         .map_err(|error| failed(&args.file, error))?;
     if !args.skip_unsupported {
-        contents.require_all(&name, capabilities)?;
+        contents.require_all(&name)?;
     }
     settings::warn(contents.settings.as_ref(), &own);
     let mut loaded = Loaded::default();

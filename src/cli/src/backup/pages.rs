@@ -30,7 +30,6 @@ async fn encodings(client: &Client) -> Result<Encodings, Error> {
             .map(|(map, it)| Ok((String::from_reply(map)?, String::from_reply(it)?)))
             .collect(),
         Ok(_) => Err(Error::Decode("unexpected reply to RD.ENCODINGS".to_owned())),
-        Err(error) if error.needs_upgrade() => Ok(Encodings::new()),
         Err(error) => Err(error),
     }
 }

@@ -203,13 +203,13 @@ async fn copy<W: Write>(connection: &Connection, args: &SaveArgs, out: W) -> Res
     let directory: &Path = &args.temp_dir.clone().or(beside_file).unwrap_or_else(std::env::temp_dir);
     match Moment::take(&link, &SpoolPlace { directory, is_shared }, &terminal).await {
         Ok(moment) => moment.write(out, args.format, &terminal).await,
+        Err(why @ ringdove_observer::Error::OlderCluster) => Err(why.into()),
         Err(why) if !args.allow_inconsistent => Err(explain(&why, &link.0).await),
         Err(why) => {
             terminal.say(&format!(
                 "warning: cannot back up one moment: {why}. Different keys are copied at different times, so the backup may hold \
                  a part of a transaction"
             ));
-            // A cluster below level 5 has no role, and refuses the request.
             if check_role(&link, &terminal).await.is_ok_and(|is_damaged| is_damaged) {
                 terminal.say(DAMAGED_STANDBY);
             }

@@ -7,11 +7,12 @@ use super::expiry::{scan_page, strings};
 use crate::Failure;
 use crate::transfer::footprint::{Operand, sort_patterns};
 use crate::transfer::scratch::Scratch;
-use crate::transfer::target::{Capabilities, Sink, Target};
+use crate::transfer::target::{Sink, Target};
 use crate::transfer::value::Decoded;
 use crate::transfer::{Command, borrowed, command};
 use ringdove_core::ids::MapId;
 use ringdove_core::resp::Reply;
+use ringdove_store::record::Limits;
 use std::collections::BTreeSet;
 
 /// The number of keys that `SWAPDB` exchanges at once.
@@ -130,7 +131,7 @@ async fn compute(
     }
     let named = operands.iter().map(|operand| (operand.database as u16, &operand.key[..]));
     let places: Vec<Place<'_>> = named.chain(lookups.iter().map(|key| (database, &key[..]))).collect();
-    let mut scratch = Scratch::new(Capabilities::default());
+    let mut scratch = Scratch::new(Limits::default());
     let mut run = |database: u16, step: &Command| scratch.run(database, step).map_err(Stop::Refused);
     for (&(database, key), stored) in places.iter().zip(fetch(target, &places).await?) {
         stored.commands(key)?.iter().try_for_each(|step| run(database, step).map(drop))?;

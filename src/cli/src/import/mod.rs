@@ -26,7 +26,7 @@ use crate::transfer::replay::Replay;
 use crate::transfer::settings;
 use crate::transfer::skipped::Skipped;
 use crate::transfer::snapshot::{Contents, Loaded};
-use crate::transfer::target::{Capabilities, Target, has_keys};
+use crate::transfer::target::{Target, has_keys, limits_of};
 use crate::{Failure, Outcome, block_on};
 use apply::Applier;
 use clap::Args;
@@ -36,9 +36,10 @@ use history::History;
 use receiver::{Receiver, Stream};
 use ringdove_client::Client;
 use ringdove_core::database::DATABASES;
-use ringdove_core::ids::{Level, MapId};
+use ringdove_core::ids::MapId;
 use ringdove_families::json::replay::Module;
 use ringdove_server::config::{Millis, path};
+use ringdove_store::record::Limits;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::mpsc;
@@ -108,15 +109,15 @@ pub fn import(connection: &Connection, args: &ImportArgs) -> Outcome {
     }
     let source = args.source()?;
     let name = source.address.server.to_string();
-    let ((capabilities, had_keys), own) = with_client(connection, async |client| {
-        Ok((check_cluster(&client, args).await?, settings::of(&client).await?))
+    let (own, (limits, had_keys)) = with_client(connection, async |client| {
+        Ok((settings::of(&client).await?, check_cluster(&client, args).await?))
     })?;
     let Received { snapshot, following, module } = receive(&source, args)
         .map_err(|why| Failure(format!("cannot copy {name}: {why}. Nothing was written")))?;
-    let mut contents = Contents::check(snapshot.reader()?, capabilities, &own.groups, Skipped::default())
+    let mut contents = Contents::check(snapshot.reader()?, limits, &own.groups, Skipped::default())
         .map_err(|error| Failure(format!("the snapshot of {name}: {error}. Nothing was written")))?;
     if !args.skip_unsupported {
-        contents.require_all(&name, capabilities)?;
+        contents.require_all(&name)?;
     }
     if !args.shard {
         settings::warn(contents.settings.as_ref(), &own);
@@ -155,7 +156,7 @@ pub fn import(connection: &Connection, args: &ImportArgs) -> Outcome {
             let replay = Replay::new(
                 contents.stream_database,
                 skipped,
-                capabilities,
+                limits,
                 module.unwrap_or(contents.json_module),
             );
             let mut follower = Follower { source: &source, stream, replay, start, writes: 0 };
@@ -185,14 +186,11 @@ fn report_skipped(skipped: &Skipped) {
 }
 
 /// Checks the cluster before the source is asked for a snapshot. Also returns whether the cluster has keys.
-async fn check_cluster(client: &Client, args: &ImportArgs) -> Result<(Capabilities, bool), Failure> {
-    let capabilities = Capabilities::of(client).await?;
-    if args.follow && capabilities.level < Level::STREAMS {
-        return Err(Failure("--follow can be used once all nodes have been upgraded".to_owned()));
-    }
+async fn check_cluster(client: &Client, args: &ImportArgs) -> Result<(Limits, bool), Failure> {
+    let limits = limits_of(client).await?;
     let mut had_keys = false;
     for database in 0..DATABASES {
-        had_keys |= has_keys(client, MapId::of_database(database)).await? == Some(true);
+        had_keys |= has_keys(client, MapId::of_database(database)).await?;
     }
     if had_keys && !args.allows_keys() {
         return Err(Failure(
@@ -200,7 +198,7 @@ async fn check_cluster(client: &Client, args: &ImportArgs) -> Result<(Capabiliti
                 .to_owned(),
         ));
     }
-    Ok((capabilities, had_keys))
+    Ok((limits, had_keys))
 }
 
 /// What a source sends first.

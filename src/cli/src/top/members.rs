@@ -30,8 +30,7 @@ pub struct Members {
 }
 
 async fn json_of(node: &mut OneNode, args: &[&[u8]]) -> Result<Vec<u8>, String> {
-    let json: Option<Vec<u8>> = node.json(args, ANSWER_TIME).await.map_err(|failure| failure.0)?;
-    Ok(json.ok_or("it runs a release before 0.4.0")?)
+    node.json(args, ANSWER_TIME).await.map_err(|failure| failure.0)
 }
 
 async fn ask<T: DeserializeOwned>(node: &mut OneNode, args: &[&[u8]]) -> Result<T, String> {
@@ -39,7 +38,7 @@ async fn ask<T: DeserializeOwned>(node: &mut OneNode, args: &[&[u8]]) -> Result<
 }
 
 async fn status_of(node: &mut OneNode) -> Result<ClusterStatus, String> {
-    ClusterStatus::from_json(&json_of(node, &[STATUS]).await?).map_err(|error| error.to_string())
+    crate::status::parse(&json_of(node, &[STATUS]).await?).map_err(|failure| failure.0)
 }
 
 impl Members {

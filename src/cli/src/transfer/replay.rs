@@ -10,7 +10,7 @@ use super::rewrite::rewrite;
 use super::scratch::Scratch;
 use super::skipped::{Reason, Skipped};
 use super::snapshot::HIGH_DATABASES;
-use super::target::Capabilities;
+use super::target::safe_bytes;
 use super::value::{Decoded, OVERSIZED};
 use super::{Command, PART_OF_MSET, command, now_ms, number, shown};
 use crate::Failure;
@@ -18,6 +18,7 @@ use ringdove_client::Error;
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::MapId;
 use ringdove_families::json::replay::{Module, Sameness, needs_document};
+use ringdove_store::record::Limits;
 use std::collections::BTreeSet;
 
 /// A change to the data.
@@ -45,15 +46,15 @@ pub struct Replay {
     /// The selected database.
     pub database: u64,
     pub skipped: Skipped,
-    pub capabilities: Capabilities,
+    pub limits: Limits,
     pub module: Module,
     /// The documents that the source has deleted if their roots are empty. Their checks wait, so that they can be sent together.
     emptied: BTreeSet<(MapId, Vec<u8>)>,
 }
 
 impl Replay {
-    pub fn new(database: u64, skipped: Skipped, capabilities: Capabilities, module: Module) -> Replay {
-        Replay { database, skipped, capabilities, module, emptied: BTreeSet::new() }
+    pub fn new(database: u64, skipped: Skipped, limits: Limits, module: Module) -> Replay {
+        Replay { database, skipped, limits, module, emptied: BTreeSet::new() }
     }
 
     /// The change that must follow all earlier changes before the data equals the source's.
@@ -194,13 +195,13 @@ impl Replay {
         }
         if command[0] == b"RESTORE" {
             let decoded = Decoded::new(&command[1], &command[3], number(&command[2]).unwrap_or(0))?;
-            decoded.check(self.capabilities)?;
+            decoded.check(self.limits)?;
             changes.extend(decoded.commands().map(|command| Change::Write(database, command)));
             return Ok(());
         }
         // Trying a SETRANGE would build the whole string up to its offset, so only the cluster checks that command.
-        if command[0] != b"SETRANGE" && command.iter().any(|arg| arg.len() > self.capabilities.safe_bytes()) {
-            let tried = Scratch::new(self.capabilities).run(database, &command);
+        if command[0] != b"SETRANGE" && command.iter().any(|arg| arg.len() > safe_bytes(self.limits)) {
+            let tried = Scratch::new(self.limits).run(database, &command);
             if tried.is_err_and(|text| matches!(Error::of_reply(&text), Error::TooLarge(_))) {
                 return Err(OVERSIZED.into());
             }
@@ -210,7 +211,7 @@ impl Replay {
     }
 
     fn can_store(&self, database: u64, key: &[u8]) -> bool {
-        supported(database).is_some() && key.len() <= self.capabilities.limits.key_bytes_max as usize
+        supported(database).is_some() && key.len() <= self.limits.key_bytes_max as usize
     }
 
     fn skip(&mut self, database: u64, key: &[u8], reason: Reason, changes: &mut Vec<Change>) {
@@ -225,14 +226,12 @@ impl Replay {
 mod tests {
     use super::*;
     use crate::transfer::{text, words};
-    use ringdove_store::record::Limits;
 
     #[test]
     fn a_key_stays_skipped_until_the_source_replaces_it() {
         ringdove_families::install();
         let limits = Limits { key_bytes_max: 10, value_bytes_max: 20, ..Limits::default() };
-        let capabilities = Capabilities { limits, ..Capabilities::default() };
-        let mut replay = Replay::new(0, Skipped::default(), capabilities, Module::RedisJson(20_803));
+        let mut replay = Replay::new(0, Skipped::default(), limits, Module::RedisJson(20_803));
         for (command, expected) in [
             ("RPUSH list 12345678901", "0 RPUSH list 12345678901"),
             ("SADD set 12345678901", "0 SADD set 12345678901"),

@@ -2,7 +2,7 @@
 
 use crate::Failure;
 use crate::retries::with_retries;
-use ringdove_client::{Client, Error};
+use ringdove_client::Client;
 use ringdove_core::resp::Reply;
 use ringdove_families::rdb::file::NamedMap;
 use std::collections::BTreeSet;
@@ -31,12 +31,7 @@ type Page = (Vec<u8>, Vec<(u16, Vec<u8>)>);
 
 pub async fn page(client: &Client, cursor: &[u8]) -> Result<Page, Failure> {
     let command: [&[u8]; 4] = [b"RD.BACKUP", cursor, b"COUNT", PAGE_KEYS];
-    let reply = with_retries(async || client.command(&command).await).await.map_err(|error| match error {
-        Error::Command(text) if text.contains("unknown command") => {
-            Failure("a node runs a version without backups: upgrade all nodes first".to_owned())
-        }
-        other => other.into(),
-    })?;
+    let reply = with_retries(async || client.command(&command).await).await?;
     let unexpected = || Failure("unexpected reply to RD.BACKUP: expected a page of keys".to_owned());
     let Reply::Array(page) = reply else { return Err(unexpected()) };
     let Ok([Reply::Bulk(next), Reply::Array(records)]) = <[Reply; 2]>::try_from(page) else {

@@ -2,16 +2,14 @@
 //!
 //! Nothing expires in it. Like a replica of Redis, it removes a key only when a command says so.
 
-use super::target::Capabilities;
 use super::{Command, borrowed, error_in, now_ms};
 use ringdove_commands::command::{Request, Route, Sources, execute, resolve};
 use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
-use ringdove_core::ids::Level;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits};
 use ringdove_core::time::Now;
 use ringdove_families::rdb::file::FileWriter;
-use ringdove_store::record::RecordLog;
+use ringdove_store::record::{Limits, RecordLog};
 use ringdove_store::{Arena, KeyRef, Keyspace, KeyspaceContext, Shard};
 use std::io::{self, Write};
 
@@ -25,21 +23,20 @@ pub struct Scratch {
     hlc: Hlc,
     log: RecordLog,
     places: DatabaseMaps,
-    capabilities: Capabilities,
+    limits: Limits,
 }
 
 impl Scratch {
-    /// Empty databases with the limits of a cluster. They accept all data types, whatever the cluster's level.
-    pub fn new(capabilities: Capabilities) -> Scratch {
+    /// Empty databases with the limits of a cluster.
+    pub fn new(limits: Limits) -> Scratch {
         let (shard, arena, log) = (Shard::new(), Arena::new(), RecordLog::counting());
-        Scratch { shard, arena, hlc: Hlc::default(), log, places: DatabaseMaps::UNSWAPPED, capabilities }
+        Scratch { shard, arena, hlc: Hlc::default(), log, places: DatabaseMaps::UNSWAPPED, limits }
     }
 
     fn keys(&mut self, wall_ms: u64) -> Keyspace<'_> {
         let context = KeyspaceContext {
             places: &self.places,
-            limits: self.capabilities.limits,
-            level: self.capabilities.level.max(Level::MODULE_TYPES),
+            limits: self.limits,
             ..KeyspaceContext::detached(Now { mono_us: 0, wall_ms })
         };
         Keyspace::new(&mut self.shard, &mut self.arena, &mut self.hlc, &mut self.log, context)
@@ -116,7 +113,7 @@ mod tests {
     #[test]
     fn nothing_expires_but_deliveries_keep_their_times() {
         ringdove_families::install();
-        let mut scratch = Scratch::new(Capabilities::default());
+        let mut scratch = Scratch::new(Limits::default());
         let mut run = |command: &str| scratch.run(0, &words(command)).unwrap();
         let claim = format!("XCLAIM s g c 0 1-0 TIME {} FORCE JUSTID", now_ms() - 60_000);
         for command in ["XADD s 1-0 f v", "PEXPIREAT s 1000", "XGROUP CREATE s g 0", &claim] {

@@ -3,30 +3,31 @@
 use crate::Failure;
 use crate::retries::with_retries;
 use crate::screen::report;
+use crate::status::is_of_older_cluster;
 use ringdove_client::{Client, Error};
 use ringdove_core::fixed_settings::FixedSettings;
 use ringdove_core::ids::PartitionId;
 use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::resp::Reply;
+use ringdove_observer::Error::OlderCluster;
 use ringdove_server::admin_http::ClusterStatus;
 use ringdove_server::node::status_requests::STATUS;
 
-/// Asks a cluster once. A release that refuses the request for its status has no key groups.
+/// Asks a cluster once. Fails for a cluster below the oldest level of this build, which cannot store or report all kinds of data.
 pub async fn ask(client: &Client) -> Result<FixedSettings, Error> {
     let partitions: u16 = client.view().await?.partition_count();
-    match client.call_partition(PartitionId(0), &[STATUS]).await {
-        Ok(Reply::Bulk(json)) => {
-            let status: ClusterStatus = ClusterStatus::from_json(&json)
-                .map_err(|error| Error::Decode(format!("cannot parse the cluster's status: {error}")))?;
-            let groups: KeyGroups = KeyGroups::new(status.key_groups).map_err(Error::Decode)?;
-            Ok(FixedSettings { partitions, groups, survival: status.settings.survival.parse().ok() })
-        }
-        Err(error) if !super::target::is_refusal(&error) => Err(error),
-        _ => Ok(FixedSettings { partitions, ..FixedSettings::of_server() }),
-    }
+    let json: Vec<u8> = match client.call_partition(PartitionId(0), &[STATUS]).await {
+        Ok(Reply::Bulk(json)) if !is_of_older_cluster(&json) => json,
+        Err(error) if !error.needs_upgrade() => return Err(error),
+        _ => return Err(Error::Command(OlderCluster.to_string())),
+    };
+    let status: ClusterStatus = ClusterStatus::from_json(&json)
+        .map_err(|error| Error::Decode(format!("cannot parse the cluster's status: {error}")))?;
+    let groups: KeyGroups = KeyGroups::new(status.key_groups).map_err(Error::Decode)?;
+    Ok(FixedSettings { partitions, groups, survival: status.settings.survival.parse().ok() })
 }
 
-/// Like [`ask`], but waits for a cluster that is unavailable.
+/// Like [`ask`], but waits for a cluster that is unavailable. Call this function before any other request.
 pub async fn of(client: &Client) -> Result<FixedSettings, Failure> {
     Ok(with_retries(async || ask(client).await).await?)
 }

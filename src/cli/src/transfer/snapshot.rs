@@ -2,7 +2,7 @@
 
 use super::scan::find_map_with_keys;
 use super::skipped::Skipped;
-use super::target::{Capabilities, Refusal, Sink, has_keys};
+use super::target::{Refusal, Sink, has_keys};
 use super::value::Decoded;
 use super::{command, now_ms, shown};
 use crate::Failure;
@@ -13,11 +13,12 @@ use ringdove_client::Client;
 use ringdove_client::map::{WantedEncoding, open_encoded};
 use ringdove_core::database::DATABASES;
 use ringdove_core::fixed_settings::FixedSettings;
-use ringdove_core::ids::{Level, MapId};
+use ringdove_core::ids::MapId;
 use ringdove_core::key_groups::{KeyGroups, stray_warning};
 use ringdove_families::json::replay::Module;
 use ringdove_families::rdb;
 use ringdove_families::rdb::file::{Entry, FileError, FileReader, NamedMap, Part};
+use ringdove_store::record::Limits;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
@@ -43,8 +44,6 @@ pub struct Contents {
     pub json_module: Module,
     /// The number of keys that a hash tag puts outside their groups.
     pub strays: u64,
-    /// Whether the cluster can store what is left of the idle time of a key.
-    keeps_deadlines: bool,
     databases: BTreeSet<u64>,
     /// The named maps, by their database numbers in the file.
     maps: BTreeMap<u64, NamedMap>,
@@ -74,13 +73,12 @@ impl Contents {
     /// the cluster's `groups`.
     pub fn check(
         input: impl Read,
-        capabilities: Capabilities,
+        limits: Limits,
         groups: &KeyGroups,
         skipped: Skipped,
     ) -> Result<Contents, FileError> {
         let (mut reader, mut progress) = (FileReader::new(input)?, Progress::new());
-        let keeps_deadlines: bool = capabilities.level >= Level::IDLE_DEADLINES;
-        let mut contents = Contents { skipped, keeps_deadlines, ..Contents::default() };
+        let mut contents = Contents { skipped, ..Contents::default() };
         let mut first_stray: Option<String> = None;
         while let Some(part) = reader.next_part()? {
             if let Part::Entry(Entry { database: 0, key, .. }) = &part
@@ -89,7 +87,7 @@ impl Contents {
                 contents.strays += 1;
                 first_stray.get_or_insert(warning);
             }
-            contents.add(part, capabilities);
+            contents.add(part, limits);
             progress.state(|| format!("checked {} keys", contents.keys));
         }
         progress.clear();
@@ -104,13 +102,13 @@ impl Contents {
         Ok(contents)
     }
 
-    fn add(&mut self, part: Part, capabilities: Capabilities) {
+    fn add(&mut self, part: Part, limits: Limits) {
         match part {
             Part::Entry(entry) => {
                 let has_map = entry.database < DATABASES.into() || self.maps.contains_key(&entry.database);
                 let checked = match has_map {
                     true => Decoded::new(&entry.key, &rdb::seal(&entry.value), 0)
-                        .and_then(|decoded| decoded.check(capabilities)),
+                        .and_then(|decoded| decoded.check(limits)),
                     false => Err(HIGH_DATABASES.into()),
                 };
                 match checked {
@@ -124,8 +122,7 @@ impl Contents {
             Part::Map(map) => drop(self.maps.insert(map.database.into(), map)),
             Part::Encoding(map, encoding) => drop(self.encodings.insert(map, encoding)),
             Part::IdleDeadline(_) => {}
-            Part::Library(code) if capabilities.level >= Level::SCRIPTS => self.libraries.push(code),
-            Part::Library(_) => self.skipped.add_other("function libraries".into()),
+            Part::Library(code) => self.libraries.push(code),
             Part::Unsupported { database, key, what } => self.skipped.add_key(database, &key, what.into()),
             Part::ModuleSection(name) => self.skipped.add_module_section(name),
             Part::Other(what) => self.skipped.add_other(what.into()),
@@ -133,31 +130,18 @@ impl Contents {
     }
 
     /// Fails if there is data that the cluster cannot store. `origin` names the file or the server.
-    pub fn require_all(&self, origin: &str, capabilities: Capabilities) -> Result<(), Failure> {
+    pub fn require_all(&self, origin: &str) -> Result<(), Failure> {
         if self.skipped.is_empty() {
             return Ok(());
         }
-        let upgrade: &str = match capabilities.level {
-            level if level < Level::STREAMS => {
-                " Streams, function libraries, JSON documents and Bloom filters can be used once all nodes have been upgraded."
-            }
-            level if level < Level::MODULE_TYPES => {
-                " JSON documents and Bloom filters can be used once all nodes have been upgraded."
-            }
-            level if level < Level::LONG_ELEMENTS => {
-                " Fields and members can be longer than keys once all nodes have been upgraded."
-            }
-            _ => "",
-        };
         Err(Failure(format!(
-            "{origin} contains data that the cluster cannot store: {}.{upgrade} Nothing was written. To load the \
+            "{origin} contains data that the cluster cannot store: {}. Nothing was written. To load the \
              rest, add --skip-unsupported",
             self.skipped.describe()
         )))
     }
 
-    /// Fails if the cluster lacks a database of the file, or if one of the file's databases or named maps has keys in the
-    /// cluster, unless `allows_keys` is set. Changes nothing.
+    /// Fails if one of the file's databases or named maps has keys in the cluster, unless `allows_keys` is set. Changes nothing.
     pub async fn check_destinations(&self, client: &Client, allows_keys: bool) -> Result<(), Failure> {
         let mut names = BTreeSet::new();
         for &number in &self.databases {
@@ -165,14 +149,8 @@ impl Contents {
                 names.insert(map.definition.name.as_str());
                 continue;
             }
-            match has_keys(client, MapId::of_database(number as u16)).await? {
-                None => {
-                    return Err(Failure(format!(
-                        "database {number} can be used once all nodes have been upgraded"
-                    )));
-                }
-                Some(true) if !allows_keys => return Err(Failure(HAS_KEYS.to_owned())),
-                Some(_) => {}
+            if has_keys(client, MapId::of_database(number as u16)).await? && !allows_keys {
+                return Err(Failure(HAS_KEYS.to_owned()));
             }
         }
         if allows_keys || names.is_empty() {
@@ -249,8 +227,7 @@ impl Contents {
             let dump = rdb::seal(&entry.value);
             let decoded = Decoded::new(&entry.key, &dump, entry.expire_at_ms).map_err(|_| changed())?;
             let persist = (expires && entry.expire_at_ms == 0).then(|| command!["PERSIST", entry.key]);
-            let idle = deadline_ms.filter(|_| self.keeps_deadlines);
-            let idle = idle.map(|at_ms| command!["RD.IDLEUNTIL", entry.key, at_ms.to_string()]);
+            let idle = deadline_ms.map(|at_ms| command!["RD.IDLEUNTIL", entry.key, at_ms.to_string()]);
             let is_sent_alone = sink.target().skips_refused && decoded.bytes() >= LARGE_BYTES;
             if is_sent_alone {
                 sink.target().flush().await?;

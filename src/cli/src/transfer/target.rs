@@ -20,7 +20,7 @@ use ringdove_client::{Caller, Client, Error};
 use ringdove_commands::command::{Flags, resolve};
 use ringdove_core::database::Spread;
 use ringdove_core::fixed_settings::FixedSettings;
-use ringdove_core::ids::{Level, MapId, Slot};
+use ringdove_core::ids::{MapId, Slot};
 use ringdove_core::key_groups::KeyGroups;
 use ringdove_core::resp::Reply;
 use ringdove_core::sort;
@@ -44,48 +44,19 @@ const READING_WEIGHT: usize = 8;
 /// The most keys that are skipped for lack of memory or disk space. With more, the cluster itself is too small.
 const KEYS_WITHOUT_ROOM_MAX: usize = 16;
 
-/// What a cluster can store.
-#[derive(Clone, Copy)]
-pub struct Capabilities {
-    pub limits: Limits,
-    /// The latest level of the cluster that has introduced a data type, or has raised a limit.
-    pub level: Level,
-}
-
-impl Default for Capabilities {
-    /// The capabilities of a new cluster with default settings.
-    fn default() -> Capabilities {
-        Capabilities { limits: Limits::default(), level: Level::NEWEST }
-    }
-}
-
-impl Capabilities {
-    pub async fn of(client: &Client) -> Result<Capabilities, Failure> {
-        let limits = match with_retries(async || client.command(&[b"RD.LIMITS", b""]).await).await {
-            Ok(Reply::Array(limits)) if let [Reply::Integer(key), Reply::Integer(value)] = limits[..] => {
-                Limits { key_bytes_max: key as u32, value_bytes_max: value as u32, ..Limits::default() }
-            }
-            Err(error) if !error.needs_upgrade() => return Err(error.into()),
-            _ => Limits::default(),
-        };
-        // These commands change nothing, because they only read or are invalid. A node checks the level before the arguments.
-        let probes: [(Level, &[&[u8]]); 3] = [
-            (Level::STREAMS, &[b"RD.XRESTORE", b"", b""]),
-            (Level::MODULE_TYPES, &[b"JSON.ARRLEN", b"", b""]),
-            (Level::LONG_ELEMENTS, &[b"RD.MAXMEMBER", b""]),
-        ];
-        let mut level: Level = Level::COLLECTIONS;
-        for (needed, command) in probes {
-            let probe = with_retries(async || client.command(command).await).await;
-            level = if probe.is_err_and(|error| error.needs_upgrade()) { level } else { needed };
+/// The size limits of a cluster.
+pub async fn limits_of(client: &Client) -> Result<Limits, Failure> {
+    match with_retries(async || client.command(&[b"RD.LIMITS", b""]).await).await? {
+        Reply::Array(limits) if let [Reply::Integer(key), Reply::Integer(value)] = limits[..] => {
+            Ok(Limits { key_bytes_max: key as u32, value_bytes_max: value as u32, ..Limits::default() })
         }
-        Ok(Capabilities { limits, level })
+        _ => Err(Failure("unexpected reply to RD.LIMITS: expected two numbers".to_owned())),
     }
+}
 
-    /// The length up to which an argument is within every limit.
-    pub fn safe_bytes(self) -> usize {
-        self.limits.key_bytes_max.min(self.limits.value_bytes_max) as usize
-    }
+/// The length up to which an argument is within every limit.
+pub fn safe_bytes(limits: Limits) -> usize {
+    limits.key_bytes_max.min(limits.value_bytes_max) as usize
 }
 
 /// Accepts canonical commands whose keys share a slot.
@@ -426,11 +397,7 @@ fn failure(command: &Command, error: &Error) -> Failure {
     Failure(format!("the cluster did not {verb} `{}`: {}", what.join(" "), visible(&error.to_string())))
 }
 
-/// Whether a map has keys. Returns `None` if the cluster's level does not include that database yet.
-pub async fn has_keys(client: &Client, map: MapId) -> Result<Option<bool>, Failure> {
-    match with_retries(async || client.call(map, &[b"DBSIZE"]).await).await {
-        Ok(size) => Ok(Some(size != Reply::Integer(0))),
-        Err(Error::UnknownMap) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
+/// Whether a map has keys.
+pub async fn has_keys(client: &Client, map: MapId) -> Result<bool, Failure> {
+    Ok(with_retries(async || client.call(map, &[b"DBSIZE"]).await).await? != Reply::Integer(0))
 }

@@ -2,10 +2,10 @@
 
 use super::scratch::Scratch;
 use super::skipped::Reason;
-use super::target::Capabilities;
+use super::target::safe_bytes;
 use super::{Command, command};
-use ringdove_families::DataType;
 use ringdove_families::rdb::{self, Dumped};
+use ringdove_store::record::Limits;
 
 /// A value of more bytes than this is not stored with a single `RESTORE`.
 const RESTORE_BYTES_MAX: usize = 64 << 10;
@@ -29,18 +29,14 @@ impl<'a> Decoded<'a> {
     }
 
     /// Checks that the cluster will accept the value.
-    pub fn check(&self, capabilities: Capabilities) -> Result<(), Reason> {
-        let (level, values) = DataType::of(self.dumped.kind).level;
-        if level > capabilities.level {
-            return Err(values.into());
-        }
-        if self.key.len() > capabilities.limits.key_bytes_max as usize {
+    pub fn check(&self, limits: Limits) -> Result<(), Reason> {
+        if self.key.len() > limits.key_bytes_max as usize {
             return Err(OVERSIZED.into());
         }
         // A value that might be refused is first stored locally, by the same code that a node runs.
-        let has_long_items = self.dumped.items.iter().any(|item| item.len() > capabilities.safe_bytes());
+        let has_long_items = self.dumped.items.iter().any(|item| item.len() > safe_bytes(limits));
         if !self.dumped.is_checked() || has_long_items {
-            let mut scratch = Scratch::new(capabilities);
+            let mut scratch = Scratch::new(limits);
             if self.commands().any(|command| scratch.run(0, &command).is_err()) {
                 return Err(if has_long_items { OVERSIZED } else { UNDECODABLE }.into());
             }

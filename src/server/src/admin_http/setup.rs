@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 /// The credentials, the addresses and the surroundings of the answering node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct SetupView {
     /// The names of the live members at which a Redis client needs a password.
     pub members_with_password: Vec<String>,
@@ -30,7 +29,6 @@ pub struct SetupView {
 
 /// A joining node that advertises the address of another node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct RefusedJoinerView {
     /// The joining node's name.
     pub name: String,

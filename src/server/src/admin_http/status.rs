@@ -1,8 +1,8 @@
 //! The response types of `/v1/cluster`, `/v1/partitions` and `/v1/history`.
 //!
 //! Node ids are strings of 16 hexadecimal digits, because JavaScript numbers hold only 53 bits. These types define the
-//! HTTP API, so fields may be added but never renamed. An added field has a default, because `ringdove status` also reads the
-//! answers of earlier releases.
+//! HTTP API, so fields may be added but never renamed. A field that the previous release lacks needs a default, because
+//! `ringdove status` also reads the answers of that release.
 
 use super::{
     FaultyLinkView, FindingView, LargePartitionView, LinkState, MemoryView, QuarantineView, SetupView,
@@ -40,7 +40,6 @@ pub struct ClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusals: Vec<RefusalView>,
     /// The set-up of the answering node.
-    #[serde(default)]
     pub setup: SetupView,
     /// The settings of the cluster.
     pub settings: SettingsStatus,
@@ -50,7 +49,6 @@ pub struct ClusterStatus {
     pub ignored_settings: Option<SettingsStatus>,
     /// The cluster's feature level: the set of features that all members support. 0 if the node is not in a cluster
     /// yet.
-    #[serde(default)]
     pub level: u16,
     /// Why the cluster doesn't use a higher level that the answering node supports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -58,13 +56,11 @@ pub struct ClusterStatus {
     /// All members, including those that are down until they are removed.
     pub members: Vec<MemberView>,
     /// The links between the members that are lossy or broken.
-    #[serde(default)]
     pub faulty_links: Vec<FaultyLinkView>,
     /// The member that gets no partitions, because all its links have lost packets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quarantine: Option<QuarantineView>,
     /// The databases that have keys.
-    #[serde(default)]
     pub databases: Vec<DatabaseView>,
     /// The data directory of the answering node, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -73,7 +69,6 @@ pub struct ClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<MemoryView>,
     /// Whether the answering node has an `allkeys` eviction policy.
-    #[serde(default)]
     pub is_cache: bool,
     /// The seconds until a certificate file of the answering node expires, if the node has such files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -85,13 +80,10 @@ pub struct ClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub exceeded_limits: Vec<ExceededLimitView>,
     /// The threads of the answering node.
-    #[serde(default)]
     pub threads: Vec<ThreadView>,
     /// The long commands that are running on the answering node, oldest first.
-    #[serde(default)]
     pub long_commands: Vec<LongCommandView>,
     /// The partitions for which the answering node has executed the most operations in the last second, hottest first.
-    #[serde(default)]
     pub hot_partitions: Vec<HotPartitionView>,
     /// The locks of distributed transactions in the partitions whose primary is the answering node, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -101,25 +93,20 @@ pub struct ClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock_wait_percent: Option<u64>,
     /// The operations at the answering node that cannot run yet, by reason.
-    #[serde(default)]
     pub waiting: Vec<WaitingView>,
     /// The last script that has failed with `CROSSSLOT` on the answering node or has caught that error, if there is one.
     /// The counter `cross_slot_scripts` counts such scripts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cross_slot_script: Option<CrossSlotScriptView>,
     /// The prefixes whose keys share a slot in database 0.
-    #[serde(default)]
     pub key_groups: Vec<String>,
     /// The scripts that have failed or are slow on any member because their keys are in several slots, oldest first.
-    #[serde(default)]
     pub misfits: Vec<MisfitView>,
     /// Replicas being built.
     pub migrations: Vec<MigrationStatus>,
     /// Total progress of the replicas being built.
-    #[serde(default)]
     pub copying: CopyingStatus,
     /// Number of replicas and primary roles that still have to move, as last reported by the leader.
-    #[serde(default)]
     pub moves_wanted: u32,
     /// The offline partitions that have lost all their complete replicas.
     pub dead_partitions: Vec<u16>,
@@ -132,7 +119,6 @@ pub struct ClusterStatus {
     pub under_replicated_partitions: u32,
     /// Partitions with only one usable copy. They would lose acknowledged writes, or stay offline, if their primary
     /// lost its data.
-    #[serde(default)]
     pub single_copy_partitions: Vec<u16>,
     /// Target number of replicas per partition: the configured number, or the number of members that hold data if that
     /// is lower.
@@ -146,7 +132,6 @@ pub struct ClusterStatus {
     pub own_stop_obstacles: Option<Vec<String>>,
     /// The zones whose loss would stop the cluster or some of its partitions, or leave too little memory for writes. A machine with
     /// several members that have no zone counts as a zone, whose name is its IP address.
-    #[serde(default)]
     pub critical_zones: Vec<CriticalZoneView>,
     /// The zones and the members whose replicas the other members would have no memory for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -267,12 +252,10 @@ pub struct StandbyView {
     /// Why the import does not advance.
     pub problem: Option<String>,
     /// Whether the cluster sends its clients away, because it is retired or its first copy is incomplete.
-    #[serde(default)]
     pub is_out_of_service: bool,
     /// How long ago the import last found both clusters equal, in milliseconds. Absent if it never has.
     pub equal_age_ms: Option<u64>,
     /// What the import has noticed that matters for a switch, such as users that the standby lacks.
-    #[serde(default)]
     pub warnings: Vec<String>,
 }
 
@@ -495,25 +478,19 @@ pub struct MemberView {
     /// if there is no link.
     pub rtt_us: Option<u64>,
     /// The state of the answering node's link to the member. `None` for the answering node itself.
-    #[serde(default)]
     pub link: Option<LinkState>,
     /// The recent loss of packets on that link, in the worse direction.
-    #[serde(default)]
     pub loss_percent: u8,
     /// Number of records that the answering node has sent to the member and that are not acknowledged yet.
     pub replication_lag_records: u64,
     /// The member accepts new writes up to this many bytes. The rest of `bytes_max` is reserved for rebuilding the
     /// replicas of a failed node.
-    #[serde(default)]
     pub bytes_writable: u64,
     /// Whether the member refuses writes for lack of memory.
-    #[serde(default)]
     pub refuses_writes: bool,
     /// Whether the member has no room for a replica that a partition needs.
-    #[serde(default)]
     pub refuses_replicas: bool,
     /// The member's `--failure-timeout` in milliseconds. `None` if the answering node has never had a link to the member.
-    #[serde(default)]
     pub failure_timeout_ms: Option<u64>,
 }
 
@@ -537,7 +514,6 @@ pub struct DatabaseView {
 
 /// The processor time of a thread, or of a group of threads.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ThreadView {
     /// The number of a thread that serves clients, `jobs` for all threads that run long commands, or `other` for the
     /// rest of the process.
@@ -552,7 +528,6 @@ pub struct ThreadView {
 
 /// A command that runs on a thread of its own. Commands for the partitions of the same lane wait until it ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct LongCommandView {
     /// The command's name in lower case. `script` stands for a script or a function, and `replication` for a large
     /// write that the node applies as a replica.
@@ -565,7 +540,6 @@ pub struct LongCommandView {
 
 /// The operations that wait at a node for one reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct WaitingView {
     /// The name of the reason, as in the metric `ringdove_waiting_operations`.
     pub reason: String,
@@ -577,7 +551,6 @@ pub struct WaitingView {
 
 /// The locks that distributed transactions hold on a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct LocksView {
     /// The number of locks. A transaction holds one lock in each of its partitions.
     pub count: u64,
@@ -589,7 +562,6 @@ pub struct LocksView {
 
 /// A partition that receives many operations.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct HotPartitionView {
     /// The partition.
     pub partition: u16,
@@ -605,7 +577,6 @@ pub struct HotPartitionView {
 
 /// Statistics of a node's data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct DataDirectoryView {
     /// The directory's path on the node's machine.
     pub path: String,
@@ -644,7 +615,6 @@ pub struct DataDirectoryView {
 /// Data that a node has set aside: it no longer serves the data, but keeps it on disk for the operator. This happens
 /// when the node joins another incarnation of the cluster, for example one that survivors continued without a majority.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct AsideView {
     /// The directory that holds the data on the node's machine, for `ringdove backup --from`.
     pub path: String,
@@ -660,7 +630,6 @@ pub struct AsideView {
 
 /// Progress of the journal replay at a node's startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ReplayView {
     /// Whether everything has been read.
     pub is_done: bool,
@@ -689,7 +658,6 @@ pub struct MigrationStatus {
     /// The node that receives the snapshot.
     pub to: String,
     /// Whether the snapshot waits for `--rebuild-after`, because an absent member may return with the data.
-    #[serde(default)]
     pub is_deferred: bool,
     /// The percentage of the snapshot that has been sent. Only the sending node knows this figure and the rate; others report 0.
     pub percent: f64,

@@ -29,7 +29,6 @@ const SLOW_MAX: usize = 1_024;
 
 /// The activity of one node or of several. Each list begins with its largest figure.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Activity {
     /// The keys that commands have named most often.
     pub keys: Vec<HotKey>,
@@ -47,7 +46,6 @@ pub struct Activity {
 
 /// A key and its estimated rates.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct HotKey {
     /// The key.
     pub key: String,
@@ -63,7 +61,6 @@ pub struct HotKey {
 
 /// A key that distributed transactions have locked while other operations needed it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct AwaitedKey {
     /// The key.
     pub key: String,
@@ -77,7 +74,6 @@ pub struct AwaitedKey {
 
 /// The connections that have a host, a name, a user and a library in common, and their estimated rates.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct BusyClient {
     /// The IP address.
     pub host: String,
@@ -101,7 +97,6 @@ pub struct BusyClient {
 
 /// The calls of one command that have ended.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct CommandTime {
     /// The command's name.
     pub command: String,
@@ -119,7 +114,6 @@ pub struct CommandTime {
 
 /// The slowest of the slow log's entries for one command and one host.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct SlowEntry {
     /// The command and its first arguments.
     pub args: Vec<String>,
@@ -139,7 +133,6 @@ pub struct SlowEntry {
 
 /// The size of a database or a named map, without the copies of followers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct MapSize {
     /// The database or the map.
     pub place: String,

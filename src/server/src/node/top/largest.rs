@@ -26,7 +26,6 @@ pub struct Cursor {
 
 /// A key and its size.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct LargeKey {
     /// The key.
     pub key: String,
@@ -42,7 +41,6 @@ pub struct LargeKey {
 
 /// The result of a part of a search.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Search {
     /// The largest keys of this part, in descending order.
     pub keys: Vec<LargeKey>,
