@@ -63,7 +63,7 @@ const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (protocol 8)");
 
 /// `VERSION` plus the supported feature levels and the commit, for bug reports. `build.rs` sets `RINGDOVE_COMMIT`.
 const LONG_VERSION: &str =
-    concat!(env!("CARGO_PKG_VERSION"), " (protocol 8)\nlevels 2 to 8, commit ", env!("RINGDOVE_COMMIT"));
+    concat!(env!("CARGO_PKG_VERSION"), " (protocol 8)\nlevels 7 to 8, commit ", env!("RINGDOVE_COMMIT"));
 
 const EXAMPLES: &str = "\
 Examples:
